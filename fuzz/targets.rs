@@ -6,9 +6,14 @@ use nats_server::auth::claims::{
 };
 use nats_server::auth::nkey::{KeyPair, Kind as Role};
 use nats_server::base::fs::{Fs, MemFs};
-use nats_server::base::{Env, Rng};
+use nats_server::base::{Env, Mono, Rng};
 use nats_server::config::load_str;
 use nats_server::ds::seq_set::SeqSet;
+use nats_server::raft::core::{Action, Core, Inbox, Saved, Source, Start};
+use nats_server::raft::wire::{
+    AppendEntry, AppendEntryResponse, Batch, EntryKind, PeerId, PeerState, VoteRequest,
+    VoteResponse,
+};
 use nats_server::store::archive::{Reader, Writer};
 use nats_server::store::consumer::codec;
 use nats_server::store::file::build::Place;
@@ -20,9 +25,14 @@ use nats_server::store::file::recover::{self, IndexUse, Options};
 use nats_server::store::file::restore;
 use nats_server::store::stream_state::{DeleteBlock, EncodedStreamState};
 use nats_server::wire::parser::{Limits, Op, ParseError, Step, parse};
+use nats_server::wire::peer::{self as peers, Names};
+use nats_server::wire::server_info::{self, LeafConnect, ServerConnect, ServerInfo};
 use nats_server::wire::transform::Transform;
-use nats_server::wire::{connect, headers, json, proxy_proto, s2, transform};
+use nats_server::wire::websocket::{Ended, InflateError, Received, Receiver, handshake};
+use nats_server::wire::{connect, headers, json, mqtt as packets, proxy_proto, s2, transform};
 use nats_server::{conf, wire::subject};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::path::Path;
 
 /// What is done with an input; a panic is a finding.
@@ -31,10 +41,13 @@ pub type Target = fn(&[u8]);
 /// Every target by name.
 pub const TARGETS: &[(&str, Target)] = &[
     ("parser", parser),
+    ("peer", peer),
     ("headers", headers),
     ("config", config),
     ("transform", transform),
     ("proxy", proxy),
+    ("websocket", websocket),
+    ("upgrade", upgrade),
     ("json", json),
     ("record", record),
     ("block", block),
@@ -46,6 +59,8 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("archive", archive),
     ("restore", restore),
     ("claims", claims),
+    ("raft", raft),
+    ("mqtt", mqtt),
 ];
 
 /// The client parser: the same bytes in pieces give the same operations. The first byte chooses
@@ -74,6 +89,57 @@ pub fn parser(data: &[u8]) {
     } else {
         assert_eq!((found, end), whole, "cut into {} pieces", pieces.len());
     }
+}
+
+/// What other servers send: the same bytes in pieces give the same operations, and an INFO or CONNECT that
+/// can be read can be passed on. The first byte chooses the connection, the second the size of the pieces.
+pub fn peer(data: &[u8]) {
+    let [choice, size, bytes @ ..] = data else { return };
+    let (usual, leaf, leaf_headers) =
+        [(0, 0, false), (0, 1, true), (1, 2, true)][usize::from(choice % 3)];
+    let names = Names { usual, leaf, leaf_headers };
+    let read = |step: usize| {
+        let (mut found, mut buffer) = (Vec::new(), Vec::new());
+        for piece in bytes.chunks(step) {
+            buffer.extend_from_slice(piece);
+            loop {
+                match peers::parse(&buffer, names) {
+                    peers::Step::Op(op, len) => {
+                        assert!(len > 0 && len <= buffer.len());
+                        pass_on(&op);
+                        found.push(format!("{op:?}"));
+                        buffer.drain(..len);
+                    }
+                    peers::Step::Incomplete { need } => {
+                        assert!(need == 0 || need > buffer.len());
+                        break;
+                    }
+                    peers::Step::Fail(problem) => return (found, problem),
+                }
+            }
+        }
+        (found, String::new())
+    };
+    assert_eq!(read(bytes.len().max(1)), read(1 + usize::from(*size)));
+}
+
+fn pass_on(op: &peers::Op<'_>) {
+    match op {
+        peers::Op::Info(json) => again::<ServerInfo>(json),
+        peers::Op::Connect(json) => {
+            again::<ServerConnect>(json);
+            again::<LeafConnect>(json);
+        }
+        _ => {}
+    }
+}
+
+fn again<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(json: &[u8]) {
+    let Ok(said) = serde_json::from_slice::<T>(json) else { return };
+    let text = server_info::line("X", &said);
+    let said = serde_json::to_value(&said).expect("plain fields always serialize");
+    let read: serde_json::Value = serde_json::from_slice(&text[2..]).expect("what was written");
+    assert_eq!(read, said);
 }
 
 fn skips_a_long_line(rest: &[String]) -> bool {
@@ -245,6 +311,49 @@ pub fn proxy(data: &[u8]) {
     }
 }
 
+/// WebSocket frames: the same bytes in pieces, read through a small buffer, give the same output. The
+/// first byte chooses what client and server agreed on, the second the size of the pieces.
+pub fn websocket(data: &[u8]) {
+    let [choice, size, bytes @ ..] = data else { return };
+    let max = if choice & 4 == 0 { 1 << 20 } else { 100 };
+    let receive = |piece: usize, room: usize| {
+        let mut receiver = Receiver::new(choice & 1 == 0, choice & 2 == 0);
+        let (mut got, mut kept, mut out) = (Vec::new(), Vec::new(), vec![0; room]);
+        for piece in bytes.chunks(piece) {
+            kept.extend_from_slice(piece);
+            loop {
+                let Received { used, written } = receiver.read(&mut kept, &mut out, max);
+                kept.drain(..used);
+                got.extend_from_slice(&out[..written]);
+                if written == 0 {
+                    break;
+                }
+            }
+        }
+        (got, receiver.ended(), receiver.take_answers())
+    };
+    let (whole, pieces) = (receive(1 << 20, 1 << 16), receive(1 + usize::from(size / 4), 7));
+    let corrupt = Some(Ended::Message(InflateError::Corrupt));
+    if whole.1 == corrupt || pieces.1 == corrupt {
+        // How much comes out before the damage depends on the pieces.
+        let len = whole.0.len().min(pieces.0.len());
+        assert_eq!(whole.0[..len], pieces.0[..len]);
+    } else {
+        assert_eq!(whole, pieces);
+    }
+}
+
+/// Requests for WebSocket.
+pub fn upgrade(data: &[u8]) {
+    let Some(len) = handshake::head_len(data, 0) else { return };
+    assert!(len <= data.len());
+    let Ok(request) = handshake::Request::parse(&data[..len]) else { return };
+    let _ = (request.offers_compression(), request.cookies().count());
+    if let Ok(key) = request.key() {
+        assert_eq!(key.len(), 24);
+    }
+}
+
 /// CONNECT's JSON: what is refused as no JSON is no JSON for another decoder either.
 pub fn json(data: &[u8]) {
     let ours = json::check(data).is_ok();
@@ -387,6 +496,98 @@ pub fn s2_input(data: &[u8]) {
         out.clear();
         assert_eq!(compress::decompress(&packed, &mut out), compress::Unpacked::Whole);
         assert_eq!(out, data);
+    }
+}
+
+/// Raft: the messages of two peers, and a member that gets them. Each message has a kind, a length
+/// of two bytes, and its content.
+pub fn raft(data: &[u8]) {
+    let peers = [b'A', b'B', b'C'].map(|letter| PeerId([letter; 8]));
+    let saved = Saved {
+        peers: PeerState { size: 3, peers: peers.to_vec(), ..Default::default() },
+        ..Default::default()
+    };
+    let start = Start {
+        id: peers[0],
+        seed: 1,
+        saved,
+        new: true,
+        joins: false,
+        maybe_lost: false,
+        managed: false,
+        observer: false,
+    };
+    let mut now = Mono(1);
+    let mut core = Core::new(now, start);
+    let (mut last, mut released, mut inbox) = (0, 0, Inbox(0));
+    let mut rest = data;
+    while let [kind, low, high, bytes @ ..] = rest {
+        let len = usize::from(u16::from_le_bytes([*low, *high])).min(bytes.len());
+        let (content, after) = bytes.split_at(len);
+        rest = after;
+        let reply = || content.to_vec().into();
+        match kind % 8 {
+            way @ (0 | 1) => {
+                let source = if way == 0 { Source::Live } else { Source::CatchUp(inbox) };
+                if let Ok(entry) = AppendEntry::decode(content.to_vec().into()) {
+                    assert_eq!(entry.entries().count(), entry.len());
+                    core.append_entry(now, source, entry, reply());
+                }
+            }
+            2 => {
+                if let Some(request) = VoteRequest::decode(content) {
+                    assert_eq!(request.encode(), content);
+                    core.vote_request(now, request, reply());
+                }
+            }
+            3 => {
+                if let Some(vote) = VoteResponse::decode(content) {
+                    core.vote_response(now, vote);
+                }
+            }
+            4 | 5 => {
+                if let Some(answer) = AppendEntryResponse::decode(content) {
+                    core.append_response(now, answer, (kind & 1 != 0).then(reply), None);
+                }
+            }
+            6 => {
+                now = core.deadline().max(now);
+                core.tick(now);
+            }
+            _ => {
+                let _ = core.propose(now, core.term(), Batch::of(EntryKind::Normal, content));
+                core.processed(core.released(), core.released());
+                if let Ok(checkpoint) = core.begin_snapshot(false) {
+                    assert!(core.finish_snapshot(&checkpoint));
+                }
+            }
+        }
+        let mut actions = Vec::new();
+        core.take_actions(&mut actions);
+        for action in actions {
+            match action {
+                Action::Append(entry) => {
+                    last += 1;
+                    assert_eq!(entry.index(), last);
+                    core.persisted(now, entry.header.term, last);
+                }
+                Action::Truncate { last: kept } => {
+                    assert!((released..last).contains(&kept));
+                    last = kept;
+                }
+                Action::Commit { first, last: committed } => {
+                    assert_eq!(first, released + 1);
+                    released = committed;
+                }
+                Action::Restore(snapshot) => released = snapshot.index,
+                Action::SaveSnapshot { snapshot, keeps_rest } => {
+                    last = if keeps_rest { last.max(snapshot.index) } else { snapshot.index };
+                }
+                Action::Listen(opened) => inbox = opened,
+                _ => {}
+            }
+        }
+        assert!(core.commit() <= core.last().index && core.released() <= core.commit());
     }
 }
 
@@ -539,4 +740,55 @@ fn signed<T: Body>(signer: &KeyPair, text: &str) -> Option<Claims<T>> {
     let signed = format!("{header}.{}", part(claims.to_string().as_bytes()));
     let signature = part(&signer.sign(signed.as_bytes()));
     claims::decode::<T>(&format!("{signed}.{signature}")).ok()
+}
+
+/// Packets of MQTT clients: what is read can be written and read again.
+pub fn mqtt(mut data: &[u8]) {
+    while let Ok(packets::Split::Packet { kind, flags, body, len }) = packets::split(data) {
+        assert!(len >= 2 && len <= data.len());
+        data = &data[len..];
+        let again = |bytes: &[u8], same: &dyn Fn(u8, &[u8]) -> bool| match packets::split(bytes) {
+            Ok(packets::Split::Packet { flags, body, len, .. }) => {
+                assert!(len == bytes.len() && same(flags, body));
+            }
+            other => panic!("{other:?}"),
+        };
+        let mut bytes = Vec::new();
+        match kind {
+            packets::kind::CONNECT => {
+                // A password that is no text grows when it becomes one, up to the longest possible.
+                if let Ok(connect) = packets::Connect::read(body, false)
+                    && body.len() < 20_000
+                {
+                    connect.write(&mut bytes);
+                    again(&bytes, &|_, body| {
+                        packets::Connect::read(body, false).as_ref() == Ok(&connect)
+                    });
+                }
+            }
+            packets::kind::PUBLISH => {
+                if let Ok(message) = packets::Publish::read(flags, body, false) {
+                    message.write(&mut bytes);
+                    again(&bytes, &|flags, body| {
+                        packets::Publish::read(flags, body, false) == Ok(message)
+                    });
+                    if let Ok(subject) = packets::topic::to_subject(message.topic) {
+                        assert_eq!(packets::topic::from_subject(&subject), message.topic);
+                    }
+                    packets::sparkplug::with_time(message.payload, 1);
+                }
+            }
+            packets::kind::SUBSCRIBE => {
+                if let Ok((identifier, filters)) = packets::subscribe::subscribe(body) {
+                    packets::subscribe::write_subscribe(&mut bytes, identifier, &filters);
+                    again(&bytes, &|_, body| {
+                        packets::subscribe::subscribe(body).as_ref()
+                            == Ok(&(identifier, filters.clone()))
+                    });
+                }
+            }
+            packets::kind::UNSUBSCRIBE => drop(packets::subscribe::unsubscribe(body)),
+            _ => drop(packets::identifier(body)),
+        }
+    }
 }

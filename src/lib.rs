@@ -29,7 +29,11 @@ pub mod model;
 #[doc(hidden)]
 pub mod monitor;
 #[doc(hidden)]
+pub mod ocsp;
+#[doc(hidden)]
 pub mod operator;
+#[doc(hidden)]
+pub mod raft;
 #[doc(hidden)]
 pub mod server;
 #[doc(hidden)]
@@ -39,8 +43,12 @@ pub mod system;
 #[doc(hidden)]
 pub mod tls;
 #[doc(hidden)]
+pub mod web;
+#[doc(hidden)]
 pub mod wire;
 
+pub use auth::hook::{Admission, AuthHook, AuthHooks, Login};
+pub use auth::users::{Permissions, ResponsePermission, SubjectPermission};
 pub use config::options::Options;
 pub use server::cli::run;
 pub use server::{InProcess, ReloadError, Server, StartError};

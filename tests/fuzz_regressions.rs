@@ -153,6 +153,21 @@ fn proxy() {
 }
 
 #[test]
+fn websocket() {
+    run("websocket");
+}
+
+#[test]
+fn upgrade() {
+    run("upgrade");
+}
+
+#[test]
+fn mqtt() {
+    run("mqtt");
+}
+
+#[test]
 fn json() {
     run("json");
 }
@@ -200,6 +215,11 @@ fn archive() {
 #[test]
 fn restore() {
     run("restore");
+}
+
+#[test]
+fn raft() {
+    run("raft");
 }
 
 fn root() -> PathBuf {

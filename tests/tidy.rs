@@ -11,9 +11,9 @@ const LAYERS: &[(u8, &[&str])] = &[
     (0, &["base"]),
     (1, &["wire", "ds", "model"]),
     (2, &["conf", "config", "auth", "tls", "logging"]),
-    (3, &["store", "raft"]),
+    (3, &["store", "raft", "web"]),
     (4, &["broker"]),
-    (5, &["conn", "jetstream", "operator"]),
+    (5, &["conn", "jetstream", "operator", "ocsp"]),
     (6, &["system", "monitor"]),
     (7, &["server", "cli"]),
 ];
@@ -26,9 +26,13 @@ const GRANTED: &[(&str, &str)] = &[
     ("config", "auth"),
     ("config", "tls"),
     ("config", "logging"),
+    // The log of a Raft group is a store.
+    ("raft", "store"),
     ("cli", "server"),
     // Whether a user's JWT lets it in, the accounts' claims say.
     ("conn", "operator"),
+    // Whether a peer's certificate was revoked, its authority says.
+    ("conn", "ocsp"),
     // Answers over the system account are the documents of monitoring.
     ("system", "monitor"),
 ];

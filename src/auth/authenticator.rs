@@ -10,6 +10,7 @@
 
 use super::cert_map;
 use super::directory::{Directory, KnownUser};
+use super::hook::{Admission, AuthHook};
 use super::nkey::{NkeyError, PublicKey, decode_signature};
 use super::password;
 use super::permissions::Checker;
@@ -41,6 +42,8 @@ pub struct Policy {
     pub mapped_types: Vec<ConnectionType>,
     /// Clients sign a nonce with the key that their JWT names.
     pub by_jwt: bool,
+    /// Decides in place of everything else.
+    pub hook: Option<AuthHook<Option<Admission>>>,
 }
 
 /// The credentials that a client sends and shows. Empty strings mean missing fields of CONNECT.
@@ -287,14 +290,32 @@ impl Authenticator {
         self.policy.required
     }
 
+    /// The user of clients without credentials; empty if there is none.
+    pub fn default_user(&self) -> &str {
+        &self.policy.no_auth_user
+    }
+
     /// See [`Directory::account_of`].
     pub fn account_of(&self, nkey: &str, user: &str) -> Option<Option<&str>> {
         self.directory.account_of(nkey, user)
     }
 
+    /// Whether the user of that name exists and may publish to `subject`.
+    pub fn may_publish(&self, user: &str, subject: &[u8]) -> bool {
+        match self.directory.users.get(user) {
+            Some(known) => known.permissions.as_ref().is_none_or(|p| p.can_publish(subject)),
+            None => self.policy.by_jwt || self.hook().is_some() || user == self.policy.username,
+        }
+    }
+
+    /// The embedding program's function, if that decides.
+    pub fn hook(&self) -> Option<&AuthHook<Option<Admission>>> {
+        self.policy.hook.as_ref()
+    }
+
     /// Whether INFO carries a nonce.
     pub fn needs_nonce(&self) -> bool {
-        self.policy.by_jwt || self.directory.needs_nonce()
+        self.policy.by_jwt || self.hook().is_some() || self.directory.needs_nonce()
     }
 
     /// Whether this is the key of a trusted proxy.

@@ -30,6 +30,11 @@ impl Dn {
         Parser::default().run(text.as_bytes()).map(Self)
     }
 
+    /// The sets of types and values, in the order of the text.
+    pub fn rdns(&self) -> &[Vec<(String, String)>] {
+        &self.0
+    }
+
     /// The subject of a certificate; `None` if it has an unknown type.
     pub fn from_rdns(rdns: &[Vec<Attribute>]) -> Option<Self> {
         let pair = |a: &Attribute| {

@@ -6,8 +6,10 @@
 pub mod authenticator;
 mod cert_map;
 pub mod claims;
+pub mod credentials;
 pub mod directory;
-mod dn;
+pub mod dn;
+pub mod hook;
 pub mod nkey;
 pub mod password;
 pub mod permissions;

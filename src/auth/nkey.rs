@@ -1,9 +1,14 @@
-//! Nkeys: ed25519 keys, written as text with their role and a checksum.
+//! Nkeys: ed25519 keys, written as text with their role and a checksum. Keys that encrypt (x25519)
+//! are written in the same way.
 //!
 //! ```text
 //! public   base32( kind(1) key(32) crc16(2, little endian) )                 U..., A..., N...
 //! seed     base32( seed+kind(2) seed(32) crc16(2, little endian) )           SU..., SA..., SN...
 //! ```
+
+mod curve;
+
+pub use curve::{CurveKeyPair, SealError};
 
 use crate::base::Env;
 use data_encoding::{BASE32_NOPAD, BASE64, BASE64URL_NOPAD, Encoding};
@@ -171,35 +176,6 @@ impl fmt::Debug for KeyPair {
     }
 }
 
-/// A key pair for encryption (x25519). Dropping it wipes its memory; `Debug` shows only the public
-/// key.
-#[derive(Clone)]
-pub struct CurveKeyPair(
-    /// An ed25519 key whose scalar is the private key, because both are forms of the same curve.
-    SigningKey,
-);
-
-impl CurveKeyPair {
-    /// Creates a key pair.
-    pub fn create(env: &Env) -> Self {
-        let mut seed = [0; 32];
-        env.entropy(&mut seed);
-        Self(SigningKey::from_bytes(&seed))
-    }
-
-    /// The public key.
-    pub fn public(&self) -> PublicKey {
-        let bytes = self.0.verifying_key().to_montgomery().to_bytes();
-        PublicKey { kind: Kind::Curve, bytes }
-    }
-}
-
-impl fmt::Debug for CurveKeyPair {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "CurveKeyPair({})", self.public())
-    }
-}
-
 /// Decodes a signature in CONNECT: URL-safe base64 without padding, or ordinary base64. Like Go,
 /// ignores line breaks and the unused bits of the last character.
 pub fn decode_signature(text: &str) -> Option<Vec<u8>> {
@@ -279,17 +255,6 @@ mod tests {
             assert_eq!(PublicKey::parse(&public).unwrap().kind(), kind);
             assert_eq!(KeyPair::from_seed(&seed).unwrap().public(), pair.public());
         }
-    }
-
-    #[tokio::test]
-    async fn curve_keys_are_keys_of_their_kind() {
-        let env = Env::simulated(3);
-        let (a, b) = (CurveKeyPair::create(&env).public(), CurveKeyPair::create(&env).public());
-        assert_ne!(a, b);
-        let text = a.to_string();
-        assert!(text.starts_with('X') && text.len() == 56, "{text}");
-        assert_eq!(PublicKey::parse_kind(&text, Kind::Curve), Ok(a));
-        assert_eq!(a.verify(b"message", &[0; 64]), Err(NkeyError::Key));
     }
 
     #[tokio::test]

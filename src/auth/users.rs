@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The type of a connection. Users may be restricted to some types.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum ConnectionType {
     /// A client over TCP or TLS.
+    #[default]
     Standard,
     /// A client over WebSocket.
     Websocket,
@@ -48,6 +49,24 @@ impl ConnectionType {
         }
     }
 
+    /// What monitoring and events call a client of this type.
+    pub fn client_type(self) -> &'static str {
+        match self {
+            Self::Websocket => "websocket",
+            Self::Mqtt | Self::MqttWs => "mqtt",
+            Self::Leafnode | Self::LeafnodeWs => "",
+            _ => "nats",
+        }
+    }
+
+    /// `kind` in monitoring and events.
+    pub fn kind(self) -> &'static str {
+        match self {
+            Self::Leafnode | Self::LeafnodeWs => "Leafnode",
+            _ => "Client",
+        }
+    }
+
     /// Parses a type's name, in upper or lower case.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|t| t.name().eq_ignore_ascii_case(name))
@@ -83,6 +102,17 @@ pub struct Permissions {
     pub subscribe: Option<SubjectPermission>,
     /// Permission to respond to requests.
     pub response: Option<ResponsePermission>,
+}
+
+/// Where servers ask a service whether a client may connect (auth callout).
+pub const CALLOUT_SUBJECT: &str = "$SYS.REQ.USER.AUTH";
+
+impl Permissions {
+    /// These without the right to ask the callout's service, which only servers may do.
+    pub fn without_callout(mut self) -> Self {
+        self.publish.get_or_insert_default().deny.push(CALLOUT_SUBJECT.to_owned());
+        self
+    }
 }
 
 /// A user with name and password.

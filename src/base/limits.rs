@@ -38,6 +38,11 @@ pub const LAME_DUCK_DURATION: Duration = Duration::from_secs(2 * 60);
 /// Wait before the first connection is closed in lame duck mode.
 pub const LAME_DUCK_GRACE: Duration = Duration::from_secs(10);
 
+/// Most bytes that another server may send in one piece before it is known.
+pub const GREETING_MAX: usize = 1024 * 1024;
+/// Most connections of a pool that another server of the cluster may ask for.
+pub const ROUTE_POOL_MAX: usize = 1000;
+
 /// Size of each worker thread's input buffer, bytes.
 pub const READ_SCRATCH: usize = 256 * 1024;
 /// Messages whose line and payload have at least this many bytes on average count as large.

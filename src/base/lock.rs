@@ -15,6 +15,10 @@ pub enum Rank {
     ServerRegistry,
     /// The table of accounts.
     AccountRegistry,
+    /// Held while streams and consumers are opened and removed as the cluster has assigned them.
+    Assigned,
+    /// Held while a server begins to lead a stream or consumer, or ceases to.
+    Leading,
     /// The accounts with JetStream.
     JetStream,
     /// The streams of an account.
@@ -27,12 +31,22 @@ pub enum Rank {
     Consumer,
     /// The messages of a stream.
     Stream,
+    /// The cluster's table of stream and consumer assignments.
+    Cluster,
+    /// A member of a Raft group, with its log.
+    Group,
+    /// An MQTT session.
+    Session,
     /// The part of a connection that monitoring and timers use.
     Client,
     /// The part of a connection that delivery uses.
     ConnCtl,
     /// An account's subscriptions.
     Sublist,
+    /// The interest announced to other servers. Held during an announcement.
+    Interest,
+    /// One direction of a connection's WebSocket layer.
+    Websocket,
     /// The TLS session of a connection.
     Tls,
     /// A connection's unwritten output.

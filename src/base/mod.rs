@@ -17,7 +17,6 @@ pub mod json;
 pub mod limits;
 pub mod lock;
 pub mod net;
-pub mod queue;
 pub mod rng;
 pub mod secret;
 pub mod signals;

@@ -3,6 +3,13 @@
 use std::num::{IntErrorKind, ParseIntError};
 use std::time::Duration;
 
+/// `a == b`, for hot paths on which both are mostly empty. An empty slice has no valid address, and
+/// glibc's `memcmp` for AVX-512 takes over 100 ns to read nothing from there.
+#[inline]
+pub fn same(a: &[u8], b: &[u8]) -> bool {
+    a.len() == b.len() && (a.is_empty() || a == b)
+}
+
 /// Parses a decimal number without a sign; `None` if it is empty, has other characters, or is too
 /// large.
 pub fn parse_i64(digits: &[u8]) -> Option<i64> {

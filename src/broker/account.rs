@@ -1,17 +1,23 @@
 //! Accounts: each holds its own subscriptions and subject mappings.
 
-use super::account_limits::AccountLimits;
+use super::account_limits::{AccountLimits, Elsewhere};
 use super::hash::Seed;
+use super::hub::Traffic;
+use super::interest::{Interest, Teller};
+use super::kind::Kind;
 use super::links::Links;
+use super::posts::Posts;
+use super::return_path::ReturnPaths;
 use super::sublist::Sublist;
-use crate::base::Rng;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::{Clock, Rng};
+use crate::config::accounts::AccountTrace;
 use crate::wire::subject;
 use crate::wire::transform::Transform;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 /// The account of users that belong to no other account.
 pub const GLOBAL_ACCOUNT: &str = "$G";
@@ -29,9 +35,21 @@ pub struct Account {
     pub is_system: bool,
     /// Counters.
     pub stats: AccountStats,
+    /// Its connections on other servers.
+    pub elsewhere: Elsewhere,
     pub(super) limits: ArcSwap<AccountLimits>,
     mappings: ArcSwapOption<Mappings>,
     pub(super) links: Links,
+    keeper: ArcSwapOption<Weak<dyn Keeper>>,
+    pub(super) return_paths: Arc<ReturnPaths>,
+    trace: ArcSwapOption<AccountTrace>,
+}
+
+/// Keeps messages that come to an account as requests to services that it exports. Those who publish them
+/// know nothing of that account.
+pub trait Keeper: Send + Sync + std::fmt::Debug {
+    /// A message is on its way to `subject`.
+    fn keep(&self, subject: &[u8], headers: &[u8], payload: &[u8], posts: &mut Posts);
 }
 
 /// The counters of an account.
@@ -47,8 +65,19 @@ pub struct AccountStats {
     pub out_bytes: AtomicU64,
     /// Connected clients.
     pub clients: AtomicU64,
+    /// Leaf connections, on either side.
+    pub leaf_connections: AtomicU64,
     /// Clients that read too slowly.
     pub slow_consumers: AtomicU64,
+    /// By [`Kind::traffic`].
+    servers: [Traffic; 3],
+}
+
+impl AccountStats {
+    /// What came from servers of that kind, and went there; `None` for clients.
+    pub fn of(&self, kind: Kind) -> Option<&Traffic> {
+        kind.traffic().and_then(|index| self.servers.get(index))
+    }
 }
 
 /// Subject mappings of an account (`mappings {}`).
@@ -91,6 +120,11 @@ impl Mappings {
         // As upstream, a `*` in the mapping's source does not match a literal `>` in the published
         // subject.
         self.entries.iter().find(|e| subject::subset_match(published, &e.source))
+    }
+
+    /// The subjects that are mapped, with plain wildcards.
+    pub fn sources(&self) -> impl Iterator<Item = &[u8]> {
+        self.entries.iter().map(|entry| &entry.source[..])
     }
 
     /// How the mappings treat messages published to `published`.
@@ -136,10 +170,35 @@ impl Account {
             sublist: Sublist::new(seed),
             is_system,
             stats: AccountStats::default(),
+            elsewhere: Elsewhere::default(),
             limits: ArcSwap::default(),
             mappings: ArcSwapOption::empty(),
             links: Links::default(),
+            keeper: ArcSwapOption::empty(),
+            return_paths: Arc::default(),
+            trace: ArcSwapOption::empty(),
         }
+    }
+
+    /// Where traces go of messages that ask for one by `traceparent` alone.
+    pub fn trace(&self) -> Option<Arc<AccountTrace>> {
+        self.trace.load_full()
+    }
+
+    /// Sets that; an empty subject stands for nowhere.
+    pub fn set_trace(&self, trace: Option<&AccountTrace>) {
+        let trace = trace.filter(|trace| !trace.dest.is_empty());
+        self.trace.store(trace.cloned().map(Arc::new));
+    }
+
+    /// From now on, `keeper` learns of such messages.
+    pub fn set_keeper(&self, keeper: Weak<dyn Keeper>) {
+        self.keeper.store(Some(Arc::new(keeper)));
+    }
+
+    /// Who keeps messages from other accounts, if anybody does.
+    pub(super) fn keeper(&self) -> Option<Arc<dyn Keeper>> {
+        self.keeper.load().as_deref()?.upgrade()
     }
 
     /// Replaces the subject mappings and makes cached match results stale.
@@ -163,11 +222,21 @@ pub struct Accounts {
     global: Arc<Account>,
     system: Option<Arc<Account>>,
     next_id: AtomicU64,
+    tellers: Tellers,
+}
+
+/// The announcers of accounts' interest to other servers, if there are any.
+#[derive(Clone, Debug, Default)]
+pub struct Tellers {
+    /// The servers of this cluster.
+    pub routes: Option<Weak<dyn Teller>>,
+    /// Other clusters; with the clock for [`ReturnPaths`].
+    pub gateways: Option<(Weak<dyn Teller>, Clock)>,
 }
 
 impl Accounts {
     /// Creates the global account and, unless `system` is `None`, the system account of that name.
-    pub fn new(seed: Seed, system: Option<&str>) -> Self {
+    pub fn new(seed: Seed, system: Option<&str>, tellers: Tellers) -> Self {
         let global = Arc::new(Account::new(0, GLOBAL_ACCOUNT, seed, false));
         let system = system.map(|name| Arc::new(Account::new(1, name, seed, true)));
         let by_name = std::iter::once(&global)
@@ -175,7 +244,26 @@ impl Accounts {
             .map(|account| (account.name.clone(), account.clone()))
             .collect();
         let by_name = Mutex::new(Rank::AccountRegistry, by_name);
-        Self { seed, by_name, global, system, next_id: AtomicU64::new(2) }
+        let accounts = Self { seed, by_name, global, system, next_id: AtomicU64::new(2), tellers };
+        accounts.all().iter().for_each(|account| accounts.tell(account));
+        accounts
+    }
+
+    fn tell(&self, account: &Arc<Account>) {
+        let interest = |to, teller: &Weak<dyn Teller>| {
+            Interest::new(self.seed, &account.name, to, Weak::new(), teller.clone())
+        };
+        if let Some(teller) = &self.tellers.routes {
+            account.sublist.follow(&Arc::new(interest(Kind::Route, teller)));
+        }
+        if let Some((teller, clock)) = &self.tellers.gateways {
+            let interest = interest(Kind::Gateway, teller);
+            let interest = interest.noting(account.return_paths.clone(), clock.clone());
+            account.sublist.follow(&Arc::new(interest));
+            if let Some(teller) = teller.upgrade() {
+                teller.introduce(account);
+            }
+        }
     }
 
     /// The account of users that belong to no other account.
@@ -201,6 +289,7 @@ impl Accounts {
         }
         let id = self.next_id.fetch_add(1, Ordering::Relaxed) as u32;
         let account = Arc::new(Account::new(id, name, self.seed, false));
+        self.tell(&account);
         accounts.insert(name.to_owned(), account.clone());
         account
     }

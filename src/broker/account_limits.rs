@@ -1,13 +1,17 @@
-//! What the clients of an account may use.
+//! What the connections of an account may use, on all servers together.
 
 use super::Account;
-use std::sync::atomic::Ordering;
+use crate::base::lock::{Mutex, Rank};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Limits of an account; `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AccountLimits {
     /// Clients connected at the same time.
     pub connections: Option<u64>,
+    /// Leaf connections at the same time.
+    pub leafs: Option<u64>,
     /// Subscriptions of each client.
     pub subscriptions: Option<usize>,
     /// Payload of a message, bytes.
@@ -28,9 +32,87 @@ impl Account {
 
     /// Counts one more client, unless the account has as many as it may.
     pub fn admit_client(&self) -> bool {
-        let max = self.limits().connections.unwrap_or(u64::MAX);
-        let one_more = |clients: u64| (clients < max).then_some(clients + 1);
-        let clients = &self.stats.clients;
-        clients.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok()
+        admit(&self.stats.clients, self.limits().connections, self.elsewhere.total().clients)
+    }
+
+    /// Counts one more leaf node, unless the account has as many as it may.
+    pub fn admit_leaf(&self) -> bool {
+        admit(&self.stats.leaf_connections, self.limits().leafs, self.elsewhere.total().leafs)
+    }
+
+    /// Whether it has clients or leaf nodes on this server.
+    pub fn is_connected(&self) -> bool {
+        let stats = &self.stats;
+        [&stats.clients, &stats.leaf_connections]
+            .iter()
+            .any(|count| count.load(Ordering::Relaxed) > 0)
+    }
+
+    /// How many clients there are above the limit, here and elsewhere.
+    pub fn surplus_clients(&self) -> u64 {
+        let all = self.stats.clients.load(Ordering::Relaxed) + self.elsewhere.total().clients;
+        self.limits().connections.map_or(0, |max| all.saturating_sub(max))
+    }
+
+    /// [`Account::surplus_clients`] for leaf nodes.
+    pub fn surplus_leafs(&self) -> u64 {
+        let all =
+            self.stats.leaf_connections.load(Ordering::Relaxed) + self.elsewhere.total().leafs;
+        self.limits().leafs.map_or(0, |max| all.saturating_sub(max))
+    }
+}
+
+fn admit(connections: &AtomicU64, max: Option<u64>, elsewhere: u64) -> bool {
+    let max = max.unwrap_or(u64::MAX);
+    let one_more = |here: u64| (here.saturating_add(elsewhere) < max).then_some(here + 1);
+    connections.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok()
+}
+
+/// Connections of one account.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Connections {
+    /// Clients.
+    pub clients: u64,
+    /// Leaf nodes.
+    pub leafs: u64,
+}
+
+/// The connections that other servers have of an account.
+#[derive(Debug)]
+pub struct Elsewhere {
+    clients: AtomicU64,
+    leafs: AtomicU64,
+    servers: Mutex<BTreeMap<String, Connections>>,
+}
+
+impl Default for Elsewhere {
+    fn default() -> Self {
+        let servers = Mutex::new(Rank::Leaf, BTreeMap::new());
+        Self { clients: AtomicU64::new(0), leafs: AtomicU64::new(0), servers }
+    }
+}
+
+impl Elsewhere {
+    /// On all other servers together.
+    pub fn total(&self) -> Connections {
+        let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
+        Connections { clients: load(&self.clients), leafs: load(&self.leafs) }
+    }
+
+    /// How many other servers have any.
+    pub fn servers(&self) -> usize {
+        self.servers.lock().len()
+    }
+
+    /// Notes those of one server; none if it is gone.
+    pub fn set(&self, server: &str, connections: Connections) {
+        let mut servers = self.servers.lock();
+        match connections == Connections::default() {
+            true => servers.remove(server),
+            false => servers.insert(server.to_owned(), connections),
+        };
+        let sum = |of: fn(&Connections) -> u64| servers.values().map(of).sum();
+        self.clients.store(sum(|one| one.clients), Ordering::Relaxed);
+        self.leafs.store(sum(|one| one.leafs), Ordering::Relaxed);
     }
 }

@@ -6,7 +6,7 @@
 //! processor's cache, and writes it itself (see [`super::outbound`]).
 
 use super::account::Account;
-use super::cache::{Cache, Scope, fill_for};
+use super::cache::{Cache, Scope, drawn};
 use super::delivery::{CONTROL, Delivery, MEMBER, Note, OWN_SUBJECT};
 use super::endpoint::{Endpoint, flag};
 use super::format::{HAS_HEADERS, IN_SIDE, Message, Output, Source};
@@ -14,13 +14,16 @@ use super::hub::{Hub, count};
 use super::matched::{Matched, Target, Verdict};
 use super::outbound::Sent;
 use super::posts::{Item, Posts};
+use super::return_path::{SERVICES, answer_targets};
 use super::rounds::Round;
 use super::sub::Subscription;
 use super::sublist::Change;
+use super::trace::Trace;
 use crate::base::limits::{
     DELIVERIES_PER_FLUSH, INPUT_PER_FLUSH, MESSAGES_PER_FLUSH, READ_SCRATCH,
 };
-use crate::base::{Mono, Rng};
+use crate::base::{Mono, Rng, text};
+use crate::wire::parser::parse_size;
 use hashbrown::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -45,13 +48,22 @@ pub struct Publication<'a> {
     pub canonical: bool,
 }
 
+impl Publication<'_> {
+    /// Headers and body.
+    pub(super) fn split(&self) -> (&[u8], &[u8]) {
+        let headers = parse_size(self.header_size).unwrap_or(0);
+        self.payload.split_at(headers.min(self.payload.len()))
+    }
+}
+
 /// Most notes whose memory a thread keeps for reuse.
 const SPARE_NOTES: usize = 256 * 1024;
 
+/// An endpoint that gets messages.
 #[derive(Debug)]
-struct Touched {
-    endpoint: Arc<Endpoint>,
-    notes: Vec<Note>,
+pub(super) struct Touched {
+    pub endpoint: Arc<Endpoint>,
+    pub notes: Vec<Note>,
 }
 
 /// A subscription that reached its maximum of deliveries.
@@ -88,7 +100,7 @@ pub struct Batch {
     rng: Rng,
     round: Round,
     stamp: u64,
-    messages: Vec<Message>,
+    pub(super) messages: Vec<Message>,
     results: Vec<Rc<Matched>>,
     /// For each result, how long the subject was that the messages were sent to, if it is not their
     /// own. It stands before theirs in the input.
@@ -98,9 +110,11 @@ pub struct Batch {
     marks: u32,
     /// What to note in `sent_to` for them.
     to_len: u32,
+    /// See [`Publisher::origin`].
+    origin: Vec<u8>,
     /// Subject of the current run, if its result has queue groups.
     run_subject: Vec<u8>,
-    touched: Vec<Touched>,
+    pub(super) touched: Vec<Touched>,
     by_endpoint: HashMap<u64, u32>,
     /// Empty note lists for reuse, and their total capacity in notes.
     spare: Vec<Vec<Note>>,
@@ -120,7 +134,7 @@ pub struct Batch {
     pub(super) in_msgs: u64,
     in_bytes: u64,
     /// Messages and work that services left during this delivery.
-    posts: Posts,
+    pub(super) posts: Posts,
     /// The service that left them.
     poster: Option<Arc<Endpoint>>,
 }
@@ -134,6 +148,8 @@ pub struct Publisher<'a> {
     pub endpoint: &'a Arc<Endpoint>,
     /// Account and permissions.
     pub scope: Scope<'a>,
+    /// The cluster of leaf nodes that the messages come from; empty for most. They do not go back.
+    pub origin: &'a [u8],
     /// The time that the whole batch uses.
     pub now: Mono,
 }
@@ -151,6 +167,7 @@ impl Batch {
             run: None,
             marks: 0,
             to_len: 0,
+            origin: Vec::new(),
             run_subject: Vec::new(),
             touched: Vec::new(),
             by_endpoint: HashMap::new(),
@@ -190,12 +207,82 @@ impl Batch {
         }
         self.in_msgs += 1;
         self.in_bytes += publication.payload.len() as u64;
-        let mut result = self.cache.lookup(&by.scope, publication.subject);
-        if result.draw {
-            result = self.draw(by, publication);
-        }
+        let result = self.look_up(by, publication.subject);
         let allowed = result.verdict == Verdict::Allowed || reply_allowed(by, publication, &result);
+        if allowed
+            && by.scope.account.return_paths.may_answer()
+            && let Some(back) = answer_targets(by, by.endpoint.id, publication.subject)
+        {
+            return Ok(back);
+        }
         if allowed { Ok(result) } else { Err(result) }
+    }
+
+    /// Adds a message that another server sent on. `key` is the subject that it was sent to, followed
+    /// by the queue groups that this server picks a member for. A message of a consumer has an `own`
+    /// subject, which subscribers see. `marks` are those of its notes.
+    pub(super) fn forward(
+        &mut self,
+        by: &Publisher<'_>,
+        key: &[u8],
+        publication: &Publication<'_>,
+        own: bool,
+        marks: u32,
+    ) {
+        if !self.changes.is_empty() {
+            self.apply_changes(by);
+        }
+        self.in_msgs += 1;
+        self.in_bytes += publication.payload.len() as u64;
+        if !text::same(&self.origin, by.origin) {
+            self.end_run();
+            by.origin.clone_into(&mut self.origin);
+        }
+        let result = self.look_up(by, key);
+        // All messages of a run must have one subject and the same marks.
+        let alone = own || marks != 0;
+        if alone {
+            self.end_run();
+        }
+        self.marks = marks;
+        if own {
+            // Further servers and services need the deliver subject. They find it in front of the
+            // message, which is rebuilt in `side`.
+            let to = &key[..memchr::memchr(b' ', key).unwrap_or(key.len())];
+            self.side.extend_from_slice(to);
+            (self.marks, self.to_len) = (marks | OWN_SUBJECT, to.len() as u32);
+        }
+        self.deliver(by, publication, result);
+        if alone {
+            self.end_run();
+        }
+        (self.marks, self.to_len) = (0, 0);
+    }
+
+    /// Who gets a message. A mapping with several destinations picks one for each.
+    #[inline]
+    fn look_up(&mut self, by: &Publisher<'_>, key: &[u8]) -> Rc<Matched> {
+        let result = self.cache.lookup(&by.scope, key);
+        if result.draw { Rc::new(drawn(&by.scope, key, &mut self.rng)) } else { result }
+    }
+
+    /// Delivers a traced message that another server sent on, alone; see [`Batch::forward`]. It must not
+    /// stand in the input.
+    pub(super) fn forward_traced(
+        &mut self,
+        by: &Publisher<'_>,
+        key: &[u8],
+        publication: &Publication<'_>,
+        marks: u32,
+        trace: &Arc<Trace>,
+    ) {
+        self.in_msgs += 1;
+        self.in_bytes += publication.payload.len() as u64;
+        by.origin.clone_into(&mut self.origin);
+        let result = self.look_up(by, key);
+        self.marks = marks;
+        self.trace(by, publication, result, &[], trace);
+        self.marks = 0;
     }
 
     /// Adds an admitted message.
@@ -265,18 +352,6 @@ impl Batch {
         }
     }
 
-    /// A mapping with several destinations picks one for each message.
-    #[cold]
-    fn draw(&mut self, by: &Publisher<'_>, publication: &Publication<'_>) -> Rc<Matched> {
-        let mappings = by.scope.account.mappings();
-        let mapped = mappings.and_then(|m| m.select(publication.subject, &mut self.rng));
-        let mut matched = Matched::default();
-        let target = mapped.as_deref().unwrap_or(publication.subject);
-        fill_for(&by.scope, target, &mut matched);
-        matched.deliver_as = mapped.as_deref().map(Into::into);
-        Rc::new(matched)
-    }
-
     #[inline]
     fn add(&mut self, by: &Publisher<'_>, publication: &Publication<'_>, result: Rc<Matched>) {
         let index = self.messages.len() as u32;
@@ -300,7 +375,7 @@ impl Batch {
         self.messages.push(message);
     }
 
-    fn message(&mut self, publication: &Publication<'_>) -> Message {
+    pub(super) fn message(&mut self, publication: &Publication<'_>) -> Message {
         let headers = if publication.header_size.is_empty() { 0 } else { HAS_HEADERS };
         let (subject, size) = (publication.subject, publication.payload.len());
         let rest = |p: &Publication<'_>| {
@@ -370,9 +445,12 @@ impl Batch {
         let published = std::mem::take(&mut self.run_subject);
         for first in run.first..run.first + count {
             for group in &result.groups {
-                let start = self.rng.below(u64::from(group.len)) as u32;
-                for i in 0..group.len {
-                    let member = group.start + (start + i) % group.len;
+                let first_asked = group.draw(&result.members, &mut self.rng);
+                for asked in 0..group.len {
+                    if group.stops_at(asked, &result.members) {
+                        break;
+                    }
+                    let member = group.member(first_asked, asked);
                     let target = &result.members[member as usize];
                     let Some(at) = self.place(target) else { continue };
                     let touched = &mut self.touched[at as usize];
@@ -381,8 +459,10 @@ impl Batch {
                     let subject = result.delivers_as(target).unwrap_or(&published);
                     // Count the delivery now, so that a member whose maximum other publishers used
                     // up is skipped.
-                    let gets_it =
-                        deliverable(run.publisher, endpoint, sub, subject) && sub.deliver(1) == 1;
+                    let is_back = !self.origin.is_empty() && sub.origin() == self.origin;
+                    let gets_it = !is_back
+                        && deliverable(run.publisher, endpoint, sub, subject)
+                        && sub.deliver(1) == 1;
                     if !gets_it {
                         continue;
                     }
@@ -427,10 +507,21 @@ impl Batch {
     /// and runs the work that they left.
     pub fn flush(&mut self, by: &Publisher<'_>, input: &[u8]) -> u64 {
         let sent = self.flush_messages(by, input);
+        self.deliver_answers(by);
+        sent
+    }
+
+    /// Delivers what services published in answer, and runs the work that they left.
+    #[inline]
+    pub(super) fn deliver_answers(&mut self, by: &Publisher<'_>) {
         if let Some(poster) = self.poster.take() {
             self.deliver_posts(by.hub, &poster, by.now);
         }
-        sent
+    }
+
+    /// Subscriptions reached their maximum by messages that they will not get.
+    pub(super) fn forget_ended(&mut self) {
+        self.ended.clear();
     }
 
     /// Delivers the messages that services posted and runs the work that they left, until neither
@@ -460,21 +551,26 @@ impl Batch {
 
     fn deliver_items(&mut self, hub: &Arc<Hub>, poster: &Arc<Endpoint>, now: Mono, posts: &Posts) {
         let together = |one: &Item, next: &Item| {
-            Arc::ptr_eq(&one.account, &next.account) && one.relayed == next.relayed
+            Arc::ptr_eq(&one.account, &next.account)
+                && one.relayed == next.relayed
+                && one.from == next.from
+                && one.trace.is_none()
+                && next.trace.is_none()
         };
         for items in posts.items.chunk_by(together) {
             let scope = Scope {
                 seed: hub.seed,
                 account: &items[0].account,
                 permissions: None,
+                from: items[0].from,
                 uncached: hub.no_match_cache.load(Ordering::Relaxed),
                 relayed: items[0].relayed.as_deref().unwrap_or_default(),
             };
-            let by = Publisher { hub, endpoint: poster, scope, now };
+            let by = Publisher { hub, endpoint: poster, scope, origin: &[], now };
             let mut last: &[u8] = &[];
             for item in items {
                 let parts = item.parts(&posts.buffer);
-                let mut result = self.cache.lookup(&by.scope, parts.to);
+                let mut result = self.look_up(&by, parts.to);
                 let publication = Publication {
                     subject: parts.subject,
                     reply: parts.reply,
@@ -484,18 +580,26 @@ impl Batch {
                     at: parts.at,
                     canonical: true,
                 };
-                if result.draw {
-                    result = self.draw(&by, &Publication { subject: parts.to, ..publication });
+                if items[0].account.return_paths.may_answer()
+                    && let Some(back) = answer_targets(&by, SERVICES, parts.to)
+                {
+                    result = back;
                 }
-                // All messages of a run must have one subject.
-                if parts.subject != last {
-                    self.end_run();
-                    last = parts.subject;
+                if let Some(trace) = &item.trace {
+                    self.trace(&by, &publication, result, &posts.buffer, trace);
+                    continue;
                 }
-                (self.marks, self.to_len) = match parts.subject == parts.to {
+                let marks = match parts.subject == parts.to {
                     true => (0, 0),
                     false => (OWN_SUBJECT, parts.to.len() as u32),
                 };
+                // The messages of a run have the same marks, and one subject unless they are a family.
+                if marks != (self.marks, self.to_len)
+                    || result.free_tail == 0 && parts.subject != last
+                {
+                    self.end_run();
+                }
+                ((self.marks, self.to_len), last) = (marks, parts.subject);
                 self.deliver(&by, &publication, result);
             }
             self.flush_messages(&by, &posts.buffer);
@@ -503,7 +607,7 @@ impl Batch {
         }
     }
 
-    fn flush_messages(&mut self, by: &Publisher<'_>, input: &[u8]) -> u64 {
+    pub(super) fn flush_messages(&mut self, by: &Publisher<'_>, input: &[u8]) -> u64 {
         self.end_run();
         if !self.changes.is_empty() {
             self.apply_changes(by);
@@ -536,6 +640,12 @@ impl Batch {
                     out_msgs += msgs;
                     out_bytes += bytes;
                 }
+                if let Some(of_kind) = by.scope.account.stats.of(target.endpoint.kind) {
+                    for traffic in [&by.hub.stats.of_servers, of_kind] {
+                        count(&traffic.out_msgs, msgs);
+                        count(&traffic.out_bytes, bytes);
+                    }
+                }
             }
             target.notes.clear();
         }
@@ -549,6 +659,12 @@ impl Batch {
         let (in_msgs, in_bytes) =
             (std::mem::take(&mut self.in_msgs), std::mem::take(&mut self.in_bytes));
         let (server, account) = (&by.hub.stats, &by.scope.account.stats);
+        if let Some(of_kind) = account.of(by.endpoint.kind) {
+            for traffic in [&server.of_servers, of_kind] {
+                count(&traffic.in_msgs, in_msgs);
+                count(&traffic.in_bytes, in_bytes);
+            }
+        }
         count(&by.endpoint.stats.in_msgs, in_msgs);
         count(&by.endpoint.stats.in_bytes, in_bytes);
         count(&server.in_msgs, in_msgs);
@@ -577,6 +693,7 @@ impl Batch {
         }
         self.touched = touched;
         self.deliveries = 0;
+        self.origin.clear();
         self.by_endpoint.clear();
         for result in self.results.drain(..) {
             if Rc::strong_count(&result) == 1 {
@@ -621,9 +738,14 @@ impl Batch {
             let bytes =
                 taken.iter().map(|one| one.headers.len() + one.payload.len()).sum::<usize>();
             let lost = std::mem::take(&mut self.posts.lost);
-            return (taken.len() as u64 - lost, bytes as u64, Sent::Ok);
+            let sent = target.endpoint.out.backlog();
+            return (taken.len() as u64 - lost, bytes as u64, sent);
         }
         self.out.clear();
+        if target.endpoint.kind.is_server() {
+            delivery.send_to_server(&mut self.out, &target.notes, &self.control);
+            return Self::written(&self.out, &delivery, &source);
+        }
         let skips_messages = target.endpoint.skips_messages();
         for note in &target.notes {
             if note.result == CONTROL {
@@ -633,13 +755,17 @@ impl Batch {
                 delivery.run(&mut self.out, note);
             }
         }
-        let (msgs, bytes) = (delivery.msgs, delivery.bytes);
-        if self.out.len == 0 {
-            return (msgs, bytes, Sent::Ok);
-        }
-        let parts = self.out.parts(&source);
-        let sent = target.endpoint.out.send(&target.endpoint, &parts, self.out.len);
-        (msgs, bytes, sent)
+        Self::written(&self.out, &delivery, &source)
+    }
+
+    /// Writes the formatted output of one target; returns what [`Batch::write_to`] does.
+    fn written(out: &Output, delivery: &Delivery<'_>, source: &Source<'_>) -> (u64, u64, Sent) {
+        let endpoint = delivery.endpoint;
+        let sent = match out.len {
+            0 => Sent::Ok,
+            len => endpoint.out.send(endpoint, &out.parts(source), len),
+        };
+        (delivery.msgs, delivery.bytes, sent)
     }
 }
 

@@ -6,10 +6,13 @@
 //! repeat. Stale entries keep dead subscriptions alive, so finding one triggers a sweep.
 
 use super::account::{Account, Mapped};
+use super::family::Family;
 use super::hash::Seed;
+use super::kind::Kind;
 use super::links::{ExportId, Importer};
 use super::matched::{Builder, Matched, Verdict};
 use crate::auth::permissions::Checker;
+use crate::base::Rng;
 use crate::base::limits::{CACHED_SUBSCRIPTIONS, MATCH_CACHE_SLOTS};
 use crate::wire::subject;
 use std::rc::Rc;
@@ -24,6 +27,8 @@ pub struct Scope<'a> {
     pub account: &'a Arc<Account>,
     /// The publisher's permissions.
     pub permissions: Option<&'a Checker>,
+    /// What sent the messages to this server.
+    pub from: Kind,
     /// Whether to leave the results out of the cache.
     pub uncached: bool,
     /// The exports of services that the messages passed. Accounts that import streams do not get
@@ -33,18 +38,22 @@ pub struct Scope<'a> {
 
 /// Stands for the permissions of relayed messages, whose results are others.
 const RELAYED: u64 = u64::MAX;
+/// Where the kind of the sender stands in the id of permissions, since it changes the results, too.
+const KIND: u32 = 56;
 
 impl Scope<'_> {
-    fn permissions_id(&self) -> u64 {
+    pub(super) fn permissions_id(&self) -> u64 {
         match self.relayed.is_empty() {
-            true => self.permissions.map_or(0, Checker::id),
-            false => RELAYED,
+            true => self.permissions.map_or(0, Checker::id) | (self.from as u64) << KIND,
+            false => RELAYED - self.from as u64,
         }
     }
 }
 
 /// Most slots that a sweep looks at, and about how many subscriptions it frees.
 const SWEEP: usize = 256;
+/// Results that hold more subscriptions than this are not kept outside the slots.
+const ROOM_MAX: usize = 64;
 
 /// Match results of one worker thread for one server.
 #[derive(Debug)]
@@ -59,6 +68,7 @@ pub(super) struct Cache {
     hand: usize,
     /// Unused results, to be filled again without allocating.
     pool: Vec<Rc<Matched>>,
+    family: Family,
     pub lookups: u64,
     pub hits: u64,
 }
@@ -94,12 +104,14 @@ impl Cache {
             held: 0,
             hand: 0,
             pool: Vec::new(),
+            family: Family::default(),
             lookups: 0,
             hits: 0,
         }
     }
 
-    /// The match result for messages published to `subject`.
+    /// The match result for messages published to `subject`. Another server adds queue groups, see
+    /// [`split_key`].
     #[inline]
     pub(super) fn lookup(&mut self, scope: &Scope<'_>, subject: &[u8]) -> Rc<Matched> {
         let hash = scope.seed.hash(subject);
@@ -119,6 +131,13 @@ impl Cache {
 
     #[cold]
     fn miss(&mut self, scope: &Scope<'_>, hash: u64, subject: &[u8]) -> Rc<Matched> {
+        let repeats = self.admit(hash);
+        if !repeats
+            && let Some(result) = self.family.get(scope, subject)
+            && verdict(scope, subject) == result.verdict
+        {
+            return result.clone();
+        }
         // Read the generation before matching: a change in between then makes the entry stale, not
         // wrong.
         let generation = scope.account.sublist.generation();
@@ -128,15 +147,15 @@ impl Cache {
             self.sweep(scope);
         }
         let mut result = self.pool.pop().unwrap_or_default();
-        match Rc::get_mut(&mut result) {
-            Some(matched) => fill(scope, subject, matched),
-            None => {
-                let mut matched = Matched::default();
-                fill(scope, subject, &mut matched);
-                result = Rc::new(matched);
-            }
+        let matched = Rc::get_mut(&mut result).expect("the pool has unused results only");
+        fill(scope, subject, matched);
+        if repeats || scope.uncached || matched.memory() > ROOM_MAX {
+            matched.free_tail = 0;
         }
-        if self.admit(hash) && !scope.uncached {
+        if result.free_tail > 0 {
+            let before = self.family.replace(scope, generation, subject, result.clone());
+            self.recycle(before);
+        } else if repeats && !scope.uncached {
             self.make_room(at, result.memory());
             let slot = Slot {
                 hash,
@@ -201,8 +220,6 @@ impl Cache {
     pub(super) fn recycle(&mut self, result: Option<Rc<Matched>>) {
         /// Most unused results to keep; more than a batch needs.
         const POOL_MAX: usize = 1024;
-        /// Results that hold more subscriptions than this are freed, not reused.
-        const ROOM_MAX: usize = 64;
         let Some(mut result) = result else { return };
         if let Some(matched) = Rc::get_mut(&mut result)
             && self.pool.len() < POOL_MAX
@@ -219,51 +236,88 @@ impl Cache {
     }
 }
 
-fn fill(scope: &Scope<'_>, published: &[u8], matched: &mut Matched) {
-    let mut target = published;
-    let mapped;
-    if let Some(mappings) = scope.account.mappings() {
-        match mappings.classify(published) {
-            Mapped::Unchanged => {}
-            Mapped::Random => {
-                matched.draw = true;
-                return;
-            }
-            Mapped::Fixed(to) => {
-                mapped = to;
-                target = &mapped;
-                matched.deliver_as = Some(target.into());
-            }
-        }
+fn fill(scope: &Scope<'_>, key: &[u8], matched: &mut Matched) {
+    let (subject, queues) = split_key(scope, key);
+    // Other servers of the same cluster, and of other clusters, have applied the mappings.
+    let maps = !matches!(scope.from, Kind::Route | Kind::Gateway);
+    match scope.account.mappings().filter(|_| maps).map(|mappings| mappings.classify(subject)) {
+        None | Some(Mapped::Unchanged) => fill_for(scope, subject, queues, matched),
+        Some(Mapped::Random) => matched.draw = true,
+        Some(Mapped::Fixed(to)) => fill_mapped(scope, &to, queues, matched),
     }
-    fill_for(scope, target, matched);
 }
 
-/// Fills in the verdict and the targets of `subject`, without applying mappings.
-pub(super) fn fill_for(scope: &Scope<'_>, subject: &[u8], matched: &mut Matched) {
+/// The targets of one message whose destination a mapping picks; `key` is as for [`Cache::lookup`].
+pub(super) fn drawn(scope: &Scope<'_>, key: &[u8], rng: &mut Rng) -> Matched {
+    let ((subject, queues), mut matched) = (split_key(scope, key), Matched::default());
+    match scope.account.mappings().and_then(|mappings| mappings.select(subject, rng)) {
+        None => fill_for(scope, subject, queues, &mut matched),
+        Some(to) => fill_mapped(scope, &to, queues, &mut matched),
+    }
+    matched
+}
+
+/// Fills in the targets of what a mapping made of a subject. Another server that picked no queue
+/// groups did so for the subject before.
+fn fill_mapped(scope: &Scope<'_>, to: &[u8], queues: Option<&[u8]>, matched: &mut Matched) {
+    matched.deliver_as = Some(to.into());
+    fill_for(scope, to, queues.filter(|queues| !queues.is_empty()), matched);
+}
+
+/// Fills in the verdict and the targets of a subject, without applying mappings.
+pub(super) fn fill_for(
+    scope: &Scope<'_>,
+    subject: &[u8],
+    queues: Option<&[u8]>,
+    matched: &mut Matched,
+) {
     matched.valid = subject::is_valid_literal_subject(subject);
     matched.verdict = verdict(scope, subject);
     if matched.verdict == Verdict::Reserved {
         return;
     }
-    let mut builder = Builder::new(matched);
-    scope.account.sublist.collect(subject, &mut builder);
+    let mut builder = Builder::new(matched, scope, subject, queues);
+    let mut free_tail = scope.account.sublist.collect_family(subject, &mut builder);
     if let Some(importers) = scope.account.links.importers().filter(|_| scope.relayed.is_empty()) {
+        free_tail = 0;
         for Importer { account, subjects } in importers.iter() {
             if let (Some(as_subject), Some(importer)) = (subjects.seen(subject), account.upgrade())
             {
-                builder.import(account, &as_subject);
+                builder.import(account, &as_subject, subjects);
                 importer.sublist.collect(&as_subject, &mut builder);
             }
         }
     }
+    let guessed = builder.guessed;
     builder.finish();
+    // The first token tells answers to other clusters apart, and queue members are picked by subject.
+    let is_plain =
+        matched.valid && matched.groups.is_empty() && queues.is_none_or(<[u8]>::is_empty);
+    if (1..subject.len()).contains(&free_tail)
+        && is_plain
+        && !guessed
+        && scope.account.mappings().is_none()
+    {
+        matched.free_tail = free_tail;
+    }
+}
+
+/// The subject, and what follows it: the queue groups that another server has this one pick a member
+/// for.
+fn split_key<'a>(scope: &Scope<'_>, key: &'a [u8]) -> (&'a [u8], Option<&'a [u8]>) {
+    match memchr::memchr(b' ', key) {
+        _ if scope.from.is_here() || !scope.relayed.is_empty() => (key, None),
+        Some(at) => (&key[..at], Some(&key[at + 1..])),
+        None => (key, Some(b"")),
+    }
 }
 
 fn verdict(scope: &Scope<'_>, subject: &[u8]) -> Verdict {
-    if subject::is_gateway_reply(subject)
-        || subject.starts_with(b"$NRG.") && !scope.account.is_system
-    {
+    let reserved = subject::is_gateway_reply(subject)
+        || subject.starts_with(b"$NRG.")
+            && !scope.account.is_system
+            && scope.from != Kind::Internal;
+    if reserved && !scope.from.is_server() {
         return Verdict::Reserved;
     }
     match scope.permissions {
@@ -281,7 +335,7 @@ mod tests {
     /// An empty cache, and an account with this many subscriptions that match everything.
     fn crowded(subscriptions: usize) -> (Cache, Accounts, Seed) {
         let seed = Seed(7);
-        let accounts = Accounts::new(seed, None);
+        let accounts = Accounts::new(seed, None, Default::default());
         for sid in 0..subscriptions {
             let sid = sid.to_string();
             let sub = Subscription::new(Weak::new(), b">", b"", sid.as_bytes());
@@ -295,7 +349,14 @@ mod tests {
         const EACH: usize = 1000;
         let (mut cache, accounts, seed) = crowded(EACH);
         let account = accounts.global();
-        let scope = Scope { seed, account, permissions: None, uncached: false, relayed: &[] };
+        let scope = Scope {
+            seed,
+            account,
+            permissions: None,
+            from: Kind::Client,
+            uncached: false,
+            relayed: &[],
+        };
         for round in 0..3 {
             for n in 0..2000 {
                 let subject = format!("a.{n}");
@@ -307,16 +368,63 @@ mod tests {
             }
         }
         assert!(cache.held > CACHED_SUBSCRIPTIONS - EACH);
-        // The latest result is still in the cache.
+        // The full cache still takes a subject that repeats.
+        for _ in 0..2 {
+            cache.lookup(&scope, b"a.1999");
+        }
         let before = cache.hits;
         cache.lookup(&scope, b"a.1999");
         assert_eq!(cache.hits, before + 1);
     }
+
+    #[test]
+    fn a_family_has_the_results_of_its_members() {
+        let mut shared = 0;
+        for round in 0..200 {
+            let (mut cache, accounts, seed) = crowded(0);
+            let (account, mut rng) = (accounts.global(), Rng::from_seed(round));
+            let (permissions, from) = (None, Kind::Client);
+            let scope = Scope { seed, account, permissions, from, uncached: false, relayed: &[] };
+            let mut draw = |tokens: &[&str]| {
+                let count = 1 + rng.below(4);
+                let drawn = (0..count).map(|_| tokens[rng.below(tokens.len() as u64) as usize]);
+                format!("a.{}", drawn.collect::<Vec<_>>().join("."))
+            };
+            let told = |result: &Matched| {
+                let subs = result.targets.iter().flat_map(|target| &target.subs);
+                (result.valid, subs.map(|sub| sub.subject().to_vec()).collect::<Vec<_>>())
+            };
+            let mut last = Rc::default();
+            for turn in 0..200 {
+                if turn % 25 == 0 {
+                    let pattern = draw(&["a", "b", "*", "*", ">"]);
+                    let sub = Subscription::new(Weak::new(), pattern.as_bytes(), b"", b"1");
+                    let _ = account.sublist.insert(Arc::new(sub)); // Some are invalid.
+                }
+                let subject = draw(&["a", "a", "b", "b", "c", "dd", "*", ""]);
+                let mut fresh = Matched::default();
+                fill(&scope, subject.as_bytes(), &mut fresh);
+                let result = cache.lookup(&scope, subject.as_bytes());
+                assert_eq!(told(&result), told(&fresh), "round {round}: {subject}");
+                shared += usize::from(result.free_tail > 0 && Rc::ptr_eq(&result, &last));
+                last = result;
+            }
+        }
+        assert!(shared > 100, "{shared}");
+    }
+
     #[test]
     fn what_is_gone_is_not_kept_for_long() {
         let (mut cache, accounts, seed) = crowded(0);
         let account = accounts.global();
-        let scope = Scope { seed, account, permissions: None, uncached: false, relayed: &[] };
+        let scope = Scope {
+            seed,
+            account,
+            permissions: None,
+            from: Kind::Client,
+            uncached: false,
+            relayed: &[],
+        };
         let mut gone = Vec::new();
         for n in 0..5 * MATCH_CACHE_SLOTS {
             let subject = format!("a.{n}");

@@ -3,9 +3,15 @@
 use super::batch::{Ended, Publisher};
 use super::endpoint::{Endpoint, flag};
 use super::format::{Message, Output, Source, split};
+use super::links::remote_latency;
 use super::matched::{Matched, Target};
+use super::return_path::{ReturnPath, SERVICES};
+use super::routed::Address;
 use super::service::Arrival;
 use super::sub::Subscription;
+use crate::wire::parser::parse_size;
+use crate::wire::subject::is_gateway_reply;
+use smallvec::SmallVec;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -25,14 +31,25 @@ pub(super) struct Note {
 
 pub(super) const CONTROL: u32 = u32::MAX;
 pub(super) const MEMBER: u32 = 1 << 31;
-/// Marks notes of messages that a consumer delivers: who imports them sees their own subject, not the
-/// one that they are sent to.
+/// Marks notes of a consumer's deliveries: importers see the stored subject, not the deliver
+/// subject.
 pub(super) const OWN_SUBJECT: u32 = 1 << 30;
+/// Marks notes of requests from other clusters, whose reply subjects have a prefix
+/// ([`super::return_path`]).
+pub(super) const ASKED_AFAR: u32 = 1 << 29;
 
 impl Note {
     /// Index of the target in `targets` or `members`.
     fn index(&self) -> usize {
-        (self.target & !(MEMBER | OWN_SUBJECT)) as usize
+        (self.target & !(MEMBER | OWN_SUBJECT | ASKED_AFAR)) as usize
+    }
+
+    /// The target, and whether it is a member of a queue group.
+    pub(super) fn target_of<'a>(&self, result: &'a Matched) -> (&'a Target, bool) {
+        match self.target & MEMBER {
+            0 => (&result.targets[self.index()], false),
+            _ => (&result.members[self.index()], true),
+        }
     }
 
     /// The subject that the target sees instead of the published one.
@@ -63,6 +80,12 @@ impl<'a> Delivery<'a> {
     /// Formats the target's messages of one run.
     pub(super) fn run(&mut self, out: &mut Output, note: &Note) {
         let result = &self.results[note.result as usize];
+        if note.target & ASKED_AFAR != 0 {
+            return self.asked_afar(out, note, result);
+        }
+        if self.by.scope.account.return_paths.may_answer() {
+            self.forget_paths(note, self.endpoint.id);
+        }
         if note.target & MEMBER != 0 {
             return self.member(out, note, result);
         }
@@ -78,7 +101,9 @@ impl<'a> Delivery<'a> {
                 if let [first, others @ ..] = &messages[..allowed] {
                     let from = out.bytes.len();
                     self.one(out, first, deliver_as, sub);
-                    if !others.is_empty() {
+                    if result.free_tail > 0 {
+                        others.iter().for_each(|message| self.one(out, message, deliver_as, sub));
+                    } else if !others.is_empty() {
                         self.others(out, from, first, others, deliver_as, sub);
                     }
                 }
@@ -98,33 +123,95 @@ impl<'a> Delivery<'a> {
         }
     }
 
+    /// Formats the messages for another server: each goes there once, and names the queue groups for
+    /// which that server was picked.
+    pub(super) fn send_to_server(&mut self, out: &mut Output, notes: &[Note], control: &[u8]) {
+        let mut notes = notes;
+        while let [note, rest @ ..] = notes {
+            notes = rest;
+            if note.result == CONTROL {
+                out.raw(&control[note.first as usize..][..note.count as usize]);
+                continue;
+            }
+            // No message returns to its server or its cluster of leaf nodes, except for a queue group.
+            let origin = self.endpoint.origin();
+            if self.endpoint.id == self.by.endpoint.id && note.target & MEMBER == 0
+                || !origin.is_empty() && origin == self.by.origin
+            {
+                continue;
+            }
+            let result = &self.results[note.result as usize];
+            let picked = |note: &Note| result.members[note.index()].subs[0].clone();
+            let mut queues = SmallVec::<[Arc<Subscription>; 4]>::new();
+            if note.target & MEMBER != 0 {
+                queues.push(picked(note));
+            }
+            // All notes of a message with queue groups follow each other.
+            while let [next, rest @ ..] = notes
+                && next.result == note.result
+                && next.first == note.first
+            {
+                queues.push(picked(next));
+                notes = rest;
+            }
+            let (target, _) = note.target_of(result);
+            let deliver_as = note.delivers_as(result, target);
+            for message in &self.messages[note.first as usize..][..note.count as usize] {
+                // A message of a consumer is sent to another subject than its own.
+                let to = match self.sent_to[note.result as usize] {
+                    0 => deliver_as,
+                    _ if deliver_as.is_some_and(is_gateway_reply) => deliver_as,
+                    _ if target.import.is_some() => result.delivers_as(target),
+                    len => Some(self.source.before(message, len as usize)),
+                };
+                let subject = to.unwrap_or_else(|| self.source.subject(message));
+                if self.flags & flag::DENY_FILTER != 0
+                    && !self.endpoint.may_forward(subject, &queues)
+                {
+                    continue;
+                }
+                if remote_latency::is_measured(subject) {
+                    remote_latency::time_answer(self.by, subject);
+                }
+                let own = self.sent_to[note.result as usize] != 0;
+                let path = self.return_path(message);
+                let address = Address { to, own, queues: &queues, origin: self.by.origin, path };
+                let account = self.by.scope.account.name.as_bytes();
+                out.send_to_server(&self.source, message, self.endpoint, account, &address);
+                if self.flags & flag::TRACK_REPLIES != 0 {
+                    self.after(message, &[]);
+                }
+                self.msgs += 1;
+                self.bytes += u64::from(message.size);
+            }
+        }
+    }
+
     /// The messages for a service, one for each matching subscription.
     pub(super) fn arrivals(&self, notes: &[Note]) -> Vec<Arrival<'a>> {
         let mut arrivals = Vec::with_capacity(notes.iter().map(|note| note.count as usize).sum());
         for note in notes.iter().filter(|note| note.result != CONTROL) {
             let result = &self.results[note.result as usize];
-            let target = match note.target & MEMBER {
-                0 => &result.targets[note.index()],
-                _ => &result.members[note.index()],
-            };
+            let (target, _) = note.target_of(result);
             let deliver_as = note.delivers_as(result, target);
+            if note.target & ASKED_AFAR == 0 && self.by.scope.account.return_paths.may_answer() {
+                self.forget_paths(note, SERVICES);
+            }
             for message in &self.messages[note.first as usize..][..note.count as usize] {
                 let subject = deliver_as.unwrap_or_else(|| self.source.subject(message));
                 let to = match self.sent_to[note.result as usize] {
                     0 => subject,
                     len => self.source.before(message, len as usize),
                 };
-                let (args, payload) = self.source.args_and_payload(message);
-                let payload = &payload[..message.size as usize];
-                let args = split(args);
-                let headers = match message.has_headers() {
-                    true => super::format::header_len(&args).min(payload.len()),
-                    false => 0,
-                };
-                let reply = match args.len() - usize::from(message.has_headers()) {
-                    0 | 1 => &[][..],
-                    _ => args[0],
-                };
+                let payload = &self.source.args_and_payload(message).1[..message.size as usize];
+                let (mut reply, header_size) = self.source.reply_and_header_size(message);
+                let headers = parse_size(header_size).unwrap_or(0).min(payload.len());
+                if note.target & ASKED_AFAR != 0
+                    && let Some((path, rest)) = ReturnPath::split(reply)
+                {
+                    reply = rest;
+                    self.note_path(target, SERVICES, reply, path);
+                }
                 let (headers, payload) = payload.split_at(headers);
                 for sub in target.subs.iter().filter(|sub| !sub.is_closed()) {
                     arrivals.push(Arrival { sub, to, subject, reply, headers, payload });
@@ -132,6 +219,62 @@ impl<'a> Delivery<'a> {
             }
         }
         arrivals
+    }
+
+    /// The prefix that the reply subject of a request needs in another cluster, if any.
+    fn return_path(&self, message: &Message) -> Option<&'a ReturnPath> {
+        let paths = &self.by.scope.account.return_paths;
+        if !self.endpoint.kind.is_afar() || !paths.any_fresh() {
+            return None;
+        }
+        let reply = self.source.reply(message);
+        let needed = ReturnPath::split(reply).is_none() && paths.is_fresh(reply, self.by.now);
+        self.by.hub.return_path.get().filter(|_| needed)
+    }
+
+    /// Forgets the paths of earlier requests that had the same reply subjects as these.
+    #[cold]
+    fn forget_paths(&self, note: &Note, who: u64) {
+        for message in &self.messages[note.first as usize..][..note.count as usize] {
+            let reply = self.source.reply(message);
+            if !reply.is_empty() {
+                self.by.scope.account.return_paths.answered_here(who, reply);
+            }
+        }
+    }
+
+    /// Remembers how `who` can answer a request from another cluster.
+    fn note_path(&self, target: &Target, who: u64, reply: &[u8], path: ReturnPath) {
+        let importer = target.import.as_ref().and_then(|import| import.account.upgrade());
+        let account = importer.as_ref().unwrap_or(self.by.scope.account);
+        account.return_paths.asked(who, reply, path, self.by.now);
+    }
+
+    /// Formats a request from another cluster. Clients do not see the prefix of its reply subject.
+    #[cold]
+    fn asked_afar(&mut self, out: &mut Output, note: &Note, result: &Matched) {
+        let picked = note.target & MEMBER != 0;
+        let targets = if picked { &result.members } else { &result.targets };
+        let target = &targets[note.index()];
+        let deliver_as = note.delivers_as(result, target);
+        for message in &self.messages[note.first as usize..][..note.count as usize] {
+            if let Some((path, reply)) = ReturnPath::split(self.source.reply(message)) {
+                self.note_path(target, self.endpoint.id, reply, path);
+            }
+            for sub in &target.subs {
+                let gets_it = picked
+                    || self.careful(message, deliver_as, sub) && self.admit(sub, target, 1) == 1;
+                if !gets_it {
+                    continue;
+                }
+                let from = out.bytes.len();
+                self.msgs += 1;
+                self.bytes += u64::from(message.size);
+                let headers = message.has_headers() && self.flags & flag::HEADERS != 0;
+                out.rewritten(&self.source, message, deliver_as, sub, headers);
+                self.after(message, &out.bytes[from..]);
+            }
+        }
     }
 
     /// Formats the message that a member of a queue group was picked for.
@@ -172,7 +315,7 @@ impl<'a> Delivery<'a> {
         self.msgs += 1;
         self.bytes += u64::from(message.size);
         if message.has_headers() && self.flags & flag::HEADERS == 0 {
-            out.message_without_headers(&self.source, message, deliver_as, sub);
+            out.rewritten(&self.source, message, deliver_as, sub, false);
         } else {
             out.message(&self.source, message, deliver_as, sub);
         }
@@ -213,10 +356,10 @@ impl<'a> Delivery<'a> {
     /// Does what reply tracking and protocol tracing need after a delivery.
     fn after(&self, message: &Message, written: &[u8]) {
         if self.flags & flag::TRACK_REPLIES != 0 {
-            let args = split(self.source.args_and_payload(message).0);
-            let sizes = if message.has_headers() { 2 } else { 1 };
-            if args.len() > sizes {
-                self.endpoint.track_reply(args[0], self.by.now);
+            let reply = self.source.reply(message);
+            let reply = ReturnPath::split(reply).map_or(reply, |(_, reply)| reply);
+            if !reply.is_empty() {
+                self.endpoint.track_reply(reply, self.by.now);
             }
         }
         if self.flags & flag::TRACE != 0
@@ -225,9 +368,7 @@ impl<'a> Delivery<'a> {
             let line = written.split(|b| *b == b'\r').next().unwrap_or_default();
             let (args, payload) = self.source.args_and_payload(message);
             let header_len = match &split(args)[..] {
-                [.., header, _] if message.has_headers() => {
-                    crate::wire::parser::parse_size(header).unwrap_or(0)
-                }
+                [.., header, _] if message.has_headers() => parse_size(header).unwrap_or(0),
                 _ => 0,
             };
             let stripped = self.flags & flag::HEADERS == 0;

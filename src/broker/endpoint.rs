@@ -3,6 +3,7 @@
 use super::account::Account;
 use super::hash::{Place, Seed, Table};
 use super::hub::Hub;
+use super::kind::Kind;
 use super::outbound::Outbound;
 use super::service::Service;
 use super::sub::Subscription;
@@ -11,6 +12,7 @@ use crate::auth::responses::ReplyTracker;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Mono, net::Stream};
 use crate::model::ClientInfo;
+use crate::wire::subject::{is_internal, split_return_path};
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::Waker;
@@ -107,6 +109,10 @@ pub mod flag {
     pub const RELAY: u32 = 32;
     /// The claims of the connection's account changed, so its user must be judged again.
     pub const REVIEW: u32 = 64;
+    /// The route carries one account only, so its protocol does not name that.
+    pub const ONE_ACCOUNT: u32 = 128;
+    /// The other end is a server that goes on with traces of messages.
+    pub const TRACES: u32 = 256;
     /// Each of these requires extra work for every delivery.
     pub const SPECIAL: u32 = DENY_FILTER | TRACK_REPLIES | TRACE;
 }
@@ -116,16 +122,22 @@ pub mod flag {
 pub struct Endpoint {
     /// Client id; unique in the server.
     pub id: u64,
+    /// What is at its other end.
+    pub kind: Kind,
     /// Its output.
     pub out: Outbound,
     /// Counters for /connz.
     pub stats: Stats,
     flags: AtomicU32,
+    /// How far away the server at its other end is, in microseconds.
+    distance: AtomicU32,
     close_reason: AtomicU8,
     reader: OnceLock<Waker>,
     subs: Mutex<Subs>,
     special: Mutex<Option<Box<Special>>>,
     owner: OnceLock<Weak<dyn Owner>>,
+    /// The cluster of the server at the other end.
+    origin: OnceLock<Box<str>>,
     /// The service that gets the messages, if this is not a connection.
     service: Option<Weak<dyn Service>>,
 }
@@ -134,14 +146,23 @@ pub struct Endpoint {
 pub trait Owner: Send + Sync + std::fmt::Debug {
     /// How log lines name the connection.
     fn label(&self) -> String;
-    /// How events name it, but for the server that it is connected to.
+    /// The client's description in events, without its server.
     fn info(&self) -> ClientInfo;
+    /// What other accounts may always know of it: its account and its round trip time.
+    fn public_info(&self) -> ClientInfo {
+        let ClientInfo { account, rtt, .. } = self.info();
+        ClientInfo { account, rtt, ..ClientInfo::default() }
+    }
     /// It was found to read too slowly.
     fn slow_consumer(&self);
     /// Ends a subscription of this account that reached its maximum of deliveries.
     fn sub_exhausted(&self, account: &Account, sub: &Arc<Subscription>);
     /// Traces a delivery: its line, and its payload with the CRLF.
     fn trace_delivery(&self, line: &[u8], payload: &[u8], header_len: usize);
+    /// Whether another cluster may want messages on a subject that it has not subscribed to.
+    fn may_want(&self, _: &Account, _: &[u8]) -> bool {
+        false
+    }
 }
 
 /// Messages and payload bytes of one connection.
@@ -174,9 +195,20 @@ struct Special {
 }
 
 impl Endpoint {
-    /// The endpoint of a connection over `stream`.
+    /// The endpoint of a client's connection over `stream`.
     pub fn new(id: u64, stream: Stream, hub: Arc<Hub>) -> Self {
         Self::with(id, stream, hub, None)
+    }
+
+    /// The endpoint of a connection to another server.
+    pub fn of_server(id: u64, stream: Stream, hub: Arc<Hub>, kind: Kind) -> Self {
+        Self { kind, ..Self::with(id, stream, hub, None) }
+    }
+
+    /// The endpoint of a connection whose `service` writes the messages in the connection's own
+    /// protocol.
+    pub fn serving(id: u64, stream: Stream, hub: Arc<Hub>, service: Weak<dyn Service>) -> Self {
+        Self::with(id, stream, hub, Some(service))
     }
 
     /// The endpoint of a service.
@@ -189,22 +221,36 @@ impl Endpoint {
     fn with(id: u64, stream: Stream, hub: Arc<Hub>, service: Option<Weak<dyn Service>>) -> Self {
         Self {
             id,
+            kind: Kind::Client,
             out: Outbound::new(stream, hub),
             stats: Stats::default(),
             flags: AtomicU32::new(0),
+            distance: AtomicU32::new(0),
             close_reason: AtomicU8::new(0),
             reader: OnceLock::new(),
             subs: Mutex::new(Rank::ConnCtl, Subs { by_sid: Table::default(), closed: false }),
             special: Mutex::new(Rank::ConnCtl, None),
             owner: OnceLock::new(),
+            origin: OnceLock::new(),
             service,
         }
     }
 
-    /// The service that this endpoint belongs to; `None` for a connection.
+    /// The service that gets the messages; `None` for a connection that gets them as NATS writes them.
     #[inline]
     pub fn service(&self) -> Option<&Weak<dyn Service>> {
         self.service.as_ref()
+    }
+
+    /// Sets the cluster of the leaf node at the other end. Its servers tell each other what they get.
+    pub fn set_origin(&self, cluster: &str) {
+        // A server stays in its cluster while it is connected.
+        let _ = self.origin.set(cluster.into());
+    }
+
+    /// See [`Endpoint::set_origin`]; empty if the other end has none.
+    pub fn origin(&self) -> &[u8] {
+        self.origin.get().map_or(&[], |origin| origin.as_bytes())
     }
 
     /// Sets the connection's owner, once, right after both were created.
@@ -218,15 +264,18 @@ impl Endpoint {
         self.owner.get()?.upgrade()
     }
 
-    /// Who the client is, as other accounts may know it: if it does not `share` more, only its
-    /// account and how long its answers take. `None` if this is a service.
+    /// The client's description for other accounts: without `share`, only its account and round
+    /// trip time. `None` for a service.
     pub fn client_info(&self, share: bool) -> Option<ClientInfo> {
-        let info = self.owner()?.info();
+        let owner = self.owner()?;
         if !share {
-            return Some(ClientInfo { account: info.account, rtt: info.rtt, ..Default::default() });
+            return Some(owner.public_info());
         }
-        let server = self.out.hub().server_name.get().cloned().unwrap_or_default();
-        Some(ClientInfo { server, ..info })
+        let hub = self.out.hub();
+        let server = hub.server_name.get().cloned().unwrap_or_default();
+        let cluster = String::clone(&hub.cluster.load());
+        let alternates = Vec::clone(&hub.other_clusters.load());
+        Some(ClientInfo { server, cluster, alternates, ..owner.info() })
     }
 
     /// How log lines name the connection.
@@ -254,6 +303,16 @@ impl Endpoint {
         } else {
             self.flags.fetch_and(!bit, Ordering::Relaxed);
         }
+    }
+
+    /// How far away the server at the other end is: the round trip time in microseconds, once measured.
+    pub fn distance(&self) -> u32 {
+        self.distance.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`Endpoint::distance`].
+    pub fn set_distance(&self, distance: u32) {
+        self.distance.store(distance, Ordering::Relaxed);
     }
 
     /// Registers the reader's waker, once; closing the connection wakes it.
@@ -378,7 +437,8 @@ impl Endpoint {
                 let queue = (!sub.queue().is_empty()).then_some(sub.queue());
                 checker.needs_delivery_filter(sub.subject(), queue)
             };
-            self.subs().iter().any(needs)
+            // The subscriptions of other servers are kept elsewhere.
+            self.kind.is_server() || self.subs().iter().any(needs)
         });
         self.set_flag(flag::DENY_FILTER, filtered);
     }
@@ -388,6 +448,20 @@ impl Endpoint {
         let queue = (!queue.is_empty()).then_some(queue);
         let special = self.special.lock();
         special.as_ref().is_some_and(|s| s.permissions.denies_delivery(subject, queue))
+    }
+
+    /// Whether permissions let another server have a message that is sent to `subject`, also for these
+    /// members of queue groups. Its wildcards may match more than it is allowed to get.
+    pub fn may_forward(&self, subject: &[u8], members: &[Arc<Subscription>]) -> bool {
+        let subject = split_return_path(subject).map_or(subject, |(_, subject)| subject);
+        let special = self.special.lock();
+        let Some(Special { permissions, .. }) = special.as_deref() else { return true };
+        permissions.can_subscribe(subject, None)
+            || members.iter().any(|member| {
+                !member.queue().is_empty()
+                    && permissions.can_subscribe(subject, Some(member.queue()))
+            })
+            || is_internal(subject) && !permissions.denies_delivery(subject, None)
     }
 
     /// Remembers that a request with this reply subject was delivered here.

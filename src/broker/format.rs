@@ -2,6 +2,7 @@
 
 use super::sub::Subscription;
 use crate::base::limits::BORROW_THRESHOLD;
+use crate::wire::subject::split_return_path;
 use smallvec::SmallVec;
 use std::io::IoSlice;
 use std::ops::Range;
@@ -94,6 +95,22 @@ impl<'a> Source<'a> {
         let (args, body) = tail.split_at(tail.len() - message.size as usize - 4);
         (args, &body[2..])
     }
+
+    /// The reply subject; empty if there is none.
+    pub(super) fn reply(&self, message: &Message) -> &'a [u8] {
+        self.reply_and_header_size(message).0
+    }
+
+    /// Either is empty if the message has none. Reads from the end, since reply subjects are long.
+    #[inline]
+    pub(super) fn reply_and_header_size(&self, message: &Message) -> (&'a [u8], &'a [u8]) {
+        let split_last = |args: &'a [u8]| match args.iter().rposition(|b| *b == b' ') {
+            Some(space) => (&args[..space], &args[space + 1..]),
+            None => (&args[..0], args),
+        };
+        let (rest, _) = split_last(self.args_and_payload(message).0);
+        if message.has_headers() { split_last(rest) } else { (rest, &rest[..0]) }
+    }
 }
 
 impl Output {
@@ -156,7 +173,7 @@ impl Output {
     }
 
     #[inline]
-    fn tail(&mut self, source: &Source<'_>, message: &Message) {
+    pub(super) fn tail(&mut self, source: &Source<'_>, message: &Message) {
         let tail = source.tail(message);
         self.len += tail.len();
         if tail.len() < BORROW_THRESHOLD {
@@ -167,7 +184,7 @@ impl Output {
     }
 
     #[cold]
-    fn borrow(&mut self, message: &Message, tail_len: usize) {
+    pub(super) fn borrow(&mut self, message: &Message, tail_len: usize) {
         self.pieces.push(Piece::Formatted(self.open..self.bytes.len()));
         self.open = self.bytes.len();
         let end = message.offset() + message.len as usize;
@@ -175,27 +192,31 @@ impl Output {
         self.pieces.push(if message.in_side() { Piece::Side(range) } else { Piece::Input(range) });
     }
 
-    /// Formats one delivery without its headers, for a connection that does not support them.
-    pub(super) fn message_without_headers(
+    /// Formats one delivery that does not end as the message came: without the prefix of its reply
+    /// subject, and without headers for a connection that does not support them.
+    pub(super) fn rewritten(
         &mut self,
         source: &Source<'_>,
         message: &Message,
         deliver_as: Option<&[u8]>,
         sub: &Subscription,
+        headers: bool,
     ) {
         let (args, payload) = source.args_and_payload(message);
-        let args = split(args);
-        let header_len = header_len(&args);
-        let body = &payload[header_len.min(message.size as usize)..];
+        let header_len = if message.has_headers() { header_len(&split(args)) } else { 0 };
+        let header_len = header_len.min(message.size as usize);
+        let body = if headers { payload } else { &payload[header_len..] };
         let subject = deliver_as.unwrap_or_else(|| source.subject(message));
+        let reply = source.reply(message);
+        let reply = split_return_path(reply).map_or(reply, |(_, reply)| reply);
         let before = self.bytes.len();
-        self.bytes.extend_from_slice(b"MSG ");
-        self.bytes.extend_from_slice(subject);
-        self.bytes.push(b' ');
-        self.bytes.extend_from_slice(sub.sid());
-        self.bytes.push(b' ');
-        if args.len() > 2 {
-            self.bytes.extend_from_slice(args[0]);
+        self.bytes.extend_from_slice(if headers { b"HMSG " } else { b"MSG " });
+        for arg in [subject, sub.sid(), reply].into_iter().filter(|arg| !arg.is_empty()) {
+            self.bytes.extend_from_slice(arg);
+            self.bytes.push(b' ');
+        }
+        if headers {
+            self.bytes.extend_from_slice(itoa::Buffer::new().format(header_len).as_bytes());
             self.bytes.push(b' ');
         }
         self.bytes.extend_from_slice(itoa::Buffer::new().format(body.len() - 2).as_bytes());

@@ -20,11 +20,13 @@ fn fold(a: u64, b: u64) -> u64 {
     (wide as u64) ^ ((wide >> 64) as u64)
 }
 
+/// The last eight bytes, or all if there are fewer.
 #[inline]
-fn word(bytes: &[u8]) -> u64 {
-    let mut buf = [0; 8];
-    buf[..bytes.len()].copy_from_slice(bytes);
-    u64::from_le_bytes(buf)
+fn last_word(bytes: &[u8]) -> u64 {
+    match bytes.last_chunk() {
+        Some(last) => u64::from_le_bytes(*last),
+        None => bytes.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)),
+    }
 }
 
 impl Seed {
@@ -37,7 +39,7 @@ impl Seed {
             state = fold(state ^ u64::from_le_bytes(*chunk), K0);
         }
         if !rest.is_empty() {
-            state = fold(state ^ word(rest), K1);
+            state = fold(state ^ last_word(bytes), K1);
         }
         fold(state ^ K0, K1)
     }
@@ -188,6 +190,11 @@ impl<T> Table<T> {
     /// All entries.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.0.iter().map(|e| &e.value)
+    }
+
+    /// All entries, to be changed.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.0.iter_mut().map(|e| &mut e.value)
     }
 
     /// Removes and returns all entries.

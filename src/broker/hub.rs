@@ -1,12 +1,16 @@
 //! What all endpoints of a server share.
 
 use super::hash::Seed;
+use super::kind::ByKind;
+use super::links::remote_latency::SystemPublisher;
+use super::return_path::ReturnPath;
 use super::rounds::Rounds;
 use crate::base::tasks::TaskScope;
 use crate::base::{Env, Rng};
 use crate::logging::Logger;
-use std::sync::OnceLock;
+use arc_swap::ArcSwap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{OnceLock, Weak};
 
 /// The environment of the broker, and the server's counters.
 #[derive(Debug)]
@@ -30,6 +34,14 @@ pub struct Hub {
     pub no_match_cache: AtomicBool,
     /// The server's name, once it has one.
     pub server_name: OnceLock<String>,
+    /// The name of its cluster; empty if it is in none.
+    pub cluster: ArcSwap<String>,
+    /// The clusters that it is connected to, the nearest first.
+    pub other_clusters: ArcSwap<Vec<String>>,
+    /// How other clusters answer to this server, if it has gateways.
+    pub return_path: OnceLock<ReturnPath>,
+    /// Publishes in the system account, if there is one.
+    pub system: OnceLock<Weak<dyn SystemPublisher>>,
     services: AtomicU64,
 }
 
@@ -47,12 +59,24 @@ pub struct ServerStats {
     pub out_msgs: AtomicU64,
     /// Payload bytes sent to clients.
     pub out_bytes: AtomicU64,
-    /// Clients that read too slowly, by pending bytes or write deadline.
-    pub slow_consumers: AtomicI64,
-    /// Clients that did not answer PINGs.
-    pub stale_connections: AtomicI64,
+    /// The part of these that came from other servers and went there.
+    pub of_servers: Traffic,
+    /// Connections that read too slowly, by pending bytes or write deadline.
+    pub slow_consumers: ByKind,
+    /// Connections that did not answer PINGs.
+    pub stale_connections: ByKind,
     /// How often a publisher waited for a subscriber.
     pub stalls: AtomicI64,
+}
+
+/// Messages and payload bytes in both directions.
+#[derive(Debug, Default)]
+#[allow(missing_docs)]
+pub struct Traffic {
+    pub in_msgs: AtomicU64,
+    pub in_bytes: AtomicU64,
+    pub out_msgs: AtomicU64,
+    pub out_bytes: AtomicU64,
 }
 
 impl Hub {
@@ -68,6 +92,10 @@ impl Hub {
             no_stall: AtomicBool::new(false),
             no_match_cache: AtomicBool::new(false),
             server_name: OnceLock::new(),
+            cluster: ArcSwap::default(),
+            other_clusters: ArcSwap::default(),
+            return_path: OnceLock::new(),
+            system: OnceLock::new(),
             services: AtomicU64::new(SERVICE_IDS),
         }
     }

@@ -1,9 +1,14 @@
 //! The result of matching a subject, grouped by connection for delivery.
 
 use super::account::Account;
+use super::cache::Scope;
 use super::endpoint::{Endpoint, flag};
+use super::kind::Kind;
 use super::sub::Subscription;
 use super::sublist::Collect;
+use crate::base::Rng;
+use crate::config::accounts::ImportedSubjects;
+use crate::wire::subject::is_gateway_reply;
 use smallvec::SmallVec;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -34,6 +39,9 @@ pub struct Matched {
     /// Whether an account gets the message through several imports, so that a connection may be the
     /// target of more than one.
     imported_twice: bool,
+    /// Bytes at the end of the subject in which other subjects with this result may differ
+    /// ([`super::family`]); 0 if the result is for one subject.
+    pub(super) free_tail: usize,
 }
 
 /// Whether a subject may be published to.
@@ -55,6 +63,8 @@ pub struct Imported {
     pub account: Weak<Account>,
     /// The subject that its subscribers see.
     pub subject: Box<[u8]>,
+    /// The subjects of the import.
+    pub subjects: Arc<ImportedSubjects>,
 }
 
 /// The subscriptions of one endpoint that match.
@@ -77,6 +87,52 @@ pub struct Group {
     pub start: u32,
     /// Number of members.
     pub len: u32,
+    /// Number of members at the front that are asked first. The others are far away.
+    near: u32,
+    /// Number of members before the fallbacks; see [`Builder::falls_back`].
+    direct: u32,
+    /// How many subscribers the near members stand for.
+    weight: u32,
+}
+
+impl Group {
+    /// Draws which of its members is asked first.
+    #[inline]
+    pub(super) fn draw(&self, members: &[Target], rng: &mut Rng) -> u32 {
+        let draw = rng.below(u64::from(self.weight.max(1))) as u32;
+        if self.weight == self.near { draw } else { self.heaviest(members, draw) }
+    }
+
+    /// The near member that stands for subscriber number `draw`.
+    #[cold]
+    fn heaviest(&self, members: &[Target], mut draw: u32) -> u32 {
+        let near = &members[self.start as usize..][..self.near as usize];
+        for (at, member) in (0..).zip(near) {
+            match draw.checked_sub(member.subs[0].weight()) {
+                Some(rest) => draw = rest,
+                None => return at,
+            }
+        }
+        0
+    }
+
+    /// Whether to give up after `asked` members refused a message. Fallbacks replace only members that
+    /// have ended: two servers whose members refuse it for good would pass it back and forth forever.
+    #[inline]
+    pub(super) fn stops_at(&self, asked: u32, members: &[Target]) -> bool {
+        let remains = |member: &Target| !member.subs[0].is_closed() && !member.subs[0].exhausted();
+        asked == self.direct && members[self.start as usize..][..asked as usize].iter().any(remains)
+    }
+
+    /// The index of the member to ask after `asked` others, if `first` was the first one.
+    #[inline]
+    pub(super) fn member(&self, first: u32, asked: u32) -> u32 {
+        self.start
+            + match asked < self.near {
+                true => (first + asked) % self.near,
+                false => asked,
+            }
+    }
 }
 
 impl Target {
@@ -106,6 +162,7 @@ impl Matched {
         self.deliver_as = None;
         self.draw = false;
         self.imported_twice = false;
+        self.free_tail = 0;
     }
 
     /// The subject that `target` sees instead of the published one.
@@ -163,6 +220,27 @@ impl Matched {
     }
 }
 
+/// Whether another cluster that does not say what it wants may want this.
+#[cold]
+fn may_want(guess: &Subscription, account: &Account, subject: &[u8]) -> bool {
+    let owner = guess.endpoint().upgrade().and_then(|endpoint| endpoint.owner());
+    owner.is_some_and(|owner| owner.may_want(account, subject))
+}
+
+/// How far away a member of a queue group is. The nearest ones share the messages: first those of this
+/// cluster, then leaf nodes, then the nearest other cluster.
+fn distance(sub: &Subscription) -> (u8, u32) {
+    match sub.kind() {
+        // Routes name leaf nodes of other servers by their cluster.
+        Kind::Route if !sub.sid().is_empty() => (1, 0),
+        Kind::Client | Kind::Internal | Kind::Route => (0, 0),
+        Kind::Leaf | Kind::Hub => (1, 0),
+        Kind::Gateway => {
+            (2, sub.endpoint().upgrade().map_or(u32::MAX, |endpoint| endpoint.distance()))
+        }
+    }
+}
+
 /// Up to this many targets, a scan finds an endpoint faster than a hash map.
 const SCAN_MAX: usize = 16;
 
@@ -179,32 +257,94 @@ pub(super) struct Builder<'a> {
     by_endpoint: hashbrown::HashMap<usize, usize>,
     /// The queue groups found so far.
     groups: SmallVec<[Gathered; 2]>,
+    scope: &'a Scope<'a>,
+    subject: &'a [u8],
+    /// The only groups that get it, separated by spaces; `None` for all.
+    queues: Option<&'a [u8]>,
     /// How the subscriptions that follow get the message, and the first of their targets.
     import: Option<Rc<Imported>>,
     first: usize,
+    /// Whether another cluster was asked about this very subject.
+    pub guessed: bool,
 }
 
 impl<'a> Builder<'a> {
-    pub(super) fn new(matched: &'a mut Matched) -> Self {
+    pub(super) fn new(
+        matched: &'a mut Matched,
+        scope: &'a Scope<'a>,
+        subject: &'a [u8],
+        queues: Option<&'a [u8]>,
+    ) -> Self {
         let (by_endpoint, groups) = (hashbrown::HashMap::new(), SmallVec::new());
-        Self { matched, by_endpoint, groups, import: None, first: 0 }
+        Self {
+            matched,
+            by_endpoint,
+            groups,
+            scope,
+            subject,
+            queues,
+            import: None,
+            first: 0,
+            guessed: false,
+        }
+    }
+
+    /// Tells whether the message goes to a subscription. Other servers of the cluster match the
+    /// subscriptions of importing accounts themselves.
+    fn takes(&self) -> impl Fn(&Subscription) -> bool + use<'a> {
+        let (scope, subject, imported) = (self.scope, self.subject, self.import.is_some());
+        // Answers for another cluster go only to servers on the way there.
+        let returns = is_gateway_reply(subject);
+        move |sub| {
+            let to = sub.kind();
+            if returns {
+                return to.is_server() && scope.from.reaches(to) && is_gateway_reply(sub.subject());
+            }
+            to.is_here()
+                || scope.from.reaches(to)
+                    && !(imported && matches!(to, Kind::Route | Kind::Gateway))
+                    && (!sub.is_guess() || may_want(sub, scope.account, subject))
+        }
+    }
+
+    /// Tells whether a member of a queue group on another server of the cluster is a fallback. A message
+    /// that came over a route goes there if the members here ended while it was under way.
+    fn falls_back(&self) -> impl Fn(&Subscription) -> bool + use<> {
+        let routed = matches!(self.scope.from, Kind::Route) && !is_gateway_reply(self.subject);
+        move |sub| routed && matches!(sub.kind(), Kind::Route)
     }
 
     /// The subscriptions that follow belong to `account`, which sees the message as `subject`.
-    pub(super) fn import(&mut self, account: &Weak<Account>, subject: &[u8]) {
+    pub(super) fn import(
+        &mut self,
+        account: &Weak<Account>,
+        subject: &[u8],
+        subjects: &Arc<ImportedSubjects>,
+    ) {
         let other = |target: &Target| {
             target.import.as_ref().is_some_and(|import| Weak::ptr_eq(&import.account, account))
         };
         self.matched.imported_twice |= self.matched.targets.iter().any(other);
-        self.import = Some(Rc::new(Imported { account: account.clone(), subject: subject.into() }));
+        let (account, subject, subjects) = (account.clone(), subject.into(), subjects.clone());
+        self.import = Some(Rc::new(Imported { account, subject, subjects }));
         self.first = self.matched.targets.len();
         self.by_endpoint.clear();
     }
 
     pub(super) fn finish(self) {
-        for Gathered { members, .. } in self.groups {
+        let falls_back = self.falls_back();
+        let distance = |sub: &Subscription| (falls_back(sub), distance(sub));
+        for Gathered { mut members, .. } in self.groups {
             let start = self.matched.members.len() as u32;
-            self.matched.groups.push(Group { start, len: members.len() as u32 });
+            let len = members.len() as u32;
+            members.sort_by_cached_key(|(sub, _)| distance(sub));
+            let nearest = members.first().map(|(sub, _)| distance(sub));
+            let near = members.iter().take_while(|(sub, _)| Some(distance(sub)) == nearest);
+            let near: SmallVec<[u32; 8]> = near.map(|(sub, _)| sub.weight()).collect();
+            let (near, weight) =
+                (near.len() as u32, near.iter().copied().fold(0, u32::saturating_add));
+            let direct = members.partition_point(|(sub, _)| !falls_back(sub)) as u32;
+            self.matched.groups.push(Group { start, len, near, direct, weight });
             self.matched
                 .members
                 .extend(members.into_iter().map(|(sub, import)| Target::new(&sub, import)));
@@ -226,8 +366,10 @@ impl<'a> Builder<'a> {
 
 impl Collect for Builder<'_> {
     fn plain(&mut self, subs: &[Arc<Subscription>]) {
-        self.matched.plain += subs.len();
-        for sub in subs {
+        self.guessed |= subs.iter().any(|sub| sub.is_guess());
+        let takes = self.takes();
+        for sub in subs.iter().filter(|sub| takes(sub)) {
+            self.matched.plain += 1;
             match self.place(sub) {
                 Some(at) => self.matched.targets[at].subs.push(sub.clone()),
                 None => {
@@ -243,7 +385,16 @@ impl Collect for Builder<'_> {
 
     fn group(&mut self, subs: &[Arc<Subscription>]) {
         let name = subs[0].queue();
-        let members = subs.iter().map(|sub| (sub.clone(), self.import.clone()));
+        if self.queues.is_some_and(|queues| !queues.split(|b| *b == b' ').any(|q| q == name)) {
+            return;
+        }
+        let (takes, import) = (self.takes(), self.import.clone());
+        let falls_back = self.falls_back();
+        let members = subs.iter().filter(|sub| takes(sub) || import.is_none() && falls_back(sub));
+        let mut members = members.map(|sub| (sub.clone(), import.clone())).peekable();
+        if members.peek().is_none() {
+            return;
+        }
         // As upstream, members of one group share the messages also if they are in several accounts.
         match self.groups.iter_mut().find(|g| &*g.name == name) {
             Some(group) => group.members.extend(members),

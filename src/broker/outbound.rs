@@ -18,8 +18,11 @@
 //! bytes are limited: beyond the limit the connection counts as a slow consumer and is closed.
 
 use super::chunks::Chunks;
+use super::compression::Compression;
 use super::endpoint::{CloseReason, Endpoint};
 use super::hub::Hub;
+use super::kind::Kind;
+use super::websocket::{Carrier, WebsocketSession};
 use crate::base::Mono;
 use crate::base::limits::WRITE_ROUNDS;
 use crate::base::lock::{Guard, Mutex, Rank};
@@ -28,7 +31,7 @@ use crate::tls::session::TlsSession;
 use smallvec::SmallVec;
 use std::io::{self, IoSlice};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -38,7 +41,9 @@ use tokio::sync::futures::OwnedNotified;
 #[derive(Debug)]
 pub struct Outbound {
     stream: Stream,
-    tls: OnceLock<Box<TlsSession>>,
+    layer: OnceLock<Layer>,
+    /// Only between servers. It is below WebSocket and above TLS.
+    compression: OnceLock<Box<Compression>>,
     hub: Arc<Hub>,
     state: Mutex<State>,
     max_pending: AtomicUsize,
@@ -48,6 +53,22 @@ pub struct Outbound {
     /// A write deadline passed, and no write has finished in time since.
     late: AtomicBool,
     pending_mirror: AtomicUsize,
+}
+
+/// What lies between the protocol and the socket.
+#[derive(Debug)]
+enum Layer {
+    Tls(Box<TlsSession>),
+    Websocket(Box<Websocket>),
+}
+
+#[derive(Debug)]
+struct Websocket {
+    session: WebsocketSession,
+    /// The TLS layer, if there is one.
+    tls: Option<TlsSession>,
+    /// The connection itself, which answers pings while it reads.
+    endpoint: Weak<Endpoint>,
 }
 
 #[derive(Debug, Default)]
@@ -75,7 +96,7 @@ pub enum Sent {
 
 /// How far a write got.
 struct Progress {
-    /// Bytes of the caller's parts that were written, or that the TLS session took.
+    /// Bytes of the caller's parts that were written, or that a layer took.
     written: usize,
     /// Whether the socket accepts no more.
     blocked: bool,
@@ -90,7 +111,8 @@ impl Outbound {
     pub(super) fn new(stream: Stream, hub: Arc<Hub>) -> Self {
         Self {
             stream,
-            tls: OnceLock::new(),
+            layer: OnceLock::new(),
+            compression: OnceLock::new(),
             hub,
             state: Mutex::new(Rank::Outbound, State::default()),
             max_pending: AtomicUsize::new(crate::base::limits::MAX_PENDING),
@@ -118,12 +140,103 @@ impl Outbound {
     /// Sends all further reads and writes through `session`.
     pub fn set_tls(&self, session: TlsSession) {
         // The protocol has no second handshake on a connection.
-        let _ = self.tls.set(Box::new(session));
+        let _ = self.layer.set(Layer::Tls(Box::new(session)));
+    }
+
+    /// Sends all further reads and writes through `session`, and through `tls` below it.
+    pub fn set_websocket(
+        &self,
+        endpoint: &Arc<Endpoint>,
+        session: WebsocketSession,
+        tls: Option<TlsSession>,
+    ) {
+        let endpoint = Arc::downgrade(endpoint);
+        // A connection has only one HTTP request, at its start.
+        let _ = self.layer.set(Layer::Websocket(Box::new(Websocket { session, tls, endpoint })));
+    }
+
+    /// Writes `last`, and everything after it compressed. The reader calls this; it goes on with what
+    /// `compression` decompresses.
+    pub async fn compress(
+        &self,
+        endpoint: &Arc<Endpoint>,
+        last: &[u8],
+        compression: Compression,
+    ) -> Result<(), CloseReason> {
+        while !self.claim() {
+            if let Some(waiting) = self.waiting() {
+                waiting.await;
+            }
+            if endpoint.closing().is_some() {
+                return Err(CloseReason::WriteError);
+            }
+        }
+        // What a layer above the compression holds back must leave first, too.
+        let (clock, mut written) = (self.hub.env.clock(), 0);
+        while let Some(blocked) = self.write(&[IoSlice::new(last)], written).ok().map(|progress| {
+            written = progress.written;
+            progress.blocked
+        }) {
+            if !blocked {
+                // Two servers agree on it once, when they greet each other.
+                let _ = self.compression.set(Box::new(compression));
+                self.release(endpoint);
+                return Ok(());
+            }
+            let writable = clock.timeout(self.write_deadline(), self.stream.writable());
+            if !matches!(writable.await, Some(Ok(()))) {
+                break;
+            }
+        }
+        self.fail(endpoint, CloseReason::WriteError);
+        Err(CloseReason::WriteError)
+    }
+
+    /// Takes `busy`, unless somebody else has it.
+    fn claim(&self) -> bool {
+        let mut state = self.state.lock();
+        let free = !state.busy && !state.closed;
+        state.busy |= free;
+        free
+    }
+
+    /// What is below the protocol and below WebSocket.
+    fn carrier(&self) -> Carrier<'_> {
+        Carrier { stream: &self.stream, tls: self.tls(), compression: self.compression() }
+    }
+
+    /// The compression, if the other end is a server that agreed to it.
+    pub fn compression(&self) -> Option<&Compression> {
+        self.compression.get().map(|compression| &**compression)
+    }
+
+    /// Whether the bytes of the protocol are not those on the socket.
+    pub fn is_layered(&self) -> bool {
+        self.layer.get().is_some() || self.compression.get().is_some()
     }
 
     /// The TLS session, if there is one.
     pub fn tls(&self) -> Option<&TlsSession> {
-        self.tls.get().map(|b| &**b)
+        match self.layer.get()? {
+            Layer::Tls(tls) => Some(tls),
+            Layer::Websocket(websocket) => websocket.tls.as_ref(),
+        }
+    }
+
+    /// The WebSocket session, if there is one.
+    pub fn websocket(&self) -> Option<&WebsocketSession> {
+        match self.layer.get()? {
+            Layer::Tls(_) => None,
+            Layer::Websocket(websocket) => Some(&websocket.session),
+        }
+    }
+
+    /// Whether a layer has output of its own, or some that the socket did not accept yet.
+    fn owes(&self) -> bool {
+        self.is_layered()
+            && (self.tls().is_some_and(TlsSession::wants_write)
+                || self.websocket().is_some_and(WebsocketSession::wants_write)
+                || self.compression().is_some_and(Compression::wants_write))
     }
 
     /// Whether to skip messages: `no_fast_producer_stall` is set and the peer is far behind.
@@ -150,10 +263,23 @@ impl Outbound {
     /// Reads clear text; `Ready(Ok(0))` means the peer closed.
     #[inline]
     pub fn poll_read(&self, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
-        match self.tls() {
-            None => self.stream.poll_read(cx, buf),
-            Some(tls) => tls.poll_read(&self.stream, cx, buf),
+        match self.is_layered() {
+            false => self.stream.poll_read(cx, buf),
+            true => self.poll_layer(cx, buf),
         }
+    }
+
+    fn poll_layer(&self, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
+        let Some(Layer::Websocket(websocket)) = self.layer.get() else {
+            return self.carrier().poll_read(cx, buf);
+        };
+        let read = websocket.session.poll_read(self.carrier(), cx, buf);
+        if websocket.session.wants_write()
+            && let Some(endpoint) = websocket.endpoint.upgrade()
+        {
+            self.send(&endpoint, &[], 0);
+        }
+        read
     }
 
     /// Writes or queues `parts`, `len` bytes in all.
@@ -198,7 +324,8 @@ impl Outbound {
         len: usize,
     ) -> Sent {
         let max = self.max_pending.load(Ordering::Relaxed);
-        if state.pending + len > max {
+        // Another server that is slow keeps its place in the cluster. The write deadline applies to it.
+        if state.pending + len > max && endpoint.kind.is_here() {
             state.closed = true;
             state.chunks = Chunks::default();
             drop(state);
@@ -210,6 +337,11 @@ impl Outbound {
         self.outcome(state.pending)
     }
 
+    /// The result for a publisher whose bytes somebody else sent.
+    pub(super) fn backlog(&self) -> Sent {
+        self.outcome(self.pending())
+    }
+
     /// The result for a publisher that left this many bytes unwritten.
     fn outcome(&self, pending: usize) -> Sent {
         let no_stall = self.hub.no_stall.load(Ordering::Relaxed);
@@ -218,7 +350,7 @@ impl Outbound {
 
     fn slow_consumer(&self, endpoint: &Arc<Endpoint>, max: usize) {
         if endpoint.close(CloseReason::SlowConsumerPendingBytes) {
-            self.hub.stats.slow_consumers.fetch_add(1, Ordering::Relaxed);
+            self.hub.stats.slow_consumers.add(endpoint.kind);
             endpoint.note_slow_consumer();
             self.hub.log.info(format_args!(
                 "{} - Slow Consumer Detected: MaxPending of {max} Exceeded",
@@ -229,8 +361,18 @@ impl Outbound {
 
     /// Tries once to write `parts` from byte `skip` on.
     fn write(&self, parts: &[IoSlice<'_>], skip: usize) -> io::Result<Progress> {
-        if let Some(tls) = self.tls() {
-            let (written, blocked) = tls.write(&self.stream, parts, skip)?;
+        let layered = match (self.layer.get(), self.compression()) {
+            (None, None) => None,
+            (Some(Layer::Websocket(websocket)), _) => {
+                Some(websocket.session.write(self.carrier(), parts, skip)?)
+            }
+            (_, Some(compression)) => {
+                let carrier = self.carrier();
+                Some(compression.write(parts, skip, |bytes| carrier.write_packed(bytes))?)
+            }
+            (Some(Layer::Tls(tls)), None) => Some(tls.write(&self.stream, parts, skip)?),
+        };
+        if let Some((written, blocked)) = layered {
             return Ok(Progress { written, blocked });
         }
         let total: usize = parts.iter().map(|p| p.len()).sum();
@@ -260,7 +402,7 @@ impl Outbound {
         for _ in 0..WRITE_ROUNDS {
             let chunks = {
                 let mut state = self.state.lock();
-                if state.chunks.is_empty() {
+                if state.chunks.is_empty() && !self.owes() {
                     self.idle(state);
                     return Sent::Ok;
                 }
@@ -329,7 +471,7 @@ impl Outbound {
         rest.chunks.put_before(&mut state.chunks);
         self.pending_mirror.store(state.pending, Ordering::Relaxed);
         let pending = state.pending;
-        if pending > max {
+        if pending > max && endpoint.kind.is_here() {
             state.closed = true;
             drop(state);
             self.slow_consumer(endpoint, max);
@@ -366,7 +508,7 @@ impl Outbound {
         loop {
             let mut chunks = {
                 let mut state = self.state.lock();
-                if state.chunks.is_empty() && !self.tls().is_some_and(TlsSession::wants_write) {
+                if state.chunks.is_empty() && !self.owes() {
                     self.idle(state);
                     return;
                 }
@@ -437,9 +579,14 @@ impl Outbound {
         deadline: Duration,
         attempt: &Attempt,
     ) -> Result<(), CloseReason> {
-        self.hub.stats.slow_consumers.fetch_add(1, Ordering::Relaxed);
+        let (again, slow) =
+            (self.late.swap(true, Ordering::Relaxed), &self.hub.stats.slow_consumers);
+        match endpoint.kind {
+            // As upstream: among the routes, it counts once until it catches up.
+            Kind::Route if again => _ = slow.all.fetch_add(1, Ordering::Relaxed),
+            kind => slow.add(kind),
+        }
         endpoint.note_slow_consumer();
-        let again = self.late.swap(true, Ordering::Relaxed);
         self.hub.log.info(format_args!(
             "{} - Slow Consumer {}: WriteDeadline of {} exceeded with {} chunks of {} total bytes.",
             endpoint.label(),
@@ -517,6 +664,9 @@ impl Outbound {
                     break;
                 }
             }
+        }
+        if let Some(websocket) = self.websocket() {
+            websocket.close(self.carrier());
         }
         if let Some(tls) = self.tls() {
             tls.close(&self.stream);

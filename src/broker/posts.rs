@@ -5,7 +5,9 @@
 //! stream's messages to a consumer, is left as [`Work`] and runs after all answers are sent.
 
 use super::account::Account;
+use super::kind::Kind;
 use super::links::ExportId;
+use super::trace::Trace;
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
@@ -46,6 +48,8 @@ pub struct Posts {
     pub(super) works: VecDeque<Arc<dyn Work>>,
     /// See [`Posts::reached_nobody`].
     pub(super) lost: u64,
+    /// See [`Posts::trace`].
+    pub(super) trace: Option<Arc<Trace>>,
 }
 
 /// A position in [`Posts`].
@@ -71,6 +75,10 @@ pub(super) struct Item {
     pub headers: usize,
     /// The exports of services that the message passed; `None` for most.
     pub relayed: Option<Arc<[ExportId]>>,
+    /// What sent the message to this server.
+    pub from: Kind,
+    /// Notes what becomes of the message.
+    pub trace: Option<Arc<Trace>>,
 }
 
 /// The parts of a message in the buffer.
@@ -105,15 +113,37 @@ impl Item {
 impl Posts {
     /// Adds a message.
     pub fn post(&mut self, post: &Post<'_>) {
-        self.add(post, None);
+        self.add(post, None, Kind::Client, None);
+    }
+
+    /// Adds a message of a Raft group, whose subjects are reserved outside of the system account.
+    pub fn post_internal(&mut self, post: &Post<'_>) {
+        self.add(post, None, Kind::Internal, None);
     }
 
     /// Adds a message that passed these exports of services.
-    pub(super) fn relay(&mut self, post: &Post<'_>, passed: Arc<[ExportId]>) {
-        self.add(post, Some(passed));
+    pub(super) fn relay(
+        &mut self,
+        post: &Post<'_>,
+        passed: Arc<[ExportId]>,
+        from: Kind,
+        trace: Option<Arc<Trace>>,
+    ) {
+        self.add(post, Some(passed), from, trace);
     }
 
-    fn add(&mut self, post: &Post<'_>, relayed: Option<Arc<[ExportId]>>) {
+    /// The trace of the message that a service gets, if it is traced.
+    pub fn trace(&self) -> Option<Arc<Trace>> {
+        self.trace.clone()
+    }
+
+    fn add(
+        &mut self,
+        post: &Post<'_>,
+        relayed: Option<Arc<[ExportId]>>,
+        from: Kind,
+        trace: Option<Arc<Trace>>,
+    ) {
         let at = self.buffer.len();
         let len = post.headers.len() + post.payload.len();
         let (mut header_digits, mut digits) = (itoa::Buffer::new(), itoa::Buffer::new());
@@ -146,6 +176,8 @@ impl Posts {
             payload: len,
             headers: post.headers.len(),
             relayed,
+            from,
+            trace,
         });
     }
 
@@ -169,6 +201,20 @@ impl Posts {
         self.buffer.truncate(mark.buffer);
         self.items.truncate(mark.items);
         self.works.truncate(mark.works);
+    }
+
+    /// Takes out everything that was added after `mark`.
+    #[must_use]
+    pub fn split_off(&mut self, mark: Mark) -> Self {
+        let items = self.items.split_off(mark.items);
+        let items = items.into_iter().map(|item| Item { at: item.at - mark.buffer, ..item });
+        Self {
+            items: items.collect(),
+            buffer: self.buffer.split_off(mark.buffer),
+            works: self.works.split_off(mark.works),
+            lost: 0,
+            trace: None,
+        }
     }
 
     /// Adds the messages and the work of `others`, in their order.
@@ -217,7 +263,7 @@ mod tests {
 
     #[test]
     fn messages_come_back_as_they_were_posted() {
-        let accounts = Accounts::new(Seed(1), None);
+        let accounts = Accounts::new(Seed(1), None, Default::default());
         let account = accounts.global();
         let post = |reply, headers, payload| Post {
             account,

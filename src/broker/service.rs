@@ -24,12 +24,28 @@ pub struct Arrival<'a> {
     pub payload: &'a [u8],
 }
 
+impl Arrival<'_> {
+    /// Whether the server itself sent this to a reply subject, as an answer or as the delivery of
+    /// a consumer.
+    pub fn is_answer(&self, by: &Publisher<'_>) -> bool {
+        // The connection of an MQTT client is a service, too, but has an owner.
+        by.endpoint.service().is_some()
+            && (self.reply.is_empty() || self.reply.starts_with(b"$JS.ACK."))
+            && by.endpoint.owner().is_none()
+    }
+}
+
 /// A part of the server with subscriptions. Messages for them go to [`Service::take`].
 pub trait Service: Send + Sync + fmt::Debug {
     /// Takes all messages for the service from one read of a connection, in order. It runs on that
     /// connection's thread and must not block. It publishes by adding to `posts`; calling
     /// [`publish`] here would panic.
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts);
+
+    /// Whether the service reads [`Posts::trace`]. If not, it gets no trace-only messages.
+    fn takes_traces(&self) -> bool {
+        false
+    }
 }
 
 /// Publishes from a timer, a task or a thread of the server, on behalf of the service of endpoint

@@ -1,6 +1,6 @@
 //! A subscription.
 
-use super::Endpoint;
+use super::{Endpoint, Kind};
 use smallvec::SmallVec;
 use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -25,6 +25,9 @@ pub struct Subscription {
     max: AtomicU64,
     /// Its index in its list of the sublist; changed only under the sublist's lock.
     slot: AtomicU32,
+    /// How many members of the queue group stand behind this one.
+    weight: u16,
+    kind: Kind,
     closed: AtomicBool,
 }
 
@@ -43,8 +46,31 @@ impl Subscription {
             delivered: AtomicU64::new(0),
             max: AtomicU64::new(0),
             slot: AtomicU32::new(0),
+            weight: 1,
+            kind: Kind::Client,
             closed: AtomicBool::new(false),
         }
+    }
+
+    /// The subscription of another server, for the `weight` subscribers that it stands for.
+    pub fn of_server(self, kind: Kind, weight: u32) -> Self {
+        Self { kind, weight: u16::try_from(weight.max(1)).unwrap_or(u16::MAX), ..self }
+    }
+
+    /// The subscription of a part that every server has.
+    pub fn internal(self) -> Self {
+        Self { kind: Kind::Internal, ..self }
+    }
+
+    /// What is at the other end of its connection.
+    #[inline]
+    pub fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    /// How many members of the queue group stand behind this one; at least 1.
+    pub fn weight(&self) -> u32 {
+        u32::from(self.weight)
     }
 
     /// Subject, wildcards included.
@@ -63,6 +89,18 @@ impl Subscription {
     #[inline]
     pub fn sid(&self) -> &[u8] {
         &self.text[(self.subject_len + self.queue_len) as usize..]
+    }
+
+    /// The cluster at the other end of the leaf connection that it came over; empty if there is none.
+    pub fn origin(&self) -> &[u8] {
+        if matches!(self.kind(), Kind::Route | Kind::Leaf | Kind::Hub) { self.sid() } else { &[] }
+    }
+
+    /// Whether the subscription stands for a cluster in optimistic mode, for which
+    /// [`super::endpoint::Owner::may_want`] decides.
+    #[inline]
+    pub fn is_guess(&self) -> bool {
+        self.kind.is_afar() && !self.sid().is_empty()
     }
 
     /// The endpoint that owns it.
@@ -97,6 +135,11 @@ impl Subscription {
             0 => n,
             max => n.min(max.saturating_sub(before)),
         }
+    }
+
+    /// Takes back one delivery that did not take place.
+    pub(super) fn take_back(&self) {
+        self.delivered.fetch_sub(1, Ordering::SeqCst);
     }
 
     /// Whether the subscription has had its maximum of deliveries.

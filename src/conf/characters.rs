@@ -1,5 +1,5 @@
-//! What editors, word processors and web pages leave in a configuration: blanks that are not
-//! ASCII's, curly quotation marks, characters that nobody sees.
+//! Detects characters that get into a configuration by copying and pasting: non-ASCII blanks, curly
+//! quotes and invisible characters.
 
 use super::cursor::{END, decode};
 
@@ -46,8 +46,8 @@ pub(super) fn braced_name_length(rest: &[u8]) -> usize {
     if whole { name + 2 } else { 0 }
 }
 
-/// What is wrong with a key or value without quotes, if curly ones are around it: they quote
-/// nothing, and would become part of it.
+/// The error for a key or value in curly quotes. They do not quote, and would become part of the
+/// text.
 pub(super) fn curly_quotes(text: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(text).ok()?;
     let double = |c: &char| matches!(c, '\u{201c}'..='\u{201f}');
@@ -57,9 +57,9 @@ pub(super) fn curly_quotes(text: &[u8]) -> Option<String> {
     Some(format!("Unexpected curly quotation mark '{found}' (U+{code:04X}), use \" instead"))
 }
 
-/// What is wrong with a text that holds an invisible character: the name, subject or password would
-/// differ from what it looks like. Between letters outside ASCII such characters are part of the
-/// spelling, as in Persian and in emoji. Elsewhere they came in by copying.
+/// The error for a text with an invisible character, which would make a name, subject or password
+/// differ from how it looks. Between non-ASCII letters such characters are allowed, since Persian
+/// and emoji need them.
 pub(super) fn invisible(text: &[u8]) -> Option<String> {
     if text.is_ascii() {
         return None;

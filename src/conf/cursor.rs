@@ -1,6 +1,6 @@
 //! Walks a text character by character and keeps count of lines and columns.
 
-/// What the language takes for the end of the text: there is no character, or it is a NUL.
+/// Marks the end of the text. The language treats a NUL the same way.
 pub(super) const END: char = '\0';
 
 /// A place in a text, and the start of the token being read.
@@ -90,7 +90,7 @@ impl<'a> Cursor<'a> {
         cut
     }
 
-    /// What is not read yet.
+    /// The unread text.
     pub(super) fn rest(&self) -> &'a [u8] {
         &self.input[self.pos..]
     }

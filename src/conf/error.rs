@@ -10,7 +10,7 @@ pub enum ConfError {
     Syntax {
         /// Line, from 1.
         line: u32,
-        /// What is wrong.
+        /// The reason.
         reason: String,
     },
     /// The text ends after a key.
@@ -73,7 +73,7 @@ pub enum ConfError {
     /// Values, files or environment variables are nested deeper than any configuration needs.
     #[error("{what} nested deeper than {limit} levels on line {line}")]
     TooDeep {
-        /// What is nested.
+        /// The construct that is nested too deeply.
         what: &'static str,
         /// The most there may be.
         limit: usize,

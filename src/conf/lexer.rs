@@ -10,7 +10,7 @@ use super::characters::{curly_quotes, invisible, is_blank};
 use super::cursor::{Cursor, END, is_digit, text};
 use std::borrow::Cow;
 
-/// What a token is.
+/// The kind of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenKind {
     /// The text is no configuration; the token's text says why. Nothing follows.
@@ -19,7 +19,7 @@ pub enum TokenKind {
     End,
     /// A key, without quotes.
     Key,
-    /// What a comment says.
+    /// The text of a comment.
     Comment,
     /// A comment begins.
     CommentStart,
@@ -52,18 +52,18 @@ pub enum TokenKind {
 /// A token and where it stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token<'a> {
-    /// What it is.
+    /// The kind.
     pub kind: TokenKind,
     /// Its text; for an error, what is wrong.
     pub text: Cow<'a, [u8]>,
-    /// The line it ends on, from 1.
+    /// The line on which the token ends, from 1.
     pub line: u32,
-    /// The column it begins at, in bytes: from 0 on the first line, from 1 on others. A token with
-    /// escapes or line breaks has the column that its end and its length give.
+    /// The token's first column, in bytes: from 0 on the first line, from 1 on others. With escapes
+    /// or line breaks, it is the end column minus the token's length.
     pub col: i64,
 }
 
-/// What is read next.
+/// The lexer's state: the construct that it expects next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// Outside of everything: a key, a `{` around the whole file, or the end.
@@ -102,11 +102,11 @@ enum Place {
 pub struct Lexer<'a> {
     at: Cursor<'a>,
     state: State,
-    /// What to read after the value, map, array or comment under way.
+    /// The states to return to after the current value, map, array or comment.
     after: Vec<State>,
     /// The string read so far, once it had an escape; else it is a slice of the input.
     unescaped: Option<Vec<u8>>,
-    /// What the file under way is: [`TokenKind::Include`] or [`TokenKind::IncludeIfThere`].
+    /// The kind of the current include: [`TokenKind::Include`] or [`TokenKind::IncludeIfThere`].
     include: TokenKind,
 }
 
@@ -167,20 +167,20 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    // What all states are made of.
+    // Transitions that all states use.
 
     fn go(&mut self, state: State) -> Step<'a> {
         self.state = state;
         None
     }
 
-    /// Drops what was read and goes on.
+    /// Discards the text read so far and enters a state.
     fn skip_to(&mut self, state: State) -> Step<'a> {
         self.at.skip();
         self.go(state)
     }
 
-    /// Goes to `state`, then on to `after`.
+    /// Enters `state`, and returns to `after` when that ends.
     fn call(&mut self, state: State, after: State) -> Step<'a> {
         self.after.push(after);
         self.go(state)

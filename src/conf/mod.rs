@@ -1,9 +1,8 @@
 //! The NATS configuration language: text in, [`Value`]s with positions out.
 //!
-//! Upstream's language is defined by what its code does (Go: conf/lex.go, conf/parse.go), odd
-//! corners included: a file that one server takes must mean the same to the other. Where
-//! upstream's meaning would surprise every user, docs/deviations.md has this server's. Nesting, and what
-//! variables copy, have limits, so that no text can exhaust the server.
+//! Upstream's code defines the language (Go: conf/lex.go, conf/parse.go), quirks included: a file
+//! must mean the same to both servers. docs/deviations.md lists the exceptions. Nesting and the
+//! expansion of variables are limited, so that no file can exhaust the server.
 
 mod characters;
 mod cursor;

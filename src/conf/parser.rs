@@ -47,14 +47,14 @@ pub fn read_file(env: &Env, path: &Path) -> Result<(Map, Vec<String>), ConfError
     Ok((map, shared.empty_includes))
 }
 
-/// What the parsers of a text, of the files it includes and of its environment variables share.
+/// State shared by the parsers of a file, its includes and its environment variables.
 struct Shared<'e> {
     env: &'e Env,
     /// Environment variables being parsed, outermost first.
     resolving: Vec<String>,
     /// Included files and environment variables under way.
     nested_sources: usize,
-    /// What is left of [`MAX_COPIED`].
+    /// The remaining budget of [`MAX_COPIED`].
     copies_left: usize,
     /// Included files that hold nothing.
     empty_includes: Vec<String>,
@@ -83,7 +83,7 @@ struct Parser<'s, 'e> {
     file: Arc<str>,
     /// Levels around this source's outermost map.
     depth: usize,
-    /// What is being filled, outermost first.
+    /// The open maps and arrays, outermost first.
     open: Vec<Open>,
     /// Keys whose values have not come yet. A key that never gets one stays, and the next value at
     /// hand takes it (`a { b }` is `b {}`): upstream's files may depend on it.
@@ -333,7 +333,7 @@ impl<'s, 'e> Parser<'s, 'e> {
     }
 }
 
-/// What the lexer's order of tokens rules out, as an error rather than a panic.
+/// The error for a token order that the lexer never produces; it replaces a panic.
 fn misplaced(token: &Token<'_>) -> ConfError {
     ConfError::Syntax { line: token.line, reason: "Misplaced value.".to_owned() }
 }

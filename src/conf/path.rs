@@ -34,7 +34,7 @@ fn clean(path: &str) -> String {
     }
 }
 
-/// What the operating system says, in lower case and without its number.
+/// The system's error text, in lower case and without its number.
 pub(super) fn reason(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => return "no such file or directory".to_owned(),

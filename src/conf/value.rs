@@ -1,4 +1,4 @@
-//! What a configuration file holds once parsed.
+//! The parsed values of a configuration file.
 
 use super::error::ConfError;
 use hashbrown::{DefaultHashBuilder, HashTable};
@@ -27,9 +27,9 @@ impl std::fmt::Display for Pos {
 pub struct Value {
     /// The value itself.
     pub kind: ValueKind,
-    /// Where it stands (for a variable: where it is used). In a map, where its key stands.
+    /// The value's position; that of the use for a variable, that of the key in a map.
     pub pos: Pos,
-    /// It was written as a `$variable`.
+    /// The value was written as a `$variable`.
     pub from_variable: bool,
     /// Some `$variable` in the reach of its key named it, so that its key need not be known.
     pub used_as_variable: bool,
@@ -44,7 +44,7 @@ pub struct Variable {
     pub name: String,
     /// Its content: what a secret is, whatever the language makes of it.
     pub text: String,
-    /// Why it is nothing but text, if the language can make no value of it.
+    /// The parse error, if the content can only be used as text.
     pub problem: Option<ConfError>,
 }
 
@@ -79,7 +79,7 @@ pub enum ValueKind {
 pub struct Key {
     /// As written, without quotes; U+FFFD for each byte that is not UTF-8.
     pub name: String,
-    /// Where it stands.
+    /// The position in the file.
     pub pos: Pos,
 }
 

@@ -69,9 +69,6 @@ pub(super) fn top_level(
     cx: &mut Cx<'_>,
 ) -> Result<(), ConfigError> {
     let auth = block(item, cx)?;
-    if auth.callout.as_ref().is_some_and(|callout| !callout.xkey.is_empty()) {
-        cx.unsupported("authorization.auth_callout.xkey", item);
-    }
     if auth.has_credentials {
         cx.credentials = Some(item.pos.clone());
     }

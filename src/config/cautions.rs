@@ -33,7 +33,8 @@ impl Options {
         tls || named && self.guest_user.is_empty()
     }
 
-    /// Why it looks as if authentication was intended, although nobody has to authenticate.
+    /// The sign that authentication was intended, if the configuration admits everybody
+    /// nevertheless.
     fn open_by_mistake(&self) -> Option<String> {
         let problem = match self.empty_files.first() {
             _ if self.authenticates() => return None,

@@ -78,11 +78,6 @@ pub struct ClusterOptions {
 }
 
 impl ClusterOptions {
-    /// Whether the block turns on clustering. Without a port it only sets the cluster's name.
-    pub(super) fn is_on(&self) -> bool {
-        self.port != 0 || self.tls.is_some()
-    }
-
     /// Sets default values, if clustering is on.
     pub(super) fn fill_defaults(&mut self, system_account: Option<&str>) {
         if self.port == 0 && self.listen_str.is_empty() {

@@ -1,16 +1,20 @@
-//! What a reload changes: two values of [`Options`] compared, option by option. Go: server/reload.go
-//! diffOptions.
+//! Compares two [`Options`] for a reload, option by option. Go: server/reload.go diffOptions.
 //!
-//! The server takes the new options as a whole. What it must do beside that, it finds by comparing
-//! the few options that it concerns.
+//! The server swaps in the new options as a whole. A part that must act on a change compares its
+//! own options.
 
 mod jetstream;
+mod leafnode;
 mod operator;
 mod show;
 mod tls;
 
 use super::cluster::ClusterOptions;
+use super::gateway::{GatewayOptions, RemoteGateway};
+use super::mqtt::MqttOptions;
 use super::options::{Options, SYSTEM_ACCOUNT, Unsupported};
+use super::websocket::WebsocketOptions;
+use crate::tls::TlsOptions;
 use show::Show;
 use std::time::Duration;
 
@@ -22,9 +26,9 @@ pub enum ReloadError {
     Fixed {
         /// Upstream's name of the option.
         field: &'static str,
-        /// What it is.
+        /// The running value.
         old: String,
-        /// What it was to be.
+        /// The refused value.
         new: String,
     },
     /// The new value is wrong.
@@ -43,7 +47,7 @@ pub fn not_supported(unsupported: &Unsupported) -> String {
     }
 }
 
-/// What to log about an option that changed; nothing if it is the same.
+/// The log lines for a changed option; none if it is unchanged.
 type Compared = Result<Vec<String>, ReloadError>;
 
 /// Compares every option. It names them all, so that a new option does not compile until a line says
@@ -77,6 +81,7 @@ pub fn reload_diff(old: &Options, new: &Options, same_tls_files: bool) -> Compar
         // Files cannot set these.
         no_log: ignored,
         no_sigs: ignored,
+        auth_hooks: ignored,
         disable_short_first_ping: ignored,
         routes_str: ignored,
         // In upstream's order from here.
@@ -130,12 +135,11 @@ pub fn reload_diff(old: &Options, new: &Options, same_tls_files: bool) -> Compar
             Ok(noted(old != new, &text))
         },
         cluster: cluster,
-        // Subsystems that do not exist yet: a server with one did not start.
-        gateway: ignored,
-        leafnode: ignored,
-        websocket: ignored,
-        mqtt: ignored,
-        routes: ignored,
+        gateway: gateway,
+        leafnode: leafnode::compare,
+        websocket: websocket,
+        mqtt: mqtt,
+        routes: |old, new| Ok(noted(old != new, "cluster routes")),
         operator: operator::compare,
         proxies: |old, new| Ok(proxies(old.as_deref(), new.as_deref())),
         jetstream: |_, _| jetstream::compare(old, new),
@@ -143,7 +147,7 @@ pub fn reload_diff(old: &Options, new: &Options, same_tls_files: bool) -> Compar
         store_dir: ignored,
         prof_port: fixed("ProfPort"),
         prof_block_rate: fixed("ProfBlockRate"),
-        // The server tells of it when it has written the file.
+        // The server logs this change when it has written the file.
         pid_file: ignored,
         ports_file_dir: told("ports_file_dir"),
         log_file: told("log_file"),
@@ -223,7 +227,7 @@ fn client_advertise(old: &String, new: &String) -> Compared {
     Ok(vec![format!("Reload: client_advertise = {new}")])
 }
 
-/// It may only go, and only together with its user.
+/// `no_auth_user` may only be removed, and only together with its user.
 fn no_auth_user(old: &Options, new: &Options) -> Compared {
     // The user that the server made up for guests comes and goes with the accounts.
     let configured = |options: &Options| match &options.no_auth_user {
@@ -250,11 +254,91 @@ fn cluster(old: &ClusterOptions, new: &ClusterOptions) -> Compared {
         return Ok(Vec::new());
     }
     let mut lines = fixed("cluster host")(&old.host, &new.host)?;
+    fixed("cluster port")(&old.port, &new.port)?;
     if old.name != new.name && !new.name.is_empty() {
         lines.push(format!("Cluster name updated to {}", new.name));
     }
     lines.push("Reloaded: cluster".to_owned());
     Ok(lines)
+}
+
+/// Only TLS may have other settings. As long as nobody listens, nothing matters.
+fn gateway(old: &GatewayOptions, new: &GatewayOptions) -> Compared {
+    let rest = |options: &GatewayOptions| GatewayOptions {
+        tls: None,
+        gateways: options
+            .gateways
+            .iter()
+            .map(|remote| RemoteGateway { tls: None, ..remote.clone() })
+            .collect(),
+        ..options.clone()
+    };
+    let (old, new) = (rest(old), rest(new));
+    match old == new || old.port == 0 && new.port == 0 {
+        true => Ok(Vec::new()),
+        false => Err(ReloadError::Fixed {
+            field: "Gateway",
+            old: format!("{old:?}"),
+            new: format!("{new:?}"),
+        }),
+    }
+}
+
+/// Only certificates and handshake options may change. Without a listener, anything may.
+fn websocket(old: &WebsocketOptions, new: &WebsocketOptions) -> Compared {
+    let rest = |block: &WebsocketOptions| WebsocketOptions {
+        tls: block.tls.as_ref().map(|tls| TlsOptions {
+            map: tls.map,
+            pinned_certs: tls.pinned_certs.clone(),
+            ..TlsOptions::default()
+        }),
+        ..block.clone()
+    };
+    let (old, new) = (rest(old), rest(new));
+    match old == new || old.port == 0 && new.port == 0 {
+        true => Ok(Vec::new()),
+        false => Err(ReloadError::Fixed {
+            field: "Websocket",
+            old: format!("{old:?}"),
+            new: format!("{new:?}"),
+        }),
+    }
+}
+
+/// Only certificates and the options for new streams and consumers may change. Upstream logs all of
+/// them if one has changed.
+fn mqtt(old: &MqttOptions, new: &MqttOptions) -> Compared {
+    if old == new {
+        return Ok(Vec::new());
+    }
+    let rest = |block: &MqttOptions| MqttOptions {
+        tls: block.tls.as_ref().map(|tls| TlsOptions {
+            map: tls.map,
+            pinned_certs: tls.pinned_certs.clone(),
+            ..TlsOptions::default()
+        }),
+        ack_wait: Duration::ZERO,
+        max_ack_pending: 0,
+        stream_replicas: 0,
+        consumer_memory_storage: false,
+        consumer_inactive_threshold: Duration::ZERO,
+        ..block.clone()
+    };
+    let (was, is) = (rest(old), rest(new));
+    if was != is && (was.port != 0 || is.port != 0) {
+        let (old, new) = (format!("{was:?}"), format!("{is:?}"));
+        return Err(ReloadError::Fixed { field: "MQTT", old, new });
+    }
+    Ok([
+        ("ack_wait", new.ack_wait.show()),
+        ("max_ack_pending", new.max_ack_pending.to_string()),
+        ("stream_replicas", new.stream_replicas.to_string()),
+        ("consumer_replicas", "0".to_owned()),
+        ("consumer_memory_storage", new.consumer_memory_storage.to_string()),
+        ("consumer_inactive_threshold", new.consumer_inactive_threshold.show()),
+    ]
+    .map(|(name, value)| format!("Reloaded: MQTT {name} = {value}"))
+    .into())
 }
 
 /// The keys of trusted proxies.
@@ -350,6 +434,15 @@ mod tests {
             "port: 1, authorization { users: [{user: a}] }",
             "config reload not supported for NoAuthUser: old=a, new=",
         );
-        check("port: 1", "port: 1\ncluster { port: 5 }", ":2:1: \"cluster\" is not supported yet");
+        check(
+            "port: 1",
+            "port: 1, cluster { port: 5 }",
+            "config reload not supported for cluster host: old=, new=0.0.0.0",
+        );
+        check(
+            "port: 1, cluster { port: 4 }",
+            "port: 1, cluster { port: 5 }",
+            "config reload not supported for cluster port: old=4, new=5",
+        );
     }
 }

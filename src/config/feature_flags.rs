@@ -19,6 +19,29 @@ pub fn merged(configured: &BTreeMap<String, bool>) -> BTreeMap<String, bool> {
     FLAGS.into_iter().map(set).collect()
 }
 
+/// The flags as JetStream reads them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Features {
+    /// Subjects of acknowledgements and flow control name the domain and the account.
+    pub ack_fc_v2: bool,
+    /// Reply subjects of mirrors and sources name domain, account, stream and consumer.
+    pub api_reply_v2: bool,
+    /// A replicated mirror skips a gap with one entry, which servers before 2.14 cannot read.
+    pub raft_delete_range: bool,
+    /// The snapshot of a replicated stream says how far its sources were read.
+    pub snapshot_sources: bool,
+}
+
+impl Features {
+    /// The values from `configured`, or the defaults.
+    pub fn new(configured: &BTreeMap<String, bool>) -> Self {
+        let flags = merged(configured);
+        let [ack_fc_v2, api_reply_v2, raft_delete_range, snapshot_sources] =
+            FLAGS.map(|(name, _)| flags[name]);
+        Self { ack_fc_v2, api_reply_v2, raft_delete_range, snapshot_sources }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

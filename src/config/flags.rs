@@ -442,8 +442,6 @@ impl Flags {
         for (flag, given) in &self.0 {
             let name = match (flag, given) {
                 (Flag::Profile, Given::Int(1..)) => "--profile",
-                (Flag::Routes, Given::Text(text)) if !text.is_empty() => "--routes",
-                (Flag::Cluster, Given::Text(text)) if !text.is_empty() => "--cluster",
                 _ => continue,
             };
             if seen.insert(name) {
@@ -682,7 +680,6 @@ mod tests {
         assert_eq!((options.cluster.host.as_str(), options.cluster.port), ("127.0.0.1", -1));
         assert_eq!((options.cluster.username.as_str(), &*options.cluster.password), ("u", "p"));
         assert_eq!(options.routes.len(), 2);
-        let keys: Vec<&str> = options.unsupported().iter().map(|u| u.key.as_str()).collect();
-        assert_eq!(keys, ["--cluster", "--routes"]);
+        assert_eq!(options.unsupported(), []);
     }
 }

@@ -51,18 +51,13 @@ pub struct RemoteGateway {
     pub name: String,
     /// The URLs of the remote cluster.
     pub urls: Vec<Url>,
-    /// TLS towards it.
+    /// TLS for connections to this gateway.
     pub tls: Option<TlsOptions>,
     /// Time for a TLS handshake.
     pub tls_timeout: Duration,
 }
 
 impl GatewayOptions {
-    /// Whether the block turns on gateways. Without a port it has no effect.
-    pub(super) fn is_on(&self) -> bool {
-        self.port != 0 || self.tls.is_some() || !self.gateways.is_empty()
-    }
-
     /// Sets default values, if gateways are on.
     pub(super) fn fill_defaults(&mut self) {
         if self.port == 0 {

@@ -1,4 +1,4 @@
-//! The `http_authorization {}` block: who may ask the monitoring port. Upstream's server has no such
+//! The `http_authorization {}` block: credentials for the monitoring port. Upstream has no such
 //! block.
 
 use super::options::Options;

@@ -119,6 +119,18 @@ pub struct TpmOptions {
     pub pcr: i64,
 }
 
+impl JetStreamOptions {
+    /// Whether a server without a cluster of its own is to join that of its hub.
+    pub fn will_extend(&self) -> bool {
+        self.ext_hint.eq_ignore_ascii_case("will_extend")
+    }
+
+    /// Whether a cluster elects its meta leader without waiting for contact with its hub.
+    pub fn will_not_extend(&self) -> bool {
+        self.ext_hint.eq_ignore_ascii_case("no_extend")
+    }
+}
+
 impl Default for JetStreamOptions {
     fn default() -> Self {
         Self {
@@ -242,12 +254,7 @@ fn field<'a>(
         "cipher" => js.cipher = Some(cipher(entry, block)?),
         "extension_hint" => js.ext_hint = typed.text()?,
         "limits" => js.limits = limits(entry, block, cx)?,
-        "tpm" => {
-            tpm(entry, block, js, cx)?;
-            if !js.tpm.keys_file.is_empty() {
-                cx.unsupported("jetstream.tpm", entry);
-            }
-        }
+        "tpm" => tpm(entry, block, js, cx)?,
         "unique_tag" => js.unique_tag = typed.string()?.trim().to_lowercase(),
         "max_outstanding_catchup" => js.max_catchup = storage_size(entry, &lower)?,
         "max_buffered_size" => js.stream_max_buffered_size = storage_size(entry, &lower)?,

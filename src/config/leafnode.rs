@@ -141,11 +141,6 @@ pub struct LeafProxy {
 }
 
 impl LeafNodeOptions {
-    /// Whether the block turns on leaf nodes. Without a port and remotes it has no effect.
-    pub(super) fn is_on(&self) -> bool {
-        self.port != 0 || self.tls.is_some() || !self.remotes.is_empty()
-    }
-
     /// Sets default values.
     pub(super) fn fill_defaults(&mut self) {
         if self.port != 0 {
@@ -432,6 +427,16 @@ fn expand_path(cx: &Cx<'_>, path: &str) -> Result<String, String> {
 }
 
 impl RemoteLeaf {
+    /// Whether both have the same URLs, account and credentials, which identify a remote in a reload.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.describe(false) == other.describe(false)
+    }
+
+    /// Whether hubs are reached over WebSocket; that is all of them, or none.
+    pub fn is_websocket(&self) -> bool {
+        self.urls.first().is_some_and(Url::is_websocket)
+    }
+
     /// Names a remote in messages by its URLs, account and credentials.
     pub fn describe(&self, redacted: bool) -> String {
         let urls: Vec<String> = self

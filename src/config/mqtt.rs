@@ -51,9 +51,9 @@ pub struct MqttOptions {
 }
 
 impl MqttOptions {
-    /// Whether the block turns on MQTT. Without a port it has no effect.
-    pub(super) fn is_on(&self) -> bool {
-        self.port != 0 || self.tls.is_some()
+    /// Whether the block has a user, a token or a default user. Then those outside of it do not count.
+    pub fn has_own_users(&self) -> bool {
+        !self.username.is_empty() || !self.token.is_empty() || !self.no_auth_user.is_empty()
     }
 }
 

@@ -15,6 +15,7 @@ use super::mqtt::MqttOptions;
 use super::operator::{AuthCallout, OcspCacheOptions, OcspOptions, OperatorOptions};
 use super::websocket::WebsocketOptions;
 use super::{Secret, Url};
+use crate::auth::hook::AuthHooks;
 use crate::auth::users::{NkeyUser, Permissions, User};
 use crate::base::limits;
 use crate::conf::Pos;
@@ -81,6 +82,8 @@ pub struct Options {
     pub no_log: bool,
     /// Do not handle signals.
     pub no_sigs: bool,
+    /// Functions of the embedding program that decide who may connect.
+    pub auth_hooks: AuthHooks,
     /// Do not cache match results.
     pub no_sublist_cache: bool,
     /// Do not support headers.
@@ -144,7 +147,7 @@ pub struct Options {
     pub http_base_path: String,
     /// Monitoring port with TLS; 0 is off, -1 random.
     pub https_port: i64,
-    /// Who may ask the monitoring port.
+    /// Credentials for the monitoring port.
     pub http_authorization: HttpAuthorization,
     /// Time a client has to authenticate.
     pub auth_timeout: Duration,
@@ -260,6 +263,7 @@ impl Options {
             trace_headers: false,
             no_log: false,
             no_sigs: false,
+            auth_hooks: AuthHooks::default(),
             no_sublist_cache: false,
             no_header_support: false,
             disable_short_first_ping: false,
@@ -362,8 +366,8 @@ impl Options {
         self.fill_block_defaults();
     }
 
-    /// The name of the system account; `None` if there is none. As upstream, an account that is
-    /// configured with the default name is the system account, even if there shall be none.
+    /// The name of the system account, if there is one. As upstream, a configured account with the
+    /// default name is the system account even with `no_sys_acc`.
     pub fn system(&self) -> Option<&str> {
         if !self.system_account.is_empty() {
             return Some(&self.system_account);

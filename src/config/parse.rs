@@ -3,7 +3,7 @@
 use super::accounts::{mappings, parse as accounts};
 use super::cautions::quoted_variables;
 use super::go::{quote, type_name};
-use super::operator::{OcspMode, parse as operator};
+use super::operator::parse as operator;
 use super::options::Options;
 use super::read::{ConfigError, Cx, Item, Listen, Warning, entries, listen};
 use super::websocket;
@@ -372,23 +372,23 @@ fn subsystem(
         }
         "cluster" => {
             cluster::parse(item, options, cx)?;
-            options.cluster.is_on() || !options.routes.is_empty()
+            false
         }
         "gateway" => {
             gateway::parse(item, &mut options.gateway, cx)?;
-            options.gateway.is_on()
+            false
         }
         "leaf" | "leafnodes" => {
             leafnode::parse(item, options, cx)?;
-            options.leafnode.is_on()
+            false
         }
         "websocket" | "ws" => {
             websocket::parse(item, &mut options.websocket, cx)?;
-            options.websocket.is_on()
+            false
         }
         "mqtt" => {
             mqtt::parse(item, &mut options.mqtt, cx)?;
-            options.mqtt.is_on()
+            false
         }
         "default_js_domain" => {
             default_js_domain(item, options, cx)?;
@@ -423,12 +423,8 @@ fn subsystem(
             false
         }
         "ocsp" => {
-            let ocsp = operator::ocsp(item, cx)?;
-            // Automatic mode is also upstream's behaviour without this key.
-            let on = !matches!(ocsp.mode, OcspMode::Never | OcspMode::Auto);
-            let on = on || !ocsp.override_urls.is_empty();
-            options.ocsp = Some(ocsp);
-            on
+            options.ocsp = Some(operator::ocsp(item, cx)?);
+            false
         }
         // Without a block that checks peers by OCSP, the cache has no effect.
         "ocsp_cache" => {

@@ -60,12 +60,13 @@ fn blocks_that_switch_nothing_on_need_no_subsystem() {
         "cluster { name: C, port: 0, no_advertise: true, routes: [] }",
         "gateway { host: h, reject_unknown: true, gateways: [] }",
         "leafnodes { host: h, remotes: [], reconnect: 2s, compression: off }",
-        "websocket { no_tls: true, ping_interval: 5s }",
+        "websocket { port: -1, no_tls: true }",
         "mqtt { ack_wait: 5s, stream_replicas: 2 }",
         "jetstream: disabled",
         "jetstream {}",
         "ocsp {}",
         "ocsp: true",
+        "ocsp: { mode: must }",
         "resolver_tls {}",
         "resolver_preload {}",
         "resolver_pinned_accounts: []",
@@ -79,19 +80,9 @@ fn blocks_that_switch_nothing_on_need_no_subsystem() {
     ] {
         assert_eq!(unsupported(text), 0, "{text}");
     }
-    for text in [
-        "cluster { port: -1 }",
-        "cluster { routes: ['nats://a:1'] }",
-        "gateway { name: G, port: -1 }",
-        "leafnodes { port: -1 }",
-        "leafnodes { remotes: [{ url: 'nats://a:1' }] }",
-        "websocket { port: -1, no_tls: true }",
-        "mqtt { port: -1 }",
-        "ocsp: { mode: must }",
-        "accounts { A { msg_trace: t } }",
-    ] {
-        assert_eq!(unsupported(text), 1, "{text}");
-    }
+    let migrates =
+        "leafnodes { remotes: [{ url: 'nats://a:1', jetstream_cluster_migrate: true }] }";
+    assert_eq!(unsupported(migrates), 0);
 }
 
 #[test]

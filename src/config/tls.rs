@@ -4,13 +4,13 @@ use super::go::{quote, type_name};
 use super::read::{ConfigError, Cx, Item, entries, secs};
 use crate::base::Env;
 use crate::conf::ValueKind;
-use crate::tls::options::{CertPair, HANDSHAKE_FIRST_FALLBACK};
+use crate::tls::options::{CertPair, HANDSHAKE_FIRST_FALLBACK, OcspPeer};
 use crate::tls::{TlsOptions, curve_names, insecure_suite, load_server_config};
 use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-/// Who uses the block.
+/// The kind of connection that the block is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Context {
     /// Clients, leaf nodes, resolvers.
@@ -113,11 +113,7 @@ fn parse(item: Item<'_>, context: Context, cx: &mut Cx<'_>) -> Result<TlsOptions
             "handshake_first" | "first" | "immediate" => handshake_first(entry, &mut tls)?,
             "certs" | "certificates" => tls.certs = certs(entry, item)?,
             "min_version" => tls.min_version = min_version(entry)?,
-            "ocsp_peer" => {
-                if ocsp_peer(entry, item)? {
-                    later(entry, "ocsp_peer", &mut tls, cx);
-                }
-            }
+            "ocsp_peer" => tls.ocsp_peer = ocsp_peer(entry, item)?,
             "cert_store" => cert_store(entry)?,
             "cert_match_by" => cert_match_by(entry)?,
             "cert_match" => {
@@ -332,10 +328,11 @@ fn ca_certs_match(entry: Item<'_>) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Reads `ocsp_peer`; returns whether peers must be checked.
-fn ocsp_peer(entry: Item<'_>, block: Item<'_>) -> Result<bool, ConfigError> {
+/// Reads `ocsp_peer`; `None` unless peers must be checked.
+fn ocsp_peer(entry: Item<'_>, block: Item<'_>) -> Result<Option<OcspPeer>, ConfigError> {
+    let mut peer = OcspPeer::default();
     let map = match entry.kind() {
-        ValueKind::Bool(verify) => return Ok(*verify),
+        ValueKind::Bool(verify) => return Ok(verify.then_some(peer)),
         ValueKind::Map(map) => map,
         // Upstream prints the type of the whole block here.
         _ => {
@@ -355,21 +352,29 @@ fn ocsp_peer(entry: Item<'_>, block: Item<'_>) -> Result<bool, ConfigError> {
                 quote(field.name)
             )))
         };
+        let switch = || field.boolean().map_err(|_| generic());
+        let time = |time: &mut Duration| {
+            let prefix = "error parsing tls peer config, conversion error: ";
+            let wrong = format!("{prefix}unexpected type");
+            let seconds = field.seconds(prefix, &wrong).map_err(|e| {
+                let skew = field.key() == "allowed_clockskew";
+                error(if skew { field.error(&*wrong) } else { e })
+            })?;
+            if seconds >= 0.0 {
+                *time = secs(seconds);
+            }
+            Ok(())
+        };
         match field.key().as_str() {
-            "verify" => verify = field.boolean().map_err(|_| generic())?,
-            "warn_only" | "unknown_is_good" | "allow_when_ca_unreachable" => {
-                field.boolean().map_err(|_| generic())?;
-            }
-            "allowed_clockskew" | "ca_timeout" | "cache_ttl_when_next_update_unset" => {
-                let prefix = "error parsing tls peer config, conversion error: ";
-                let wrong = format!("{prefix}unexpected type");
-                field.seconds(prefix, &wrong).map_err(|e| {
-                    let skew = field.key() == "allowed_clockskew";
-                    error(if skew { field.error(&*wrong) } else { e })
-                })?;
-            }
+            "verify" => verify = switch()?,
+            "warn_only" => peer.warn_only = switch()?,
+            "unknown_is_good" => peer.unknown_is_good = switch()?,
+            "allow_when_ca_unreachable" => peer.allow_when_ca_unreachable = switch()?,
+            "allowed_clockskew" => time(&mut peer.allowed_clockskew)?,
+            "ca_timeout" => time(&mut peer.ca_timeout)?,
+            "cache_ttl_when_next_update_unset" => time(&mut peer.ttl)?,
             _ => return Err(generic()),
         }
     }
-    Ok(verify)
+    Ok(verify.then_some(peer))
 }

@@ -43,14 +43,33 @@ impl Url {
         })
     }
 
+    /// Like [`Url::parse`], but refuses what has no scheme and is no path, as HTTP does.
+    pub fn parse_target(text: &str) -> Result<Self, String> {
+        match text.starts_with('/') || !matches!(scheme(text), Ok(None)) {
+            true => Self::parse(text),
+            false => Err(format!("parse {}: invalid URI for request", quote(&without_user(text)))),
+        }
+    }
+
     /// The port, if the host has one.
     pub fn port(&self) -> Option<&str> {
         let tail = self.host.rsplit_once(']').map_or(self.host.as_str(), |(_, tail)| tail);
         tail.rsplit_once(':').map(|(_, port)| port).filter(|port| !port.is_empty())
     }
 
+    /// Host and port, if it has a valid port.
+    pub fn host_and_port(&self) -> Option<(String, u16)> {
+        let (host, port) = self.host.rsplit_once(':')?;
+        Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))
+    }
+
+    /// Whether a server is reached there over WebSocket.
+    pub fn is_websocket(&self) -> bool {
+        matches!(self.scheme.as_str(), "ws" | "wss")
+    }
+
     /// Adds a port if the host has none.
-    pub(super) fn default_port(&mut self, port: u16) {
+    pub fn default_port(&mut self, port: u16) {
         if self.port().is_none() {
             let host = self.host.trim_end_matches(':');
             self.host = format!("{host}:{port}");
@@ -158,7 +177,9 @@ fn parts(text: &str) -> Result<Url, String> {
             host
         }
     };
-    check_host(host)?;
+    // Go is strict only with HTTP; other URLs may list several hosts.
+    let strict = matches!(url.scheme.as_str(), "http" | "https");
+    check_host(host, strict)?;
     url.host = unescape(host)?;
     Ok(url)
 }
@@ -197,12 +218,13 @@ fn user_info(text: &str, url: &mut Url) -> Result<(), String> {
     Ok(())
 }
 
-fn check_host(host: &str) -> Result<(), String> {
+fn check_host(host: &str, strict: bool) -> Result<(), String> {
     let port = match host.strip_prefix('[') {
         Some(rest) => match rest.rfind(']') {
             None => return Err("missing ']' in host".to_owned()),
             Some(end) => &rest[end + 1..],
         },
+        None if strict => host.find(':').map_or("", |colon| &host[colon..]),
         None => host.rfind(':').map_or("", |colon| &host[colon..]),
     };
     let valid = port.is_empty()
@@ -256,6 +278,8 @@ mod tests {
         check("127.0.0.1:4222", Err("first path segment in URL cannot contain colon"));
         check(":4222", Err("missing protocol scheme"));
         check("nats://a:x", Err("invalid port \":x\" after host"));
+        check("nats://a:b:1", Ok(("nats", "a:b:1", None)));
+        check("http://a:b:1", Err("invalid port \":b:1\" after host"));
         check("nats://a%zz", Err("invalid URL escape \"%zz\""));
     }
 

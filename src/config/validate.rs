@@ -244,15 +244,13 @@ impl Options {
         }
         if self.operator.operators.is_empty() {
             self.check_leaf_accounts()?;
-        } else if !self.leafnode.users.is_empty() {
-            let text = "operator mode does not allow specifying users in leafnode config";
-            return Err(text.to_owned());
+        } else {
+            self.check_leafs_of_operators()?;
         }
         self.leafnode.compression.normalize("s2_auto")?;
         for remote in &mut self.leafnode.remotes {
             remote.check_proxy()?;
-            let websocket = |url: &Url| url.scheme == "ws" || url.scheme == "wss";
-            let count = remote.urls.iter().filter(|url| websocket(url)).count();
+            let count = remote.urls.iter().filter(|url| url.is_websocket()).count();
             if count != 0 && count != remote.urls.len() {
                 let urls: Vec<String> =
                     remote.urls.iter().map(|url| quote(&url.redacted())).collect();
@@ -273,6 +271,24 @@ impl Options {
             );
         }
         Ok(())
+    }
+
+    /// Refuses accounts that no operator could know, and users without claims.
+    fn check_leafs_of_operators(&self) -> Result<(), String> {
+        let leaf = &self.leafnode;
+        let is_key = |name: &str| keys::is_public(Role::Account, name);
+        let problem = if !leaf.users.is_empty() {
+            "operator mode does not allow specifying users in leafnode config"
+        } else if !leaf.remotes.iter().all(|remote| is_key(&remote.local_account)) {
+            "operator mode requires account nkeys in remotes. Please add an `account` key to each \
+             remote in your `leafnodes` section, to assign it to an account. Each account value \
+             should be a 56 character public key, starting with the letter 'A'"
+        } else if leaf.port != 0 && !leaf.account.is_empty() && !is_key(&leaf.account) {
+            "operator mode and non account nkeys are incompatible"
+        } else {
+            return Ok(());
+        };
+        Err(problem.to_owned())
     }
 
     /// Refuses leaf nodes with unknown accounts.
@@ -355,7 +371,22 @@ impl Options {
                 ));
             }
         }
-        self.check_domain()
+        self.check_domain()?;
+        let js = &self.jetstream;
+        let clustered = js.enabled && self.cluster.port != 0;
+        match (clustered, self.server_name.is_empty(), self.cluster.name.is_empty()) {
+            (true, true, _) => Err("jetstream cluster requires `server_name` to be set".to_owned()),
+            (true, _, true) => {
+                Err("jetstream cluster requires `cluster.name` to be set".to_owned())
+            }
+            (true, ..) if !(js.ext_hint.is_empty() || js.will_extend() || js.will_not_extend()) => {
+                Err(format!(
+                    "expected 'no_extend' for string value, got '{}'",
+                    js.ext_hint.to_lowercase()
+                ))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The domain becomes one token of subjects.
@@ -434,13 +465,9 @@ fn check_permissions(permissions: Option<&Permissions>) -> Result<(), String> {
 
 fn check_origin(origin: &str) -> Result<(), String> {
     let absolute = "allowed origins must be absolute URLs with http or https scheme";
-    let url = Url::parse(origin).map_err(|e| format!("unable to parse allowed origin: {e}"))?;
+    let url =
+        Url::parse_target(origin).map_err(|e| format!("unable to parse allowed origin: {e}"))?;
     let name = quote(origin);
-    if url.scheme.is_empty() && !origin.starts_with('/') {
-        return Err(format!(
-            "unable to parse allowed origin: parse {name}: invalid URI for request"
-        ));
-    }
     if url.scheme != "http" && url.scheme != "https" {
         return Err(format!("unable to parse allowed origin {name}: {absolute}"));
     }

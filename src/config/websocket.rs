@@ -54,9 +54,9 @@ pub struct WebsocketOptions {
 }
 
 impl WebsocketOptions {
-    /// Whether the block turns on WebSocket. Without a port it has no effect.
-    pub(super) fn is_on(&self) -> bool {
-        self.port != 0 || self.tls.is_some()
+    /// Whether clients over WebSocket authenticate by this block instead of by the server's.
+    pub fn has_own_users(&self) -> bool {
+        !self.username.is_empty() || !self.token.is_empty() || !self.no_auth_user.is_empty()
     }
 }
 

@@ -1,18 +1,26 @@
 //! The state that all connections of a server share.
 
 use super::callout::Callout;
+use super::gateway::Gateways;
+use super::leaf::Leafs;
+use super::mqtt::Mqtt;
 use super::observer::Observer;
 use super::registry::Registry;
+use super::route::Routes;
 use super::settings::Settings;
 use super::timers::Timers;
+use super::websocket;
+use crate::base::Clock;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::tasks::{TaskScope, half_the_cores};
-use crate::broker::Hub;
-use crate::broker::account::Accounts;
+use crate::broker::account::{Accounts, Tellers};
+use crate::broker::{Account, Hub};
 use crate::ds::rate_counter::RateCounter;
+use crate::ocsp::{Peers, ServerStatuses};
 use crate::operator::Operator;
 use crate::wire::info::Info;
 use arc_swap::ArcSwap;
+use data_encoding::BASE64URL_NOPAD;
 use hashbrown::HashMap;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -48,17 +56,50 @@ pub struct Context {
     pub operator: Option<Arc<Operator>>,
     /// The service that decides who may connect, if there is one.
     pub callout: OnceLock<Arc<Callout>>,
+    /// The routes to other servers, if this one is in a cluster.
+    pub routes: Option<Arc<Routes>>,
+    /// The connections to other clusters, if this server may have any.
+    pub gateways: Option<Arc<Gateways>>,
+    /// The leaf connections, if there may be any.
+    pub leafs: Option<Arc<Leafs>>,
+    /// Asks the authorities of clients about their certificates.
+    pub ocsp: Peers,
+    /// Asks those of routes and gateways.
+    pub(super) server_statuses: ServerStatuses,
+    /// Where clients over WebSocket connect, if they may.
+    pub websocket: OnceLock<websocket::Listener>,
+    /// What MQTT clients share.
+    pub mqtt: Mqtt,
     /// The deadlines of all connections.
     pub timers: Timers,
     /// The scope of all connection tasks.
     pub tasks: TaskScope,
-    /// Who learns what happens to connections.
+    /// Receives connection events.
     observer: OnceLock<Weak<dyn Observer>>,
     /// Limits how many passwords are hashed at once.
     hashing: Arc<Semaphore>,
     phase: AtomicU8,
     said: Mutex<HashMap<String, crate::base::Mono>>,
     tls_rate: Mutex<Option<TlsRate>>,
+}
+
+/// The connections to other servers, as far as this one may have them.
+#[derive(Debug, Default)]
+#[allow(missing_docs)]
+pub struct Servers {
+    pub routes: Option<Arc<Routes>>,
+    pub gateways: Option<Arc<Gateways>>,
+    pub leafs: Option<Arc<Leafs>>,
+}
+
+impl Servers {
+    /// The announcers of accounts' interest to these servers.
+    pub fn tellers(&self, clock: &Clock) -> Tellers {
+        Tellers {
+            routes: self.routes.as_ref().map(|routes| routes.teller()),
+            gateways: self.gateways.as_ref().map(|gateways| (gateways.teller(), clock.clone())),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -77,11 +118,15 @@ impl Context {
         accounts: Accounts,
         settings: Settings,
         info: Info,
-        tasks: TaskScope,
         operator: Option<Arc<Operator>>,
+        servers: Servers,
     ) -> Self {
+        let Servers { routes, gateways, leafs } = servers;
         let closed_max = usize::try_from(settings.options.max_closed_clients).unwrap_or(0);
         Self {
+            ocsp: Peers::new(&hub.env, &hub.log),
+            server_statuses: ServerStatuses::new(&hub.env),
+            tasks: hub.tasks.clone(),
             hub,
             accounts,
             settings: ArcSwap::from_pointee(settings),
@@ -89,8 +134,12 @@ impl Context {
             registry: Registry::new(closed_max),
             operator,
             callout: OnceLock::new(),
+            routes,
+            gateways,
+            leafs,
+            websocket: OnceLock::new(),
+            mqtt: Mqtt::default(),
             timers: Timers::default(),
-            tasks,
             observer: OnceLock::new(),
             hashing: Arc::new(Semaphore::new(half_the_cores())),
             phase: AtomicU8::new(Phase::Running as u8),
@@ -99,15 +148,41 @@ impl Context {
         }
     }
 
-    /// Has `observer` learn what happens to connections from now on. There is only one.
+    /// Sets the one receiver of connection events.
     pub fn observe(&self, observer: Weak<dyn Observer>) {
         // A server sets it once, when it starts.
         let _ = self.observer.set(observer);
     }
 
-    /// Who learns what happens to connections, if anybody does.
+    /// The receiver of connection events, if there is one.
     pub fn observer(&self) -> Option<Arc<dyn Observer>> {
         self.observer.get().and_then(Weak::upgrade)
+    }
+
+    /// An account has gained or lost a connection.
+    pub(super) fn counted(&self, account: &Arc<Account>) {
+        if let Some(observer) = self.observer() {
+            observer.counted(account);
+        }
+    }
+
+    /// Closes the newest connections of an account that has more of them than it may, with those on
+    /// other servers.
+    pub fn close_surplus(&self, account: &Arc<Account>) {
+        let clients = account.surplus_clients() as usize;
+        if clients > 0 {
+            let all = self.registry.all();
+            let own = all.iter().rev().filter(|client| client.account().id == account.id);
+            own.take(clients).for_each(|client| client.exceeds_account_connections());
+        }
+        let leafs = account.surplus_leafs() as usize;
+        if leafs > 0
+            && let Some(all) = &self.leafs
+        {
+            let all = all.all();
+            let own = all.iter().rev().filter(|leaf| leaf.account().id == account.id);
+            own.take(leafs).for_each(|leaf| leaf.exceeds_account_connections());
+        }
     }
 
     /// The server's current phase.
@@ -137,6 +212,13 @@ impl Context {
             work()
         };
         self.tasks.blocking(work).await
+    }
+
+    /// A random text for the other side to sign.
+    pub fn nonce(&self) -> String {
+        let mut raw = [0; 11];
+        self.hub.env.entropy(&mut raw);
+        BASE64URL_NOPAD.encode(&raw)
     }
 
     /// Whether `line` was not logged during the last second. This limits the lines that many

@@ -4,12 +4,22 @@
 //! role. Each role has its own folder; this folder holds what all roles share.
 
 pub mod callout;
+mod certificate;
 pub mod client;
+pub mod compression;
 pub mod context;
+pub mod gateway;
+mod input;
+pub mod leaf;
+pub mod mqtt;
 pub mod observer;
+pub mod peer;
 pub mod registry;
+pub mod route;
 pub mod settings;
 pub mod timers;
+pub mod trace;
+pub mod websocket;
 
 pub use client::Client;
 pub use context::{Context, Phase};

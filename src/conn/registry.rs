@@ -61,9 +61,14 @@ impl Registry {
         }
     }
 
-    /// Takes the next connection id and counts the connection.
+    /// Takes the next connection id and counts the client.
     pub fn next_cid(&self) -> u64 {
         self.total.fetch_add(1, Ordering::Relaxed);
+        self.next_id()
+    }
+
+    /// Takes the next connection id, for a connection that is no client's.
+    pub fn next_id(&self) -> u64 {
         self.next_cid.fetch_add(1, Ordering::Relaxed)
     }
 
@@ -124,29 +129,10 @@ mod tests {
         let sub = Arc::new(Subscription::new(Weak::new(), b"foo", b"", b"1"));
         Snapshot {
             cid,
-            peer: None,
-            start_ns: 0,
-            last_activity_ns: 0,
             stop_ns: Some(0),
-            reason: None,
-            rtt: std::time::Duration::ZERO,
-            pending: 0,
-            in_msgs: 0,
-            in_bytes: 0,
-            out_msgs: 0,
-            out_bytes: 0,
-            stalls: 0,
             num_subs: subs,
-            name: String::new(),
-            lang: String::new(),
-            version: String::new(),
-            tls: None,
-            tls_first: false,
-            user: String::new(),
-            account: String::new(),
             subs: vec![sub; subs],
-            proxy_key: None,
-            jwt: Default::default(),
+            ..Snapshot::default()
         }
     }
 

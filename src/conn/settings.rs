@@ -1,12 +1,15 @@
 //! The part of the configuration that connections use. A reload replaces it as a whole.
 
 use crate::auth::authenticator::Authenticator;
+use crate::auth::permissions::CheckerIds;
+use crate::auth::users::ConnectionType;
 use crate::config::accounts::AccountOptions;
 use crate::config::options::{Options, WriteTimeoutPolicy};
-use crate::tls::ServerTls;
+use crate::tls::{ServerTls, TlsOptions};
 use crate::wire::info::Info;
 use crate::wire::parser::Limits;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
 
 /// The configuration in the form that connections need.
@@ -26,11 +29,72 @@ pub struct Settings {
     pub monitor_tls: Option<ServerTls>,
     /// Checks who may connect.
     pub authenticator: Arc<Authenticator>,
+    /// Checks leaf nodes.
+    pub leafnode: Arc<Authenticator>,
+    /// Checks leaf nodes over WebSocket.
+    pub leafnode_ws: Arc<Authenticator>,
+    /// What differs for clients over WebSocket.
+    pub websocket: ListenerSettings,
+    /// What differs for MQTT clients.
+    pub mqtt: ListenerSettings,
+    /// Numbers the permissions that are compiled while the server runs.
+    pub checker_ids: CheckerIds,
     /// When this was loaded, nanoseconds since the Unix epoch.
     pub loaded_ns: i64,
 }
 
+/// What differs for the connections of a listener with a block of its own.
+#[derive(Clone, Debug)]
+pub struct ListenerSettings {
+    /// TLS, with its certificates loaded.
+    pub tls: Option<ServerTls>,
+    /// Checks who may connect.
+    pub authenticator: Arc<Authenticator>,
+}
+
 impl Settings {
+    /// Checks who may connect in this way.
+    pub fn authenticator_for(&self, connection: ConnectionType) -> &Arc<Authenticator> {
+        match connection {
+            ConnectionType::Websocket => &self.websocket.authenticator,
+            ConnectionType::Leafnode => &self.leafnode,
+            ConnectionType::LeafnodeWs => &self.leafnode_ws,
+            ConnectionType::Mqtt | ConnectionType::MqttWs => &self.mqtt.authenticator,
+            _ => &self.authenticator,
+        }
+    }
+
+    /// The `tls` block for connections of this type.
+    pub fn tls_options_for(&self, connection: ConnectionType) -> Option<&TlsOptions> {
+        match connection {
+            ConnectionType::Websocket | ConnectionType::MqttWs | ConnectionType::LeafnodeWs => {
+                self.options.websocket.tls.as_ref()
+            }
+            ConnectionType::Leafnode => self.options.leafnode.tls.as_ref(),
+            ConnectionType::Mqtt => self.options.mqtt.tls.as_ref(),
+            _ => self.options.tls.as_ref(),
+        }
+    }
+
+    /// The interval between PINGs to clients of this type.
+    pub fn ping_interval_for(&self, connection: ConnectionType) -> Duration {
+        let own = match connection {
+            ConnectionType::Websocket => self.options.websocket.ping_interval,
+            _ => Duration::ZERO,
+        };
+        if own.is_zero() { self.options.ping_interval } else { own }
+    }
+
+    /// The time that a connection of this type has to authenticate.
+    pub fn auth_timeout_for(&self, connection: ConnectionType) -> Duration {
+        let own = match connection {
+            ConnectionType::Websocket => self.options.websocket.auth_timeout,
+            ConnectionType::Mqtt | ConnectionType::MqttWs => self.options.mqtt.auth_timeout,
+            _ => Duration::ZERO,
+        };
+        if own.is_zero() { self.options.auth_timeout } else { own }
+    }
+
     /// The parser's limits for a connection with or without headers.
     pub fn limits(&self, headers: bool) -> Limits {
         Limits {

@@ -6,7 +6,7 @@ use super::context::Context;
 use super::errors::{self, ApiError};
 use super::events::{self, Action, StreamAction};
 use super::stream::{Offline, Stream};
-use super::usage::Usage;
+use super::usage::{Tiers, Usage};
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
 use crate::broker::{Account, Arrival, Endpoint, Posts, Service, Subscription, service};
@@ -20,14 +20,16 @@ use std::sync::{Arc, OnceLock, Weak};
 /// JetStream of one account: its streams, and what clients send to `$JS.`.
 #[derive(Debug)]
 pub struct JsAccount {
-    /// What all accounts share.
+    /// State shared by all of JetStream.
     pub ctx: Arc<Context>,
     /// The account itself.
     pub account: Arc<Account>,
-    /// What it may use.
+    /// The account's limits.
     pub limits: ArcSwap<AccountJetStream>,
-    /// What its streams use.
+    /// The account's usage on this server.
     pub usage: Usage,
+    /// The same by tier, and on other servers.
+    pub tiers: Tiers,
     /// Requests that wait for their turn.
     pub requests: Queue,
     pub(super) streams: Mutex<BTreeMap<String, Arc<Stream>>>,
@@ -54,6 +56,7 @@ impl JsAccount {
             account: account.clone(),
             limits: ArcSwap::from_pointee(limits),
             usage: Usage::default(),
+            tiers: Tiers::default(),
             requests: Queue::default(),
             streams: Mutex::new(Rank::Streams, BTreeMap::new()),
             offline: Mutex::new(Rank::Leaf, BTreeMap::new()),
@@ -69,7 +72,7 @@ impl JsAccount {
         self.endpoint.get().expect("set when it was made")
     }
 
-    /// From now on it gets what clients send.
+    /// Subscribes to the account's JetStream subjects.
     pub(super) fn subscribe(&self) {
         for (subject, sid) in SUBJECTS {
             let sub = Subscription::new(Arc::downgrade(self.endpoint()), subject, b"", sid);
@@ -77,6 +80,30 @@ impl JsAccount {
             if self.endpoint().add_sub(self.ctx.hub.seed, &sub).is_ok() {
                 self.account.sublist.insert(sub).expect("a valid subject");
             }
+        }
+    }
+
+    /// Gets what clients send to this subject; see [`SUBJECTS`] for which there are.
+    pub fn listen(&self, subject: &[u8], queue: &[u8]) -> Arc<Subscription> {
+        let known = SUBJECTS.iter().find(|(all, _)| subject.starts_with(&all[..all.len() - 1]));
+        let sid = known.map_or(API, |(_, sid)| sid);
+        let sub = Arc::new(Subscription::new(Arc::downgrade(self.endpoint()), subject, queue, sid));
+        // A stream's name is valid in subjects.
+        let _ = self.account.sublist.insert(sub.clone());
+        sub
+    }
+
+    /// Does so no more.
+    pub fn unlisten(&self, sub: &Arc<Subscription>) {
+        self.account.sublist.remove(sub);
+        sub.close();
+    }
+
+    /// Applies other limits.
+    pub fn set_limits(&self, limits: AccountJetStream) {
+        self.limits.store(Arc::new(limits));
+        if let Some(cluster) = self.ctx.cluster() {
+            cluster.route_traffic(self);
         }
     }
 
@@ -119,12 +146,20 @@ impl JsAccount {
     /// When there is none of that name, or the disk refuses.
     pub fn delete_stream(&self, name: &str) -> Result<(), ApiError> {
         if self.offline.lock().remove(name).is_some() {
-            let removed = self.ctx.hub.env.fs().remove_dir_all(&self.dir().join(name));
-            return removed.map_err(errors::stream_delete);
+            return match self.ctx.hub.env.fs().remove_dir_all(&self.dir().join(name)) {
+                Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(errors::stream_delete(e)),
+                _ => Ok(()),
+            };
         }
         let stream = self.streams.lock().remove(name).ok_or(errors::STREAM_NOT_FOUND)?;
+        let leads = stream.leads();
+        if leads {
+            stream.release_origins();
+        }
         stream.delete()?;
-        self.tell_stream(name, Action::Delete);
+        if leads {
+            self.tell_stream(name, Action::Delete);
+        }
         Ok(())
     }
 }

@@ -4,10 +4,10 @@ use super::account::JsAccount;
 use super::errors::{self, ApiError};
 use super::events::Action;
 use super::metadata;
-use super::stream::config::{self, Creation, Setting};
+use super::stream::config::{self, Creation, Rooms, Setting};
 use super::stream::{Offline, Stream};
 use crate::base::text::comma;
-use crate::model::StreamConfig;
+use crate::model::{StreamConfig, Time};
 use std::collections::btree_map::Entry;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -88,14 +88,31 @@ impl JsAccount {
         let mut streams: Vec<_> = self.streams().iter().map(|stream| stream.config()).collect();
         streams.extend(self.offline().into_iter().map(|offline| offline.config));
         streams.sort_by(|a, b| a.name.cmp(&b.name));
-        let options = self.ctx.options.load();
-        check(&Setting {
-            server: &options.limits,
-            account: &self.limits.load(),
-            streams: &streams,
-            rooms: self.ctx.reservations.rooms(&options),
-            pedantic,
-        })
+        self.check_among(&streams, pedantic, check)
+    }
+
+    /// As [`JsAccount::check`], where these are the account's streams, by name.
+    ///
+    /// # Errors
+    /// If `check` fails.
+    pub(super) fn check_among<T>(
+        &self,
+        streams: &[Arc<StreamConfig>],
+        pedantic: bool,
+        check: impl FnOnce(&Setting<'_>) -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
+        let (limits, options) = (self.limits.load(), self.ctx.options.load());
+        let clustered = self.ctx.is_clustered();
+        if !clustered && limits.tier(1).is_none() {
+            return Err(errors::NO_LIMITS);
+        }
+        // In a cluster, a stream needs room on the servers that it will have.
+        let rooms = match clustered {
+            true => Rooms::UNLIMITED,
+            false => self.ctx.reservations.rooms(&options),
+        };
+        let (server, account) = (&options.limits, &**limits);
+        check(&Setting { server, account, streams, rooms, pedantic, clustered })
     }
 
     /// Makes a stream, or returns the one that has this configuration already. Blocks.
@@ -111,7 +128,7 @@ impl JsAccount {
         match self.check(pedantic, |setting| config::check_new(config, setting))? {
             Creation::Same => self.stream(&name),
             Creation::New(config) => {
-                let stream = Stream::create(self, *config)?;
+                let stream = Stream::create(self, *config, Time::from_unix_ns(self.ctx.now_ns()))?;
                 self.streams.lock().insert(name, stream.clone());
                 self.tell_stream(&stream.name, Action::Create);
                 Ok(stream)

@@ -1,7 +1,9 @@
-//! What the parts of JetStream share.
+//! State shared by all of JetStream on a server.
 
+use super::cluster::Cluster;
 use super::deadlines::Deadlines;
 use super::events::{self, OutOfStorage};
+use super::group::Groups;
 use super::reservations::Reservations;
 use super::stream::Stream;
 use super::stream::ingest::open::Open;
@@ -9,14 +11,16 @@ use super::usage::Usage;
 use crate::base::limits::MAX_PAYLOAD;
 use crate::base::tasks::TaskScope;
 use crate::broker::{Account, Hub, service};
+use crate::config::feature_flags::Features;
 use crate::config::jetstream::JetStreamOptions;
+use crate::raft::wire::PeerId;
 use crate::store::commit::CommitPool;
 use crate::store::file::crypt::KeyRing;
 use arc_swap::ArcSwap;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::watch;
 
 /// Threads that write streams to disk, at most.
@@ -33,7 +37,7 @@ pub struct Identity {
     pub cluster: String,
 }
 
-/// What the parts of JetStream share.
+/// State shared by all of JetStream on a server.
 #[derive(Debug)]
 pub struct Context {
     /// Clock, disk, log and the way to subscribers.
@@ -46,16 +50,15 @@ pub struct Context {
     pub options: ArcSwap<JetStreamOptions>,
     /// `<store_dir>/jetstream`.
     pub dir: PathBuf,
-    /// Subjects of acknowledgements and flow control begin with domain and account
-    /// (`js_ack_fc_v2`).
-    pub ack_v2: bool,
+    /// The feature flags.
+    pub features: Features,
     /// Its tasks.
     pub tasks: TaskScope,
     /// Makes streams durable.
     pub commits: CommitPool,
-    /// What streams use.
+    /// Bytes that streams use.
     pub usage: Usage,
-    /// What streams have reserved.
+    /// Bytes that streams have reserved.
     pub reservations: Reservations,
     /// Timers of streams and consumers.
     pub deadlines: Arc<Deadlines>,
@@ -65,18 +68,46 @@ pub struct Context {
     pub atomic: Arc<Open>,
     /// Fast batches that are open.
     pub fast: Arc<Open>,
+    /// Groups of servers that this one is in.
+    pub groups: Groups,
     broken: watch::Sender<bool>,
+    cluster: OnceLock<Weak<Cluster>>,
 }
 
 impl Context {
-    /// What the parts of a server's JetStream will share.
+    /// Takes part in this cluster from now on.
+    pub(super) fn join(&self, cluster: &Arc<Cluster>) {
+        self.cluster.get_or_init(|| Arc::downgrade(cluster));
+    }
+
+    /// This server, as groups name it.
+    pub fn peer_id(&self) -> PeerId {
+        PeerId::of_server(&self.identity.name)
+    }
+
+    /// Whether the server is in a cluster.
+    pub fn is_clustered(&self) -> bool {
+        self.cluster.get().is_some()
+    }
+
+    /// The cluster, if the server is in one.
+    pub fn cluster(&self) -> Option<Arc<Cluster>> {
+        self.cluster.get()?.upgrade()
+    }
+
+    /// JetStream shuts down; the server goes on.
+    pub fn end(&self) {
+        self.broken.send_replace(true);
+    }
+
+    /// Creates the shared state.
     pub fn new(
         hub: Arc<Hub>,
         identity: Identity,
         system: Option<Arc<Account>>,
         options: JetStreamOptions,
         dir: PathBuf,
-        ack_v2: bool,
+        features: Features,
         tasks: &TaskScope,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -85,7 +116,7 @@ impl Context {
             system,
             options: ArcSwap::from_pointee(options),
             dir,
-            ack_v2,
+            features,
             tasks: tasks.clone(),
             commits: CommitPool::new(tasks, COMMIT_THREADS),
             usage: Usage::default(),
@@ -94,7 +125,9 @@ impl Context {
             max_payload: AtomicUsize::new(MAX_PAYLOAD),
             atomic: Arc::default(),
             fast: Arc::default(),
+            groups: Groups::default(),
             broken: watch::Sender::default(),
+            cluster: OnceLock::new(),
         })
     }
 

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 pub trait Timed: Send + Sync + fmt::Debug {
     /// The publisher of its messages, for the broker.
     fn publisher(&self) -> Arc<Endpoint>;
-    /// Does what is due at `now`. It runs as a delivery does: what it publishes goes to `posts`.
+    /// Runs the work that is due at `now`. As in a delivery, it publishes through `posts`.
     fn due(self: Arc<Self>, now: Mono, posts: &mut Posts);
 }
 
@@ -29,7 +29,7 @@ pub struct Deadlines {
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// By time; the number tells apart what is due at the same time, in the order it was asked for.
+    /// By time; the number keeps equal deadlines in the order of their creation.
     due: BTreeMap<(Mono, u64), Weak<dyn Timed>>,
     next: u64,
 }

@@ -10,7 +10,7 @@ use std::fmt::Display;
 pub struct ApiError {
     /// As of HTTP.
     pub code: u16,
-    /// Tells it from all others.
+    /// The unique error code.
     pub err_code: u16,
     /// For people.
     pub description: Cow<'static, str>,
@@ -44,7 +44,11 @@ macro_rules! detailed_errors {
 errors! {
     ACCOUNT_RESOURCES_EXCEEDED 400 10002 "resource limits exceeded for account",
     BAD_REQUEST 400 10003 "bad request",
+    CLUSTER_INCOMPLETE 503 10004 "incomplete results",
     CLUSTER_NOT_ACTIVE 500 10006 "JetStream not in clustered mode",
+    CLUSTER_NOT_ASSIGNED 500 10007 "JetStream cluster not assigned to this server",
+    CLUSTER_NOT_AVAIL 503 10008 "JetStream system temporarily unavailable",
+    CLUSTER_NOT_LEADER 500 10009 "JetStream cluster can not handle request",
     CLUSTER_REQUIRED 503 10010 "JetStream clustering support required",
     CONSUMER_NAME_EXIST 400 10013 "consumer name already in use",
     CONSUMER_NOT_FOUND 404 10014 "consumer not found",
@@ -70,6 +74,10 @@ errors! {
     NOT_ENABLED_FOR_ACCOUNT 503 10039 "JetStream not enabled for account",
     SOURCE_MAX_MESSAGE_SIZE_TOO_BIG 400 10046 "stream source must have max message size >= target",
     STORAGE_RESOURCES_EXCEEDED 500 10047 "insufficient storage resources available",
+    CLUSTER_PEER_NOT_MEMBER 400 10040 "peer not a member",
+    PEER_REMAP 503 10075 "peer remap failed",
+    CLUSTER_SERVER_NOT_MEMBER 400 10044 "server is not a member of the cluster",
+    CLUSTER_SERVER_MEMBER_CHANGE_INFLIGHT 400 10202 "cluster member change is in progress",
     STREAM_MESSAGE_EXCEEDS_MAXIMUM 400 10054 "message size exceeds maximum allowed",
     STREAM_MIRROR_NOT_UPDATABLE 400 10055 "stream mirror configuration can not be updated",
     STREAM_MISMATCH 400 10056 "stream name in subject does not match request",
@@ -206,9 +214,13 @@ errors! {
     MESSAGE_SCHEDULES_TIME_ZONE_INVALID 400 10223 "message schedules time zone is invalid",
     STREAM_RECONFIGURE_IN_PROGRESS 400 10226 "stream reconfiguration already in progress",
     MESSAGE_SOURCE_HDR_NOT_ALLOWED 400 10227 "message stream source header is not allowed",
+    SOURCE_CONSUMER_FLOW_CONTROL_STALLED 500 10228 "stream source consumer stalled on flow control",
 }
 
 detailed_errors! {
+    cluster_no_peers(err) 400 10005 "{err}",
+    cluster_rescue(err) 400 10224 "JetStream system rescue not applied: {err}",
+    raft_general(err) 500 10041 "{err}",
     consumer_create(err) 500 10012 "{err}",
     stream_external_api_overlap(prefix, subject) 400 10021 "stream external api prefix {prefix} must not overlap with {subject}",
     stream_external_del_prefix_overlaps(prefix, subject) 400 10022 "stream external delivery prefix {prefix} overlaps with stream subject {subject}",

@@ -1,9 +1,11 @@
 //! Advisories and metrics, which JetStream publishes under `$JS.EVENT.`.
 //!
-//! An event is a struct with what upstream's has beyond type, id, time and domain, and says itself
-//! where it is told. An event without subscribers is not encoded.
+//! An event is a struct with upstream's fields, except type, id, time and domain, and it knows its
+//! subject. An event without subscribers is not encoded.
 
 use super::account::JsAccount;
+use super::cluster::PeerInfo;
+use super::cluster::assignment::Requester;
 use super::context::Context;
 use crate::base::{Rng, json};
 use crate::broker::{Account, Post, Posts, service};
@@ -16,11 +18,11 @@ pub trait Event: Serialize {
     /// Its type, after `io.nats.jetstream.`.
     const TYPE: &'static str;
 
-    /// Where it is told, after `$JS.EVENT.`.
+    /// The subject after `$JS.EVENT.`.
     fn subject(&self) -> String;
 }
 
-/// What all events have.
+/// The fields that all events have.
 #[derive(Serialize)]
 struct Envelope<'a, T> {
     r#type: String,
@@ -32,7 +34,7 @@ struct Envelope<'a, T> {
     domain: &'a str,
 }
 
-/// Tells an event to the subscribers of an account, with whatever else is in `posts`.
+/// Adds an event for an account's subscribers to `posts`.
 pub fn publish(ctx: &Context, account: &Arc<Account>, posts: &mut Posts, event: &impl Event) {
     let subject = format!("$JS.EVENT.{}", event.subject());
     if !account.has_interest(subject.as_bytes()) {
@@ -72,20 +74,30 @@ pub fn unique_id(rng: &mut Rng) -> String {
     rng.letters(22)
 }
 
+/// The client that made a request.
+#[derive(Clone, Debug, Serialize)]
+#[serde(untagged)]
+pub enum Asker {
+    /// A client of this server.
+    Here(Box<ClientInfo>),
+    /// A client as its server describes it.
+    Elsewhere(Requester),
+}
+
 /// What was done to a stream or consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Action {
-    /// It was made.
+    /// Created.
     Create,
-    /// It was removed.
+    /// Deleted.
     Delete,
-    /// It was changed.
+    /// Updated.
     Modify,
 }
 
 impl Action {
-    /// As subjects say it.
+    /// The action's token in subjects.
     fn token(self) -> &'static str {
         match self {
             Self::Create => "CREATED",
@@ -100,7 +112,7 @@ impl Action {
 pub struct StreamAction<'a> {
     /// Its name.
     pub stream: &'a str,
-    /// What was done.
+    /// The action.
     pub action: Action,
 }
 
@@ -119,7 +131,7 @@ pub struct ConsumerAction<'a> {
     pub stream: &'a str,
     /// Its name.
     pub consumer: &'a str,
-    /// What was done.
+    /// The action.
     pub action: Action,
 }
 
@@ -131,15 +143,72 @@ impl Event for ConsumerAction<'_> {
     }
 }
 
+/// A stream has another leader.
+#[derive(Debug, Serialize)]
+pub struct StreamLeader<'a> {
+    /// Its name.
+    pub stream: &'a str,
+    /// The leader.
+    pub leader: &'a str,
+    /// The other servers.
+    pub replicas: &'a [PeerInfo],
+}
+
+impl Event for StreamLeader<'_> {
+    const TYPE: &'static str = "advisory.v1.stream_leader_elected";
+
+    fn subject(&self) -> String {
+        format!("ADVISORY.STREAM.LEADER_ELECTED.{}", self.stream)
+    }
+}
+
+/// Too few servers of a stream answer.
+#[derive(Debug, Serialize)]
+pub struct StreamQuorumLost<'a> {
+    /// Its name.
+    pub stream: &'a str,
+    /// Its servers.
+    pub replicas: &'a [PeerInfo],
+}
+
+impl Event for StreamQuorumLost<'_> {
+    const TYPE: &'static str = "advisory.v1.stream_quorum_lost";
+
+    fn subject(&self) -> String {
+        format!("ADVISORY.STREAM.QUORUM_LOST.{}", self.stream)
+    }
+}
+
+/// A consumer has another leader.
+#[derive(Debug, Serialize)]
+pub struct ConsumerLeader<'a> {
+    /// Its stream.
+    pub stream: &'a str,
+    /// Its name.
+    pub consumer: &'a str,
+    /// The leader.
+    pub leader: &'a str,
+    /// The other servers.
+    pub replicas: &'a [PeerInfo],
+}
+
+impl Event for ConsumerLeader<'_> {
+    const TYPE: &'static str = "advisory.v1.consumer_leader_elected";
+
+    fn subject(&self) -> String {
+        format!("ADVISORY.CONSUMER.LEADER_ELECTED.{}.{}", self.stream, self.consumer)
+    }
+}
+
 /// A snapshot of a stream begins.
 #[derive(Debug, Serialize)]
 pub struct SnapshotCreate<'a> {
     /// The stream.
     pub stream: &'a str,
-    /// What it held.
+    /// The stream's state.
     pub state: &'a StreamState,
     /// The client that asked for it.
-    pub client: &'a Option<ClientInfo>,
+    pub client: &'a Option<Asker>,
 }
 
 impl Event for SnapshotCreate<'_> {
@@ -155,12 +224,12 @@ impl Event for SnapshotCreate<'_> {
 pub struct SnapshotComplete<'a> {
     /// The stream.
     pub stream: &'a str,
-    /// When it began.
+    /// The start time.
     pub start: Time,
-    /// When it ended.
+    /// The end time.
     pub end: Time,
     /// The client that asked for it.
-    pub client: &'a Option<ClientInfo>,
+    pub client: &'a Option<Asker>,
     /// Why there is no whole one.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub error: &'a str,
@@ -180,7 +249,7 @@ pub struct RestoreCreate<'a> {
     /// The stream.
     pub stream: &'a str,
     /// The client that restores it.
-    pub client: &'a Option<ClientInfo>,
+    pub client: &'a Option<Asker>,
 }
 
 impl Event for RestoreCreate<'_> {
@@ -196,14 +265,14 @@ impl Event for RestoreCreate<'_> {
 pub struct RestoreComplete<'a> {
     /// The stream.
     pub stream: &'a str,
-    /// When it began.
+    /// The start time.
     pub start: Time,
-    /// When it ended.
+    /// The end time.
     pub end: Time,
     /// Bytes that came.
     pub bytes: u64,
     /// The client that restores it.
-    pub client: &'a Option<ClientInfo>,
+    pub client: &'a Option<Asker>,
 }
 
 impl Event for RestoreComplete<'_> {
@@ -220,7 +289,7 @@ pub struct ApiAudit<'a> {
     /// Name of the server that answered.
     pub server: &'a str,
     /// The client that asked.
-    pub client: &'a Option<ClientInfo>,
+    pub client: &'a Option<Asker>,
     /// Where.
     pub subject: &'a str,
     /// The payload.
@@ -273,5 +342,67 @@ impl Event for OutOfStorage<'_> {
 
     fn subject(&self) -> String {
         "ADVISORY.SERVER.OUT_OF_STORAGE".to_owned()
+    }
+}
+
+/// A server has lowered the meta group's quorum, so that the remaining servers can continue; for
+/// the system account.
+#[derive(Debug, Serialize)]
+pub struct MetaRescue<'a> {
+    /// Name of the server.
+    pub server: &'a str,
+    /// Its id.
+    pub server_id: &'a str,
+    /// The quorum before.
+    pub prev_quorum: usize,
+    /// The quorum now.
+    pub new_quorum: usize,
+    /// Name of the server's cluster.
+    pub cluster: &'a str,
+}
+
+impl Event for MetaRescue<'_> {
+    const TYPE: &'static str = "advisory.v1.meta_rescue";
+
+    fn subject(&self) -> String {
+        "ADVISORY.SERVER.META_RESCUE".to_owned()
+    }
+}
+
+/// A server was removed from the cluster; for the system account.
+#[derive(Debug, Serialize)]
+pub struct ServerRemoved<'a> {
+    /// Its name.
+    pub server: &'a str,
+    /// Its id.
+    pub server_id: &'a str,
+    /// Its cluster.
+    pub cluster: &'a str,
+}
+
+impl Event for ServerRemoved<'_> {
+    const TYPE: &'static str = "advisory.v1.server_removed";
+
+    fn subject(&self) -> String {
+        "ADVISORY.SERVER.REMOVED".to_owned()
+    }
+}
+
+/// The meta group has another leader; for the system account.
+#[derive(Debug, Serialize)]
+pub struct DomainLeader<'a> {
+    /// Its peer id.
+    pub leader: &'a str,
+    /// All members.
+    pub replicas: &'a [PeerInfo],
+    /// The leader's cluster.
+    pub cluster: &'a str,
+}
+
+impl Event for DomainLeader<'_> {
+    const TYPE: &'static str = "advisory.v1.domain_leader_elected";
+
+    fn subject(&self) -> String {
+        "ADVISORY.DOMAIN.LEADER_ELECTED".to_owned()
     }
 }

@@ -1,5 +1,5 @@
-//! What servers write into the metadata of streams and consumers: the API level that an asset needs,
-//! and in responses, the version and API level of the server that answers.
+//! The server's entries in the metadata of streams and consumers: the required API level and, in
+//! responses, the server's version and API level.
 
 use crate::model::{AckPolicy, ConsumerConfig, PersistMode, PriorityPolicy, StreamConfig, Time};
 use crate::wire::headers;

@@ -5,11 +5,13 @@
 //! | [`account`] | JetStream of one account: its streams, and what clients send to `$JS.` |
 //! | [`api`] | requests to `$JS.API.`, a table of handlers |
 //! | [`stream`] | a stream: what is published to it, its store, its configuration |
-//! | [`consumer`] | a consumer: what it delivers, and what was acknowledged |
+//! | [`consumer`] | deliveries and acknowledgements |
+//! | [`cluster`] | which server has which streams and consumers |
+//! | [`group`] | servers that agree on the content of a stream, a consumer, or the cluster |
 //! | [`context`] | what all of them share |
 //! | [`deadlines`] | their timers |
 //! | [`errors`] | the errors of the API |
-//! | [`events`] | what is told under `$JS.EVENT.` |
+//! | [`events`] | advisories under `$JS.EVENT.` |
 //! | [`metadata`] | what servers write into the metadata of streams and consumers |
 //! | [`reservations`] | bytes that streams have reserved |
 //! | [`usage`] | bytes that streams use |
@@ -20,12 +22,14 @@
 
 pub mod account;
 pub mod api;
+pub mod cluster;
 mod configure;
 pub mod consumer;
 pub mod context;
 pub mod deadlines;
 pub mod errors;
 pub mod events;
+pub mod group;
 pub mod metadata;
 pub mod reservations;
 pub mod stream;
@@ -37,7 +41,9 @@ pub use context::{Context, Identity};
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::Account;
 use crate::config::accounts::AccountJetStream;
+use crate::raft::log::LogError;
 use api::Other;
+use cluster::Cluster;
 use errors::ApiError;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -51,36 +57,47 @@ pub struct JetStream {
     accounts: Mutex<BTreeMap<String, Arc<JsAccount>>>,
     /// Accounts that do not have it.
     others: Mutex<BTreeMap<String, Arc<Other>>>,
+    cluster: Mutex<Option<Arc<Cluster>>>,
 }
 
 impl JetStream {
     /// JetStream without accounts.
     pub fn new(ctx: Arc<Context>) -> Self {
         let accounts = Mutex::new(Rank::JetStream, BTreeMap::new());
-        Self { ctx, accounts, others: Mutex::new(Rank::JetStream, BTreeMap::new()) }
+        let others = Mutex::new(Rank::JetStream, BTreeMap::new());
+        Self { ctx, accounts, others, cluster: Mutex::new(Rank::Leaf, None) }
     }
 
-    /// What its parts share.
+    /// The shared state.
     pub fn context(&self) -> &Arc<Context> {
         &self.ctx
     }
 
-    /// Turns it on for an account, and opens the streams that the account has on disk. Blocks.
+    /// Enables JetStream for an account, and opens its streams from disk. Blocks.
     pub fn enable(&self, account: &Arc<Account>, limits: AccountJetStream) -> Arc<JsAccount> {
         let enabled = JsAccount::new(&self.ctx, account, limits);
         self.accounts.lock().insert(account.name.clone(), enabled.clone());
-        enabled.recover();
         drop(self.others.lock().remove(&account.name));
-        enabled.subscribe();
+        match self.ctx.cluster() {
+            // The cluster decides which streams run here.
+            Some(cluster) => {
+                cluster.route_traffic(&enabled);
+                cluster.settle_account(&account.name);
+            }
+            None => {
+                enabled.recover();
+                enabled.subscribe();
+            }
+        }
         enabled
     }
 
-    /// Whether the server has what an account with these limits is promised, beside what other accounts
-    /// were promised and what streams have reserved. As upstream, accounts may be promised any space on
-    /// disk unless the configuration limits the server's (`has_disk_limit`).
+    /// Checks that an account's limits fit into the server's, beside other accounts' limits and
+    /// streams' reservations. As upstream, disk space is checked only if its limit is configured
+    /// (`has_disk_limit`).
     ///
     /// # Errors
-    /// When it has less.
+    /// If the limits do not fit.
     pub fn check_promise(
         &self,
         name: &str,
@@ -107,13 +124,25 @@ impl JetStream {
         Ok(())
     }
 
-    /// Has an account told that it does not have it; if it had, its streams are closed. Blocks.
-    pub fn refuse(self: &Arc<Self>, account: &Arc<Account>) {
+    /// Closes the streams of an account, and stops answering its requests. Blocks.
+    pub fn forget(&self, account: &Account) {
+        self.disable(account);
+        let other = self.others.lock().remove(&account.name);
+        drop(other);
+    }
+
+    fn disable(&self, account: &Account) {
         let running = self.accounts.lock().remove(&account.name);
         if let Some(running) = running {
             running.stop();
         }
-        if self.others.lock().contains_key(&account.name) {
+    }
+
+    /// Closes the streams of an account, and answers its requests with "not enabled". Blocks.
+    pub fn refuse(self: &Arc<Self>, account: &Arc<Account>) {
+        self.disable(account);
+        // In a cluster, one server answers for all.
+        if self.ctx.cluster().is_some() || self.others.lock().contains_key(&account.name) {
             return;
         }
         let other = Other::new(self, account);
@@ -121,8 +150,7 @@ impl JetStream {
         drop(before);
     }
 
-    /// Removes all streams of an account, and what is left on disk of one that does not have JetStream
-    /// any more. Blocks.
+    /// Deletes an account's streams, or its leftover files if it no longer has JetStream. Blocks.
     pub(crate) fn purge_account(&self, name: &str) {
         let log = &self.ctx.hub.log;
         let Some(account) = self.account(name) else {
@@ -162,7 +190,7 @@ impl JetStream {
         self.ctx.deadlines.run(&self.ctx.hub).await;
     }
 
-    /// Tells clients that wait for messages that the server ends. Their connections must still be open.
+    /// Ends waiting pull requests at shutdown. Their connections must still be open.
     pub fn end_pull_requests(&self) {
         let accounts: Vec<_> = self.accounts.lock().values().cloned().collect();
         for stream in accounts.iter().flat_map(|account| account.streams()) {
@@ -170,8 +198,22 @@ impl JetStream {
         }
     }
 
-    /// Ends it: every stream writes what the next start needs. Blocks.
+    /// Takes part in a cluster from now on. To be called before accounts are enabled. Blocks.
+    ///
+    /// # Errors
+    /// When the log of the cluster cannot be used.
+    pub fn join(self: &Arc<Self>, setting: cluster::Setting) -> Result<(), LogError> {
+        let cluster = Cluster::start(&self.ctx, self, setting)?;
+        *self.cluster.lock() = Some(cluster);
+        Ok(())
+    }
+
+    /// Stops all streams, which save their state for the next start. Blocks.
     pub fn stop(&self) {
+        let cluster = self.cluster.lock().take();
+        if let Some(cluster) = &cluster {
+            cluster.stop();
+        }
         let others = std::mem::take(&mut *self.others.lock());
         drop(others);
         let accounts = std::mem::take(&mut *self.accounts.lock());

@@ -25,7 +25,7 @@ impl Reservations {
         }
     }
 
-    /// What the server has, and what of it is reserved.
+    /// The server's limits and reservations.
     pub fn rooms(&self, options: &JetStreamOptions) -> Rooms {
         let room = |total, reserved: &AtomicI64| Room {
             total,

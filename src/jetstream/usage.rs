@@ -2,7 +2,10 @@
 
 use super::account::JsAccount;
 use super::errors::{self, ApiError};
-use crate::model::StorageType;
+use crate::base::lock::{Mutex, Rank};
+use crate::model::{StorageType, StreamConfig};
+use crate::raft::wire::PeerId;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 /// Bytes in use.
@@ -10,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 pub struct Usage {
     file: AtomicI64,
     memory: AtomicI64,
-    /// It was said that there is no room, and nothing has become free since.
+    /// The lack of space was reported, and nothing has been freed since.
     is_full: AtomicBool,
 }
 
@@ -35,28 +38,107 @@ impl Usage {
     }
 }
 
+/// The names of the tiers by their number of replicas. Tier 0 stands for all streams.
+pub const TIERS: [&str; 6] = ["", "R1", "R2", "R3", "R4", "R5"];
+const STORAGES: [StorageType; 2] = [StorageType::Memory, StorageType::File];
+
+/// The tier of a stream.
+pub fn tier_of(config: &StreamConfig) -> usize {
+    usize::try_from(config.num_replicas).unwrap_or(1).clamp(1, TIERS.len() - 1)
+}
+
+/// What an account uses on one server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Share {
+    /// Bytes in memory and in files, by tier.
+    pub bytes: [[u64; 2]; TIERS.len()],
+    /// API requests, and those that failed.
+    pub requests: [u64; 2],
+}
+
+/// What an account uses by tier, here and on other servers.
+#[derive(Debug)]
+pub struct Tiers {
+    /// From tier 1 on.
+    here: [Usage; TIERS.len() - 1],
+    /// The sum of `shares`, so that publishers need no lock.
+    elsewhere: [Usage; TIERS.len()],
+    shares: Mutex<BTreeMap<PeerId, Share>>,
+}
+
+impl Default for Tiers {
+    fn default() -> Self {
+        Self {
+            here: Default::default(),
+            elsewhere: Default::default(),
+            shares: Mutex::new(Rank::Leaf, BTreeMap::new()),
+        }
+    }
+}
+
+impl Tiers {
+    /// Replaces the share of another server.
+    pub fn set_share(&self, peer: PeerId, share: Share) {
+        let before = self.shares.lock().insert(peer, share).unwrap_or_default();
+        for (tier, sum) in self.elsewhere.iter().enumerate() {
+            for (kind, storage) in STORAGES.into_iter().enumerate() {
+                sum.change(
+                    storage,
+                    share.bytes[tier][kind].wrapping_sub(before.bytes[tier][kind]) as i64,
+                );
+            }
+        }
+    }
+}
+
 impl JsAccount {
-    /// Its streams take so many bytes more, or less.
-    pub fn change_usage(&self, storage: StorageType, by: i64) {
-        if by != 0 {
-            self.usage.change(storage, by);
-            self.ctx.usage.change(storage, by);
+    /// A stream takes so many bytes more, or less.
+    pub fn change_usage(&self, stream: &StreamConfig, by: i64) {
+        for usage in [&self.usage, self.usage_here(tier_of(stream)), &self.ctx.usage] {
+            usage.change(stream.storage, by);
         }
     }
 
-    /// Whether its streams may take `size` bytes more, and `grown` that is not counted yet.
+    fn usage_here(&self, tier: usize) -> &Usage {
+        tier.checked_sub(1).map_or(&self.usage, |at| &self.tiers.here[at])
+    }
+
+    /// What it uses on this server.
+    pub fn share(&self) -> Share {
+        let bytes =
+            std::array::from_fn(|tier| STORAGES.map(|storage| self.usage_here(tier).get(storage)));
+        Share { bytes, requests: self.requests.counts().into() }
+    }
+
+    /// The bytes of a tier on all servers.
+    pub fn used(&self, tier: usize, storage: StorageType) -> u64 {
+        self.usage_here(tier).get(storage) + self.tiers.elsewhere[tier].get(storage)
+    }
+
+    /// Its API requests on all servers, and those that failed.
+    pub fn all_requests(&self) -> (u64, u64) {
+        self.tiers.shares.lock().values().fold(self.requests.counts(), |(total, errors), share| {
+            (total.saturating_add(share.requests[0]), errors.saturating_add(share.requests[1]))
+        })
+    }
+
+    /// Whether a stream may take `size` bytes more, and `grown` that is not counted yet.
     ///
     /// # Errors
     /// When that is more than the account may have, or the server is full.
-    pub fn check_usage(&self, storage: StorageType, grown: u64, size: u64) -> Result<(), ApiError> {
-        let [account, server] = self.limits_of(storage);
-        let exceeds = |used: u64, limit: i64| u64::try_from(limit).is_ok_and(|limit| used > limit);
+    pub fn check_usage(
+        &self,
+        stream: &StreamConfig,
+        grown: u64,
+        size: u64,
+    ) -> Result<(), ApiError> {
+        let storage = stream.storage;
         let kind = match storage {
             StorageType::File => "file",
             StorageType::Memory => "memory",
         };
         let log = &self.ctx.hub.log;
-        if exceeds(self.usage.get(storage).saturating_add(grown + size), account) {
+        if grown + size > self.account_room(stream).ok_or(errors::NO_LIMITS)? {
             if !self.usage.is_full.swap(true, Ordering::Relaxed) {
                 let name = &self.account.name;
                 log.warn(format_args!(
@@ -65,7 +147,7 @@ impl JsAccount {
             }
             return Err(errors::ACCOUNT_RESOURCES_EXCEEDED);
         }
-        if exceeds(self.ctx.usage.get(storage).saturating_add(grown), server) {
+        if self.ctx.usage.get(storage).saturating_add(grown) > self.server_max(storage) {
             if !self.ctx.usage.is_full.swap(true, Ordering::Relaxed) {
                 log.error(format_args!("JetStream {kind} resource limits exceeded for server"));
             }
@@ -74,23 +156,35 @@ impl JsAccount {
         Ok(())
     }
 
-    /// Bytes that its streams may take yet.
-    pub fn room(&self, storage: StorageType) -> u64 {
-        let [account, server] = self.limits_of(storage);
-        let left = |limit: i64, used| match u64::try_from(limit) {
-            Ok(limit) => limit.saturating_sub(used),
-            Err(_) => u64::MAX,
-        };
-        let account = left(account, self.usage.get(storage));
-        account.min(left(server, self.ctx.usage.get(storage)))
+    /// Bytes by which a stream may grow.
+    pub fn room(&self, stream: &StreamConfig) -> u64 {
+        let server =
+            self.server_max(stream.storage).saturating_sub(self.ctx.usage.get(stream.storage));
+        server.min(self.account_room(stream).unwrap_or(0))
     }
 
-    /// The most bytes of the account and of the server; below 0 is no limit.
-    fn limits_of(&self, storage: StorageType) -> [i64; 2] {
-        let (account, server) = (self.limits.load(), self.ctx.options.load());
-        match storage {
-            StorageType::File => [account.max_store, server.max_store],
-            StorageType::Memory => [account.max_memory, server.max_memory],
-        }
+    /// The same by the account's limits alone; `None` if it has none for the stream's tier. A tier's limit
+    /// counts each message once, a limit without tiers counts every replica.
+    fn account_room(&self, stream: &StreamConfig) -> Option<u64> {
+        let (all, tier) = (self.limits.load(), tier_of(stream));
+        let limits = all.tier(stream.num_replicas)?;
+        let max = match stream.storage {
+            StorageType::File => limits.max_store,
+            StorageType::Memory => limits.max_memory,
+        };
+        let Ok(max) = u64::try_from(max) else { return Some(u64::MAX) };
+        Some(match all.tiers.is_empty() {
+            true => max.saturating_sub(self.used(0, stream.storage)) / tier as u64,
+            false => max.saturating_sub(self.used(tier, stream.storage).div_ceil(tier as u64)),
+        })
+    }
+
+    fn server_max(&self, storage: StorageType) -> u64 {
+        let options = self.ctx.options.load();
+        let max = match storage {
+            StorageType::File => options.max_store,
+            StorageType::Memory => options.max_memory,
+        };
+        u64::try_from(max).unwrap_or(u64::MAX)
     }
 }

@@ -1,8 +1,9 @@
 //! Removes secrets from a traced CONNECT (Go: `client.go removeSecretsFromTrace`).
 //!
-//! A client may send any text, so this does not parse JSON. It looks for a key, then `:` or `=`,
-//! and then a value up to a quote, comma, brace or line end.
+//! A client may send any text, so beside the fields of valid JSON this looks for a key, then `:` or
+//! `=`, and then a value up to a quote, comma, brace or line end.
 
+use crate::wire::json;
 use std::ops::Range;
 
 const MASK: &[u8] = b"[REDACTED]";
@@ -10,6 +11,27 @@ const MASK: &[u8] = b"[REDACTED]";
 const PREFIXES: [&[u8]; 2] = [b"auth_token", b"pass"];
 /// Keys that must match exactly.
 const EXACT: [&[u8]; 3] = [b"proxy_sig", b"nkey", b"sig"];
+
+/// Returns a CONNECT without secrets. Unlike [`redact_secrets`] alone, this also hides passwords with
+/// commas or quotes, keys in upper case, and the signature of a JWT, which may be a bearer token.
+pub fn redact_connect(proto: &[u8]) -> Vec<u8> {
+    let members = json::check(proto).ok().and_then(|()| json::members(proto.trim_ascii()));
+    let (mut out, mut copied) = (Vec::new(), 0);
+    for (name, value) in members.unwrap_or_default() {
+        let [b'"', text @ .., b'"'] = value else { continue };
+        let shown = match name.to_uppercase().as_str() {
+            "PASS" | "AUTH_TOKEN" | "SIG" | "PROXY_SIG" => Some(0),
+            "JWT" => memchr::memrchr(b'.', text).map(|dot| dot + 1),
+            _ => None,
+        };
+        let Some(shown) = shown else { continue };
+        let start = text.as_ptr().addr() - proto.as_ptr().addr();
+        out.extend([&proto[copied..start + shown], MASK].concat());
+        copied = start + text.len();
+    }
+    out.extend_from_slice(&proto[copied..]);
+    redact_secrets(&out)
+}
 
 /// Returns `proto` with the values of password, token, nkey and signature keys replaced.
 pub fn redact_secrets(proto: &[u8]) -> Vec<u8> {
@@ -98,7 +120,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_bytes_are_taken(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
-            let _ = redact_secrets(&bytes);
+            let _ = redact_connect(&bytes);
         }
 
         #[test]

@@ -8,7 +8,7 @@ use serde::Serialize;
 /// A connection, as events name it. Nothing in it is secret.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct ClientInfo {
-    /// Since when it is connected.
+    /// When the client connected.
     #[serde(skip_serializing_if = "is_zero")]
     pub start: Option<Time>,
     /// Its address.
@@ -23,7 +23,7 @@ pub struct ClientInfo {
     /// Its user.
     #[serde(skip_serializing_if = "is_zero")]
     pub user: String,
-    /// What it calls itself.
+    /// The client's name.
     #[serde(skip_serializing_if = "is_zero")]
     pub name: String,
     /// Language of its library.
@@ -35,19 +35,37 @@ pub struct ClientInfo {
     /// How long an answer of it takes.
     #[serde(skip_serializing_if = "is_zero")]
     pub rtt: GoDuration,
-    /// The server it is connected to.
+    /// The client's server.
     #[serde(skip_serializing_if = "is_zero")]
     pub server: String,
-    /// When it left.
+    /// The cluster of that server.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub cluster: String,
+    /// The clusters that this one is connected to, the nearest first.
+    #[serde(rename = "alts", skip_serializing_if = "is_zero")]
+    pub alternates: Vec<String>,
+    /// When the client disconnected.
     #[serde(skip_serializing_if = "is_zero")]
     pub stop: Option<Time>,
-    /// How its account is called.
+    /// Its user's JWT, unless that is a bearer token.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub jwt: String,
+    /// The key that signed its user.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub issuer_key: String,
+    /// The name of its account in events about connections, elsewhere that of its user.
     #[serde(skip_serializing_if = "is_zero")]
     pub name_tag: String,
+    /// The tags of its user.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub tags: Vec<String>,
     /// `Client`, `Leafnode` and so on.
     #[serde(skip_serializing_if = "is_zero")]
     pub kind: &'static str,
-    /// The protocol it speaks.
+    /// The client's protocol.
     #[serde(skip_serializing_if = "is_zero")]
     pub client_type: &'static str,
+    /// The id that an MQTT client chose.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub client_id: String,
 }

@@ -7,7 +7,7 @@ use crate::base::json::is_zero;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// How a consumer delivers which messages of its stream.
+/// A consumer's configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ConsumerConfig {
@@ -17,10 +17,10 @@ pub struct ConsumerConfig {
     /// Name of any consumer.
     #[serde(skip_serializing_if = "is_zero")]
     pub name: String,
-    /// For people.
+    /// Free text.
     #[serde(skip_serializing_if = "is_zero")]
     pub description: String,
-    /// Where it begins.
+    /// Where delivery starts.
     pub deliver_policy: DeliverPolicy,
     /// Sequence to begin at.
     #[serde(skip_serializing_if = "is_zero")]
@@ -30,19 +30,19 @@ pub struct ConsumerConfig {
     pub opt_start_time: Option<Time>,
     /// Which messages have to be acknowledged.
     pub ack_policy: AckPolicy,
-    /// How long an acknowledgement is waited for.
+    /// How long a delivery may stay unacknowledged.
     #[serde(skip_serializing_if = "is_zero")]
     pub ack_wait: GoDuration,
-    /// How often a message is delivered at most; -1 is without end.
+    /// The most deliveries of one message; -1 means no limit.
     #[serde(skip_serializing_if = "is_zero")]
     pub max_deliver: i64,
-    /// How long is waited before each further delivery, instead of `ack_wait`.
+    /// The wait before each redelivery; replaces `ack_wait`.
     #[serde(skip_serializing_if = "is_zero")]
     pub backoff: Vec<GoDuration>,
     /// Only messages of these subjects.
     #[serde(skip_serializing_if = "is_zero")]
     pub filter_subject: String,
-    /// The same, several.
+    /// Several filters, instead of `filter_subject`.
     #[serde(skip_serializing_if = "is_zero")]
     pub filter_subjects: Vec<String>,
     /// How fast stored messages come.
@@ -56,7 +56,7 @@ pub struct ConsumerConfig {
     /// Most pull requests that wait.
     #[serde(skip_serializing_if = "is_zero")]
     pub max_waiting: i64,
-    /// Most messages that wait for an acknowledgement; -1 is without end.
+    /// The most unacknowledged messages; -1 means no limit.
     #[serde(skip_serializing_if = "is_zero")]
     pub max_ack_pending: i64,
     /// Delivery waits for answers to flow control.
@@ -80,10 +80,10 @@ pub struct ConsumerConfig {
     /// The queue group there.
     #[serde(skip_serializing_if = "is_zero")]
     pub deliver_group: String,
-    /// How often an idle consumer shows that it lives.
+    /// The interval of idle heartbeats.
     #[serde(skip_serializing_if = "is_zero")]
     pub idle_heartbeat: GoDuration,
-    /// How long it stays without interest.
+    /// How long an unused consumer is kept.
     #[serde(skip_serializing_if = "is_zero")]
     pub inactive_threshold: GoDuration,
     /// Servers that hold the state; 0 is as many as the stream has.
@@ -91,16 +91,16 @@ pub struct ConsumerConfig {
     /// State in memory whatever the stream does.
     #[serde(skip_serializing_if = "is_zero")]
     pub mem_storage: bool,
-    /// Of a mirror or source, not of a client.
+    /// The consumer belongs to a mirror or source.
     #[serde(skip_serializing_if = "is_zero")]
     pub direct: bool,
-    /// The same, durable.
+    /// A mirror or source can resume the consumer.
     #[serde(skip_serializing_if = "is_zero")]
     pub sourcing: bool,
-    /// For tools.
+    /// Application metadata.
     #[serde(skip_serializing_if = "is_zero")]
     pub metadata: BTreeMap<String, String>,
-    /// Nothing is delivered before.
+    /// Delivery is paused until this time.
     #[serde(skip_serializing_if = "is_zero")]
     pub pause_until: Option<Time>,
     /// Groups that pull requests name.

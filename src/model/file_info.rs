@@ -1,5 +1,5 @@
-//! What `meta.inf` holds: a configuration, and before it what is not part of one.
-//! Go: `server/filestore.go`.
+//! The content of `meta.inf`: a few fields such as the creation time, then the configuration. Go:
+//! `server/filestore.go`.
 
 use super::{ConsumerConfig, StreamConfig, Time};
 use crate::base::json;
@@ -32,7 +32,7 @@ pub struct FileConsumerInfo {
     pub config: ConsumerConfig,
 }
 
-/// What is not part of the configuration.
+/// The fields in front of the configuration.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Head {
@@ -49,7 +49,7 @@ impl FileStreamInfo {
     /// Reads the bytes of the file.
     ///
     /// # Errors
-    /// When they are no JSON or a field has the wrong kind of value.
+    /// If the bytes are not JSON, or a field has the wrong type.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let (head, config) = split(bytes, &["Created"])?;
         Ok(Self { created: head.created, config })
@@ -65,7 +65,7 @@ impl FileConsumerInfo {
     /// Reads the bytes of the file.
     ///
     /// # Errors
-    /// When they are no JSON or a field has the wrong kind of value.
+    /// If the bytes are not JSON, or a field has the wrong type.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let (head, config) = split(bytes, &["Created", "Name"])?;
         Ok(Self { created: head.created, name: head.name, config })

@@ -1,12 +1,12 @@
-//! What can be chosen by name.
+//! The policies of streams and consumers, with their names in JSON.
 
 use crate::base::text::quote;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
-/// Declares a choice: its values with their names in JSON, other names that are read, and the error
-/// for a name that there is not. Case matters but for `any_case`.
+/// Declares a policy: its values with their names in JSON, aliases, and the error for an unknown
+/// name. Names are case-sensitive unless `any_case` is given.
 macro_rules! choice {
     (
         $(#[$doc:meta])*
@@ -72,9 +72,9 @@ fn unknown_compression(value: &Value) -> String {
 }
 
 choice! {
-    /// What makes a stream drop messages.
+    /// When a stream removes messages.
     RetentionPolicy, refused not_unmarshalled; {
-        /// Only its limits.
+        /// Only when a limit is reached.
         #[default]
         Limits = "limits",
         /// Every consumer has acknowledged them.
@@ -120,10 +120,10 @@ choice! {
 choice! {
     /// When a publish is acknowledged.
     PersistMode, refused not_unmarshalled; {
-        /// After it was written.
+        /// Acknowledge a message after it was written.
         #[default]
         Default = "default" | "",
-        /// Possibly before; what was not written is lost when the server is killed.
+        /// Acknowledge without waiting for the write; a killed server loses unwritten messages.
         Async = "async",
     }
 }
@@ -134,11 +134,11 @@ choice! {
         /// None.
         #[default]
         None = "none",
-        /// One acknowledgement stands for all before it.
+        /// An acknowledgement also covers all earlier messages.
         All = "all",
         /// Each.
         Explicit = "explicit",
-        /// As all, by answers to flow control.
+        /// Flow control replies acknowledge all earlier messages.
         FlowControl = "flow_control",
     }
 }
@@ -149,7 +149,7 @@ choice! {
         /// As fast as possible.
         #[default]
         Instant = "instant",
-        /// As they came.
+        /// With the original intervals between messages.
         Original = "original",
     }
 }
@@ -174,14 +174,14 @@ choice! {
 }
 
 choice! {
-    /// What a request to make a consumer may do.
+    /// Whether a request may create a consumer, update one, or both.
     ConsumerAction, refused |value| format!("unknown consumer action: {value}"); {
         /// Either.
         #[default]
         CreateOrUpdate = "",
-        /// Make one; one that there is must have this configuration.
+        /// Create a consumer; an existing one must have the same configuration.
         Create = "create",
-        /// Change one that there is.
+        /// Update an existing consumer.
         Update = "update",
     }
 }
@@ -192,9 +192,9 @@ choice! {
         /// Anyone.
         #[default]
         None = "none",
-        /// Some only when much is pending.
+        /// Requests with thresholds are served only while the backlog exceeds them.
         Overflow = "overflow",
-        /// One, while others stand by.
+        /// One client gets the messages while the others stand by.
         PinnedClient = "pinned_client",
         /// The ones with the lowest priority number first.
         Prioritized = "prioritized",

@@ -6,7 +6,7 @@ use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 use std::collections::BTreeMap;
 
-/// What a stream holds.
+/// Counts and sequences of a stream's messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StreamState {
@@ -20,7 +20,7 @@ pub struct StreamState {
     pub first_ts: Time,
     /// Sequence of the last message that there ever was.
     pub last_seq: u64,
-    /// When it was stored.
+    /// The time of the last message.
     pub last_ts: Time,
     /// Different subjects.
     #[serde(skip_serializing_if = "is_zero")]
@@ -34,7 +34,7 @@ pub struct StreamState {
     /// Which, if asked for.
     #[serde(skip_serializing_if = "is_zero")]
     pub deleted: Vec<u64>,
-    /// What was lost to damage.
+    /// Messages lost to damaged files.
     #[serde(skip_serializing_if = "is_zero")]
     pub lost: Option<LostStreamData>,
     /// Consumers.

@@ -8,19 +8,19 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
-/// How a stream keeps what messages. Limits of -1, and 0 where that makes no sense, are none.
+/// A stream's configuration. A limit of -1 means none, and so does 0 where it would make no sense.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StreamConfig {
     /// Name, a single token.
     pub name: String,
-    /// For people.
+    /// Free text.
     #[serde(skip_serializing_if = "is_zero")]
     pub description: String,
     /// Subjects whose messages are stored, with wildcards.
     #[serde(skip_serializing_if = "is_zero")]
     pub subjects: Vec<String>,
-    /// What makes messages go.
+    /// When messages are removed.
     pub retention: RetentionPolicy,
     /// Most consumers.
     pub max_consumers: i64,
@@ -35,7 +35,7 @@ pub struct StreamConfig {
     /// Bytes of the largest message.
     #[serde(skip_serializing_if = "is_zero")]
     pub max_msg_size: i32,
-    /// What happens at a limit.
+    /// Whether old or new messages are dropped at a limit.
     pub discard: DiscardPolicy,
     /// Where messages are.
     pub storage: StorageType,
@@ -61,7 +61,7 @@ pub struct StreamConfig {
     /// Sequence of the first message.
     #[serde(skip_serializing_if = "is_zero")]
     pub first_seq: u64,
-    /// How subjects change before a message is looked at.
+    /// Rewrites the subjects of incoming messages.
     #[serde(skip_serializing_if = "is_zero")]
     pub subject_transform: Option<SubjectTransformConfig>,
     /// Where stored messages are published again.
@@ -74,7 +74,7 @@ pub struct StreamConfig {
     /// With [`DiscardPolicy::New`], the limit of a subject refuses too.
     #[serde(skip_serializing_if = "is_zero")]
     pub discard_new_per_subject: bool,
-    /// Nothing comes in or goes out any more.
+    /// No message can be added or removed any more.
     pub sealed: bool,
     /// Messages cannot be deleted.
     pub deny_delete: bool,
@@ -82,9 +82,9 @@ pub struct StreamConfig {
     pub deny_purge: bool,
     /// A message may replace all before it.
     pub allow_rollup_hdrs: bool,
-    /// What consumers may ask for.
+    /// Limits and defaults for consumers.
     pub consumer_limits: StreamConsumerLimits,
-    /// Messages may say how long they stay.
+    /// Messages may have their own TTL.
     pub allow_msg_ttl: bool,
     /// How long the marker of a deleted subject stays; without it there is none.
     #[serde(skip_serializing_if = "is_zero")]
@@ -104,7 +104,7 @@ pub struct StreamConfig {
     /// Fast batches.
     #[serde(skip_serializing_if = "is_zero")]
     pub allow_batched: bool,
-    /// For tools.
+    /// Application metadata.
     #[serde(skip_serializing_if = "is_zero")]
     pub metadata: BTreeMap<String, String>,
 }
@@ -113,13 +113,13 @@ pub struct StreamConfig {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Placement {
-    /// Those of this cluster.
+    /// Only servers of this cluster.
     #[serde(skip_serializing_if = "is_zero")]
     pub cluster: String,
-    /// Those with all of these tags.
+    /// Only servers with all of these tags.
     #[serde(skip_serializing_if = "is_zero")]
     pub tags: Vec<String>,
-    /// The one that shall lead.
+    /// The preferred leader.
     #[serde(skip_serializing_if = "is_zero")]
     pub preferred: String,
 }
@@ -139,20 +139,20 @@ pub struct StreamSource {
     /// Only messages of these subjects.
     #[serde(skip_serializing_if = "is_zero")]
     pub filter_subject: String,
-    /// Only messages of their sources, and how their subjects change.
+    /// Filters, each with a transform of the matching subjects.
     #[serde(skip_serializing_if = "is_zero")]
     pub subject_transforms: Vec<SubjectTransformConfig>,
-    /// Where it is, if not in this account.
+    /// How to reach a stream in another account or domain.
     #[serde(skip_serializing_if = "is_zero")]
     pub external: Option<ExternalStream>,
-    /// A consumer to read it by.
+    /// An existing consumer to read through.
     #[serde(skip_serializing_if = "is_zero")]
     pub consumer: Option<StreamConsumerSource>,
 }
 
 impl StreamSource {
-    /// What tells the sources of a stream apart: the stream that is read, which of its subjects,
-    /// and what they become. `>` is all, and unchanged.
+    /// The key that identifies a source: its stream, filters and transforms. `>` stands for no
+    /// filter and for no transform.
     pub fn index_name(&self) -> String {
         let mut name = self.stream_name();
         if let Some(consumer) = &self.consumer {
@@ -177,7 +177,7 @@ impl StreamSource {
         [&self.name, &self.stream_name()].iter().any(|name| name.as_bytes() == stream)
     }
 
-    /// The stream that is read: its name is not alone in the world when it is elsewhere.
+    /// The stream's name, extended for an external stream, whose name alone is not unique.
     pub fn stream_name(&self) -> String {
         match &self.external {
             Some(external) => format!("{}:{}", self.name, short_hash(&external.api)),
@@ -200,7 +200,7 @@ pub struct StreamConsumerSource {
     /// Its name.
     #[serde(skip_serializing_if = "is_zero")]
     pub name: String,
-    /// Where it delivers to.
+    /// The consumer's deliver subject.
     #[serde(skip_serializing_if = "is_zero")]
     pub deliver_subject: String,
 }
@@ -221,7 +221,7 @@ pub struct ExternalStream {
 pub struct SubjectTransformConfig {
     /// Subjects that are concerned.
     pub src: String,
-    /// What becomes of them.
+    /// The destination pattern.
     pub dest: String,
 }
 
@@ -232,14 +232,14 @@ pub struct RePublish {
     /// Subjects that are concerned; all if empty.
     #[serde(skip_serializing_if = "is_zero")]
     pub src: String,
-    /// Where they are published.
+    /// The pattern of the subjects to publish to.
     pub dest: String,
     /// Without the payload.
     #[serde(skip_serializing_if = "is_zero")]
     pub headers_only: bool,
 }
 
-/// What the consumers of a stream may ask for, and get if they do not ask.
+/// Limits for a stream's consumers, which are also their defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StreamConsumerLimits {

@@ -47,7 +47,7 @@ impl Time {
     /// Reads RFC 3339 strictly.
     ///
     /// # Errors
-    /// When it is not that.
+    /// If the text has another format.
     pub fn parse(text: &str) -> Result<Self, TimeError> {
         parse(text, false).ok_or_else(|| TimeError(text.to_owned()))
     }
@@ -55,7 +55,7 @@ impl Time {
     /// Reads RFC 3339 as Go does: an hour may have one digit, the fraction a comma.
     ///
     /// # Errors
-    /// When it is not that.
+    /// If the text has another format.
     pub fn parse_lenient(text: &str) -> Result<Self, TimeError> {
         parse(text, true).ok_or_else(|| TimeError(text.to_owned()))
     }

@@ -1,4 +1,4 @@
-//! What is wrong with text that is no time, in Go's words: clients show them to people.
+//! Go's error texts for invalid times, which clients show to their users.
 
 use crate::base::text::quote;
 

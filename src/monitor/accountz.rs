@@ -1,8 +1,8 @@
 //! `/accountz`: the accounts, or one of them in detail.
 
 use super::Monitor;
-use super::json::Time;
-use super::links::{Exported, Imported};
+use super::json::{Seconds, Time};
+use super::links::{Exported, Imported, revoked};
 use super::query::Query;
 use super::reply::{Refusal, Reply};
 use super::subsz::Stats;
@@ -49,6 +49,8 @@ struct Detail {
     claims: Option<Claims>,
     name_tag: String,
     sublist_stats: Stats,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    responses: BTreeMap<String, Imported>,
 }
 
 /// What only accounts with a JWT have.
@@ -60,6 +62,10 @@ struct Claims {
     tags: Vec<String>,
     #[serde(rename = "decoded_jwt", skip_serializing_if = "Option::is_none")]
     decoded: Option<Box<RawValue>>,
+    #[serde(skip_serializing_if = "is_zero")]
+    validation_result_jwt: claims::Issues,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    revoked_user: BTreeMap<String, Seconds>,
 }
 
 #[derive(Debug, Serialize)]
@@ -108,6 +114,8 @@ fn detail(monitor: &Monitor, name: &str) -> Result<Detail, Refusal> {
         jwt: known.jwt().to_owned(),
         issuer_key: known.claims.issuer.clone(),
         tags: known.claims.body.tags.clone(),
+        validation_result_jwt: known.claims.validate(monitor.clock().wall_ns() / 1_000_000_000),
+        revoked_user: revoked(&known.claims.body.revocations),
         decoded: claims::document(known.jwt())
             .and_then(|document| RawValue::from_string(document).ok()),
     });
@@ -120,15 +128,19 @@ fn detail(monitor: &Monitor, name: &str) -> Result<Detail, Refusal> {
         expired: known.as_ref().is_some_and(|known| known.has_expired(monitor.clock().wall_ns())),
         complete: true,
         jetstream_enabled: monitor.jetstream().is_some_and(|js| js.account(name).is_some()),
-        leafnode_connections: 0,
+        leafnode_connections: account.stats.leaf_connections.load(Ordering::Relaxed),
         client_connections: account.stats.clients.load(Ordering::Relaxed),
         subscriptions: account.sublist.len(),
         mappings: mappings.iter().map(|m| (m.source.clone(), destinations(m))).collect(),
-        exports: Exported::all(&account),
+        exports: Exported::all(
+            &account,
+            known.as_ref().map_or(&[], |known| &known.claims.body.exports),
+        ),
         imports: Imported::all(&account, &monitor.ctx.accounts),
         claims,
         name_tag: monitor.name_tag(name),
         sublist_stats,
+        responses: Imported::responses(&account),
     })
 }
 

@@ -4,10 +4,11 @@ use super::Monitor;
 use super::json::Time;
 use super::query::Query;
 use super::reply::{Refusal, Reply};
-use crate::broker::Account;
+use crate::broker::account::AccountStats;
+use crate::broker::{Account, Kind, hub};
 use serde::Serialize;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 #[derive(Debug, Serialize)]
 struct Accstatz {
@@ -47,9 +48,26 @@ struct Counts {
 }
 
 impl Traffic {
-    fn of_clients(msgs: u64, bytes: u64) -> Self {
-        let none = Counts::default;
-        Self { all: Counts { msgs, bytes }, gateways: none(), routes: none(), leafs: none() }
+    /// The traffic of an account; `pick` chooses its direction.
+    fn new(
+        stats: &AccountStats,
+        (msgs, bytes): (&AtomicU64, &AtomicU64),
+        pick: impl Fn(&hub::Traffic) -> (&AtomicU64, &AtomicU64),
+    ) -> Self {
+        let of =
+            |kind| stats.of(kind).map(|traffic| Counts::new(pick(traffic))).unwrap_or_default();
+        Self {
+            all: Counts::new((msgs, bytes)),
+            gateways: of(Kind::Gateway),
+            routes: of(Kind::Route),
+            leafs: of(Kind::Leaf),
+        }
+    }
+}
+
+impl Counts {
+    fn new((msgs, bytes): (&AtomicU64, &AtomicU64)) -> Self {
+        Self { msgs: msgs.load(Ordering::Relaxed), bytes: bytes.load(Ordering::Relaxed) }
     }
 }
 
@@ -58,16 +76,20 @@ impl Stat {
     pub fn of(account: &Account) -> Self {
         let stats = &account.stats;
         let load = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
-        let conns = load(&stats.clients);
+        let (conns, leafnodes) = (load(&stats.clients), load(&stats.leaf_connections));
         Self {
             acc: account.name.clone(),
             name: account.name.clone(),
             conns,
-            leafnodes: 0,
-            total_conns: conns,
+            leafnodes,
+            total_conns: conns + leafnodes,
             num_subscriptions: account.sublist.len(),
-            sent: Traffic::of_clients(load(&stats.out_msgs), load(&stats.out_bytes)),
-            received: Traffic::of_clients(load(&stats.in_msgs), load(&stats.in_bytes)),
+            sent: Traffic::new(stats, (&stats.out_msgs, &stats.out_bytes), |t| {
+                (&t.out_msgs, &t.out_bytes)
+            }),
+            received: Traffic::new(stats, (&stats.in_msgs, &stats.in_bytes), |t| {
+                (&t.in_msgs, &t.in_bytes)
+            }),
             slow_consumers: load(&stats.slow_consumers),
         }
     }
@@ -99,6 +121,6 @@ fn accstatz(monitor: &Monitor, accounts: &[Arc<Account>], unused: bool) -> Accst
     Accstatz {
         server_id: monitor.server_id(),
         now: monitor.now(),
-        account_statz: stats.filter(|stat| unused || stat.conns > 0).collect(),
+        account_statz: stats.filter(|stat| unused || stat.total_conns > 0).collect(),
     }
 }

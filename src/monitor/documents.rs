@@ -1,5 +1,6 @@
 //! The documents of the endpoints for requests to the system account.
 
+use super::raftz;
 use super::{
     Monitor, accountz, accstatz, connz, gatewayz, healthz, ipqueuesz, jsz, leafz, query, reply,
     routez, statsz, subsz, varz,
@@ -54,8 +55,7 @@ impl Monitor {
             Document::Jsz => jsz::handle(self, query),
             Document::Healthz => healthz::handle(self, query),
             Document::Ipqueuesz => ipqueuesz::handle(self, query),
-            // A server alone has no Raft groups, which HTTP says in plain text.
-            Document::Raftz => return Ok(Some(b"{}".to_vec())),
+            Document::Raftz => raftz::handle(self, query),
             Document::Account => accountz::ask(self, query),
             Document::AccountJsz => jsz::ask(self, query),
             Document::AccountStatz => match accstatz::ask(self, query) {
@@ -72,8 +72,8 @@ impl Monitor {
     }
 
     /// The server's statistics, which it also publishes regularly.
-    pub fn statsz(&self) -> impl Serialize {
-        statsz::Statsz::of(self)
+    pub fn statsz(&self, other_servers: usize) -> impl Serialize {
+        statsz::Statsz::of(self, other_servers)
     }
 }
 

@@ -1,8 +1,8 @@
 //! `/healthz`: whether the server does what it is there for.
 
-use super::Monitor;
 use super::query::Query;
 use super::reply::{Refusal, Reply};
+use super::{Monitor, cluster_health};
 use crate::base::json::is_zero;
 use crate::jetstream::{JetStream, JsAccount, errors};
 use crate::store::file::layout;
@@ -25,25 +25,25 @@ struct Health {
 
 /// Something that is wrong, and with what.
 #[derive(Debug, Default, Serialize)]
-struct Problem {
-    r#type: &'static str,
+pub struct Problem {
+    pub r#type: &'static str,
     #[serde(skip_serializing_if = "String::is_empty")]
-    account: String,
+    pub account: String,
     #[serde(skip_serializing_if = "String::is_empty")]
-    stream: String,
+    pub stream: String,
     #[serde(skip_serializing_if = "String::is_empty")]
-    consumer: String,
-    error: String,
+    pub consumer: String,
+    pub error: String,
 }
 
 impl Problem {
-    fn new(r#type: &'static str, error: String) -> Self {
+    pub fn new(r#type: &'static str, error: String) -> Self {
         Self { r#type, error, ..Self::default() }
     }
 }
 
 /// What a check has found.
-struct Finding {
+pub struct Finding {
     code: StatusCode,
     /// The status where no details are asked for.
     status: &'static str,
@@ -57,7 +57,7 @@ impl Finding {
     }
 
     /// Some of what the server keeps is not there for clients.
-    fn unavailable(problems: Vec<Problem>) -> Self {
+    pub fn unavailable(problems: Vec<Problem>) -> Self {
         Self { code: StatusCode::SERVICE_UNAVAILABLE, status: UNAVAILABLE, problems }
     }
 }
@@ -73,12 +73,12 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     }
     let enabled_only = query.bool("js-enabled-only")? || enabled;
     let server_only = query.bool("js-server-only")?;
-    // What several servers agree on is always in order where there is one.
-    query.bool("js-meta-only")?;
+    let meta_only = query.bool("js-meta-only")?;
     let details = query.bool("details")?;
-    let depth = match (server_only, enabled_only) {
-        (true, _) => Depth::Server,
-        (_, true) => Depth::Enabled,
+    let depth = match (server_only, enabled_only, meta_only) {
+        (true, ..) => Depth::Server,
+        (_, true, _) => Depth::Enabled,
+        (.., true) => Depth::Meta,
         _ => Depth::Streams,
     };
     let told = |code: StatusCode| if monitor.over_http { 0 } else { code.as_u16() };
@@ -106,6 +106,8 @@ enum Depth {
     Server,
     /// Whether JetStream is on, too.
     Enabled,
+    /// Whether it is in touch with the other servers of its cluster, too.
+    Meta,
     /// Whether all streams are there, too.
     Streams,
 }
@@ -150,26 +152,59 @@ fn find(monitor: &Monitor, query: &Query, depth: Depth) -> Option<Finding> {
         stream: query.text("stream"),
         consumer: query.text("consumer"),
     };
-    asked.find(monitor, &jetstream)
+    match jetstream.context().cluster() {
+        Some(cluster) => cluster_health::find(&asked, &jetstream, &cluster, depth == Depth::Meta),
+        None => asked.find(monitor, &jetstream),
+    }
 }
 
 /// What is asked about; empty is everything.
-struct Asked<'a> {
-    account: &'a str,
-    stream: &'a str,
-    consumer: &'a str,
+pub struct Asked<'a> {
+    pub account: &'a str,
+    pub stream: &'a str,
+    pub consumer: &'a str,
 }
 
 impl Asked<'_> {
+    /// The account is not there.
+    pub fn missing_account(&self) -> Finding {
+        let account = self.account.to_owned();
+        let error = format!("JetStream account {account:?} not found");
+        Finding::missing(Problem { account, ..Problem::new("ACCOUNT", error) })
+    }
+
+    /// The stream is not there.
+    pub fn missing_stream(&self) -> Finding {
+        let Self { account, stream, .. } = self;
+        let error = format!("JetStream stream {stream:?} not found on account {account:?}");
+        Finding::missing(Problem {
+            account: (*account).to_owned(),
+            stream: (*stream).to_owned(),
+            ..Problem::new("STREAM", error)
+        })
+    }
+
+    /// The consumer is not there.
+    pub fn missing_consumer(&self) -> Finding {
+        let Self { account, stream, consumer } = self;
+        let error = format!(
+            "JetStream consumer {consumer:?} not found for stream {stream:?} on account {account:?}"
+        );
+        Finding::missing(Problem {
+            account: (*account).to_owned(),
+            stream: (*stream).to_owned(),
+            consumer: (*consumer).to_owned(),
+            ..Problem::new("CONSUMER", error)
+        })
+    }
+
     /// Compares what is on disk with what is running.
     fn find(&self, monitor: &Monitor, jetstream: &JetStream) -> Option<Finding> {
         let Self { account, stream, consumer } = self;
         let dir = &jetstream.context().dir;
         let accounts = names(monitor, dir, account);
         if !account.is_empty() && accounts.is_empty() {
-            let error = format!("JetStream account {account:?} not found");
-            let problem = Problem::new("ACCOUNT", error);
-            return Some(Finding::missing(Problem { account: (*account).to_owned(), ..problem }));
+            return Some(self.missing_account());
         }
         let mut problems = Vec::new();
         let mut is_stream_there = false;
@@ -191,29 +226,14 @@ impl Asked<'_> {
             }
         }
         if !stream.is_empty() && !is_stream_there {
-            let error = format!("JetStream stream {stream:?} not found on account {account:?}");
-            let problem = Problem {
-                account: (*account).to_owned(),
-                stream: (*stream).to_owned(),
-                ..Problem::new("STREAM", error)
-            };
-            return Some(Finding::missing(problem));
+            return Some(self.missing_stream());
         }
         if !problems.is_empty() {
             return Some(Finding::unavailable(problems));
         }
         let found = jetstream.account(account).and_then(|running| running.stream(stream).ok());
         if !consumer.is_empty() && found.is_none_or(|stream| stream.consumer(consumer).is_err()) {
-            let error = format!(
-                "JetStream consumer {consumer:?} not found for stream {stream:?} on account {account:?}"
-            );
-            let problem = Problem {
-                account: (*account).to_owned(),
-                stream: (*stream).to_owned(),
-                consumer: (*consumer).to_owned(),
-                ..Problem::new("CONSUMER", error)
-            };
-            return Some(Finding::missing(problem));
+            return Some(self.missing_consumer());
         }
         None
     }

@@ -1,4 +1,4 @@
-//! `/ipqueuesz`: the queues between a server's tasks. There are none yet.
+//! `/ipqueuesz`: always empty, since this server does not have upstream's internal queues.
 
 use super::Monitor;
 use super::query::Query;

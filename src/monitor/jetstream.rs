@@ -1,4 +1,4 @@
-//! What `/jsz` and `/varz` both say of JetStream: its configuration, its limits and what it uses.
+//! JetStream's configuration, limits and usage, for `/jsz` and `/varz`.
 
 use super::Monitor;
 use crate::base::json::is_zero;
@@ -99,7 +99,7 @@ impl Limits {
     }
 }
 
-/// What it uses, of a server or of an account.
+/// The usage of a server or an account.
 #[derive(Debug, Default, Serialize)]
 pub struct Stats {
     pub memory: u64,
@@ -129,6 +129,7 @@ impl Stats {
             reserved_memory: reserved(rooms.memory.reserved),
             reserved_storage: reserved(rooms.file.reserved),
             accounts: accounts.len(),
+            ha_assets: ctx.groups.count() as u64,
             api: Api { level: API_LEVEL, ..Api::default() },
             ..Self::default()
         };
@@ -136,8 +137,15 @@ impl Stats {
         stats
     }
 
-    /// Counts in what an account uses, and its requests.
-    pub fn add(&mut self, account: &JsAccount) {
+    /// Takes over what an account uses on all servers, and its requests there.
+    pub fn set_to(&mut self, account: &JsAccount) {
+        self.memory = account.used(0, StorageType::Memory);
+        self.storage = account.used(0, StorageType::File);
+        (self.api.total, self.api.errors) = account.all_requests();
+    }
+
+    /// Counts in what an account uses on this server, and its requests here.
+    fn add(&mut self, account: &JsAccount) {
         self.memory += account.usage.get(StorageType::Memory);
         self.storage += account.usage.get(StorageType::File);
         let (total, errors) = account.requests.counts();

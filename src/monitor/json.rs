@@ -27,6 +27,18 @@ impl Serialize for Time {
     }
 }
 
+/// A time in seconds since the Unix epoch. Unlike [`Time`] it reaches beyond 2262, as certificates do.
+#[derive(Clone, Copy, Debug)]
+pub struct Seconds(pub i64);
+
+impl Serialize for Seconds {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let epoch = jiff::civil::date(1970, 1, 1).at(0, 0, 0, 0);
+        let at = epoch.saturating_add(jiff::SignedDuration::from_secs(self.0));
+        serializer.collect_str(&format_args!("{at}Z"))
+    }
+}
+
 /// A fraction: without one, it is written as a whole number.
 pub fn float<S: Serializer>(value: &f64, serializer: S) -> Result<S::Ok, S::Error> {
     /// Up to here every whole number has a double.

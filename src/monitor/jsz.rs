@@ -3,9 +3,11 @@
 use super::Monitor;
 use super::jetstream::{Config, Limits, Stats};
 use super::json::Time;
+use super::meta_cluster::MetaCluster;
 use super::query::Query;
 use super::reply::{Refusal, Reply};
 use crate::base::json::is_zero;
+use crate::jetstream::cluster::ClusterInfo;
 use crate::jetstream::consumer::ConsumerInfo;
 use crate::jetstream::stream::sourcing::SourceInfo;
 use crate::jetstream::stream::{Stream, StreamInfo};
@@ -36,6 +38,8 @@ struct Jsz {
     consumers_leader: usize,
     messages: u64,
     bytes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    meta_cluster: Option<MetaCluster>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     account_details: Vec<AccountDetail>,
     total: usize,
@@ -55,7 +59,7 @@ struct AccountDetail {
 struct StreamDetail {
     name: String,
     created: Created,
-    cluster: Leader,
+    cluster: ClusterInfo,
     #[serde(skip_serializing_if = "Option::is_none")]
     config: Option<StreamConfig>,
     state: StreamState,
@@ -67,12 +71,16 @@ struct StreamDetail {
     mirror: Option<SourceInfo>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     sources: Vec<SourceInfo>,
+    #[serde(skip_serializing_if = "is_zero")]
+    stream_raft_group: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    consumer_raft_groups: Vec<ConsumerGroup>,
 }
 
-/// A server alone leads all its streams.
 #[derive(Debug, Serialize)]
-struct Leader {
-    leader: String,
+struct ConsumerGroup {
+    name: String,
+    raft_group: String,
 }
 
 /// What is asked for.
@@ -86,7 +94,9 @@ struct Wanted<'a> {
     offset: i64,
     limit: i64,
     leader_only: bool,
-    /// Raft groups, of which a server alone has none; but it counts what it leads.
+    /// Only streams that this server leads.
+    stream_leader_only: bool,
+    /// The names of groups, and how much this server leads.
     raft: bool,
 }
 
@@ -102,10 +112,9 @@ impl<'a> Wanted<'a> {
             offset: query.int("offset")?,
             limit: query.int("limit")?,
             leader_only: query.bool("leader-only")?,
+            stream_leader_only: query.bool("stream-leader-only")?,
             raft: query.bool("raft")?,
         };
-        // All streams of a server alone are led by it.
-        query.bool("stream-leader-only")?;
         Ok(wanted)
     }
 
@@ -131,7 +140,13 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     monitor.count("/jsz");
     let wanted = Wanted::of(query)?;
     let head = Jsz { server_id: monitor.server_id(), now: monitor.now(), ..Jsz::default() };
+    let leads = |jetstream: &JetStream| {
+        jetstream.context().cluster().is_none_or(|cluster| cluster.is_leader())
+    };
     match monitor.jetstream() {
+        Some(jetstream) if wanted.leader_only && !leads(&jetstream) => {
+            Err(Refusal("filtered response: not leader".to_owned()))
+        }
         Some(jetstream) => Ok(Reply::json(&describe(monitor, &jetstream, &wanted, head))),
         None if wanted.leader_only => Err(Refusal("filtered response: not leader".to_owned())),
         None => Ok(Reply::json(&Jsz { disabled: true, ..head })),
@@ -164,6 +179,7 @@ fn describe(monitor: &Monitor, jetstream: &JetStream, wanted: &Wanted<'_>, head:
         config: Config::of(ctx),
         limits: Some(Limits::of(&ctx.options.load().limits)),
         total: accounts.len(),
+        meta_cluster: MetaCluster::of(jetstream),
         ..head
     };
     for stream in accounts.iter().flat_map(|account| account.streams()) {
@@ -172,9 +188,11 @@ fn describe(monitor: &Monitor, jetstream: &JetStream, wanted: &Wanted<'_>, head:
         jsz.consumers += stream.client_consumers().len();
         jsz.messages += state.messages;
         jsz.bytes += state.bytes;
-    }
-    if wanted.raft {
-        (jsz.streams_leader, jsz.consumers_leader) = (jsz.streams, jsz.consumers);
+        if wanted.raft {
+            jsz.streams_leader += usize::from(stream.leads());
+            let consumers = stream.client_consumers();
+            jsz.consumers_leader += consumers.iter().filter(|consumer| consumer.leads()).count();
+        }
     }
     let accounts = wanted.select(accounts);
     jsz.account_details = accounts.iter().map(|account| detail(monitor, account, wanted)).collect();
@@ -191,9 +209,10 @@ fn detail(monitor: &Monitor, account: &JsAccount, wanted: &Wanted<'_>) -> Accoun
         reserved_storage: limits.max_store as u64,
         ..Stats::default()
     };
-    stats.add(account);
+    stats.set_to(account);
     let in_detail = wanted.streams || wanted.consumers;
-    let streams = streams.iter().filter(|_| in_detail);
+    let told = |stream: &&Arc<Stream>| in_detail && (!wanted.stream_leader_only || stream.leads());
+    let streams = streams.iter().filter(told);
     AccountDetail {
         name: monitor.name_tag(name),
         id: name.clone(),
@@ -203,13 +222,24 @@ fn detail(monitor: &Monitor, account: &JsAccount, wanted: &Wanted<'_>) -> Accoun
 }
 
 fn stream_detail(stream: &Stream, wanted: &Wanted<'_>) -> StreamDetail {
-    let StreamInfo { created, state, mirror, sources, .. } = stream.info();
+    let StreamInfo { config, created, state, mirror, sources, cluster, .. } = stream.info();
     let (mut direct, mut others) = (Vec::new(), Vec::new());
+    // A server alone leads all its streams.
+    let leader =
+        || ClusterInfo { leader: stream.ctx.identity.name.clone(), ..ClusterInfo::default() };
+    let mut groups = Vec::new();
     for consumer in stream.consumers().into_iter().filter(|_| wanted.consumers) {
         // The configuration of an answer to clients says which server answers; this one does not.
         let config = consumer.config();
+        if let Some(replica) = consumer.replica().filter(|_| wanted.raft && !config.direct) {
+            let raft_group = replica.assignment().group.name.clone();
+            groups.push(ConsumerGroup { name: consumer.name.clone(), raft_group });
+        }
         let list = if config.direct { &mut direct } else { &mut others };
-        list.push(ConsumerInfo { config: wanted.config.then_some(config), ..consumer.info() });
+        list.push(ConsumerInfo {
+            config: wanted.config.then(|| crate::model::ConsumerConfig::clone(&config)),
+            ..consumer.info()
+        });
     }
     if !wanted.direct_consumers {
         direct.clear();
@@ -217,12 +247,19 @@ fn stream_detail(stream: &Stream, wanted: &Wanted<'_>) -> StreamDetail {
     StreamDetail {
         name: stream.name.clone(),
         created,
-        cluster: Leader { leader: stream.ctx.identity.name.clone() },
-        config: wanted.config.then(|| StreamConfig::clone(&stream.config())),
+        cluster: cluster.unwrap_or_else(leader),
+        config: wanted
+            .config
+            .then(|| StreamConfig { metadata: stream.config().metadata.clone(), ..config }),
         state,
         consumer_detail: others,
         direct_consumer_detail: direct,
         mirror,
         sources,
+        stream_raft_group: match stream.replica() {
+            Some(replica) if wanted.raft => replica.assignment().group.name.clone(),
+            _ => String::new(),
+        },
+        consumer_raft_groups: groups,
     }
 }

@@ -1,11 +1,15 @@
 //! What `/accountz` shows of an account's exports and imports.
 
+use super::json::Seconds;
+use crate::auth::claims::account::{self as claims, Revocations, Sharing};
 use crate::base::json::is_zero;
 use crate::broker::Account;
 use crate::broker::account::Accounts;
+use crate::broker::links::PendingResponse;
 use crate::config::accounts::{Export, ExportKind, Import, ImportKind, ImportedSubjects};
 use crate::config::accounts::{ServiceLatency, ServiceResponse, covering_export};
 use serde::{Serialize, Serializer};
+use std::collections::BTreeMap;
 
 /// Services of the system account that every account has: the subject there, and what it stands for in
 /// the system account. The account's name comes between the two parts.
@@ -24,14 +28,16 @@ const USER_INFO: &str = "$SYS.REQ.USER.INFO";
 pub struct Exported {
     subject: String,
     r#type: &'static str,
+    #[serde(skip_serializing_if = "is_zero")]
+    token_req: bool,
     #[serde(skip_serializing_if = "str::is_empty")]
     response_type: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     service_latency: Option<Latency>,
-    #[serde(skip_serializing_if = "is_zero")]
-    account_token_position: u32,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     approved_accounts: Vec<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    revoked_activations: BTreeMap<String, Seconds>,
 }
 
 /// An import.
@@ -46,7 +52,7 @@ pub struct Imported {
     r#type: &'static str,
     invalid: bool,
     share: bool,
-    /// Upstream sets it for answers that are under way, which this list does not have.
+    /// Whether this is the answer to a measured request.
     tracking: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     latency: Option<Latency>,
@@ -68,6 +74,11 @@ fn sampling<S: Serializer>(percent: &i32, serializer: S) -> Result<S::Ok, S::Err
     }
 }
 
+/// Revoked keys, and up to when.
+pub fn revoked(revocations: &Revocations) -> BTreeMap<String, Seconds> {
+    revocations.iter().map(|(key, unix_s)| (key.clone(), Seconds(*unix_s))).collect()
+}
+
 impl Latency {
     fn of(latency: &ServiceLatency) -> Self {
         Self { sampling: latency.sampling, results: latency.subject.clone() }
@@ -85,15 +96,19 @@ impl Latency {
 }
 
 impl Exported {
-    /// The exports of an account, services first.
-    pub fn all(account: &Account) -> Vec<Self> {
+    /// The exports of an account, services first. `claimed` are those in its JWT.
+    pub fn all(account: &Account, claimed: &[claims::Export]) -> Vec<Self> {
         let exports = account.exports();
-        let mut all: Vec<Self> = exports.iter().map(Self::of).collect();
+        let mut all: Vec<Self> = exports.iter().map(|export| Self::of(export, claimed)).collect();
         all.sort_by_key(|export| export.r#type);
         all
     }
 
-    fn of(export: &Export) -> Self {
+    fn of(export: &Export, claimed: &[claims::Export]) -> Self {
+        let claim = claimed.iter().find(|claim| {
+            claim.subject == export.subject
+                && matches!(claim.kind, Sharing::Service) == export.is_service()
+        });
         let (r#type, response_type, latency) = match &export.kind {
             ExportKind::Stream => ("stream", "", None),
             ExportKind::Service { response, latency, .. } => {
@@ -110,8 +125,14 @@ impl Exported {
             r#type,
             response_type,
             service_latency: latency.map(Latency::of),
-            account_token_position: export.account_token_position,
-            approved_accounts: export.accounts.clone().unwrap_or_default(),
+            // In operator mode tokens approve accounts, not a list.
+            approved_accounts: export
+                .accounts
+                .clone()
+                .filter(|_| claim.is_none())
+                .unwrap_or_default(),
+            token_req: claim.is_some_and(|claim| claim.token_req),
+            revoked_activations: claim.map(|claim| revoked(&claim.revocations)).unwrap_or_default(),
         }
     }
 }
@@ -148,6 +169,26 @@ impl Imported {
             all.extend(SYSTEM_SERVICES.map(of_system));
         }
         all
+    }
+
+    /// The answers that an account's services still owe, by the reply subject that they see.
+    pub fn responses(account: &Account) -> BTreeMap<String, Self> {
+        let one = |PendingResponse { local_subject, account, subject, latency }| Self {
+            subject,
+            account,
+            to: Some(local_subject.clone()),
+            local_subject,
+            r#type: "service",
+            invalid: false,
+            share: false,
+            tracking: latency.is_some(),
+            latency: latency.as_deref().map(Latency::of),
+        };
+        account
+            .pending_responses()
+            .into_iter()
+            .map(|pending| (pending.local_subject.clone(), one(pending)))
+            .collect()
     }
 
     /// One of [`SYSTEM_SERVICES`].

@@ -1,4 +1,4 @@
-//! Monitoring over HTTP: what a server tells about itself to whoever asks.
+//! The monitoring endpoints over HTTP.
 //!
 //! ```text
 //! serve.rs      accepting HTTP clients
@@ -21,6 +21,7 @@
 mod accountz;
 mod accstatz;
 mod blocks;
+mod cluster_health;
 mod connz;
 pub mod documents;
 mod gatewayz;
@@ -33,6 +34,7 @@ pub mod json;
 mod jsz;
 mod leafz;
 pub mod links;
+mod meta_cluster;
 mod metrics;
 mod process;
 mod query;

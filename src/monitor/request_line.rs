@@ -136,7 +136,7 @@ impl RequestLines {
                 Part::Value { known }
             }
             _ => {
-                // Hyper answers what it is given for a header here.
+                // An invalid header line makes hyper refuse the request.
                 out.extend(b"\0\r\n\r\n");
                 Part::Refused
             }

@@ -4,10 +4,15 @@
 use super::Monitor;
 use super::jetstream::{Config, Limits, Stats};
 use super::json::{Time, float};
+use super::meta_cluster::MetaCluster;
 use super::process::Resources;
+use super::varz::ByPeer;
 use crate::base::json::is_zero;
 use crate::base::tasks::workers;
 use crate::broker::Account;
+use crate::conn::Context;
+use crate::conn::gateway::GatewaySnapshot;
+use crate::conn::route::RouteSnapshot;
 use serde::Serialize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,15 +32,19 @@ pub struct Statsz {
     sent_to_clients: Traffic,
     received: Traffic,
     received_from_clients: Traffic,
-    slow_consumers: i64,
+    slow_consumers: u64,
     #[serde(skip_serializing_if = "ByPeer::is_empty")]
     slow_consumer_stats: ByPeer,
     #[serde(skip_serializing_if = "is_zero")]
-    stale_connections: i64,
+    stale_connections: u64,
     #[serde(skip_serializing_if = "ByPeer::is_empty")]
     stale_connection_stats: ByPeer,
     #[serde(skip_serializing_if = "is_zero")]
     stalled_clients: i64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    routes: Vec<Route>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    gateways: Vec<Gateway>,
     active_servers: usize,
     #[serde(skip_serializing_if = "Option::is_none")]
     jetstream: Option<JetStream>,
@@ -48,35 +57,72 @@ struct Traffic {
     bytes: u64,
 }
 
-/// A count by kind of connection; there are only clients yet.
+/// The traffic of a route.
 #[derive(Debug, Serialize)]
-struct ByPeer {
-    clients: i64,
-    routes: i64,
-    gateways: i64,
-    leafs: i64,
+struct Route {
+    rid: u64,
+    name: String,
+    sent: Traffic,
+    received: Traffic,
+    pending: usize,
+}
+
+impl Route {
+    fn new(of: &RouteSnapshot) -> Self {
+        Self {
+            rid: of.rid,
+            name: of.remote.server_name.clone(),
+            sent: Traffic { msgs: of.activity.out_msgs, bytes: of.activity.out_bytes },
+            received: Traffic { msgs: of.activity.in_msgs, bytes: of.activity.in_bytes },
+            pending: of.activity.pending,
+        }
+    }
+}
+
+/// A connection to another cluster, and those from there.
+#[derive(Debug, Serialize)]
+struct Gateway {
+    gwid: u64,
+    name: String,
+    sent: Traffic,
+    received: Traffic,
+    inbound_connections: usize,
 }
 
 #[derive(Debug, Serialize)]
 struct JetStream {
     config: Config,
     stats: Stats,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    meta: Option<MetaCluster>,
     limits: Limits,
 }
 
-impl ByPeer {
-    fn of_clients(clients: i64) -> Self {
-        Self { clients, routes: 0, gateways: 0, leafs: 0 }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.clients == 0
+impl Gateway {
+    fn all(ctx: &Context) -> Vec<Self> {
+        let Some(gateways) = &ctx.gateways else { return Vec::new() };
+        let inbound: Vec<_> = gateways.inbound().iter().filter_map(|one| one.snapshot()).collect();
+        let outbound = gateways.outbound().into_iter().filter_map(|one| one.snapshot());
+        let of = |one: GatewaySnapshot| {
+            let from = || inbound.iter().filter(|other| other.cluster == one.cluster);
+            Self {
+                gwid: one.gid,
+                sent: Traffic { msgs: one.activity.out_msgs, bytes: one.activity.out_bytes },
+                received: Traffic {
+                    msgs: from().map(|other| other.activity.in_msgs).sum(),
+                    bytes: from().map(|other| other.activity.in_bytes).sum(),
+                },
+                inbound_connections: from().count(),
+                name: one.cluster,
+            }
+        };
+        outbound.map(of).collect()
     }
 }
 
 impl Statsz {
     /// As they are now.
-    pub fn of(monitor: &Monitor) -> Self {
+    pub fn of(monitor: &Monitor, other_servers: usize) -> Self {
         let ctx = &monitor.ctx;
         let (stats, accounts) = (&ctx.hub.stats, ctx.accounts.all());
         let traffic = |msgs: &AtomicU64, bytes: &AtomicU64| Traffic {
@@ -85,13 +131,20 @@ impl Statsz {
         };
         let sent = traffic(&stats.out_msgs, &stats.out_bytes);
         let received = traffic(&stats.in_msgs, &stats.in_bytes);
-        let resources = Resources::of(&ctx.hub.env);
-        let slow = stats.slow_consumers.load(Ordering::Relaxed);
-        let stale = stats.stale_connections.load(Ordering::Relaxed);
-        // The server itself is active in the system account.
-        let is_active = |account: &&Arc<Account>| {
-            account.is_system || account.stats.clients.load(Ordering::Relaxed) > 0
+        let of_servers = &stats.of_servers;
+        let of_clients = |all: Traffic, others: Traffic| Traffic {
+            msgs: all.msgs.saturating_sub(others.msgs),
+            bytes: all.bytes.saturating_sub(others.bytes),
         };
+        let sent_to_servers = traffic(&of_servers.out_msgs, &of_servers.out_bytes);
+        let received_from_servers = traffic(&of_servers.in_msgs, &of_servers.in_bytes);
+        let routes = ctx.routes.iter().flat_map(|routes| routes.registered());
+        let routes = routes.filter_map(|route| route.snapshot()).map(|route| Route::new(&route));
+        let resources = Resources::of(&ctx.hub.env);
+        let slow = ByPeer::of(&stats.slow_consumers);
+        let stale = ByPeer::of(&stats.stale_connections);
+        // The server itself is active in the system account.
+        let is_active = |account: &&Arc<Account>| account.is_system || account.is_connected();
         Self {
             start: Time(monitor.start_wall_ns),
             mem: resources.memory,
@@ -102,20 +155,23 @@ impl Statsz {
             active_accounts: accounts.iter().filter(is_active).count(),
             subscriptions: accounts.iter().map(|account| account.sublist.len()).sum(),
             sent,
-            sent_to_clients: sent,
+            sent_to_clients: of_clients(sent, sent_to_servers),
             received,
-            received_from_clients: received,
-            slow_consumers: slow,
-            slow_consumer_stats: ByPeer::of_clients(slow),
-            stale_connections: stale,
-            stale_connection_stats: ByPeer::of_clients(stale),
+            received_from_clients: of_clients(received, received_from_servers),
+            slow_consumers: stats.slow_consumers.all.load(Ordering::Relaxed),
+            slow_consumer_stats: slow,
+            stale_connections: stats.stale_connections.all.load(Ordering::Relaxed),
+            stale_connection_stats: stale,
             stalled_clients: stats.stalls.load(Ordering::Relaxed),
-            active_servers: 1,
+            routes: routes.collect(),
+            gateways: Gateway::all(ctx),
+            active_servers: 1 + other_servers,
             jetstream: monitor.jetstream().map(|jetstream| {
                 let ctx = jetstream.context();
                 JetStream {
                     config: Config::of(ctx).without_dir(),
                     stats: Stats::of(&jetstream),
+                    meta: MetaCluster::of(&jetstream),
                     limits: Limits::of(&ctx.options.load().limits),
                 }
             }),

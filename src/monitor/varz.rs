@@ -2,7 +2,7 @@
 
 use super::Monitor;
 use super::blocks::{Blocks, nanos, write_timeout};
-use super::json::{Time, float, uptime};
+use super::json::{Seconds, Time, float, uptime};
 use super::process::Resources;
 use super::query::Query;
 use super::reply::{Refusal, Reply};
@@ -10,15 +10,17 @@ use crate::auth::claims;
 use crate::base::fs::GateStats;
 use crate::base::json::is_zero;
 use crate::base::tasks::workers;
+use crate::broker::kind::ByKind;
 use crate::config::feature_flags;
 use crate::config::operator::TrustedOperator;
 use crate::config::options::Options;
+use crate::ocsp;
 use crate::tls::ServerTls;
 use crate::wire::info::Info;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 #[derive(Debug, Serialize)]
 struct Varz {
@@ -41,13 +43,47 @@ struct Varz {
     http_req_stats: BTreeMap<&'static str, u64>,
     #[serde(flatten)]
     config: Config,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ocsp_peer_cache: Option<OcspCache>,
     slow_consumer_stats: ByPeer,
     stale_connection_stats: ByPeer,
     disk_io_wait_stats: DiskWaits,
     #[serde(skip_serializing_if = "Option::is_none")]
     proxies: Option<Proxies>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    tls_cert_not_after: Option<Time>,
+    tls_cert_not_after: Option<Seconds>,
+}
+
+/// What certificate authorities said about clients.
+#[derive(Debug, Serialize)]
+struct OcspCache {
+    cache_type: &'static str,
+    #[serde(skip_serializing_if = "is_zero")]
+    cache_hits: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    cache_misses: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    cached_responses: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    cached_revoked_responses: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    cached_good_responses: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    cached_unknown_responses: u64,
+}
+
+impl From<ocsp::Stats> for OcspCache {
+    fn from(stats: ocsp::Stats) -> Self {
+        Self {
+            cache_type: "local",
+            cache_hits: stats.hits,
+            cache_misses: stats.misses,
+            cached_responses: stats.responses,
+            cached_revoked_responses: stats.revoked,
+            cached_good_responses: stats.good,
+            cached_unknown_responses: stats.unknown,
+        }
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -67,10 +103,14 @@ struct Identity {
     tls_required: bool,
     #[serde(skip_serializing_if = "is_zero")]
     tls_verify: bool,
+    #[serde(skip_serializing_if = "is_zero")]
+    tls_ocsp_peer_verify: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
     ip: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     connect_urls: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    ws_connect_urls: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -118,8 +158,8 @@ struct Traffic {
     out_bytes: u64,
     out_client_msgs: u64,
     out_client_bytes: u64,
-    slow_consumers: i64,
-    stale_connections: i64,
+    slow_consumers: u64,
+    stale_connections: u64,
     stalled_clients: i64,
 }
 
@@ -142,13 +182,29 @@ struct Config {
     pinned_account_fails: u64,
 }
 
-/// A count by kind of connection; there are only clients yet.
-#[derive(Debug, Default, Serialize)]
-struct ByPeer {
-    clients: i64,
-    routes: i64,
-    gateways: i64,
-    leafs: i64,
+/// A count by kind of connection.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct ByPeer {
+    clients: u64,
+    routes: u64,
+    gateways: u64,
+    leafs: u64,
+}
+
+impl ByPeer {
+    pub(super) fn of(counts: &ByKind) -> Self {
+        let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
+        Self {
+            clients: load(&counts.clients),
+            routes: load(&counts.routes),
+            gateways: load(&counts.gateways),
+            leafs: load(&counts.leafs),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.clients + self.routes + self.gateways + self.leafs == 0
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -183,11 +239,11 @@ fn varz(monitor: &Monitor) -> Varz {
     let traffic = Traffic::of(monitor);
     // Not inside the literal below, which would hold the lock until its end.
     let http_req_stats = monitor.requests.lock().clone();
-    let by_clients = |clients| ByPeer { clients, ..ByPeer::default() };
+    let stats = &ctx.hub.stats;
     Varz {
-        identity: Identity::of(&ctx.info.load()),
+        identity: Identity::of(&ctx.info.load(), options),
         limits: Limits::of(options),
-        blocks: Blocks::of(options, monitor.jetstream().as_deref()),
+        blocks: Blocks::of(&monitor.ctx, options, monitor.jetstream().as_deref()),
         tls_timeout: options.tls_timeout.as_secs_f64(),
         write_deadline: nanos(options.write_deadline),
         write_timeout: write_timeout(options.write_timeout),
@@ -205,13 +261,14 @@ fn varz(monitor: &Monitor) -> Varz {
             system_account: ctx.accounts.system().map(|a| a.name.clone()).unwrap_or_default(),
             pinned_account_fails: ctx.operator.as_ref().map_or(0, |o| o.pinned_fails()),
         },
-        slow_consumer_stats: by_clients(traffic.slow_consumers),
-        stale_connection_stats: by_clients(traffic.stale_connections),
+        ocsp_peer_cache: ctx.ocsp.stats().map(Into::into),
+        slow_consumer_stats: ByPeer::of(&stats.slow_consumers),
+        stale_connection_stats: ByPeer::of(&stats.stale_connections),
         disk_io_wait_stats: DiskWaits::of(&monitor.disk.stats()),
         proxies: options.proxies.as_ref().map(|keys| Proxies {
             trusted: keys.iter().map(|key| Proxy { key: key.clone() }).collect(),
         }),
-        tls_cert_not_after: settings.tls.as_ref().and_then(ServerTls::not_after_ns).map(Time),
+        tls_cert_not_after: settings.tls.as_ref().and_then(ServerTls::not_after).map(Seconds),
         traffic,
     }
 }
@@ -233,7 +290,7 @@ impl DiskWaits {
 }
 
 impl Identity {
-    fn of(info: &Info) -> Self {
+    fn of(info: &Info, options: &Options) -> Self {
         Self {
             server_id: info.server_id.clone(),
             server_name: info.server_name.clone(),
@@ -246,8 +303,10 @@ impl Identity {
             auth_required: info.auth_required,
             tls_required: info.tls_required,
             tls_verify: info.tls_verify,
+            tls_ocsp_peer_verify: super::blocks::checks_peers(&options.tls),
             ip: info.ip.clone(),
             connect_urls: info.connect_urls.clone(),
+            ws_connect_urls: info.ws_connect_urls.clone(),
         }
     }
 }
@@ -290,6 +349,8 @@ impl Process {
 impl Traffic {
     fn of(monitor: &Monitor) -> Self {
         let (registry, stats) = (&monitor.ctx.registry, &monitor.ctx.hub.stats);
+        let of_servers = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        // The parts may be counted a little later than the whole.
         let (in_msgs, in_bytes) =
             (stats.in_msgs.load(Ordering::Relaxed), stats.in_bytes.load(Ordering::Relaxed));
         let (out_msgs, out_bytes) =
@@ -297,19 +358,19 @@ impl Traffic {
         Self {
             connections: registry.num_open(),
             total_connections: registry.total(),
-            routes: 0,
-            remotes: 0,
-            leafnodes: 0,
+            routes: monitor.ctx.routes.as_ref().map_or(0, |routes| routes.registered().len()),
+            remotes: monitor.ctx.routes.as_ref().map_or(0, |routes| routes.num_servers()),
+            leafnodes: monitor.ctx.leafs.as_ref().map_or(0, |leafs| leafs.num_joined()),
             in_msgs,
             in_bytes,
-            in_client_msgs: in_msgs,
-            in_client_bytes: in_bytes,
+            in_client_msgs: in_msgs.saturating_sub(of_servers(&stats.of_servers.in_msgs)),
+            in_client_bytes: in_bytes.saturating_sub(of_servers(&stats.of_servers.in_bytes)),
             out_msgs,
             out_bytes,
-            out_client_msgs: out_msgs,
-            out_client_bytes: out_bytes,
-            slow_consumers: stats.slow_consumers.load(Ordering::Relaxed),
-            stale_connections: stats.stale_connections.load(Ordering::Relaxed),
+            out_client_msgs: out_msgs.saturating_sub(of_servers(&stats.of_servers.out_msgs)),
+            out_client_bytes: out_bytes.saturating_sub(of_servers(&stats.of_servers.out_bytes)),
+            slow_consumers: stats.slow_consumers.all.load(Ordering::Relaxed),
+            stale_connections: stats.stale_connections.all.load(Ordering::Relaxed),
             stalled_clients: stats.stalls.load(Ordering::Relaxed),
         }
     }

@@ -5,14 +5,13 @@
 
 use super::{AccountError, Known, Operator};
 use crate::auth::authenticator::Refusal;
-use crate::auth::claims::sources::{Network, left_of_range, time_of_day};
-use crate::auth::claims::user::{Grants, Limits};
+use crate::auth::claims::sources::{Network, TimesError};
+use crate::auth::claims::user::Limits;
 use crate::auth::claims::{self, Claims, User, account, template};
 use crate::auth::nkey::{Kind, PublicKey, decode_signature};
 use crate::auth::permissions::Checker;
-use crate::auth::users::ConnectionType;
+use crate::auth::users::{ConnectionType, Permissions};
 use crate::base::secret::Secret;
-use crate::base::zone::Zone;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,6 +36,17 @@ pub struct Login<'a> {
     pub proxied: bool,
 }
 
+/// What monitoring and events show of a user's claims.
+#[derive(Clone, Debug, Default)]
+#[allow(missing_docs)]
+pub struct Profile {
+    /// Empty for a bearer token, which anybody who sees it could use.
+    pub jwt: String,
+    pub issuer: String,
+    pub name: String,
+    pub tags: Vec<String>,
+}
+
 /// A user of an account, as the claims of both allow.
 #[derive(Clone, Debug)]
 pub struct Member {
@@ -44,6 +54,8 @@ pub struct Member {
     pub user: String,
     /// The JWT that the user connected with.
     pub jwt: Secret,
+    /// The public part of its claims.
+    pub profile: Arc<Profile>,
     /// The account.
     pub account: Arc<Known>,
     /// Its permissions; `None` allows everything.
@@ -54,6 +66,9 @@ pub struct Member {
     pub max_payload: Option<usize>,
     /// How long the user may stay; `None` means forever.
     pub valid_for: Option<Duration>,
+    /// The name that a service gave it when it admitted the client (auth callout); `None` if the
+    /// client's own JWT admits it.
+    pub admitted_as: Option<String>,
 }
 
 /// What new claims of an account mean for a connected user.
@@ -74,7 +89,7 @@ pub enum Standing {
 /// The result of a login.
 pub type Verdict = Result<Box<Member>, Refusal>;
 
-fn refused(detail: impl Into<String>) -> Refusal {
+pub(super) fn refused(detail: impl Into<String>) -> Refusal {
     Refusal::Claims { detail: detail.into() }
 }
 
@@ -103,15 +118,6 @@ impl Operator {
             AccountError::Expired => refused("Account JWT has expired"),
             e => refused(format!("Account JWT lookup error: {e}")),
         })?;
-        // Only an external service may admit the account's other users, and asking
-        // it is not supported for accounts with claims: letting them in would bypass it.
-        let external = &known.claims.body.authorization.auth_users;
-        if !external.is_empty() && !external.contains(&user.subject) {
-            return Err(refused(format!(
-                "Account {name} leaves its users to an external authorization service, \
-                 which is not supported in operator mode"
-            )));
-        }
         let limits = self.limits(&user, &known)?;
         if limits.bearer_token && known.claims.body.limits.disallow_bearer {
             return Err(refused("Account does not allow bearer tokens"));
@@ -124,17 +130,17 @@ impl Operator {
             return Err(refused("User authentication revoked"));
         }
         check_source(&limits, login.ip)?;
-        let in_range = self.left_of_times(&limits)?;
-        let until_expiry = (user.expires != 0).then(|| {
-            let left = user.expires.saturating_mul(1_000_000_000) - self.env().clock().wall_ns();
-            Duration::from_nanos(u64::try_from(left).unwrap_or(0))
-        });
+        let in_range = limits.left_of_times(self.env()).map_err(|e| match e {
+            TimesError::Zone(_) => refused(e.to_string()),
+            TimesError::Outside => Refusal::Place { detail: e.to_string() },
+        })?;
+        let until_expiry = user.left(self.env().clock().wall_ns());
         let valid_for = [in_range, until_expiry].into_iter().flatten().min();
         self.member(&user, jwt, known, &limits, valid_for).map(Box::new)
     }
 
     /// What the user's own claims allow, or the template of the key that signed them.
-    fn limits(&self, user: &Claims<User>, known: &Known) -> Result<Limits, Refusal> {
+    pub(super) fn limits(&self, user: &Claims<User>, known: &Known) -> Result<Limits, Refusal> {
         let strict = self.trust.is_strict(&known.claims.issuer);
         let Some(signer) = known.claims.signing_key(&user.issuer, strict) else {
             return Err(refused("User JWT issuer is not known"));
@@ -149,7 +155,7 @@ impl Operator {
             .map_err(|e| refused(format!("User JWT generated invalid permissions: {e}")))
     }
 
-    fn member(
+    pub(super) fn member(
         &self,
         user: &Claims<User>,
         jwt: Secret,
@@ -164,16 +170,41 @@ impl Operator {
         };
         let (max_subs, max_payload) =
             (most(limits.subs, of_account.subs), most(limits.payload, of_account.payload));
-        let permissions = match self.compile(&limits.grants())? {
+        let permissions = match limits.grants().to_options() {
             None => account.default_permissions(self)?,
-            own => own,
+            own => self.compile(&account, own)?,
         };
-        let user = user.subject.clone();
-        Ok(Member { user, jwt, account, permissions, max_subs, max_payload, valid_for })
+        let profile = Profile {
+            jwt: if limits.bearer_token { String::new() } else { str::to_owned(&jwt) },
+            issuer: user.issuer.clone(),
+            name: user.name.clone(),
+            tags: user.body.tags.clone(),
+        };
+        Ok(Member {
+            user: user.subject.clone(),
+            profile: Arc::new(profile),
+            jwt,
+            account,
+            permissions,
+            max_subs,
+            max_payload,
+            valid_for,
+            admitted_as: None,
+        })
     }
 
-    fn compile(&self, grants: &Grants) -> Result<Option<Arc<Checker>>, Refusal> {
-        let Some(permissions) = grants.to_options() else { return Ok(None) };
+    /// The permissions of a user of this account. If it has a service that admits users, only servers
+    /// may ask that.
+    fn compile(
+        &self,
+        account: &Known,
+        permissions: Option<Permissions>,
+    ) -> Result<Option<Arc<Checker>>, Refusal> {
+        let permissions = match account.has_service() {
+            true => Some(permissions.unwrap_or_default().without_callout()),
+            false => permissions,
+        };
+        let Some(permissions) = permissions.map(Arc::new) else { return Ok(None) };
         match Checker::compile(&permissions, &self.checker_ids) {
             Ok(checker) => Ok(Some(Arc::new(checker))),
             Err(e) => Err(refused(format!("Invalid permissions: {e}"))),
@@ -201,7 +232,10 @@ impl Operator {
         if signer != before.claims.signing_key(&user.issuer, strict) {
             return Standing::SignerChanged;
         }
-        let Ok(limits) = self.limits(&user, &known) else { return Standing::SignerChanged };
+        let Ok(mut limits) = self.limits(&user, &known) else { return Standing::SignerChanged };
+        if member.admitted_as.is_some() {
+            limits = limits.without_zeros();
+        }
         if limits.bearer_token && known.claims.body.limits.disallow_bearer {
             return Standing::Refused("Bearer User JWT not allowed".to_owned());
         }
@@ -210,7 +244,9 @@ impl Operator {
         }
         match self.member(&user, member.jwt.clone(), known, &limits, member.valid_for) {
             Ok(mut new) => {
-                if limits.grants().to_options().is_some() {
+                new.admitted_as.clone_from(&member.admitted_as);
+                let same_service = before.has_service() == new.account.has_service();
+                if same_service && limits.grants().to_options().is_some() {
                     // These do not change, and caches know them by their number.
                     new.permissions.clone_from(&member.permissions);
                 }
@@ -219,36 +255,20 @@ impl Operator {
             Err(refusal) => Standing::Refused(refusal.detail()),
         }
     }
-
-    /// How long the user may stay because of the time of day; `None` means that this does not matter.
-    fn left_of_times(&self, limits: &Limits) -> Result<Option<Duration>, Refusal> {
-        let place = &limits.times_location;
-        let zone = match place.as_str() {
-            "" if limits.times.is_empty() => return Ok(None),
-            "" => Zone::local(self.env()),
-            name => Zone::named(self.env(), name)
-                .ok_or_else(|| refused(format!("unknown time zone {name}")))?,
-        };
-        if limits.times.is_empty() {
-            return Ok(None);
-        }
-        let now = zone.civil(self.env().clock().wall_ns());
-        let left = limits.times.iter().filter_map(|range| {
-            left_of_range(time_of_day(&range.start)?, time_of_day(&range.end)?, &now)
-        });
-        let left = left.max().and_then(|left| u64::try_from(left).ok());
-        let left = left.ok_or(Refusal::Place { detail: "Outside connect times".to_owned() })?;
-        Ok(Some(Duration::from_nanos(left)))
-    }
 }
 
 impl Known {
+    /// Whether a service decides about the account's users (auth callout).
+    fn has_service(&self) -> bool {
+        !self.claims.body.authorization.auth_users.is_empty()
+    }
+
     /// The permissions of users without their own.
     fn default_permissions(&self, operator: &Operator) -> Result<Option<Arc<Checker>>, Refusal> {
         if let Some(compiled) = self.defaults.get() {
             return Ok(compiled.clone());
         }
-        let compiled = operator.compile(&self.claims.body.default_permissions)?;
+        let compiled = operator.compile(self, self.claims.body.default_permissions.to_options())?;
         Ok(self.defaults.get_or_init(|| compiled).clone())
     }
 }

@@ -4,19 +4,23 @@
 //! mod.rs       the accounts that the server knows, and how it learns of others
 //! resolver/    where account JWTs come from: memory, a web server, a directory
 //! login.rs     from a user's JWT to what the user may do
+//! callout.rs   users that a service of their account admits
 //! options.rs   from the claims of accounts to the options that the rest of the server understands
 //! requests.rs  what tools ask of the system account to manage accounts
+//! sync.rs      directories of several servers that stay the same
 //! ```
 //!
 //! The server applies the options of accounts and tells connections of changes ([`Host`]). Go:
 //! `accounts.go`, `jwt.go`, `dirstore.go`.
 
+mod callout;
 mod login;
 mod options;
 mod requests;
 pub mod resolver;
+mod sync;
 
-pub use login::{Login, Member, Standing, Verdict};
+pub use login::{Login, Member, Profile, Standing, Verdict};
 
 use crate::auth::claims::account::Import;
 use crate::auth::claims::{self, Account, Claims, ClaimsError};
@@ -57,6 +61,9 @@ pub trait Host: Send + Sync + Debug {
 
     /// The server as answers name it, in JSON.
     fn server_info(&self) -> String;
+
+    /// How many other servers share the system account.
+    fn other_servers(&self) -> usize;
 }
 
 /// Why an account cannot be used.
@@ -125,7 +132,7 @@ impl Known {
 struct Trust {
     /// Public keys that sign accounts.
     keys: BTreeSet<String>,
-    /// Those of them whose accounts must have their users signed by signing keys.
+    /// The operators that require signing keys for users.
     strict: BTreeSet<String>,
     /// The only operator, if its own key may not sign accounts.
     strict_operator: Option<String>,
@@ -323,7 +330,10 @@ impl Operator {
     fn remember(&self, claims: Claims<Account>, jwt: &str) -> Arc<Known> {
         let name = claims.subject.clone();
         self.log().debug(format_args!("Updating account claims: {name}/{}", claims.name));
-        let defaults = |claims: &Claims<Account>| claims.body.default_permissions.clone();
+        let defaults = |claims: &Claims<Account>| {
+            let has_service = !claims.body.authorization.auth_users.is_empty();
+            (has_service, claims.body.default_permissions.clone())
+        };
         let before = self.known(&name).filter(|b| defaults(&b.claims) == defaults(&claims));
         let token = |import: &Import| claims::decode(&import.token).ok();
         let known = Arc::new(Known {
@@ -367,7 +377,7 @@ impl Operator {
         }
     }
 
-    /// Has the server apply what changed. That concerns also those who import from a changed account.
+    /// Applies changed accounts to the server, and also the accounts that import from them.
     async fn tell(&self, mut changed: BTreeSet<String>) {
         self.changed.notify_one();
         let accounts: Vec<_> = self.accounts.lock().values().cloned().collect();
@@ -378,6 +388,11 @@ impl Operator {
         changed.extend(importers.into_iter().map(|known| known.claims.subject.clone()));
         let Some(host) = self.host.get().and_then(Weak::upgrade) else { return };
         host.accounts_changed(self.account_options(), changed).await;
+    }
+
+    /// Whether the JWT of this account was deleted.
+    pub fn is_removed(&self, name: &str) -> bool {
+        self.known(name).is_some_and(|known| known.removed)
     }
 
     /// Locks out an account whose JWT was deleted.

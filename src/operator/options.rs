@@ -38,7 +38,7 @@ impl Sharings<'_> {
         AccountOptions {
             name: claims.subject.clone(),
             nkey: claims.subject.clone(),
-            exports: body.exports.iter().map(|one| self.export(&claims.subject, one)).collect(),
+            exports: self.exports(known).map(|one| self.export(&claims.subject, &one)).collect(),
             imports: imports.map(|(one, _)| import(one)).collect(),
             mappings: mappings(&body.mappings),
             limits: AccountLimits {
@@ -53,6 +53,30 @@ impl Sharings<'_> {
         }
     }
 
+    /// The exports of an account. Every account may import from the system account what is asked about
+    /// itself, unless an export there says something else.
+    fn exports(&self, known: &Known) -> impl Iterator<Item = Export> {
+        let claimed = known.claims.body.exports.clone();
+        let is_system = known.claims.subject == self.operator.trust.system_account;
+        let own = ["$SYS.REQ.ACCOUNT.*.CONNZ", "$SYS.REQ.ACCOUNT.*.STATZ"];
+        let own = own.into_iter().filter(|subject| {
+            let covered = |export: &Export| {
+                export.kind == Sharing::Service
+                    && subject::subset_match(subject.as_bytes(), export.subject.as_bytes())
+            };
+            is_system && !claimed.iter().any(covered)
+        });
+        let own = own.map(|subject| Export {
+            subject: subject.to_owned(),
+            kind: Sharing::Service,
+            response_type: "Stream".to_owned(),
+            account_token_position: 4,
+            ..Export::default()
+        });
+        let own: Vec<Export> = own.collect();
+        claimed.into_iter().chain(own)
+    }
+
     /// Whether the account may have this import now.
     fn may_import(&self, importer: &Known, import: &Import, token: Option<&Token>) -> bool {
         let Some(exporter) = self.accounts.get(&import.account).filter(|known| !known.removed)
@@ -63,11 +87,11 @@ impl Sharings<'_> {
             (Sharing::Service, to) if !to.is_empty() => to,
             _ => &import.subject,
         };
-        let covers = |export: &&Export| {
+        let covers = |export: &Export| {
             export.kind == import.kind
                 && subject::subset_match(remote.as_bytes(), export.subject.as_bytes())
         };
-        let mut exports = exporter.claims.body.exports.iter().filter(covers);
+        let mut exports = self.exports(exporter).filter(covers);
         exports.any(|export| !export.token_req || self.allows(exporter, importer, import, token))
     }
 
@@ -163,24 +187,33 @@ fn mappings(claimed: &BTreeMap<String, Vec<account::Destination>>) -> Vec<Mappin
     claimed.iter().map(mapping).collect()
 }
 
-/// The limits without tiers, or those of the tier for unreplicated streams.
+/// The limits without tiers, or those of all tiers with those for unreplicated streams.
 fn jetstream(body: &account::Account) -> Option<AccountJetStream> {
-    let tiers = &body.limits.tiered_limits;
-    let limits = if tiers.is_empty() { Some(&body.jetstream) } else { tiers.get("R1") };
-    let limits = limits.filter(|limits| limits.has_storage())?;
-    let JetStreamLimits { mem_storage, disk_storage, streams, consumer, .. } = *limits;
+    let traffic_in_account = body.cluster_traffic == "owner";
+    let is_tiered = body.limits.tiered_limits.iter().any(|(_, limits)| limits.has_storage());
+    let claimed = body.limits.tiered_limits.iter().filter(|_| is_tiered);
+    let tiers: BTreeMap<_, _> =
+        claimed.map(|(name, limits)| (name.clone(), jetstream_limits(limits))).collect();
+    let limits = match tiers.is_empty() {
+        true => jetstream_limits(Some(&body.jetstream).filter(|limits| limits.has_storage())?),
+        false => tiers.get("R1").cloned().unwrap_or_default(),
+    };
+    Some(AccountJetStream { traffic_in_account, tiers, ..limits })
+}
+
+fn jetstream_limits(limits: &JetStreamLimits) -> AccountJetStream {
     let or_unlimited = |value: i64| if value > 0 { value } else { -1 };
-    Some(AccountJetStream {
-        max_memory: mem_storage,
-        max_store: disk_storage,
-        max_streams: streams,
-        max_consumers: consumer,
+    AccountJetStream {
+        max_memory: limits.mem_storage,
+        max_store: limits.disk_storage,
+        max_streams: limits.streams,
+        max_consumers: limits.consumer,
         max_ack_pending: or_unlimited(limits.max_ack_pending),
         memory_max_stream_bytes: or_unlimited(limits.mem_max_stream_bytes),
         store_max_stream_bytes: or_unlimited(limits.disk_max_stream_bytes),
         max_bytes_required: limits.max_bytes_required,
-        traffic_in_account: body.cluster_traffic == "owner",
-    })
+        ..AccountJetStream::default()
+    }
 }
 
 fn trace(claimed: Option<&account::Trace>) -> AccountTrace {

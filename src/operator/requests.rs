@@ -8,6 +8,9 @@
 //! | `$SYS.REQ.CLAIMS.PACK` | all JWTs, one message each, then an empty one |
 //! | `$SYS.REQ.CLAIMS.DELETE` | deletes the accounts that a JWT of the operator names |
 //!
+//! Servers with full directories keep them the same: each one regularly sends `PACK` with the hash of
+//! its own (`sync.rs`).
+//!
 //! Go: `accounts.go DirAccResolver.Start`, `events.go accountClaimUpdate`.
 
 use super::Operator;
@@ -17,7 +20,10 @@ use crate::auth::claims::{self, Account, Claims};
 use crate::auth::nkey::{Kind, PublicKey};
 use crate::base::Env;
 use crate::base::lock::{Mutex, Rank};
+use crate::broker;
 use crate::broker::batch::Publisher;
+use crate::broker::endpoint::flag;
+use crate::broker::sublist::Collect;
 use crate::broker::{
     Account as BrokerAccount, Arrival, Endpoint, Post, Posts, Service, Subscription, service,
 };
@@ -57,10 +63,12 @@ enum Ask {
     Delete,
     /// This is the answer to a look-up of this server.
     Found,
+    /// This is a part of another server's directory, for which this one asked.
+    Merge,
 }
 
 impl Ask {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Update,
         Self::UpdateOf,
         Self::LookUp,
@@ -68,6 +76,7 @@ impl Ask {
         Self::Pack,
         Self::Delete,
         Self::Found,
+        Self::Merge,
     ];
 }
 
@@ -92,7 +101,16 @@ pub(super) struct Requests {
     /// Subjects of answers begin with this; a number follows.
     inbox: String,
     /// Look-ups that wait for an answer, by number.
-    lookups: Mutex<BTreeMap<u64, oneshot::Sender<String>>>,
+    lookups: Mutex<BTreeMap<u64, LookUp>>,
+}
+
+/// A look-up that waits for an answer.
+#[derive(Debug)]
+struct LookUp {
+    /// Gets the JWT, or an empty text if no server has it.
+    found: oneshot::Sender<String>,
+    /// Servers that have not answered.
+    left: usize,
 }
 
 impl Operator {
@@ -117,8 +135,12 @@ impl Operator {
             .chain(FULL.iter().filter(|_| is_full))
             .map(|(subject, group, ask)| (subject.to_vec(), *group, *ask));
         let found = (format!("{}*", requests.inbox).into_bytes(), &b""[..], Ask::Found);
-        for (subject, group, ask) in routes.chain([found]) {
-            let sid = [ask as u8];
+        let pack = (requests.pack_inbox().into_bytes(), &b""[..], Ask::Merge);
+        // Another member of the queue group has to answer what this server asks.
+        endpoint.set_flag(flag::NO_ECHO, true);
+        for ((subject, group, ask), at) in routes.chain([found, pack]).zip(0..) {
+            // The first byte says what to do; both together are unique.
+            let sid = [ask as u8, at];
             let sub = Subscription::new(Arc::downgrade(endpoint), &subject, group, &sid);
             let sub = Arc::new(sub);
             if endpoint.add_sub(hub.seed, &sub).is_ok() {
@@ -137,20 +159,27 @@ impl Operator {
     /// Asks in the system account for the JWT of an account that a cache does not have.
     pub(super) async fn ask_others(&self, name: &str) -> Result<String, FetchError> {
         let directory = self.resolver.as_ref().and_then(Resolver::directory);
-        let cache = directory.filter(|directory| !directory.options().full);
-        let (Some(directory), Some(requests)) = (cache, self.requests.get()) else {
+        let (Some(directory), Some(requests)) = (directory, self.requests.get()) else {
             return Err(FetchError::Missing);
         };
+        let subject = format!("$SYS.REQ.ACCOUNT.{name}.CLAIMS.LOOKUP");
+        let all = self.host.get().and_then(Weak::upgrade).map_or(0, |host| host.other_servers());
+        let left = requests.others(subject.as_bytes(), all);
+        if left == 0 && directory.options().full {
+            return Err(FetchError::Missing);
+        }
         let timeout = directory.options().timeout.unwrap_or(LOOK_UP_TIMEOUT);
         let (found, answer) = oneshot::channel();
         let number = self.hub.rng().next_u64();
-        requests.lookups.lock().insert(number, found);
+        requests.lookups.lock().insert(number, LookUp { found, left });
         let reply = format!("{}{number}", requests.inbox);
-        let subject = format!("$SYS.REQ.ACCOUNT.{name}.CLAIMS.LOOKUP");
         requests.send(self, subject.as_bytes(), reply.as_bytes(), [&b""[..]]);
         let answer = self.env().clock().timeout(timeout, answer).await;
         drop(requests.lookups.lock().remove(&number));
         let jwt = answer.and_then(Result::ok).ok_or(FetchError::Timeout)?;
+        if jwt.is_empty() {
+            return Err(FetchError::Missing);
+        }
         let (name, saved) = (name.to_owned(), jwt.clone());
         match self.on_disk(directory, move |d, env| d.save_if_newer(env, &name, &saved)).await {
             Some(Err(e)) => Err(e.into()),
@@ -168,6 +197,7 @@ impl Operator {
                 let status = self.update(directory, named, &jwt).await;
                 self.respond(requests, &request.reply, &status);
             }
+            (Ask::Merge, Some(directory)) => self.merge(directory, &request.payload).await,
             _ if request.reply.is_empty() => {}
             (Ask::LookUp, Some(directory)) => {
                 let jwt = directory.load(self.env(), account).unwrap_or_default();
@@ -192,7 +222,7 @@ impl Operator {
                 let status = self.delete(directory, &jwt).await;
                 self.respond(requests, &request.reply, &status);
             }
-            (Ask::Found, _) | (_, None) => {}
+            (Ask::Found | Ask::Merge, _) | (_, None) => {}
         }
     }
 
@@ -319,7 +349,7 @@ impl Operator {
     }
 
     /// Runs `work` where a slow disk holds up no connection; `None` if it panicked.
-    async fn on_disk<T: Send + 'static>(
+    pub(super) async fn on_disk<T: Send + 'static>(
         &self,
         directory: &Arc<Directory>,
         work: impl FnOnce(&Directory, &Env) -> T + Send + 'static,
@@ -399,8 +429,29 @@ struct List {
 }
 
 impl Requests {
+    /// Where other servers send their directories.
+    pub(super) fn pack_inbox(&self) -> String {
+        format!("{}pack", self.inbox)
+    }
+
+    /// How many other servers get a message. Any of `all` may be behind a gateway or leaf node.
+    fn others(&self, subject: &[u8], all: usize) -> usize {
+        #[derive(Default)]
+        struct Servers(Vec<broker::Kind>);
+        impl Collect for Servers {
+            fn plain(&mut self, subs: &[Arc<Subscription>]) {
+                self.0.extend(subs.iter().map(|sub| sub.kind()).filter(|kind| kind.is_server()));
+            }
+            fn group(&mut self, _: &[Arc<Subscription>]) {}
+        }
+        let mut servers = Servers::default();
+        self.account.sublist.collect(subject, &mut servers);
+        let only_routes = servers.0.iter().all(|to| *to == broker::Kind::Route);
+        servers.0.len().max(if only_routes { 0 } else { all })
+    }
+
     /// Sends messages to a subject.
-    fn send<'a>(
+    pub(super) fn send<'a>(
         &self,
         operator: &Operator,
         to: &[u8],
@@ -429,19 +480,29 @@ impl Requests {
     fn found(&self, arrival: &Arrival<'_>) {
         let subject = String::from_utf8_lossy(arrival.subject);
         let number = subject.strip_prefix(&self.inbox).and_then(|number| number.parse().ok());
-        let Some(number) = number.filter(|_| !arrival.payload.is_empty()) else { return };
-        let waiting = self.lookups.lock().remove(&number);
+        let Some(number) = number else { return };
+        let waiting = {
+            let mut lookups = self.lookups.lock();
+            let Some(lookup) = lookups.get_mut(&number) else { return };
+            lookup.left = lookup.left.saturating_sub(1);
+            let goes_on = arrival.payload.is_empty() && lookup.left > 0;
+            if goes_on { None } else { lookups.remove(&number) }
+        };
         if let Some(waiting) = waiting {
             // The look-up may have ended in the meantime.
-            let _ = waiting.send(String::from_utf8_lossy(arrival.payload).into_owned());
+            let _ = waiting.found.send(String::from_utf8_lossy(arrival.payload).into_owned());
         }
     }
 }
 
 impl Service for Requests {
-    fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, _: &mut Posts) {
+    fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, _: &mut Posts) {
+        // This server's own empty answer to a look-up would count as that of another one.
+        if self.endpoint.get().is_some_and(|own| Arc::ptr_eq(own, by.endpoint)) {
+            return;
+        }
         for arrival in arrivals {
-            let ask = Ask::ALL.into_iter().find(|ask| arrival.sub.sid() == [*ask as u8]);
+            let ask = Ask::ALL.into_iter().find(|ask| arrival.sub.sid()[0] == *ask as u8);
             let Some(ask) = ask else { continue };
             if ask == Ask::Found {
                 self.found(arrival);

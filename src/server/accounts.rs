@@ -1,14 +1,16 @@
 //! Applies the configured accounts: subject mappings, exports and imports.
 
 use super::{Server, StartError};
-use crate::broker::AccountLimits;
 use crate::broker::account::{GLOBAL_ACCOUNT, Mappings};
 use crate::broker::links::Linked;
-use crate::config::accounts::{self, AccountOptions, Approvals, Mapping};
+use crate::broker::{Account, AccountLimits};
+use crate::config::accounts::{self, AccountOptions, Approvals, Import, ImportKind, Mapping};
 use crate::config::jetstream::JetStreamOptions;
 use crate::config::options::Options;
+use crate::wire::subject;
 use crate::wire::transform::{Transform, TransformError};
 use hashbrown::HashMap;
+use std::sync::Arc;
 
 /// Accounts that can be applied, because nothing about them is wrong.
 #[derive(Debug)]
@@ -42,6 +44,7 @@ fn limits(configured: &accounts::AccountLimits) -> AccountLimits {
     let size = |limit: Option<i64>| limit.and_then(|max| usize::try_from(max).ok());
     AccountLimits {
         connections: max(configured.max_connections),
+        leafs: max(configured.max_leafnodes),
         subscriptions: size(configured.max_subscriptions),
         payload: size(configured.max_payload),
     }
@@ -56,6 +59,24 @@ impl Server {
         self.configure_accounts(&options.accounts, |_| true);
     }
 
+    /// What every account imports from the system account if there are other servers: requests to JetStream's API. A
+    /// server that has JetStream itself takes some of them in the account where they are made.
+    fn jetstream_api(&self) -> Option<(Vec<Import>, Arc<Account>)> {
+        let ctx = &self.0.ctx;
+        let others = self.shares_jetstream(&ctx.settings.load().options);
+        let system = ctx.accounts.system().filter(|_| others)?;
+        // The first accounts are configured before JetStream starts.
+        let is_here = ctx.settings.load().options.jetstream.enabled;
+        let subjects = if is_here { &CLUSTER_API[..] } else { &[">"] };
+        let import = |end: &&str| Import {
+            account: system.name.clone(),
+            subject: format!("$JS.API.{end}"),
+            to: String::new(),
+            kind: ImportKind::Service { share: true },
+        };
+        Some((subjects.iter().map(import).collect(), system.clone()))
+    }
+
     /// Applies the limits, exports and imports of those accounts that are `concerned`. Leaves out
     /// imports that no export allows.
     pub(super) fn configure_accounts(
@@ -64,21 +85,29 @@ impl Server {
         concerned: impl Fn(&str) -> bool,
     ) {
         let (accounts, hub, log) = (&self.0.ctx.accounts, &self.0.ctx.hub, &self.0.log);
+        let api = self.jetstream_api();
         let by_name: HashMap<&str, &AccountOptions> =
             configured.iter().map(|account| (account.name.as_str(), account)).collect();
         for account in accounts.all().iter().filter(|account| concerned(&account.name)) {
             let options = by_name.get(account.name.as_str());
             account.set_exports(options.map_or(&[], |options| &options.exports));
             account.set_limits(options.map(|options| limits(&options.limits)).unwrap_or_default());
+            account.set_trace(options.map(|options| &options.trace));
             if options.is_none() {
-                // Without imports nothing can be wrong.
-                let _ = account.set_imports(hub, &[]);
+                // Without imports of its own nothing can be wrong.
+                let _ = account.set_imports(hub, &api_for(api.as_ref(), &account.name));
             }
         }
         let mut approvals = Approvals::new(configured);
         // Imports take over the terms of the exports, so these had to be set before.
         for AccountOptions { name, imports, .. } in configured {
-            let mut linked = Vec::new();
+            let uses_other = |import: &Import| {
+                let here = if import.to.is_empty() { &import.subject } else { &import.to };
+                matches!(import.kind, ImportKind::Service { .. })
+                    && subject::matches(b"$JS.API.INFO", here.as_bytes())
+            };
+            let own = api.as_ref().filter(|_| !imports.iter().any(uses_other));
+            let mut linked = api_for(own, name);
             for import in imports {
                 match approvals.approve(name, import) {
                     Ok(()) => {
@@ -98,6 +127,35 @@ impl Server {
             }
         }
     }
+}
+
+/// Requests that all servers of a cluster see, after `$JS.API.`: all but those for messages.
+const CLUSTER_API: [&str; 16] = [
+    "INFO",
+    "STREAM.>",
+    "CONSUMER.CREATE.>",
+    "CONSUMER.DURABLE.>",
+    "CONSUMER.INFO.>",
+    "CONSUMER.DELETE.>",
+    "CONSUMER.PAUSE.>",
+    "CONSUMER.RESET.>",
+    "CONSUMER.UNPIN.>",
+    "CONSUMER.NAMES.>",
+    "CONSUMER.LIST.>",
+    "CONSUMER.LEADER.>",
+    "CONSUMER.PEER.>",
+    "ACCOUNT.>",
+    "META.>",
+    "SERVER.>",
+];
+
+/// The imports of JetStream's API for an account, unless that exports it.
+fn api_for<'a>(api: Option<&'a (Vec<Import>, Arc<Account>)>, account: &str) -> Vec<Linked<'a>> {
+    let api = api.filter(|(_, system)| system.name != account);
+    let linked = |(imports, system): &'a (Vec<Import>, Arc<Account>)| {
+        imports.iter().map(|import| Linked { import, exporter: system.clone() })
+    };
+    api.into_iter().flat_map(linked).collect()
 }
 
 /// Compiles the mappings of all configured accounts, by account name.
@@ -121,7 +179,7 @@ pub(super) fn account_mappings(
     Ok(mappings)
 }
 
-/// What JetStream is asked, after its prefix, and what is published to buckets.
+/// The API and bucket subjects that a domain's prefix maps to.
 const DOMAIN_SUBJECTS: [(&str, &str); 9] = [
     ("INFO", "$JS.API.INFO"),
     ("STREAM.>", "$JS.API.STREAM.>"),
@@ -147,8 +205,8 @@ fn map_domains(
         }
         Ok(())
     };
-    let JetStreamOptions { enabled, domain, account_default_domain, .. } = &options.jetstream;
-    if *enabled && !domain.is_empty() {
+    let JetStreamOptions { domain, account_default_domain, .. } = &options.jetstream;
+    if !domain.is_empty() {
         for (end, own) in DOMAIN_SUBJECTS {
             add(&format!("$JS.{domain}.API.{end}"), own)?;
         }

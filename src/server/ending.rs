@@ -37,6 +37,7 @@ impl Server {
     }
 
     async fn stop_everything(&self) {
+        self.resign();
         if self.stop_accepting().await {
             self.0.log.debug(format_args!("Client accept loop exiting.."));
         }
@@ -51,6 +52,26 @@ impl Server {
         for client in self.0.ctx.registry.all() {
             client.close(CloseReason::ServerShutdown);
         }
+        if let Some(routes) = &self.0.ctx.routes {
+            routes.end();
+            for route in routes.all() {
+                route.endpoint.close(CloseReason::ServerShutdown);
+            }
+        }
+        if let Some(gateways) = &self.0.ctx.gateways {
+            gateways.end();
+            for gateway in gateways.all() {
+                gateway.endpoint.close(CloseReason::ServerShutdown);
+            }
+        }
+        if let Some(leafs) = &self.0.ctx.leafs {
+            leafs.end();
+            for leaf in leafs.all() {
+                leaf.endpoint.close(CloseReason::ServerShutdown);
+            }
+        }
+        let ctx = self.0.ctx.clone();
+        self.0.endings.blocking(move || ctx.ocsp.save()).await;
         self.stop_jetstream().await;
         self.0.tasks.cancel();
         let clock = self.0.env.clock();
@@ -91,10 +112,12 @@ impl Server {
         if let Some(system) = self.0.system.get() {
             system.tell_lame_duck();
         }
+        self.resign();
         let clients = self.0.ctx.registry.all();
         if clients.is_empty() {
             return self.shutdown().await;
         }
+        self.0.ctx.withdraw_client_urls();
         let told = clients.iter().filter(|client| client.takes_async_info());
         told.for_each(|client| client.send_info(|info| info.ldm = true));
         let stop = self.0.listeners.clone();

@@ -13,6 +13,9 @@ struct Ports {
     nats: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     monitoring: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    cluster: Vec<String>,
+    websocket: Vec<String>,
 }
 
 impl Server {
@@ -48,6 +51,14 @@ impl Server {
             nats: self.urls(if tls { "tls" } else { "nats" }, addresses.client),
             monitoring: self
                 .urls(if addresses.monitor_tls { "https" } else { "http" }, addresses.monitor),
+            cluster: self.urls("nats", addresses.cluster),
+            websocket: self
+                .0
+                .ctx
+                .websocket
+                .get()
+                .map(|listener| self.urls(listener.scheme(), addresses.websocket))
+                .unwrap_or_default(),
         };
         let json = serde_json::to_vec(&ports).expect("plain strings always serialize");
         if let Err(e) = self.0.env.fs().write(&path, &json, 0o666) {

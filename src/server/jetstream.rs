@@ -13,6 +13,7 @@ use crate::config::options::Options;
 use crate::jetstream::errors::ApiError;
 use crate::jetstream::metadata::API_LEVEL;
 use crate::jetstream::{Context, Identity, JetStream};
+use crate::raft::log::LogError;
 use crate::wire::info::Info;
 use std::path::Path;
 use std::sync::Arc;
@@ -36,9 +37,26 @@ pub enum JetStreamError {
     /// Its folder is not fit.
     #[error("Can't start JetStream: {0}")]
     StoreDir(#[from] StoreDirError),
+    /// The key is to come from a TPM, which upstream supports on Windows only.
+    #[error("Can't start JetStream: TPM functionality is not supported on this platform")]
+    Tpm,
+    /// Both a key and a TPM are configured.
+    #[error("Can't start JetStream: JetStream encryption key may not be used with TPM options")]
+    KeyAndTpm,
     /// Accounts are promised more than the server has.
     #[error("Can't start JetStream: Error enabling jetstream on configured accounts: {0}")]
     Accounts(ApiError),
+    /// The other servers of the cluster would not be found.
+    #[error(
+        "Can't start JetStream: JetStream cluster requires configured routes or solicited leafnode for the system account"
+    )]
+    Routes,
+    /// There is no account in which servers could talk.
+    #[error("Can't start JetStream: JetStream cluster requires a system account")]
+    NoSystemAccount,
+    /// The log of the cluster cannot be used.
+    #[error("Can't start JetStream: {0}")]
+    Cluster(#[from] LogError),
     /// It is configured for the system account.
     #[error("Not allowed to enable JetStream on the system account")]
     SystemAccount,
@@ -74,6 +92,10 @@ impl Server {
                 "Temporary storage directory used, data could be lost on system reboot"
             ));
         }
+        if !options.jetstream.tpm.keys_file.is_empty() {
+            let has_key = !options.jetstream.key.is_empty();
+            return Err(if has_key { JetStreamError::KeyAndTpm } else { JetStreamError::Tpm });
+        }
         store_dir::prepare(env, &dir)?;
         let is_account = |name: &str| ctx.accounts.get(name).is_some();
         for (from, to) in store_dir::relocate(env, &dir, is_account)? {
@@ -92,20 +114,26 @@ impl Server {
             ctx.accounts.system().cloned(),
             room,
             dir,
-            feature_flags::merged(&options.feature_flags)["js_ack_fc_v2"],
+            feature_flags::Features::new(&options.feature_flags),
             &tasks,
         );
         if let Ok(max_payload) = usize::try_from(options.max_payload) {
             context.max_payload.store(max_payload, Ordering::Relaxed);
         }
         let jetstream = Arc::new(JetStream::new(context.clone()));
+        self.join_cluster(&jetstream, options).await?;
         if let Some(refusal) = self.adjust_accounts(&jetstream, options).await {
             self.0.tasks.blocking(move || jetstream.stop()).await;
             return Err(JetStreamError::Accounts(refusal));
         }
+        // Streams ask their origins as soon as timers run, so all accounts must answer by then.
         let timers = jetstream.clone();
         tasks.spawn_abortable(async move { timers.run_deadlines().await });
         self.0.jetstream.store(Some(jetstream));
+        if let Some(cluster) = context.cluster() {
+            tasks.spawn_abortable(self.clone().migrate_leaders(cluster.clone()));
+            tasks.spawn_abortable(cluster.run());
+        }
         self.tell_clients();
         let server = self.clone();
         self.0.listeners.spawn_abortable(async move {
@@ -138,17 +166,19 @@ impl Server {
         log.info(format_args!("-------------------------------------------"));
     }
 
-    /// Has every account get JetStream as the options say: with its limits, or not at all. Where the
-    /// server has less than that, an account keeps what it had; returns why.
+    /// Enables, updates or disables JetStream for each account. An account whose limits exceed the
+    /// server's keeps its old state, and the error is returned.
     pub(super) async fn adjust_accounts(
         &self,
         jetstream: &Arc<JetStream>,
         options: &Options,
     ) -> Option<ApiError> {
         let (wanted, mut all) = (self.jetstream_accounts(options), self.0.ctx.accounts.all());
-        // What some give up, others may get.
+        // Disable accounts first, which frees their share for the others.
         all.sort_by_key(|account| wanted.iter().any(|(with, _)| with.name == account.name));
         let (jetstream, has_limit) = (jetstream.clone(), options.jetstream.max_store >= 0);
+        let operator = self.0.ctx.operator.clone();
+        let is_removed = move |name: &str| operator.as_ref().is_some_and(|op| op.is_removed(name));
         let adjust = move || {
             let mut refusal = None;
             for account in all {
@@ -163,10 +193,9 @@ impl Server {
                     continue;
                 }
                 match (limits, jetstream.account(&account.name)) {
-                    (Some((_, limits)), Some(running)) => {
-                        running.limits.store(limits.clone().into())
-                    }
+                    (Some((_, limits)), Some(running)) => running.set_limits(limits.clone()),
                     (Some((_, limits)), None) => drop(jetstream.enable(&account, limits.clone())),
+                    (None, _) if is_removed(&account.name) => jetstream.forget(&account),
                     (None, _) => jetstream.refuse(&account),
                 }
             }

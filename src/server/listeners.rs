@@ -1,16 +1,17 @@
-//! Opens the listeners and accepts clients.
+//! Opens the listeners and accepts connections.
 
 use super::{Server, StartError};
 use crate::base::fs::reason;
-use crate::base::net::Listener;
+use crate::base::net::{Listener, Stream};
 use crate::base::tasks::panics;
 use crate::base::text::parse_host_port;
 use crate::config::options::Options;
-use crate::conn::client;
+use crate::conn::{Context, client, mqtt, websocket};
 use crate::wire::info::Info;
 use std::fmt::Display;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Pause after a failed accept. It doubles with each failure, from the first value up to the
@@ -18,7 +19,7 @@ use std::time::Duration;
 const ACCEPT_WAIT: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
 
 /// Formats an address as `host:port`.
-fn host_port(host: &str, port: impl Display) -> String {
+pub(super) fn host_port(host: &str, port: impl Display) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
@@ -42,13 +43,79 @@ impl Server {
         }
         self.0.ctx.info.store(info.into());
         self.0.addresses.lock().client = Some(addr);
+        self.accept_on(listener, "Client", client::serve);
+        Ok(())
+    }
+
+    /// Opens the port for WebSocket, if one is configured.
+    pub(super) async fn listen_for_websocket(&self) -> Result<(), StartError> {
+        let options = self.options();
+        let block = &options.websocket;
+        if block.port == 0 {
+            return Ok(());
+        }
+        let bound = self.listen(&block.host, block.port).await;
+        let (listener, addr) = bound.map_err(StartError::ListenWebsocket)?;
+        let port = addr.port();
+        let (host, tls) = (block.host.clone(), block.tls.is_some());
+        let mut told = websocket::Listener { host, port, tls, connect_urls: Vec::new() };
+        let (log, at) = (&self.0.log, host_port(&block.host, port));
+        log.info(format_args!("Listening for websocket clients on {}://{at}", told.scheme()));
+        if !told.tls {
+            let text = "Websocket not configured with TLS. DO NOT USE IN PRODUCTION!";
+            log.warn(format_args!("{text}"));
+        }
+        told.connect_urls = if !block.advertise.is_empty() {
+            let (host, port) = parse_host_port(&block.advertise, i64::from(port))
+                .map_err(|e| StartError::AdvertiseWebsocket(e.to_string()))?;
+            vec![host_port(&host, port)]
+        } else if addr.ip().is_unspecified() {
+            let ips = self.list_addresses(&block.host).into_iter();
+            ips.map(|ip| SocketAddr::new(ip, port).to_string()).collect()
+        } else {
+            vec![at]
+        };
+        // A server opens it once.
+        let _ = self.0.ctx.websocket.set(told);
+        self.0.addresses.lock().websocket = Some(addr);
+        self.accept_on(listener, "websocket", websocket::serve);
+        Ok(())
+    }
+
+    /// Opens the port for MQTT, if one is configured.
+    pub(super) async fn listen_for_mqtt(&self) -> Result<(), StartError> {
+        let options = self.options();
+        let block = &options.mqtt;
+        if block.port == 0 {
+            return Ok(());
+        }
+        let bound = self.listen(&block.host, block.port).await;
+        let (listener, addr) = bound.map_err(StartError::ListenMqtt)?;
+        let scheme = if block.tls.is_some() { "tls" } else { "mqtt" };
+        let at = host_port(&block.host, addr.port());
+        self.0.log.info(format_args!("Listening for MQTT clients on {scheme}://{at}"));
+        self.0.ctx.mqtt.opened_at(addr.port());
+        self.accept_on(listener, "MQTT", mqtt::serve);
+        Ok(())
+    }
+
+    /// Accepts connections from now on; `serve` serves each in a task of its own. Log lines call them
+    /// `kind`.
+    pub(super) fn accept_on<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        listener: Listener,
+        kind: &'static str,
+        serve: impl Fn(Arc<Context>, Stream, Option<SocketAddr>) -> F + Send + Sync + 'static,
+    ) {
         let server = self.clone();
         self.0.accepting.spawn_abortable(async move {
-            while panics(server.accept(&listener)).await {
-                server.0.log.error(format_args!("Accepting clients panicked, and goes on"));
+            while panics(server.accept(&listener, kind, &serve)).await {
+                server
+                    .0
+                    .log
+                    .error(format_args!("Accepting {kind} connections panicked, and goes on"));
             }
         });
-        Ok(())
     }
 
     /// Opens the monitoring port, if one is configured.
@@ -88,7 +155,11 @@ impl Server {
 
     /// Listens on a configured port; -1 lets the system choose one. Returns the listener and its
     /// address, or an error in upstream's words.
-    async fn listen(&self, host: &str, configured: i64) -> Result<(Listener, SocketAddr), String> {
+    pub(super) async fn listen(
+        &self,
+        host: &str,
+        configured: i64,
+    ) -> Result<(Listener, SocketAddr), String> {
         let wanted = match configured {
             -1 => 0,
             n => u16::try_from(n).map_err(|_| format!("listen tcp: address {n}: invalid port"))?,
@@ -120,34 +191,44 @@ impl Server {
         }
     }
 
-    /// Logs the addresses by which clients can reach the server.
-    fn list_addresses(&self, host: &str) {
+    /// The addresses by which others can reach a listener on all interfaces. The log lists them.
+    fn list_addresses(&self, host: &str) -> Vec<IpAddr> {
         let log = &self.0.log;
         log.debug(format_args!("Get non local IPs for {host:?}"));
+        let ips = self.global_addresses();
+        ips.iter().for_each(|ip| log.debug(format_args!("  ip={ip}")));
+        ips
+    }
+
+    /// The machine's addresses that others can reach.
+    pub(super) fn global_addresses(&self) -> Vec<IpAddr> {
         let is_global = |ip: &IpAddr| match ip {
             IpAddr::V4(ip) => !ip.is_link_local(),
             IpAddr::V6(ip) => !ip.is_unicast_link_local(),
         };
         let ips = self.0.env.addresses().into_iter();
-        for ip in ips.filter(|ip| !ip.is_loopback() && is_global(ip)) {
-            log.debug(format_args!("  ip={ip}"));
-        }
+        ips.filter(|ip| !ip.is_loopback() && is_global(ip)).collect()
     }
 
-    async fn accept(&self, listener: &Listener) {
+    async fn accept<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        listener: &Listener,
+        kind: &str,
+        serve: &impl Fn(Arc<Context>, Stream, Option<SocketAddr>) -> F,
+    ) {
         let (ctx, clock) = (&self.0.ctx, self.0.env.clock());
         let mut wait = ACCEPT_WAIT.0;
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => {
                     wait = ACCEPT_WAIT.0;
-                    ctx.tasks.spawn(client::serve(ctx.clone(), stream, Some(peer)));
+                    ctx.tasks.spawn(serve(ctx.clone(), stream, Some(peer)));
                 }
                 Err(e) => {
                     let at =
                         listener.local_addr().map_or_else(|_| String::new(), |a| a.to_string());
                     self.0.log.error(format_args!(
-                        "Temporary Client Accept Error(accept tcp {at}: accept4: {}), sleeping {}ms",
+                        "Temporary {kind} Accept Error(accept tcp {at}: accept4: {}), sleeping {}ms",
                         reason(&e),
                         wait.as_millis()
                     ));

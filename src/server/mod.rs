@@ -5,13 +5,17 @@
 //! cli.rs        the command line program
 //! start.rs      from options to a running server
 //! listeners.rs  opening listeners, accepting clients
+//! leafnodes.rs  the port for leaf nodes, and the hubs of this server
 //! reload.rs     applying a changed configuration
 //! ending.rs     lame duck mode and shutdown
 //! signals.rs    handling and sending signals
+//! ocsp.rs       what authorities say about certificates
+//! gateways.rs   the port for other clusters
 //! files.rs      pid file and ports file
 //! jetstream.rs  switching JetStream on and off
 //! operator.rs   accounts of operator mode
 //! store_dir.rs  the folder of JetStream
+//! routes.rs     the port for the other servers of the cluster
 //! health.rs     `nats-server healthz`
 //! system.rs     the system account
 //! in_process.rs clients within the server's own process
@@ -19,14 +23,19 @@
 
 mod accounts;
 pub mod cli;
+mod clustering;
 mod ending;
 mod files;
+mod gateways;
 mod health;
 mod in_process;
 mod jetstream;
+mod leafnodes;
 mod listeners;
+mod ocsp;
 mod operator;
 mod reload;
+mod routes;
 mod signals;
 mod start;
 mod store_cli;
@@ -90,6 +99,8 @@ pub(crate) struct Inner {
     pub(crate) jetstream: Arc<ArcSwapOption<JetStream>>,
     /// The system account, unless there is none.
     pub(crate) system: OnceLock<Arc<System>>,
+    /// Keeps the OCSP response of the server's certificate new.
+    pub(crate) stapling: ocsp::Stapling,
     /// Lets one reload run at a time.
     pub(crate) reloading: tokio::sync::Mutex<()>,
 }
@@ -98,8 +109,11 @@ pub(crate) struct Inner {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Addresses {
     pub(crate) client: Option<SocketAddr>,
+    pub(crate) cluster: Option<SocketAddr>,
+    pub(crate) gateway: Option<SocketAddr>,
     pub(crate) monitor: Option<SocketAddr>,
     pub(crate) monitor_tls: bool,
+    pub(crate) websocket: Option<SocketAddr>,
 }
 
 impl Addresses {
@@ -136,6 +150,16 @@ impl Server {
     /// Where clients connect; `None` if the server does not listen.
     pub fn client_addr(&self) -> Option<SocketAddr> {
         self.0.addresses.lock().client
+    }
+
+    /// Where clients over WebSocket connect.
+    pub fn websocket_addr(&self) -> Option<SocketAddr> {
+        self.0.addresses.lock().websocket
+    }
+
+    /// The port where MQTT clients connect.
+    pub fn mqtt_port(&self) -> Option<u16> {
+        self.0.ctx.mqtt.port()
     }
 
     /// Where monitoring is served.

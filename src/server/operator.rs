@@ -27,6 +27,8 @@ impl Server {
         self.0.listeners.spawn_abortable(async move { expiries.run_expiries().await });
         let directory = operator.clone();
         self.0.listeners.spawn_abortable(async move { directory.run_directory().await });
+        let syncing = operator.clone();
+        self.0.listeners.spawn_abortable(async move { syncing.run_sync().await });
         Ok(())
     }
 
@@ -87,11 +89,17 @@ impl Server {
             }
         }
         self.configure_accounts(&accounts, |name| changed.contains(name));
+        if let Some(system) = self.0.system.get() {
+            let known = changed.iter().filter_map(|name| ctx.accounts.get(name));
+            known.for_each(|account| system.meet(&account));
+        }
         if let Some(jetstream) = self.0.jetstream.load_full()
             && let Some(refusal) = self.adjust_accounts(&jetstream, &options).await
         {
             log.error(format_args!("Error configuring jetstream for accounts: {refusal}"));
         }
+        let leafs = ctx.leafs.iter().flat_map(|leafs| leafs.all());
+        leafs.filter(|leaf| changed.contains(&leaf.account().name)).for_each(|leaf| leaf.review());
         let is_in_use = |name: &String| {
             let account = ctx.accounts.get(name);
             account.is_some_and(|account| account.stats.clients.load(Ordering::Relaxed) > 0)
@@ -113,6 +121,10 @@ impl Host for Inner {
         changed: BTreeSet<String>,
     ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         Box::pin(async move { Server(self).take_accounts(accounts, &changed).await })
+    }
+
+    fn other_servers(&self) -> usize {
+        self.system.get().map_or(0, |system| system.other_servers())
     }
 
     fn server_info(&self) -> String {

@@ -1,5 +1,6 @@
 //! Taking over a changed configuration while clients stay connected.
 
+use super::start::ListenersTls;
 use super::{Server, StartError, accounts, start};
 use crate::broker::CloseReason;
 use crate::config::diff::ReloadError as DiffError;
@@ -7,9 +8,8 @@ use crate::config::options::Options;
 use crate::config::{self, ConfigErrors};
 use crate::conn::Settings;
 use crate::logging::{LogError, Prepared};
-use crate::tls::{LoadedTls, TlsError, pinned};
+use crate::tls::{TlsError, pinned};
 use crate::wire::info::Info;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
@@ -48,7 +48,8 @@ impl Server {
         if running.config_file.is_empty() {
             return Err(ReloadError::NoFile);
         }
-        let (options, warnings) = config::reread(&self.0.env, &running)?;
+        let (mut options, warnings) = config::reread(&self.0.env, &running)?;
+        options.auth_hooks = running.auth_hooks.clone();
         Box::pin(self.take_over(options)).await?;
         for warning in warnings {
             self.0.log.warn(format_args!("{warning}"));
@@ -79,8 +80,32 @@ impl Server {
         if options.port == -1 {
             options.port = before.port;
         }
+        if let Some(addr) = self.0.addresses.lock().cluster {
+            before.cluster.port = i64::from(addr.port());
+        }
+        if options.cluster.port == -1 {
+            options.cluster.port = before.cluster.port;
+        }
+        if let Some(addr) = self.0.addresses.lock().gateway {
+            before.gateway.port = i64::from(addr.port());
+        }
+        if options.gateway.port == -1 {
+            options.gateway.port = before.gateway.port;
+        }
+        if let Some(listener) = ctx.websocket.get() {
+            before.websocket.port = i64::from(listener.port);
+        }
+        if options.websocket.port == -1 {
+            options.websocket.port = before.websocket.port;
+        }
+        if let Some(port) = ctx.mqtt.port() {
+            before.mqtt.port = i64::from(port);
+        }
+        if options.mqtt.port == -1 {
+            options.mqtt.port = before.mqtt.port;
+        }
         if !options.jetstream.enabled {
-            // It is for the whole life of the server, also if the block that has it comes again.
+            // This limit is fixed for the life of the process, even if JetStream is enabled again.
             options.jetstream.concurrent_ios = before.jetstream.concurrent_ios;
         }
         // It may have gone off by itself.
@@ -93,13 +118,14 @@ impl Server {
         let options = Arc::new(options);
         let generation = running.generation + 1;
         let loaded = self.load_tls(&options).await;
-        let digest = loaded.as_ref().ok().and_then(|tls| tls.as_ref().map(|tls| tls.digest));
+        let digest = loaded.as_ref().ok().and_then(|tls| tls.clients.as_ref().map(|t| t.digest));
         let changes = config::reload_diff(&before, &options, digest == running.tls_digest)?;
         let tls = loaded?;
-        let tls_warnings = tls.as_ref().map(|tls| tls.warnings.clone()).unwrap_or_default();
+        let tls_warnings = tls.warnings();
         let settings =
             start::settings(&self.0.env, options.clone(), tls, &self.0.checker_ids, generation)?;
         let accounts = accounts::compile(&options)?;
+        self.check_pinned_accounts(&before, &options).await?;
         let new_log = self.prepare_log(&running.options, &options).await?;
         let info = self.renewed_info(&options, &settings)?;
         let settings = match &ctx.operator {
@@ -114,8 +140,10 @@ impl Server {
         self.apply(&options, accounts);
         ctx.settings.store(Arc::new(settings));
         ctx.info.store(Arc::new(info));
-        self.follow(&running.options, &changes, new_log);
+        self.follow(&running, &changes, new_log);
+        self.restart_ocsp().await;
         self.adjust_jetstream(&options).await;
+        ctx.mqtt.reload(ctx).await;
         self.warn(&tls_warnings);
         // The line below says that the reload is done, so connections have to follow it first.
         self.0.env.clock().timeout(JUDGED_WITHIN, running.followers.closed()).await;
@@ -128,9 +156,10 @@ impl Server {
     }
 
     /// Loads certificates where reading files holds up no connection.
-    async fn load_tls(&self, options: &Arc<Options>) -> Result<Option<LoadedTls>, StartError> {
-        if options.tls.is_none() {
-            return Ok(None);
+    async fn load_tls(&self, options: &Arc<Options>) -> Result<ListenersTls, StartError> {
+        let blocks = [&options.tls, &options.websocket.tls, &options.mqtt.tls];
+        if blocks.iter().all(|tls| tls.is_none()) {
+            return Ok(ListenersTls::default());
         }
         let (env, options) = (self.0.env.clone(), options.clone());
         let loading = self.0.tasks.blocking(move || start::load_tls(&env, &options));
@@ -157,7 +186,7 @@ impl Server {
         Ok(Some(opening.await.unwrap_or_else(|| Err(panicked()))?))
     }
 
-    /// The INFO of the new options; as upstream, only those who connect from now on see it.
+    /// The INFO for the new options. As upstream, only new clients see it.
     fn renewed_info(&self, options: &Options, settings: &Settings) -> Result<Info, StartError> {
         let before = self.0.ctx.info.load_full();
         let mut info = start::info(options, settings, &before.server_id, &before.server_name);
@@ -165,12 +194,18 @@ impl Server {
         (info.host, info.port) = super::listeners::told_address(options, port)?;
         info.xkey.clone_from(&before.xkey);
         info.jetstream = before.jetstream;
+        info.connect_urls.clone_from(&before.connect_urls);
+        info.ws_connect_urls.clone_from(&before.ws_connect_urls);
+        if options.cluster.name.is_empty() {
+            info.cluster.clone_from(&before.cluster);
+        }
         Ok(info)
     }
 
     /// Does what the new options need beside being published, and logs `changes`; then connections
     /// apply them.
-    fn follow(&self, before: &Options, changes: &[String], new_log: Option<Prepared>) {
+    fn follow(&self, running: &Settings, changes: &[String], new_log: Option<Prepared>) {
+        let before = &*running.options;
         let (ctx, log, options) = (&self.0.ctx, &self.0.log, self.options());
         if before.ports_file_dir != options.ports_file_dir {
             self.remove_ports_file(before);
@@ -190,10 +225,13 @@ impl Server {
         if let Some(new_log) = new_log {
             log.install(new_log);
         }
+        self.follow_cluster(before, &options);
+        self.follow_gateways(&options);
+        self.follow_leafnodes(before, &options);
         log.set_debug(options.debug);
         log.set_trace(options.trace, options.trace_verbose);
         self.close_surplus_of_accounts();
-        self.close_unpinned(before, &options);
+        self.close_unpinned(running);
         for client in &ctx.registry.all() {
             client.apply_settings();
             client.set_trace();
@@ -203,26 +241,19 @@ impl Server {
 
     /// Closes the newest clients of each account above its limit.
     pub(super) fn close_surplus_of_accounts(&self) {
-        let mut counts: BTreeMap<u32, u64> = BTreeMap::new();
-        for client in self.0.ctx.registry.all() {
-            let account = client.account();
-            let count = counts.entry(account.id).or_default();
-            *count += 1;
-            if account.limits().connections.is_some_and(|max| *count > max) {
-                client.exceeds_account_connections();
-            }
-        }
+        let ctx = &self.0.ctx;
+        ctx.accounts.all().iter().for_each(|account| ctx.close_surplus(account));
     }
 
-    /// Closes TLS clients whose keys `pinned_certs` does not list.
-    fn close_unpinned(&self, before: &Options, options: &Options) {
-        let Some(tls) = &options.tls else { return };
-        if before.tls.as_ref().is_some_and(|before| before.pinned_certs == tls.pinned_certs) {
-            return;
-        }
+    /// Closes TLS clients whose keys the `pinned_certs` of their listener does not list.
+    fn close_unpinned(&self, before: &Settings) {
+        let settings = self.0.ctx.settings.load_full();
         let clients = self.0.ctx.registry.all().into_iter();
         let unpinned = clients.filter(|client| {
-            client.endpoint.out.tls().is_some()
+            let Some(tls) = settings.tls_options_for(client.connection()) else { return false };
+            let before = before.tls_options_for(client.connection());
+            before.is_none_or(|before| before.pinned_certs != tls.pinned_certs)
+                && client.endpoint.out.tls().is_some()
                 && !pinned::accepts(&tls.pinned_certs, &client.peer_certs())
         });
         let closed = unpinned.map(|client| client.close(CloseReason::TlsHandshakeError)).count();

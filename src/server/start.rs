@@ -2,7 +2,7 @@
 
 use super::accounts::{self, CompiledAccounts};
 use super::jetstream::JetStreamError;
-use super::{Addresses, Inner, Server};
+use super::{Addresses, Inner, Server, ocsp};
 use crate::auth::authenticator::{Authenticator, Policy};
 use crate::auth::directory::{Directory, DirectoryError};
 use crate::auth::nkey::{CurveKeyPair, KeyPair, Kind};
@@ -12,6 +12,7 @@ use crate::auth::users::{ConnectionType, NkeyUser, Permissions, User};
 use crate::base::Env;
 use crate::base::fs::Gate;
 use crate::base::limits::{COMPATIBLE_VERSION, MAX_PAYLOAD_WARN};
+use crate::base::secret::Secret;
 use crate::base::tasks::TaskScope;
 use crate::broker::account::{Accounts, GLOBAL_ACCOUNT};
 use crate::broker::{CloseReason, Hub};
@@ -19,13 +20,16 @@ use crate::config::accounts::ImportError;
 use crate::config::diff::not_supported;
 use crate::config::options::{Options, Unsupported};
 use crate::config::validate::InvalidOptions;
-use crate::conn::callout::{self, Callout};
+use crate::conn::callout::Callout;
+use crate::conn::context::Servers;
+use crate::conn::settings::ListenerSettings;
 use crate::conn::{Context, Settings};
 use crate::logging::{LogError, LogOptions, Logger, Target};
 use crate::monitor::Monitor;
+use crate::ocsp::StapleError;
 use crate::operator::resolver::FetchError;
 use crate::operator::{AccountError, Operator};
-use crate::tls::{LoadedTls, TlsError};
+use crate::tls::{LoadedTls, TlsError, TlsOptions};
 use crate::wire::info::Info;
 use crate::wire::transform::TransformError;
 use std::io;
@@ -74,6 +78,55 @@ pub enum StartError {
         /// The system's error.
         problem: String,
     },
+    /// The port for the other servers of the cluster cannot be opened.
+    #[error("Error listening on router port: {port} - {problem}")]
+    Cluster {
+        /// The configured port.
+        port: i64,
+        /// Why not.
+        problem: String,
+    },
+    /// The port for other clusters cannot be opened.
+    #[error("Error listening on gateway port: {port} - {problem}")]
+    Gateway {
+        /// The configured port.
+        port: i64,
+        /// Why not.
+        problem: String,
+    },
+    /// `advertise` of the gateway is no valid address.
+    #[error("Error setting gateway INFO with Gateway.Advertise value of {text}, err={problem}")]
+    GatewayAdvertise {
+        /// The configured text.
+        text: String,
+        /// What is wrong with it.
+        problem: String,
+    },
+    /// The port for leaf nodes cannot be opened.
+    #[error("Error listening on leafnode port: {port} - {problem}")]
+    Leafnode {
+        /// The configured port.
+        port: i64,
+        /// Why not.
+        problem: String,
+    },
+    /// `advertise` of leaf nodes is no valid address.
+    #[error("Error setting leafnode INFO with LeafNode.Advertise value of {text}, err={problem}")]
+    LeafnodeAdvertise {
+        /// The configured text.
+        text: String,
+        /// What is wrong with it.
+        problem: String,
+    },
+    /// The port for WebSocket cannot be opened.
+    #[error("Unable to listen for websocket connections: {0}")]
+    ListenWebsocket(String),
+    /// `websocket.advertise` is no valid address.
+    #[error("Unable to get websocket connect URLs: {0}")]
+    AdvertiseWebsocket(String),
+    /// The port for MQTT cannot be opened.
+    #[error("Unable to listen for MQTT connections: {0}")]
+    ListenMqtt(String),
     /// `client_advertise` is no valid address.
     #[error("Error setting server INFO with ClientAdvertise value of {text}, err={problem}")]
     Advertise {
@@ -82,6 +135,22 @@ pub enum StartError {
         /// What is wrong with it.
         problem: String,
     },
+    /// `advertise` of the cluster is no valid address.
+    #[error("Error setting route INFO with Cluster.Advertise value of {text}, err={problem}")]
+    ClusterAdvertise {
+        /// The configured text.
+        text: String,
+        /// What is wrong with it.
+        problem: String,
+    },
+    /// The server's certificate cannot be stapled.
+    #[error(transparent)]
+    Staple(#[from] StapleError),
+    /// Only clients with a certificate can be asked about.
+    #[error(
+        "OCSP peer verification for client connections requires TLS verify (mTLS) to be enabled"
+    )]
+    OcspPeer,
     /// Account JWTs cannot be had.
     #[error("{0}")]
     Resolver(#[from] FetchError),
@@ -142,26 +211,37 @@ impl Server {
         } else {
             options.server_name.clone()
         };
-        let accounts = Accounts::new(hub.seed, options.system());
+        let servers = Servers {
+            routes: super::routes::routes(&options),
+            gateways: super::gateways::gateways(&options),
+            leafs: Some(Arc::default()),
+        };
+        let accounts = Accounts::new(hub.seed, options.system(), servers.tellers(env.clock()));
         // Nobody else has the hub yet.
         let _ = hub.server_name.set(name.clone());
         let checker_ids = CheckerIds::default();
         let options = Arc::new(options);
         let tls = load_tls(&env, &options)?;
-        let tls_warnings = tls.as_ref().map(|tls| tls.warnings.clone()).unwrap_or_default();
+        let tls_warnings = tls.warnings();
         let settings = settings(&env, options.clone(), tls, &checker_ids, 1)?;
         let mut info = info(&options, &settings, &id.to_string(), &name);
         info.xkey = curve_key.public().to_string();
+        hub.cluster.store(Arc::new(info.cluster.clone()));
         let operator = Operator::new(&hub, &checker_ids, &options)?;
-        let ctx = Context::new(hub, accounts, settings, info, tasks.clone(), operator);
+        let ctx = Context::new(hub, accounts, settings, info, operator, servers);
         let ctx = Arc::new(ctx);
-        if let Some(callout) = options.auth_callout.as_ref().filter(|_| !options.operator.is_on()) {
+        let is_configured = !options.operator.is_on();
+        let configured = options.auth_callout.clone().filter(|_| is_configured).map(|callout| {
             let account = match callout.account.as_str() {
                 "" => ctx.accounts.global().clone(),
                 name => ctx.accounts.get_or_create(name),
             };
+            (callout, account)
+        });
+        if configured.is_some() || !is_configured {
+            let callout = Callout::new(&ctx.hub, configured, key, curve_key, &checker_ids);
             // It is set only here.
-            let _ = ctx.callout.set(Callout::new(&ctx.hub, callout, &account, key, &checker_ids));
+            let _ = ctx.callout.set(Arc::new(callout));
         }
         let jetstream = Arc::default();
         let monitor = Monitor::new(ctx.clone(), Arc::clone(&jetstream), disk, start, start_wall_ns);
@@ -184,13 +264,15 @@ impl Server {
             has_ended: false.into(),
             jetstream,
             system: OnceLock::new(),
+            stapling: ocsp::stapling(),
             reloading: tokio::sync::Mutex::new(()),
         }));
         server.apply(&options, accounts::compile(&options)?);
-        server.open_accounts(&options).await?;
+        Box::pin(server.open_accounts(&options)).await?;
+        Box::pin(server.start_ocsp()).await?;
         server.say_hello();
         server.warn(&tls_warnings);
-        if let Err(e) = server.open().await {
+        if let Err(e) = Box::pin(server.open()).await {
             server.0.log.fatal(format_args!("{e}"));
             server.abandon().await;
             return Err(StartError::Logged(Box::new(e)));
@@ -251,8 +333,19 @@ impl Server {
         self.start_timers();
         self.find_accounts_on_disk().await;
         self.start_system();
-        self.start_jetstream(&self.options()).await?;
-        self.listen_for_clients().await
+        let options = self.options();
+        // Servers of connected clusters decide together where streams are.
+        if self.0.ctx.gateways.is_some() && options.jetstream.enabled && options.routes.is_empty() {
+            return Err(JetStreamError::Routes.into());
+        }
+        self.start_jetstream(&options).await?;
+        self.listen_for_mqtt().await?;
+        self.listen_for_clients().await?;
+        self.start_gateways().await?;
+        self.describe_remotes(&options);
+        self.start_leafnodes().await?;
+        self.listen_for_websocket().await?;
+        self.start_routes().await
     }
 
     fn start_timers(&self) {
@@ -275,6 +368,8 @@ impl Server {
             };
             ctx.timers.run(&clock, fire, broken).await;
         });
+        let server = self.clone();
+        self.0.listeners.spawn_abortable(async move { server.save_ocsp().await });
         if self.options().tls.as_ref().is_some_and(|tls| tls.rate_limit > 0) {
             let server = self.clone();
             self.0.listeners.spawn_abortable(async move { server.report_refused_tls().await });
@@ -326,10 +421,87 @@ fn never(key: &str) -> &'static str {
     }
 }
 
-/// Reads the files of the `tls` block. This may take long.
-pub(super) fn load_tls(env: &Env, options: &Options) -> Result<Option<LoadedTls>, TlsError> {
-    let verify_monitoring = options.http_authorization.verify;
-    options.tls.as_ref().map(|tls| LoadedTls::load(env, tls, verify_monitoring)).transpose()
+/// The `tls` blocks of all listeners, with their files.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ListenersTls {
+    /// For clients and monitoring.
+    pub(super) clients: Option<LoadedTls>,
+    pub(super) websocket: Option<LoadedTls>,
+    pub(super) mqtt: Option<LoadedTls>,
+}
+
+impl ListenersTls {
+    /// Warnings for the operator.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let blocks = self.clients.iter().chain(&self.websocket).chain(&self.mqtt);
+        blocks.flat_map(|tls| tls.warnings.iter().cloned()).collect()
+    }
+}
+
+/// Reads the files of the `tls` blocks. This may take long.
+pub(super) fn load_tls(env: &Env, options: &Options) -> Result<ListenersTls, TlsError> {
+    let load = |tls: &Option<TlsOptions>, verify_monitoring| {
+        tls.as_ref().map(|tls| LoadedTls::load(env, tls, verify_monitoring)).transpose()
+    };
+    Ok(ListenersTls {
+        clients: load(&options.tls, options.http_authorization.verify)?,
+        websocket: load(&options.websocket.tls, false)?,
+        mqtt: load(&options.mqtt.tls, false)?,
+    })
+}
+
+/// The policy for clients over WebSocket.
+fn websocket_policy(options: &Options, general: &Policy) -> Policy {
+    let block = &options.websocket;
+    let own = (&block.username, &block.password, &block.token, &block.no_auth_user);
+    policy_of_block(general, block.tls.as_ref(), block.has_own_users().then_some(own))
+}
+
+/// The policy for MQTT clients.
+fn mqtt_policy(options: &Options, general: &Policy) -> Policy {
+    let block = &options.mqtt;
+    let own = (&block.username, &block.password, &block.token, &block.no_auth_user);
+    policy_of_block(general, block.tls.as_ref(), block.has_own_users().then_some(own))
+}
+
+/// The policy for a listener whose block may have users of its own: name, password, token and default
+/// user. The block alone decides whether certificates name users.
+fn policy_of_block(
+    general: &Policy,
+    tls: Option<&TlsOptions>,
+    own: Option<(&String, &Secret, &Secret, &String)>,
+) -> Policy {
+    let policy = Policy { tls_map: tls.is_some_and(|tls| tls.map), ..general.clone() };
+    let Some((username, password, token, no_auth_user)) = own else { return policy };
+    Policy {
+        required: true,
+        username: username.clone(),
+        password: password.clone(),
+        token: token.clone(),
+        no_auth_user: no_auth_user.clone(),
+        ..policy
+    }
+}
+
+/// The types of connections whose users are found by certificate.
+fn mapped_types(options: &Options) -> Vec<ConnectionType> {
+    let maps = |tls: &Option<TlsOptions>| tls.as_ref().is_some_and(|tls| tls.map);
+    let Options { websocket, mqtt, leafnode: leaf, .. } = options;
+    let websocket_on = websocket.port != 0;
+    // Others over WebSocket have the certificates that its port asks for.
+    let asks = websocket_on && websocket.tls.as_ref().is_some_and(|tls| tls.verify);
+    let by_mqtt = maps(&mqtt.tls) && mqtt.port != 0;
+    let own_leafs = !(leaf.username.is_empty() && leaf.nkey.is_empty() && leaf.users.is_empty());
+    let by_leaf = maps(&leaf.tls) && leaf.port != 0 && !own_leafs;
+    let types = [
+        (maps(&options.tls), ConnectionType::Standard),
+        (maps(&websocket.tls) && websocket_on, ConnectionType::Websocket),
+        (by_mqtt, ConnectionType::Mqtt),
+        (by_mqtt && asks, ConnectionType::MqttWs),
+        (by_leaf, ConnectionType::Leafnode),
+        (by_leaf && asks, ConnectionType::LeafnodeWs),
+    ];
+    types.into_iter().filter_map(|(maps, connection)| maps.then_some(connection)).collect()
 }
 
 /// The configured users. Those in the account of the auth callout may not ask its service; only the
@@ -343,7 +515,7 @@ fn without_callout(options: &Options) -> (Vec<User>, Vec<NkeyUser>) {
         };
         let deny = |permissions: &mut Option<Arc<Permissions>>| {
             let own = permissions.as_deref().cloned().unwrap_or_default();
-            *permissions = Some(Arc::new(callout::without_callout(own)));
+            *permissions = Some(Arc::new(own.without_callout()));
         };
         users.iter_mut().filter(|u| concerned(&u.account)).for_each(|u| deny(&mut u.permissions));
         nkeys.iter_mut().filter(|u| concerned(&u.account)).for_each(|u| deny(&mut u.permissions));
@@ -355,18 +527,18 @@ fn without_callout(options: &Options) -> (Vec<User>, Vec<NkeyUser>) {
 pub(super) fn settings(
     env: &Env,
     options: Arc<Options>,
-    tls: Option<LoadedTls>,
+    tls: ListenersTls,
     ids: &CheckerIds,
     generation: u64,
 ) -> Result<Settings, StartError> {
     let (users, nkeys) = without_callout(&options);
     let directory =
         Directory::new(&users, &nkeys, options.proxies.as_deref().unwrap_or_default(), ids)?;
-    let tls_map = options.tls.as_ref().is_some_and(|tls| tls.map);
     let required = !options.users.is_empty()
         || !options.nkeys.is_empty()
         || !options.username.is_empty()
         || !options.authorization.is_empty()
+        || options.auth_hooks.clients.is_some()
         || options.operator.is_on();
     let policy = Policy {
         required,
@@ -374,12 +546,27 @@ pub(super) fn settings(
         password: options.password.clone(),
         token: options.authorization.clone(),
         no_auth_user: options.no_auth_user.clone(),
-        tls_map,
+        tls_map: options.tls.as_ref().is_some_and(|tls| tls.map),
         proxy_required: options.proxy_required,
         by_jwt: options.operator.is_on(),
-        mapped_types: if tls_map { vec![ConnectionType::Standard] } else { Vec::new() },
+        hook: options.auth_hooks.clients.clone(),
+        mapped_types: mapped_types(&options),
     };
-    let authenticator = Arc::new(Authenticator::new(Arc::new(directory), policy));
+    let directory = Arc::new(directory);
+    let settings_of = |tls: Option<LoadedTls>, policy| ListenerSettings {
+        tls: tls.map(|tls| tls.clients),
+        authenticator: Arc::new(Authenticator::new(directory.clone(), policy)),
+    };
+    let websocket = settings_of(tls.websocket, websocket_policy(&options, &policy));
+    let mqtt = settings_of(tls.mqtt, mqtt_policy(&options, &policy));
+    let leafs = super::leafnodes::authenticator(&options, ids)?;
+    let leafnode = leafs.clone().unwrap_or_else(|| {
+        let policy = policy_of_block(&policy, options.leafnode.tls.as_ref(), None);
+        Arc::new(Authenticator::new(directory.clone(), policy))
+    });
+    let leafnode_ws = leafs.unwrap_or_else(|| websocket.authenticator.clone());
+    let authenticator = Arc::new(Authenticator::new(directory, policy));
+    let tls = tls.clients;
     Ok(Settings {
         generation,
         followers: Arc::new(watch::Sender::new(())),
@@ -387,6 +574,11 @@ pub(super) fn settings(
         monitor_tls: tls.as_ref().map(|tls| tls.monitoring.clone()),
         tls: tls.map(|tls| tls.clients),
         authenticator,
+        leafnode,
+        leafnode_ws,
+        websocket,
+        mqtt,
+        checker_ids: ids.clone(),
         loaded_ns: env.clock().wall_ns(),
         options,
     })
@@ -403,7 +595,14 @@ pub(super) fn info(options: &Options, settings: &Settings, id: &str, name: &str)
         go: toolchain().to_owned(),
         host: options.host.clone(),
         port: options.port,
-        cluster: options.cluster.name.clone(),
+        cluster: match (options.cluster.name.as_str(), options.cluster.port) {
+            // Streams are placed by cluster, so a server that extends its hub is a cluster of its own.
+            ("", 0) if options.jetstream.will_extend() => options.server_name.clone(),
+            ("", 0) => String::new(),
+            // A server without a configured name takes over that of another server, or this one.
+            ("", _) => id.to_owned(),
+            (name, _) => name.to_owned(),
+        },
         domain: options.jetstream.domain.clone(),
         api_lvl: JS_API_LEVEL,
         ..Info::default()

@@ -25,7 +25,7 @@ pub enum StoreDirError {
     /// Something else has its name.
     #[error("storage directory is not a directory")]
     NoDirectory,
-    /// What is in it cannot be read or moved.
+    /// The directory's content cannot be read or moved.
     #[error("{}", reason(.0))]
     Unusable(#[from] io::Error),
     /// Nothing can be written there.

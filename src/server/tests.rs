@@ -298,3 +298,23 @@ async fn no_secret_shows_in_debug_output() {
         .unwrap();
     assert!(!format!("{said:?}").contains("hunter2"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn another_server_cannot_exhaust_this_one() {
+    let env = Env::simulated(7);
+    let config = "listen: 1000, cluster { name: C, listen: 2000 }";
+    let server = start(&env, config, Target::None).await;
+    let greedy = env.net().connect("127.0.0.1", 2000).await.unwrap();
+    let connect = "CONNECT {\"name\":\"X\",\"cluster\":\"C\"}\r\n";
+    let info = "INFO {\"server_id\":\"X\",\"cluster\":\"C\",\"route_pool_size\":1000000000000}\r\n";
+    greedy.write_all(format!("{connect}{info}").as_bytes()).await.unwrap();
+    let refusal = "-ERR 'Route pool size 1000000000000 is above 1000'\r\n";
+    assert!(read_to(&greedy, refusal).await.ends_with(refusal));
+
+    let stranger = env.net().connect("127.0.0.1", 2000).await.unwrap();
+    stranger.write_all(b"RMSG $G foo 900000000\r\n").await.unwrap();
+    // It is closed at once, and not asked whether it is still there.
+    let seen = read_to(&stranger, "PING\r\n").await;
+    assert!(seen.starts_with("INFO ") && !seen.contains("PING"), "{seen}");
+    server.shutdown().await;
+}

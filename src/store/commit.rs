@@ -1,11 +1,10 @@
 //! Group commit: one sync makes the writes of many requests durable.
 //!
 //! A store that has written data requests a sync up to a sequence ([`CommitHandle::request`]) and
-//! continues. However often it asks, it is queued once. A thread of the pool takes it, syncs
-//! everything written so far, and lets it deliver what waited for that ([`Syncable::committed`]).
-//! If more was requested meanwhile, it queues the store again behind the others. Several threads
-//! help because file systems merge the syncs of different files. Stores that only sync at intervals
-//! ask in the same way, from a timer.
+//! continues. Repeated requests queue the store only once. A pool thread syncs everything written
+//! so far, then calls [`Syncable::committed`]. If more was requested meanwhile, the store goes to
+//! the end of the queue again. Several threads help because file systems merge the syncs of
+//! different files. Stores that sync at intervals make the same request from a timer.
 //!
 //! A failed sync may have lost data, and a later successful one does not bring it back. The first
 //! failure is therefore final: all later requests get the same error.

@@ -1,4 +1,4 @@
-//! What the stores read from a message's headers. Go: `server/stream.go` `getMessageTTL`,
+//! The message headers that stores interpret. Go: `server/stream.go` `getMessageTTL`,
 //! `nextMessageSchedule`, `streamAndSeq`.
 
 use super::schedules::{Schedule, Schedules};

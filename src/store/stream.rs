@@ -1,9 +1,8 @@
 //! The trait that every store of a stream's messages implements. Go: `server/store.go`
 //! `StreamStore`.
 //!
-//! Stores read no clock and call nobody back. Callers pass the time in. What a write removed is
-//! kept as [`Effects`], which the owner takes after it released the stream's lock. Times are
-//! nanoseconds since the Unix epoch.
+//! Stores have no clock and no callbacks; callers pass the time in. A write records its removals as
+//! [`Effects`], which the owner collects. Times are nanoseconds since the Unix epoch.
 
 use super::file::record::SEQ_MAX;
 use super::schedules::Schedules;

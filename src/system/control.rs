@@ -17,15 +17,20 @@ pub trait Control: Send + Sync + fmt::Debug {
 }
 
 impl System {
-    /// Disconnects the client with the id in `said`.
+    /// Disconnects the client or leaf node with the id in `said`.
     pub(super) fn kick(&self, said: &Parameters) -> Result<(), String> {
-        let client = self.ctx.registry.get(said.number("cid"));
-        let client = client.ok_or("no such client or leafnode id")?;
-        client.close(CloseReason::Kicked);
+        let id = said.number("cid");
+        if let Some(client) = self.ctx.registry.get(id) {
+            client.close(CloseReason::Kicked);
+            return Ok(());
+        }
+        let mut leafs = self.ctx.leafs.iter().flat_map(|leafs| leafs.all());
+        let leaf = leafs.find(|leaf| leaf.lid() == id).ok_or("no such client or leafnode id")?;
+        leaf.endpoint.close(CloseReason::Kicked);
         Ok(())
     }
 
-    /// Tells the client with the id in `said` to leave, as lame duck mode tells all.
+    /// Sends a lame duck INFO to the one client whose id is in `said`.
     pub(super) fn send_away(&self, said: &Parameters) -> Result<(), String> {
         let client = self.ctx.registry.get(said.number("cid")).ok_or("no such client id")?;
         if !client.takes_async_info() {

@@ -3,13 +3,18 @@
 use super::System;
 use super::message::{Body, Encoding, Message};
 use crate::base::json;
-use crate::broker::{Account, CloseReason};
+use crate::broker::links::remote_latency::SystemPublisher;
+use crate::broker::{Account, CloseReason, Trace};
 use crate::conn::client::Snapshot;
 use crate::conn::{Client, Observer};
 use crate::jetstream::events::unique_id;
 use crate::model::{ClientInfo, Time};
 use crate::monitor::documents::account_stat;
+use crate::ocsp::Invalid;
+use crate::wire::x509::PeerCert;
+use data_encoding::BASE64;
 use serde::Serialize;
+use sha2::{Digest, Sha256};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -34,7 +39,41 @@ struct Disconnect {
     /// What it sent.
     sent: Traffic,
     received: Traffic,
+    reason: String,
+}
+
+/// A client was refused because a certificate is not good any more.
+#[derive(Serialize)]
+struct PeerReject {
+    kind: &'static str,
+    peer: CertInfo,
     reason: &'static str,
+}
+
+/// The certificate that is not good.
+#[derive(Serialize)]
+struct LinkInvalid {
+    link: CertInfo,
+    peer: CertInfo,
+    reason: String,
+}
+
+#[derive(Serialize)]
+struct CertInfo {
+    subject: String,
+    issuer: String,
+    /// Its SHA-256, as base64.
+    fingerprint: String,
+    /// Its DER, as base64.
+    raw: String,
+}
+
+impl CertInfo {
+    fn of(der: &[u8]) -> Self {
+        let cert = PeerCert::parse(der).unwrap_or_default();
+        let fingerprint = BASE64.encode(&Sha256::digest(der));
+        Self { subject: cert.subject, issuer: cert.issuer, fingerprint, raw: BASE64.encode(der) }
+    }
 }
 
 #[derive(Serialize)]
@@ -57,20 +96,80 @@ impl Observer for System {
         let subject = format!("$SYS.SERVER.{}.CLIENT.AUTH.ERR", self.ctx.info.load().server_id);
         if self.is_wanted(&subject) {
             let last = Snapshot { stop_ns: Some(self.now_ns()), ..client.snapshot() };
-            self.tell(&subject, "client_disconnect", &self.disconnect(&last, reason));
+            self.tell(&subject, "client_disconnect", &self.disconnect(&last, reason.as_str()));
+        }
+    }
+
+    fn refused_by(&self, client: &Client, account: &Arc<Account>, reason: &str) {
+        let subject = "$SYS.ACCOUNT.CLIENT.AUTH.ERR";
+        if self.has_ended() || !account.has_interest(subject.as_bytes()) {
+            return;
+        }
+        let last = Snapshot {
+            stop_ns: Some(self.now_ns()),
+            account: account.name.clone(),
+            ..client.snapshot()
+        };
+        let event = self.event("client_disconnect", &self.disconnect(&last, reason));
+        self.send(Message { account: account.clone(), ..self.message(subject, event) });
+    }
+
+    fn not_good(&self, invalid: &Invalid, kind: &'static str, reason: &'static str) {
+        let subject = self.own_subject("OCSP.PEER.LINK.INVALID");
+        if self.is_wanted(&subject) {
+            let (link, peer) = (CertInfo::of(&invalid.link), CertInfo::of(&invalid.peer));
+            let event = LinkInvalid { link, peer, reason: invalid.reason.clone() };
+            self.tell(&subject, "ocsp_peer_link_invalid", &event);
+        }
+        let subject = self.own_subject("OCSP.PEER.CONN.REJECT");
+        if self.is_wanted(&subject) {
+            let event = PeerReject { kind, peer: CertInfo::of(&invalid.peer), reason };
+            self.tell(&subject, "ocsp_peer_reject", &event);
         }
     }
 
     fn ended(&self, last: &Snapshot) {
         let subject = format!("$SYS.ACCOUNT.{}.DISCONNECT", last.account);
         if let Some(reason) = last.reason.filter(|_| self.is_wanted(&subject)) {
-            self.tell(&subject, "client_disconnect", &self.disconnect(last, reason));
+            self.tell(&subject, "client_disconnect", &self.disconnect(last, reason.as_str()));
+        }
+    }
+
+    fn joined(&self, leaf: ClientInfo) {
+        self.tell_leaf_account(&leaf.account);
+        let subject = format!("$SYS.ACCOUNT.{}.CONNECT", leaf.account);
+        if self.is_wanted(&subject) {
+            let client = ClientInfo {
+                name_tag: self.name_tag(&leaf.account),
+                rtt: Default::default(),
+                ..leaf
+            };
+            self.tell(&subject, "client_connect", &Connect { client });
         }
     }
 
     fn counted(&self, account: &Arc<Account>) {
-        self.serve(account);
+        self.meet(account);
         self.tell_connections(account);
+    }
+
+    fn traced(&self, trace: &Arc<Trace>) {
+        if self.has_ended() {
+            return;
+        }
+        self.send_later(Message {
+            account: trace.account.clone(),
+            subject: trace.dest.clone(),
+            reply: Vec::new(),
+            encoding: Encoding::of(trace.accepted_encoding()),
+            body: Body::with_server(&trace.report()),
+        });
+    }
+}
+
+impl SystemPublisher for System {
+    fn publish_plain(&self, subject: &str, payload: Vec<u8>) {
+        self.send(self.message(subject, Body::Plain(payload)));
     }
 }
 
@@ -81,18 +180,18 @@ impl System {
         ClientInfo { stop, name_tag: self.name_tag(&snapshot.account), ..snapshot.info() }
     }
 
-    fn disconnect(&self, snapshot: &Snapshot, reason: CloseReason) -> Disconnect {
+    fn disconnect(&self, snapshot: &Snapshot, reason: &str) -> Disconnect {
         Disconnect {
             client: self.named(snapshot),
             sent: Traffic { msgs: snapshot.in_msgs, bytes: snapshot.in_bytes },
             received: Traffic { msgs: snapshot.out_msgs, bytes: snapshot.out_bytes },
-            reason: reason.as_str(),
+            reason: reason.to_owned(),
         }
     }
 
-    /// Whether anybody subscribes to an event.
+    /// Whether anybody subscribes to an event, also through an import.
     fn is_wanted(&self, subject: &str) -> bool {
-        !self.has_ended() && self.account.sublist.has_interest(subject.as_bytes())
+        !self.has_ended() && self.account.has_interest(subject.as_bytes())
     }
 
     fn tell(&self, subject: &str, kind: &str, event: &impl Serialize) {
@@ -100,9 +199,9 @@ impl System {
     }
 
     /// A message to clients of the system account.
-    fn message(&self, subject: &str, body: Body) -> Message {
+    pub(super) fn message(&self, subject: &str, body: Body) -> Message {
         let (account, subject) = (self.account.clone(), subject.as_bytes().to_vec());
-        Message { account, subject, encoding: Encoding::Plain, body }
+        Message { account, subject, reply: Vec::new(), encoding: Encoding::Plain, body }
     }
 
     /// The text of an event.
@@ -142,9 +241,9 @@ impl System {
     pub async fn repeat_connections(&self) {
         loop {
             self.ctx.hub.env.clock().sleep(ACCOUNT_INTERVAL).await;
+            self.forget_silent();
             let accounts = self.ctx.accounts.all();
-            let in_use =
-                accounts.iter().filter(|one| one.stats.clients.load(Ordering::Relaxed) > 0);
+            let in_use = accounts.iter().filter(|one| one.is_connected());
             in_use.for_each(|account| self.tell_connections(account));
         }
     }

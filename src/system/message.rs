@@ -7,8 +7,11 @@ use crate::broker::{Account, Post, service};
 use crate::config::feature_flags;
 use crate::model::Time;
 use crate::wire::{headers, s2};
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -47,6 +50,8 @@ const WITH_JETSTREAM: u64 = 1 | 2 | 4;
 pub(super) struct Message {
     pub(super) account: Arc<Account>,
     pub(super) subject: Vec<u8>,
+    /// Where answers go; empty for none.
+    pub(super) reply: Vec<u8>,
     pub(super) encoding: Encoding,
     pub(super) body: Body,
 }
@@ -59,19 +64,26 @@ pub(super) enum Encoding {
     /// As it is, to someone who could read other encodings.
     Identity,
     Snappy,
+    Gzip,
 }
 
 impl Encoding {
     /// The best one for a request with these headers.
     pub(super) fn accepted(request: &[u8]) -> Self {
-        let Some(accepted) = headers::value(request, b"Accept-Encoding") else {
-            return Self::Plain;
-        };
-        let accepted = String::from_utf8_lossy(accepted).to_lowercase();
+        let accepted = headers::value(request, b"Accept-Encoding").map(String::from_utf8_lossy);
+        Self::of(accepted.as_deref())
+    }
+
+    /// The best one of those that an `Accept-Encoding` names.
+    pub(super) fn of(accepted: Option<&str>) -> Self {
+        let Some(accepted) = accepted.map(str::to_lowercase) else { return Self::Plain };
         // Readers of S2 also read Snappy.
-        match accepted.contains("snappy") || accepted.contains("s2") {
-            true => Self::Snappy,
-            false => Self::Identity,
+        if accepted.contains("snappy") || accepted.contains("s2") {
+            Self::Snappy
+        } else if accepted.contains("gzip") {
+            Self::Gzip
+        } else {
+            Self::Identity
         }
     }
 
@@ -80,6 +92,7 @@ impl Encoding {
             Self::Plain => b"",
             Self::Identity => b"NATS/1.0\r\nContent-Encoding: identity\r\n\r\n",
             Self::Snappy => b"NATS/1.0\r\nContent-Encoding: snappy\r\n\r\n",
+            Self::Gzip => b"NATS/1.0\r\nContent-Encoding: gzip\r\n\r\n",
         }
     }
 }
@@ -110,13 +123,32 @@ impl Body {
     }
 }
 
+fn gzip(text: &[u8]) -> Vec<u8> {
+    let mut packer = GzEncoder::new(Vec::new(), Compression::default());
+    // Writing to memory does not fail.
+    let _ = packer.write_all(text);
+    packer.finish().unwrap_or_default()
+}
+
 impl System {
     /// Publishes a message after those that came before it. Returns at once if another thread is
     /// publishing.
     pub(super) fn send(&self, message: Message) {
-        if self.outbox.push(message) != Pushed::MustWork {
-            return;
+        if self.outbox.push(message) == Pushed::MustWork {
+            self.publish_waiting();
         }
+    }
+
+    /// [`System::send`] from within a delivery.
+    pub(super) fn send_later(&self, message: Message) {
+        if self.outbox.push(message) == Pushed::MustWork
+            && let Some(system) = self.me.upgrade()
+        {
+            self.ctx.tasks.spawn(async move { system.publish_waiting() });
+        }
+    }
+
+    fn publish_waiting(&self) {
         while let Some(message) = self.outbox.pop() {
             // Otherwise nobody would publish what comes after it.
             if catch_unwind(AssertUnwindSafe(|| self.publish(&message))).is_err() {
@@ -127,7 +159,7 @@ impl System {
     }
 
     fn publish(&self, message: &Message) {
-        let Message { account, subject, encoding, body } = message;
+        let Message { account, subject, reply, encoding, body } = message;
         let text = match body {
             Body::Plain(text) => text,
             Body::Around(head, tail) => &[&head[..], &self.server_info(), tail].concat(),
@@ -139,10 +171,14 @@ impl System {
                 s2::encode_snappy(text, &mut packed);
                 &packed
             }
+            Encoding::Gzip => {
+                packed = gzip(text);
+                &packed
+            }
         };
         let headers = encoding.headers();
         service::publish(&self.ctx.hub, self.endpoint(), |posts| {
-            posts.post(&Post { account, to: subject, subject, reply: b"", headers, payload });
+            posts.post(&Post { account, to: subject, subject, reply, headers, payload });
         });
     }
 

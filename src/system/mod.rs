@@ -7,6 +7,8 @@
 //! control.rs      requests that change something: reload, disconnect clients
 //! user.rs         what a user may know about itself
 //! subscribers.rs  how many would get a message
+//! elsewhere.rs    what other servers tell about their connections
+//! inbox.rs        requests to other servers, and their answers
 //! message.rs      messages: their order, and how they name the server
 //! turns.rs        a queue without a worker of its own
 //! ```
@@ -16,7 +18,9 @@
 //! every account. An event that nobody subscribes to is never encoded.
 
 mod control;
+mod elsewhere;
 mod events;
+mod inbox;
 mod message;
 mod parameters;
 mod requests;
@@ -26,6 +30,7 @@ mod user;
 
 pub use control::{Control, Reloaded};
 
+use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Service, Subscription, service};
 use crate::conn::{Context, Observer};
@@ -33,9 +38,11 @@ use crate::monitor::Monitor;
 use crate::monitor::links::SYSTEM_SERVICES;
 use message::Message;
 use requests::Request;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use tokio::sync::mpsc;
 use turns::Turns;
 
 /// Requests that may wait in one queue. Further ones get no answer.
@@ -44,6 +51,7 @@ const REQUESTS_MAX: usize = 10_000;
 /// The services and events of the system account.
 #[derive(Debug)]
 pub struct System {
+    me: Weak<Self>,
     ctx: Arc<Context>,
     monitor: Monitor,
     control: Box<dyn Control>,
@@ -57,8 +65,12 @@ pub struct System {
     quick: Turns<Request>,
     /// Requests that may wait for the disk, or list very much.
     slow: Turns<Request>,
-    /// Ids of the accounts that are served.
-    served: Mutex<BTreeSet<u32>>,
+    /// The subscriptions in each served account, by the account's id.
+    served: Mutex<BTreeMap<u32, Vec<Arc<Subscription>>>>,
+    /// When other servers last told something, by their id.
+    heard: Mutex<BTreeMap<String, Mono>>,
+    /// Requests to other servers that wait for answers, by reply subject.
+    asking: Mutex<BTreeMap<String, mpsc::UnboundedSender<Request>>>,
     /// The server's last message is on its way.
     ended: AtomicBool,
 }
@@ -71,24 +83,32 @@ impl System {
         monitor: &Monitor,
         control: Box<dyn Control>,
     ) -> Option<Arc<Self>> {
-        let system = Arc::new(Self {
+        let account = ctx.accounts.system()?.clone();
+        let system = Arc::new_cyclic(|me| Self {
+            me: me.clone(),
             ctx: ctx.clone(),
             monitor: monitor.beside_http(),
             control,
-            account: ctx.accounts.system()?.clone(),
+            account,
             endpoint: OnceLock::new(),
             outbox: Turns::new(usize::MAX),
             sequence: AtomicU64::new(0),
             quick: Turns::new(REQUESTS_MAX),
             slow: Turns::new(REQUESTS_MAX),
-            served: Mutex::new(Rank::AccountRegistry, BTreeSet::new()),
+            served: Mutex::new(Rank::AccountRegistry, BTreeMap::new()),
+            heard: Mutex::new(Rank::AccountRegistry, BTreeMap::new()),
+            asking: Mutex::new(Rank::Leaf, BTreeMap::new()),
             ended: AtomicBool::new(false),
         });
         let service: Weak<dyn Service> = Arc::<Self>::downgrade(&system) as _;
         system.endpoint.get_or_init(|| service::endpoint(&ctx.hub, service));
-        ctx.accounts.all().iter().for_each(|account| system.serve(account));
+        for account in ctx.accounts.all() {
+            system.serve(&account);
+        }
+        system.listen();
         let observer: Weak<dyn Observer> = Arc::<Self>::downgrade(&system) as _;
         ctx.observe(observer);
+        ctx.hub.system.get_or_init(|| Arc::<Self>::downgrade(&system) as _);
         Some(system)
     }
 
@@ -97,20 +117,41 @@ impl System {
         self.endpoint.get().expect("set when it was made")
     }
 
-    /// Lets clients of an account ask, unless they already can.
-    fn serve(&self, account: &Arc<Account>) {
-        if !self.served.lock().insert(account.id) {
-            return;
+    /// Lets clients of an account ask; false if they already can.
+    fn serve(&self, account: &Arc<Account>) -> bool {
+        if self.served.lock().contains_key(&account.id) {
+            return false;
         }
         let subjects = match account.is_system {
             true => requests::subjects(&self.ctx.info.load().server_id),
             // The answers are about the account and the user that ask.
             false => SYSTEM_SERVICES.map(|(subject, _)| subject.to_owned()).to_vec(),
         };
+        let mut subs = Vec::new();
         for (at, subject) in subjects.iter().enumerate() {
             let (endpoint, sid) = (Arc::downgrade(self.endpoint()), (at + 1).to_string());
             let sub = Subscription::new(endpoint, subject.as_bytes(), b"", sid.as_bytes());
-            account.sublist.insert(Arc::new(sub)).expect("a valid subject");
+            let is_shared = account.is_system && !requests::LOCAL.contains(&subject.as_str());
+            subs.push(Arc::new(if is_shared { sub } else { sub.internal() }));
+        }
+        match self.served.lock().entry(account.id) {
+            Entry::Occupied(_) => return false,
+            Entry::Vacant(entry) => entry.insert(subs.clone()),
+        };
+        for sub in subs {
+            account.sublist.insert(sub).expect("a valid subject");
+        }
+        true
+    }
+
+    /// Serves an account from now on, if it is new, and asks other servers about it. Stops serving
+    /// an account whose JWT was deleted.
+    pub fn meet(&self, account: &Arc<Account>) {
+        if self.ctx.operator.as_ref().is_some_and(|operator| operator.is_removed(&account.name)) {
+            let subs = self.served.lock().remove(&account.id);
+            account.sublist.remove_batch(&subs.unwrap_or_default());
+        } else if self.serve(account) {
+            self.ask_others(account);
         }
     }
 
@@ -118,6 +159,11 @@ impl System {
     fn name_tag(&self, account: &str) -> String {
         let known = self.ctx.operator.as_ref().and_then(|operator| operator.known(account));
         known.map_or_else(|| account.to_owned(), |known| known.claims.name.clone())
+    }
+
+    /// Whether there can be no other servers.
+    fn is_alone(&self) -> bool {
+        self.ctx.routes.is_none() && self.ctx.gateways.is_none() && self.ctx.leafs.is_none()
     }
 
     fn has_ended(&self) -> bool {

@@ -1,10 +1,13 @@
 //! Requests to the system account: which there are, how they are queued and answered.
 
 use super::System;
+use super::elsewhere;
 use super::message::{Body, Encoding, Message};
 use super::parameters::{self as form, Form, Parameters};
+use super::subscribers::NSUBS;
 use super::turns::{Pushed, Turns};
 use crate::base::json;
+use crate::broker;
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::{Account, Arrival, Endpoint, Posts, Service};
@@ -30,12 +33,16 @@ pub(super) enum Kind {
     User,
     /// How many subscriptions a subject has.
     Subscribers,
+    /// The same on this server alone, for another one.
+    LocalSubscribers,
     /// Read the configuration again.
     Reload,
     /// Disconnect a client.
     Kick,
     /// Tell a client to leave.
     SendAway,
+    /// Another server tells or answers something, and wants no answer.
+    Told,
     /// Something that only Go's runtime has.
     OfGo,
 }
@@ -81,16 +88,18 @@ const ABOUT_ACCOUNTS: [Route; 7] = [
 ];
 
 const USER: Route = ("INFO", Kind::User, form::PLAIN);
+const TOLD: Route = ("", Kind::Told, form::PLAIN);
 const SUBSCRIBERS: Route = ("SUBSCRIBERS", Kind::Subscribers, form::PLAIN);
+const LOCAL_SUBSCRIBERS: Route = ("NSUBS", Kind::LocalSubscribers, form::PLAIN);
+
+/// Requests in the system account that only the client's own server answers.
+pub(super) const LOCAL: [&str; 3] =
+    ["$SYS.REQ.USER.INFO", "$SYS.REQ.USER.*.INFO", "$SYS.DEBUG.SUBSCRIBERS"];
 
 /// What clients of the system account may ask server `id`.
 pub(super) fn subjects(id: &str) -> Vec<String> {
-    let mut subjects = vec![
-        "$SYS.REQ.SERVER.PING".to_owned(),
-        "$SYS.REQ.USER.INFO".to_owned(),
-        "$SYS.REQ.USER.*.INFO".to_owned(),
-        "$SYS.DEBUG.SUBSCRIBERS".to_owned(),
-    ];
+    let mut subjects = vec!["$SYS.REQ.SERVER.PING".to_owned(), NSUBS.to_owned()];
+    subjects.extend(LOCAL.map(str::to_owned));
     for (name, ..) in &OF_SERVERS {
         subjects.push(format!("$SYS.REQ.SERVER.PING.{name}"));
     }
@@ -104,9 +113,9 @@ pub(super) fn subjects(id: &str) -> Vec<String> {
 }
 
 /// A request that waits for its turn.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Request {
-    subject: String,
+    pub(super) subject: String,
     reply: Vec<u8>,
     headers: Vec<u8>,
     pub(super) payload: Vec<u8>,
@@ -129,6 +138,11 @@ struct Asker {
 }
 
 impl Request {
+    /// What is needed to answer it later.
+    pub(super) fn without_payload(&self) -> Self {
+        Self { payload: Vec::new(), ..self.clone() }
+    }
+
     fn asker(&self) -> Asker {
         let info = headers::value(&self.headers, b"Nats-Request-Info").filter(|_| self.is_relayed);
         info.and_then(|info| json::from_slice(info).ok()).unwrap_or_default()
@@ -154,6 +168,9 @@ impl Request {
     fn route(&self) -> Option<(&'static Route, Option<&str>)> {
         let find =
             |routes: &'static [Route], name: &str| routes.iter().find(|(own, ..)| *own == name);
+        if elsewhere::is_told(&self.subject) {
+            return Some((&TOLD, None));
+        }
         let tokens: Vec<&str> = self.subject.split('.').skip(2).collect();
         // Clients of other accounts only ask about their own, whatever subject they use.
         let own = (!self.account.is_system).then_some(self.account.name.as_str());
@@ -161,6 +178,7 @@ impl Request {
             (["USER", ..], _) => Some((&USER, None)),
             (["SUBSCRIBERS"], _) => Some((&SUBSCRIBERS, None)),
             ([_, "PING", name], Some(own)) => Some((find(&ABOUT_ACCOUNTS, name)?, Some(own))),
+            (["ACCOUNT", "NSUBS"], None) => Some((&LOCAL_SUBSCRIBERS, None)),
             (["SERVER", "PING"], None) => Some((find(&OF_SERVERS, "STATSZ")?, None)),
             (["SERVER", _, name], None) => {
                 let route = find(&OF_SERVERS, name).or_else(|| find(&OF_ONE_SERVER, name));
@@ -217,7 +235,17 @@ impl Service for System {
                 is_relayed,
             };
             let Some(((_, kind, _), _)) = request.route() else { continue };
-            let is_slow = matches!(kind, Kind::Document(_) | Kind::Subscribers);
+            // The client's own server answers these. Behind a leaf node, the hub tells about the
+            // account, too.
+            let is_for_others = match by.endpoint.kind {
+                broker::Kind::Route | broker::Kind::Gateway => true,
+                from => from.is_server() && !matches!(kind, Kind::Document(_)),
+            };
+            if is_for_others && arrival.sub.kind() == broker::Kind::Internal {
+                continue;
+            }
+            let is_slow =
+                matches!(kind, Kind::Document(_) | Kind::Subscribers | Kind::LocalSubscribers);
             match self.queue(is_slow).push(request) {
                 Pushed::Waits => {}
                 Pushed::MustWork => {
@@ -250,18 +278,19 @@ impl System {
     }
 
     fn respond(self: &Arc<Self>, request: &Request) {
-        let Some(((_, kind, form), account)) = request.route() else { return };
+        let Some(((name, kind, form), account)) = request.route() else { return };
+        if *kind == Kind::Told {
+            return self.hear(request);
+        }
         // Only this one also does something without an answer: it has the statistics published.
         if request.reply.is_empty() && *kind != Kind::Statsz {
             return;
         }
-        // Their payload, if they have one, is no JSON.
         match kind {
             Kind::Identity => return self.answer(request, Body::Plain(self.identity())),
-            Kind::Subscribers => {
-                let count = self.subscribers(request).to_string();
-                return self.answer(request, Body::Plain(count.into_bytes()));
-            }
+            Kind::Subscribers => return self.count_everywhere(request),
+            Kind::LocalSubscribers => return self.count_here(request),
+            Kind::Document(_) if !request.account.is_system => self.forward(request, name),
             _ => {}
         }
         let said = match form.read(&request.payload) {
@@ -315,10 +344,10 @@ impl System {
         })
     }
 
-    fn answer(&self, request: &Request, body: Body) {
+    pub(super) fn answer(&self, request: &Request, body: Body) {
         let encoding = Encoding::accepted(&request.headers);
         let (account, subject) = (request.account.clone(), request.reply.clone());
-        self.send(Message { account, subject, encoding, body });
+        self.send(Message { account, subject, reply: Vec::new(), encoding, body });
     }
 
     fn identity(&self) -> Vec<u8> {
@@ -338,14 +367,15 @@ impl System {
         struct Statsz<T> {
             statsz: T,
         }
-        Body::with_server(&json::compact(&Statsz { statsz: self.monitor.statsz() }))
+        Body::with_server(&json::compact(&Statsz {
+            statsz: self.monitor.statsz(self.other_servers()),
+        }))
     }
 
     /// As upstream, only servers with connections of the account answer.
     fn answer_connections(&self, request: &Request, account: &str) {
         let account = self.ctx.accounts.get(account);
-        let used = account
-            .filter(|account| account.stats.clients.load(std::sync::atomic::Ordering::Relaxed) > 0);
+        let used = account.filter(|account| account.is_connected());
         if let Some(account) = used {
             self.answer(request, self.connections(&account));
         }
@@ -360,7 +390,8 @@ impl System {
                 Err(error) => problem(FAILED, &error),
             };
             let body = Body::with_server(&fields);
-            system.send(Message { account, subject, encoding: Encoding::Plain, body });
+            let (reply, encoding) = (Vec::new(), Encoding::Plain);
+            system.send(Message { account, subject, reply, encoding, body });
         });
     }
 }

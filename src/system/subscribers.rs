@@ -1,26 +1,97 @@
-//! `$SYS.DEBUG.SUBSCRIBERS`: how many subscriptions of clients would get a message.
+//! `$SYS.DEBUG.SUBSCRIBERS`: how many subscriptions of clients and leaf nodes would get a message,
+//! on all servers together.
 
 use super::System;
+use super::message::Body;
 use super::requests::Request;
-use crate::broker::Subscription;
+use crate::base::json;
+use crate::broker::{Account, Kind, Subscription};
 use crate::wire::subject;
+use data_encoding::BASE64;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
 
-impl System {
-    /// Counts the subscriptions in the account that asks. The payload is a subject, which
-    /// may have wildcards, and perhaps a queue group.
-    pub(super) fn subscribers(&self, request: &Request) -> usize {
-        let account = request.asking_account(&self.ctx);
-        let mut words = request.payload.split(u8::is_ascii_whitespace).filter(|w| !w.is_empty());
-        let (wanted, queue) = (words.next().unwrap_or_default(), words.next());
+/// Where servers ask each other for their counts.
+pub(super) const NSUBS: &str = "$SYS.REQ.ACCOUNT.NSUBS";
+
+/// How long the others have to answer.
+const TIMEOUT: Duration = Duration::from_millis(500);
+
+/// What to count. Go: `accNumSubsReq`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Query {
+    acc: String,
+    /// May have wildcards.
+    subject: String,
+    /// Only the members of this queue group, as base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    queue: Option<String>,
+}
+
+impl Query {
+    /// The number on this server.
+    fn count(&self, account: &Account) -> usize {
+        let wanted = self.subject.as_bytes();
+        let queue = self.queue.as_ref().and_then(|queue| BASE64.decode(queue.as_bytes()).ok());
         let is_literal = subject::is_literal(wanted);
-        let counts = |sub: &Subscription| {
+        let count = |sub: &Arc<Subscription>| {
             let fits = match is_literal {
                 true => subject::matches(wanted, sub.subject()),
                 false => subject::subset_match(sub.subject(), wanted),
             };
-            let of_client = || sub.endpoint().upgrade().is_some_and(|e| e.service().is_none());
-            fits && queue.is_none_or(|queue| queue == sub.queue()) && of_client()
+            let counts = fits
+                && queue.as_ref().is_none_or(|queue| queue == sub.queue())
+                && matches!(sub.kind(), Kind::Client | Kind::Leaf)
+                && sub.endpoint().upgrade().is_some_and(|endpoint| endpoint.owner().is_some());
+            // As upstream, the members behind a leaf node only count for a literal subject.
+            let members = if is_literal && !sub.queue().is_empty() { sub.weight() } else { 1 };
+            if counts { members as usize } else { 0 }
         };
-        account.sublist.all().iter().filter(|sub| counts(sub)).count()
+        account.sublist.all().iter().map(count).sum()
+    }
+}
+
+fn number(count: usize) -> Body {
+    Body::Plain(count.to_string().into_bytes())
+}
+
+impl System {
+    /// Answers a client, about the account that asks. The payload is a subject and perhaps a queue
+    /// group.
+    pub(super) fn count_everywhere(self: &Arc<Self>, request: &Request) {
+        let account = request.asking_account(&self.ctx);
+        let payload = String::from_utf8_lossy(&request.payload);
+        let mut words = payload.split_ascii_whitespace();
+        let query = Query {
+            acc: account.name.clone(),
+            subject: words.next().unwrap_or_default().to_owned(),
+            queue: words.next().map(|queue| BASE64.encode(queue.as_bytes())),
+        };
+        let (mut total, expected) = (query.count(&account), account.elsewhere.servers());
+        let ask = || self.ask_servers(NSUBS, Body::Plain(json::compact(&query)));
+        let Some(mut answers) = (expected > 0).then(ask).flatten() else {
+            return self.answer(request, number(total));
+        };
+        let (system, request) = (self.clone(), request.without_payload());
+        self.ctx.tasks.spawn_abortable(async move {
+            let adding = async {
+                for _ in 0..expected {
+                    let Some(answer) = answers.arrivals.recv().await else { return };
+                    total = total.saturating_add(json::from_slice(&answer.payload).unwrap_or(0));
+                }
+            };
+            system.ctx.hub.env.clock().timeout(TIMEOUT, adding).await;
+            system.answer(&request, number(total));
+        });
+    }
+
+    /// Answers another server, which only expects that if the account has connections here.
+    pub(super) fn count_here(&self, request: &Request) {
+        let Ok(query) = json::from_slice::<Query>(&request.payload) else { return };
+        if let Some(account) = self.ctx.accounts.get(&query.acc).filter(|a| a.is_connected()) {
+            self.answer(request, number(query.count(&account)));
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! A queue without a worker of its own: whoever adds to it while nobody works on it does so.
+//! A queue without a dedicated worker: the caller that adds to an idle queue drains it.
 
 use crate::base::lock::{Mutex, Rank};
 use std::collections::VecDeque;

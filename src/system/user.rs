@@ -13,8 +13,14 @@ struct UserInfo {
     account: String,
     #[serde(skip_serializing_if = "is_zero")]
     account_name: String,
+    /// The name in the claims of a user with a JWT.
+    #[serde(skip_serializing_if = "is_zero")]
+    user_name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     permissions: Option<Permissions>,
+    /// How long it may stay, nanoseconds.
+    #[serde(skip_serializing_if = "is_zero")]
+    expires: u64,
 }
 
 #[derive(Debug, Serialize)]
@@ -73,6 +79,8 @@ impl System {
             user: snapshot.user,
             account_name: self.name_tag(&snapshot.account),
             account: snapshot.account,
+            user_name: snapshot.profile.map(|profile| profile.name.clone()).unwrap_or_default(),
+            expires: client.expires_in().map_or(0, |left| left.as_secs() * 1_000_000_000),
             permissions: client.permissions().map(|checker| Permissions::of(&checker)),
         })
     }

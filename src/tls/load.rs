@@ -1,18 +1,16 @@
 //! Converts a `tls {}` block to the configuration of rustls.
 
 use super::names::{Suite, cipher_name, curves, parse_min_version};
+use super::own::{Cert, OwnCerts};
 use super::system::system_roots;
 use super::tickets::JudgedTickets;
 use super::verify::ClientCerts;
 use super::{TlsOptions, pem};
 use crate::base::{Clock, Env};
-use crate::wire::x509::PeerCert;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_name;
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::{ClientHello, NoServerSessionStorage, ParsedCertificate, ResolvesServerCert};
-use rustls::sign::CertifiedKey;
+use rustls::server::NoServerSessionStorage;
 use rustls::time_provider::TimeProvider;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, DigitallySignedStruct, ProtocolVersion, ServerConfig, SignatureScheme};
@@ -21,7 +19,6 @@ use sha2::{Digest, Sha256};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// Why TLS cannot be set up. The texts are upstream's where it has the same error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -86,13 +83,23 @@ pub struct ServerTls {
     pub(super) config: Arc<ServerConfig>,
     /// Follows the client's preference.
     pub(super) as_clients_wish: Arc<ServerConfig>,
-    not_after_ns: Option<i64>,
+    pub(super) own: Arc<OwnCerts>,
+    /// Verifies clients, if they must show a certificate.
+    clients: Option<Arc<ClientCerts>>,
+    not_after: Option<i64>,
 }
 
 impl ServerTls {
-    /// When the first certificate of the block expires, nanoseconds since the Unix epoch.
-    pub fn not_after_ns(&self) -> Option<i64> {
-        self.not_after_ns
+    /// When the first certificate of the block expires, seconds since the Unix epoch.
+    pub fn not_after(&self) -> Option<i64> {
+        self.not_after
+    }
+
+    /// The certificates from a verified client's own, which comes first, up to a trusted one; `certs`
+    /// are those that the client has shown.
+    pub fn client_chain(&self, certs: &[Vec<u8>]) -> Vec<Vec<u8>> {
+        let chain = self.clients.as_ref().map(|clients| clients.chain(certs)).unwrap_or_default();
+        chain.into_iter().map(<[u8]>::to_vec).collect()
     }
 }
 
@@ -128,10 +135,9 @@ impl LoadedTls {
         // Without `ca_file` nobody is let in, rather than everybody with a public certificate.
         let monitoring_roots = verify_monitoring.then(|| ca.clone().unwrap_or_default());
         let roots = verifies.then(|| ca.unwrap_or_else(|| system_roots(env)));
-        let not_after_ns = certs.first().and_then(Cert::not_after_ns);
-        let mut warnings = warnings(opts);
-        warnings.extend(certs.iter().filter_map(Cert::staple_warning));
-        let by_sni = Arc::new(BySni { certs });
+        let not_after = certs.first().and_then(Cert::not_after);
+        let warnings = warnings(opts);
+        let own = Arc::new(OwnCerts::new(certs));
         let side = |roots: Option<Vec<CertificateDer<'static>>>| -> Result<ServerTls, TlsError> {
             let builder = ServerConfig::builder_with_details(provider.clone(), time(env))
                 .with_protocol_versions(versions(opts)?)?;
@@ -140,19 +146,20 @@ impl LoadedTls {
                 Some(verifier) => builder.with_client_cert_verifier(verifier),
                 None => builder.with_no_client_auth(),
             };
-            let mut config = builder.with_cert_resolver(by_sni.clone());
+            let mut config = builder.with_cert_resolver(own.clone());
             // Clients resume sessions only by tickets, which take no memory in the server. One
             // ticket per client is enough.
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config.send_tls13_tickets = 1;
             let tickets = aws_lc_rs::Ticketer::new()?;
-            config.ticketer = match verifier {
+            config.ticketer = match verifier.clone() {
                 Some(certs) => Arc::new(JudgedTickets { tickets, certs, time: time(env) }),
                 None => tickets,
             };
             let as_clients_wish = Arc::new(config.clone());
             config.ignore_client_order = true;
-            Ok(ServerTls { config: Arc::new(config), as_clients_wish, not_after_ns })
+            let (own, config) = (own.clone(), Arc::new(config));
+            Ok(ServerTls { config, as_clients_wish, own, clients: verifier, not_after })
         };
         let (clients, monitoring) = (side(roots)?, side(monitoring_roots)?);
         Ok(Self { clients, monitoring, digest: digest(env, opts), warnings })
@@ -162,6 +169,59 @@ impl LoadedTls {
 /// Like [`LoadedTls::load`], only for clients.
 pub fn load_server_config(env: &Env, opts: &TlsOptions) -> Result<ServerTls, TlsError> {
     LoadedTls::load(env, opts, false).map(|tls| tls.clients)
+}
+
+/// The TLS configuration of connections to other servers.
+#[derive(Clone, Debug)]
+pub struct ClientTls(pub(super) Arc<ClientConfig>);
+
+impl ClientTls {
+    /// Loads the files of a block.
+    ///
+    /// # Errors
+    /// As [`LoadedTls::load`].
+    pub fn load(env: &Env, opts: &TlsOptions) -> Result<Self, TlsError> {
+        load_client_config(env, opts).map(Self)
+    }
+}
+
+/// The certificates from a verified server's own, which comes first, up to a trusted one; `certs` are
+/// those that the server has shown.
+///
+/// # Errors
+/// If the block's files cannot be read.
+pub fn server_chain(
+    env: &Env,
+    opts: &TlsOptions,
+    certs: &[Vec<u8>],
+) -> Result<Vec<Vec<u8>>, TlsError> {
+    let roots = match opts.ca_file.as_str() {
+        "" => system_roots(env),
+        file => pem::load_roots(env, file)?,
+    };
+    let known = ClientCerts::new(roots, Arc::new(provider(opts)?));
+    Ok(known.chain(certs).into_iter().map(<[u8]>::to_vec).collect())
+}
+
+/// The TLS configuration of connections between servers, whichever side connects.
+#[derive(Clone, Debug)]
+pub struct PeerTls {
+    /// For connections that come.
+    pub accepts: ServerTls,
+    /// For connections that this server makes.
+    pub connects: ClientTls,
+}
+
+impl PeerTls {
+    /// Loads the files of a block. Both sides need a certificate from its `ca_file`.
+    ///
+    /// # Errors
+    /// As [`LoadedTls::load`].
+    pub fn load(env: &Env, opts: &TlsOptions) -> Result<Self, TlsError> {
+        let strict = TlsOptions { verify: true, ..opts.clone() };
+        let connects = ClientTls(load_client_config(env, opts)?);
+        Ok(Self { accepts: load_server_config(env, &strict)?, connects })
+    }
 }
 
 /// The TLS configuration of outgoing connections.
@@ -313,82 +373,6 @@ fn digest(env: &Env, opts: &TlsOptions) -> [u8; 32] {
         hash.update(content);
     }
     hash.finalize().into()
-}
-
-#[derive(Debug)]
-struct Cert {
-    key: Arc<CertifiedKey>,
-}
-
-impl Cert {
-    fn new(key: CertifiedKey) -> Self {
-        Self { key: Arc::new(key) }
-    }
-
-    fn not_after_ns(&self) -> Option<i64> {
-        let cert = PeerCert::parse(self.key.end_entity_cert().ok()?).ok()?;
-        Some(cert.not_after.saturating_mul(1_000_000_000))
-    }
-
-    /// Upstream fetches and staples the OCSP response that such a certificate demands; see
-    /// docs/deviations.md.
-    fn staple_warning(&self) -> Option<String> {
-        let der = self.key.end_entity_cert().ok()?;
-        must_be_stapled(der).then(|| {
-            let subject = PeerCert::parse(der).map_or_else(|_| String::new(), |cert| cert.subject);
-            format!(
-                "The certificate of {subject} must be stapled (OCSP), which this server cannot do \
-                 yet: clients that insist on it will not connect"
-            )
-        })
-    }
-
-    /// Whether the certificate matches `name`, and its key supports one of the client's signature
-    /// schemes.
-    fn suits(&self, name: Option<&ServerName<'_>>, schemes: &[SignatureScheme]) -> bool {
-        let named = name.is_none_or(|name| {
-            self.key
-                .end_entity_cert()
-                .and_then(ParsedCertificate::try_from)
-                .is_ok_and(|cert| verify_server_name(&cert, name).is_ok())
-        });
-        named && self.key.key.choose_scheme(schemes).is_some()
-    }
-}
-
-/// Whether a certificate demands OCSP stapling (RFC 7633).
-fn must_be_stapled(der: &[u8]) -> bool {
-    const TLS_FEATURE: &str = "1.3.6.1.5.5.7.1.24";
-    const STATUS_REQUEST: u16 = 5;
-    let Ok((_, cert)) = X509Certificate::from_der(der) else { return false };
-    cert.extensions()
-        .iter()
-        .filter(|extension| extension.oid.to_id_string() == TLS_FEATURE)
-        .filter_map(|extension| Vec::<u16>::from_der(extension.value).ok())
-        .any(|(_, features)| features.contains(&STATUS_REQUEST))
-}
-
-/// Selects the first certificate that suits the client, or otherwise the first one.
-#[derive(Debug)]
-struct BySni {
-    certs: Vec<Cert>,
-}
-
-impl ResolvesServerCert for BySni {
-    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let chosen = match self.certs.as_slice() {
-            [] => None,
-            [only] => Some(only),
-            several => {
-                let name = hello.server_name().and_then(|name| ServerName::try_from(name).ok());
-                several
-                    .iter()
-                    .find(|cert| cert.suits(name.as_ref(), hello.signature_schemes()))
-                    .or(several.first())
-            }
-        };
-        chosen.map(|cert| cert.key.clone())
-    }
 }
 
 /// Accepts any server certificate (`insecure: true`), but still checks the handshake's signatures.

@@ -4,7 +4,7 @@ use super::*;
 use crate::base::net::Stream;
 use crate::tls::options::CertPair;
 use crate::tls::session::TlsSession;
-use crate::tls::{cipher_name, pinned, version_name};
+use crate::tls::{cipher_name, must_be_stapled, pinned, version_name};
 use crate::wire::x509::PeerCert;
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer};
 use rcgen::{KeyPair, KeyUsagePurpose};
@@ -369,7 +369,7 @@ async fn names_are_checked() {
 }
 
 #[tokio::test]
-async fn certificates_that_must_be_stapled_are_told() {
+async fn certificates_that_must_be_stapled() {
     let m = Machine::new();
     let feature = rcgen::CustomExtension::from_oid_content(
         &[1, 3, 6, 1, 5, 5, 7, 1, 24],
@@ -377,11 +377,11 @@ async fn certificates_that_must_be_stapled_are_told() {
     );
     let pair =
         m.issue_with("stapled", "localhost", |params| params.custom_extensions.push(feature));
-    let warnings =
-        |pair: &CertPair| LoadedTls::load(&m.env, &with_pair(pair), false).unwrap().warnings;
-    assert_eq!(warnings(&m.issue("plain", "localhost")), [""; 0]);
-    let [warning] = &warnings(&pair)[..] else { panic!("no warning") };
-    assert!(warning.starts_with("The certificate of CN=stapled must be stapled"), "{warning}");
+    let demands = |pair: &CertPair| {
+        let loaded = LoadedTls::load(&m.env, &with_pair(pair), false).unwrap();
+        must_be_stapled(&loaded.clients.own_chain()[0])
+    };
+    assert!(demands(&pair) && !demands(&m.issue("plain", "localhost")));
 }
 
 #[tokio::test]

@@ -5,7 +5,9 @@ mod blocks;
 mod errors;
 mod load;
 mod names;
+pub mod ocsp;
 pub mod options;
+mod own;
 mod pem;
 pub mod pinned;
 pub mod session;
@@ -15,9 +17,11 @@ mod verify;
 
 pub use ask::{ask, ask_anyone};
 pub use load::{
-    LoadedTls, ServerTls, TlsError, check_names, load_client_config, load_server_config, warnings,
+    ClientTls, LoadedTls, PeerTls, ServerTls, TlsError, check_names, load_client_config,
+    load_server_config, server_chain, warnings,
 };
 pub use names::{
     cipher_name, curve_names, insecure_suite, parse_min_version, suite_names, version_name,
 };
 pub use options::TlsOptions;
+pub use own::{issuer, must_be_stapled};

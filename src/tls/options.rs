@@ -15,6 +15,36 @@ pub struct CertPair {
     pub key_file: String,
 }
 
+/// `ocsp_peer`: how the authorities of peers are asked whether their certificates are still good.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OcspPeer {
+    /// Longest wait for an authority.
+    pub ca_timeout: Duration,
+    /// How much the clocks of server and authority may differ.
+    pub allowed_clockskew: Duration,
+    /// How long an answer holds that does not say so.
+    pub ttl: Duration,
+    /// Let everybody in, and only warn.
+    pub warn_only: bool,
+    /// Let in those whose certificate the authority does not know.
+    pub unknown_is_good: bool,
+    /// Let in those whose authority does not answer, unless it has revoked the certificate before.
+    pub allow_when_ca_unreachable: bool,
+}
+
+impl Default for OcspPeer {
+    fn default() -> Self {
+        Self {
+            ca_timeout: Duration::from_secs(2),
+            allowed_clockskew: Duration::from_secs(30),
+            ttl: Duration::from_secs(60 * 60),
+            warn_only: false,
+            unknown_is_good: false,
+            allow_when_ca_unreachable: false,
+        }
+    }
+}
+
 /// A `tls {}` block with typed values; nothing is loaded yet.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TlsOptions {
@@ -52,7 +82,8 @@ pub struct TlsOptions {
     pub min_version: String,
     /// Allow cipher suites that upstream calls insecure. This server does not implement them.
     pub allow_insecure_ciphers: bool,
-    /// Full paths of other configured keys that are not supported yet (`ocsp_peer`, `cert_store`,
-    /// ...).
+    /// Ask the authorities of peers about their certificates.
+    pub ocsp_peer: Option<OcspPeer>,
+    /// Full paths of other configured keys that are not supported yet (`cert_match`, ...).
     pub unsupported: Vec<String>,
 }

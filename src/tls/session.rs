@@ -5,8 +5,9 @@
 
 use crate::base::lock::{Mutex, Rank};
 use crate::base::net::Stream;
-use crate::tls::{ServerTls, cipher_name};
-use rustls::{ServerConfig, ServerConnection};
+use crate::tls::{ClientTls, ServerTls, cipher_name};
+use rustls::pki_types::ServerName;
+use rustls::{ClientConnection, Connection, ServerConfig, ServerConnection};
 use std::cell::RefCell;
 use std::io::{self, IoSlice, Read, Write};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ const RAW_READ: usize = 64 * 1024;
 /// Most clear text bytes that are encrypted before writing.
 const WRITE_STEP: usize = 256 * 1024;
 
-/// The server's end of a TLS session.
+/// This server's end of a TLS session.
 #[derive(Debug)]
 pub struct TlsSession {
     state: Mutex<State>,
@@ -27,7 +28,7 @@ pub struct TlsSession {
 
 #[derive(Debug)]
 struct State {
-    conn: ServerConnection,
+    conn: Connection,
     /// The configuration that follows the client's preference; `None` after its first message was
     /// checked.
     as_clients_wish: Option<Arc<ServerConfig>>,
@@ -93,8 +94,8 @@ fn prefers_chacha(first: &[u8]) -> bool {
     known.is_some_and(|name| name.contains("_CHACHA20_"))
 }
 
-fn connection(config: Arc<ServerConfig>) -> io::Result<ServerConnection> {
-    let mut conn = ServerConnection::new(config).map_err(tls_error)?;
+fn connection(config: Arc<ServerConfig>) -> io::Result<Connection> {
+    let mut conn = Connection::from(ServerConnection::new(config).map_err(tls_error)?);
     conn.set_buffer_limit(None);
     Ok(conn)
 }
@@ -123,16 +124,33 @@ impl TlsSession {
         Ok(Self { state: Mutex::new(Rank::Tls, state), wants_write: AtomicBool::new(false) })
     }
 
+    /// Creates a session with the server `host`, which must have a certificate for that name.
+    pub fn connect(tls: ClientTls, host: &str) -> io::Result<Self> {
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let mut conn = Connection::from(ClientConnection::new(tls.0, name).map_err(tls_error)?);
+        conn.set_buffer_limit(None);
+        let state = State {
+            conn,
+            as_clients_wish: None,
+            incoming: Vec::new(),
+            read: 0,
+            outgoing: Vec::new(),
+            sent: 0,
+        };
+        Ok(Self { state: Mutex::new(Rank::Tls, state), wants_write: AtomicBool::new(false) })
+    }
+
     /// Completes after the handshake.
     ///
     /// # Errors
     /// The client's error; the client was sent an alert.
     pub async fn handshake(&self, stream: &Stream) -> Result<(), HandshakeError> {
         let mut buf = vec![0; 4096];
-        while self.state.lock().incoming.len() < RECORD_HEADER {
+        let accepts = matches!(self.state.lock().conn, Connection::Server(_));
+        while accepts && self.state.lock().incoming.len() < RECORD_HEADER {
             self.receive(stream, &mut buf).await?;
         }
-        if !looks_like_tls(&self.state.lock().incoming) {
+        if accepts && !looks_like_tls(&self.state.lock().incoming) {
             return Err(HandshakeError::NotTls);
         }
         self.state.lock().heed_wish()?;

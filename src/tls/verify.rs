@@ -11,6 +11,7 @@
 //! authorities below it. webpki therefore only gets those roots that may issue client certificates
 //! without such limits.
 
+use super::ocsp::has_issued;
 use crate::base::lock::{Mutex, Rank};
 use crate::wire::x509::PeerCert;
 use rustls::client::danger::HandshakeSignatureValid;
@@ -101,6 +102,25 @@ impl ClientCerts {
         webpki.verifier.clone()
     }
 
+    /// The certificates from a verified client's own, which comes first, up to a trusted one.
+    pub(super) fn chain<'a>(&'a self, certs: &'a [Vec<u8>]) -> Vec<&'a [u8]> {
+        /// A client could send very many.
+        const CERTS_MAX: usize = 16;
+        let certs = &certs[..certs.len().min(CERTS_MAX)];
+        let mut chain: Vec<&[u8]> = certs.first().map(Vec::as_slice).into_iter().collect();
+        let roots = || self.roots.iter().map(|root| &*root.der);
+        while let Some(last) = chain.last().copied() {
+            if roots().any(|root| root == last) {
+                break;
+            }
+            let others = certs.iter().map(Vec::as_slice).filter(|cert| !chain.contains(cert));
+            let issuer = roots().chain(others).find(|issuer| has_issued(issuer, last));
+            let Some(issuer) = issuer else { break };
+            chain.push(issuer);
+        }
+        chain
+    }
+
     /// Verifies a client's certificate at the present time; `others` may lead from it to a root.
     pub(super) fn judge(
         &self,
@@ -183,8 +203,7 @@ impl<'a> Search<'a> {
             return false;
         }
         self.signatures_left -= 1;
-        let algorithms = self.certs.provider.signature_verification_algorithms.all.iter();
-        let of_its_kind = algorithms.filter(|a| *a.signature_alg_id() == *cert.algorithm);
+        let of_its_kind = algorithms_of(&self.certs.provider, cert.algorithm);
         signed(of_its_kind, issuer.key, cert.signed, cert.signature)
             && issuer.check(self.now, path).map_err(|e| self.problem = e).is_ok()
     }
@@ -262,20 +281,20 @@ impl ClientCertVerifier for ClientCerts {
 }
 
 /// A certificate, with the parts that are compared byte by byte: DER without tag and length.
-struct Cert<'a> {
-    parsed: X509Certificate<'a>,
-    der: &'a [u8],
-    subject: &'a [u8],
-    issuer: &'a [u8],
-    key: &'a [u8],
+pub(super) struct Cert<'a> {
+    pub(super) parsed: X509Certificate<'a>,
+    pub(super) der: &'a [u8],
+    pub(super) subject: &'a [u8],
+    pub(super) issuer: &'a [u8],
+    pub(super) key: &'a [u8],
     /// The signed part, with its tag and length.
-    signed: &'a [u8],
-    algorithm: &'a [u8],
-    signature: &'a [u8],
+    pub(super) signed: &'a [u8],
+    pub(super) algorithm: &'a [u8],
+    pub(super) signature: &'a [u8],
 }
 
 impl<'a> Cert<'a> {
-    fn parse(der: &'a [u8]) -> Result<Self, CertificateError> {
+    pub(super) fn parse(der: &'a [u8]) -> Result<Self, CertificateError> {
         Self::parts(der).ok_or(CertificateError::BadEncoding)
     }
 
@@ -379,9 +398,18 @@ fn time(at: &x509_parser::time::ASN1Time) -> UnixTime {
     UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(at.timestamp()).unwrap_or(0)))
 }
 
+/// The algorithms for signatures that name this one.
+pub(super) fn algorithms_of<'a>(
+    provider: &CryptoProvider,
+    algorithm: &'a [u8],
+) -> impl Iterator<Item = &'static &'static dyn SignatureVerificationAlgorithm> + use<'a> {
+    let all = provider.signature_verification_algorithms.all.iter();
+    all.filter(move |one| *one.signature_alg_id() == *algorithm)
+}
+
 /// Whether `signature` was made with `key` (the content of a SubjectPublicKeyInfo), by one of
 /// `algorithms`.
-fn signed<'a>(
+pub(super) fn signed<'a>(
     mut algorithms: impl Iterator<Item = &'a &'static dyn SignatureVerificationAlgorithm>,
     key: &[u8],
     message: &[u8],
@@ -396,7 +424,7 @@ fn signed<'a>(
 }
 
 /// The content of the DER element at the front of `der`, and the rest after it.
-fn element(der: &[u8]) -> Option<(&[u8], &[u8])> {
+pub(super) fn element(der: &[u8]) -> Option<(&[u8], &[u8])> {
     let (rest, any) = Any::from_der(der).ok()?;
     Some((any.data, rest))
 }

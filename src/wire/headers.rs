@@ -179,6 +179,15 @@ pub enum TraceRequest {
     External,
 }
 
+/// Whether a block may ask for tracing: cheap, for every message with headers.
+pub fn may_ask_for_trace(block: &[u8]) -> bool {
+    memchr::memchr_iter(b'\n', block).any(|end| {
+        let line = &block[end + 1..];
+        line.starts_with(TRACE_DEST)
+            || line.get(..TRACE_PARENT.len()).is_some_and(|k| k.eq_ignore_ascii_case(TRACE_PARENT))
+    })
+}
+
 /// How the message asks to be traced, if it does.
 pub fn trace_request(block: &[u8]) -> Option<TraceRequest> {
     let (mut destination, mut sampled) = (false, false);
@@ -286,9 +295,14 @@ mod tests {
 
     #[test]
     fn tracing() {
+        assert!(!may_ask_for_trace(&block(&[("a", "Nats-Trace-Dest"), ("trace", "parent")])));
         let parent =
             |flags: &str| format!("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-{flags}");
-        let ask = |fields: &[(&str, &str)]| trace_request(&block(fields));
+        let ask = |fields: &[(&str, &str)]| {
+            let (block, wanted) = (block(fields), trace_request(&block(fields)));
+            assert!(may_ask_for_trace(&block) || wanted.is_none());
+            wanted
+        };
         assert_eq!(ask(&[("Nats-Trace-Dest", "t")]), Some(TraceRequest::Destination));
         assert_eq!(ask(&[("nats-trace-dest", "t")]), None);
         assert_eq!(ask(&[("TraceParent", &parent("01"))]), Some(TraceRequest::External));

@@ -12,7 +12,7 @@
 //! peers must cause neither recursion nor allocations of the size that it claims.
 
 /// Most decoded bytes in a block.
-const BLOCK_MAX: usize = 4 << 20;
+pub const BLOCK_MAX: usize = 4 << 20;
 /// Decoded bytes in each block that this module writes.
 pub const BLOCK_WRITTEN: usize = 1 << 20;
 /// Most decoded bytes in a block of a Snappy stream.
@@ -27,6 +27,18 @@ const PLAIN: u8 = 0x01;
 const IDENTIFIER: u8 = 0xff;
 const MAGIC: &[u8] = b"S2sTwO";
 const MAGIC_SNAPPY: &[u8] = b"sNaPpY";
+
+/// How much effort goes into making blocks small. Every reader understands all of them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(u8)]
+#[allow(missing_docs)]
+pub enum Level {
+    Uncompressed,
+    #[default]
+    Fast,
+    Better,
+    Best,
+}
 
 /// What is wrong with a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -142,7 +154,7 @@ fn block(
         out.resize(from + len, 0);
         minlz::s2::decode_into(&mut out[from..], data).is_ok()
     };
-    let whole = decoded && minlz::crc::crc(&out[from..]) == u32::from_le_bytes(*crc);
+    let whole = decoded && checksum(&out[from..]) == u32::from_le_bytes(*crc);
     if !whole {
         out.truncate(from);
     }
@@ -174,11 +186,25 @@ pub fn encode_identifier(out: &mut Vec<u8>) {
 
 /// Appends a chunk with `block`, of at most [`BLOCK_WRITTEN`] bytes.
 pub fn encode_block(block: &[u8], out: &mut Vec<u8>) {
-    packed_or_plain(block, &minlz::s2::encode(block), out);
+    encode_block_at(Level::Fast, block, out);
+}
+
+/// Like [`encode_block`], with another effort.
+pub fn encode_block_at(level: Level, block: &[u8], out: &mut Vec<u8>) {
+    let packed = match level {
+        Level::Uncompressed => {
+            let crc = checksum(block).to_le_bytes();
+            return chunk(out, PLAIN, &[&crc, block]);
+        }
+        Level::Fast => minlz::s2::encode(block),
+        Level::Better => minlz::s2::encode_better(block),
+        Level::Best => minlz::s2::encode_best(block),
+    };
+    packed_or_plain(block, &packed, out);
 }
 
 fn packed_or_plain(block: &[u8], packed: &[u8], out: &mut Vec<u8>) {
-    let crc = minlz::crc::crc(block).to_le_bytes();
+    let crc = checksum(block).to_le_bytes();
     // Like upstream's encoder, store the block uncompressed if compression saves too little.
     if packed.len() + block.len() / 32 + 5 <= block.len() {
         chunk(out, COMPRESSED, &[&crc, packed]);
@@ -193,6 +219,11 @@ fn chunk(out: &mut Vec<u8>, kind: u8, parts: &[&[u8]]) {
     let [a, b, c, ..] = (len as u32).to_le_bytes();
     out.extend_from_slice(&[kind, a, b, c]);
     parts.iter().for_each(|part| out.extend_from_slice(part));
+}
+
+/// The checksum of a chunk: CRC-32C, masked as Snappy's framing format says.
+fn checksum(bytes: &[u8]) -> u32 {
+    crc32c::crc32c(bytes).rotate_right(15).wrapping_add(0xa282_ead8)
 }
 
 #[cfg(test)]
@@ -228,6 +259,13 @@ mod tests {
             let mut snappy = Vec::new();
             encode_snappy(data, &mut snappy);
             assert_eq!(unpack(&snappy), (Ok(()), data.to_vec()));
+            for level in [Level::Uncompressed, Level::Fast, Level::Better, Level::Best] {
+                let mut packed = Vec::new();
+                encode_identifier(&mut packed);
+                let blocks = data.chunks(BLOCK_WRITTEN);
+                blocks.for_each(|block| encode_block_at(level, block, &mut packed));
+                assert_eq!(unpack(&packed), (Ok(()), data.to_vec()), "{level:?}");
+            }
         }
         assert!(stream(&sample()).len() < sample().len() / 2);
     }

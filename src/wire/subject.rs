@@ -216,6 +216,22 @@ pub fn is_gateway_reply(subject: &[u8]) -> bool {
     [&b"_GR_."[..], b"$GR."].into_iter().any(|p| subject.len() > p.len() && subject.starts_with(p))
 }
 
+/// Whether servers choose the subject, so that the permissions of leaf nodes do not apply to it.
+pub fn is_internal(subject: &[u8]) -> bool {
+    let prefixes = ["$LDS.", "_R_.", "$JS.ACK.", "_GR_.", "$GR."];
+    prefixes.iter().any(|prefix| subject.starts_with(prefix.as_bytes()))
+}
+
+/// Length of the prefix of a reply subject that leads back to another cluster, `_GR_.AAAAAA.BBBBBB.`.
+pub const RETURN_PATH_LEN: usize = 19;
+
+/// Splits that prefix off; `None` if the subject has none.
+#[inline]
+pub fn split_return_path(subject: &[u8]) -> Option<(&[u8], &[u8])> {
+    let is_there = subject.len() > RETURN_PATH_LEN && subject.starts_with(b"_GR_.");
+    is_there.then(|| subject.split_at(RETURN_PATH_LEN))
+}
+
 /// Whether any literal subject matches both `a` and `b`.
 ///
 /// As upstream, if both have wildcards, a token that begins with a wildcard character counts as a

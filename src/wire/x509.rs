@@ -5,6 +5,7 @@ use sha2::{Digest, Sha256};
 use x509_parser::asn1_rs::{Any, Tag, ToDer};
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
+use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
 /// One `type=value` of a distinguished name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +40,8 @@ impl Value {
 pub struct PeerCert {
     /// The subject in full (`CN=localhost,OU=nats.io,...`).
     pub subject: String,
+    /// The issuer, in the same form.
+    pub issuer: String,
     /// The subject without the attributes that Go's parser has no field for (domain components).
     pub subject_known: String,
     /// The subject with the certificate's structure: a sequence of sets.
@@ -66,23 +69,11 @@ impl PeerCert {
     /// Reads a DER certificate.
     pub fn parse(der: &[u8]) -> Result<Self, NotACertificate> {
         let (_, cert) = X509Certificate::from_der(der).map_err(|_| NotACertificate)?;
-        let rdns = cert
-            .subject()
-            .iter_rdn()
-            .map(|rdn| {
-                let attribute = |a: &x509_parser::x509::AttributeTypeAndValue<'_>| Attribute {
-                    oid: a.attr_type().to_id_string(),
-                    value: value_of(a.attr_value()),
-                };
-                rdn.iter().map(attribute).collect()
-            })
-            .collect::<Vec<Vec<_>>>();
-        let known = known_rdns(&rdns);
-        let mut all = unknown_rdns(&rdns);
-        all.extend(known.iter().cloned());
+        let rdns = rdns_of(cert.subject());
         let mut peer = Self {
-            subject: rdn_sequence(&all),
-            subject_known: rdn_sequence(&known),
+            subject: in_full(&rdns),
+            issuer: in_full(&rdns_of(cert.issuer())),
+            subject_known: rdn_sequence(&known_rdns(&rdns)),
             rdns,
             spki_sha256: sha256_hex(cert.public_key().raw),
             cert_sha256: sha256_hex(der),
@@ -109,6 +100,20 @@ impl PeerCert {
             values.filter_map(|a| Some(format!("DC={}", a.value.text()?))).collect();
         parts.join(",")
     }
+}
+
+fn rdns_of(name: &X509Name<'_>) -> Vec<Vec<Attribute>> {
+    let attribute = |a: &AttributeTypeAndValue<'_>| Attribute {
+        oid: a.attr_type().to_id_string(),
+        value: value_of(a.attr_value()),
+    };
+    name.iter_rdn().map(|rdn| rdn.iter().map(attribute).collect()).collect()
+}
+
+fn in_full(rdns: &[Vec<Attribute>]) -> String {
+    let mut all = unknown_rdns(rdns);
+    all.extend(known_rdns(rdns));
+    rdn_sequence(&all)
 }
 
 /// Lower-case hex of the SHA-256 of `bytes`.

@@ -18,6 +18,9 @@ pub struct Server<'a> {
     pub cluster: &'a str,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub tags: &'a [String],
+    /// The server's key for encryption, if the question is encrypted.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub xkey: &'a str,
 }
 
 /// The connection that the question is about.
@@ -31,8 +34,16 @@ pub struct Client<'a> {
     pub user: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     pub name: &'a str,
+    /// The tags and the name in the claims of a client that shows a JWT.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    pub tags: &'a [String],
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub name_tag: &'a str,
     pub kind: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
     pub r#type: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub mqtt_id: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     pub nonce: &'a str,
 }
@@ -151,6 +162,8 @@ pub struct Response {
     pub jwt: String,
     /// Why it may not.
     pub error: String,
+    /// The service's account, if a signing key of it signed the answer.
+    pub issuer_account: String,
 }
 
 impl Body for Response {

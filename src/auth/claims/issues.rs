@@ -1,6 +1,7 @@
 //! What is wrong with the contents of claims.
 
 use super::Claims;
+use serde::{Serialize, Serializer};
 
 /// How much a problem matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +17,23 @@ enum Level {
 /// The problems of claims, in the order in which they were found. The texts are upstream's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Issues(Vec<(Level, String)>);
+
+/// As `/accountz` lists them.
+impl Serialize for Issues {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        struct Issue<'a> {
+            description: &'a str,
+            blocking: bool,
+            time_check: bool,
+        }
+        serializer.collect_seq(self.0.iter().map(|(level, description)| Issue {
+            description,
+            blocking: *level == Level::Error,
+            time_check: *level == Level::Time,
+        }))
+    }
+}
 
 impl Issues {
     /// Adds a problem that makes the claims void.

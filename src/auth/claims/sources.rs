@@ -1,7 +1,10 @@
 //! From where and when a user may connect.
 
-use crate::base::zone::Civil;
+use super::user::Limits;
+use crate::base::Env;
+use crate::base::zone::{Civil, Zone};
 use std::net::{IpAddr, Ipv6Addr};
+use std::time::Duration;
 
 /// A network, as `10.0.0.0/8`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +41,40 @@ impl Network {
         };
         let different = number(own) ^ number(other);
         bits == 0 || different >> (128 - bits) == 0
+    }
+}
+
+/// Why a user may not be connected at this time of day.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TimesError {
+    /// The claims name a time zone that this machine does not know.
+    #[error("unknown time zone {0}")]
+    Zone(String),
+    /// It is too early or too late.
+    #[error("Outside connect times")]
+    Outside,
+}
+
+impl Limits {
+    /// How long the user may stay because of the time of day; `None` means that this does not matter.
+    ///
+    /// # Errors
+    /// If it may not be connected now.
+    pub fn left_of_times(&self, env: &Env) -> Result<Option<Duration>, TimesError> {
+        let zone = match self.times_location.as_str() {
+            "" if self.times.is_empty() => return Ok(None),
+            "" => Zone::local(env),
+            name => Zone::named(env, name).ok_or_else(|| TimesError::Zone(name.to_owned()))?,
+        };
+        if self.times.is_empty() {
+            return Ok(None);
+        }
+        let now = zone.civil(env.clock().wall_ns());
+        let left = self.times.iter().filter_map(|range| {
+            left_of_range(time_of_day(&range.start)?, time_of_day(&range.end)?, &now)
+        });
+        let left = left.max().and_then(|left| u64::try_from(left).ok());
+        left.map(|left| Some(Duration::from_nanos(left))).ok_or(TimesError::Outside)
     }
 }
 

@@ -6,6 +6,7 @@ use crate::auth::nkey::{Kind, PublicKey, decode_base64url};
 use crate::wire::json::{DecodeError, Decoder};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use std::time::Duration;
 
 /// Longest accepted token, bytes.
 const MAX_SIZE: usize = 1024 * 1024;
@@ -71,6 +72,14 @@ pub struct Claims<T> {
     pub not_before: i64,
     /// The contents.
     pub body: T,
+}
+
+impl<T> Claims<T> {
+    /// How long the claims are still valid at this wall time; `None` means forever.
+    pub fn left(&self, wall_ns: i64) -> Option<Duration> {
+        let left = self.expires.saturating_mul(1_000_000_000).saturating_sub(wall_ns);
+        (self.expires != 0).then(|| Duration::from_nanos(u64::try_from(left).unwrap_or(0)))
+    }
 }
 
 /// The contents of one kind of claims.

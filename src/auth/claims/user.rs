@@ -165,6 +165,15 @@ impl Limits {
         }
     }
 
+    /// Takes limits of 0 for none. That is what a service means that leaves them out when it admits
+    /// a client.
+    pub fn without_zeros(mut self) -> Self {
+        for limit in [&mut self.subs, &mut self.payload] {
+            *limit = limit.filter(|most| *most != 0).or(Some(NO_LIMIT));
+        }
+        self
+    }
+
     /// What the user may publish and subscribe to.
     pub fn grants(&self) -> Grants {
         Grants { publish: self.publish.clone(), subscribe: self.subscribe.clone(), resp: self.resp }

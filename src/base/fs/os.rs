@@ -93,7 +93,7 @@ impl File for OsFile {
     }
 }
 
-/// What is made durable.
+/// The scope of a sync.
 enum Sync<'a> {
     File(&'a dyn File),
     Dir(&'a Path),

@@ -64,10 +64,26 @@ impl Net {
         }
     }
 
+    /// The addresses of `host:port`. The network in memory has one host.
+    pub async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+        match self {
+            Self::Os => tcp::resolve(host, port).await,
+            Self::Mem(_) => Ok(vec![SocketAddr::from(([127, 0, 0, 1], port))]),
+        }
+    }
+
+    /// Connects to an address.
+    pub async fn connect_to(&self, address: SocketAddr) -> io::Result<Stream> {
+        match self {
+            Self::Os => Ok(Stream::Tcp(tcp::TcpStream::connect(address).await?)),
+            Self::Mem(net) => Ok(Stream::Mem(net.connect(address.port())?)),
+        }
+    }
+
     /// Connects to `host:port`.
     pub async fn connect(&self, host: &str, port: u16) -> io::Result<Stream> {
         match self {
-            Self::Os => Ok(Stream::Tcp(tcp::TcpStream::connect(host, port).await?)),
+            Self::Os => Ok(Stream::Tcp(tcp::TcpStream::connect((host, port)).await?)),
             Self::Mem(net) => Ok(Stream::Mem(net.connect(port)?)),
         }
     }
@@ -183,6 +199,14 @@ impl Stream {
             Self::Tcp(s) => s.keep_alive(),
             // A peer within the process that is gone has dropped its end.
             Self::Mem(_) | Self::None => Ok(()),
+        }
+    }
+
+    /// The address of the other end, if it has one.
+    pub fn peer_addr(&self) -> Option<SocketAddr> {
+        match self {
+            Self::Tcp(s) => s.peer_addr(),
+            Self::Mem(_) | Self::None => None,
         }
     }
 

@@ -25,7 +25,7 @@ pub struct TcpListener {
 
 impl TcpListener {
     pub(super) async fn bind(host: &str, port: u16) -> io::Result<Self> {
-        let addrs: Vec<_> = tokio::net::lookup_host((host, port)).await?.collect();
+        let addrs = resolve(host, port).await?;
         let no_address = || io::Error::new(io::ErrorKind::InvalidInput, "no such host");
         Self::bind_one(to_listen_on(&addrs).ok_or_else(no_address)?)
     }
@@ -64,6 +64,10 @@ impl TcpListener {
     }
 }
 
+pub(super) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    Ok(tokio::net::lookup_host((host, port)).await?.collect())
+}
+
 /// The address on which a server with this name listens. Like Go, this is the first IPv4 address,
 /// if there is one. The others are not tried: a server that cannot use its address must say so, not
 /// listen where nobody expects it.
@@ -72,8 +76,8 @@ fn to_listen_on(addrs: &[SocketAddr]) -> Option<SocketAddr> {
 }
 
 impl TcpStream {
-    pub(super) async fn connect(host: &str, port: u16) -> io::Result<Self> {
-        let stream = tokio::net::TcpStream::connect((host, port)).await?;
+    pub(super) async fn connect(to: impl tokio::net::ToSocketAddrs) -> io::Result<Self> {
+        let stream = tokio::net::TcpStream::connect(to).await?;
         stream.set_nodelay(true)?;
         Ok(Self(stream))
     }
@@ -119,6 +123,11 @@ impl TcpStream {
         socket2::SockRef::from(&self.0).set_tcp_keepalive(&wanted)
     }
 
+    pub(super) fn peer_addr(&self) -> Option<SocketAddr> {
+        let peer = self.0.peer_addr().ok()?;
+        Some(SocketAddr::new(peer.ip().to_canonical(), peer.port()))
+    }
+
     pub(super) fn shutdown(&self) {
         // Ignore errors: a connection that is already gone needs no shutdown.
         let _ = rustix::net::shutdown(&self.0, rustix::net::Shutdown::Both);
@@ -151,7 +160,7 @@ mod tests {
             let addr = listener.local_addr().unwrap();
             assert_eq!(addr.ip().to_string(), everywhere);
             for ip in ["127.0.0.1", "::1"] {
-                let _client = TcpStream::connect(ip, addr.port()).await.unwrap();
+                let _client = TcpStream::connect((ip, addr.port())).await.unwrap();
                 assert_eq!(listener.accept().await.unwrap().1.ip().to_string(), ip);
             }
         }

@@ -1,14 +1,18 @@
 //! Measures how long services take (`latency` of an export). Go: `sendTrackingLatency`.
 
+use super::super::account::Account;
 use super::super::batch::Publisher;
 use super::super::endpoint::Endpoint;
 use super::super::hub::Hub;
+use super::remote_latency::{self, ResponderPart, Waiter};
+use crate::base::Mono;
 use crate::base::duration::GoDuration;
-use crate::base::{Mono, json};
+use crate::base::lock::{Mutex, Rank};
 use crate::config::accounts::ServiceLatency;
 use crate::model::{ClientInfo, Time};
 use crate::wire::headers;
 use serde::Serialize;
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -26,6 +30,10 @@ pub(super) struct Measured {
     asked: Mono,
     /// The headers that asked for the measurement.
     headers: Headers,
+    /// Ends the reply subject, so that the responder's server measures, too.
+    pub suffix: String,
+    /// Gets what that server measured.
+    remote: Mutex<Option<Waiter<ResponderPart>>>,
 }
 
 /// How a measured request ended.
@@ -56,7 +64,7 @@ impl Outcome {
 
 /// The event, field for field as upstream's `ServiceLatency`.
 #[derive(Serialize)]
-struct Metric {
+pub(super) struct Metric {
     r#type: &'static str,
     id: String,
     timestamp: Time,
@@ -66,13 +74,24 @@ struct Metric {
     #[serde(skip_serializing_if = "Option::is_none")]
     requestor: Option<ClientInfo>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    responder: Option<ClientInfo>,
+    responder: Option<Value>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     header: Headers,
     start: Time,
     service: GoDuration,
     system: GoDuration,
     total: GoDuration,
+}
+
+impl Metric {
+    /// Takes over what the responder's server measured. The rest of the time passed between the
+    /// servers.
+    pub(super) fn merge(&mut self, part: ResponderPart) {
+        let rtt = part.responder.as_ref().and_then(|who| who["rtt"].as_i64()).unwrap_or(0);
+        let there = part.service.0.saturating_add(rtt);
+        self.system = GoDuration(self.service.0.saturating_sub(there).max(0));
+        (self.service, self.responder) = (part.service, part.responder);
+    }
 }
 
 impl Measured {
@@ -87,7 +106,28 @@ impl Measured {
         let drawn = percent >= 100 || percent > 0 && by.hub.rng().below(100) < percent;
         let headers = if drawn { Headers::new() } else { sampled(block)? };
         let requester = Arc::downgrade(by.endpoint);
-        Some(Arc::new(Self { latency: latency.clone(), requester, share, asked: by.now, headers }))
+        Some(Arc::new(Self {
+            latency: latency.clone(),
+            requester,
+            share,
+            asked: by.now,
+            headers,
+            suffix: remote_latency::suffix(by.hub),
+            remote: Mutex::new(Rank::Leaf, None),
+        }))
+    }
+
+    /// Expects the part of the responder's server, which may come before the answer does.
+    pub(super) fn expect_remote(&self, exporter: &Account, reply: &[u8]) {
+        if !self.suffix.is_empty() {
+            let waiter = exporter.links.remote.parts.add(reply);
+            *self.remote.lock() = Some(waiter);
+        }
+    }
+
+    /// Takes what waits for that part.
+    pub(super) fn take_remote(&self) -> Option<Waiter<ResponderPart>> {
+        self.remote.lock().take()
     }
 
     /// The event that tells how the request ended.
@@ -96,7 +136,7 @@ impl Measured {
         hub: &Hub,
         outcome: Outcome,
         responder: Option<&Arc<Endpoint>>,
-    ) -> Vec<u8> {
+    ) -> Metric {
         let clock = hub.env.clock();
         let (now, wall) = (clock.now(), clock.wall_ns());
         let requestor = self.requester.upgrade().and_then(|asks| asks.client_info(self.share));
@@ -109,24 +149,24 @@ impl Measured {
             (service, total) = ((took - answers).max(0), asks + took);
         }
         let (status, description) = outcome.status();
-        json::compact(&Metric {
+        Metric {
             r#type: "io.nats.server.metric.v1.service_latency",
             id: hub.rng().letters(22),
             timestamp: Time::from_unix_ns(wall),
             status,
             description,
             requestor,
-            responder,
+            responder: responder.and_then(|who| serde_json::to_value(who).ok()),
             header: self.headers.clone(),
             start: Time::from_unix_ns(wall - took - asks),
             service: GoDuration(service),
             system: GoDuration(0),
             total: GoDuration(total),
-        })
+        }
     }
 }
 
-fn nanos(duration: Duration) -> i64 {
+pub(super) fn nanos(duration: Duration) -> i64 {
     i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
 }
 

@@ -5,6 +5,7 @@
 //! relay.rs     requests to services of other accounts, and their answers
 //! owed.rs      the answers that a service still owes
 //! latency.rs   how long services take
+//! remote_latency.rs   the same where the responder is on another server
 //! ```
 //!
 //! The configuration and the claims of accounts are checked before they come here
@@ -13,6 +14,7 @@
 mod latency;
 mod owed;
 mod relay;
+pub mod remote_latency;
 mod streams;
 
 pub(super) use streams::{Exporters, Importer};
@@ -41,6 +43,7 @@ pub struct Links {
     importers: ArcSwapOption<Importers>,
     /// Created with the first import of a service, or with the first request from another account.
     relay: OnceLock<Arc<Relay>>,
+    remote: remote_latency::Remote,
 }
 
 /// Identifies an export of the server.
@@ -54,30 +57,33 @@ struct Terms {
     response: ServiceResponse,
     threshold: Duration,
     latency: Option<Arc<ServiceLatency>>,
+    /// Whether traces of requests go on behind the import.
+    allow_trace: bool,
 }
 
 impl Default for Terms {
     fn default() -> Self {
         let (response, threshold) = (ServiceResponse::Singleton, RESPONSE_THRESHOLD);
-        Self { export: ExportId(u64::MAX), response, threshold, latency: None }
+        Self { export: ExportId(u64::MAX), response, threshold, latency: None, allow_trace: false }
     }
 }
 
 impl Links {
-    /// The terms under which this account answers requests to `subject`.
-    fn terms(&self, account: u32, subject: &str) -> Terms {
+    /// The terms under which this account answers requests to `subject`, if it exports that.
+    fn terms(&self, account: u32, subject: &str) -> Option<Terms> {
         let exports = self.exports.load();
         let services = exports.iter().filter(|export| export.is_service());
-        let Some(export) = covering_export(services, subject) else { return Terms::default() };
+        let export = covering_export(services, subject)?;
         let index = exports.iter().position(|other| std::ptr::eq(other, export)).unwrap_or(0);
         match &export.kind {
-            ExportKind::Service { response, threshold, latency, .. } => Terms {
+            ExportKind::Service { response, threshold, latency, allow_trace } => Some(Terms {
                 export: ExportId(u64::from(account) << 32 | index as u64),
                 response: *response,
                 threshold: if threshold.is_zero() { RESPONSE_THRESHOLD } else { *threshold },
                 latency: latency.clone().map(Arc::new),
-            },
-            ExportKind::Stream => Terms::default(),
+                allow_trace: *allow_trace,
+            }),
+            ExportKind::Stream => None,
         }
     }
 
@@ -94,6 +100,19 @@ pub struct Linked<'a> {
     pub import: &'a Import,
     /// The account that it names.
     pub exporter: Arc<Account>,
+}
+
+/// An answer that a service of the account still owes, for monitoring.
+#[derive(Debug)]
+pub struct PendingResponse {
+    /// The reply subject that the service sees.
+    pub local_subject: String,
+    /// The account that asked.
+    pub account: String,
+    /// The reply subject there.
+    pub subject: String,
+    /// How the request is measured, if it is.
+    pub latency: Option<Arc<ServiceLatency>>,
 }
 
 impl Account {
@@ -140,9 +159,29 @@ impl Account {
         self.links.exports.load_full()
     }
 
-    /// What it imports.
+    /// The account's imports.
     pub fn imports(&self) -> Arc<Vec<Import>> {
         self.links.imports.load_full()
+    }
+
+    /// The answers that its services still owe to other accounts.
+    pub fn pending_responses(&self) -> Vec<PendingResponse> {
+        let text = |subject: &[u8]| String::from_utf8_lossy(subject).into_owned();
+        let pending = |(reply, owed): (Vec<u8>, owed::Owed)| {
+            Some(PendingResponse {
+                local_subject: text(&reply),
+                account: owed.requester.upgrade()?.name.clone(),
+                subject: text(&owed.reply),
+                latency: owed.measured.map(|measured| measured.latency.clone()),
+            })
+        };
+        self.links
+            .relay
+            .get()
+            .iter()
+            .flat_map(|relay| relay.debts.all())
+            .filter_map(pending)
+            .collect()
     }
 
     /// The part of the account that talks to services of others.

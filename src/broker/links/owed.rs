@@ -1,6 +1,6 @@
 //! The answers that the services of an account owe to other accounts.
 //!
-//! A service sees a reply subject of its own account, `_R_.<account>.<request>`, in place of the
+//! A service sees a reply subject of its own account, `_R_.<relay>.<token>`, in place of the
 //! requester's. So it can answer, but learns nothing about the other account's subjects.
 
 use super::super::account::Account;
@@ -9,20 +9,28 @@ use super::latency::Measured;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Mono, Rng};
 use crate::config::accounts::ServiceResponse;
+use crate::wire::subject;
 use hashbrown::HashMap;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// Letters and digits in each of the two random tokens of a reply subject.
-const TOKEN: usize = 6;
+const TOKEN_LEN: usize = 6;
+
+/// Deadlines within this time are handled together.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The part of a reply subject that identifies the request.
+type Token = [u8; TOKEN_LEN];
 
 /// An answer that is owed.
 #[derive(Clone, Debug)]
 pub(super) struct Owed {
     /// The account that asked.
     pub requester: Weak<Account>,
-    /// Where the answer goes there.
-    pub reply: Box<[u8]>,
+    /// The reply subject in that account.
+    pub reply: Arc<[u8]>,
     /// What the service's export says about its answers.
     pub terms: Terms,
     /// When the service was asked, or when it last sent a part of its answer.
@@ -37,7 +45,7 @@ impl Owed {
     }
 }
 
-/// All answers that one account owes, by the reply subject that its services see.
+/// All answers that one account owes.
 #[derive(Debug)]
 pub(super) struct Debts {
     prefix: String,
@@ -46,28 +54,42 @@ pub(super) struct Debts {
 
 #[derive(Debug)]
 struct State {
-    owed: HashMap<Box<[u8]>, Owed>,
-    /// How many of them are measured.
-    measured: usize,
-    /// Draws the last token of reply subjects.
+    owed: HashMap<Token, Owed>,
+    /// Finds answers by the requester's reply subject, when a requester unsubscribes.
+    by_reply: BTreeSet<(Arc<[u8]>, Token)>,
+    /// Tokens that are not in `by_reply` yet. Most are answered before anybody unsubscribes.
+    unindexed: Vec<Token>,
+    /// When the timer next looks for overdue answers; `None` if no timer runs.
+    sweep: Option<Mono>,
     rng: Rng,
 }
 
-/// Whether somebody already looks after the deadlines.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Watched {
-    Yes,
-    /// This is the first answer that is owed: start watching.
-    No,
+impl State {
+    fn remove(&mut self, token: Token) -> Option<Owed> {
+        let owed = self.owed.remove(&token)?;
+        if !self.by_reply.is_empty() {
+            self.by_reply.remove(&(owed.reply.clone(), token));
+        }
+        Some(owed)
+    }
+
+    fn new_token(&mut self) -> Token {
+        loop {
+            if let Ok(token) = Token::try_from(self.rng.letters(TOKEN_LEN).as_bytes())
+                && !self.owed.contains_key(&token)
+            {
+                return token;
+            }
+        }
+    }
 }
 
 impl Debts {
     pub(super) fn new(mut rng: Rng) -> Self {
-        let prefix = format!("_R_.{}.", rng.letters(TOKEN));
-        Self {
-            prefix,
-            state: Mutex::new(Rank::Leaf, State { owed: HashMap::new(), measured: 0, rng }),
-        }
+        let prefix = format!("_R_.{}.", rng.letters(TOKEN_LEN));
+        let (owed, by_reply, unindexed) = Default::default();
+        let state = State { owed, by_reply, unindexed, sweep: None, rng };
+        Self { prefix, state: Mutex::new(Rank::Leaf, state) }
     }
 
     /// Matches every reply subject of this account's services.
@@ -75,60 +97,120 @@ impl Debts {
         format!("{}>", self.prefix)
     }
 
-    /// Notes an answer that is owed, and returns the reply subject for the service.
-    pub(super) fn add(&self, owed: Owed) -> (String, Watched) {
-        let mut state = self.state.lock();
-        let watched = if state.owed.is_empty() { Watched::No } else { Watched::Yes };
-        loop {
-            let reply = format!("{}{}", self.prefix, state.rng.letters(TOKEN));
-            if !state.owed.contains_key(reply.as_bytes()) {
-                state.measured += usize::from(owed.measured.is_some());
-                state.owed.insert(reply.as_bytes().into(), owed);
-                return (reply, watched);
-            }
+    /// The reply subject that the service sees.
+    fn reply(&self, token: Token, owed: &Owed) -> Vec<u8> {
+        let suffix = owed.measured.as_ref().map_or("", |measured| &measured.suffix);
+        [self.prefix.as_bytes(), &token, suffix.as_bytes()].concat()
+    }
+
+    fn token(&self, reply: &[u8]) -> Option<Token> {
+        let rest = reply.strip_prefix(self.prefix.as_bytes())?;
+        rest.split(|b| *b == b'.').next()?.try_into().ok()
+    }
+
+    /// Notes an answer that is owed. Returns the reply subject for the service and, unless a timer
+    /// already runs that is early enough, when to call [`Debts::sweep`].
+    pub(super) fn add(&self, owed: Owed) -> (Vec<u8>, Option<Mono>) {
+        let state = &mut *self.state.lock();
+        let sweep = Some(owed.due()).filter(|due| state.sweep.is_none_or(|sweep| *due < sweep));
+        state.sweep = sweep.or(state.sweep);
+        if state.unindexed.len() > 2 * state.owed.len() {
+            state.unindexed.retain(|token| state.owed.contains_key(token));
         }
+        let token = state.new_token();
+        let reply = self.reply(token, &owed);
+        state.unindexed.push(token);
+        state.owed.insert(token, owed);
+        (reply, sweep)
     }
 
     pub(super) fn get(&self, reply: &[u8]) -> Option<Owed> {
-        self.state.lock().owed.get(reply).cloned()
+        self.state.lock().owed.get(&self.token(reply)?).cloned()
+    }
+
+    /// All of them, with the reply subjects that services see.
+    pub(super) fn all(&self) -> Vec<(Vec<u8>, Owed)> {
+        let state = self.state.lock();
+        state.owed.iter().map(|(token, owed)| (self.reply(*token, owed), owed.clone())).collect()
     }
 
     /// The answer, or a part of it, arrived. Unless it was the `last` one, the service has as much
-    /// time again for the next.
-    pub(super) fn answered(&self, reply: &[u8], last: bool, now: Mono) {
-        let state = &mut *self.state.lock();
-        let Some(owed) = state.owed.get_mut(reply) else { return };
-        state.measured -= usize::from(owed.measured.take().is_some());
+    /// time again for the next. Returns the measurement that this ends.
+    pub(super) fn answered(&self, reply: &[u8], last: bool, now: Mono) -> Option<Arc<Measured>> {
+        let (token, state) = (self.token(reply)?, &mut *self.state.lock());
+        let owed = state.owed.get_mut(&token)?;
+        let measured = owed.measured.take();
         owed.since = now;
         if last || owed.terms.response == ServiceResponse::Singleton {
-            state.owed.remove(reply);
+            state.remove(token);
         }
+        measured
     }
 
-    /// Removes and returns the measured ones that `requester` wants on `subject`, because nobody
-    /// there listens any more.
-    pub(super) fn forgive(&self, requester: &Arc<Account>, subject: &[u8]) -> Vec<Owed> {
-        let state = &mut *self.state.lock();
-        if state.measured == 0 {
+    /// Removes and returns the answers that nobody waits for, after a subscription of `requester`
+    /// to `pattern` has ended.
+    pub(super) fn forgive(&self, requester: &Arc<Account>, pattern: &[u8]) -> Vec<Owed> {
+        let mut found = self.matching(requester, pattern);
+        // Ask the sublist without this lock, which ranks higher.
+        found.retain(|(reply, _)| !requester.has_interest(reply));
+        found.into_iter().filter_map(|(_, token)| self.state.lock().remove(token)).collect()
+    }
+
+    fn matching(&self, requester: &Arc<Account>, pattern: &[u8]) -> Vec<(Arc<[u8]>, Token)> {
+        let State { owed, by_reply, unindexed, .. } = &mut *self.state.lock();
+        let entry = |token: Token| Some((owed.get(&token)?.reply.clone(), token));
+        by_reply.extend(unindexed.drain(..).filter_map(entry));
+        if by_reply.is_empty() {
             return Vec::new();
         }
-        let unwanted = |owed: &Owed| {
-            owed.measured.is_some()
-                && std::ptr::eq(owed.requester.as_ptr(), Arc::as_ptr(requester))
-                && crate::wire::subject::matches(&owed.reply, subject)
-        };
-        let forgiven: Vec<_> =
-            state.owed.extract_if(|_, owed| unwanted(owed)).map(|(_, owed)| owed).collect();
-        state.measured -= forgiven.len();
-        forgiven
+        let literal = &pattern[..memchr::memchr2(b'*', b'>', pattern).unwrap_or(pattern.len())];
+        let is_own = |owed: &Owed| std::ptr::eq(owed.requester.as_ptr(), Arc::as_ptr(requester));
+        by_reply
+            .range((Arc::from(literal), Token::default())..)
+            .take_while(|(reply, _)| reply.starts_with(literal))
+            .filter(|(reply, _)| subject::matches(reply, pattern))
+            .filter(|(_, token)| owed.get(token).is_some_and(is_own))
+            .cloned()
+            .collect()
     }
 
-    /// Removes and returns those whose time has passed, and tells how long it takes until the next.
-    pub(super) fn overdue(&self, now: Mono) -> (Vec<Owed>, Option<Duration>) {
+    /// Removes and returns the overdue answers, and tells when to sweep again. Does nothing if an
+    /// earlier timer has replaced the one that was set for `planned`.
+    pub(super) fn sweep(&self, planned: Mono, now: Mono) -> (Vec<Owed>, Option<Mono>) {
         let state = &mut *self.state.lock();
-        let overdue: Vec<_> =
-            state.owed.extract_if(|_, owed| owed.due() <= now).map(|(_, owed)| owed).collect();
-        state.measured -= overdue.iter().filter(|owed| owed.measured.is_some()).count();
-        (overdue, state.owed.values().map(|owed| owed.due().since(now)).min())
+        if state.sweep != Some(planned) {
+            return (Vec::new(), None);
+        }
+        let overdue = state.owed.iter().filter(|(_, owed)| owed.due() <= now);
+        let overdue: Vec<Token> = overdue.map(|(token, _)| *token).collect();
+        let overdue = overdue.into_iter().filter_map(|token| state.remove(token)).collect();
+        state.owed.shrink_to(2 * state.owed.len());
+        // A sweep reads every entry, so a large table is swept less often.
+        let pause = SWEEP_INTERVAL + Duration::from_micros(state.owed.len() as u64);
+        state.sweep = state.owed.values().map(Owed::due).min().map(|due| due.after(pause));
+        (overdue, state.sweep)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn owed(threshold_s: u64) -> Owed {
+        let terms = Terms { threshold: Duration::from_secs(threshold_s), ..Terms::default() };
+        let reply = b"inbox"[..].into();
+        Owed { requester: Weak::new(), reply, terms, since: Mono(0), measured: None }
+    }
+
+    #[test]
+    fn requests_in_turn_share_one_timer_and_leave_nothing() {
+        let debts = Debts::new(Rng::from_seed(1));
+        for request in 0..100 {
+            let (reply, sweep) = debts.add(owed(120));
+            assert_eq!(sweep.is_some(), request == 0);
+            debts.answered(&reply, false, Mono(0));
+        }
+        assert!(debts.all().is_empty());
+        assert_eq!(debts.state.lock().unindexed.len(), 1);
     }
 }

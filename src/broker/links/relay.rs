@@ -7,25 +7,32 @@ use super::super::account::{Account, Mapped};
 use super::super::batch::Publisher;
 use super::super::endpoint::{Endpoint, flag};
 use super::super::hub::Hub;
+use super::super::kind::Kind;
 use super::super::posts::{Post, Posts};
 use super::super::service::{self, Arrival, Service};
 use super::super::sub::Subscription;
 use super::super::sublist::Collect;
-use super::latency::{Measured, Outcome};
-use super::owed::{Debts, Owed, Watched};
+use super::super::trace::Trace;
+use super::latency::{Measured, Metric, Outcome};
+use super::owed::{Debts, Owed};
 use super::{ExportId, Terms};
-use crate::base::json;
 use crate::base::lock::{Mutex, Rank};
-use crate::config::accounts::{Import, ImportedSubjects};
+use crate::base::{Mono, json};
+use crate::config::accounts::{Import, ImportedSubjects, ServiceResponse};
 use crate::wire::headers;
 use crate::wire::transform::TransformError;
+use arc_swap::ArcSwap;
 use hashbrown::HashMap;
+use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
 /// Most imports that a message passes one after the other.
 const RELAYED_MAX: usize = 32;
+
+/// How long the responder's server has to send its part of a measurement.
+const REMOTE_LATENCY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Tells a service who asks.
 const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
@@ -55,7 +62,7 @@ impl ServiceImport {
         share: bool,
         exporter: &Arc<Account>,
     ) -> Result<Self, TransformError> {
-        let terms = exporter.links.terms(exporter.id, &import.subject);
+        let terms = exporter.links.terms(exporter.id, &import.subject).unwrap_or_default();
         let subjects = ImportedSubjects::new(import)?;
         Ok(Self { exporter: Arc::downgrade(exporter), subjects, share, terms })
     }
@@ -69,7 +76,10 @@ pub(super) struct Relay {
     endpoint: Arc<Endpoint>,
     imports: Mutex<HashMap<u64, Arc<ServiceImport>>>,
     next_id: AtomicU64,
-    debts: Debts,
+    /// The accounts of the imports, each once.
+    exporters: ArcSwap<Vec<Weak<Account>>>,
+    pub(super) debts: Debts,
+    listening: Once,
 }
 
 impl Relay {
@@ -82,19 +92,26 @@ impl Relay {
                 endpoint: service::endpoint(hub, service),
                 imports: Mutex::new(Rank::Leaf, HashMap::new()),
                 next_id: AtomicU64::new(0),
+                exporters: ArcSwap::default(),
                 debts: Debts::new(hub.rng()),
+                listening: Once::new(),
             }
         });
         relay.endpoint.set_flag(flag::RELAY, true);
-        let pattern = relay.debts.pattern();
-        let sub = relay.subscription(&pattern, ANSWERS);
-        account.sublist.insert(sub).expect("a valid subject");
         relay
     }
 
-    fn subscription(&self, subject: &str, sid: &[u8]) -> Arc<Subscription> {
-        let endpoint = Arc::downgrade(&self.endpoint);
-        let sub = Arc::new(Subscription::new(endpoint, subject.as_bytes(), b"", sid));
+    /// Subscribes to the answers of this account's services. Not before one is owed, since other
+    /// servers load every account in which they learn of interest.
+    fn listen(&self) {
+        let Some(account) = self.account.upgrade() else { return };
+        let (endpoint, pattern) = (Arc::downgrade(&self.endpoint), self.debts.pattern());
+        let sub = self.add(Subscription::new(endpoint, pattern.as_bytes(), b"", ANSWERS));
+        account.sublist.insert(sub).expect("a valid subject");
+    }
+
+    fn add(&self, sub: Subscription) -> Arc<Subscription> {
+        let sub = Arc::new(sub);
         // The ids are unique and the endpoint stays open.
         let _ = self.endpoint.add_sub(self.hub.seed, &sub);
         sub
@@ -103,13 +120,21 @@ impl Relay {
     /// Replaces the imported services, without a moment in which a request finds none.
     pub(super) fn set_imports(&self, imports: Vec<ServiceImport>) {
         let Some(account) = self.account.upgrade() else { return };
+        let mut exporters: Vec<_> = imports.iter().map(|import| import.exporter.clone()).collect();
+        exporters.sort_by_key(|exporter| exporter.upgrade().map(|account| account.id));
+        exporters.dedup_by(|one, other| Weak::ptr_eq(one, other));
+        self.exporters.store(Arc::new(exporters));
         let before = self.endpoint.subs().into_iter().filter(|sub| sub.sid() != ANSWERS);
         let before: Vec<_> = before.collect();
         let mut changes: Vec<_> =
             before.iter().map(|sub| account.sublist.going(sub.clone())).collect();
         for import in imports {
             let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-            let sub = self.subscription(&import.subjects.here, id.to_string().as_bytes());
+            let (endpoint, sid) = (Arc::downgrade(&self.endpoint), id.to_string());
+            let subject = import.subjects.here.as_bytes();
+            // Every server of a cluster relays the requests of its own clients.
+            let sub = Subscription::new(endpoint, subject, b"", sid.as_bytes()).internal();
+            let sub = self.add(sub);
             self.imports.lock().insert(id, Arc::new(import));
             if let Ok(change) = account.sublist.coming(sub) {
                 changes.push(change);
@@ -133,10 +158,21 @@ impl Relay {
         self: &Arc<Self>,
         arrival: &Arrival<'_>,
         by: &Publisher<'_>,
+        requester: &mut Requester,
         posts: &mut Posts,
     ) -> bool {
+        // The requester's own server has relayed it already.
+        if matches!(by.endpoint.kind, Kind::Route | Kind::Gateway) {
+            return false;
+        }
         let Some(import) = self.import(arrival.sub) else { return false };
+        let trace = posts.trace();
         let Some(exporter) = import.exporter.upgrade() else { return false };
+        // A client chooses where answers go, and could name a request that it may not make, such as
+        // one that deletes a stream. Other servers could not tell it from a real one.
+        if exporter.is_system && arrival.is_answer(by) {
+            return false;
+        }
         let Some(account) = self.account.upgrade() else { return false };
         let Some(passed) = passes(by.scope.relayed, import.terms.export) else { return false };
         let mut measured = match &import.terms.latency {
@@ -153,6 +189,12 @@ impl Relay {
             tell(&measured, Outcome::BadRequest);
         }
         let to = import.subjects.target(arrival.to);
+        if let Some(trace) = &trace {
+            trace.import_service(by.endpoint, &exporter.name, arrival.to, &to);
+            if trace.only && !import.terms.allow_trace {
+                return false;
+            }
+        }
         if !reaches(&exporter, &to, &passed) {
             if let Some(measured) = &measured {
                 tell(measured, Outcome::Unavailable);
@@ -162,18 +204,29 @@ impl Relay {
         let reply = match arrival.reply {
             // Acknowledgements take their own way, so that consumers work through an import.
             reply if reply.is_empty() || reply.starts_with(ACK) => reply.to_vec(),
+            _ if trace.as_ref().is_some_and(|trace| trace.only) => Vec::new(),
             reply => {
                 let owed = Owed {
                     requester: Arc::downgrade(&account),
                     reply: reply.into(),
                     terms: import.terms.clone(),
                     since: by.now,
-                    measured,
+                    measured: measured.clone(),
                 };
-                exporter.relay(&self.hub).owe(owed).into_bytes()
+                let reply = exporter.relay(&self.hub).owe(owed);
+                if let Some(measured) = measured {
+                    measured.expect_remote(&exporter, &reply);
+                }
+                reply
             }
         };
-        let headers = self.with_requester(arrival, &account, &import, by);
+        let mut headers = requester.headers(arrival, &account, import.share, by);
+        let allowed = trace.as_ref().filter(|_| import.terms.allow_trace);
+        if trace.is_some() {
+            let dest = allowed.map(|trace| exporter.relay(&self.hub).owe_trace(trace, by));
+            let dest = dest.as_deref().unwrap_or(headers::TRACE_DEST_DISABLED);
+            headers::replace(&mut headers, headers::TRACE_DEST, dest);
+        }
         let post = Post {
             account: &exporter,
             to: &to,
@@ -182,41 +235,36 @@ impl Relay {
             headers: &headers,
             payload: arrival.payload,
         };
-        posts.relay(&post, passed);
+        // The hub asks each server of a cluster of leaf nodes, so they do not ask each other.
+        let from = if by.scope.from == Kind::Hub { Kind::Hub } else { Kind::Client };
+        posts.relay(&post, passed, from, allowed.cloned());
+        let keeper = exporter.keeper().filter(|_| trace.is_none_or(|trace| !trace.only));
+        if let Some(keeper) = keeper {
+            let mappings = exporter.mappings();
+            let mapped = mappings.and_then(|all| all.select(&to, &mut self.hub.rng()));
+            keeper.keep(mapped.as_deref().unwrap_or(&to), &headers, arrival.payload, posts);
+        }
         true
     }
 
-    /// The headers of a request with who asks.
-    fn with_requester(
-        &self,
-        arrival: &Arrival<'_>,
-        account: &Account,
-        import: &ServiceImport,
-        by: &Publisher<'_>,
-    ) -> Vec<u8> {
-        let mut block = arrival.headers.to_vec();
-        // Believe the header only if another import wrote it.
-        let known = headers::value(&block, REQUEST_INFO).filter(|_| !by.scope.relayed.is_empty());
-        let known = known.and_then(|text| json::from_slice::<serde_json::Map<_, _>>(text).ok());
-        let info = match known {
-            Some(mut known) => {
-                known.insert("svc".to_owned(), account.name.clone().into());
-                json::compact(&known)
-            }
-            None => match by.endpoint.client_info(import.share) {
-                Some(info) => json::compact(&info),
-                None => json::compact(&serde_json::json!({ "acc": account.name })),
-            },
-        };
-        headers::replace(&mut block, REQUEST_INFO, &with_reply(info, arrival.reply));
-        block
+    /// The subject in this account on which other servers answer with their parts of a trace.
+    fn owe_trace(self: &Arc<Self>, trace: &Trace, by: &Publisher<'_>) -> Vec<u8> {
+        let terms = Terms { response: ServiceResponse::Stream, ..Terms::default() };
+        self.owe(Owed {
+            requester: Arc::downgrade(&trace.account),
+            reply: trace.dest.as_slice().into(),
+            terms,
+            since: by.now,
+            measured: None,
+        })
     }
 
     /// Notes an answer that this account owes, and returns the reply subject for the service.
-    fn owe(self: &Arc<Self>, owed: Owed) -> String {
-        let (reply, watched) = self.debts.add(owed);
-        if watched == Watched::No {
-            self.watch_deadlines();
+    fn owe(self: &Arc<Self>, owed: Owed) -> Vec<u8> {
+        self.listening.call_once(|| self.listen());
+        let (reply, sweep) = self.debts.add(owed);
+        if let Some(at) = sweep {
+            self.sweep_from(at);
         }
         reply
     }
@@ -229,18 +277,27 @@ impl Relay {
         posts: &mut Posts,
     ) -> bool {
         let Some(owed) = self.debts.get(arrival.to) else { return false };
+        let trace = posts.trace();
         let (Some(account), Some(requester)) = (self.account.upgrade(), owed.requester.upgrade())
         else {
             return false;
         };
+        if let Some(trace) = &trace {
+            trace.import_service(by.endpoint, &requester.name, arrival.to, &owed.reply);
+            if trace.only {
+                return true;
+            }
+        }
         let passed = passes(by.scope.relayed, owed.terms.export);
         let reached = passed.as_ref().is_some_and(|p| reaches(&requester, &owed.reply, p));
         let is_end = arrival.headers.is_empty() && arrival.payload.is_empty();
-        self.debts.answered(arrival.to, !reached || is_end, by.now);
-        if let Some(measured) = &owed.measured {
+        if let Some(measured) = self.debts.answered(arrival.to, !reached || is_end, by.now) {
             let outcome = if reached { Outcome::Answered } else { Outcome::Unavailable };
             let report = measured.report(&self.hub, outcome, Some(by.endpoint));
-            post_metric(posts, &account, measured, &report);
+            match by.endpoint.kind.is_server() && reached {
+                true => self.report_with_remote(account.clone(), measured, report),
+                false => post_metric(posts, &account, &measured, &report),
+            }
         }
         let Some(passed) = passed.filter(|_| reached) else { return false };
         let reply = match arrival.reply {
@@ -255,62 +312,74 @@ impl Relay {
                     since: by.now,
                     measured: None,
                 };
-                requester.relay(&self.hub).owe(back).into_bytes()
+                requester.relay(&self.hub).owe(back)
             }
         };
         // Messages of a consumer keep their subject.
         let subject = if arrival.to == arrival.subject { &owed.reply } else { arrival.subject };
+        let mut headers = Cow::Borrowed(arrival.headers);
+        if trace.is_some() {
+            headers::replace(headers.to_mut(), headers::TRACE_DEST, headers::TRACE_DEST_DISABLED);
+        }
         let post = Post {
             account: &requester,
             to: &owed.reply,
             subject,
             reply: &reply,
-            headers: arrival.headers,
+            headers: &headers,
             payload: arrival.payload,
         };
-        posts.relay(&post, passed);
+        posts.relay(&post, passed, Kind::Client, None);
         true
     }
 
-    /// Gives up on answers that take too long, until none is owed.
-    fn watch_deadlines(self: &Arc<Self>) {
-        /// Deadlines within this time are looked after together.
-        const TOGETHER: Duration = Duration::from_millis(10);
-        let (relay, hub) = (Arc::downgrade(self), self.hub.clone());
+    /// Reports a request that was answered on another server, with what that one measured. A leaf
+    /// node that does not share the system account sends nothing, and counts as the responder.
+    fn report_with_remote(
+        self: &Arc<Self>,
+        account: Arc<Account>,
+        measured: Arc<Measured>,
+        mut report: Metric,
+    ) {
+        let relay = self.clone();
         self.hub.tasks.spawn_abortable(async move {
-            let clock = hub.env.clock();
-            loop {
+            let part = async { measured.take_remote()?.value().await };
+            if let Some(Some(part)) =
+                relay.hub.env.clock().timeout(REMOTE_LATENCY_TIMEOUT, part).await
+            {
+                report.merge(part);
+            }
+            service::publish(&relay.hub, &relay.endpoint, |posts| {
+                post_metric(posts, &account, &measured, &report);
+            });
+        });
+    }
+
+    /// Gives up on answers that take too long, first at `at`, until none is owed.
+    fn sweep_from(self: &Arc<Self>, at: Mono) {
+        let (relay, clock) = (Arc::downgrade(self), self.hub.env.clock().clone());
+        self.hub.tasks.spawn_abortable(async move {
+            let mut planned = Some(at);
+            while let Some(at) = planned {
+                clock.sleep_until(at).await;
                 let Some(relay) = relay.upgrade() else { return };
-                let (overdue, next) = relay.debts.overdue(clock.now());
+                let (overdue, next) = relay.debts.sweep(at, clock.now());
                 relay.give_up(&overdue, Outcome::TimedOut);
-                drop(relay);
-                match next {
-                    Some(next) => clock.sleep(next + TOGETHER).await,
-                    None => return,
-                }
+                planned = next;
             }
         });
     }
 
-    /// Nobody in this account listens on `subject` any more. Reports the measured requests whose
-    /// answers were to come there.
+    /// Nobody in this account listens on `subject` any more. Forgets the answers that were to come
+    /// there, and reports the measured ones.
     pub(super) fn lost_interest(&self, subject: &[u8]) {
         let Some(account) = self.account.upgrade() else { return };
-        let imports: Vec<_> = self.imports.lock().values().cloned().collect();
-        let mut asked: Vec<Arc<Self>> = Vec::new();
-        for exporter in imports.iter().filter_map(|import| import.exporter.upgrade()) {
-            if let Some(relay) = exporter.links.relay.get()
-                && !asked.iter().any(|other| Arc::ptr_eq(other, relay))
-            {
-                asked.push(relay.clone());
-            }
-        }
-        for relay in asked {
+        for exporter in self.exporters.load().iter().filter_map(Weak::upgrade) {
+            let Some(relay) = exporter.links.relay.get().cloned() else { continue };
             let forgiven = relay.debts.forgive(&account, subject);
-            if !forgiven.is_empty() {
-                // Not from here: a delivery may be under way on this thread.
-                let tasks = self.hub.tasks.clone();
-                tasks.spawn(async move { relay.give_up(&forgiven, Outcome::Abandoned) });
+            if forgiven.iter().any(|owed| owed.measured.is_some()) {
+                // In a task, since a delivery may be under way on this thread.
+                self.hub.tasks.spawn(async move { relay.give_up(&forgiven, Outcome::Abandoned) });
             }
         }
     }
@@ -328,27 +397,65 @@ impl Relay {
     }
 }
 
-/// Adds the reply subject of a fast batch, which the service has to know.
-fn with_reply(info: Vec<u8>, reply: &[u8]) -> Vec<u8> {
-    if !reply.ends_with(FAST_BATCH) {
-        return info;
+/// The publisher of one read as JSON, without and with details. Each is encoded once.
+#[derive(Default)]
+struct Requester([Option<Vec<u8>>; 2]);
+
+impl Requester {
+    /// The headers of a request, with the one that names the requester.
+    fn headers(
+        &mut self,
+        arrival: &Arrival<'_>,
+        account: &Account,
+        share: bool,
+        by: &Publisher<'_>,
+    ) -> Vec<u8> {
+        // Believe the header only if another import wrote it.
+        let known =
+            headers::value(arrival.headers, REQUEST_INFO).filter(|_| !by.scope.relayed.is_empty());
+        let known = known.and_then(|info| with_field(info, "svc", account.name.as_bytes()));
+        let describe = || match by.endpoint.client_info(share) {
+            Some(info) => json::compact(&info),
+            None => json::compact(&serde_json::json!({ "acc": account.name })),
+        };
+        let info: &[u8] = match &known {
+            Some(known) => known,
+            None => self.0[usize::from(share)].get_or_insert_with(describe),
+        };
+        // A stream has to know the reply subject of a fast batch.
+        let batch =
+            arrival.reply.ends_with(FAST_BATCH).then(|| with_field(info, "reply", arrival.reply));
+        let mut block =
+            Vec::with_capacity(arrival.headers.len() + info.len() + 2 * REQUEST_INFO.len());
+        block.extend_from_slice(arrival.headers);
+        headers::replace(&mut block, REQUEST_INFO, batch.flatten().as_deref().unwrap_or(info));
+        block
     }
-    let Ok(mut fields) = json::from_slice::<serde_json::Map<_, _>>(&info) else { return info };
-    fields.insert("reply".to_owned(), String::from_utf8_lossy(reply).into());
-    json::compact(&fields)
+}
+
+/// Sets a text in a JSON object.
+fn with_field(object: &[u8], name: &str, text: &[u8]) -> Option<Vec<u8>> {
+    let mut fields: serde_json::Map<_, _> = json::from_slice(object).ok()?;
+    fields.insert(name.to_owned(), String::from_utf8_lossy(text).into());
+    Some(json::compact(&fields))
 }
 
 impl Service for Relay {
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
+        let mut requester = Requester::default();
         for arrival in arrivals {
             let reached = match arrival.sub.sid() {
                 ANSWERS => self.answer(arrival, by, posts),
-                _ => self.request(arrival, by, posts),
+                _ => self.request(arrival, by, &mut requester, posts),
             };
             if !reached {
                 posts.reached_nobody();
             }
         }
+    }
+
+    fn takes_traces(&self) -> bool {
+        true
     }
 }
 
@@ -357,16 +464,33 @@ fn id(sub: &Subscription) -> Option<u64> {
     std::str::from_utf8(sub.sid()).ok()?.parse().ok()
 }
 
-fn post_metric(posts: &mut Posts, account: &Arc<Account>, measured: &Measured, report: &[u8]) {
+fn post_metric(posts: &mut Posts, account: &Arc<Account>, measured: &Measured, report: &Metric) {
+    let payload = &json::compact(report);
     let to = measured.latency.subject.as_bytes();
-    posts.post(&Post { account, to, subject: to, reply: b"", headers: b"", payload: report });
+    posts.post(&Post { account, to, subject: to, reply: b"", headers: b"", payload });
 }
 
-/// The exports that a message has passed, with this one. `None` if it went in a circle: whoever
-/// imports all subjects of an account would otherwise send it the answers, too.
+/// Adds an export to those that a message has passed. `None` for a cycle: an account that imports
+/// all subjects of another would otherwise send it the answers, too.
 fn passes(passed: &[ExportId], export: ExportId) -> Option<Arc<[ExportId]>> {
     let fresh = !passed.contains(&export) && passed.len() < RELAYED_MAX;
     fresh.then(|| passed.iter().copied().chain([export]).collect())
+}
+
+impl Account {
+    /// Whether requests to `subject` go to a service of another account.
+    pub fn imports_service(&self, subject: &[u8]) -> bool {
+        let covers = |import: &Arc<ServiceImport>| {
+            crate::wire::subject::matches(subject, import.subjects.here.as_bytes())
+        };
+        self.links.relay.get().is_some_and(|relay| relay.imports.lock().values().any(covers))
+    }
+
+    /// Whether `subject` is the reply subject of a request from another account whose requester has
+    /// stopped listening. The relay's own subscription still matches such a subject.
+    pub fn is_abandoned_reply(self: &Arc<Self>, subject: &[u8]) -> bool {
+        subject.starts_with(b"_R_.") && !reaches(self, subject, &[])
+    }
 }
 
 /// Whether a message to `subject`, which has passed these exports, reaches anybody in `account` or
@@ -406,7 +530,10 @@ fn reaches(account: &Arc<Account>, subject: &[u8], passed: &[ExportId]) -> bool 
     let goes_on = |sub: &Arc<Subscription>| {
         let Some(relay) = account.links.relay.get() else { return false };
         if sub.sid() == ANSWERS {
-            return relay.debts.get(subject).is_some();
+            let Some(owed) = relay.debts.get(subject) else { return false };
+            let onward = owed.requester.upgrade().zip(passes(passed, owed.terms.export));
+            return onward
+                .is_some_and(|(requester, passed)| reaches(&requester, &owed.reply, &passed));
         }
         let Some(import) = relay.import(sub) else { return false };
         let Some(exporter) = import.exporter.upgrade() else { return false };

@@ -6,6 +6,9 @@
 //! the exporter's cached results stale if an import may concern it.
 
 use super::super::account::Account;
+use super::super::interest::{Interest, Key, weight};
+use super::super::kind::Kind;
+use super::super::sub::Subscription;
 use super::super::sublist::Sublist;
 use super::relay::Relay;
 use crate::config::accounts::ImportedSubjects;
@@ -22,7 +25,7 @@ pub(in super::super) struct Importer {
     pub subjects: Arc<ImportedSubjects>,
 }
 
-/// Who has to know when the subscriptions of an importing account change.
+/// The exporters to notify when an importing account's subscriptions change.
 #[derive(Debug)]
 pub(in super::super) struct Exporters {
     /// The accounts that streams come from, with their subjects.
@@ -32,12 +35,28 @@ pub(in super::super) struct Exporters {
 }
 
 impl Exporters {
-    /// Tells services that nobody waits any more for answers on these `subjects`, which somebody
-    /// unsubscribed from.
+    /// Cancels the answers that services owe to these unsubscribed `subjects`.
     pub fn lost_interest<'a>(&self, left: &Sublist, subjects: impl Iterator<Item = &'a [u8]>) {
         let Some(relay) = self.relay.as_ref().and_then(Weak::upgrade) else { return };
         for subject in subjects.filter(|subject| !left.has_interest(subject)) {
             relay.lost_interest(subject);
+        }
+    }
+
+    /// Announces to other servers the interest that changed subscriptions have in exporting
+    /// accounts.
+    pub fn tell<'a>(&self, changes: impl Iterator<Item = (&'a Subscription, bool)> + Clone) {
+        for (exporter, subjects) in &self.streams {
+            let Some(exporter) = exporter.upgrade() else { continue };
+            for interest in exporter.sublist.interests() {
+                for (sub, comes) in changes.clone() {
+                    if let Some(subject) = count(&interest, subjects, sub, comes)
+                        && let Some(key) = interest.key(sub)
+                    {
+                        interest.announce(std::iter::once(Key { subject: &subject, ..key }));
+                    }
+                }
+            }
         }
     }
 
@@ -55,12 +74,40 @@ impl Exporters {
     }
 }
 
+/// Counts an importer's subscription as interest in the exporting account, and returns its subject
+/// there.
+fn count(
+    interest: &Interest,
+    subjects: &ImportedSubjects,
+    sub: &Subscription,
+    comes: bool,
+) -> Option<Vec<u8>> {
+    // Other servers announce the interest of their own subscribers in the exporter themselves. A hub
+    // cannot, since it shares only the importing account.
+    let is_ours = sub.kind().is_told_to(Kind::Route) || sub.kind() == Kind::Hub;
+    let key = interest.key(sub).filter(|_| is_ours)?;
+    let subject = subjects.wanted(sub.subject())?;
+    interest.count(&Key { subject: &subject, ..key }, weight(sub, comes));
+    Some(subject)
+}
+
 impl Account {
     /// The accounts that import a message on this literal subject, and its subject there.
     pub fn importers_of(&self, subject: &[u8]) -> Vec<(Arc<Account>, Vec<u8>)> {
         let Some(importers) = self.links.importers() else { return Vec::new() };
         let of = |one: &Importer| Some((one.account.upgrade()?, one.subjects.seen(subject)?));
         importers.iter().filter_map(of).collect()
+    }
+
+    /// Adds the existing subscriptions of importing accounts to `interest`. Later ones are counted
+    /// as they come.
+    pub fn count_importers(&self, interest: &Interest) {
+        for Importer { account, subjects } in self.links.importers().iter().flat_map(|all| &**all) {
+            let Some(account) = account.upgrade() else { continue };
+            for sub in account.sublist.all() {
+                count(interest, subjects, &sub, true);
+            }
+        }
     }
 
     /// Whether anybody gets a message on this literal subject, here or in an account that imports it.
@@ -84,6 +131,12 @@ pub(super) fn replace(
     });
     // Know the exporters first: a subscription that comes now must make their results stale.
     let before = account.sublist.set_exporters(exporters);
+    let (subs, now) = (account.sublist.all(), account.sublist.exporters());
+    for (exporters, comes) in [(&before, false), (&now, true)] {
+        if let Some(exporters) = exporters {
+            exporters.tell(subs.iter().map(|sub| (&**sub, comes)));
+        }
+    }
     let mut concerned: Vec<Arc<Account>> = Vec::new();
     let known =
         before.iter().flat_map(|before| &before.streams).filter_map(|(from, _)| from.upgrade());

@@ -6,6 +6,8 @@
 
 use super::{Index, InvalidSubject, Sublist};
 use crate::base::limits;
+use crate::broker::interest::weight;
+use crate::broker::kind::Kind;
 use crate::broker::sub::Subscription;
 use crate::wire::subject::{self, Shape};
 use std::sync::Arc;
@@ -51,6 +53,7 @@ impl Sublist {
     /// many it found and removed.
     pub fn apply(&self, changes: &mut Vec<Change>) -> (u64, u64) {
         let (mut inserted, mut removed) = (0, 0);
+        let mut interests = Vec::new();
         for some in changes.chunks(CHANGES_PER_HOLD) {
             let mut index = self.index.write();
             for change in some {
@@ -60,13 +63,23 @@ impl Sublist {
                 } else {
                     removed += u64::from(index.remove(change.literal, &change.sub));
                 }
+                for interest in &index.interests {
+                    if let Some(key) = interest.key(&change.sub) {
+                        interest.count(&key, weight(&change.sub, change.comes));
+                    }
+                }
             }
+            interests.clone_from(&index.interests);
         }
         let changed = inserted + removed > 0;
         if changed && let Some(exporters) = &*self.exporters.load() {
             exporters.invalidate(changes.iter().map(|change| change.sub.subject()));
             let gone = changes.iter().filter(|change| !change.comes);
             exporters.lost_interest(self, gone.map(|change| change.sub.subject()));
+            exporters.tell(changes.iter().map(|change| (&*change.sub, change.comes)));
+        }
+        for interest in interests {
+            interest.announce(changes.iter().filter_map(|change| interest.key(&change.sub)));
         }
         // Drop the subscriptions after unlocking, since this may free them.
         changes.clear();
@@ -102,7 +115,7 @@ impl Sublist {
 
 impl Index {
     fn insert(&mut self, literal: Option<u64>, sub: Arc<Subscription>) {
-        self.count += 1;
+        self.count += counts(&sub);
         match literal {
             Some(hash) => self.insert_literal(hash, sub),
             None => self.wildcards.entry(sub.subject()).insert(sub),
@@ -114,7 +127,15 @@ impl Index {
             Some(hash) => self.remove_literal(hash, sub),
             None => self.wildcards.remove(sub),
         };
-        self.count -= usize::from(removed);
+        if removed {
+            self.count -= counts(sub);
+        }
         removed
     }
+}
+
+/// How much a subscription adds to the number that monitoring shows. Those of other clusters are not among
+/// this one's.
+fn counts(sub: &Subscription) -> usize {
+    usize::from(sub.kind() != Kind::Gateway)
 }

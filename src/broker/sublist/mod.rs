@@ -10,6 +10,8 @@ mod trie;
 mod watch;
 
 use super::hash::{Place, Seed, Table};
+use super::interest::Interest;
+use super::kind::Kind;
 use super::links::Exporters;
 use super::sub::Subscription;
 use crate::base::lock::{Rank, RwLock};
@@ -40,6 +42,8 @@ struct Index {
     wildcards: Trie,
     count: usize,
     watches: Watches,
+    /// The interest announced to other servers; empty on a single server.
+    interests: Vec<Arc<Interest>>,
 }
 
 #[derive(Debug, Default)]
@@ -90,12 +94,39 @@ impl Sublist {
         }
     }
 
+    /// Counts the subscriptions for `interest`, now and from now on.
+    pub fn follow(&self, interest: &Arc<Interest>) {
+        let mut index = self.index.write();
+        let count = |sub: &Arc<Subscription>| {
+            if let Some(key) = interest.key(sub) {
+                interest.count(&key, i64::from(sub.weight()));
+            }
+        };
+        index.for_each(count);
+        index.interests.push(interest.clone());
+    }
+
+    /// Ends [`Sublist::follow`].
+    pub fn forget(&self, interest: &Arc<Interest>) {
+        self.index.write().interests.retain(|other| !Arc::ptr_eq(other, interest));
+    }
+
+    /// What other servers know of the subscriptions.
+    pub fn interests(&self) -> Vec<Arc<Interest>> {
+        self.index.read().interests.clone()
+    }
+
     /// Sets the accounts that this one imports streams from; returns the former ones.
     pub(in crate::broker) fn set_exporters(
         &self,
         exporters: Option<Exporters>,
     ) -> Option<Arc<Exporters>> {
         self.exporters.swap(exporters.map(Arc::new))
+    }
+
+    /// The accounts that this one imports streams from.
+    pub(in crate::broker) fn exporters(&self) -> Option<Arc<Exporters>> {
+        self.exporters.load_full()
     }
 
     /// The generation changes with every change of subscriptions; it is never 0.
@@ -112,13 +143,27 @@ impl Sublist {
     /// Passes everything that matches the literal `subject` to `found`. A subject with an empty
     /// token matches nothing, not even `>`.
     pub fn collect(&self, subject: &[u8], found: &mut impl Collect) {
+        self.collect_family(subject, found);
+    }
+
+    /// Does what [`Sublist::collect`] does, and returns how many bytes at the end of `subject` made
+    /// no difference: as many other tokens there match the same, unless [`Sublist::has_literal`].
+    pub(super) fn collect_family(&self, subject: &[u8], found: &mut impl Collect) -> usize {
         let index = self.index.read();
-        if let Some(entry) = index.literals.find(self.seed.hash(subject), |e| e.is(subject)) {
+        let literal = index.literals.find(self.seed.hash(subject), |e| e.is(subject));
+        if let Some(entry) = literal {
             entry.collect(found);
         }
-        if !index.wildcards.is_empty() && !subject::has_empty_token(subject) {
-            index.wildcards.walk(subject, &mut |entry| entry.collect(found));
+        if index.wildcards.is_empty() || subject::has_empty_token(subject) {
+            return 0;
         }
+        let free = index.wildcards.walk(subject, &mut |entry| entry.collect(found));
+        if literal.is_some() { 0 } else { free }
+    }
+
+    /// Whether a subscription without wildcards has this subject.
+    pub(super) fn has_literal(&self, subject: &[u8]) -> bool {
+        self.index.read().literals.find(self.seed.hash(subject), |e| e.is(subject)).is_some()
     }
 
     /// Passes every subscription to `found` that a subject matching `pattern` could reach. It
@@ -173,25 +218,19 @@ impl Sublist {
         (count.0, count.1)
     }
 
-    /// All subscriptions, in no particular order.
+    /// All subscriptions but those of other clusters, in no particular order.
     pub fn all(&self) -> Vec<Arc<Subscription>> {
-        struct All(Vec<Arc<Subscription>>);
-        impl Collect for All {
-            fn plain(&mut self, subs: &[Arc<Subscription>]) {
-                self.0.extend_from_slice(subs);
-            }
-            fn group(&mut self, subs: &[Arc<Subscription>]) {
-                self.0.extend_from_slice(subs);
-            }
-        }
         let index = self.index.read();
-        let mut all = All(Vec::with_capacity(index.count));
-        index.literals.iter().for_each(|entry| entry.collect(&mut all));
-        index.wildcards.for_each(&mut |entry| entry.collect(&mut all));
-        all.0
+        let mut all = Vec::with_capacity(index.count);
+        index.for_each(|sub| {
+            if sub.kind() != Kind::Gateway {
+                all.push(sub.clone());
+            }
+        });
+        all
     }
 
-    /// Number of subscriptions.
+    /// Number of subscriptions, without those of other clusters.
     pub fn len(&self) -> usize {
         self.index.read().count
     }
@@ -231,7 +270,23 @@ impl Index {
             wildcards: Trie::new(seed),
             count: 0,
             watches: Watches::default(),
+            interests: Vec::new(),
         }
+    }
+
+    fn for_each(&self, each: impl FnMut(&Arc<Subscription>)) {
+        struct Each<F>(F);
+        impl<F: FnMut(&Arc<Subscription>)> Collect for Each<F> {
+            fn plain(&mut self, subs: &[Arc<Subscription>]) {
+                subs.iter().for_each(&mut self.0);
+            }
+            fn group(&mut self, subs: &[Arc<Subscription>]) {
+                subs.iter().for_each(&mut self.0);
+            }
+        }
+        let mut each = Each(each);
+        self.literals.iter().for_each(|entry| entry.collect(&mut each));
+        self.wildcards.for_each(&mut |entry| entry.collect(&mut each));
     }
 
     fn insert_literal(&mut self, hash: u64, sub: Arc<Subscription>) {

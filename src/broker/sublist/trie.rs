@@ -72,9 +72,11 @@ impl Trie {
     }
 
     /// Passes every entry whose pattern matches the literal `subject` to `found`. A subject with an
-    /// empty token matches none.
-    pub(super) fn walk(&self, subject: &[u8], found: &mut impl FnMut(&Entry)) {
-        walk(&self.root, Some(subject), found);
+    /// empty token matches none. Returns how many bytes at its end were compared with no literal token.
+    pub(super) fn walk(&self, subject: &[u8], found: &mut impl FnMut(&Entry)) -> usize {
+        let mut free = subject.len();
+        walk(&self.root, Some(subject), &mut free, found);
+        free
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -121,7 +123,12 @@ fn split(subject: &[u8]) -> (&[u8], Option<&[u8]>) {
 
 /// The recursion is limited by the depth of the trie, at most
 /// [`MAX_PATTERN_TOKENS`](crate::base::limits::MAX_PATTERN_TOKENS) tokens; only a `*` recurses.
-fn walk(mut level: &Level, mut rest: Option<&[u8]>, found: &mut impl FnMut(&Entry)) {
+fn walk(
+    mut level: &Level,
+    mut rest: Option<&[u8]>,
+    free: &mut usize,
+    found: &mut impl FnMut(&Entry),
+) {
     while let Some(subject) = rest {
         let (token, after) = split(subject);
         if let Some(node) = &level.rest {
@@ -132,10 +139,13 @@ fn walk(mut level: &Level, mut rest: Option<&[u8]>, found: &mut impl FnMut(&Entr
                 None => found(&node.entry),
                 Some(_) => {
                     if let Some(next) = &node.next {
-                        walk(next, after, found);
+                        walk(next, after, free, found);
                     }
                 }
             }
+        }
+        if !level.literals.is_empty() {
+            *free = after.map_or(0, <[u8]>::len).min(*free);
         }
         let Some(node) = level.literals.get(token) else { return };
         if after.is_none() {

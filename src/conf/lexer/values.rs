@@ -1,4 +1,4 @@
-//! Values: what their first characters make of them. Each ends with what waits on the stack.
+//! Lexes values, whose first characters decide their kind. Each returns to the state on the stack.
 
 use super::{END, Lexer, State, Step, TokenKind, is_blank, is_digit, shown};
 use crate::conf::characters::{
@@ -42,7 +42,7 @@ impl<'a> Lexer<'a> {
             c if is_digit(c) => self.number_or_string(),
             '$' if braced_name_length(self.at.rest()) > 0 => {
                 self.at.take(braced_name_length(self.at.rest()));
-                // What is left is the name: `${` is two bytes, and the brace ends it as a quote.
+                // Keep only the name: `${` is two bytes, and the brace ends the name like a quote.
                 self.at.skip_first_byte();
                 self.at.skip_first_byte();
                 self.emit_quoted(TokenKind::Variable)
@@ -124,7 +124,8 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// What follows a backslash, added to the string under way; an error's text if it is none.
+    /// Appends the character that an escape stands for to the current string, or returns the error
+    /// text.
     fn escape(&mut self) -> Result<(), Vec<u8>> {
         const HIT_END: &[u8] = b"Expected two hexadecimal digits after '\\x', but hit end of line";
         let before = self.at.cut_token(1);

@@ -13,10 +13,10 @@ pub enum ImportError {
     /// A subject is malformed.
     #[error("sublist: invalid subject")]
     InvalidSubject,
-    /// No export allows it.
+    /// No export allows the stream import.
     #[error("stream import not authorized")]
     StreamNotAuthorized,
-    /// No export allows it.
+    /// No export allows the service import.
     #[error("service import not authorized")]
     ServiceNotAuthorized,
     /// The account imports the same stream already.
@@ -32,9 +32,9 @@ pub enum ImportError {
         kind: &'static str,
         /// Where messages come from.
         from: String,
-        /// What their subject becomes.
+        /// The subject that they are mapped to.
         to: String,
-        /// What is wrong.
+        /// The cause.
         source: TransformError,
     },
     /// Messages would come back to where they were.

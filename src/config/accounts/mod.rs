@@ -13,6 +13,7 @@ pub use approval::{Approvals, ImportError, covering_export};
 pub use subjects::ImportedSubjects;
 
 use crate::auth::users::Permissions;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ pub struct MapDest {
 pub struct Mapping {
     /// Subject messages are published to.
     pub source: String,
-    /// Where they go.
+    /// The destinations.
     pub dests: Vec<MapDest>,
 }
 
@@ -70,6 +71,22 @@ pub struct AccountJetStream {
     pub max_bytes_required: bool,
     /// Replication traffic uses this account instead of the system account.
     pub traffic_in_account: bool,
+    /// Limits by the number of replicas, as `R3`; empty means that those here hold for all streams.
+    /// Otherwise they are those of `R1`.
+    pub tiers: BTreeMap<String, AccountJetStream>,
+}
+
+impl AccountJetStream {
+    /// The limits for streams and consumers with so many replicas, if there may be any.
+    pub fn tier(&self, replicas: i64) -> Option<&Self> {
+        if self.tiers.is_empty() {
+            return Some(self);
+        }
+        let is_meant = |name: &str| {
+            name.strip_prefix('R').is_some_and(|count| count.parse() == Ok(replicas.max(1)))
+        };
+        self.tiers.iter().find(|(name, _)| is_meant(name)).map(|(_, limits)| limits)
+    }
 }
 
 impl Default for AccountJetStream {
@@ -84,6 +101,7 @@ impl Default for AccountJetStream {
             store_max_stream_bytes: -1,
             max_bytes_required: false,
             traffic_in_account: false,
+            tiers: BTreeMap::new(),
         }
     }
 }
@@ -118,7 +136,7 @@ pub enum ServiceResponse {
     Chunked,
 }
 
-/// What an account exports.
+/// The kind of an export.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExportKind {
     /// Messages.
@@ -145,11 +163,11 @@ pub struct Export {
     pub accounts: Option<Vec<String>>,
     /// Position of the account's name in the subject, from 1; 0 if there is none.
     pub account_token_position: u32,
-    /// What is offered.
+    /// A stream or a service.
     pub kind: ExportKind,
 }
 
-/// What an account imports.
+/// The kind of an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ImportKind {
     /// Messages.
@@ -175,7 +193,7 @@ pub struct Import {
     pub subject: String,
     /// Subject in the importing account; empty means the same.
     pub to: String,
-    /// What is taken.
+    /// A stream or a service.
     pub kind: ImportKind,
 }
 

@@ -106,7 +106,6 @@ fn account(
 fn fields<'a>(map: &'a Map, account: &mut AccountOptions, cx: &mut Cx<'_>) -> Option<Users<'a>> {
     let mut found = None;
     for entry in entries(map) {
-        let path = |key: &str| format!("accounts.{}.{key}", account.name);
         match entry.key().as_str() {
             "nkey" => match entry.string() {
                 Ok(nkey) if keys::is_public(Role::Account, nkey) => account.nkey = nkey.to_owned(),
@@ -151,7 +150,6 @@ fn fields<'a>(map: &'a Map, account: &mut AccountOptions, cx: &mut Cx<'_>) -> Op
                 account.limits = cx.check_with(|cx| limits(entry, cx)).unwrap_or_default();
             }
             "msg_trace" | "trace_dest" => {
-                cx.unsupported(path(&entry.key()), entry);
                 account.trace = cx.check_with(|cx| trace(entry, cx)).unwrap_or_default();
             }
             _ => cx.unknown(entry),

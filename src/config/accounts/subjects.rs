@@ -15,6 +15,8 @@ pub struct ImportedSubjects {
     /// Takes a subject to where the message goes: into the importing account for streams, into the
     /// exporting one for services. `None` if there is only one subject to go to, or the same.
     transform: Option<Transform>,
+    /// Whether message traces continue into the account that imports the stream.
+    pub allow_trace: bool,
 }
 
 impl ImportedSubjects {
@@ -32,8 +34,9 @@ impl ImportedSubjects {
             _ if import.to.is_empty() => there.clone(),
             _ => import.to.clone(),
         };
+        let allow_trace = matches!(import.kind, ImportKind::Stream { allow_trace: true, .. });
         if there == here || !subject::has_wildcard(there.as_bytes()) {
-            return Ok(Self { there, here, transform: None });
+            return Ok(Self { there, here, transform: None, allow_trace });
         }
         let transform = match import.kind {
             ImportKind::Stream { .. } => Transform::new_strict(&there, &tokenize(&here))?,
@@ -45,7 +48,8 @@ impl ImportedSubjects {
                 Some(way.ok_or(TransformError::BadSubject)?)
             }
         };
-        Ok(Self { there: untokenize(&there).0, here: untokenize(&here).0, transform })
+        let (there, here) = (untokenize(&there).0, untokenize(&here).0);
+        Ok(Self { there, here, transform, allow_trace })
     }
 
     /// The subject in the importing account of a stream's message on `published`. `None` if it is
@@ -53,6 +57,22 @@ impl ImportedSubjects {
     pub fn seen(&self, published: &[u8]) -> Option<Vec<u8>> {
         let imported = subject::matches(published, self.there.as_bytes());
         imported.then(|| self.take(published, &self.here))
+    }
+
+    /// The exporter's subjects that a subscription to `pattern` in the importing account covers, if
+    /// any.
+    pub fn wanted(&self, pattern: &[u8]) -> Option<Vec<u8>> {
+        let here = self.here.as_bytes();
+        if !subject::collide(pattern, here) {
+            return None;
+        }
+        let narrow = subject::subset_match(pattern, here);
+        let back = self.transform.as_ref().filter(|_| narrow).and_then(Transform::reverse);
+        Some(match back {
+            Some(back) => back.apply(pattern, &mut Rng::from_seed(0)),
+            None if narrow && self.there == self.here => pattern.to_vec(),
+            None => self.there.clone().into_bytes(),
+        })
     }
 
     /// The subject in the exporting account of a request to `asked`.

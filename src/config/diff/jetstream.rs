@@ -1,4 +1,4 @@
-//! What a reload may change of JetStream: it goes on and off, its limits grow, and the rest stays.
+//! JetStream's options in a reload: it may be turned on or off, and its limits may grow.
 
 use super::{Compared, ReloadError, fixed};
 use crate::base::text::friendly_bytes;
@@ -27,7 +27,7 @@ pub(super) fn compare(old: &Options, new: &Options) -> Compared {
         max_catchup,
         request_queue_limit,
         info_queue_limit,
-        // They are for servers that agree on what there is; one alone has nothing to compact.
+        // These apply only to the meta log of a cluster.
         meta_compact: _,
         meta_compact_size: _,
         meta_compact_sync: _,

@@ -1,10 +1,10 @@
 //! Whether the settings of operator mode may change.
 
 use super::{Compared, ReloadError};
-use crate::config::operator::OperatorOptions;
+use crate::config::operator::{OperatorOptions, Resolver};
 
-/// Whom the server trusts, and where it finds accounts, can only be set at start. The preloaded
-/// accounts may change.
+/// Whom the server trusts, and the kind of its resolver, can only be set at start. The preloaded
+/// accounts and the URL may change.
 pub(super) fn compare(old: &OperatorOptions, new: &OperatorOptions) -> Compared {
     if old.operators != new.operators {
         let names = |options: &OperatorOptions| {
@@ -21,6 +21,7 @@ pub(super) fn compare(old: &OperatorOptions, new: &OperatorOptions) -> Compared 
     let refused = |text: &str| Err(ReloadError::Invalid(text.to_owned()));
     match (&old.resolver, &new.resolver) {
         (old, new) if old == new => Ok(Vec::new()),
+        (Some(Resolver::Url(_)), Some(Resolver::Url(_))) => Ok(Vec::new()),
         (Some(_), Some(_)) => refused("config reload does not support another account resolver"),
         _ => refused("config reload does not support moving to or from an account resolver"),
     }

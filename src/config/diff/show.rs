@@ -26,6 +26,12 @@ macro_rules! show_by_display {
 
 show_by_display!(String, bool, i64, i32, u8, StoreCipher);
 
+impl Show for Vec<String> {
+    fn show(&self) -> String {
+        format!("[{}]", self.join(" "))
+    }
+}
+
 impl Show for Duration {
     fn show(&self) -> String {
         GoDuration(i64::try_from(self.as_nanos()).unwrap_or(i64::MAX)).to_string()

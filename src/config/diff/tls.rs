@@ -1,4 +1,4 @@
-//! What a reload may change of the `tls` block: everything that new handshakes use.
+//! The `tls` block in a reload: every option that new handshakes use may change.
 
 use super::show::Show;
 use super::{Compared, fixed};

@@ -107,7 +107,7 @@ impl Default for OcspCacheOptions {
 pub struct TrustedOperator {
     /// Its JWT.
     pub jwt: String,
-    /// What the JWT claims.
+    /// The JWT's claims.
     pub claims: Claims<Operator>,
 }
 

@@ -1,94 +1,205 @@
 //! Clients that a service admits (auth callout).
 
 use super::REDACTED;
-use super::handshake::until_closed;
+use super::connect::closes;
 use super::session::Session;
 use crate::auth::authenticator::{Identity, Refusal};
 use crate::auth::claims::authorization::{self, Request, Tls, to_pem};
-use crate::broker::CloseReason;
-use crate::conn::callout::Callout;
+use crate::auth::claims::{self, User};
+use crate::broker::{Account, CloseReason};
+use crate::conn::callout::{Asking, Callout, decides};
+use crate::conn::input::until_closed;
+use crate::operator::{Member, Operator};
 use crate::wire::connect::Connect;
 
+/// The client's details in an authorization request, besides its CONNECT.
+struct Shown<'a> {
+    /// The claimed user, without secrets.
+    user: &'a str,
+    /// Its JWT, or that of clients without one.
+    jwt: &'a str,
+    /// The tags and the name in that JWT.
+    tags: &'a [String],
+    name_tag: &'a str,
+}
+
 impl Session {
-    /// Lets the service behind `callout` decide, unless it is not responsible for the client.
+    /// Lets the configured service decide, unless it is not responsible for the client.
     pub(super) async fn call_out(
         &self,
         callout: &Callout,
         decided: Result<Box<Identity>, Refusal>,
         options: &Connect,
     ) -> Result<Result<Box<Identity>, Refusal>, CloseReason> {
-        let account = decided.as_ref().ok().and_then(|identity| identity.account.as_deref());
-        let token = if options.auth_token.is_empty() { "" } else { REDACTED };
-        let claimed = [&*options.nkey, &*options.user, token];
-        let user = claimed.into_iter().find(|name| !name.is_empty()).unwrap_or_default();
-        if !callout.decides(user, account) {
-            return Ok(decided);
+        let Some((service, account)) = callout.configured() else { return Ok(decided) };
+        let own = decided.as_ref().ok().and_then(|identity| identity.account.as_deref());
+        let user = claimed(options, "");
+        if !decides(service, user, own) {
+            return Ok(decided.inspect_err(|refusal| {
+                self.tell_refused(account, closes(refusal).as_str());
+            }));
         }
-        let client = self.who.client.clone();
-        let (ctx, settings) = (self.who.ctx(), self.who.ctx().settings.load_full());
-        let info = ctx.info.load_full();
-        let host = client.ip().map(|ip| ip.to_string()).unwrap_or_default();
+        let (client, ctx) = (self.who.client.clone(), self.who.ctx());
+        let needs_proxy = matches!(decided, Err(Refusal::ProxyRequired));
         let proxy = decided.ok().and_then(|identity| identity.proxy);
-        let question = |user_nkey: &str, encode: &dyn Fn(&Request<'_>) -> String| {
-            encode(&Request {
-                server_id: authorization::Server {
-                    name: &info.server_name,
-                    host: &info.host,
-                    id: &info.server_id,
-                    version: &info.version,
-                    cluster: &info.cluster,
-                    tags: &settings.options.server_tags,
-                },
-                user_nkey,
-                client_info: authorization::Client {
-                    host: &host,
-                    id: client.cid(),
-                    user,
-                    name: &options.name,
-                    kind: "Client",
-                    r#type: "nats",
-                    nonce: if options.sig.is_empty() { "" } else { &self.nonce },
-                },
-                connect_opts: authorization::Options {
-                    jwt: &options.jwt,
-                    nkey: &options.nkey,
-                    sig: &options.sig,
-                    auth_token: &options.auth_token,
-                    user: &options.user,
-                    pass: &options.pass,
-                    name: &options.name,
-                    lang: &options.lang,
-                    version: &options.version,
-                    protocol: options.protocol,
-                },
-                client_tls: client.endpoint.out.tls().map(|session| {
-                    let info = session.info();
-                    let chain: Vec<String> =
-                        info.peer_certs.iter().map(|der| to_pem(der)).collect();
-                    let verified = settings.options.tls.as_ref().is_some_and(|tls| tls.verify);
-                    let (certs, verified_chains) = match verified && !chain.is_empty() {
-                        true => (Vec::new(), vec![chain]),
-                        false => (chain, Vec::new()),
-                    };
-                    let (version, cipher) = (info.version, info.cipher_suite);
-                    Tls { version, cipher, certs, verified_chains }
-                }),
-            })
+        let asking = Asking {
+            account,
+            issuer: &service.issuer,
+            xkey: &service.xkey,
+            patience: ctx.settings.load().options.auth_timeout,
+            connection: client.connection,
+            needs_proxy,
+            proxied: proxy.is_some(),
         };
-        let (connection, patience) = (client.connection, settings.options.auth_timeout);
-        let asking = Box::pin(async {
-            Ok(callout.ask(question, connection, proxy.is_some(), patience).await)
+        let shown = Shown { user, jwt: &options.jwt, tags: &[], name_tag: "" };
+        let question = |key: &str, xkey: &str, encode: &dyn Fn(&Request<'_>) -> String| {
+            self.question(options, &shown, key, xkey, encode)
+        };
+        let deciding = Box::pin(async {
+            let named = callout.ask(&asking, |answer| service.signed(answer), question).await;
+            Ok(named.and_then(|named| callout.admit(service, &asking, named)))
         });
-        let admitted = until_closed(&client, asking).await?;
-        Ok(admitted.and_then(|admitted| {
-            let account = admitted.identity.account.as_deref().unwrap_or_default();
-            if ctx.accounts.get(account).is_none() {
-                let detail = format!("no valid account {account:?} for auth callout response");
-                client.log_warn(&detail);
-                return Err(Refusal::Claims { detail });
+        let admitted = until_closed(&client.endpoint, deciding).await?.and_then(|admitted| {
+            let name = admitted.identity.account.as_deref().unwrap_or_default();
+            match ctx.accounts.get(name) {
+                Some(_) => Ok(admitted),
+                None => Err(Refusal::Claims {
+                    detail: format!("no valid account {name:?} for auth callout response"),
+                }),
             }
+        });
+        let admitted = admitted.inspect_err(|refusal| {
+            self.tell_refused(account, &callout.report(refusal));
+        });
+        Ok(admitted.map(|admitted| {
             client.set_expiry_timer(admitted.valid_for);
-            Ok(Box::new(Identity { proxy: proxy.clone(), ..admitted.identity }))
+            Box::new(Identity { proxy, ..admitted.identity })
         }))
     }
+
+    /// Lets the service of the member's account decide who it becomes.
+    pub(super) async fn call_out_for(
+        &self,
+        operator: &Operator,
+        asked: Box<Member>,
+        options: &Connect,
+        proxied: bool,
+    ) -> Result<Result<Box<Member>, Refusal>, CloseReason> {
+        let (client, ctx) = (self.who.client.clone(), self.who.ctx());
+        let Some(callout) = ctx.callout.get() else {
+            return Ok(Err(Refusal::Unknown { detail: "no auth callout" }));
+        };
+        let claims = &asked.account.claims;
+        let account = ctx.accounts.get_or_create(&claims.subject);
+        let asking = Asking {
+            account: &account,
+            issuer: &claims.subject,
+            xkey: &claims.body.authorization.xkey,
+            patience: ctx.settings.load().options.auth_timeout,
+            connection: client.connection,
+            needs_proxy: false,
+            proxied,
+        };
+        let own = claims::decode::<User>(&asked.jwt).unwrap_or_default();
+        let shown = Shown {
+            user: claimed(options, &asked.user),
+            jwt: &asked.jwt,
+            tags: &own.body.tags,
+            name_tag: &own.name,
+        };
+        let question = |key: &str, xkey: &str, encode: &dyn Fn(&Request<'_>) -> String| {
+            self.question(options, &shown, key, xkey, encode)
+        };
+        let deciding = Box::pin(async {
+            let signs = |answer: &_| operator.is_signed(&asked, answer);
+            Ok(match callout.ask(&asking, signs, question).await {
+                Ok(named) => operator.admit(&asked, &named.claims, named.jwt, named.in_range).await,
+                Err(refusal) => Err(refusal),
+            })
+        });
+        let admitted = until_closed(&client.endpoint, deciding).await?;
+        Ok(admitted.inspect_err(|refusal| {
+            self.tell_refused(&account, &callout.report(refusal));
+        }))
+    }
+
+    /// The question about this client.
+    fn question(
+        &self,
+        options: &Connect,
+        shown: &Shown<'_>,
+        user_nkey: &str,
+        xkey: &str,
+        encode: &dyn Fn(&Request<'_>) -> String,
+    ) -> String {
+        let client = &self.who.client;
+        let (ctx, settings) = (self.who.ctx(), self.who.ctx().settings.load_full());
+        let info = ctx.info.load_full();
+        let mqtt_id = client.snapshot().mqtt_client;
+        let host = client.ip().map(|ip| ip.to_string()).unwrap_or_default();
+        encode(&Request {
+            server_id: authorization::Server {
+                name: &info.server_name,
+                host: &info.host,
+                id: &info.server_id,
+                version: &info.version,
+                cluster: &info.cluster,
+                tags: &settings.options.server_tags,
+                xkey,
+            },
+            user_nkey,
+            client_info: authorization::Client {
+                host: &host,
+                id: client.cid(),
+                user: shown.user,
+                name: &options.name,
+                tags: shown.tags,
+                name_tag: shown.name_tag,
+                kind: client.connection.kind(),
+                r#type: client.connection.client_type(),
+                mqtt_id: &mqtt_id,
+                nonce: if options.sig.is_empty() { "" } else { &self.nonce },
+            },
+            connect_opts: authorization::Options {
+                jwt: shown.jwt,
+                nkey: &options.nkey,
+                sig: &options.sig,
+                auth_token: &options.auth_token,
+                user: &options.user,
+                pass: &options.pass,
+                name: &options.name,
+                lang: &options.lang,
+                version: &options.version,
+                protocol: options.protocol,
+            },
+            client_tls: client.endpoint.out.tls().map(|session| {
+                let info = session.info();
+                let pem =
+                    |chain: &[Vec<u8>]| chain.iter().map(|der| to_pem(der)).collect::<Vec<_>>();
+                let listener = ctx.listener_tls(client.connection);
+                let verified =
+                    listener.map(|tls| tls.client_chain(&info.peer_certs)).unwrap_or_default();
+                let (certs, verified_chains) = match verified.is_empty() {
+                    true => (pem(&info.peer_certs), Vec::new()),
+                    false => (Vec::new(), vec![pem(&verified)]),
+                };
+                let (version, cipher) = (info.version, info.cipher_suite);
+                Tls { version, cipher, certs, verified_chains }
+            }),
+        })
+    }
+
+    /// Tells the clients of an account that this one was refused there.
+    pub(super) fn tell_refused(&self, account: &std::sync::Arc<Account>, reason: &str) {
+        if let Some(observer) = self.who.ctx().observer() {
+            observer.refused_by(&self.who.client, account, reason);
+        }
+    }
+}
+
+/// Who a client claims to be, without secrets; `key` is that of the user in its JWT.
+fn claimed<'a>(options: &'a Connect, key: &'a str) -> &'a str {
+    let token = if options.auth_token.is_empty() { "" } else { REDACTED };
+    let claimed = [&*options.nkey, &*options.user, key, token];
+    claimed.into_iter().find(|name| !name.is_empty()).unwrap_or_default()
 }

@@ -1,6 +1,5 @@
 //! Handles CONNECT: the client's options, its authentication and its account.
 
-use super::handshake::until_closed;
 use super::session::Session;
 use super::{REDACTED, label_suffix, user_label};
 use crate::auth::authenticator::{Attempt, Decision, Identity, Mapping, Refusal, Verdict, Who};
@@ -10,7 +9,8 @@ use crate::base::text::quote;
 use crate::broker::CloseReason;
 use crate::broker::account::GLOBAL_ACCOUNT;
 use crate::broker::endpoint::flag;
-use crate::logging::redact::redact_secrets;
+use crate::conn::input::until_closed;
+use crate::logging::redact::redact_connect;
 use crate::wire::connect::Connect;
 use crate::wire::parser::Limits;
 use crate::wire::x509::PeerCert;
@@ -29,7 +29,9 @@ impl Session {
     /// if one is configured.
     pub(super) async fn connect_without_connect(&mut self) {
         let options = Arc::new(Connect::default());
-        let outcome = if self.who.ctx().settings.load().options.no_auth_user.is_empty() {
+        let settings = self.who.ctx().settings.load_full();
+        let authenticator = settings.authenticator_for(self.who.client.connection);
+        let outcome = if authenticator.default_user().is_empty() {
             let refusal = Refusal::Unknown { detail: "CONNECT must come first" };
             Err(self.violation(&refusal, &options))
         } else {
@@ -53,7 +55,7 @@ impl Session {
     async fn try_connect(&mut self, json: &[u8]) -> Result<(), CloseReason> {
         let client = self.who.client.clone();
         if self.who.traced() {
-            client.trace_in("CONNECT", &redact_secrets(json));
+            client.trace_in("CONNECT", &redact_connect(json));
         }
         client.stop_auth_timer();
         let now = self.who.hub.env.clock().now();
@@ -65,6 +67,9 @@ impl Session {
         let before = self.options.take();
         let mut options = before.as_deref().cloned().unwrap_or_default();
         let merged = options.merge(json);
+        if let Some(cookies) = &client.ctl().cookies {
+            cookies.complete(&mut options);
+        }
         let options = Arc::new(options);
         if let Err(problem) = merged {
             client.log_error(&problem);
@@ -91,12 +96,46 @@ impl Session {
             let refusal = Refusal::Unknown { detail: "account designation in CONNECT" };
             return Err(self.violation(&refusal, &options));
         }
-        let named = named(options.clone(), &proven.who);
+        let named = self.named(options.clone(), &proven.who);
         self.enter(*proven)?;
         self.register(&named, first);
         self.tell_connected();
         self.options = Some(named);
         self.check_protocol(&options)
+    }
+
+    /// Authenticates a client that says all this in another protocol.
+    ///
+    /// # Errors
+    /// If the client is refused. It has been sent the error.
+    pub(in crate::conn) async fn identify_by(
+        &mut self,
+        options: Connect,
+    ) -> Result<(), CloseReason> {
+        let options = Arc::new(options);
+        self.who.client.stop_auth_timer();
+        self.remember(&options);
+        let proven = self.identify(&options, None).await?;
+        let named = self.named(options, &proven.who);
+        self.enter(*proven)?;
+        self.register(&named, false);
+        self.tell_connected();
+        self.options = Some(named);
+        Ok(())
+    }
+
+    /// The name of the user, if it has one.
+    pub(in crate::conn) fn user(&self) -> &str {
+        self.options.as_ref().map_or("", |options| &options.user)
+    }
+
+    /// [`named`], unless a hook decides, which must see the same CONNECT after a reload.
+    fn named(&self, options: Arc<Connect>, who: &Who) -> Arc<Connect> {
+        if self.who.ctx().settings.load().authenticator.hook().is_some() {
+            options
+        } else {
+            named(options, who)
+        }
     }
 
     fn tell_connected(&self) {
@@ -125,11 +164,22 @@ impl Session {
 
     /// Authenticates the client. After an error the client was told so, or the connection is
     /// closing. `proof` is the stored password that the same credentials matched before.
-    async fn identify(
+    pub(super) async fn identify(
         &mut self,
         options: &Arc<Connect>,
         proof: Option<Secret>,
     ) -> Result<Box<Identity>, CloseReason> {
+        let hook = self
+            .who
+            .ctx()
+            .settings
+            .load()
+            .authenticator_for(self.who.client.connection)
+            .hook()
+            .cloned();
+        if let Some(hook) = hook {
+            return Box::pin(self.ask_hook(hook, options)).await;
+        }
         match self.who.ctx().operator.clone() {
             Some(operator) => Box::pin(self.log_in(&operator, options)).await,
             None => self.authenticate(options, proof).await,
@@ -158,7 +208,8 @@ impl Session {
             peer: peer.as_ref(),
             connection: self.who.client.connection,
         };
-        let Verdict { decision, mapping } = settings.authenticator.check(&attempt);
+        let Verdict { decision, mapping } =
+            settings.authenticator_for(attempt.connection).check(&attempt);
         let options = match mapping {
             Some(mapping) => &self.mapped(options, mapping, chain.len()),
             None => options,
@@ -172,12 +223,14 @@ impl Session {
                     Ok(computed
                         .unwrap_or(Err(Refusal::Unknown { detail: "password check failed" })))
                 });
-                until_closed(&self.who.client, computing).await?
+                until_closed(&self.who.endpoint, computing).await?
             }
         };
         let decided = match ctx.callout.get() {
             Some(callout) => self.call_out(callout, decided, options).await?,
-            None => decided,
+            None => decided.inspect_err(|refusal| {
+                self.tell_refused(&self.who.account, closes(refusal).as_str());
+            }),
         };
         decided.map_err(|refusal| self.violation(&refusal, options))
     }
@@ -250,6 +303,9 @@ impl Session {
         let limits = settings.limits(self.state.limits.headers);
         let max_payload = lowest([limits.max_payload, account.payload, user.payload]);
         self.state.limits = Limits { max_payload, ..limits };
+        if let Some(websocket) = self.who.endpoint.out.websocket() {
+            websocket.set_max_payload(max_payload);
+        }
         self.state.max_subs = lowest([settings.max_subs(), account.subscriptions, user.subs]);
         if self.state.max_subs.is_some_and(|max| self.who.endpoint.subs_len() > max) {
             self.who.client.send_err_and_log("maximum subscriptions exceeded", true);
@@ -291,11 +347,11 @@ impl Session {
         if options.nkey.is_empty() && options.user.is_empty() {
             return false;
         }
-        if self.who.ctx().callout.get().is_some() {
-            // The service knows users that the configuration does not.
+        let settings = self.who.ctx().settings.load();
+        if self.who.ctx().callout.get().is_some() || settings.authenticator.hook().is_some() {
+            // These know users that the configuration does not.
             return false;
         }
-        let settings = self.who.ctx().settings.load();
         match settings.authenticator.account_of(&options.nkey, &options.user) {
             Some(account) => account.unwrap_or(GLOBAL_ACCOUNT) != self.who.account.name,
             None => true,
@@ -306,7 +362,7 @@ impl Session {
         let client = &self.who.client;
         for sub in self.who.endpoint.subs() {
             let queue = (!sub.queue().is_empty()).then_some(sub.queue());
-            if permissions.can_subscribe(sub.subject(), queue) {
+            if self.who.client.may_subscribe(permissions, sub.subject(), queue) {
                 continue;
             }
             client.drop_sub(&self.who.account, &sub);
@@ -326,7 +382,7 @@ impl Session {
 
     /// Stores the options of a CONNECT without its secrets for monitoring, whether or not it is
     /// accepted.
-    fn remember(&self, options: &Arc<Connect>) {
+    pub(super) fn remember(&self, options: &Arc<Connect>) {
         let secrets = [&options.pass, &options.jwt, &options.sig, &options.auth_token];
         let said = match secrets.iter().all(|secret| secret.is_empty()) {
             // Share the options, to save memory on idle connections.
@@ -386,19 +442,24 @@ impl Session {
             Some(user) => client.log_error(&format!("authentication error - {user}")),
             None => client.log_error("authentication error"),
         }
-        client.send_err("Authorization Violation");
-        let reason = match refusal {
-            Refusal::Credentials { .. }
-            | Refusal::Unknown { .. }
-            | Refusal::Claims { .. }
-            | Refusal::Place { .. } => CloseReason::AuthenticationViolation,
-            Refusal::ProxyNotTrusted => CloseReason::ProxyNotTrusted,
-            Refusal::ProxyRequired => CloseReason::ProxyRequired,
-        };
+        client.send_refusal();
+        let reason = closes(refusal);
         if let Some(observer) = client.ctx.observer() {
             observer.refused(client, reason);
         }
         reason
+    }
+}
+
+/// Why the connection of a refused client is closed.
+pub(super) fn closes(refusal: &Refusal) -> CloseReason {
+    match refusal {
+        Refusal::Credentials { .. }
+        | Refusal::Unknown { .. }
+        | Refusal::Claims { .. }
+        | Refusal::Place { .. } => CloseReason::AuthenticationViolation,
+        Refusal::ProxyNotTrusted => CloseReason::ProxyNotTrusted,
+        Refusal::ProxyRequired => CloseReason::ProxyRequired,
     }
 }
 

@@ -2,21 +2,22 @@
 
 use super::Client;
 use super::session::Session;
+use crate::auth::users::ConnectionType;
 use crate::base::limits::COMPATIBLE_VERSION;
 use crate::base::net::Stream;
 use crate::broker::{CloseReason, Endpoint};
 use crate::config::options::Options;
 use crate::conn::context::{Context, Phase};
+use crate::conn::input::until_closed;
 use crate::conn::settings::Settings;
+use crate::conn::websocket::{self, Upgraded};
 use crate::tls::options::HANDSHAKE_FIRST_FALLBACK;
 use crate::tls::session::{HandshakeError, TlsSession};
+use crate::tls::{ServerTls, TlsOptions};
 use crate::wire::info::Info;
 use crate::wire::proxy_proto;
-use data_encoding::BASE64URL_NOPAD;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 /// How long the client may take to send the PROXY header.
@@ -25,20 +26,42 @@ const PROXY_TIMEOUT: Duration = Duration::from_secs(5);
 const SNIFF: usize = 6;
 /// First byte of a TLS handshake record.
 const TLS_HANDSHAKE: u8 = 0x16;
-/// Bytes of a nonce before encoding.
-const NONCE_LEN: usize = 11;
 
 /// Serves a connection until it ends. A connection without a `peer` comes from this process.
 pub async fn serve(ctx: Arc<Context>, stream: Stream, peer: Option<SocketAddr>) {
     let cid = ctx.registry.next_cid();
     let endpoint = Arc::new(Endpoint::new(cid, stream, ctx.hub.clone()));
-    let mut stay = Stay { client: Client::new(ctx.clone(), endpoint, peer), ended: false };
-    let client = stay.client.clone();
+    let connection = peer.map_or(ConnectionType::InProcess, |_| ConnectionType::Standard);
+    run(Client::new(ctx, endpoint, peer, connection)).await;
+}
+
+/// Serves a connection over WebSocket until it ends, from after its HTTP request on.
+pub async fn serve_upgraded(
+    ctx: Arc<Context>,
+    stream: Stream,
+    peer: Option<SocketAddr>,
+    upgraded: Upgraded,
+) {
+    let cid = ctx.registry.next_cid();
+    let endpoint = Arc::new(Endpoint::new(cid, stream, ctx.hub.clone()));
+    endpoint.out.set_websocket(&endpoint, upgraded.session, upgraded.tls);
+    let client = Client::new(ctx, endpoint, peer, ConnectionType::Websocket);
+    {
+        let mut ctl = client.ctl();
+        (ctl.cookies, ctl.forwarded_for) = (upgraded.cookies, upgraded.forwarded_for);
+    }
+    run(client).await;
+}
+
+/// Serves a client until its connection ends.
+async fn run(client: Arc<Client>) {
+    let ctx = client.ctx.clone();
+    let mut stay = Stay::new(&client);
     client.apply_settings();
     client.set_trace();
     client.log_debug("Client connection created");
     let settings = ctx.settings.load_full();
-    let ready = until_closed(&client, Box::pin(open(&client, &settings))).await;
+    let ready = until_closed(&client.endpoint, Box::pin(open(&client, &settings))).await;
     let following = match ready {
         Ok(opened) => {
             // Box this and everything awaited only at the end. An idle connection holds this future
@@ -53,21 +76,29 @@ pub async fn serve(ctx: Arc<Context>, stream: Stream, peer: Option<SocketAddr>) 
             None
         }
     };
+    if let Some(problem) = client.endpoint.out.websocket().and_then(|session| session.problem()) {
+        client.log_error(&format!("read error: {problem}"));
+    }
     let reason = stay.end(CloseReason::ClientClosed);
     drop(following);
+    websocket::say_why(&client.endpoint.out, reason);
     Box::pin(client.endpoint.out.finish(!reason.skips_flush())).await;
 }
 
 /// Removes a connection from all tables when its task ends, even by a panic.
-struct Stay {
+pub(in crate::conn) struct Stay {
     client: Arc<Client>,
     ended: bool,
 }
 
 impl Stay {
+    pub(in crate::conn) fn new(client: &Arc<Client>) -> Self {
+        Self { client: client.clone(), ended: false }
+    }
+
     /// Removes the connection from everything but its output. Returns why it ended; `reason`
     /// applies if no other was given.
-    fn end(&mut self, reason: CloseReason) -> CloseReason {
+    pub(in crate::conn) fn end(&mut self, reason: CloseReason) -> CloseReason {
         self.ended = true;
         let client = &self.client;
         let (ctx, endpoint) = (&client.ctx, &client.endpoint);
@@ -105,27 +136,11 @@ impl Drop for Stay {
     }
 }
 
-/// Runs `opening` until it is done or the connection is closed. A silent peer, or a password that
-/// waits to be hashed, must not delay a shutdown.
-pub(super) async fn until_closed<T>(
-    client: &Client,
-    mut opening: Pin<Box<impl Future<Output = Result<T, CloseReason>>>>,
-) -> Result<T, CloseReason> {
-    std::future::poll_fn(|cx| {
-        client.endpoint.set_reader(cx.waker());
-        match client.endpoint.closing() {
-            Some(reason) => Poll::Ready(Err(reason)),
-            None => opening.as_mut().poll(cx),
-        }
-    })
-    .await
-}
-
 /// The handshake's results for the session.
-pub(super) struct Opened {
+pub(in crate::conn) struct Opened {
     /// Bytes of the protocol that the handshake already read.
-    pub(super) input: Vec<u8>,
-    pub(super) nonce: String,
+    pub(in crate::conn) input: Vec<u8>,
+    pub(in crate::conn) nonce: String,
 }
 
 /// The order of INFO and TLS.
@@ -165,10 +180,15 @@ impl Opening {
 
 async fn open(client: &Arc<Client>, settings: &Settings) -> Result<Opened, CloseReason> {
     let (ctx, options) = (&client.ctx, &settings.options);
-    let nonce = nonce(ctx, settings);
+    let nonce = if settings.authenticator.needs_nonce() { ctx.nonce() } else { String::new() };
     let mut info = client_info(client, settings, &nonce);
-    let mut opening = Opening::of(options, client.is_in_process());
-    if options.proxy_protocol {
+    let mut opening = match client.endpoint.out.websocket() {
+        // TLS began before the HTTP request.
+        Some(_) => Opening::Plain,
+        None => Opening::of(options, client.is_in_process()),
+    };
+    let proxied = options.proxy_protocol && client.endpoint.out.websocket().is_none();
+    if proxied {
         info.client_ip = String::new();
     }
     if matches!(opening, Opening::Plain | Opening::Tls | Opening::Either) {
@@ -187,7 +207,7 @@ async fn open(client: &Arc<Client>, settings: &Settings) -> Result<Opened, Close
     if opening == Opening::Either {
         input = read_some(client, SNIFF, options.tls_timeout).await?;
     }
-    if options.proxy_protocol {
+    if proxied {
         let found = proxy_header(client, &mut input).await?;
         if found && opening == Opening::Either && input.is_empty() {
             input = read_some(client, 1, options.tls_timeout).await?;
@@ -200,7 +220,8 @@ async fn open(client: &Arc<Client>, settings: &Settings) -> Result<Opened, Close
         Opening::Tls | Opening::TlsFirst | Opening::TlsFirstWithin(_) => true,
     };
     if by_tls {
-        start_tls(client, &input, settings).await?;
+        let tls = settings.tls.as_ref().zip(options.tls.as_ref());
+        start_tls(client, &input, tls, options.tls_timeout).await?;
         input.clear();
     }
     if opening == Opening::TlsFirst {
@@ -208,11 +229,36 @@ async fn open(client: &Arc<Client>, settings: &Settings) -> Result<Opened, Close
         info.tls_required = true;
         send(client, &info).await?;
     }
-    if settings.authenticator.required() {
-        client.start_auth_timer(options.auth_timeout);
+    if settings.authenticator_for(client.connection).required() {
+        client.start_auth_timer(settings.auth_timeout_for(client.connection));
     }
     client.start_ping_timer();
     Ok(Opened { input, nonce })
+}
+
+/// Opens an MQTT connection, whose client speaks first.
+pub(in crate::conn) async fn open_mqtt(
+    client: &Arc<Client>,
+    settings: &Settings,
+) -> Result<Opened, CloseReason> {
+    let options = &settings.options;
+    admit(client, options)?;
+    let mut input = Vec::new();
+    let tls = settings.mqtt.tls.as_ref().zip(options.mqtt.tls.as_ref());
+    if let Some(tls) = tls.filter(|_| client.endpoint.out.websocket().is_none()) {
+        let timeout = options.mqtt.tls_timeout;
+        if options.allow_non_tls {
+            input = read_some(client, 1, timeout).await?;
+        }
+        if !options.allow_non_tls || input.first() == Some(&TLS_HANDSHAKE) {
+            start_tls(client, &input, Some(tls), timeout).await?;
+            input.clear();
+        }
+    }
+    if settings.authenticator_for(client.connection).required() {
+        client.start_auth_timer(settings.auth_timeout_for(client.connection));
+    }
+    Ok(Opened { input, nonce: String::new() })
 }
 
 /// Adds the connection to the registry, unless the server is full or ending.
@@ -245,27 +291,20 @@ fn client_info(client: &Client, settings: &Settings, nonce: &str) -> Info {
     // A client without credentials becomes `no_auth_user`, so authentication is not required. As
     // upstream, a user that the server itself created does not change this.
     let options = &settings.options;
-    if options.no_auth_user != options.guest_user {
+    if client.connection == ConnectionType::Websocket {
+        info.auth_required = settings.websocket.authenticator.required();
+    } else if options.no_auth_user != options.guest_user {
         info.auth_required = false;
     }
     debug_assert_eq!(info.version, COMPATIBLE_VERSION);
     info
 }
 
-fn nonce(ctx: &Context, settings: &Settings) -> String {
-    if !settings.authenticator.needs_nonce() {
-        return String::new();
-    }
-    let mut raw = [0; NONCE_LEN];
-    ctx.hub.env.entropy(&mut raw);
-    BASE64URL_NOPAD.encode(&raw)
-}
-
 async fn send(client: &Client, info: &Info) -> Result<(), CloseReason> {
     let line = info.to_line();
     let out = &client.endpoint.out;
     let deadline = client.ctx.settings.load().options.write_deadline;
-    if out.tls().is_some() {
+    if out.is_layered() {
         out.send_bytes(&client.endpoint, &line);
         return Ok(());
     }
@@ -344,11 +383,10 @@ async fn proxy_header(client: &Arc<Client>, input: &mut Vec<u8>) -> Result<bool,
 async fn start_tls(
     client: &Arc<Client>,
     already_read: &[u8],
-    settings: &Settings,
+    tls: Option<(&ServerTls, &TlsOptions)>,
+    timeout: Duration,
 ) -> Result<(), CloseReason> {
-    let (Some(config), Some(tls)) = (settings.tls.clone(), &settings.options.tls) else {
-        return Ok(());
-    };
+    let Some((config, tls)) = tls else { return Ok(()) };
     if !client.ctx.tls_connection_allowed(tls.rate_limit) {
         client.send_err("Connection throttling is active. Please try again later.");
         return Err(CloseReason::MaxConnectionsExceeded);
@@ -363,10 +401,11 @@ async fn start_tls(
         client.log_debug(&format!("TLS handshake error: {problem}"));
         CloseReason::TlsHandshakeError
     };
-    let session = TlsSession::accept(config, already_read).map_err(|e| failed(e.to_string()))?;
+    let session =
+        TlsSession::accept(config.clone(), already_read).map_err(|e| failed(e.to_string()))?;
     let out = &client.endpoint.out;
     let clock = client.ctx.hub.env.clock();
-    match clock.timeout(settings.options.tls_timeout, session.handshake(out.stream())).await {
+    match clock.timeout(timeout, session.handshake(out.stream())).await {
         Some(Ok(())) => {}
         Some(Err(e @ HandshakeError::NotTls)) => return Err(probed(&e.to_string())),
         Some(Err(e)) => return Err(failed(e.to_string())),
@@ -377,9 +416,9 @@ async fn start_tls(
         }
     }
     let info = session.info();
-    if !crate::tls::pinned::accepts(&tls.pinned_certs, &info.peer_certs) {
+    if let Err(refusal) = client.ctx.judge_certificate("Client", &session, config, tls).await {
         session.close(out.stream());
-        return Err(failed("certificate not pinned".to_owned()));
+        return Err(failed(refusal.to_owned()));
     }
     client.log_debug("TLS handshake complete");
     client.log_debug(&format!("TLS version {}, cipher suite {}", info.version, info.cipher_suite));
@@ -390,7 +429,6 @@ async fn start_tls(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tls::TlsOptions;
 
     #[test]
     fn what_comes_first() {

@@ -31,7 +31,7 @@ impl Client {
 
     /// Schedules the next PING after the configured interval.
     pub(super) fn start_ping_timer(&self) {
-        let interval = self.ctx.settings.load().options.ping_interval;
+        let interval = self.ctx.settings.load().ping_interval_for(self.connection);
         self.set_ping_timer(interval);
     }
 
@@ -39,7 +39,7 @@ impl Client {
     /// clients that connect together are not pinged together.
     pub(super) fn start_first_ping_timer(&self) {
         let settings = self.ctx.settings.load();
-        let mut interval = settings.options.ping_interval;
+        let mut interval = settings.ping_interval_for(self.connection);
         if !settings.options.disable_short_first_ping {
             interval = interval.min(FIRST_PING);
         }
@@ -70,6 +70,12 @@ impl Client {
         }
     }
 
+    /// How long the client may stay, in full seconds; `None` means forever.
+    pub fn expires_in(&self) -> Option<Duration> {
+        let at = self.ctl().expiry_due?;
+        Some(Duration::from_secs(at.since(self.ctx.hub.env.clock().now()).as_secs()))
+    }
+
     pub(super) fn stop_timers(&self) {
         self.stop_auth_timer();
         self.set_expiry_timer(None);
@@ -93,7 +99,7 @@ impl Client {
             }
             Kind::Ping => {
                 if self.ctl().ping_due == Some(due.at) {
-                    self.ping();
+                    if self.speaks_mqtt() { self.check_silence() } else { self.ping() }
                 }
             }
             Kind::Expiry => {
@@ -107,7 +113,7 @@ impl Client {
 
     fn ping(&self) {
         let settings = self.ctx.settings.load();
-        let interval = settings.options.ping_interval;
+        let interval = settings.ping_interval_for(self.connection);
         let now = self.ctx.hub.env.clock().now();
         self.log_debug("Client Ping Timer");
         self.endpoint.forget_stale_replies(now);
@@ -140,7 +146,7 @@ impl Client {
             self.log_debug("Stale Client Connection - Closing");
             // As upstream, do not trace this error.
             self.endpoint.out.send_bytes(&self.endpoint, b"-ERR 'Stale Connection'\r\n");
-            self.ctx.hub.stats.stale_connections.fetch_add(1, Ordering::Relaxed);
+            self.ctx.hub.stats.stale_connections.add(self.endpoint.kind);
             return self.close(CloseReason::StaleConnection);
         }
         if self.traced() {

@@ -4,6 +4,7 @@ use super::session::Session;
 use crate::auth::authenticator::{Attempt, Identity, Refusal, UserLimits, Who};
 use crate::broker::CloseReason;
 use crate::broker::endpoint::flag;
+use crate::conn::input::until_closed;
 use crate::operator::{Login, Member, Operator, Standing};
 use crate::wire::connect::Connect;
 
@@ -34,17 +35,25 @@ impl Session {
             proxied: proxy.is_some(),
         };
         let deciding = Box::pin(async { Ok(operator.login(&login).await) });
-        let member = super::handshake::until_closed(&client, deciding).await?;
+        let member = until_closed(&client.endpoint, deciding).await?;
+        let member = match member {
+            Ok(member) if member.is_external() => {
+                self.call_out_for(operator, member, options, proxy.is_some()).await?
+            }
+            decided => decided,
+        };
         let member = member.map_err(|refusal| self.violation(&refusal, options))?;
         client.set_expiry_timer(member.valid_for);
-        client.ctl().jwt = member.jwt.clone();
+        // As upstream, the JWT of a user that a service admits is not shown.
+        let own = member.admitted_as.is_none();
+        client.ctl().profile = own.then(|| member.profile.clone());
         let identity = identity(&member, proxy);
         self.member = Some(member);
         Ok(Box::new(identity))
     }
 
     /// Judges the client by the new claims of its account.
-    pub(super) fn review(&mut self) {
+    pub(in crate::conn) fn review(&mut self) {
         self.who.endpoint.set_flag(flag::REVIEW, false);
         let client = self.who.client.clone();
         let (Some(operator), Some(member)) = (&self.who.ctx().operator, &self.member) else {
@@ -86,7 +95,11 @@ impl Session {
 
 fn identity(member: &Member, proxy: Option<String>) -> Identity {
     Identity {
-        who: Who::Jwt(member.user.clone()),
+        who: match member.admitted_as.as_deref() {
+            None => Who::Jwt(member.user.clone()),
+            Some("") => Who::Anonymous,
+            Some(name) => Who::User(name.to_owned()),
+        },
         account: Some(member.account.claims.subject.clone()),
         permissions: member.permissions.clone(),
         proof: None,

@@ -7,6 +7,8 @@
 //! connect.rs     CONNECT: options, authentication, account
 //! callout.rs     the part of it where a service decides
 //! member.rs      clients with a JWT
+//! leaf.rs        leaf nodes, which authenticate as clients do
+//! mqtt.rs        what differs for MQTT clients
 //! keepalive.rs   PING, PONG, stale connections, the authentication deadline
 //! trace.rs       protocol trace lines
 //! snapshot.rs    what monitoring shows
@@ -17,28 +19,35 @@
 
 mod callout;
 mod connect;
-mod handshake;
+pub(in crate::conn) mod handshake;
+mod hook;
 mod keepalive;
+mod leaf;
 mod member;
+mod mqtt;
 mod ops;
 mod session;
 mod snapshot;
 mod trace;
+mod traced;
 
-pub use handshake::serve;
+pub use handshake::{serve, serve_upgraded};
+pub(in crate::conn) use leaf::LeafLogin;
+pub(in crate::conn) use session::{Session as Identified, read_error};
 pub use snapshot::Snapshot;
 
 use super::context::Context;
+use super::websocket::Cookies;
 use crate::auth::authenticator::Who;
 use crate::auth::permissions::Checker;
-use crate::auth::users::ConnectionType;
+use crate::auth::users::{CALLOUT_SUBJECT, ConnectionType};
 use crate::base::Mono;
 use crate::base::lock::{Guard, Mutex, Rank};
-use crate::base::secret::Secret;
 use crate::base::text::quote;
 use crate::broker::endpoint::{Owner, flag};
 use crate::broker::{Account, CloseReason, Endpoint, Subscription};
 use crate::model::ClientInfo;
+use crate::operator::Profile;
 use crate::wire::connect::Connect;
 use crate::wire::info::Info;
 use std::net::{IpAddr, SocketAddr};
@@ -83,22 +92,34 @@ struct Ctl {
     who: Who,
     permissions: Option<Arc<Checker>>,
     proxy_key: Option<String>,
-    /// The JWT that it connected with, if that was accepted.
-    jwt: Secret,
+    /// What its JWT says, if that was accepted.
+    profile: Option<Arc<Profile>>,
     rtt: Duration,
     ping_sent: Option<Mono>,
     pings_out: i32,
     last_ping_in: Mono,
     first_pong_sent: bool,
     tls_first: bool,
+    /// Credentials from the cookies of its HTTP request.
+    cookies: Option<Box<Cookies>>,
+    /// Its address, if an HTTP proxy passed it on. Only the log shows it, since anybody can claim it.
+    forwarded_for: Option<IpAddr>,
+    /// The id of an MQTT client, and how long it may be silent; zero is forever.
+    mqtt: Option<Box<(String, Duration)>>,
     ping_due: Option<Mono>,
     auth_due: Option<Mono>,
     expiry_due: Option<Mono>,
 }
 
 impl Client {
-    /// Creates the state of an accepted connection. Without a `peer` it comes from this process.
-    fn new(ctx: Arc<Context>, endpoint: Arc<Endpoint>, peer: Option<SocketAddr>) -> Arc<Self> {
+    /// Creates the state of a connection that came by this protocol. Without a `peer` it comes from
+    /// this process.
+    pub(in crate::conn) fn new(
+        ctx: Arc<Context>,
+        endpoint: Arc<Endpoint>,
+        peer: Option<SocketAddr>,
+        connection: ConnectionType,
+    ) -> Arc<Self> {
         let clock = ctx.hub.env.clock();
         let (start, start_wall_ns) = (clock.now(), clock.wall_ns());
         let account = ctx.accounts.global().clone();
@@ -113,13 +134,16 @@ impl Client {
             who: Who::Anonymous,
             permissions: None,
             proxy_key: None,
-            jwt: Secret::default(),
+            profile: None,
             rtt: Duration::ZERO,
             ping_sent: None,
             pings_out: 0,
             last_ping_in: start,
             first_pong_sent: false,
             tls_first: false,
+            cookies: None,
+            forwarded_for: None,
+            mqtt: None,
             ping_due: None,
             auth_due: None,
             expiry_due: None,
@@ -127,7 +151,7 @@ impl Client {
         let client = Arc::new(Self {
             ctx,
             endpoint,
-            connection: peer.map_or(ConnectionType::InProcess, |_| ConnectionType::Standard),
+            connection,
             start,
             start_wall_ns,
             last: AtomicU64::new(start.0),
@@ -141,6 +165,11 @@ impl Client {
     /// Its id.
     pub fn cid(&self) -> u64 {
         self.endpoint.id
+    }
+
+    /// The protocol by which it connected.
+    pub fn connection(&self) -> ConnectionType {
+        self.connection
     }
 
     /// Its account.
@@ -164,10 +193,8 @@ impl Client {
             before.stats.clients.fetch_sub(1, Ordering::Relaxed);
             before
         };
-        if let Some(observer) = self.ctx.observer() {
-            observer.counted(&before);
-            observer.counted(&account);
-        }
+        self.ctx.counted(&before);
+        self.ctx.counted(&account);
         true
     }
 
@@ -183,9 +210,7 @@ impl Client {
             };
             ctl.account.clone()
         };
-        if let Some(observer) = self.ctx.observer() {
-            observer.counted(&account);
-        }
+        self.ctx.counted(&account);
     }
 
     /// The identity that it authenticated as.
@@ -246,7 +271,9 @@ impl Client {
         if self.traced() {
             self.trace_out("-ERR", text.as_bytes());
         }
-        self.endpoint.out.send_bytes(&self.endpoint, format!("-ERR '{text}'\r\n").as_bytes());
+        if !self.speaks_mqtt() {
+            self.endpoint.out.send_bytes(&self.endpoint, format!("-ERR '{text}'\r\n").as_bytes());
+        }
     }
 
     /// Adds this client's own fields to the server's INFO.
@@ -255,6 +282,15 @@ impl Client {
         info.client_ip = self.ip().map(|ip| ip.to_string()).unwrap_or_default();
         if let Some(max) = self.account().limits().payload.and_then(|max| i64::try_from(max).ok()) {
             info.max_payload = if info.max_payload < 0 { max } else { max.min(info.max_payload) };
+        }
+        let ws_connect_urls = std::mem::take(&mut info.ws_connect_urls);
+        if let Some(listener) = self.ctx.websocket.get()
+            && self.connection == ConnectionType::Websocket
+        {
+            info.host.clone_from(&listener.host);
+            info.port = i64::from(listener.port);
+            (info.tls_required, info.tls_available) = (listener.tls, listener.tls);
+            info.connect_urls = ws_connect_urls;
         }
         // Connections within the process need no encryption.
         if self.is_in_process() && info.tls_required && !self.ctl().tls_first {
@@ -292,18 +328,18 @@ impl Client {
     }
 
     /// Logs an error about this client.
-    fn log_error(&self, text: &str) {
+    pub(in crate::conn) fn log_error(&self, text: &str) {
         self.ctx.hub.log.error(format_args!("{} - {text}", self.label()));
     }
 
     /// Logs a warning about this client.
-    fn log_warn(&self, text: &str) {
+    pub(in crate::conn) fn log_warn(&self, text: &str) {
         let suffix = self.user_suffix();
         let text = self.with_account(text);
         self.ctx.hub.log.warn(format_args!("{} - {text}{suffix}", self.label()));
     }
 
-    fn log_debug(&self, text: &str) {
+    pub(in crate::conn) fn log_debug(&self, text: &str) {
         let log = &self.ctx.hub.log;
         if log.debug_on() {
             log.debug(format_args!("{} - {text}", self.label()));
@@ -386,11 +422,32 @@ impl Owner for Client {
         let ctl = self.ctl();
         // `SocketAddr` puts IPv6 addresses in brackets.
         let peer = ctl.peer.map_or_else(|| "pipe".to_owned(), |peer| peer.to_string());
-        format!("{peer} - cid:{}{}", self.cid(), ctl.label_suffix)
+        let (cid, suffix) = (self.cid(), &ctl.label_suffix);
+        let kind = match self.connection {
+            ConnectionType::Websocket => "wid",
+            ConnectionType::Mqtt => "mid",
+            ConnectionType::MqttWs => "mid_ws",
+            _ => "cid",
+        };
+        let from = match ctl.forwarded_for {
+            Some(IpAddr::V4(ip)) => format!("{ip}/"),
+            Some(IpAddr::V6(ip)) => format!("[{ip}]/"),
+            None => String::new(),
+        };
+        format!("{from}{peer} - {kind}:{cid}{suffix}")
     }
 
     fn info(&self) -> ClientInfo {
         self.snapshot().info()
+    }
+
+    fn public_info(&self) -> ClientInfo {
+        let ctl = self.ctl();
+        ClientInfo {
+            account: ctl.account.name.clone(),
+            rtt: snapshot::go_duration(ctl.rtt),
+            ..ClientInfo::default()
+        }
     }
 
     fn slow_consumer(&self) {
@@ -412,7 +469,10 @@ impl Owner for Client {
 
     fn trace_delivery(&self, line: &[u8], payload: &[u8], header_len: usize) {
         self.trace_line("->> ", line);
-        self.trace_payload("->>", payload, header_len);
+        // The request of an auth callout holds a client's password.
+        if line.split(|b| *b == b' ').nth(1) != Some(CALLOUT_SUBJECT.as_bytes()) {
+            self.trace_payload("->>", payload, header_len);
+        }
     }
 }
 

@@ -3,11 +3,12 @@
 use super::session::{Caller, State};
 use crate::base::Mono;
 use crate::base::text::quote;
+use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::sublist::Collect;
 use crate::broker::{Batch, CloseReason, Publication, Subscription};
 use crate::wire::parser::{Op, Pub, parse_size, split_args};
-use crate::wire::subject;
+use crate::wire::{headers, subject};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -43,31 +44,61 @@ impl Caller {
             self.error(batch, "Invalid Publish Subject");
         }
         let by = self.publisher(now);
-        let result = match batch.admit(&by, &publication) {
+        if p.header_len.is_some_and(|len| headers::may_ask_for_trace(&p.payload[..len])) {
+            return self.publish_asking(state, batch, &by, data, &publication);
+        }
+        self.publish_plain(state, batch, &by, data, &publication);
+    }
+
+    #[inline]
+    pub(super) fn publish_plain(
+        &self,
+        state: &State,
+        batch: &mut Batch,
+        by: &Publisher<'_>,
+        data: &[u8],
+        p: &Publication<'_>,
+    ) {
+        let result = match batch.admit(by, p) {
             Ok(result) => result,
-            Err(result) => return self.publish_denied(batch, result.delivered_as(p.subject)),
+            Err(result) => {
+                self.publish_denied(batch, result.delivered_as(p.subject));
+                return;
+            }
         };
         if is_reserved_reply(p.reply) {
-            let reply = quote(p.reply);
-            self.error(batch, &format!("Permissions Violation for Publish with Reply of {reply}"));
-            return self.client.log_error(&format!("Publish Violation - Reply {reply}"));
+            self.reply_denied(batch, p.reply);
+            return;
         }
         if state.verbose {
             self.ok(batch);
         }
         let wants_responders = state.no_responders && !p.reply.is_empty();
         if !wants_responders || result.reaches_somebody(self.endpoint.id) {
-            batch.deliver(&by, &publication, result);
-        } else if !batch.deliver_now(&by, &publication, result.clone(), data) {
+            batch.deliver(by, p, result);
+        } else if !batch.deliver_now(by, p, result.clone(), data) {
             self.nobody_responds(batch, result.delivered_as(p.subject), p.reply);
         }
     }
 
+    /// Refuses a message; returns what the client is told.
     #[cold]
-    fn publish_denied(&self, batch: &mut Batch, subject: &[u8]) {
+    pub(super) fn publish_denied(&self, batch: &mut Batch, subject: &[u8]) -> String {
         let subject = quote(subject);
-        self.error(batch, &format!("Permissions Violation for Publish to {subject}"));
+        let text = format!("Permissions Violation for Publish to {subject}");
+        self.error(batch, &text);
         self.client.log_error(&format!("Publish Violation - Subject {subject}"));
+        text
+    }
+
+    /// Refuses a reply subject; returns what the client is told.
+    #[cold]
+    pub(super) fn reply_denied(&self, batch: &mut Batch, reply: &[u8]) -> String {
+        let reply = quote(reply);
+        let text = format!("Permissions Violation for Publish with Reply of {reply}");
+        self.error(batch, &text);
+        self.client.log_error(&format!("Publish Violation - Reply {reply}"));
+        text
     }
 
     /// Traces a publication; `op` starts with its line.
@@ -96,7 +127,7 @@ impl Caller {
 
     /// Tells a requestor that nobody is subscribed, by sending a 503 to its reply subscription.
     #[cold]
-    fn nobody_responds(&self, batch: &mut Batch, subject: &[u8], reply: &[u8]) {
+    pub(super) fn nobody_responds(&self, batch: &mut Batch, subject: &[u8], reply: &[u8]) {
         struct Own<'a>(&'a Caller, Option<Arc<Subscription>>);
         impl Collect for Own<'_> {
             fn plain(&mut self, subs: &[Arc<Subscription>]) {
@@ -124,7 +155,7 @@ impl Caller {
         batch.control(&self.endpoint, &line);
     }
 
-    fn ok(&self, batch: &mut Batch) {
+    pub(super) fn ok(&self, batch: &mut Batch) {
         if self.traced() {
             self.client.trace_out("OK", b"");
         }
@@ -212,6 +243,13 @@ impl Caller {
         }
         let sub = Subscription::new(Arc::downgrade(&self.endpoint), subject, queue, sid);
         let sub = Arc::new(sub);
+        // The client may have the last message of this id before its publisher has cleaned up.
+        if state.has_maxima
+            && let Some(ended) = self.endpoint.sub(self.hub.seed, sid).filter(|old| old.exhausted())
+            && self.endpoint.remove_sub(self.hub.seed, &ended)
+        {
+            self.account.sublist.remove(&ended);
+        }
         match self.endpoint.add_sub(self.hub.seed, &sub) {
             Ok(()) => {
                 let Ok(change) = self.account.sublist.coming(sub.clone()) else {
@@ -236,7 +274,7 @@ impl Caller {
             return Err(Refused::Permissions);
         }
         if let Some(permissions) = &self.permissions {
-            if !permissions.can_subscribe(subject, group) {
+            if !self.client.may_subscribe(permissions, subject, group) {
                 return Err(Refused::Permissions);
             }
             if permissions.needs_delivery_filter(subject, group) {
@@ -250,6 +288,35 @@ impl Caller {
             return Err(Refused::Count);
         }
         Ok(())
+    }
+
+    /// Subscribes a client of another protocol, unless it has a subscription of that id. Returns
+    /// whether it has one now; the log says why not.
+    pub(in crate::conn) fn subscribe_to(&self, state: &State, subject: &[u8], sid: &[u8]) -> bool {
+        if self.endpoint.sub(self.hub.seed, sid).is_some() {
+            return true;
+        }
+        if let Err(problem) = self.may_subscribe(state, subject, b"") {
+            let (_, log) = problem.texts(subject, b"", sid);
+            self.client.log_error(&log);
+            return false;
+        }
+        let sub = Arc::new(Subscription::new(Arc::downgrade(&self.endpoint), subject, b"", sid));
+        if self.endpoint.add_sub(self.hub.seed, &sub).is_err() {
+            return false;
+        }
+        let valid = self.account.sublist.insert(sub.clone()).is_ok();
+        if !valid {
+            self.endpoint.remove_sub(self.hub.seed, &sub);
+        }
+        valid
+    }
+
+    /// Ends the subscription of that id.
+    pub(in crate::conn) fn unsubscribe_from(&self, sid: &[u8]) {
+        if let Some(sub) = self.endpoint.sub(self.hub.seed, sid) {
+            self.client.drop_sub(&self.account, &sub);
+        }
     }
 
     fn unsubscribe(&self, state: &mut State, batch: &mut Batch, line: &[u8]) -> Flow {
@@ -314,10 +381,11 @@ enum Refused {
 }
 
 impl Refused {
-    fn report(&self, who: &Caller, batch: &mut Batch, subject: &[u8], queue: &[u8], sid: &[u8]) {
+    /// The error text for the client, and the one for the log.
+    fn texts(&self, subject: &[u8], queue: &[u8], sid: &[u8]) -> (String, String) {
         let (subject, sid) = (quote(subject), String::from_utf8_lossy(sid));
         let violation = format!("Permissions Violation for Subscription to {subject}");
-        let (text, log) = match self {
+        match self {
             Self::Permissions if queue.is_empty() => {
                 (violation, format!("Subscription Violation - Subject {subject}, SID {sid}"))
             }
@@ -335,15 +403,20 @@ impl Refused {
                 format!("Subscription Violation Too Many Tokens - Subject {subject}, SID {sid}"),
             ),
             Self::Count => {
-                let text = "maximum subscriptions exceeded";
-                if who.ctx().first_in_a_while(&format!("{}: {text}", who.account.name)) {
-                    who.client.log_error(text);
-                }
-                return who.error(batch, text);
+                let text = "maximum subscriptions exceeded".to_owned();
+                (text.clone(), text)
             }
-        };
+        }
+    }
+
+    fn report(&self, who: &Caller, batch: &mut Batch, subject: &[u8], queue: &[u8], sid: &[u8]) {
+        let (text, log) = self.texts(subject, queue, sid);
         who.error(batch, &text);
-        who.client.log_error(&log);
+        let repeated = matches!(self, Self::Count)
+            && !who.ctx().first_in_a_while(&format!("{}: {text}", who.account.name));
+        if !repeated {
+            who.client.log_error(&log);
+        }
     }
 }
 
@@ -353,7 +426,7 @@ fn is_separator(b: u8) -> bool {
 
 /// Whether only servers may use this reply subject.
 #[inline]
-fn is_reserved_reply(reply: &[u8]) -> bool {
+pub(super) fn is_reserved_reply(reply: &[u8]) -> bool {
     const ACK: &[u8] = b"$JS.ACK.";
     matches!(reply.first(), Some(b'_' | b'$'))
         && (reply.starts_with(b"_R_.")

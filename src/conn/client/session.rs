@@ -1,8 +1,7 @@
 //! Reads and processes what a client sends.
 //!
 //! In each turn, the session reads into the thread's input buffer, parses and delivers there, and
-//! yields after some batches. Between turns it keeps only the bytes of an incomplete operation, so
-//! an idle connection owns no buffer.
+//! yields after some batches.
 
 use super::Client;
 use super::handshake::Opened;
@@ -10,8 +9,7 @@ use crate::auth::authenticator::UserLimits;
 use crate::auth::permissions::Checker;
 use crate::base::Mono;
 use crate::base::limits::{
-    BATCHES_PER_TURN, INPUT_PER_FLUSH, LARGE_MESSAGE, LARGE_REST, READ_SCRATCH, READ_WINDOW_LARGE,
-    TURN_TIME,
+    BATCHES_PER_TURN, INPUT_PER_FLUSH, LARGE_MESSAGE, READ_SCRATCH, READ_WINDOW_LARGE, TURN_TIME,
 };
 use crate::base::secret::Secret;
 use crate::base::text::go_duration;
@@ -19,8 +17,9 @@ use crate::broker::batch::Publisher;
 use crate::broker::cache::Scope;
 use crate::broker::endpoint::flag;
 use crate::broker::rounds::UnderWay;
-use crate::broker::{Account, Batch, CloseReason, Endpoint, Hub, Workspace};
+use crate::broker::{Account, Batch, CloseReason, Endpoint, Hub, Kind, Workspace};
 use crate::conn::context::{Context, Phase};
+use crate::conn::input::{Done, Input};
 use crate::conn::settings::Settings;
 use crate::operator::Member;
 use crate::wire::connect::Connect;
@@ -40,21 +39,21 @@ const STALL_REPORTED: Duration = Duration::from_millis(5);
 
 /// The account, permissions and connection that every operation needs. Only CONNECT and reload
 /// change them.
-pub(super) struct Caller {
-    pub(super) hub: Arc<Hub>,
+pub(in crate::conn) struct Caller {
+    pub(in crate::conn) hub: Arc<Hub>,
     pub(super) endpoint: Arc<Endpoint>,
-    pub(super) client: Arc<Client>,
+    pub(in crate::conn) client: Arc<Client>,
     pub(super) account: Arc<Account>,
     pub(super) permissions: Option<Arc<Checker>>,
     pub(super) uncached: bool,
 }
 
 impl Caller {
-    pub(super) fn ctx(&self) -> &Arc<Context> {
+    pub(in crate::conn) fn ctx(&self) -> &Arc<Context> {
         &self.client.ctx
     }
 
-    pub(super) fn publisher(&self, now: Mono) -> Publisher<'_> {
+    pub(in crate::conn) fn publisher(&self, now: Mono) -> Publisher<'_> {
         Publisher {
             hub: &self.hub,
             endpoint: &self.endpoint,
@@ -62,17 +61,19 @@ impl Caller {
                 seed: self.hub.seed,
                 account: &self.account,
                 permissions: self.permissions.as_deref(),
+                from: Kind::Client,
                 uncached: self.uncached,
                 relayed: &[],
             },
+            origin: &[],
             now,
         }
     }
 }
 
 /// The state that operations change.
-pub(super) struct State {
-    pub(super) limits: Limits,
+pub(in crate::conn) struct State {
+    pub(in crate::conn) limits: Limits,
     pub(super) awaits_connect: bool,
     pub(super) verbose: bool,
     pub(super) pedantic: bool,
@@ -90,9 +91,9 @@ pub(super) struct State {
 }
 
 /// The reader of a connection.
-pub(super) struct Session {
-    pub(super) who: Caller,
-    pub(super) state: State,
+pub(in crate::conn) struct Session {
+    pub(in crate::conn) who: Caller,
+    pub(in crate::conn) state: State,
     /// The options of all CONNECTs so far.
     pub(super) options: Option<Arc<Connect>>,
     /// See [`crate::auth::authenticator::Identity::proof`].
@@ -105,13 +106,10 @@ pub(super) struct Session {
     settings_generation: u64,
     /// Tells a reload that this session still uses the old settings.
     follows: watch::Receiver<()>,
-    /// Bytes that are not processed yet.
-    input: Vec<u8>,
-    /// Whether `input` may hold complete operations.
-    resume: bool,
-    /// Length of the operation at the front of `input`; 0 if unknown.
+    input: Input,
+    /// See [`Done`].
     need: usize,
-    /// Most bytes to read at once.
+    /// See [`Done`].
     window: usize,
 }
 
@@ -138,12 +136,12 @@ enum Turn {
 impl Session {
     /// Creates a session. `settings` are those that the handshake used; the first turn notices
     /// newer ones.
-    pub(super) fn new(client: Arc<Client>, opened: Opened, settings: &Settings) -> Self {
+    pub(in crate::conn) fn new(client: Arc<Client>, opened: Opened, settings: &Settings) -> Self {
         let ctx = client.ctx.clone();
         let options = &settings.options;
         let state = State {
             limits: settings.limits(false),
-            awaits_connect: settings.authenticator.required(),
+            awaits_connect: settings.authenticator_for(client.connection).required(),
             verbose: true,
             pedantic: true,
             no_responders: false,
@@ -162,7 +160,6 @@ impl Session {
             uncached: ctx.hub.no_match_cache.load(Ordering::Relaxed),
             client,
         };
-        let resume = !opened.input.is_empty();
         Self {
             who,
             state,
@@ -173,8 +170,7 @@ impl Session {
             user_limits: UserLimits::default(),
             settings_generation: settings.generation,
             follows: settings.followers.subscribe(),
-            input: opened.input,
-            resume,
+            input: Input::after(opened.input),
             need: 0,
             window: READ_SCRATCH,
         }
@@ -201,7 +197,7 @@ impl Session {
 
     fn poll_turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<Turn> {
         self.who.endpoint.set_reader(cx.waker());
-        if self.who.ctx().settings.load().generation != self.settings_generation {
+        if self.is_outdated() {
             return Poll::Ready(Turn::Reloaded);
         }
         if self.who.endpoint.flags() & flag::REVIEW != 0 {
@@ -233,87 +229,34 @@ impl Session {
         scratch: &mut [u8],
         batch: &mut Batch,
     ) -> Poll<Option<Turn>> {
-        let kept = self.input.len();
-        if self.resume {
-            self.resume = false;
-            let input = std::mem::take(&mut self.input);
-            return Poll::Ready(self.process(&input, batch));
-        }
-        let is_large = self.need > scratch.len() || self.rest() >= LARGE_REST;
-        if is_large || kept >= scratch.len() {
-            return self.poll_large(cx, scratch, batch);
-        }
-        let end = self.window.max(self.need).max(kept + 1).min(scratch.len());
-        let n = match ready!(self.who.endpoint.out.poll_read(cx, &mut scratch[kept..end])) {
-            Ok(0) => return Poll::Ready(Some(Turn::Close(CloseReason::ClientClosed))),
-            Ok(n) => n,
-            Err(e) => return Poll::Ready(Some(Turn::Close(read_error(&e)))),
-        };
-        self.who.endpoint.out.flush_tls(&self.who.endpoint);
-        scratch[..kept].copy_from_slice(&self.input);
-        self.input.clear();
-        let turn = self.process(&scratch[..kept + n], batch);
-        if self.input.is_empty() {
-            self.input = Vec::new();
-        }
-        Poll::Ready(turn)
+        let mut input = std::mem::take(&mut self.input);
+        let endpoint = self.who.endpoint.clone();
+        let turn = input.poll(cx, &endpoint, scratch, |data| self.process(data, batch));
+        self.input = input;
+        turn.map(|turn| turn.unwrap_or_else(|reason| Some(Turn::Close(reason))))
     }
 
-    /// Bytes missing from the operation at the front of `input`; 0 if unknown.
-    fn rest(&self) -> usize {
-        self.need.saturating_sub(self.input.len())
-    }
-
-    /// Collects a long operation directly in `input`, up to its end. Reading further would copy it
-    /// to the thread's buffer and back at every read.
-    fn poll_large(
-        &mut self,
-        cx: &mut TaskContext<'_>,
-        scratch: &mut [u8],
-        batch: &mut Batch,
-    ) -> Poll<Option<Turn>> {
-        let end = match self.rest() {
-            0 => scratch.len(),
-            rest => rest.min(scratch.len()),
-        };
-        let n = match ready!(self.who.endpoint.out.poll_read(cx, &mut scratch[..end])) {
-            Ok(0) => return Poll::Ready(Some(Turn::Close(CloseReason::ClientClosed))),
-            Ok(n) => n,
-            Err(e) => return Poll::Ready(Some(Turn::Close(read_error(&e)))),
-        };
-        self.who.endpoint.out.flush_tls(&self.who.endpoint);
-        self.input.extend_from_slice(&scratch[..n]);
-        if self.input.len() < self.need {
-            return Poll::Ready(None);
-        }
-        let input = std::mem::take(&mut self.input);
-        Poll::Ready(self.process(&input, batch))
-    }
-
-    /// Processes the operations in `data`, delivers their messages and keeps the incomplete rest.
-    fn process(&mut self, data: &[u8], batch: &mut Batch) -> Option<Turn> {
+    /// Processes the operations in `data` and delivers their messages.
+    fn process(&mut self, data: &[u8], batch: &mut Batch) -> Done<Turn> {
         let now = self.who.hub.env.clock().now();
+        self.need = 0;
         let (used, turn) = self.operations(data, batch, now);
         batch.flush(&self.who.publisher(now), data);
         if std::mem::take(&mut self.state.active) {
             self.who.client.last.store(now.0, Ordering::Relaxed);
         }
-        self.input.extend_from_slice(&data[used..]);
-        if turn.is_some() {
-            self.resume = !self.input.is_empty();
-        }
         let behind = batch.take_behind();
-        match turn {
+        let turn = match turn {
             None | Some(Turn::Yield) => behind.map(Turn::Stall).or(turn),
             turn => turn,
-        }
+        };
+        Done { used, need: self.need, window: self.window, turn }
     }
 
     /// Processes operations up to the end of `data`, or until one must be handled outside the
     /// batch.
     fn operations(&mut self, data: &[u8], batch: &mut Batch, now: Mono) -> (usize, Option<Turn>) {
         let (mut at, mut published, mut flushed) = (0, 0, 0);
-        self.need = 0;
         while at < data.len() {
             if self.state.leaving.is_some() && self.waits_to_leave(data[at]) {
                 return (at, Some(Turn::Leaving));
@@ -379,6 +322,9 @@ impl Session {
                     if let ParseError::Unknown { at: place, .. } = &mut error {
                         *place += at;
                     }
+                    if let ParseError::MaxPayload { .. } = error {
+                        self.who.trace_too_long(now, &data[at..], &error.to_string());
+                    }
                     let reason = self.who.refuse(batch, &error);
                     return (data.len(), Some(Turn::Close(reason)));
                 }
@@ -417,8 +363,13 @@ impl Session {
         }
     }
 
+    /// Whether a reload has changed the settings.
+    pub(in crate::conn) fn is_outdated(&self) -> bool {
+        self.who.ctx().settings.load().generation != self.settings_generation
+    }
+
     /// Applies new settings after a reload by authenticating the client again.
-    async fn take_over_settings(&mut self) {
+    pub(in crate::conn) async fn take_over_settings(&mut self) {
         let settings = self.who.ctx().settings.load_full();
         self.settings_generation = settings.generation;
         self.state.max_sub_tokens = usize::from(settings.options.max_sub_tokens);
@@ -432,14 +383,14 @@ impl Session {
     }
 
     /// The receiver of [`Settings::followers`].
-    pub(super) fn into_following(self) -> watch::Receiver<()> {
+    pub(in crate::conn) fn into_following(self) -> watch::Receiver<()> {
         self.follows
     }
 }
 
 impl Caller {
     /// Waits briefly for a subscriber that is far behind.
-    async fn wait_for(&self, target: &Endpoint) {
+    pub(in crate::conn) async fn wait_for(&self, target: &Endpoint) {
         let clock = self.hub.env.clock();
         let start = clock.now();
         if !target.out.stall(STALL_MAX).await {
@@ -490,7 +441,7 @@ impl Caller {
     }
 
     #[inline]
-    pub(super) fn traced(&self) -> bool {
+    pub(in crate::conn) fn traced(&self) -> bool {
         self.endpoint.flags() & flag::TRACE != 0
     }
 
@@ -499,7 +450,7 @@ impl Caller {
     }
 }
 
-fn read_error(e: &std::io::Error) -> CloseReason {
+pub(in crate::conn) fn read_error(e: &std::io::Error) -> CloseReason {
     match e.kind() {
         std::io::ErrorKind::UnexpectedEof => CloseReason::ClientClosed,
         _ => CloseReason::ReadError,

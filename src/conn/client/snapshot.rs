@@ -2,11 +2,12 @@
 
 use super::{Client, REDACTED};
 use crate::auth::authenticator::Who;
+use crate::auth::users::ConnectionType;
 use crate::base::Mono;
 use crate::base::duration::GoDuration;
-use crate::base::secret::Secret;
 use crate::broker::{CloseReason, Subscription};
 use crate::model::{ClientInfo, Time};
+use crate::operator::Profile;
 use crate::tls::session::SessionInfo;
 use crate::wire::connect::Connect;
 use std::net::SocketAddr;
@@ -15,10 +16,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The state of a client at one moment. Times are nanoseconds since the Unix epoch.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 #[allow(missing_docs)]
 pub struct Snapshot {
     pub cid: u64,
+    pub connection: ConnectionType,
     /// `None` if the client is in this process.
     pub peer: Option<SocketAddr>,
     pub start_ns: i64,
@@ -44,14 +46,22 @@ pub struct Snapshot {
     /// Subscriptions of a closed client. Those of an open one are read when needed.
     pub subs: Vec<Arc<Subscription>>,
     pub proxy_key: Option<String>,
-    /// The user's JWT in operator mode.
-    pub jwt: Secret,
+    /// What the user's JWT says, in operator mode.
+    pub profile: Option<Arc<Profile>>,
+    /// The id that an MQTT client chose.
+    pub mqtt_client: String,
 }
 
 impl Snapshot {
     /// How events name it, but for the server.
     pub fn info(&self) -> ClientInfo {
+        let Profile { jwt, issuer, name, tags } =
+            self.profile.as_deref().cloned().unwrap_or_default();
         ClientInfo {
+            jwt,
+            issuer_key: issuer,
+            name_tag: name,
+            tags,
             start: Some(Time::from_unix_ns(self.start_ns)),
             host: self.peer.map(|peer| peer.ip().to_string()).unwrap_or_default(),
             id: self.cid,
@@ -60,9 +70,10 @@ impl Snapshot {
             name: self.name.clone(),
             lang: self.lang.clone(),
             version: self.version.clone(),
-            rtt: GoDuration(i64::try_from(self.rtt.as_nanos()).unwrap_or(i64::MAX)),
-            kind: "Client",
-            client_type: "nats",
+            rtt: go_duration(self.rtt),
+            kind: self.connection.kind(),
+            client_type: self.connection.client_type(),
+            client_id: self.mqtt_client.clone(),
             ..ClientInfo::default()
         }
     }
@@ -92,6 +103,7 @@ impl Client {
         let cid = self.cid();
         Snapshot {
             cid,
+            connection: self.connection,
             peer: ctl.peer,
             start_ns: self.start_wall_ns,
             last_activity_ns: self.wall_ns(last),
@@ -114,11 +126,12 @@ impl Client {
             account: ctl.account.name.clone(),
             subs: Vec::new(),
             proxy_key: ctl.proxy_key.clone(),
-            jwt: ctl.jwt.clone(),
+            profile: ctl.profile.clone(),
+            mqtt_client: ctl.mqtt.as_ref().map(|mqtt| mqtt.0.clone()).unwrap_or_default(),
         }
     }
 
-    /// It as it ends, with its subscriptions.
+    /// The snapshot of a closing connection, with its subscriptions.
     pub(super) fn last_snapshot(&self, reason: CloseReason) -> Snapshot {
         let stop_ns = Some(self.ctx.hub.env.clock().wall_ns());
         let subs = self.endpoint.subs();
@@ -144,4 +157,8 @@ fn user(who: &Who, said: Option<&Connect>) -> String {
             .to_owned(),
         (Who::Anonymous, None) => String::new(),
     }
+}
+
+pub(super) fn go_duration(duration: Duration) -> GoDuration {
+    GoDuration(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX))
 }

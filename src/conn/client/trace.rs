@@ -5,24 +5,24 @@ use crate::base::text::quote;
 
 impl Client {
     /// Traces an operation; `arrow` ends in a space.
-    pub(super) fn trace_line(&self, arrow: &str, line: &[u8]) {
+    pub(in crate::conn) fn trace_line(&self, arrow: &str, line: &[u8]) {
         use crate::broker::endpoint::Owner;
         let (arrow, text) = (arrow.trim_end_matches(' '), String::from_utf8_lossy(line));
         self.ctx.hub.log.trace(format_args!("{} - {arrow} [{text}]", self.label()));
     }
 
     /// Traces an incoming operation.
-    pub(super) fn trace_in(&self, verb: &str, args: &[u8]) {
+    pub(in crate::conn) fn trace_in(&self, verb: &str, args: &[u8]) {
         self.trace_op("<<-", verb, args);
     }
 
     /// Traces an outgoing operation.
-    pub(super) fn trace_out(&self, verb: &str, args: &[u8]) {
+    pub(in crate::conn) fn trace_out(&self, verb: &str, args: &[u8]) {
         self.trace_op("->>", verb, args);
     }
 
     /// Traces an operation after an arrow for its direction.
-    pub(super) fn trace_op(&self, arrow: &str, verb: &str, args: &[u8]) {
+    pub(in crate::conn) fn trace_op(&self, arrow: &str, verb: &str, args: &[u8]) {
         let mut line = verb.as_bytes().to_vec();
         if !args.is_empty() {
             line.push(b' ');
@@ -32,7 +32,7 @@ impl Client {
     }
 
     /// Traces a payload with its CRLF.
-    pub(super) fn trace_payload(&self, arrow: &str, payload: &[u8], header_len: usize) {
+    pub(in crate::conn) fn trace_payload(&self, arrow: &str, payload: &[u8], header_len: usize) {
         use crate::broker::endpoint::Owner;
         let settings = self.ctx.settings.load();
         let (mut shown, mut end) = (payload, 2);

@@ -2,12 +2,30 @@
 
 use super::{Answer, Call};
 use crate::base::json;
+use crate::config::accounts::AccountJetStream;
 use crate::jetstream::metadata::API_LEVEL;
-use crate::model::StorageType;
+use crate::jetstream::stream::Stream;
+use crate::jetstream::usage::{TIERS, tier_of};
+use crate::model::{StorageType, StreamConfig};
 use serde::Serialize;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 #[derive(Serialize)]
 struct AccountInfo<'a> {
+    #[serde(flatten)]
+    all: Tier,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    domain: &'a str,
+    api: ApiStats,
+    /// By the number of replicas, as `R3`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    tiers: BTreeMap<String, Tier>,
+}
+
+/// Usage and limits of a tier.
+#[derive(Clone, Default, Serialize)]
+struct Tier {
     memory: u64,
     storage: u64,
     reserved_memory: u64,
@@ -15,13 +33,22 @@ struct AccountInfo<'a> {
     streams: usize,
     consumers: usize,
     limits: Limits,
-    #[serde(skip_serializing_if = "str::is_empty")]
-    domain: &'a str,
-    api: ApiStats,
 }
 
-/// What an account may have; -1 is no limit.
-#[derive(Serialize)]
+impl Tier {
+    fn add(&mut self, stream: &Used) {
+        let reserved = u64::try_from(stream.config.max_bytes).unwrap_or(0);
+        let sum = match stream.config.storage {
+            StorageType::File => &mut self.reserved_storage,
+            StorageType::Memory => &mut self.reserved_memory,
+        };
+        *sum = sum.saturating_add(reserved);
+        self.streams += 1;
+    }
+}
+
+/// An account's limits; -1 means none.
+#[derive(Clone, Default, Serialize)]
 struct Limits {
     max_memory: i64,
     max_storage: i64,
@@ -33,34 +60,9 @@ struct Limits {
     max_bytes_required: bool,
 }
 
-#[derive(Serialize)]
-struct ApiStats {
-    level: u32,
-    total: u64,
-    errors: u64,
-}
-
-/// `INFO`.
-pub(super) fn info(call: &Call<'_>) -> Answer {
-    let account = call.account;
-    let streams = account.streams();
-    let (mut used, mut reserved) = ([0; 2], [0; 2]);
-    for stream in &streams {
-        let config = stream.config();
-        let at = usize::from(config.storage == StorageType::File);
-        used[at] += stream.state().bytes;
-        reserved[at] += u64::try_from(config.max_bytes).unwrap_or(0);
-    }
-    let limits = account.limits.load();
-    let (total, errors) = account.requests.counts();
-    Ok(json::compact(&AccountInfo {
-        memory: used[0],
-        storage: used[1],
-        reserved_memory: reserved[0],
-        reserved_storage: reserved[1],
-        streams: streams.len(),
-        consumers: streams.iter().map(|stream| stream.num_consumers()).sum(),
-        limits: Limits {
+impl From<&AccountJetStream> for Limits {
+    fn from(limits: &AccountJetStream) -> Self {
+        Self {
             max_memory: limits.max_memory,
             max_storage: limits.max_store,
             max_streams: limits.max_streams,
@@ -69,8 +71,65 @@ pub(super) fn info(call: &Call<'_>) -> Answer {
             memory_max_stream_bytes: limits.memory_max_stream_bytes,
             storage_max_stream_bytes: limits.store_max_stream_bytes,
             max_bytes_required: limits.max_bytes_required,
-        },
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct ApiStats {
+    level: u32,
+    total: u64,
+    errors: u64,
+}
+
+/// A stream, and what it uses.
+pub(in crate::jetstream) struct Used {
+    pub config: Arc<StreamConfig>,
+    /// The replicas of each consumer.
+    pub consumers: Vec<usize>,
+}
+
+/// `INFO`.
+pub(super) fn info(call: &Call<'_>) -> Answer {
+    let used = |stream: Arc<Stream>| Used {
+        config: stream.config(),
+        consumers: vec![1; stream.num_consumers()],
+    };
+    let streams: Vec<_> = call.account.streams().into_iter().map(used).collect();
+    Ok(describe(call, &streams))
+}
+
+/// The usage and limits of an account with these streams.
+pub(in crate::jetstream) fn describe(call: &Call<'_>, streams: &[Used]) -> Vec<u8> {
+    let account = call.account;
+    let (mut all, mut tiers) = (Tier::default(), BTreeMap::<String, Tier>::new());
+    for stream in streams {
+        all.add(stream);
+        all.consumers += stream.consumers.len();
+        tiers.entry(TIERS[tier_of(&stream.config)].to_owned()).or_default().add(stream);
+        for replicas in &stream.consumers {
+            tiers.entry(format!("R{replicas}")).or_default().consumers += 1;
+        }
+    }
+    for (at, name) in TIERS.into_iter().enumerate() {
+        if let Some(tier) = if at == 0 { Some(&mut all) } else { tiers.get_mut(name) } {
+            tier.memory = account.used(at, StorageType::Memory);
+            tier.storage = account.used(at, StorageType::File);
+        }
+    }
+    let limits = account.limits.load();
+    let (total, errors) = account.all_requests();
+    if limits.tiers.is_empty() {
+        tiers.clear();
+        all.limits = (&**limits).into();
+    }
+    for (name, limits) in &limits.tiers {
+        tiers.entry(name.clone()).or_default().limits = limits.into();
+    }
+    json::compact(&AccountInfo {
+        all,
         domain: &account.ctx.options.load().domain,
         api: ApiStats { level: API_LEVEL, total, errors },
-    }))
+        tiers,
+    })
 }

@@ -3,7 +3,7 @@
 use super::{Answer, Call, success};
 use crate::base::duration::GoDuration;
 use crate::base::json::{self, is_zero};
-use crate::jetstream::consumer::ConsumerInfo;
+use crate::jetstream::consumer::{Consumer, ConsumerInfo};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
 use crate::jetstream::stream::STREAM_IDENTITY;
@@ -14,57 +14,81 @@ use serde::{Deserialize, Serialize};
 /// A request to make or to change a consumer.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct CreateConsumerRequest {
-    stream_name: String,
-    config: ConsumerConfig,
-    action: ConsumerAction,
-    pedantic: bool,
+pub(in crate::jetstream) struct CreateConsumerRequest {
+    pub stream_name: String,
+    pub config: ConsumerConfig,
+    pub action: ConsumerAction,
+    pub pedantic: bool,
 }
 
-/// `CONSUMER.CREATE.<stream>`: not durable, with a name or without.
-pub(super) fn create_ephemeral(call: &Call<'_>) -> Answer {
-    let request: CreateConsumerRequest = call.body()?;
-    check_names(call, 2, &request, &request.config.name)?;
-    if !request.config.durable_name.is_empty() {
-        return Err(errors::CONSUMER_EPHEMERAL_WITH_DURABLE_NAME);
+impl CreateConsumerRequest {
+    /// Reads a request and checks its names against its subject.
+    ///
+    /// # Errors
+    /// If the request is malformed, or its names differ from the subject's.
+    pub fn read(call: &Call<'_>) -> Result<Self, ApiError> {
+        match (&*call.name(1), &*call.name(3)) {
+            ("DURABLE", _) => Self::durable(call),
+            (_, "") => Self::ephemeral(call),
+            _ => Self::any(call),
+        }
     }
-    finish(call, request)
+
+    /// `CONSUMER.CREATE.<stream>`: not durable, with a name or without.
+    fn ephemeral(call: &Call<'_>) -> Result<Self, ApiError> {
+        let request: Self = call.body()?;
+        check_names(call, 2, &request, &request.config.name)?;
+        match request.config.durable_name.is_empty() {
+            true => Ok(request),
+            false => Err(errors::CONSUMER_EPHEMERAL_WITH_DURABLE_NAME),
+        }
+    }
+
+    /// `CONSUMER.DURABLE.CREATE.<stream>.<consumer>`.
+    fn durable(call: &Call<'_>) -> Result<Self, ApiError> {
+        let mut request: Self = call.body()?;
+        let name = call.name(4);
+        check_names(call, 3, &request, &name)?;
+        if request.config.durable_name.is_empty() {
+            return Err(errors::CONSUMER_DURABLE_NAME_NOT_SET);
+        }
+        if request.config.durable_name != name {
+            return Err(errors::CONSUMER_DURABLE_NAME_NOT_MATCH_SUBJECT);
+        }
+        request.config.name = name;
+        Ok(request)
+    }
+
+    /// `CONSUMER.CREATE.<stream>.<consumer>[.<filter>]`: any kind. The filter is there so that
+    /// permissions can limit which subjects a client may read.
+    fn any(call: &Call<'_>) -> Result<Self, ApiError> {
+        let mut request: Self = call.body()?;
+        let name = call.name(3);
+        check_names(call, 2, &request, &name)?;
+        let config = &mut request.config;
+        if !config.durable_name.is_empty() && config.durable_name != name {
+            return Err(errors::CONSUMER_DURABLE_NAME_NOT_MATCH_SUBJECT);
+        }
+        config.name = name;
+        let filter = call.rest(4);
+        if !filter.is_empty() && !config.filter_subjects.is_empty() {
+            return Err(errors::CONSUMER_MULTIPLE_FILTERS_NOT_ALLOWED);
+        }
+        if !filter.is_empty() && config.filter_subject != filter {
+            return Err(errors::CONSUMER_CREATE_FILTER_SUBJECT_MISMATCH);
+        }
+        Ok(request)
+    }
+
+    /// Whether a stream asks for it that reads this one as long as it is connected.
+    pub fn is_passing(&self, retention: RetentionPolicy) -> bool {
+        self.config.direct && (!self.config.sourcing || retention == RetentionPolicy::Limits)
+    }
 }
 
-/// `CONSUMER.DURABLE.CREATE.<stream>.<consumer>`.
-pub(super) fn create_durable(call: &Call<'_>) -> Answer {
-    let mut request: CreateConsumerRequest = call.body()?;
-    let name = call.name(4);
-    check_names(call, 3, &request, &name)?;
-    if request.config.durable_name.is_empty() {
-        return Err(errors::CONSUMER_DURABLE_NAME_NOT_SET);
-    }
-    if request.config.durable_name != name {
-        return Err(errors::CONSUMER_DURABLE_NAME_NOT_MATCH_SUBJECT);
-    }
-    request.config.name = name;
-    finish(call, request)
-}
-
-/// `CONSUMER.CREATE.<stream>.<consumer>[.<filter>]`: any kind. The filter is there so that permissions
-/// can limit which subjects a client may read.
-pub(super) fn create(call: &Call<'_>) -> Answer {
-    let mut request: CreateConsumerRequest = call.body()?;
-    let name = call.name(3);
-    check_names(call, 2, &request, &name)?;
-    let config = &mut request.config;
-    if !config.durable_name.is_empty() && config.durable_name != name {
-        return Err(errors::CONSUMER_DURABLE_NAME_NOT_MATCH_SUBJECT);
-    }
-    config.name = name;
-    let filter = call.rest(4);
-    if !filter.is_empty() && !config.filter_subjects.is_empty() {
-        return Err(errors::CONSUMER_MULTIPLE_FILTERS_NOT_ALLOWED);
-    }
-    if !filter.is_empty() && config.filter_subject != filter {
-        return Err(errors::CONSUMER_CREATE_FILTER_SUBJECT_MISMATCH);
-    }
-    finish(call, request)
+/// `CONSUMER.CREATE` and `CONSUMER.DURABLE.CREATE`.
+pub(in crate::jetstream) fn create(call: &Call<'_>) -> Answer {
+    finish(call, CreateConsumerRequest::read(call)?)
 }
 
 /// The stream's name stands in the subject at `at`, and has to be that of the request.
@@ -83,6 +107,7 @@ fn check_names(
     }
 }
 
+/// Makes or changes a consumer that is on this server alone.
 fn finish(call: &Call<'_>, request: CreateConsumerRequest) -> Answer {
     let CreateConsumerRequest { stream_name, mut config, action, pedantic } = request;
     if config.num_replicas > 1 {
@@ -98,40 +123,47 @@ fn finish(call: &Call<'_>, request: CreateConsumerRequest) -> Answer {
             _ => make_lasting(&mut config),
         }
     }
-    if config.direct || config.sourcing {
-        let identity = stream.identity();
-        let expected = headers::value(&call.request.headers, STREAM_IDENTITY.as_bytes());
-        if expected.is_some_and(|it| !it.is_empty() && it != identity.as_bytes()) {
-            return Err(errors::consumer_stream_identity_mismatch(identity));
-        }
-        call.answer_with(STREAM_IDENTITY, &identity);
-    }
-    if let Ok(existing) = stream.consumer(&config.name) {
-        let existing = existing.config();
-        // A pause has a request of its own.
-        config.pause_until = existing.pause_until;
-        if config.sourcing && !config.durable_name.is_empty() {
-            config.deliver_policy = existing.deliver_policy;
-            config.opt_start_seq = existing.opt_start_seq;
-            config.opt_start_time = existing.opt_start_time;
-        }
-    }
+    check_identity(call, &config, &stream.identity())?;
     let consumer = stream.create_consumer(config, action, pedantic).map_err(|error| {
         if error.err_code != errors::consumer_store_failed("").err_code {
             return error;
         }
-        // What the disk says is for operators.
+        // Log the disk's error, and keep its details from the client.
         let (log, whose) = (&call.account.ctx.hub.log, &call.account.account.name);
         let text = error.description;
         log.warn(format_args!("Consumer create failed for '{whose} > {stream_name}': {text}"));
         errors::consumer_create("error creating store for consumer")
     })?;
-    Ok(json::compact(&consumer.info()))
+    Ok(described(&consumer))
+}
+
+/// Mirrors and sources say which stream they expect, and learn which one it is.
+///
+/// # Errors
+/// If the stream was recreated under the same name.
+pub(in crate::jetstream) fn check_identity(
+    call: &Call<'_>,
+    config: &ConsumerConfig,
+    identity: &str,
+) -> Result<(), ApiError> {
+    if config.direct || config.sourcing {
+        let expected = headers::value(&call.request.headers, STREAM_IDENTITY.as_bytes());
+        if expected.is_some_and(|it| !it.is_empty() && it != identity.as_bytes()) {
+            return Err(errors::consumer_stream_identity_mismatch(identity));
+        }
+        call.answer_with(STREAM_IDENTITY, identity);
+    }
+    Ok(())
+}
+
+/// A consumer as the answer to its creation has it.
+pub(in crate::jetstream) fn described(consumer: &Consumer) -> Vec<u8> {
+    json::compact(&consumer.info())
 }
 
 /// Makes the consumer of a source durable, with acknowledgements by flow control. A stream that removes
 /// acknowledged messages needs that.
-fn make_lasting(config: &mut ConsumerConfig) {
+pub(in crate::jetstream) fn make_lasting(config: &mut ConsumerConfig) {
     config.direct = false;
     config.durable_name.clone_from(&config.name);
     config.ack_policy = AckPolicy::FlowControl;
@@ -162,7 +194,7 @@ pub(super) fn delete(call: &Call<'_>) -> Answer {
 /// Until when a consumer pauses.
 #[derive(Default, Deserialize)]
 #[serde(default, rename = "JSApiConsumerPauseRequest")]
-struct PauseRequest {
+pub(in crate::jetstream) struct PauseRequest {
     pause_until: Time,
 }
 
@@ -174,23 +206,35 @@ struct Paused {
     pause_remaining: GoDuration,
 }
 
-/// `CONSUMER.PAUSE.<stream>.<consumer>`; without a time, or with one that is over, it goes on.
+impl PauseRequest {
+    /// The configuration of a consumer that pauses so.
+    pub fn apply(&self, config: &ConsumerConfig) -> ConsumerConfig {
+        let pause_until = Some(self.pause_until).filter(|until| !until.is_zero());
+        let mut config = ConsumerConfig { pause_until, ..config.clone() };
+        metadata::set_consumer_level(&mut config);
+        config
+    }
+
+    /// The answer.
+    pub fn answer(&self, now_ns: i64) -> Vec<u8> {
+        let remaining = match self.pause_until.is_zero() {
+            true => 0,
+            false => self.pause_until.unix_ns().saturating_sub(now_ns).max(0),
+        };
+        json::compact(&Paused {
+            paused: remaining > 0,
+            pause_until: self.pause_until,
+            pause_remaining: GoDuration(remaining),
+        })
+    }
+}
+
+/// `CONSUMER.PAUSE.<stream>.<consumer>`. A missing or past time resumes the consumer.
 pub(super) fn pause(call: &Call<'_>) -> Answer {
-    let PauseRequest { pause_until: until } = call.optional_body()?;
+    let request: PauseRequest = call.optional_body()?;
     let consumer = call.account.stream(&call.name(2))?.consumer(&call.name(3))?;
-    let mut config = consumer.config();
-    config.pause_until = Some(until).filter(|until| !until.is_zero());
-    metadata::set_consumer_level(&mut config);
-    consumer.update(config)?;
-    let remaining = match until.is_zero() {
-        true => 0,
-        false => until.unix_ns().saturating_sub(call.account.ctx.now_ns()).max(0),
-    };
-    Ok(json::compact(&Paused {
-        paused: remaining > 0,
-        pause_until: until,
-        pause_remaining: GoDuration(remaining),
-    }))
+    consumer.update(request.apply(&consumer.config()))?;
+    Ok(request.answer(call.account.ctx.now_ns()))
 }
 
 #[derive(Default, Deserialize)]
@@ -212,7 +256,7 @@ pub(super) fn reset(call: &Call<'_>) -> Answer {
     let stream = call.account.stream(&call.name(2))?;
     let consumer = stream.consumer(&call.name(3))?;
     let reset_seq = consumer.reset(request.seq)?;
-    // The stream may have been created anew; by its identity the client can tell.
+    // The identity lets the client notice a recreated stream.
     if headers::value(&call.request.headers, STREAM_IDENTITY.as_bytes()).is_some() {
         call.answer_with(STREAM_IDENTITY, &stream.identity());
     }

@@ -1,7 +1,7 @@
 //! `DIRECT.GET.<stream>[.<subject>]`: messages as they are, answered on the thread that brings the
 //! request.
 //!
-//! A batch is sent in parts, so that neither its reader nor anybody behind it waits for all of it.
+//! A batch is sent in parts, so that it does not hold up its connection or others.
 
 use super::Request;
 use super::messages::GetRequest;
@@ -64,7 +64,7 @@ fn find(account: &JsAccount, name: &[u8]) -> Option<Arc<Stream>> {
     })
 }
 
-/// What is asked for; or the status that says why nothing is.
+/// Parses a request, or returns the status that refuses it.
 fn parse(payload: &[u8], subject: Option<&[u8]>) -> Result<GetRequest, &'static str> {
     const MALFORMED: &str = "408 Malformed Request";
     const EMPTY: &str = "408 Empty Request";
@@ -258,7 +258,7 @@ fn multi(stream: &Arc<Stream>, request: &GetRequest, to: To, posts: &mut Posts) 
     const NONE: &str = "404 No Results";
     let mut subjects = SimpleSublist::default();
     for subject in &request.multi_last {
-        // What is no subject matches none.
+        // An invalid subject matches nothing.
         let _ = subjects.insert(subject.as_bytes(), ());
     }
     let mut messages = VecDeque::new();

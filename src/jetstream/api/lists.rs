@@ -2,9 +2,10 @@
 
 use super::{Answer, Call};
 use crate::base::json;
+use crate::jetstream::cluster::{Alternate, ClusterInfo};
 use crate::jetstream::consumer::{Consumer, ConsumerInfo};
 use crate::jetstream::errors::ApiError;
-use crate::jetstream::stream::{Offline, Stream, StreamInfo};
+use crate::jetstream::stream::StreamInfo;
 use crate::model::StreamConfig;
 use crate::store::stream::Filter;
 use crate::wire::subject;
@@ -68,10 +69,10 @@ struct StreamNames {
 }
 
 #[derive(Serialize)]
-struct StreamList {
+struct StreamList<T> {
     #[serde(flatten)]
     page: Page,
-    streams: Vec<StreamInfo>,
+    streams: Vec<T>,
     #[serde(flatten)]
     missing: Missing,
 }
@@ -84,99 +85,106 @@ struct ConsumerNames {
 }
 
 #[derive(Serialize)]
-struct ConsumerList {
+struct ConsumerList<T> {
     #[serde(flatten)]
     page: Page,
-    consumers: Vec<ConsumerInfo>,
+    consumers: Vec<T>,
     #[serde(flatten)]
     missing: Missing,
 }
 
-/// What there is no more to tell of than why it cannot run here.
+/// The entries of a list that are offline, or for which no server answered.
 #[derive(Default, Serialize)]
-struct Missing {
+pub(in crate::jetstream) struct Missing {
     #[serde(rename = "missing", skip_serializing_if = "Vec::is_empty")]
-    names: Vec<String>,
+    pub names: Vec<String>,
     #[serde(rename = "offline", skip_serializing_if = "BTreeMap::is_empty")]
     reasons: BTreeMap<String, String>,
 }
 
 impl Missing {
-    fn add(&mut self, name: &str, reason: String) {
+    pub fn add(&mut self, name: &str, reason: String) {
         self.names.push(name.to_owned());
         self.reasons.insert(name.to_owned(), reason);
     }
 }
 
-/// A stream of a list.
-enum Listed {
-    Running(Arc<Stream>),
-    Offline(Offline),
-}
-
-impl Listed {
-    fn config(&self) -> Arc<StreamConfig> {
-        match self {
-            Self::Running(stream) => stream.config(),
-            Self::Offline(stream) => stream.config.clone(),
-        }
-    }
-}
-
-/// The streams that take messages of subjects that `filter` matches, by name.
-fn streams(call: &Call<'_>, filter: &str) -> Vec<Listed> {
-    let running = call.account.streams().into_iter().map(Listed::Running);
-    let offline = call.account.offline().into_iter().map(Listed::Offline);
+/// All streams of an account, by name.
+fn streams(call: &Call<'_>) -> Vec<Arc<StreamConfig>> {
+    let running = call.account.streams().into_iter().map(|stream| stream.config());
+    let offline = call.account.offline().into_iter().map(|offline| offline.config);
     let mut streams: Vec<_> = running.chain(offline).collect();
-    streams.sort_by(|a, b| a.config().name.cmp(&b.config().name));
-    if !filter.is_empty() {
-        let collides = |own: &String| subject::collide(own.as_bytes(), filter.as_bytes());
-        streams.retain(|stream| stream.config().subjects.iter().any(collides));
-    }
+    streams.sort_by(|a, b| a.name.cmp(&b.name));
     streams
 }
 
-/// `STREAM.NAMES`.
-pub(super) fn stream_names(call: &Call<'_>) -> Answer {
+/// A page of those streams that take messages of subjects that the request's filter matches.
+fn page_of_streams(
+    call: &Call<'_>,
+    mut streams: Vec<Arc<StreamConfig>>,
+    limit: usize,
+) -> Result<(Page, Vec<Arc<StreamConfig>>), ApiError> {
     let request: StreamNamesRequest = call.optional_body()?;
-    let (page, streams) = Page::of(streams(call, &request.subject), request.offset, NAMES);
-    let names: Vec<_> = streams.iter().map(|stream| stream.config().name.clone()).collect();
+    let filter = request.subject.as_bytes();
+    if !filter.is_empty() {
+        let collides = |own: &String| subject::collide(own.as_bytes(), filter);
+        streams.retain(|stream| stream.subjects.iter().any(collides));
+    }
+    Ok(Page::of(streams, request.offset, limit))
+}
+
+/// The answer with the names of these streams.
+pub(in crate::jetstream) fn name_streams(
+    call: &Call<'_>,
+    streams: Vec<Arc<StreamConfig>>,
+) -> Answer {
+    let (page, streams) = page_of_streams(call, streams, NAMES)?;
+    let names: Vec<_> = streams.iter().map(|stream| stream.name.clone()).collect();
     let streams = (!names.is_empty()).then_some(names);
     Ok(json::compact(&StreamNames { page, streams }))
 }
 
-/// `STREAM.LIST`.
-pub(super) fn stream_list(call: &Call<'_>) -> Answer {
-    let request: StreamNamesRequest = call.optional_body()?;
-    let (page, listed) = Page::of(streams(call, &request.subject), request.offset, DESCRIPTIONS);
-    let (mut streams, mut missing) = (Vec::new(), Missing::default());
-    for stream in listed {
-        match stream {
-            Listed::Offline(stream) => missing.add(&stream.config.name, stream.reason),
-            Listed::Running(stream) => {
-                // Lists do not say which server answers.
-                let config = StreamConfig::clone(&stream.config());
-                streams.push(StreamInfo { config, ..stream.info() });
-            }
-        }
-    }
+/// The answer with what `describe` says of these streams.
+pub(in crate::jetstream) fn list_streams<T: Serialize>(
+    call: &Call<'_>,
+    streams: Vec<Arc<StreamConfig>>,
+    describe: impl FnOnce(Vec<Arc<StreamConfig>>) -> (Vec<T>, Missing),
+) -> Answer {
+    let (page, streams) = page_of_streams(call, streams, DESCRIPTIONS)?;
+    let (streams, missing) = describe(streams);
     Ok(json::compact(&StreamList { page, streams, missing }))
 }
 
-/// The server that leads a stream.
-#[derive(Serialize)]
-struct ClusterInfo<'a> {
-    leader: &'a str,
+/// `STREAM.NAMES`.
+pub(super) fn stream_names(call: &Call<'_>) -> Answer {
+    name_streams(call, streams(call))
+}
+
+/// `STREAM.LIST`.
+pub(super) fn stream_list(call: &Call<'_>) -> Answer {
+    list_streams(call, streams(call), |listed| {
+        let (mut streams, mut missing) = (Vec::new(), Missing::default());
+        for config in listed {
+            if let Some(offline) = call.account.offline_stream(&config.name) {
+                missing.add(&config.name, offline.reason);
+            } else if let Ok(stream) = call.account.stream(&config.name) {
+                // Lists do not say which server answers.
+                streams.push(StreamInfo { config: StreamConfig::clone(&config), ..stream.info() });
+            }
+        }
+        (streams, missing)
+    })
 }
 
 /// A stream, with the part of its subjects that was asked for.
 #[derive(Serialize)]
-struct StreamDetails<'a> {
+struct StreamDetails {
     #[serde(flatten)]
     page: Page,
     #[serde(flatten)]
     info: StreamInfo,
-    cluster: ClusterInfo<'a>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    alternates: Vec<Alternate>,
 }
 
 /// `STREAM.INFO.<stream>`.
@@ -199,14 +207,22 @@ pub(super) fn stream_info(call: &Call<'_>) -> Answer {
             info.state.subjects = part.map(text).collect::<BTreeMap<_, _>>();
         }
     }
-    let cluster = ClusterInfo { leader: &call.account.ctx.identity.name };
-    Ok(json::compact(&StreamDetails { page, info, cluster }))
+    if info.cluster.is_none() {
+        let leader = call.account.ctx.identity.name.clone();
+        info.cluster = Some(ClusterInfo { leader, ..ClusterInfo::default() });
+    }
+    let alternates = call
+        .account
+        .ctx
+        .cluster()
+        .map(|cluster| cluster.alternates(&call.requester(), &stream.name));
+    Ok(json::compact(&StreamDetails { page, info, alternates: alternates.unwrap_or_default() }))
 }
 
 /// Why each consumer of a stream cannot run here, by name.
 type OfflineConsumers = BTreeMap<String, String>;
 
-/// The consumers of the stream that is asked about: those that run, else those that cannot.
+/// The requested stream's consumers: the running ones, or else the offline ones.
 fn consumers(call: &Call<'_>) -> Result<(Vec<Arc<Consumer>>, OfflineConsumers), ApiError> {
     let name = call.name(2);
     match call.account.offline_stream(&name) {
@@ -215,26 +231,46 @@ fn consumers(call: &Call<'_>) -> Result<(Vec<Arc<Consumer>>, OfflineConsumers), 
     }
 }
 
+/// The answer with these names of consumers.
+pub(in crate::jetstream) fn name_consumers(call: &Call<'_>, names: Vec<String>) -> Answer {
+    let request: ConsumersRequest = call.optional_body()?;
+    let (page, consumers) = Page::of(names, request.offset, NAMES);
+    Ok(json::compact(&ConsumerNames { page, consumers }))
+}
+
+/// The answer with what `describe` says of these consumers.
+pub(in crate::jetstream) fn list_consumers<C, T: Serialize>(
+    call: &Call<'_>,
+    consumers: Vec<C>,
+    describe: impl FnOnce(Vec<C>) -> (Vec<T>, Missing),
+) -> Answer {
+    let request: ConsumersRequest = call.optional_body()?;
+    let (page, consumers) = Page::of(consumers, request.offset, DESCRIPTIONS);
+    let (consumers, missing) = describe(consumers);
+    Ok(json::compact(&ConsumerList { page, consumers, missing }))
+}
+
 /// `CONSUMER.NAMES.<stream>`.
 pub(super) fn consumer_names(call: &Call<'_>) -> Answer {
-    let request: ConsumersRequest = call.optional_body()?;
+    call.optional_body::<ConsumersRequest>()?;
     let (running, offline) = consumers(call)?;
     let names = running.iter().map(|consumer| consumer.name.clone()).chain(offline.into_keys());
-    let (page, consumers) = Page::of(names.collect(), request.offset, NAMES);
-    Ok(json::compact(&ConsumerNames { page, consumers }))
+    name_consumers(call, names.collect())
 }
 
 /// `CONSUMER.LIST.<stream>`.
 pub(super) fn consumer_list(call: &Call<'_>) -> Answer {
-    let request: ConsumersRequest = call.optional_body()?;
+    call.optional_body::<ConsumersRequest>()?;
     let (running, offline) = consumers(call)?;
-    let mut missing = Missing::default();
-    if !offline.is_empty() {
-        let (page, offline) = Page::of(offline.into_iter().collect(), request.offset, DESCRIPTIONS);
-        offline.into_iter().for_each(|(name, reason)| missing.add(&name, reason));
-        return Ok(json::compact(&ConsumerList { page, consumers: Vec::new(), missing }));
+    if offline.is_empty() {
+        let describe = |all: Vec<Arc<Consumer>>| {
+            (all.iter().map(|consumer| consumer.info()).collect(), Missing::default())
+        };
+        return list_consumers::<_, ConsumerInfo>(call, running, describe);
     }
-    let (page, consumers) = Page::of(running, request.offset, DESCRIPTIONS);
-    let consumers = consumers.iter().map(|consumer| consumer.info()).collect();
-    Ok(json::compact(&ConsumerList { page, consumers, missing }))
+    list_consumers::<_, ConsumerInfo>(call, offline.into_iter().collect(), |all| {
+        let mut missing = Missing::default();
+        all.into_iter().for_each(|(name, reason)| missing.add(&name, reason));
+        (Vec::new(), missing)
+    })
 }

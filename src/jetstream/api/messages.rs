@@ -4,6 +4,7 @@ use super::{Answer, Call, success};
 use crate::base::json::{self, is_zero};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::stream::Stream;
+use crate::jetstream::stream::replica::{self, Delete, Purge};
 use crate::model::Time;
 use crate::store::stream::{Filter, StoredMessage};
 use data_encoding::BASE64;
@@ -41,6 +42,18 @@ pub(super) fn purge(call: &Call<'_>) -> Answer {
     let stream = call.account.stream(&call.name(2))?;
     let denied = errors::stream_purge_failed("stream purge not permitted");
     check_open(&stream, stream.config().deny_purge, denied)?;
+    if stream.is_replicated() {
+        let PurgeRequest { seq, filter, keep } = request;
+        let purge = Purge {
+            client: Some(call.requester().for_proposal()),
+            stream: stream.name.clone(),
+            last_seq: stream.state().last_seq,
+            subject: String::from_utf8_lossy(&call.request.subject).into_owned(),
+            reply: String::from_utf8_lossy(&call.request.reply).into_owned(),
+            request: Some(replica::PurgeRequest { seq, filter, keep }),
+        };
+        return call.answer_later(stream.propose(&purge.encode()));
+    }
     let filter = Filter::of(request.filter.as_bytes());
     let purged = stream.purge(filter, request.seq, request.keep);
     let purged = purged.map_err(errors::stream_general_error)?;
@@ -60,6 +73,17 @@ pub(super) fn delete(call: &Call<'_>) -> Answer {
     let stream = call.account.stream(&call.name(3))?;
     let denied = errors::stream_msg_delete_failed("message delete not permitted");
     check_open(&stream, stream.config().deny_delete, denied)?;
+    if stream.is_replicated() {
+        let delete = Delete {
+            client: Some(call.requester().for_proposal()),
+            stream: stream.name.clone(),
+            seq: request.seq,
+            no_erase: request.no_erase,
+            subject: String::from_utf8_lossy(&call.request.subject).into_owned(),
+            reply: String::from_utf8_lossy(&call.request.reply).into_owned(),
+        };
+        return call.answer_later(stream.propose(&delete.encode()));
+    }
     // As upstream, what goes wrong from here on is not counted as an error.
     call.is_forgiven.set(true);
     match stream.delete_message(request.seq, !request.no_erase) {
@@ -86,7 +110,7 @@ pub(super) struct GetRequest {
 }
 
 impl GetRequest {
-    /// Whether it says what is meant in two ways that exclude each other.
+    /// Whether the request combines selectors that exclude each other.
     pub(super) fn contradicts_itself(&self) -> bool {
         let by_last = !self.last_by_subj.is_empty();
         let places = usize::from(self.seq > 0)
@@ -95,7 +119,7 @@ impl GetRequest {
         places > 1 || by_last && !self.next_by_subj.is_empty()
     }
 
-    /// Whether it says no message to begin with.
+    /// Whether the request selects no message.
     pub(super) fn means_nothing(&self) -> bool {
         self.seq == 0
             && self.last_by_subj.is_empty()

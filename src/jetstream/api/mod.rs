@@ -1,52 +1,59 @@
 //! Requests to `$JS.API.`: how they are queued and answered.
 //!
-//! What only reads memory and is asked for all the time (pull requests, direct gets) is answered on the
-//! thread that brings it. Everything else may wait for the disk: it is queued, and threads work the
-//! queues off, one request after the other: one those that change something, one those that only ask.
+//! Frequent requests (pulls, direct gets) are answered on the connection's thread. All others may
+//! wait for the disk, so they are queued. One thread answers the changing requests in order,
+//! another one the read-only requests.
 
-mod account;
-mod consumers;
+pub(in crate::jetstream) mod account;
+pub(in crate::jetstream) mod consumers;
 mod direct;
-mod lists;
+pub(in crate::jetstream) mod lists;
 mod messages;
 mod others;
 mod request;
-mod restore;
+pub(in crate::jetstream) mod restore;
 mod snapshot;
-mod streams;
+pub(in crate::jetstream) mod streams;
 
 pub use others::Other;
 use request::{Lane, Pushed};
 pub use request::{Queue, Request};
 
 use super::account::JsAccount;
+use super::cluster::assignment::Requester;
+use super::cluster::requests::{self, Place};
 use super::consumer;
 use super::errors::{self, ApiError};
-use super::events::{self, ApiAudit, LimitReached};
+use super::events::{self, ApiAudit, Asker, LimitReached};
 use super::metadata;
 use crate::base::json;
-use crate::broker::{Post, Posts, service};
+use crate::broker::{Account, Post, Posts, service};
 use crate::model::ClientInfo;
 use crate::wire::json::Decoder;
 use crate::wire::{headers, subject};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// A request as its handler gets it.
 pub struct Call<'a> {
-    /// Whose request it is.
+    /// The requesting account.
     pub account: &'a Arc<JsAccount>,
     /// The request.
     pub request: &'a Request,
     /// Header block of the answer, unless it is an error.
     headers: RefCell<Vec<u8>>,
-    /// What is to be done once the answer is out.
+    /// Work to run after the response is sent.
     after: RefCell<Option<After>>,
     /// An error is not counted as one.
     is_forgiven: Cell<bool>,
+    /// The answer comes when the cluster has agreed.
+    is_late: Cell<bool>,
 }
 
 /// Something that takes longer.
@@ -55,6 +62,27 @@ type After = Box<dyn FnOnce() + Send>;
 /// The fields of an answer as a JSON object, or what was wrong.
 pub type Answer = Result<Vec<u8>, ApiError>;
 
+/// The result of a request in a cluster.
+pub enum Outcome {
+    /// This server answers.
+    Answer(Answer),
+    /// Another one does, or this one later.
+    Silence,
+    /// This one answers with an error, unless another one has an answer within a moment.
+    Late(ApiError),
+    /// Nobody can say yet who answers, because a leader is being elected.
+    Again,
+}
+
+impl From<ApiError> for Outcome {
+    fn from(error: ApiError) -> Self {
+        Self::Answer(Err(error))
+    }
+}
+
+/// Answers requests to a subject.
+pub type Handler = fn(&Call<'_>) -> Answer;
+
 /// The handler of the requests to a subject.
 struct Route {
     /// The subject, after `$JS.API.`.
@@ -62,53 +90,108 @@ struct Route {
     /// The type that the answer names, without what all have in common.
     kind: &'static str,
     /// Without one, it takes several servers.
-    handler: Option<fn(&Call<'_>) -> Answer>,
+    handler: Option<Handler>,
+    /// The server that answers in a cluster.
+    place: Place,
+    /// The request needs a cluster.
+    of_clusters: bool,
 }
 
 const fn route(
     subject: &'static [u8],
     kind: &'static str,
-    handler: fn(&Call<'_>) -> Answer,
+    handler: Handler,
+    place: Place,
 ) -> Route {
-    Route { subject, kind, handler: Some(handler) }
+    Route { subject, kind, handler: Some(handler), place, of_clusters: false }
 }
 
-const fn of_clusters(subject: &'static [u8], kind: &'static str) -> Route {
-    Route { subject, kind, handler: None }
+const fn of_clusters(
+    subject: &'static [u8],
+    kind: &'static str,
+    handler: Option<Handler>,
+    place: Place,
+) -> Route {
+    Route { subject, kind, handler, place, of_clusters: true }
 }
 
 /// All requests that are queued.
 const ROUTES: &[Route] = &[
-    route(b"INFO", "account_info", account::info),
-    route(b"STREAM.CREATE.*", "stream_create", streams::create),
-    route(b"STREAM.UPDATE.*", "stream_update", streams::update),
-    route(b"STREAM.NAMES", "stream_names", lists::stream_names),
-    route(b"STREAM.LIST", "stream_list", lists::stream_list),
-    route(b"STREAM.INFO.*", "stream_info", lists::stream_info),
-    route(b"STREAM.SNAPSHOT.*", "stream_snapshot", snapshot::snapshot),
-    route(b"STREAM.RESTORE.*", "stream_restore", restore::restore),
-    route(b"STREAM.PURGE.*", "stream_purge", messages::purge),
-    route(b"STREAM.MSG.GET.*", MSG_GET, messages::get),
-    route(b"STREAM.MSG.DELETE.*", "stream_msg_delete", messages::delete),
-    route(b"STREAM.DELETE.*", "stream_delete", streams::delete),
-    route(b"CONSUMER.CREATE.*", "consumer_create", consumers::create_ephemeral),
-    route(b"CONSUMER.CREATE.*.>", "consumer_create", consumers::create),
-    route(b"CONSUMER.DURABLE.CREATE.*.*", "consumer_create", consumers::create_durable),
-    route(b"CONSUMER.INFO.*.*", "consumer_info", consumers::info),
-    route(b"CONSUMER.DELETE.*.*", "consumer_delete", consumers::delete),
-    route(b"CONSUMER.PAUSE.*.*", "consumer_pause", consumers::pause),
-    route(b"CONSUMER.RESET.*.*", RESET, consumers::reset),
-    route(b"CONSUMER.UNPIN.*.*", "consumer_unpin", consumers::unpin),
-    route(b"CONSUMER.NAMES.*", "consumer_names", lists::consumer_names),
-    route(b"CONSUMER.LIST.*", "consumer_list", lists::consumer_list),
-    of_clusters(b"STREAM.PEER.REMOVE.*", "stream_remove_peer"),
-    of_clusters(b"STREAM.PEER.EVACUATE.*", "stream_evacuate_peer"),
-    of_clusters(b"STREAM.CANCEL_MOVE.*", "stream_cancel_move"),
-    of_clusters(b"STREAM.LEADER.STEPDOWN.*", "stream_leader_stepdown"),
-    of_clusters(b"CONSUMER.PEER.REMOVE.*.*", "consumer_remove_peer"),
-    of_clusters(b"CONSUMER.PEER.EVACUATE.*.*", "consumer_evacuate_peer"),
-    of_clusters(b"CONSUMER.LEADER.STEPDOWN.*.*", "consumer_leader_stepdown"),
+    route(b"INFO", "account_info", account::info, Place::Meta(requests::account_info)),
+    route(b"STREAM.CREATE.*", "stream_create", streams::create, Place::Meta(requests::create)),
+    route(b"STREAM.UPDATE.*", "stream_update", streams::update, Place::Meta(requests::update)),
+    route(
+        b"STREAM.NAMES",
+        "stream_names",
+        lists::stream_names,
+        Place::Meta(requests::name_streams),
+    ),
+    route(b"STREAM.LIST", "stream_list", lists::stream_list, Place::Meta(requests::list_streams)),
+    route(b"STREAM.INFO.*", "stream_info", lists::stream_info, Place::Stream(2)),
+    route(b"STREAM.SNAPSHOT.*", "stream_snapshot", snapshot::snapshot, Place::Stream(2)),
+    route(b"STREAM.RESTORE.*", "stream_restore", restore::restore, Place::Meta(requests::restore)),
+    route(b"STREAM.PURGE.*", "stream_purge", messages::purge, Place::Stream(2)),
+    route(b"STREAM.MSG.GET.*", MSG_GET, messages::get, Place::Stream(3)),
+    route(b"STREAM.MSG.DELETE.*", "stream_msg_delete", messages::delete, Place::Stream(3)),
+    route(b"STREAM.DELETE.*", "stream_delete", streams::delete, Place::Meta(requests::delete)),
+    route(b"CONSUMER.CREATE.*", CREATE, consumers::create, CREATES),
+    route(b"CONSUMER.CREATE.*.>", CREATE, consumers::create, CREATES),
+    route(b"CONSUMER.DURABLE.CREATE.*.*", CREATE, consumers::create, CREATES),
+    route(b"CONSUMER.INFO.*.*", "consumer_info", consumers::info, Place::Consumer(2)),
+    route(
+        b"CONSUMER.DELETE.*.*",
+        "consumer_delete",
+        consumers::delete,
+        Place::Meta(requests::delete_consumer),
+    ),
+    route(
+        b"CONSUMER.PAUSE.*.*",
+        "consumer_pause",
+        consumers::pause,
+        Place::Meta(requests::pause_consumer),
+    ),
+    route(b"CONSUMER.RESET.*.*", RESET, consumers::reset, Place::Consumer(2)),
+    route(b"CONSUMER.UNPIN.*.*", "consumer_unpin", consumers::unpin, Place::Consumer(2)),
+    route(
+        b"CONSUMER.NAMES.*",
+        "consumer_names",
+        lists::consumer_names,
+        Place::Meta(requests::name_consumers),
+    ),
+    route(
+        b"CONSUMER.LIST.*",
+        "consumer_list",
+        lists::consumer_list,
+        Place::Meta(requests::list_consumers),
+    ),
+    of_clusters(
+        b"STREAM.LEADER.STEPDOWN.*",
+        "stream_leader_stepdown",
+        Some(requests::stream_step_down),
+        Place::Stream(3),
+    ),
+    of_clusters(
+        b"CONSUMER.LEADER.STEPDOWN.*.*",
+        "consumer_leader_stepdown",
+        Some(requests::consumer_step_down),
+        Place::Consumer(3),
+    ),
+    of_clusters(b"STREAM.PEER.REMOVE.*", "stream_remove_peer", None, STREAM_PEER),
+    of_clusters(b"STREAM.PEER.EVACUATE.*", "stream_evacuate_peer", None, STREAM_PEER),
+    of_clusters(
+        b"STREAM.CANCEL_MOVE.*",
+        "stream_cancel_move",
+        None,
+        Place::Meta(requests::cancel_move),
+    ),
+    of_clusters(b"CONSUMER.PEER.REMOVE.*.*", "consumer_remove_peer", None, CONSUMER_PEER),
+    of_clusters(b"CONSUMER.PEER.EVACUATE.*.*", "consumer_evacuate_peer", None, CONSUMER_PEER),
 ];
+
+const STREAM_PEER: Place = Place::Meta(requests::replace_stream_peer);
+const CONSUMER_PEER: Place = Place::Meta(requests::replace_consumer_peer);
+const CREATE: &str = "consumer_create";
+const CREATES: Place = Place::Depends(requests::create_consumer);
 
 /// Go's types of fields in requests, which errors name.
 const GO_TYPES: &[(&str, &str)] = &[
@@ -146,11 +229,18 @@ const WITH_ERRORS: &[(&str, &str)] = &[
     (RESET, r#","reset_seq":0"#),
 ];
 
-/// What all subjects here begin with.
-const PREFIX: &[u8] = b"$JS.API.";
+/// How long a server waits that answers only if no other one does.
+const LATE: Duration = Duration::from_millis(500);
+
+/// How often and how many times a server looks whether there is a leader: a little less than clients wait
+/// for an answer.
+const AGAIN: (Duration, u8) = (Duration::from_millis(50), 90);
+
+/// The prefix of the API's subjects.
+pub(in crate::jetstream) const PREFIX: &[u8] = b"$JS.API.";
 
 /// Takes a request, answers it or queues it.
-pub(super) fn take(account: &Arc<JsAccount>, request: Request, posts: &mut Posts) {
+pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, posts: &mut Posts) {
     let Some(subject) = request.subject.strip_prefix(PREFIX) else { return };
     // Otherwise a client that may only ask could have the answer delete a stream.
     if request.is_answer || request.reply.starts_with(PREFIX) {
@@ -199,62 +289,186 @@ fn work_off(account: &Arc<JsAccount>, lane: Lane) {
     }
 }
 
+/// A request that was answered, for its client and for observers.
+#[derive(Clone, Copy, Debug)]
+pub struct Asked<'a> {
+    subject: &'a [u8],
+    reply: &'a [u8],
+    payload: &'a [u8],
+    client: &'a Option<Asker>,
+    /// The request came through the system account.
+    relayed: bool,
+    headers: &'a [u8],
+}
+
+/// A request that is answered when the cluster has done what it asks for.
+#[derive(Clone, Debug)]
+pub struct Later {
+    subject: String,
+    reply: String,
+    client: Option<Asker>,
+}
+
+impl Later {
+    /// What the cluster kept of the request.
+    pub fn new(subject: &str, reply: &str, client: Option<&Requester>) -> Self {
+        let client = client.map(|client| Asker::Elsewhere(client.for_advisory()));
+        Self { subject: subject.to_owned(), reply: reply.to_owned(), client }
+    }
+
+    /// Adds the answer to `posts`.
+    pub fn post(&self, account: &Arc<JsAccount>, kind: &str, answer: Answer, posts: &mut Posts) {
+        account.requests.count(answer.is_err());
+        self.add(account, &envelope(kind, answer), posts);
+    }
+
+    fn add(&self, account: &Arc<JsAccount>, text: &[u8], posts: &mut Posts) {
+        let asked = Asked {
+            subject: self.subject.as_bytes(),
+            reply: self.reply.as_bytes(),
+            payload: b"",
+            client: &self.client,
+            relayed: true,
+            headers: b"",
+        };
+        post(account, &asked, text, posts);
+    }
+
+    /// Sends the answer. Not to be called from within a delivery.
+    pub fn send(&self, account: &Arc<JsAccount>, kind: &str, answer: Answer) {
+        let failed = answer.is_err();
+        self.pass_on(account, &envelope(kind, answer), failed);
+    }
+
+    /// Sends an answer that is whole already. Not to be called from within a delivery.
+    pub fn pass_on(&self, account: &Arc<JsAccount>, text: &[u8], failed: bool) {
+        if !self.reply.is_empty() {
+            account.requests.count(failed);
+            service::publish(&account.ctx.hub, account.endpoint(), |posts| {
+                self.add(account, text, posts);
+            });
+        }
+    }
+}
+
+/// Adds an answer to `posts`, and tells the account of it.
+fn post(account: &Arc<JsAccount>, asked: &Asked<'_>, text: &[u8], posts: &mut Posts) {
+    answer(account, asked, text, posts);
+    audit(account, asked, text, posts);
+}
+
+fn answer(account: &Arc<JsAccount>, asked: &Asked<'_>, text: &[u8], posts: &mut Posts) {
+    let system = account.ctx.system.as_ref().filter(|_| asked.relayed);
+    if !asked.reply.is_empty() {
+        posts.post(&Post {
+            account: system.unwrap_or(&account.account),
+            to: asked.reply,
+            subject: asked.reply,
+            reply: b"",
+            headers: asked.headers,
+            payload: text,
+        });
+    }
+}
+
 /// Answers a request and publishes the audit advisory.
 fn respond(account: &Arc<JsAccount>, request: &Request) {
     let subject = request.subject.strip_prefix(PREFIX).unwrap_or_default();
     // As upstream, other subjects get no answer.
     let route = ROUTES.iter().find(|route| subject::matches(subject, route.subject));
-    let Some(Route { kind, handler, .. }) = route else { return };
-    let call = Call {
-        account,
-        request,
-        headers: RefCell::default(),
-        after: RefCell::default(),
-        is_forgiven: Cell::default(),
+    let Some(Route { kind, handler, place, of_clusters, .. }) = route else { return };
+    let call = Call::new(account, request);
+    let is_enough = metadata::is_level_enough(&request.headers);
+    let outcome = match (account.ctx.cluster(), handler) {
+        (Some(cluster), handler) => cluster.answer(&call, *place, *handler, is_enough),
+        (None, _) if *of_clusters => errors::CLUSTER_REQUIRED.into(),
+        (None, _) if !is_enough => errors::REQUIRED_API_LEVEL.into(),
+        (None, Some(handler)) => Outcome::Answer(handler(&call)),
+        (None, None) => Outcome::Silence,
     };
-    let answer = match handler {
-        None => Err(errors::CLUSTER_REQUIRED),
-        Some(_) if !metadata::is_level_enough(&request.headers) => Err(errors::REQUIRED_API_LEVEL),
-        Some(handler) => handler(&call),
-    };
-    // As upstream, these are not told, and counted neither as requests nor as errors.
-    let is_quiet = *kind == MSG_GET && answer.is_ok() || *kind == RESET;
-    let headers = if answer.is_ok() { call.headers.take() } else { Vec::new() };
-    if !is_quiet {
-        account.requests.count(answer.is_err() && !call.is_forgiven.get());
-    }
-    let text = envelope(kind, answer);
-    service::publish(&account.ctx.hub, account.endpoint(), |posts| {
-        if !request.reply.is_empty() {
-            posts.post(&Post {
-                account: &account.account,
-                to: &request.reply,
-                subject: &request.reply,
-                reply: b"",
-                headers: &headers,
-                payload: &text,
+    match outcome {
+        Outcome::Answer(answer) => deliver(&call, kind, answer),
+        Outcome::Silence => {}
+        Outcome::Late(error) => {
+            let (account, request) = (account.clone(), request.clone());
+            account.ctx.tasks.clone().spawn_abortable(async move {
+                account.ctx.hub.env.clock().sleep(LATE).await;
+                deliver(&Call::new(&account, &request), kind, Err(error));
             });
         }
-        if !is_quiet {
-            audit(&call, &text, posts);
+        Outcome::Again if request.tries >= AGAIN.1 => {}
+        Outcome::Again => {
+            let (account, tries) = (account.clone(), request.tries + 1);
+            let request = Request { tries, ..request.clone() };
+            account.ctx.tasks.clone().spawn(async move {
+                account.ctx.hub.env.clock().sleep(AGAIN.0).await;
+                let tasks = account.ctx.tasks.clone();
+                tasks.spawn_blocking(move || respond(&account, &request));
+            });
         }
-    });
+    }
     if let Some(after) = call.after.take() {
         account.ctx.tasks.spawn_blocking(after);
     }
 }
 
-/// Tells the account of a request and its answer.
-fn audit(call: &Call<'_>, answer: &[u8], posts: &mut Posts) {
+/// Sends an answer.
+fn deliver(call: &Call<'_>, kind: &str, answer: Answer) {
     let Call { account, request, .. } = call;
+    // As upstream, these are not told, and counted neither as requests nor as errors.
+    let is_quiet = kind == MSG_GET && answer.is_ok() || kind == RESET;
+    let headers = if answer.is_ok() { call.headers.take() } else { Vec::new() };
+    if !is_quiet {
+        account.requests.count(answer.is_err() && !call.is_forgiven.get());
+    }
+    let (text, client) = (envelope(kind, answer), call.client());
+    let asked = Asked {
+        subject: &request.subject,
+        reply: &request.reply,
+        payload: &request.payload,
+        client: &client,
+        relayed: request.relayed.is_some(),
+        headers: &headers,
+    };
+    service::publish(&account.ctx.hub, account.endpoint(), |posts| match is_quiet {
+        true => self::answer(account, &asked, &text, posts),
+        false => post(account, &asked, &text, posts),
+    });
+}
+
+/// Publishes the audit advisory of a request and its response.
+fn audit(account: &Arc<JsAccount>, asked: &Asked<'_>, answer: &[u8], posts: &mut Posts) {
     let event = ApiAudit {
         server: &account.ctx.identity.name,
-        client: &call.client(),
-        subject: &String::from_utf8_lossy(&request.subject),
-        request: &String::from_utf8_lossy(&request.payload),
+        client: asked.client,
+        subject: &String::from_utf8_lossy(asked.subject),
+        request: &String::from_utf8_lossy(asked.payload),
         response: &String::from_utf8_lossy(answer),
     };
     events::publish(&account.ctx, &account.account, posts, &event);
+}
+
+/// The whole answer of a type, as JSON.
+pub(in crate::jetstream) fn response(kind: &str, answer: Answer) -> Box<RawValue> {
+    let text = String::from_utf8_lossy(&envelope(kind, answer)).into_owned();
+    RawValue::from_string(text).expect("answers are JSON")
+}
+
+/// Says that an account does not have JetStream. `subject` stands after [`PREFIX`].
+pub(in crate::jetstream) fn not_enabled(account: &Account, subject: &[u8]) -> Option<Vec<u8>> {
+    if account.is_system && subject != b"INFO" {
+        let to_leader = [&b"ACCOUNT."[..], b"META.", b"SERVER."];
+        let is_ignored = to_leader.iter().any(|begin| subject.starts_with(begin));
+        return (!is_ignored).then(|| envelope("system", Err(errors::NOT_ENABLED_FOR_ACCOUNT)));
+    }
+    // JetStream beyond a leaf connection may answer, and a refusal would be faster.
+    let leafs =
+        account.stats.leaf_connections.load(Ordering::Relaxed) + account.elsewhere.total().leafs;
+    if leafs > 0 && !account.is_system {
+        return None;
+    }
+    let route = ROUTES.iter().find(|route| subject::matches(subject, route.subject))?;
+    Some(envelope(route.kind, Err(errors::NOT_ENABLED_FOR_ACCOUNT)))
 }
 
 /// An answer with its type in front.
@@ -280,6 +494,19 @@ fn envelope(kind: &str, answer: Answer) -> Vec<u8> {
     text
 }
 
+impl<'a> Call<'a> {
+    fn new(account: &'a Arc<JsAccount>, request: &'a Request) -> Self {
+        Self {
+            account,
+            request,
+            headers: RefCell::default(),
+            after: RefCell::default(),
+            is_forgiven: Cell::default(),
+            is_late: Cell::default(),
+        }
+    }
+}
+
 impl Call<'_> {
     /// Token `index`, counted from 0, of what comes after `$JS.API.`.
     pub fn name(&self, index: usize) -> String {
@@ -290,15 +517,28 @@ impl Call<'_> {
     /// The payload as what the handler expects; an empty one has nothing but defaults.
     ///
     /// # Errors
-    /// When it is no JSON, or not of that shape.
+    /// If the body is not JSON of the expected form.
     pub fn body<T: DeserializeOwned + Default>(&self) -> Result<T, ApiError> {
         self.read(&self.decoder(""))
     }
 
     /// The client that sent it, while it is connected.
-    pub fn client(&self) -> Option<ClientInfo> {
+    pub fn client(&self) -> Option<Asker> {
+        if let Some(client) = &self.request.relayed {
+            return Some(Asker::Elsewhere(client.for_advisory()));
+        }
         let info = self.request.from.upgrade()?.owner()?.info();
-        Some(ClientInfo { server: self.account.ctx.identity.name.clone(), ..info })
+        let server = self.account.ctx.identity.name.clone();
+        Some(Asker::Here(Box::new(ClientInfo { server, jwt: String::new(), ..info })))
+    }
+
+    /// The client of a request that came by the cluster.
+    pub fn requester(&self) -> Requester {
+        let cluster = &self.account.ctx.identity.cluster;
+        match &self.request.relayed {
+            Some(client) => client.clone().in_cluster(cluster),
+            None => Requester::of_account(&self.account.account.name, cluster),
+        }
     }
 
     /// Adds a header to the answer, unless that becomes an error.
@@ -306,12 +546,24 @@ impl Call<'_> {
         headers::append(&mut self.headers.borrow_mut(), key.as_bytes(), value.as_bytes());
     }
 
-    /// Has something done that takes longer, once the answer is out.
+    /// Leaves the response until the proposal is committed. If this server has lost the leadership,
+    /// the client gets no response and retries.
+    pub fn answer_later(&self, _proposed: bool) -> Answer {
+        self.is_late.set(true);
+        Ok(b"{}".to_vec())
+    }
+
+    /// Whether somebody else answers.
+    pub fn is_late(&self) -> bool {
+        self.is_late.get()
+    }
+
+    /// Schedules slow work for after the response.
     pub fn afterwards(&self, work: impl FnOnce() + Send + 'static) {
         *self.after.borrow_mut() = Some(Box::new(work));
     }
 
-    /// What comes after `$JS.API.` from token `index` on.
+    /// The subject after `$JS.API.`, from token `index` on.
     pub fn rest(&self, index: usize) -> String {
         let mut tokens = subject::tokens(&self.request.subject[PREFIX.len()..]);
         match index.checked_sub(1).and_then(|before| tokens.nth(before)) {
@@ -320,7 +572,7 @@ impl Call<'_> {
         }
     }
 
-    /// What reads payloads; errors call them `name`, or by their type's name if that is empty.
+    /// The decoder for bodies. Errors name the type `name`, or its Rust name if that is empty.
     pub(super) fn decoder(&self, name: &'static str) -> Decoder {
         let strict = !self.account.ctx.options.load().no_strict;
         Decoder { name, strict, also: &[], types: GO_TYPES }
@@ -329,7 +581,7 @@ impl Call<'_> {
     /// The payload as `decoder` reads it.
     ///
     /// # Errors
-    /// When it is no JSON, or not of that shape.
+    /// If the body is not JSON of the expected form.
     pub(super) fn read<T: DeserializeOwned + Default>(
         &self,
         decoder: &Decoder,

@@ -1,13 +1,12 @@
 //! Accounts without JetStream: their requests are answered all the same, by saying so. Those of the
 //! system account may be about other accounts.
 
-use super::{PREFIX, ROUTES, envelope};
+use super::{PREFIX, envelope, not_enabled};
 use crate::broker::batch::Publisher;
 use crate::broker::{Account, Arrival, Endpoint, Post, Posts, Service, Subscription, service};
 use crate::jetstream::consumer;
 use crate::jetstream::errors;
 use crate::jetstream::{Context, JetStream};
-use crate::wire::subject;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// An account that has no JetStream on a server that has.
@@ -40,18 +39,10 @@ impl Other {
 
     /// The answer to a request, if it gets one.
     fn answer(&self, subject: &[u8]) -> Option<Vec<u8>> {
-        let refused = |kind| envelope(kind, Err(errors::NOT_ENABLED_FOR_ACCOUNT));
-        if self.account.is_system && subject != b"INFO" {
-            if let Some(name) = subject.strip_prefix(b"ACCOUNT.PURGE.") {
-                return Some(self.purge(&String::from_utf8_lossy(name)));
-            }
-            // Requests to the leader of a cluster.
-            let to_leader = [&b"ACCOUNT."[..], b"META.", b"SERVER."];
-            let ignored = to_leader.iter().any(|begin| subject.starts_with(begin));
-            return (!ignored).then(|| refused("system"));
+        match subject.strip_prefix(b"ACCOUNT.PURGE.").filter(|_| self.account.is_system) {
+            Some(name) => Some(self.purge(&String::from_utf8_lossy(name))),
+            None => not_enabled(&self.account, subject),
         }
-        let route = ROUTES.iter().find(|route| subject::matches(subject, route.subject));
-        route.map(|route| refused(route.kind))
     }
 
     /// Removes all that an account has.

@@ -3,6 +3,7 @@
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Endpoint};
+use crate::jetstream::cluster::assignment::Requester;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -20,12 +21,16 @@ pub struct Request {
     pub payload: Vec<u8>,
     /// The client that sent it.
     pub from: Weak<Endpoint>,
-    /// It is an answer of the server to a client's reply subject, not a request.
+    /// The message is the server's own answer to a client's reply subject, not a request.
     pub is_answer: bool,
+    /// In a cluster, requests come by the system account: the client, as its server describes it.
+    pub relayed: Option<Requester>,
+    /// How often the request found no leader.
+    pub tries: u8,
 }
 
 impl Request {
-    /// What came in, as a request.
+    /// The request in a delivery from the broker.
     pub(crate) fn new(arrival: &Arrival<'_>, by: &Publisher<'_>) -> Self {
         Self {
             subject: arrival.subject.to_vec(),
@@ -33,7 +38,9 @@ impl Request {
             headers: arrival.headers.to_vec(),
             payload: arrival.payload.to_vec(),
             from: Arc::downgrade(by.endpoint),
-            is_answer: by.endpoint.service().is_some() && arrival.reply.is_empty(),
+            is_answer: arrival.is_answer(by),
+            relayed: None,
+            tries: 0,
         }
     }
 }
@@ -41,9 +48,9 @@ impl Request {
 /// Requests that are worked off one after the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
-    /// Those that change something, or may.
+    /// Requests that may change something.
     Change,
-    /// Those that only ask.
+    /// Read-only requests.
     Info,
 }
 
@@ -74,14 +81,14 @@ impl Lane {
     }
 }
 
-/// What became of a request.
+/// The result of queueing a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pushed {
-    /// It waits for the worker of its lane.
+    /// The request waits for its lane's worker.
     Waits,
     /// The lane has no worker: the caller must start one.
     NeedsWorker,
-    /// Too many wait: it and all before it were given up, so many.
+    /// The lane was full; this many requests were dropped, including the new one.
     Dropped(usize),
 }
 
@@ -146,6 +153,12 @@ impl Queue {
         next
     }
 
+    /// The numbers of waiting requests: changing ones, and read-only ones.
+    pub fn waiting(&self) -> (usize, usize) {
+        let change = self.change.lock().requests.len();
+        (change, self.info.lock().requests.len())
+    }
+
     /// Counts a request that was answered.
     pub fn count(&self, failed: bool) {
         self.total.fetch_add(1, Ordering::Relaxed);
@@ -170,6 +183,8 @@ mod tests {
             payload: vec![0; payload],
             from: Weak::new(),
             is_answer: false,
+            relayed: None,
+            tries: 0,
         }
     }
 

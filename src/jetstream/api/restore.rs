@@ -1,7 +1,7 @@
 //! `STREAM.RESTORE.<stream>`: a stream from an archive that comes in chunks.
 //!
-//! A chunk is answered once it has been read, and a client sends on by that. The empty one that ends it
-//! gets what a request for a new stream gets.
+//! Each chunk is answered once it has been read, which paces the client. The empty last chunk gets
+//! the response of a stream creation.
 
 use super::snapshot::Listening;
 use super::{Answer, Call, envelope};
@@ -11,9 +11,10 @@ use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Endpoint, Post, Posts, Service, service};
 use crate::jetstream::account::JsAccount;
 use crate::jetstream::errors::{self, ApiError};
-use crate::jetstream::events::{self, RestoreComplete, RestoreCreate};
+use crate::jetstream::events::{self, Asker, RestoreComplete, RestoreCreate};
+use crate::jetstream::stream::Stream;
 use crate::jetstream::stream::restore::Failure;
-use crate::model::{ClientInfo, StorageType, StreamConfig, StreamState, Time};
+use crate::model::{StorageType, StreamConfig, StreamState, Time};
 use crate::store::file::restore::RestoreError;
 use crate::store::s2_stream::ChunkReader;
 use serde::{Deserialize, Serialize};
@@ -31,7 +32,7 @@ const WAITING_MAX: usize = 64 << 20;
 #[serde(default, rename = "JSApiStreamRestoreRequest")]
 struct RestoreRequest {
     config: StreamConfig,
-    /// As clients send it; the archive has the one that counts.
+    /// Clients send a state, but the archive's own is used.
     #[serde(rename = "state")]
     _state: StreamState,
 }
@@ -41,19 +42,40 @@ struct Begun<'a> {
     deliver_subject: &'a str,
 }
 
-/// Answers where the chunks go.
-pub(super) fn restore(call: &Call<'_>) -> Answer {
-    let account = call.account;
+/// The configuration of the stream that a request wants restored.
+///
+/// # Errors
+/// When the request names two streams.
+pub(in crate::jetstream) fn requested(call: &Call<'_>) -> Result<StreamConfig, ApiError> {
     let mut request: RestoreRequest = call.required_body()?;
     let name = call.name(2);
     if request.config.name.is_empty() {
         request.config.name.clone_from(&name);
     }
-    if request.config.name != name {
-        return Err(errors::STREAM_MISMATCH);
+    match request.config.name == name {
+        true => Ok(request.config),
+        false => Err(errors::STREAM_MISMATCH),
     }
-    let config = account.check_restore(request.config)?;
-    let ctx = &account.ctx;
+}
+
+/// `STREAM.RESTORE.<stream>`: answers where the chunks go.
+pub(super) fn restore(call: &Call<'_>) -> Answer {
+    let account = call.account;
+    let config = account.check_restore(requested(call)?)?;
+    let created = Time::from_unix_ns(account.ctx.now_ns());
+    let (answer, restore) = begin(account, config, created, call.client());
+    call.afterwards(move || drop(restore.run()));
+    Ok(answer)
+}
+
+/// Listens for the chunks of an archive; the answer that says where.
+pub(in crate::jetstream) fn begin(
+    account: &Arc<JsAccount>,
+    config: StreamConfig,
+    created: Time,
+    client: Option<Asker>,
+) -> (Vec<u8>, Restore) {
+    let (ctx, name) = (&account.ctx, config.name.clone());
     let inbox = Arc::new(Inbox {
         state: Mutex::new(Rank::Leaf, State::default()),
         more: Condvar::default(),
@@ -63,20 +85,19 @@ pub(super) fn restore(call: &Call<'_>) -> Answer {
     let id = events::unique_id(&mut ctx.hub.rng());
     let deliver_subject = format!("$JS.SNAPSHOT.RESTORE.{name}.{id}");
     let listening = Listening::new(account, &endpoint, &deliver_subject);
-    let client = call.client();
     let whose = &account.account.name;
     ctx.hub.log.info(format_args!("Starting restore for stream '{whose} > {name}'"));
     events::tell(account, &RestoreCreate { stream: &name, client: &client });
     let restore = Restore {
         account: account.clone(),
         config,
+        created,
         client,
         inbox,
         _endpoint: endpoint,
         _listening: listening,
     };
-    call.afterwards(move || restore.run());
-    Ok(json::compact(&Begun { deliver_subject: &deliver_subject }))
+    (json::compact(&Begun { deliver_subject: &deliver_subject }), restore)
 }
 
 /// Why a stream is not restored, as a client is told.
@@ -128,17 +149,19 @@ impl Service for Inbox {
 }
 
 /// A stream that is being restored.
-struct Restore {
+pub(in crate::jetstream) struct Restore {
     account: Arc<JsAccount>,
     config: StreamConfig,
-    client: Option<ClientInfo>,
+    created: Time,
+    client: Option<Asker>,
     inbox: Arc<Inbox>,
     _endpoint: Arc<Endpoint>,
     _listening: Listening,
 }
 
 impl Restore {
-    fn run(self) {
+    /// Takes the chunks, and answers the last one; the stream, if there is one in the end. Blocks.
+    pub fn run(self) -> Option<Arc<Stream>> {
         let (account, stream, client) = (&self.account, &*self.config.name, &self.client);
         let ctx = &account.ctx;
         let clock = ctx.hub.env.clock();
@@ -164,13 +187,14 @@ impl Restore {
             unread = reply;
             Ok(Some(chunk))
         };
-        let restored = account.restore_stream(&self.config, ChunkReader::new(&mut next));
-        // What comes after the end of the archive is taken, so that the client comes to its end.
+        let input = ChunkReader::new(&mut next);
+        let restored = account.restore_stream(&self.config, self.created, input);
+        // Accept the chunks after the archive's end, so that the client can finish.
         while let Ok(Some(_)) = next() {}
         let end = Time::from_unix_ns(ctx.now_ns());
         events::tell(account, &RestoreComplete { stream, start, end, bytes, client });
         let took = crate::base::text::go_duration(clock.now().since(begun));
-        let answer = match restored {
+        let answer = match &restored {
             Ok(stream) => {
                 ctx.hub.log.info(format_args!(
                     "Completed restore of {bytes} bytes for stream '{name}' in {took}"
@@ -181,12 +205,13 @@ impl Restore {
                 ctx.hub.log.warn(format_args!(
                     "Restore failed for {bytes} bytes for stream '{name}' in {took}: {e}"
                 ));
-                Err(refusal(&e, self.config.storage))
+                Err(refusal(e, self.config.storage))
             }
         };
         if let Some(reply) = last {
             self.reply(&reply, &envelope("stream_create", answer));
         }
+        restored.ok()
     }
 
     /// The next chunk and where its answer goes. Blocks.

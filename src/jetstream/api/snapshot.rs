@@ -10,9 +10,9 @@ use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Endpoint, Post, Posts, Service, Subscription, service};
 use crate::jetstream::account::JsAccount;
 use crate::jetstream::errors;
-use crate::jetstream::events::{self, SnapshotComplete, SnapshotCreate};
+use crate::jetstream::events::{self, Asker, SnapshotComplete, SnapshotCreate};
 use crate::jetstream::stream::Frozen;
-use crate::model::{ClientInfo, StreamConfig, StreamState, Time};
+use crate::model::{StreamConfig, StreamState, Time};
 use crate::store::s2_stream::Chunks;
 use crate::wire::subject;
 use serde::{Deserialize, Serialize};
@@ -96,7 +96,7 @@ struct Transfer {
     account: Arc<JsAccount>,
     stream: String,
     frozen: Frozen,
-    client: Option<ClientInfo>,
+    client: Option<Asker>,
     to: Vec<u8>,
     chunk_len: usize,
     unanswered_max: u64,

@@ -3,7 +3,7 @@
 use super::{Answer, Call, success};
 use crate::base::json;
 use crate::jetstream::errors::{self, ApiError};
-use crate::jetstream::stream::StreamInfo;
+use crate::jetstream::stream::{Stream, StreamInfo};
 use crate::model::StreamConfig;
 use crate::wire::json::Decoder;
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,7 @@ struct Manner {
 }
 
 /// A configuration, and whether its client is pedantic.
-fn config(call: &Call<'_>) -> Result<(StreamConfig, bool), ApiError> {
+pub(in crate::jetstream) fn config(call: &Call<'_>) -> Result<(StreamConfig, bool), ApiError> {
     let request = call.decoder("StreamConfigRequest");
     let config = call.read(&Decoder { also: &["pedantic"], ..request })?;
     let manner: Manner = call.read(&Decoder { strict: false, ..request })?;
@@ -38,7 +38,12 @@ pub(super) fn create(call: &Call<'_>) -> Answer {
         return Err(errors::STREAM_MISMATCH);
     }
     let stream = call.account.create_stream(config, pedantic)?;
-    Ok(json::compact(&Created { info: stream.info(), did_create: true }))
+    Ok(created(&stream))
+}
+
+/// A stream as the answer to its creation has it.
+pub(in crate::jetstream) fn created(stream: &Stream) -> Vec<u8> {
+    json::compact(&Created { info: stream.info(), did_create: true })
 }
 
 /// `STREAM.UPDATE.<stream>`.

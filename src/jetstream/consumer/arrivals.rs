@@ -1,4 +1,4 @@
-//! What clients send to a consumer: pull requests, acknowledgements, answers to flow control.
+//! Receives pull requests, acknowledgements and flow control replies.
 
 use super::core::{Request as Pull, Token, is_reserved, nak_delay};
 use super::outlet::{Out, answer};
@@ -12,7 +12,7 @@ use crate::jetstream::stream::Stream;
 use crate::wire::{headers, subject};
 use std::sync::Arc;
 
-/// The names in a subject: stream, consumer, and what follows.
+/// The stream's name, the consumer's name, and the rest of a subject.
 type Names<'a> = (&'a [u8], &'a [u8], &'a [u8]);
 
 /// Splits what follows `$JS.ACK.` or `$JS.FC.`. Newer subjects have a domain and an account in front
@@ -33,9 +33,10 @@ fn find(account: &JsAccount, stream: &[u8], consumer: &[u8]) -> Option<Arc<Consu
     account.stream(stream).ok()?.consumer(consumer).ok()
 }
 
-/// Tells a client that there are no responders for its request.
+/// Tells a client that there are no responders for its request, unless an import takes the request to
+/// another account.
 pub fn no_responders(account: &Arc<Account>, subject: &[u8], reply: &[u8], posts: &mut Posts) {
-    if !reply.is_empty() {
+    if !reply.is_empty() && !account.imports_service(subject) {
         let headers = [b"NATS/1.0 503\r\nNats-Subject: ", subject, b"\r\n\r\n"].concat();
         posts.post(&Post { headers: &headers, ..answer(account, reply) });
     }
@@ -76,7 +77,7 @@ pub fn next(account: &Arc<JsAccount>, names: &[u8], request: &Request, posts: &m
 }
 
 impl Consumer {
-    /// Takes a pull request, or says why not; whether there is something to do.
+    /// Queues or refuses a pull request. Returns whether the consumer should run.
     fn pull(
         &self,
         state: &mut State,
@@ -85,7 +86,7 @@ impl Consumer {
         payload: &[u8],
         posts: &mut Posts,
     ) -> bool {
-        if reply.is_empty() || state.closed {
+        if reply.is_empty() || state.closed || state.rests {
             return false;
         }
         if is_reserved(reply) {
@@ -118,21 +119,24 @@ impl Consumer {
 
 /// Acknowledgements, to `$JS.ACK.`: all that one read of a connection has brought.
 pub fn acknowledge(account: &Arc<JsAccount>, arrivals: &[Arrival<'_>], posts: &mut Posts) {
-    let to = |arrival: &Arrival<'_>| {
-        let rest = arrival.subject.strip_prefix(b"$JS.ACK.")?;
-        names(rest, 7).map(|(stream, consumer, _)| (stream.to_vec(), consumer.to_vec()))
-    };
-    let same =
-        |one: &Arrival<'_>, next: &Arrival<'_>| one.subject == next.subject || to(one) == to(next);
-    for arrivals in arrivals.chunk_by(same) {
-        let found = to(&arrivals[0]).and_then(|(stream, name)| {
-            let stream = account.stream(std::str::from_utf8(&stream).ok()?).ok()?;
-            let consumer = stream.consumer(std::str::from_utf8(&name).ok()?).ok()?;
+    let mut rest = arrivals;
+    while let [first, ..] = rest {
+        let to = first.subject.strip_prefix(b"$JS.ACK.").and_then(|rest| names(rest, 7));
+        let numbers_at = first.subject.len() - to.map_or(0, |(_, _, numbers)| numbers.len());
+        let (prefix, tokens) = (&first.subject[..numbers_at], subject::token_count(first.subject));
+        let is_alike = |next: &&Arrival<'_>| {
+            next.subject.starts_with(prefix) && subject::token_count(next.subject) == tokens
+        };
+        let arrivals;
+        (arrivals, rest) = rest.split_at(rest.iter().take_while(is_alike).count());
+        let found = to.and_then(|(stream, name, _)| {
+            let stream = account.stream(std::str::from_utf8(stream).ok()?).ok()?;
+            let consumer = stream.consumer(std::str::from_utf8(name).ok()?).ok()?;
             consumer.acknowledges().then_some((stream, consumer))
         });
         match found {
             Some((stream, consumer)) => {
-                consumer.acknowledged(&stream, &account.account, arrivals, posts);
+                consumer.acknowledged(&stream, &account.account, arrivals, numbers_at, posts);
             }
             None => {
                 for arrival in arrivals {
@@ -149,20 +153,25 @@ impl Consumer {
         stream: &Arc<Stream>,
         account: &Arc<Account>,
         arrivals: &[Arrival<'_>],
+        numbers_at: usize,
         posts: &mut Posts,
     ) {
         let mut state = self.state.lock();
-        if state.closed {
+        if state.closed || state.rests {
             return;
         }
+        let mark = posts.mark();
         let mut wake = state.core.rests_for_acks();
+        let now = self.now();
         for arrival in arrivals {
-            wake |= self.answered(&mut state, account, arrival, posts);
+            let Some(token) = Token::parse(&arrival.subject[numbers_at..]) else { continue };
+            wake |= self.answered(&mut state, account, arrival, token, now, posts);
         }
         self.tell_done(stream, &mut state, posts);
         if !state.confirm.is_empty() {
             self.save_soon(&mut state);
         }
+        self.replicate(&mut state, mark, posts);
         self.after_change(&mut state);
         drop(state);
         if wake {
@@ -170,19 +179,16 @@ impl Consumer {
         }
     }
 
-    /// Takes the answer to one delivery; whether something can be delivered now.
+    /// Handles one acknowledgement. Returns whether the consumer can deliver more now.
     fn answered(
         &self,
         state: &mut State,
         account: &Arc<Account>,
         arrival: &Arrival<'_>,
+        token: Token,
+        now: i64,
         posts: &mut Posts,
     ) -> bool {
-        let rest = arrival.subject.strip_prefix(b"$JS.ACK.").and_then(|rest| names(rest, 7));
-        let Some(token) = rest.and_then(|(_, _, numbers)| Token::parse(numbers)) else {
-            return false;
-        };
-        let now = self.now();
         let sampled = self.is_sampled(state);
         let mut out = Out::new(self, account, posts);
         let payload = arrival.payload;
@@ -229,7 +235,7 @@ impl Consumer {
         }
     }
 
-    /// Whether it takes acknowledgements of single messages.
+    /// Whether the ack policy has acknowledgements of single messages.
     fn acknowledges(&self) -> bool {
         self.state.lock().core.acknowledges()
     }
@@ -253,15 +259,17 @@ pub fn flow_control(account: &Arc<JsAccount>, arrival: &Arrival<'_>, posts: &mut
     let Some(stream) = consumer.stream.upgrade() else { return };
     {
         let mut state = consumer.state.lock();
-        if state.closed || !state.core.answered(arrival.subject) {
+        if state.closed || state.rests || !state.core.answered(arrival.subject) {
             return;
         }
+        let mark = posts.mark();
         if let Some(token) = token {
             let now = consumer.now();
             let mut out = Out::new(&consumer, &account.account, posts);
             state.core.flow_ack(token, now, &mut out);
         }
         consumer.tell_done(&stream, &mut state, posts);
+        consumer.replicate(&mut state, mark, posts);
         consumer.after_change(&mut state);
     }
     posts.later(consumer);

@@ -1,4 +1,4 @@
-//! What observers of a consumer are told: advisories, and how long acknowledgements took.
+//! A consumer's advisories and acknowledgement metrics.
 
 use super::core::Event;
 use super::{Consumer, State};
@@ -15,7 +15,7 @@ pub(super) fn unique(rng: &mut Rng) -> String {
     (0..22).map(|_| char::from(DIGITS[rng.below(62) as usize])).collect()
 }
 
-/// An event; what it does not have is left out.
+/// The JSON of an event; empty fields are left out.
 #[derive(Default, Serialize)]
 struct Advisory<'a> {
     r#type: String,
@@ -53,7 +53,7 @@ struct What<'a> {
     reason: &'a str,
 }
 
-/// The subject that tells of an event, without names; and its type.
+/// The subject prefix and the type of an event.
 fn kind(event: &Event<'_>) -> (&'static str, &'static str) {
     match event {
         Event::Acked { .. } => ("METRIC.CONSUMER.ACK", "metric.v1.consumer_ack"),
@@ -71,7 +71,7 @@ fn kind(event: &Event<'_>) -> (&'static str, &'static str) {
     }
 }
 
-/// Where an event is told.
+/// The subject of an event.
 pub(super) fn subject(event: &Event<'_>, consumer: &Consumer) -> String {
     let stream = consumer.stream.upgrade();
     let stream = stream.as_ref().map_or("", |stream| &stream.name);
@@ -131,7 +131,7 @@ pub(super) fn payload(
 }
 
 impl Consumer {
-    /// Tells that it is paused, or that it goes on.
+    /// Publishes the advisory of a pause or its end.
     pub(super) fn tell_pause(self: &Arc<Self>, posts: &mut Posts) {
         self.with_outlet(posts, |state, out| {
             let until = state.core.config().pause_until.unwrap_or_default();
@@ -140,7 +140,20 @@ impl Consumer {
         });
     }
 
-    /// Whether it is paused.
+    /// Publishes the advisory of a new consumer that begins paused. Not to be called from within a delivery.
+    pub(in crate::jetstream) fn tell_initial_pause(self: &Arc<Self>) {
+        if self.config().pause_until.is_some_and(|until| until.unix_ns() > self.ctx.now_ns()) {
+            self.publish(|posts| self.tell_pause(posts));
+        }
+    }
+
+    /// Records the pause state without an advisory, which the leader publishes.
+    pub(super) fn note_pause(&self) {
+        let mut state = self.state.lock();
+        state.paused = self.pauses(&state);
+    }
+
+    /// Whether the consumer is paused.
     pub(super) fn pauses(&self, state: &State) -> bool {
         state.core.paused(self.ctx.now_ns())
     }

@@ -1,4 +1,4 @@
-//! What a consumer says of itself.
+//! Consumer information, for the API and monitoring.
 
 use super::Consumer;
 use super::core::{Core, Source};
@@ -6,6 +6,7 @@ use super::outlet::Out;
 use crate::base::duration::GoDuration;
 use crate::base::json::is_zero;
 use crate::broker::Posts;
+use crate::jetstream::cluster::ClusterInfo;
 use crate::jetstream::metadata;
 use crate::model::{ConsumerConfig, SequencePair, Time};
 use crate::store::stream::StoredMessage;
@@ -14,13 +15,13 @@ use serde::Serialize;
 /// A consumer as responses describe it.
 #[derive(Clone, Debug, Serialize)]
 pub struct ConsumerInfo {
-    /// What it reads.
+    /// The stream's name.
     pub stream_name: String,
     /// Its name.
     pub name: String,
-    /// When it was made.
+    /// The creation time.
     pub created: Time,
-    /// Its configuration; monitoring leaves it out if it is not asked for.
+    /// The configuration; monitoring includes it only on request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub config: Option<ConsumerConfig>,
     /// The last delivery.
@@ -35,16 +36,19 @@ pub struct ConsumerInfo {
     pub num_waiting: usize,
     /// Messages that are still to be delivered.
     pub num_pending: u64,
+    /// Its servers, in a cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterInfo>,
     /// Whether there is a subscription to the deliver subject.
     #[serde(skip_serializing_if = "is_zero")]
     pub push_bound: bool,
-    /// It delivers nothing for now.
+    /// Whether delivery is paused.
     #[serde(skip_serializing_if = "is_zero")]
     pub paused: bool,
-    /// How long that will be so.
+    /// The time until the pause ends.
     #[serde(skip_serializing_if = "is_zero")]
     pub pause_remaining: GoDuration,
-    /// When all this was so.
+    /// When this information was gathered.
     pub ts: Time,
     /// Its groups.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -58,7 +62,7 @@ pub struct SequenceInfo {
     pub consumer_seq: u64,
     /// In the stream.
     pub stream_seq: u64,
-    /// When it last changed, if it did since the server started.
+    /// The time of the last change since the server started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_active: Option<Time>,
 }
@@ -68,17 +72,17 @@ pub struct SequenceInfo {
 pub struct PriorityGroupState {
     /// Its name.
     pub group: String,
-    /// The id of the client that alone does.
+    /// The pinned client's id.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub pinned_client_id: String,
-    /// Since when it does.
+    /// When the client was pinned.
     pub pinned_ts: Time,
 }
 
 impl Consumer {
-    /// Looks what has become of the stream, and which requests still have a client.
+    /// Updates `num_pending`, and drops requests that lost their subscriber.
     fn refresh(&self, posts: &mut Posts) {
-        let stream = self.stream.upgrade();
+        let stream = self.stream.upgrade().filter(|stream| !stream.is_damaged());
         let account = stream.as_ref().and_then(|stream| stream.account.upgrade());
         let mut state = self.state.lock();
         if let (Some(stream), Some(account)) = (&stream, &account) {
@@ -90,28 +94,39 @@ impl Consumer {
                 removals: &messages.removals,
                 message: &mut message,
             };
-            // What cannot be counted is what was counted last.
+            // If the store fails, the previous count stays.
             let _ = state.core.sync(&mut source, &mut out);
             state.core.forget_gone(&mut out);
         }
     }
 
-    /// What it says of itself. Not to be called from within a delivery.
+    /// The consumer's information. Must not be called during a delivery.
     pub fn info(&self) -> ConsumerInfo {
         self.publish(|posts| self.refresh(posts));
         let (now, wall_ns) = (self.now(), self.ctx.now_ns());
         let stream = self.stream.upgrade();
+        let cluster = self.cluster_info();
+        // A follower reports the committed state.
+        let follows =
+            self.replica().filter(|replica| !replica.leads() && replica.group().is_some());
+        let agreed = follows.map(|replica| replica.agreed());
         let state = self.state.lock();
         let core = &state.core;
         let time = |at: i64| Time::from_unix_ns(at - now + wall_ns);
-        let (delivered, floor) = core.positions();
+        let (mut delivered, mut floor) = core.positions();
         let (last_delivery, last_ack) = core.last_times();
         let sequence = |at: SequencePair, last: Option<i64>| SequenceInfo {
             consumer_seq: at.consumer_seq,
             stream_seq: at.stream_seq,
             last_active: last.map(time),
         };
-        let (num_ack_pending, num_redelivered) = core.outstanding();
+        let (mut num_ack_pending, mut num_redelivered) = core.outstanding();
+        // Only the leader knows what is left to deliver.
+        let num_pending = if agreed.is_some() { 0 } else { core.left() };
+        if let Some(agreed) = agreed {
+            (delivered, floor) = (agreed.delivered, agreed.ack_floor);
+            (num_ack_pending, num_redelivered) = (agreed.pending.len(), agreed.redelivered.len());
+        }
         let mut config = ConsumerConfig::clone(core.config());
         metadata::add_server(&mut config.metadata);
         let once = config.max_deliver == 1;
@@ -125,10 +140,11 @@ impl Consumer {
             delivered: sequence(delivered, last_delivery),
             ack_floor: sequence(floor, last_ack),
             num_ack_pending,
-            // Where nothing is delivered again, it says which messages were given up.
+            // Without redeliveries, the counts only mark exhausted messages.
             num_redelivered: if once { 0 } else { num_redelivered },
             num_waiting: core.num_waiting() + state.requests.len(),
-            num_pending: core.left(),
+            num_pending,
+            cluster,
             push_bound: core.is_active(),
             paused,
             pause_remaining: GoDuration(until.map_or(0, |until| until.unix_ns() - wall_ns)),

@@ -1,16 +1,17 @@
 //! The state of a consumer on disk.
 //!
-//! It is written 100 ms after a change at the latest, and before a client is told that its
-//! acknowledgement is on disk. Threads that may wait for the disk do that; one write covers all changes
-//! and all waiting clients.
+//! The state is written at most 100 ms after a change, and before an acknowledgement is confirmed.
+//! Blocking threads write it; one write covers all changes and all waiting clients.
 
 use super::outlet::answer;
 use super::{Consumer, State};
 use crate::jetstream::stream::Stream;
 use crate::model::{ConsumerConfig, ConsumerState, FileConsumerInfo, StorageType};
 use crate::store::consumer::ConsumerStore;
+use crate::store::consumer::core::validate;
 use crate::store::file::consumer_store::{self, FileConsumerStore, OpenError, Place};
 use crate::store::file::consumers::{self, ConsumerError};
+use crate::store::file::layout;
 use crate::store::stream::StoreError;
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ pub(super) fn is_volatile(stream: &Stream, config: &ConsumerConfig) -> bool {
     stream.config().storage == StorageType::Memory || config.mem_storage || config.direct
 }
 
-/// The files of a consumer, which are made if there are none. Blocks.
+/// Opens or creates a consumer's files. Blocks.
 pub(super) fn open(stream: &Stream, info: &FileConsumerInfo) -> Result<FileConsumerStore, String> {
     let account = stream.account.upgrade().ok_or("the account is gone")?;
     let dir = account.dir().join(&stream.name);
@@ -35,26 +36,29 @@ pub(super) fn open(stream: &Stream, info: &FileConsumerInfo) -> Result<FileConsu
             durable: stream.ctx.options.load().sync_always,
         }
     };
-    let opened = match FileConsumerStore::open(place(), info) {
-        Err(OpenError::Consumer(ConsumerError::State { path, source })) => {
-            // Its messages come again, which is better than never.
-            let aside = consumer_store::set_state_aside(env.fs(), &dir, &info.name);
-            let aside = aside.map_err(|e| e.to_string())?;
-            stream.ctx.hub.log.error(format_args!(
-                "{}: {source}. Consumer '{} > {}' begins anew, and the file is kept as {}",
-                path.display(),
-                stream.name,
-                info.name,
-                aside.display()
-            ));
-            FileConsumerStore::open(place(), info)
-        }
-        opened => opened,
+    let problem = match FileConsumerStore::open(place(), info) {
+        Err(OpenError::Consumer(ConsumerError::State { source, .. })) => source.to_string(),
+        Err(e) => return Err(e.to_string()),
+        // The file has no checksum, so damage may only show as a state that contradicts itself.
+        Ok(kept) => match kept.core().and_then(|core| validate(core.state())) {
+            Ok(()) => return Ok(kept),
+            Err(e) => e.to_string(),
+        },
     };
-    opened.map_err(|e| e.to_string())
+    // Its messages come again, which is better than never.
+    let aside = consumer_store::set_state_aside(env.fs(), &dir, &info.name);
+    let aside = aside.map_err(|e| e.to_string())?;
+    stream.ctx.hub.log.error(format_args!(
+        "{}: {problem}. Consumer '{} > {}' begins anew, and the file is kept as {}",
+        aside.with_file_name(layout::CONSUMER_STATE).display(),
+        stream.name,
+        info.name,
+        aside.display()
+    ));
+    FileConsumerStore::open(place(), info).map_err(|e| e.to_string())
 }
 
-/// What the files say of a consumer that has delivered or skipped something.
+/// The saved state, if the consumer has delivered or skipped a message.
 pub(super) fn state(kept: &FileConsumerStore) -> Option<ConsumerState> {
     let core = kept.core().ok().filter(|_| kept.has_state())?;
     Some(core.state().clone())
@@ -69,9 +73,19 @@ pub(super) fn find(stream: &Stream) -> Vec<(String, Result<FileConsumerInfo, Str
         log.warn(format_args!("Deleted consumers of stream '{}' are left: {e}", stream.name));
     }
     let keys = stream.ctx.keys(&account.account.name);
+    // In a cluster the assignment has the configuration, and creates the consumer again with its state.
+    let is_replaced = |found: &consumers::Consumer| match &found.info {
+        _ if !stream.ctx.is_clustered() => false,
+        Err(ConsumerError::Meta { path, source }) => {
+            log.warn(format_args!("{}: {source}", path.display()));
+            fs.rename(path, &path.with_file_name("damaged.meta.inf")).is_ok()
+        }
+        other => matches!(other, Err(ConsumerError::File(e)) if e.is_not_found()),
+    };
     match consumers::consumers(fs, &dir, &stream.name, keys.as_deref()) {
         Ok(found) => found
             .into_iter()
+            .filter(|found| !is_replaced(found))
             .map(|found| (found.name, found.info.map_err(|e| e.to_string())))
             .collect(),
         Err(e) => {
@@ -101,7 +115,7 @@ impl Consumer {
         }
     }
 
-    /// Has its state written by a thread that may wait for the disk.
+    /// Starts saving the state on a blocking thread.
     pub(super) fn save_soon(self: &Arc<Self>, state: &mut State) {
         if !std::mem::replace(&mut state.saving, true) {
             let consumer = self.clone();
@@ -126,7 +140,7 @@ impl Consumer {
             };
             let written = match &mut *kept {
                 Some(kept) => write(kept, &snapshot),
-                // It was deleted.
+                // The consumer was deleted.
                 None => Err(StoreError::Closed),
             };
             drop(kept);
@@ -146,7 +160,7 @@ impl Consumer {
         }
     }
 
-    /// Tells clients that their acknowledgements are not forgotten.
+    /// Confirms acknowledgements that are saved now.
     fn confirm(&self, replies: &[Box<[u8]>]) {
         let Some(account) = self.stream.upgrade().and_then(|stream| stream.account.upgrade())
         else {

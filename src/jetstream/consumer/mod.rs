@@ -11,10 +11,11 @@
 //! | `keep.rs` | its state on disk |
 //! | `info.rs` | the answer to `CONSUMER.INFO` |
 //! | `events.rs` | advisories and metrics |
+//! | `replica/` | its place in a cluster |
 //!
-//! The thread that causes a delivery makes it: that of a publisher if the consumer had delivered
-//! everything before, that of a client which pulls or acknowledges, or that of the timers. Only one
-//! thread delivers at a time, so that messages come in order. The others leave their requests to it.
+//! The thread that causes a delivery performs it: a publisher's if the consumer had caught up, a
+//! client's that pulls or acknowledges, or the timer's. Only one thread delivers at a time, which
+//! keeps messages in order; other threads leave their requests to that one.
 
 pub mod config;
 
@@ -24,11 +25,13 @@ mod events;
 mod info;
 mod keep;
 mod outlet;
+mod replica;
 mod timers;
 mod turn;
 
 pub use arrivals::{acknowledge, flow_control, next, no_responders};
 pub use info::{ConsumerInfo, PriorityGroupState, SequenceInfo};
+pub use replica::Replica;
 
 use self::core::{Core, Names, Source};
 use super::account::JsAccount;
@@ -38,9 +41,12 @@ use super::stream::{Stream, retention};
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Endpoint, Posts, service};
-use crate::model::{ConsumerConfig, FileConsumerInfo, RetentionPolicy, Time, short_hash};
+use crate::model::{
+    ConsumerConfig, ConsumerState, FileConsumerInfo, RetentionPolicy, Time, short_hash,
+};
 use crate::store::file::consumer_store::FileConsumerStore;
 use crate::store::stream::StoredMessage;
+use arc_swap::ArcSwapOption;
 use std::sync::{Arc, Weak};
 use timers::Listeners;
 use turn::Steps;
@@ -48,13 +54,15 @@ use turn::Steps;
 /// A consumer.
 #[derive(Debug)]
 pub struct Consumer {
-    /// What all consumers share.
+    /// State shared by all of JetStream.
     pub ctx: Arc<Context>,
-    /// What it reads.
+    /// The stream that the consumer reads.
     pub stream: Weak<Stream>,
+    /// Identifies the consumer in its stream's index of filters.
+    pub id: u64,
     /// Its name.
     pub name: String,
-    /// When it was made.
+    /// The creation time.
     pub created: Time,
     /// The publisher of its messages, for the broker.
     endpoint: Arc<Endpoint>,
@@ -62,21 +70,27 @@ pub struct Consumer {
     state: Mutex<State>,
     /// Its files; none when it lives in memory.
     kept: Mutex<Option<Box<FileConsumerStore>>>,
+    /// Its place in the cluster, if there is one.
+    replica: ArcSwapOption<Replica>,
 }
 
-/// What changes with every message.
+/// The mutable state, under the consumer's lock.
 #[derive(Debug)]
 struct State {
     core: Core,
-    /// It delivers nothing more.
+    /// The consumer was stopped or deleted.
     closed: bool,
+    /// Another server delivers.
+    rests: bool,
+    /// Only while it leads a group.
+    proposals: Option<Box<replica::Proposals>>,
     /// A thread is delivering; others set `again` instead of delivering themselves.
     busy: bool,
     /// The thread that is delivering must look for more when it is done.
     again: bool,
     /// Turns since the last pause.
     turns: u32,
-    /// It is among those that the stream wakes.
+    /// The consumer is in the stream's list of consumers to wake.
     listed: bool,
     /// A task waits until the receiving client has read some messages.
     waits: bool,
@@ -90,13 +104,13 @@ struct State {
     save_at: Option<Mono>,
     /// A task is writing the state.
     saving: bool,
-    /// It lives in memory.
+    /// The state is kept in memory only.
     volatile: bool,
     /// Reply subjects of clients that want to know when their acknowledgements are on disk.
     confirm: Vec<Box<[u8]>>,
     /// How many acknowledgements are reported, in percent.
     sampled: u64,
-    /// It was paused when that was last looked at.
+    /// The pause state at the last check.
     paused: bool,
 }
 
@@ -105,12 +119,15 @@ impl Consumer {
     ///
     /// # Errors
     /// When the disk refuses.
-    pub fn create(stream: &Arc<Stream>, config: ConsumerConfig) -> Result<Arc<Self>, ApiError> {
+    pub fn create(
+        stream: &Arc<Stream>,
+        config: ConsumerConfig,
+        created: Time,
+    ) -> Result<Arc<Self>, ApiError> {
         let name = match config.durable_name.is_empty() {
             true => config.name.clone(),
             false => config.durable_name.clone(),
         };
-        let created = Time::from_unix_ns(stream.ctx.now_ns());
         let info = FileConsumerInfo { created, name, config };
         let keeps = !keep::is_volatile(stream, &info.config);
         let kept = keeps.then(|| keep::open(stream, &info)).transpose();
@@ -118,7 +135,7 @@ impl Consumer {
         Self::open(stream, info, kept).map_err(errors::consumer_store_failed)
     }
 
-    /// Opens the consumers that a stream has on disk; and whether those are all. Blocks.
+    /// Opens a stream's consumers from disk. Also returns whether all of them opened. Blocks.
     pub fn recover_all(stream: &Arc<Stream>) -> (Vec<Arc<Self>>, bool) {
         let (found, log) = (keep::find(stream), &stream.ctx.hub.log);
         let count = found.len();
@@ -140,8 +157,8 @@ impl Consumer {
         (consumers, are_all)
     }
 
-    /// Makes a consumer, or goes on with one that has files. Those of one that lives in memory, but
-    /// comes from an archive, are read once and removed. Blocks.
+    /// Creates a consumer, or opens it from its files. A memory consumer restored from an archive
+    /// reads its files once and removes them. Blocks.
     fn open(
         stream: &Arc<Stream>,
         info: FileConsumerInfo,
@@ -156,32 +173,13 @@ impl Consumer {
         }
         let FileConsumerInfo { created, name, config } = info;
         let (ctx, config) = (stream.ctx.clone(), Arc::new(config));
-        let (now, wall_ns) = (ctx.hub.env.clock().now().0 as i64, ctx.now_ns());
-        let mut core = Core::new(config.clone(), names(&account, &stream.name, &name), now);
-        core.limit_rate(stream.largest_message(), now);
-        core.set_threshold(threshold(&config, &mut ctx.hub.env.rng()));
-        core.tell_done(stream.config().retention != RetentionPolicy::Limits);
-        {
-            let mut messages = stream.lock();
-            let last_seq = messages.store.get().fast_state().last_seq;
-            match found {
-                Some(state) => core.restore(&state, last_seq, now, wall_ns),
-                None => {
-                    let mut message = StoredMessage::default();
-                    let messages = &mut *messages;
-                    let mut source = Source {
-                        store: messages.store.get_mut(),
-                        removals: &messages.removals,
-                        message: &mut message,
-                    };
-                    let one_per_subject = stream.config().max_msgs_per_subject == 1;
-                    core.begin(&mut source, one_per_subject).map_err(|e| e.to_string())?;
-                }
-            }
-        }
+        let wall_ns = ctx.now_ns();
+        let core = fresh_core(stream, &account, &name, &config, found)?;
         let state = State {
             core,
             closed: false,
+            rests: ctx.is_clustered(),
+            proposals: None,
             busy: false,
             again: false,
             turns: 0,
@@ -197,7 +195,9 @@ impl Consumer {
             sampled: sampled(&config),
             paused: config.pause_until.is_some_and(|until| until.unix_ns() > wall_ns),
         };
+        let id = stream.lock().readers.next_id();
         let consumer = Arc::new_cyclic(|me| Self {
+            id,
             ctx,
             stream: Arc::downgrade(stream),
             name,
@@ -206,26 +206,31 @@ impl Consumer {
             steps: Steps::new(me),
             state: Mutex::new(Rank::Consumer, state),
             kept: Mutex::new(Rank::ConsumerStore, kept.map(Box::new)),
+            replica: ArcSwapOption::empty(),
         });
         consumer.save_now().map_err(|e| e.to_string())?;
-        // From there it begins to listen and to deliver.
+        stream.lock().readers.insert(consumer.clone(), config);
+        if consumer.ctx.is_clustered() {
+            // A clustered consumer starts when it becomes the leader.
+            return Ok(consumer);
+        }
+        // Watching for subscribers also starts the deliveries.
         consumer.look_for_listeners(&mut consumer.state.lock());
         consumer.call_soon();
         Ok(consumer)
     }
 
-    /// Whether it belongs to a stream that reads this one.
+    /// Whether a mirror or source created the consumer.
     pub fn is_direct(&self) -> bool {
         self.state.lock().core.config().direct
     }
 
     /// Its configuration.
-    pub fn config(&self) -> ConsumerConfig {
-        ConsumerConfig::clone(self.state.lock().core.config())
+    pub fn config(&self) -> Arc<ConsumerConfig> {
+        self.state.lock().core.config().clone()
     }
 
-    /// Goes on with another configuration, one that was checked and may follow on the one it has.
-    /// Blocks.
+    /// Applies a validated update of the configuration. Blocks.
     ///
     /// # Errors
     /// When the disk refuses.
@@ -234,9 +239,6 @@ impl Consumer {
             kept.update_config(&config).map_err(errors::consumer_store_failed)?;
         }
         let now = self.now();
-        let filters = |config: &ConsumerConfig| {
-            (config.filter_subject.clone(), config.filter_subjects.clone())
-        };
         let (old, config) = (self.config(), Arc::new(config));
         let stream = self.stream.upgrade();
         {
@@ -254,11 +256,16 @@ impl Consumer {
             }
         }
         if old.pause_until != config.pause_until {
-            self.publish(|posts| self.tell_pause(posts));
+            match self.leads() {
+                true => self.publish(|posts| self.tell_pause(posts)),
+                false => self.note_pause(),
+            }
         }
-        if let Some(stream) = stream.filter(|_| filters(&old) != filters(&config)) {
-            retention::consumers_changed(&stream);
-            retention::tidy(&stream);
+        if let Some(stream) = stream {
+            stream.lock().readers.update(self.id, config.clone());
+            if config::filters(&old).ne(config::filters(&config)) {
+                retention::tidy(&stream);
+            }
         }
         self.call_soon();
         Ok(())
@@ -266,11 +273,12 @@ impl Consumer {
 
     /// Its stream keeps messages by another policy from now on.
     pub fn follow_retention(&self, retention: RetentionPolicy) {
-        self.state.lock().core.tell_done(retention != RetentionPolicy::Limits);
+        let state = &mut *self.state.lock();
+        state.core.tell_done(retention != RetentionPolicy::Limits && state.proposals.is_none());
     }
 
-    /// Begins anew at a stream sequence, or after what is acknowledged if it is 0; where that is.
-    /// Blocks.
+    /// Restarts delivery at a stream sequence, or after the ack floor if that is 0. Returns the new
+    /// start. Blocks.
     ///
     /// # Errors
     /// When its configuration does not allow that, or the disk refuses.
@@ -301,12 +309,15 @@ impl Consumer {
         self.call_soon();
     }
 
-    /// Whether it is not done with a message.
+    /// Whether the consumer still needs a message.
     pub fn needs(&self, seq: u64, subject: &[u8]) -> bool {
-        self.state.lock().core.needs(seq, subject)
+        match self.replica() {
+            Some(replica) if replica.group().is_some() => self.takes(subject) && replica.needs(seq),
+            _ => self.state.lock().core.needs(seq, subject),
+        }
     }
 
-    /// Whether it delivers messages of this subject.
+    /// Whether the consumer's filters match this subject.
     pub fn takes(&self, subject: &[u8]) -> bool {
         self.state.lock().core.takes(subject)
     }
@@ -321,12 +332,13 @@ impl Consumer {
     /// Writes its state, and delivers nothing more. Blocks.
     pub fn stop(&self) {
         self.close();
-        if let Some(kept) = &mut *self.kept.lock() {
-            let state = self.snapshot();
-            if let Err(e) = keep::write(kept, &state) {
-                self.warn_unsaved(&e);
-            }
+        if let Some(replica) = self.replica() {
+            replica.leave(false);
         }
+        if let Err(e) = self.save_now() {
+            self.warn_unsaved(&e);
+        }
+        self.replica.store(None);
     }
 
     /// Removes the consumer and ends its pull requests. Blocks.
@@ -339,6 +351,9 @@ impl Consumer {
                 state.core.end_requests("409 Consumer Deleted", out);
             });
         });
+        if let Some(replica) = self.replica.swap(None) {
+            replica.leave(true);
+        }
         self.close();
         match self.kept.lock().take() {
             Some(mut kept) => keep::delete(&mut kept).map_err(errors::consumer_store_failed),
@@ -347,14 +362,9 @@ impl Consumer {
     }
 
     fn close(&self) {
-        {
-            let mut state = self.state.lock();
-            state.closed = true;
-            state.listeners = None;
-        }
-        if let Some(stream) = self.stream.upgrade() {
-            self.steps.leave(&mut stream.lock().waiting);
-        }
+        let mut state = self.state.lock();
+        state.closed = true;
+        state.listeners = None;
     }
 
     /// Nanoseconds of the clock that never goes back.
@@ -368,10 +378,47 @@ impl Consumer {
     }
 }
 
-/// Where it is answered.
+/// A core that continues from `found`, or starts at the configured position.
+fn fresh_core(
+    stream: &Arc<Stream>,
+    account: &JsAccount,
+    name: &str,
+    config: &Arc<ConsumerConfig>,
+    found: Option<ConsumerState>,
+) -> Result<Core, String> {
+    let ctx = &stream.ctx;
+    let (now, wall_ns) = (ctx.hub.env.clock().now().0 as i64, ctx.now_ns());
+    let mut core = Core::new(config.clone(), names(account, &stream.name, name), now);
+    core.limit_rate(stream.largest_message(), now);
+    core.set_threshold(threshold(config, &mut ctx.hub.env.rng()));
+    core.tell_done(stream.config().retention != RetentionPolicy::Limits);
+    let mut messages = stream.lock();
+    let last_seq = messages.store.get().fast_state().last_seq;
+    match found {
+        Some(state) => {
+            // In a cluster, the stream may still catch up.
+            let known = if ctx.is_clustered() { state.delivered.stream_seq } else { 0 };
+            core.restore(&state, last_seq.max(known), now, wall_ns);
+        }
+        None => {
+            let mut message = StoredMessage::default();
+            let messages = &mut *messages;
+            let mut source = Source {
+                store: messages.store.get_mut(),
+                removals: &messages.removals,
+                message: &mut message,
+            };
+            let one_per_subject = stream.config().max_msgs_per_subject == 1;
+            core.begin(&mut source, one_per_subject).map_err(|e| e.to_string())?;
+        }
+    }
+    Ok(core)
+}
+
+/// The prefixes of the consumer's ack and flow control subjects.
 fn names(account: &JsAccount, stream: &str, consumer: &str) -> Names {
     let ctx = &account.ctx;
-    let names = match ctx.ack_v2 {
+    let names = match ctx.features.ack_fc_v2 {
         false => format!("{stream}.{consumer}."),
         true => {
             let domain = match ctx.options.load().domain.as_str() {

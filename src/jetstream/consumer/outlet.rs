@@ -1,4 +1,4 @@
-//! Where it goes what a consumer sends: to the subscribers of its account.
+//! Posts a consumer's output to the subscribers in its account.
 
 use super::core::{Event, Interest, Outlet};
 use super::{Consumer, State, events};
@@ -6,24 +6,25 @@ use crate::base::Rng;
 use crate::broker::account::Account;
 use crate::broker::sublist::Collect;
 use crate::broker::{Endpoint, Post, Posts, Subscription};
+use crate::store::stream::StoreError;
 use std::sync::Arc;
 
-/// An answer without anything in it.
+/// An empty reply.
 pub(super) fn answer<'a>(account: &'a Arc<Account>, to: &'a [u8]) -> Post<'a> {
     Post { account, to, subject: to, reply: b"", headers: b"", payload: b"" }
 }
 
 /// Messages that are delivered in one turn at most.
 const MESSAGES: usize = 500;
-/// Bytes, the same.
+/// The most bytes delivered in one turn.
 const BYTES: usize = 128 * 1024;
 
-/// Takes what a consumer sends in one turn.
+/// Collects the output of one turn.
 pub struct Out<'a> {
     consumer: &'a Consumer,
     account: &'a Arc<Account>,
     posts: &'a mut Posts,
-    /// Bytes that others had posted before.
+    /// Bytes that were in `posts` before this turn.
     before: usize,
     messages: usize,
     /// The subject that was looked up last, and its interest.
@@ -33,7 +34,7 @@ pub struct Out<'a> {
     rng: Option<Rng>,
 }
 
-/// What a subject's subscribers are like.
+/// Finds out whether a subject has subscribers, and whether one of them lags.
 struct Subscribers {
     any: bool,
     behind: Option<Arc<Endpoint>>,
@@ -108,10 +109,13 @@ impl Outlet for Out<'_> {
         for (importer, subject) in self.account.importers_of(subject) {
             importer.sublist.collect(&subject, &mut found);
         }
+        // A pull request through a gateway may be faster than the interest in its reply subject.
+        found.any = found.any
+            || self.account.has_return_path(subject, self.consumer.ctx.hub.env.clock().now());
         self.asked.clear();
         self.asked.extend_from_slice(subject);
         self.interest = match &found.behind {
-            _ if !found.any => Interest::None,
+            _ if !found.any || self.account.is_abandoned_reply(subject) => Interest::None,
             Some(_) => Interest::Behind,
             None => Interest::Ready,
         };
@@ -121,6 +125,10 @@ impl Outlet for Out<'_> {
 
     fn is_full(&self) -> bool {
         self.messages >= MESSAGES || self.posts.bytes() - self.before >= BYTES
+    }
+
+    fn repairs(&mut self, error: &StoreError) -> bool {
+        self.consumer.stream.upgrade().is_some_and(|stream| stream.repair_after(error))
     }
 
     fn event(&mut self, event: Event<'_>) {
@@ -145,7 +153,7 @@ impl Outlet for Out<'_> {
 }
 
 impl Consumer {
-    /// Calls `act` with its state and where it sends to.
+    /// Calls `act` with the consumer's state and an outlet.
     pub(super) fn with_outlet(
         &self,
         posts: &mut Posts,
@@ -159,7 +167,7 @@ impl Consumer {
         act(&mut state, &mut Out::new(self, &account.account, posts));
     }
 
-    /// How the log names it.
+    /// The consumer's name in log lines.
     pub(super) fn label(&self) -> String {
         let stream = self.stream.upgrade();
         let account = stream.as_ref().and_then(|stream| stream.account.upgrade());

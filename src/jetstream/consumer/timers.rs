@@ -5,6 +5,8 @@ use super::outlet::Out;
 use super::{Consumer, State};
 use crate::base::Mono;
 use crate::broker::{Account, Endpoint, Posts, Work};
+use crate::jetstream::cluster::assignment::ConsumerAssignment;
+use crate::jetstream::cluster::table::Change;
 use crate::jetstream::deadlines::{Deadlines, Timed};
 use std::fmt;
 use std::pin::Pin;
@@ -16,7 +18,7 @@ use tokio::sync::watch::Receiver;
 /// How long a changed state may stay unwritten.
 const SAVE_AFTER: Duration = Duration::from_millis(100);
 
-/// Calls a consumer when something has happened for which no thread of its own waits.
+/// A waker that runs the consumer from the timer task.
 struct Alarm {
     consumer: Weak<Consumer>,
     deadlines: Arc<Deadlines>,
@@ -35,7 +37,7 @@ pub struct Listeners(Vec<Watch>);
 impl Listeners {
     /// Whether there are subscriptions now. When that changes, `waker` is woken.
     fn look(&mut self, waker: &Waker) -> bool {
-        // All are looked at, so that each wakes.
+        // Poll every watch, so that each registers the waker.
         let mut any = false;
         for watch in &mut self.0 {
             any |= watch.look(waker);
@@ -67,7 +69,7 @@ impl Watch {
             });
             match change.as_mut().poll(&mut Context::from_waker(waker)) {
                 Poll::Ready(true) => self.change = None,
-                // Looked at only now, so that a change after it wakes.
+                // Read the value after registering the waker, so that no change is missed.
                 Poll::Ready(false) | Poll::Pending => return *self.interest.borrow(),
             }
         }
@@ -82,7 +84,7 @@ impl Timed for Consumer {
     fn due(self: Arc<Self>, now: Mono, posts: &mut Posts) {
         let goes_on = {
             let mut state = self.state.lock();
-            if state.closed {
+            if state.closed || state.rests {
                 return;
             }
             state.timer.take_if(|at| *at <= now);
@@ -106,7 +108,7 @@ impl Timed for Consumer {
 }
 
 impl Consumer {
-    /// Has its timer call it as soon as possible.
+    /// Sets the consumer's timer to fire at once.
     pub(super) fn call_soon(self: &Arc<Self>) {
         let me: Weak<Self> = Arc::downgrade(self);
         self.ctx.deadlines.set(me, Mono(0));
@@ -149,17 +151,40 @@ impl Consumer {
         !state.busy && state.core.life(self.now(), &mut out) == Life::Over
     }
 
-    /// Removes it from its stream, unless another one has its name by now. Blocks.
+    /// Deletes the inactive consumer, unless a new one has its name by now. Blocks.
     fn remove_abandoned(self: Arc<Self>) {
         let Some(stream) = self.stream.upgrade() else { return };
         let is_there = stream.consumer(&self.name).is_ok_and(|other| Arc::ptr_eq(&other, &self));
+        if is_there && !self.is_direct() && self.ctx.is_clustered() {
+            return self.give_back();
+        }
         if is_there && let Err(e) = stream.delete_consumer(&self.name) {
             let consumer = self.label();
             self.ctx.hub.log.error(format_args!("Consumer '{consumer}' was not removed: {e}"));
         }
     }
 
-    /// Sees to it that what has changed is written and what becomes due is done.
+    /// Asks the cluster to delete the consumer, and retries until it has.
+    fn give_back(self: Arc<Self>) {
+        const AGAIN: Duration = Duration::from_secs(5);
+        let Some(assignment) = self.replica().map(|replica| replica.assignment()) else { return };
+        let gone = ConsumerAssignment {
+            subject: String::new(),
+            reply: String::new(),
+            ..ConsumerAssignment::clone(&assignment)
+        };
+        let change = Change::ConsumerGone(Arc::new(gone));
+        let tasks = self.ctx.tasks.clone();
+        tasks.spawn(async move {
+            while let Some(cluster) = self.ctx.cluster().filter(|_| self.leads()) {
+                cluster.forward(&change);
+                drop(cluster);
+                self.ctx.hub.env.clock().sleep(AGAIN).await;
+            }
+        });
+    }
+
+    /// Schedules the saving of changed state, and sets the next deadline.
     pub(super) fn after_change(self: &Arc<Self>, state: &mut State) {
         let now = self.ctx.hub.env.clock().now();
         if state.core.take_changed() && !state.volatile && state.save_at.is_none() {
@@ -168,7 +193,8 @@ impl Consumer {
         let due = state.core.next_due(self.ctx.now_ns(), now.0 as i64);
         let due = due.map(|at| Mono(u64::try_from(at).unwrap_or(0)));
         let Some(next) = [due, state.save_at].into_iter().flatten().min() else { return };
-        // A deadline in the past is one that was looked at just now, and could not be met.
+        // A past deadline could not be met just now; wait a little, so that the timer does not
+        // spin.
         let next = next.max(now.after(Duration::from_millis(1)));
         if state.timer.is_none_or(|at| at > next) {
             state.timer = Some(next);

@@ -1,8 +1,8 @@
 //! Which thread delivers, and for how long.
 //!
-//! A thread takes a turn and keeps the consumer until the messages that it posted are delivered.
-//! Otherwise they might come out of order. After some turns a task goes on, so that no connection
-//! stands still while a long stream is read.
+//! A thread holds the consumer until the messages of its turn are delivered, which keeps them in
+//! order. After a few turns a task takes over, so that a long backlog does not hold up a
+//! connection.
 
 use super::core::{Rest, Source};
 use super::outlet::Out;
@@ -17,18 +17,18 @@ const TURNS: u32 = 4;
 /// A client with more unread bytes than this gets no more messages until it has read some.
 const UNREAD: usize = 256 * 1024;
 
-/// What the stream and the broker keep of a consumer, to call it.
+/// The callbacks by which the stream and the broker run a consumer.
 #[derive(Debug)]
 pub struct Steps {
     woken: Arc<Step>,
     delivered: Arc<Step>,
 }
 
-/// A call, and why it is made.
+/// A callback that runs the consumer.
 #[derive(Debug)]
 pub struct Step {
     consumer: Weak<Consumer>,
-    /// What the last turn posted is delivered.
+    /// The call means that the output of the last turn is delivered.
     delivered: bool,
 }
 
@@ -36,12 +36,6 @@ impl Steps {
     pub(super) fn new(consumer: &Weak<Consumer>) -> Self {
         let step = |delivered| Arc::new(Step { consumer: consumer.clone(), delivered });
         Self { woken: step(false), delivered: step(true) }
-    }
-
-    /// Takes the consumer from the list of those that the stream wakes.
-    pub(super) fn leave(&self, waiting: &mut Vec<Arc<dyn Work>>) {
-        let woken = Arc::as_ptr(&self.woken).cast::<()>();
-        waiting.retain(|other| Arc::as_ptr(other).cast::<()>() != woken);
     }
 }
 
@@ -76,18 +70,19 @@ impl Work for Consumer {
             state.again = true;
             return;
         }
-        if !state.closed {
+        if !state.closed && !state.rests {
             self.turn(&mut state, posts);
         }
     }
 }
 
 impl Consumer {
-    /// Does what can be done now.
+    /// Runs one turn: due deadlines, new pull requests, deliveries.
     fn turn(self: &Arc<Self>, state: &mut State, posts: &mut Posts) {
         let Some(stream) = self.stream.upgrade() else { return };
         let Some(account) = stream.account.upgrade() else { return };
         let (now, wall_ns) = (self.now(), self.ctx.now_ns());
+        let mark = posts.mark();
         let mut out = Out::new(self, &account.account, posts);
         state.core.tick(now, &mut out);
         let rest = {
@@ -99,12 +94,19 @@ impl Consumer {
                 message: &mut message,
             };
             for request in std::mem::take(&mut state.requests) {
-                state.core.pull_from(request, &mut source, now, &mut out);
+                match stream.is_damaged() {
+                    true => state.core.pull(request, 0, now, &mut out),
+                    false => state.core.pull_from(request, &mut source, now, &mut out),
+                }
             }
-            let rest = state.core.deliver(&mut source, now, wall_ns, &mut out);
+            let rest = match stream.is_damaged() {
+                // It would skip the holes. The repair wakes it.
+                true => Rest::CaughtUp,
+                false => state.core.deliver(&mut source, now, wall_ns, &mut out),
+            };
             if matches!(rest, Rest::CaughtUp | Rest::AckPending) && !state.listed {
                 state.listed = true;
-                messages.waiting.push(self.steps.woken.clone());
+                messages.readers.sleep(self.id, self.steps.woken.clone());
             }
             rest
         };
@@ -119,10 +121,11 @@ impl Consumer {
             posts.later(self.steps.delivered.clone());
         }
         self.tell_done(&stream, state, posts);
+        self.replicate(state, mark, posts);
         self.after_change(state);
     }
 
-    /// Tells the stream which messages are done with, if it wants to know.
+    /// Reports finished messages to the stream, if its retention needs them.
     pub(super) fn tell_done(
         self: &Arc<Self>,
         stream: &Arc<Stream>,
@@ -135,7 +138,8 @@ impl Consumer {
         }
     }
 
-    /// Has a task take the next turn, once the client that is `behind` has read what was sent.
+    /// Hands the next turn to a task, which first waits for the client that is `behind` to read its
+    /// output.
     fn go_on_elsewhere(self: &Arc<Self>, behind: Option<Arc<Endpoint>>) {
         let consumer = self.clone();
         self.ctx.tasks.spawn_abortable(async move {
@@ -152,9 +156,13 @@ impl Consumer {
         endpoint.out.pending() > UNREAD
     }
 
-    /// The state as it is to be kept.
+    /// The state to save; in a group, the committed one.
     pub fn snapshot(&self) -> crate::model::ConsumerState {
         let (now, wall_ns) = (self.now(), self.ctx.now_ns());
-        self.state.lock().core.state(now, wall_ns)
+        let state = self.state.lock();
+        match self.replica().filter(|_| state.rests || state.proposals.is_some()) {
+            Some(replica) => replica.agreed(),
+            None => state.core.state(now, wall_ns),
+        }
     }
 }

@@ -1,13 +1,11 @@
 //! The consumers of a stream: made, changed, found.
 
-use super::config::NAME_LEN_MAX;
-use super::{Stream, retention};
+use super::Stream;
 use crate::jetstream::consumer::Consumer;
-use crate::jetstream::consumer::config::{self, Setting};
+use crate::jetstream::consumer::config::{self, Plan, Setting};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::{self, Action};
-use crate::jetstream::metadata;
-use crate::model::{ConsumerAction, ConsumerConfig, RetentionPolicy};
+use crate::model::{ConsumerAction, ConsumerConfig, Time};
 use std::sync::Arc;
 
 /// Letters and digits of a name that the server chooses.
@@ -17,11 +15,10 @@ impl Stream {
     /// Makes a consumer, or changes the one of that name. Blocks.
     ///
     /// # Errors
-    /// When the configuration does not make sense, may not follow on the one there is, or `action` does
-    /// not allow what there is to do.
+    /// If the configuration is invalid, is not an allowed update, or contradicts `action`.
     pub fn create_consumer(
         self: &Arc<Self>,
-        mut config: ConsumerConfig,
+        config: ConsumerConfig,
         action: ConsumerAction,
         pedantic: bool,
     ) -> Result<Arc<Consumer>, ApiError> {
@@ -30,58 +27,57 @@ impl Stream {
         let options = self.ctx.options.load();
         let setting =
             Setting { stream: &stream, server: &options.limits, account: &limits, pedantic };
-        metadata::set_consumer_level(&mut config);
-        let mut config = config::check(config, &setting)?;
-        let name = match config.durable_name.is_empty() {
-            true => config.name.clone(),
-            false => config.durable_name.clone(),
+        let named = |consumer: Arc<Consumer>| (consumer.name.clone(), consumer.config());
+        let consumers: Vec<_> = match config::needs_siblings(&setting, self.num_consumers()) {
+            true => self.consumers().into_iter().map(named).collect(),
+            false => self.consumer(config::name(&config)).into_iter().map(named).collect(),
         };
-        let others: Vec<_> =
-            self.consumers().into_iter().filter(|other| other.name != name).collect();
-        let others: Vec<_> = others.iter().map(|other| other.config()).collect();
-        let siblings: Vec<_> = others.iter().collect();
-        if let Ok(consumer) = self.consumer(&name) {
-            let old = consumer.config();
-            if action == ConsumerAction::Create {
-                metadata::copy_level(&mut config.metadata, &old.metadata);
-                if config != old {
-                    return Err(errors::CONSUMER_ALREADY_EXISTS);
+        let is_bound = |subject: &str| account.account.has_interest(subject.as_bytes());
+        match config::plan(config, action, &setting, &consumers, is_bound)? {
+            Plan::New(mut config) => {
+                if config.name.is_empty() && config.durable_name.is_empty() {
+                    config.name = self.free_name();
                 }
+                let consumer = self.add_consumer(config, Time::from_unix_ns(self.ctx.now_ns()))?;
+                if let Some(cluster) = self.ctx.cluster() {
+                    cluster.host(self, &consumer)?;
+                }
+                self.tell_consumer(&consumer.name, Action::Create);
+                consumer.tell_initial_pause();
+                Ok(consumer)
             }
-            if stream.retention == RetentionPolicy::WorkQueue {
-                config::check_partition(&config, &siblings)?;
+            Plan::Change(name, config) => {
+                let consumer = self.consumer(&name)?;
+                let sourcing = config.sourcing;
+                consumer.update(config)?;
+                if sourcing {
+                    // A source that asks again has lost the messages that were on their way.
+                    consumer.reset(0)?;
+                }
+                Ok(consumer)
             }
-            let bound = account.account.has_interest(old.deliver_subject.as_bytes());
-            config::check_update(&old, &config, bound)?;
-            config::fill_threshold(&mut config);
-            let sourcing = config.sourcing;
-            consumer.update(config)?;
-            if sourcing {
-                // A source that asks again has lost the messages that were on their way.
-                consumer.reset(0)?;
-            }
-            return Ok(consumer);
         }
-        if action == ConsumerAction::Update {
-            return Err(errors::CONSUMER_DOES_NOT_EXIST);
+    }
+
+    /// Makes a consumer of a configuration that was checked. Blocks.
+    ///
+    /// # Errors
+    /// When the disk refuses.
+    pub(in crate::jetstream) fn add_consumer(
+        self: &Arc<Self>,
+        config: ConsumerConfig,
+        created: Time,
+    ) -> Result<Arc<Consumer>, ApiError> {
+        let consumer = Consumer::create(self, config, created)?;
+        let replaced = self.consumers.lock().insert(consumer.name.clone(), consumer.clone());
+        if let Some(replaced) = replaced {
+            self.lock().readers.remove(&replaced);
         }
-        config::check_new(&config, &setting, &siblings)?;
-        if config.durable_name.len() > NAME_LEN_MAX {
-            return Err(errors::consumer_name_too_long(NAME_LEN_MAX));
-        }
-        if name.is_empty() {
-            config.name = self.free_name();
-        }
-        config::fill_threshold(&mut config);
-        let consumer = Consumer::create(self, config)?;
-        self.consumers.lock().insert(consumer.name.clone(), consumer.clone());
-        retention::consumers_changed(self);
-        self.tell_consumer(&consumer.name, Action::Create);
         Ok(consumer)
     }
 
-    /// Tells that something was done to a consumer.
-    pub(super) fn tell_consumer(&self, consumer: &str, action: Action) {
+    /// Publishes the advisory of a created or deleted consumer.
+    pub(in crate::jetstream) fn tell_consumer(&self, consumer: &str, action: Action) {
         if let Some(account) = self.account.upgrade() {
             events::tell(
                 &account,

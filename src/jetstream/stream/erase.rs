@@ -5,8 +5,8 @@ use crate::store::stream::{Filter, StoreError};
 use std::sync::Arc;
 
 impl Stream {
-    /// Removes the messages that are meant, below `seq` if it is not 0, and all but the last `keep` of
-    /// them; how many. Blocks. Not to be called from within a delivery.
+    /// Purges matching messages: those below `seq` unless that is 0, except the last `keep`.
+    /// Returns their number. Blocks. Must not be called during a delivery.
     ///
     /// # Errors
     /// When the disk refuses.

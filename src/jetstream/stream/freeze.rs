@@ -1,4 +1,4 @@
-//! A stream as it is at one moment, for a snapshot.
+//! A point-in-time view of a stream, for a snapshot.
 
 use super::{Store, Stream};
 use crate::model::StreamState;
@@ -20,7 +20,7 @@ enum Messages {
 }
 
 impl Stream {
-    /// It as it is now, with its consumers if they are wanted. Blocks.
+    /// Captures the stream, and its consumers if they are wanted. Blocks.
     ///
     /// # Errors
     /// When the disk refuses.
@@ -30,9 +30,12 @@ impl Stream {
             Store::Memory(store) => Messages::Memory(store.freeze()?),
         };
         // Later than the messages: an archive cuts them to these.
+        if let Some(replica) = self.replica().filter(|_| with_consumers) {
+            return Ok(Frozen { messages, consumers: replica.archived_consumers()? });
+        }
         let consumers = if with_consumers { self.consumers() } else { Vec::new() };
         let archived = |consumer: &Arc<crate::jetstream::consumer::Consumer>| Consumer {
-            config: consumer.config(),
+            config: crate::model::ConsumerConfig::clone(&consumer.config()),
             state: consumer.snapshot(),
         };
         let consumers = consumers.iter().map(archived).collect();
@@ -53,7 +56,7 @@ impl Frozen {
     /// Makes an archive of it.
     ///
     /// # Errors
-    /// When something is unreadable, or what `chunks` are given to fails.
+    /// If the store is unreadable, or the receiver of the chunks fails.
     pub fn archive(&self, now_ns: i64, chunks: Chunks<'_>) -> Result<(), SnapshotError> {
         match &self.messages {
             Messages::File(messages) => messages.archive(&self.consumers, now_ns, chunks),

@@ -1,7 +1,8 @@
-//! What a stream says of itself.
+//! Stream information, for the API and monitoring.
 
 use super::Stream;
 use super::sourcing::SourceInfo;
+use crate::jetstream::cluster::ClusterInfo;
 use crate::jetstream::metadata;
 use crate::model::{StreamConfig, StreamState, Time};
 use serde::Serialize;
@@ -11,14 +12,17 @@ use serde::Serialize;
 pub struct StreamInfo {
     /// Its configuration.
     pub config: StreamConfig,
-    /// When it was made.
+    /// The creation time.
     pub created: Time,
     /// Its messages.
     pub state: StreamState,
     /// The domain of its server.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub domain: String,
-    /// The stream that it mirrors.
+    /// Its servers, in a cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterInfo>,
+    /// The mirror's origin.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mirror: Option<SourceInfo>,
     /// The streams whose messages it takes in.
@@ -29,12 +33,19 @@ pub struct StreamInfo {
 }
 
 impl Stream {
-    /// What it says of itself.
+    /// The stream's information.
     pub fn info(&self) -> StreamInfo {
         let mut state = self.state();
-        state.consumer_count = self.client_consumers().len() as u64;
+        // Some consumers may be on other servers.
+        let everywhere = self.replica().and_then(|replica| replica.consumer_count());
+        let here = || self.client_consumers().len() as u64;
+        state.consumer_count = everywhere.unwrap_or_else(here);
         let mut config = StreamConfig::clone(&self.config());
         metadata::add_server(&mut config.metadata);
+        if let Some(replica) = self.replica() {
+            // Clients see the retention that they asked for, also while it is held back.
+            config.retention = replica.assignment().config.retention;
+        }
         let mut sources = self.sourcing.info();
         let mirror = if config.mirror.is_some() { sources.pop() } else { None };
         StreamInfo {
@@ -44,6 +55,7 @@ impl Stream {
             created: self.created,
             state,
             domain: self.ctx.options.load().domain.clone(),
+            cluster: self.cluster_info(),
             ts: Time::from_unix_ns(self.ctx.now_ns()),
         }
     }

@@ -1,11 +1,13 @@
-//! The messages of a stream under their lock. When it is released, the account knows what they take.
+//! The guard of a stream's lock. Dropping it updates the account's storage usage.
 
 use super::{State, Stream};
 use crate::base::lock::Guard;
+use crate::model::StreamConfig;
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// What is counted of a stream that is gone.
+/// The counted size that marks a deleted stream.
 const GONE: u64 = u64::MAX;
 
 /// Holds the lock of a stream's messages.
@@ -21,7 +23,7 @@ impl Stream {
         Locked { stream: self, state: self.state.lock() }
     }
 
-    /// Takes what it used off the account's books: it is gone.
+    /// Subtracts a stopped or deleted stream from its account's usage.
     pub(super) fn forget_usage(&self) {
         let counted = self.counted.swap(GONE, Ordering::Relaxed);
         if counted != GONE {
@@ -33,8 +35,20 @@ impl Stream {
         if now != before
             && let Some(account) = self.account.upgrade()
         {
-            account.change_usage(self.storage, now.wrapping_sub(before) as i64);
+            account.change_usage(&self.config.load(), now.wrapping_sub(before) as i64);
         }
+    }
+}
+
+impl Locked<'_> {
+    /// Replaces the stream's configuration. Its bytes are counted anew, since its tier may change.
+    pub(super) fn set_config(&self, config: Arc<StreamConfig>) {
+        let counted = Some(self.stream.counted.load(Ordering::Relaxed))
+            .filter(|bytes| *bytes != GONE)
+            .unwrap_or(0);
+        self.stream.count(0, counted);
+        self.stream.config.store(config);
+        self.stream.count(counted, 0);
     }
 }
 

@@ -1,25 +1,27 @@
-//! A stream: what is published to its subjects, stored in order.
+//! A stream stores the messages published to its subjects, in order.
 //!
 //! | file | owns |
 //! | --- | --- |
 //! | `mod.rs` | the stream and its life |
-//! | `config/` | whether a configuration makes sense, and what it leaves open |
+//! | `config/` | validation and defaults of the configuration |
 //! | `store.rs` | the messages, in files or in memory |
-//! | `ingest/` | what is published to it |
-//! | `sourcing/` | what it takes in from other streams |
+//! | `ingest/` | published messages |
+//! | `sourcing/` | mirrors and sources |
 //! | `erase.rs` | deleting and purging messages on request |
-//! | `freeze.rs` | it as it is at one moment, for a snapshot |
-//! | `info.rs` | what it says of itself |
-//! | `locked.rs` | the messages under their lock, and what they take |
-//! | `restore.rs` | a stream made of an archive |
-//! | `update.rs` | another configuration for a running stream |
+//! | `freeze.rs` | a point-in-time view, for a snapshot |
+//! | `info.rs` | stream information |
+//! | `locked.rs` | the lock's guard, which accounts for storage |
+//! | `restore.rs` | restoring from an archive |
+//! | `update.rs` | configuration updates |
 //! | `consumers.rs` | its consumers |
+//! | `readers.rs` | its consumers by filter, and those that wait for messages |
+//! | `replica/` | its place in a cluster |
 //! | `offline.rs` | streams that this server cannot run |
 //! | `retention.rs` | removing messages that no consumer needs |
-//! | `removals.rs` | which messages have gone lately |
+//! | `removals.rs` | recently removed messages |
 //!
-//! Everything that changes the messages happens under one lock, the state's. What it causes
-//! (acknowledgements, deliveries, advisories) is gathered there and done after it is released.
+//! One lock guards all changes of the messages. Acknowledgements, deliveries and advisories are
+//! collected under it and sent after it is released.
 
 pub mod config;
 mod consumers;
@@ -29,7 +31,9 @@ mod info;
 pub mod ingest;
 mod locked;
 mod offline;
+mod readers;
 pub mod removals;
+pub mod replica;
 pub mod restore;
 pub mod retention;
 pub mod sourcing;
@@ -47,14 +51,16 @@ use super::consumer::Consumer;
 use super::context::Context;
 use super::errors::{self, ApiError};
 use super::events::Action;
+use super::group::Group;
 use crate::base::lock::{Mutex, Rank};
-use crate::broker::{Endpoint, Service, Work, service};
-use crate::ds::generic_sublist::SimpleSublist;
-use crate::model::{StorageType, StreamConfig, StreamState, Time, short_hash};
+use crate::broker::{Endpoint, Service, service};
+use crate::model::{StreamConfig, StreamState, Time, short_hash};
 use crate::store::commit::CommitHandle;
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use ingest::{Inbox, Intake, Syncer};
+use readers::Readers;
 use removals::Removals;
+use replica::Replica;
 use sourcing::Sourcing;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -65,43 +71,46 @@ use std::sync::{Arc, OnceLock, Weak};
 /// same name.
 pub const STREAM_IDENTITY: &str = "Nats-Stream-Identity";
 
+/// The value of [`STREAM_IDENTITY`] for a stream that was made then.
+pub fn identity(created: Time) -> String {
+    short_hash(&Time::from_unix_ns(created.unix_ns()).to_string())
+}
+
 /// A stream.
 #[derive(Debug)]
 pub struct Stream {
-    /// What all streams share.
+    /// State shared by all of JetStream.
     pub ctx: Arc<Context>,
-    /// Whose it is.
+    /// The account that owns the stream.
     pub account: Weak<JsAccount>,
     /// Its name.
     pub name: String,
-    /// When it was made.
+    /// The creation time.
     pub created: Time,
     config: ArcSwap<StreamConfig>,
     state: Mutex<State>,
     consumers: Mutex<BTreeMap<String, Arc<Consumer>>>,
-    /// Subjects that consumers deliver.
-    interest: ArcSwap<SimpleSublist>,
     /// Keep all messages, because a consumer could not be opened and may still need them.
     keeps_all: AtomicBool,
     endpoint: OnceLock<Arc<Endpoint>>,
     inbox: Inbox,
     sourcing: Sourcing,
-    /// Makes it durable, if it is kept in files.
+    /// Syncs a file store.
     syncs: OnceLock<CommitHandle>,
-    storage: StorageType,
     /// Bytes that its account has counted.
     counted: AtomicU64,
+    /// Its place in the cluster, if there is one.
+    replica: ArcSwapOption<Replica>,
 }
 
-/// What changes with every message.
+/// The mutable state, under the stream's lock.
 #[derive(Debug)]
 pub struct State {
     /// The messages.
     pub store: Store,
-    /// Consumers that have delivered all messages; the next message wakes them. A consumer that finds no
-    /// more messages enters itself before it releases the lock, so that it misses none.
-    pub waiting: Vec<Arc<dyn Work>>,
-    /// Messages that have gone lately.
+    /// The consumers by filter.
+    pub readers: Readers,
+    /// Recently removed messages.
     pub removals: Removals,
     intake: Intake,
 }
@@ -110,12 +119,12 @@ impl Stream {
     /// Makes a stream of a configuration that was checked. Blocks.
     ///
     /// # Errors
-    /// When its subjects are no subjects, or the disk refuses.
+    /// If the store cannot be created.
     pub(super) fn create(
         account: &Arc<JsAccount>,
         config: StreamConfig,
+        created: Time,
     ) -> Result<Arc<Self>, ApiError> {
-        let created = Time::from_unix_ns(account.ctx.now_ns());
         let failed = |e| {
             let (log, whose, name) = (&account.ctx.hub.log, &account.account.name, &config.name);
             log.warn(format_args!("Stream create failed for '{whose} > {name}': {e}"));
@@ -138,7 +147,7 @@ impl Stream {
         let opened = Store::open(account, dir).map_err(|e| e.to_string())?;
         let (mut store, found, created) = opened;
         let mut config = found.clone();
-        config::repair(&mut config).map_err(|e| e.to_string())?;
+        config::repair(&mut config, account.ctx.is_clustered()).map_err(|e| e.to_string())?;
         if config != found {
             let updated = store.get_mut().update_config(&config, account.ctx.now_ns());
             updated.map_err(|e| e.to_string())?;
@@ -154,7 +163,6 @@ impl Stream {
         self.keeps_all.store(!are_all, Ordering::Relaxed);
         let found = found.into_iter().map(|consumer| (consumer.name.clone(), consumer));
         self.consumers.lock().extend(found);
-        retention::consumers_changed(self);
         retention::tidy(self);
     }
 
@@ -168,23 +176,22 @@ impl Stream {
         let intake = Intake::new(&account.ctx, config.clone(), store.get_mut());
         let syncs = matches!(store, Store::File(_));
         let removals = Removals::new(store.get());
-        let state = State { store, waiting: Vec::new(), removals, intake };
+        let state = State { store, readers: Readers::default(), removals, intake };
         let stream = Arc::new(Self {
             ctx: account.ctx.clone(),
             account: Arc::downgrade(account),
             name: config.name.clone(),
             created,
-            storage: config.storage,
             counted: AtomicU64::new(0),
             config: ArcSwap::new(config),
             state: Mutex::new(Rank::Stream, state),
             consumers: Mutex::new(Rank::Consumers, BTreeMap::new()),
-            interest: ArcSwap::default(),
             keeps_all: AtomicBool::new(false),
             endpoint: OnceLock::new(),
             inbox: Inbox::default(),
             sourcing: Sourcing::default(),
             syncs: OnceLock::new(),
+            replica: ArcSwapOption::empty(),
         });
         if syncs {
             let syncer = Arc::new(Syncer(Arc::downgrade(&stream)));
@@ -194,12 +201,30 @@ impl Stream {
         stream.endpoint.get_or_init(|| service::endpoint(&account.ctx.hub, service));
         let config = stream.config();
         stream.ctx.reservations.change(Some(&config), None);
-        // Counts what it has.
+        // Dropping the guard adds the stored bytes to the account's usage.
         drop(stream.lock());
-        stream.subscribe(&config.subjects);
-        stream.begin();
-        stream.sourcing.follow(&stream);
+        // A clustered stream starts when it becomes the leader.
+        if !account.ctx.is_clustered() {
+            stream.speak();
+        }
         stream
+    }
+
+    /// Starts ingesting from the stream's subjects and origins.
+    fn speak(self: &Arc<Self>) {
+        self.subscribe(&self.config().subjects);
+        self.begin();
+        self.sourcing.follow(self);
+    }
+
+    /// Stops ingesting, because another server leads.
+    fn retire(&self) {
+        self.unsubscribe(false);
+    }
+
+    /// The group of the servers that store it, if there are several.
+    fn group(&self) -> Option<Arc<Group>> {
+        self.replica.load().as_ref()?.group()
     }
 
     /// The publisher of the stream's messages, for the broker.
@@ -209,7 +234,7 @@ impl Stream {
 
     /// The value of [`STREAM_IDENTITY`].
     pub fn identity(&self) -> String {
-        short_hash(&Time::from_unix_ns(self.created.unix_ns()).to_string())
+        identity(self.created)
     }
 
     /// Its configuration.
@@ -230,25 +255,30 @@ impl Stream {
     /// Bytes of the largest message that it takes.
     pub fn largest_message(&self) -> u32 {
         let own = u32::try_from(self.config().max_msg_size).ok().filter(|size| *size > 0);
-        let clients = || self.ctx.max_payload.load(Ordering::Relaxed);
+        let of_account = self.account.upgrade().and_then(|js| js.account.limits().payload);
+        let clients = || of_account.unwrap_or(self.ctx.max_payload.load(Ordering::Relaxed));
         own.unwrap_or_else(|| u32::try_from(clients()).unwrap_or(u32::MAX))
     }
 
-    fn unsubscribe(&self) {
+    /// Ends the stream's subscriptions; with `for_good`, it cannot subscribe again.
+    fn unsubscribe(&self, for_good: bool) {
         self.sourcing.stop();
         let Some(account) = self.account.upgrade() else { return };
-        for sub in self.endpoint().take_subs(true) {
+        for sub in self.endpoint().take_subs(for_good) {
             account.account.sublist.remove(&sub);
             sub.close();
         }
     }
 
-    /// Writes what the next start needs. Blocks.
+    /// Stops the stream and saves its state for the next start. Blocks.
     pub(super) fn stop(&self) {
         self.ctx.reservations.change(None, Some(&self.config()));
-        self.unsubscribe();
+        self.unsubscribe(true);
         let consumers = std::mem::take(&mut *self.consumers.lock());
         consumers.into_values().for_each(|consumer| consumer.stop());
+        if let Some(replica) = self.replica.swap(None) {
+            replica.leave(false);
+        }
         let mut state = self.lock();
         state.intake.close();
         if let Err(e) = state.store.stop() {
@@ -257,12 +287,20 @@ impl Stream {
         self.forget_usage();
     }
 
-    /// Removes it and all it has. Blocks.
+    /// Deletes the consumers that the stream has on its origins, before the stream is deleted.
+    pub(super) fn release_origins(&self) {
+        self.sourcing.release();
+    }
+
+    /// Deletes the stream with its messages and consumers. Blocks.
     pub(super) fn delete(&self) -> Result<(), ApiError> {
         self.ctx.reservations.change(None, Some(&self.config()));
-        self.unsubscribe();
+        self.unsubscribe(true);
         let consumers = std::mem::take(&mut *self.consumers.lock());
         consumers.into_values().try_for_each(|consumer| consumer.delete())?;
+        if let Some(replica) = self.replica.swap(None) {
+            replica.leave(true);
+        }
         self.forget_usage();
         let mut state = self.lock();
         state.intake.close();
@@ -284,7 +322,7 @@ impl Stream {
         self.consumers.lock().len()
     }
 
-    /// The consumers that clients have made; the others belong to streams that read this one.
+    /// The consumers that clients created, without those of mirrors and sources.
     pub fn client_consumers(&self) -> Vec<Arc<Consumer>> {
         self.consumers().into_iter().filter(|consumer| !consumer.is_direct()).collect()
     }
@@ -292,13 +330,16 @@ impl Stream {
     /// Removes a consumer. Blocks.
     ///
     /// # Errors
-    /// When there is none of that name, or the disk refuses.
-    pub fn delete_consumer(&self, name: &str) -> Result<(), ApiError> {
+    /// If the consumer does not exist, or the disk fails.
+    pub fn delete_consumer(self: &Arc<Self>, name: &str) -> Result<(), ApiError> {
         let consumer = self.consumers.lock().remove(name).ok_or(errors::CONSUMER_NOT_FOUND)?;
+        let leads = consumer.leads();
         let deleted = consumer.delete();
-        retention::consumer_removed(self);
+        retention::consumer_removed(self, &consumer);
         deleted?;
-        self.tell_consumer(name, Action::Delete);
+        if leads {
+            self.tell_consumer(name, Action::Delete);
+        }
         Ok(())
     }
 }

@@ -2,6 +2,7 @@
 //! are, and requests about them are answered with the reason.
 
 use crate::jetstream::account::JsAccount;
+use crate::jetstream::cluster::assignment::{Assigned, ConsumerAssignment, StreamAssignment};
 use crate::jetstream::metadata;
 use crate::model::{ConsumerConfig, FileConsumerInfo, FileStreamInfo, StreamConfig};
 use crate::store::file::{files, layout};
@@ -23,8 +24,43 @@ pub struct Offline {
 }
 
 impl Offline {
-    /// Looks whether the stream in a folder can run here; `None` if it can, and also if its files are
-    /// not readable: opening it will tell.
+    /// Looks whether a stream that the cluster has assigned can run here; `None` if it can.
+    pub(in crate::jetstream) fn assigned(assigned: &Assigned) -> Option<Self> {
+        let consumers = assigned
+            .consumers
+            .values()
+            .filter_map(|one| Some((one.name.clone(), Self::consumer_reason(one)?)));
+        Self::new(
+            assigned.stream.config.clone(),
+            Self::stream_reason(&assigned.stream),
+            consumers.collect(),
+        )
+    }
+
+    /// Why this server cannot run an assigned stream, whatever its consumers are.
+    pub(in crate::jetstream) fn stream_reason(stream: &StreamAssignment) -> Option<String> {
+        let level = metadata::unsupported_level(&stream.config.metadata);
+        reason::<StreamConfig>(stream.written.get().as_bytes(), &[], level)
+    }
+
+    /// Why this server cannot run an assigned consumer.
+    pub(in crate::jetstream) fn consumer_reason(consumer: &ConsumerAssignment) -> Option<String> {
+        let level = metadata::unsupported_level(&consumer.config.metadata);
+        reason::<ConsumerConfig>(consumer.written.get().as_bytes(), &[], level)
+    }
+
+    fn new(
+        config: Arc<StreamConfig>,
+        own: Option<String>,
+        consumers: BTreeMap<String, String>,
+    ) -> Option<Self> {
+        let stopped = |name: &String| format!("stopped - unsupported consumer {name:?}");
+        let reason = own.or_else(|| consumers.keys().next().map(stopped))?;
+        Some(Self { config, reason, consumers })
+    }
+
+    /// Checks whether the stream in a folder must stay offline. `None` if it can run, or if its
+    /// files are unreadable, which opening it reports.
     pub(in crate::jetstream) fn look(account: &JsAccount, dir: &Path) -> Option<Self> {
         let fs = account.ctx.hub.env.fs();
         let keys = account.ctx.keys(&account.account.name);
@@ -48,14 +84,12 @@ impl Offline {
         }
         let level = metadata::unsupported_level(&config.metadata);
         let own = reason::<StreamConfig>(&meta.content, &["Created"], level);
-        let stopped = |name: &String| format!("stopped - unsupported consumer {name:?}");
-        let reason = own.or_else(|| consumers.keys().next().map(stopped))?;
-        Some(Self { config: Arc::new(config), reason, consumers })
+        Self::new(Arc::new(config), own, consumers)
     }
 }
 
-/// Why this server cannot run what has this configuration on disk, with the fields in `also` beside it.
-/// `level` is what its API level says.
+/// Why this server cannot run a stored configuration. `also` lists further known fields, and
+/// `level` is the required API level.
 fn reason<T: DeserializeOwned + Default>(
     content: &[u8],
     also: &'static [&'static str],

@@ -1,7 +1,7 @@
-//! Which messages of a stream have gone lately.
+//! A stream's recently removed messages.
 //!
-//! A consumer knows how many messages it still has to deliver. It asks here what went since it last
-//! looked, which is much cheaper than to count again. When it cannot be told, it counts again.
+//! Consumers update `num_pending` from this list, which is much cheaper than recounting. They
+//! recount if the list does not reach back far enough.
 
 use crate::store::stream::{Effects, StreamStore};
 use smallvec::SmallVec;
@@ -13,13 +13,13 @@ const REMEMBERED: usize = 1024;
 /// A subject; most need no memory of their own.
 type Subject = SmallVec<[u8; 40]>;
 
-/// The messages that have gone lately, in that order.
+/// Recently removed messages, in the order of their removal.
 #[derive(Debug, Default)]
 pub struct Removals {
     recent: VecDeque<(u64, Subject)>,
     /// The number of the first one in the list, counted from the stream's start.
     first: u64,
-    /// What [`gone`] said when the last one was added.
+    /// The value of [`gone`] at the last entry.
     gone: u64,
 }
 
@@ -31,12 +31,12 @@ pub fn gone(store: &dyn StreamStore) -> u64 {
 }
 
 impl Removals {
-    /// Those of a stream that nothing has gone from since it was opened.
+    /// The empty list of a store that was just opened.
     pub fn new(store: &dyn StreamStore) -> Self {
         Self { gone: gone(store), ..Self::default() }
     }
 
-    /// Adds what the store says has become of it, as it was taken from there just now.
+    /// Adds the removals in effects that were just taken from the store.
     pub fn note(&mut self, effects: &Effects, store: &dyn StreamStore) {
         let gone = gone(store);
         if gone == self.gone {
@@ -46,7 +46,7 @@ impl Removals {
         self.recent.extend(effects.removed().map(|(seq, subject)| (seq, Subject::from(subject))));
         let told = (self.recent.len() - before) as u64;
         if gone != self.gone.wrapping_add(told) {
-            // A purge does not report single messages, so consumers behind it have to count anew.
+            // A purge does not report single messages, so consumers must recount.
             self.first += self.recent.len() as u64 + 1;
             self.recent = VecDeque::new();
         }
@@ -56,13 +56,18 @@ impl Removals {
         self.gone = gone;
     }
 
+    /// Notes a sequence that was used up without a message, so that it is not taken for a purge.
+    pub fn skipped(&mut self) {
+        self.gone = self.gone.wrapping_add(1);
+    }
+
     /// The number of the next message that goes.
     pub fn end(&self) -> u64 {
         self.first + self.recent.len() as u64
     }
 
-    /// What went from message number `from` on, sequences and subjects, if that is known: `gone` is
-    /// what [`gone`] says now.
+    /// Sequences and subjects from removal number `from` on, if they are still known. `gone` is the
+    /// current value of [`gone`].
     pub fn since(&self, from: u64, gone: u64) -> Option<impl Iterator<Item = (u64, &[u8])>> {
         let skip = usize::try_from(from.checked_sub(self.first)?).ok()?;
         let known = gone == self.gone;

@@ -1,10 +1,10 @@
-//! A stream made of an archive.
+//! Restores a stream from an archive.
 
 use super::{Store, Stream};
 use crate::jetstream::account::JsAccount;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
-use crate::jetstream::stream::config::{self, Creation};
+use crate::jetstream::stream::config::{self, Creation, Setting};
 use crate::model::{FileStreamInfo, StorageType, StreamConfig, Time};
 use crate::store::file::build::Place;
 use crate::store::file::restore::{self, Limits, RestoreError};
@@ -14,55 +14,67 @@ use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Why there is no stream after all.
+/// Why a restore failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// The archive is not taken.
+    /// The archive was refused.
     #[error(transparent)]
     Restore(#[from] RestoreError),
-    /// What was made of it cannot be opened.
+    /// The restored directory cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
     /// The stream cannot run here.
     #[error("{0}")]
     Recover(String),
-    /// It does not get into memory.
+    /// The messages cannot be copied into the memory store.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// There is another one meanwhile.
+    /// A stream of that name was created meanwhile.
     #[error(transparent)]
     Taken(ApiError),
+}
+
+/// The configuration for a stream that is to be restored.
+///
+/// # Errors
+/// If the configuration is invalid here, or the stream exists.
+pub fn check_restore(
+    mut config: StreamConfig,
+    setting: &Setting<'_>,
+) -> Result<StreamConfig, ApiError> {
+    // A new stream cannot be sealed, but backups of sealed ones exist.
+    let sealed = std::mem::take(&mut config.sealed);
+    let before = config.metadata.clone();
+    match config::check_new(config, setting)? {
+        Creation::New(mut config) => {
+            metadata::copy_level(&mut config.metadata, &before);
+            Ok(StreamConfig { sealed, ..*config })
+        }
+        Creation::Same => Err(errors::STREAM_NAME_EXIST_RESTORE_FAILED),
+    }
 }
 
 impl JsAccount {
     /// The configuration for a stream that is to be restored.
     ///
     /// # Errors
-    /// When it does not make sense here, or there is such a stream.
-    pub fn check_restore(&self, mut config: StreamConfig) -> Result<StreamConfig, ApiError> {
+    /// If the configuration is invalid here, or the stream exists.
+    pub fn check_restore(&self, config: StreamConfig) -> Result<StreamConfig, ApiError> {
         if self.stream(&config.name).is_ok() {
             return Err(errors::STREAM_NAME_EXIST_RESTORE_FAILED);
         }
-        // A new stream cannot be sealed, but backups of sealed ones exist.
-        let sealed = std::mem::take(&mut config.sealed);
-        let before = config.metadata.clone();
-        match self.check(false, |setting| config::check_new(config, setting))? {
-            Creation::New(mut config) => {
-                metadata::copy_level(&mut config.metadata, &before);
-                Ok(StreamConfig { sealed, ..*config })
-            }
-            Creation::Same => Err(errors::STREAM_NAME_EXIST_RESTORE_FAILED),
-        }
+        self.check(false, |setting| check_restore(config, setting))
     }
 
     /// Makes a stream of a configuration that was checked and the messages and consumers of an archive.
     /// Blocks.
     ///
     /// # Errors
-    /// When the archive is not taken; nothing is left of it then.
+    /// If the archive is refused. Nothing of it is kept then.
     pub fn restore_stream(
         self: &Arc<Self>,
         config: &StreamConfig,
+        created: Time,
         input: impl Read,
     ) -> Result<Arc<Stream>, Failure> {
         let ctx = &self.ctx;
@@ -71,13 +83,13 @@ impl JsAccount {
         let keys = ctx.keys(&self.account.name);
         let mut entropy = |buf: &mut [u8]| env.entropy(buf);
         let place = Place { fs: env.fs(), dir: &dir, keys: keys.as_deref(), entropy: &mut entropy };
-        // Also what goes to memory is first written to disk, whole or not at all.
+        // A memory stream is also restored to disk first, so that it appears whole or not at all.
         let on_disk = StreamConfig { storage: StorageType::File, ..config.clone() };
         let now_ns = ctx.now_ns();
-        let info = FileStreamInfo { created: Time::from_unix_ns(now_ns), config: on_disk };
+        let info = FileStreamInfo { created, config: on_disk };
         let limits = Limits {
             message: ctx.max_payload.load(Ordering::Relaxed) as u64,
-            stream: self.room(config.storage),
+            stream: self.room(config),
         };
         restore::restore(place, &info, limits, now_ns, input)?;
         let stream = match config.storage {

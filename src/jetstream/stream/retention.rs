@@ -4,12 +4,14 @@
 //! work queue, when the one consumer of its subject is. A message that no consumer wants is not
 //! stored at all.
 
+use super::readers::{Readers, filters};
 use super::{State, Stream};
 use crate::broker::{Posts, Work, service};
-use crate::ds::generic_sublist::SimpleSublist;
 use crate::jetstream::consumer::Consumer;
+use crate::jetstream::stream::replica::{Purge, Replica};
 use crate::model::RetentionPolicy;
 use crate::store::stream::{Effects, Filter, StoredMessage};
+use hashbrown::HashMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -17,32 +19,42 @@ use std::sync::{Arc, Weak};
 const AT_ONCE: usize = 256;
 
 /// Whether anybody wants a message of this subject that is published now.
-pub fn is_wanted(stream: &Stream, subject: &[u8]) -> bool {
-    !drops_unwanted(stream) || stream.interest.load().has_interest(subject)
+pub fn is_wanted(stream: &Stream, readers: &Readers, subject: &[u8]) -> bool {
+    !drops_unwanted(stream)
+        || readers.has_interest(subject)
+        || stream.replica().is_some_and(|replica| replica.has_consumer_for(subject))
 }
 
-/// Whether messages go that no consumer wants: by interest, when it is known what all want.
+/// Puts removals off while the cluster has assigned consumers that are not open here yet, since those may
+/// need the messages. Returns whether it did.
+fn awaits_consumers(stream: &Stream) -> bool {
+    let lacks =
+        |replica: &Arc<Replica>| replica.consumer_count() > Some(stream.num_consumers() as u64);
+    stream.replica().filter(lacks).inspect(Replica::tidy_soon).is_some()
+}
+
+/// Whether messages without an interested consumer are dropped: with interest retention, if all
+/// consumers could be opened.
 fn drops_unwanted(stream: &Stream) -> bool {
     stream.config().retention == RetentionPolicy::Interest
         && !stream.keeps_all.load(Ordering::Relaxed)
 }
 
-/// The stream has other consumers, or some have other filters: notes what they want.
-pub fn consumers_changed(stream: &Stream) {
-    let mut interest = SimpleSublist::new();
-    for consumer in stream.consumers() {
-        let config = consumer.config();
-        let one = Some(&config.filter_subject).filter(|subject| !subject.is_empty());
-        let mut filters = one.into_iter().chain(&config.filter_subjects).peekable();
-        // Subjects that are none were refused.
-        if filters.peek().is_none() {
-            let _ = interest.insert(b">", ());
-        }
-        for filter in filters {
-            let _ = interest.insert(filter.as_bytes(), ());
+/// The sequences of the messages that no consumer needs. The one with the id `done` is not asked.
+fn unneeded(stream: &Stream, messages: &[(u64, Vec<u8>)], done: Option<u64>) -> Vec<u64> {
+    let is_queue = stream.config().retention == RetentionPolicy::WorkQueue;
+    let (mut by_subject, mut seqs) = (HashMap::new(), Vec::new());
+    for (seq, subject) in messages {
+        let takers =
+            by_subject.entry(subject).or_insert_with(|| stream.lock().readers.matching(subject));
+        // In a work queue, messages without a consumer wait for one.
+        let is_needed = is_queue && takers.is_empty()
+            || takers.iter().any(|taker| Some(taker.id) != done && taker.needs(*seq, subject));
+        if !is_needed {
+            seqs.push(*seq);
         }
     }
-    stream.interest.store(Arc::new(interest));
+    seqs
 }
 
 /// Messages that a consumer is done with.
@@ -61,78 +73,79 @@ impl Done {
 }
 
 impl Work for Done {
-    fn run(self: Arc<Self>, _: &mut Posts) {
+    fn run(self: Arc<Self>, posts: &mut Posts) {
         let (Some(stream), Some(consumer)) = (self.stream.upgrade(), self.consumer.upgrade())
         else {
             return;
         };
-        let mut others = stream.consumers();
-        others.retain(|other| !Arc::ptr_eq(other, &consumer));
         let by_interest = stream.config().retention == RetentionPolicy::Interest;
-        if by_interest && !drops_unwanted(&stream) {
+        if by_interest && (!drops_unwanted(&stream) || awaits_consumers(&stream)) {
             return;
         }
         let mut gone = self.seqs.clone();
-        if by_interest && !others.is_empty() {
+        if by_interest && stream.lock().readers.has_other_than(consumer.id) {
+            // Another replica may deliver a message before this one has stored it.
+            if self.seqs.iter().max() > Some(&stream.state().last_seq) {
+                stream.replica().inspect(Replica::tidy_soon);
+            }
             let messages = stream.lock().subjects(&self.seqs);
-            gone = messages
-                .into_iter()
-                .filter(|(seq, subject)| !others.iter().any(|other| other.needs(*seq, subject)))
-                .map(|(seq, _)| seq)
-                .collect();
+            gone = unneeded(&stream, &messages, Some(consumer.id));
         }
-        stream.remove_done(&gone);
+        stream.remove_done(&gone, posts);
     }
 }
 
 /// Removes the messages that no consumer needs any more. That is necessary after a consumer was removed
 /// or changed its filters, and when a stream is opened, since removals may not have been on disk.
-/// Blocks.
-pub fn tidy(stream: &Stream) {
+/// Blocks. Not to be called from within a delivery.
+pub fn tidy(stream: &Arc<Stream>) {
     let retention = stream.config().retention;
-    let consumers = stream.consumers();
     let is_queue = retention == RetentionPolicy::WorkQueue;
-    if !is_queue && !drops_unwanted(stream) || consumers.is_empty() {
-        return;
-    }
-    let mut next = 1;
-    loop {
-        let messages = stream.lock().subjects_from(next);
-        let Some((last, _)) = messages.last() else { return };
-        next = last + 1;
-        let unwanted = |(seq, subject): &(u64, Vec<u8>)| {
-            let mut takers = consumers.iter().filter(|consumer| consumer.takes(subject)).peekable();
-            // In a work queue, messages without a consumer wait for one.
-            (!is_queue || takers.peek().is_some())
-                && !takers.any(|consumer| consumer.needs(*seq, subject))
-        };
-        let gone: Vec<u64> = messages.iter().filter(|m| unwanted(m)).map(|(seq, _)| *seq).collect();
-        stream.remove_done(&gone);
-    }
-}
-
-/// Removes what only the removed consumer needed. Blocks.
-pub fn consumer_removed(stream: &Stream) {
-    consumers_changed(stream);
-    if !drops_unwanted(stream) {
+    // In a cluster, the leader decides for all servers.
+    if !is_queue && !drops_unwanted(stream) || !stream.leads() || awaits_consumers(stream) {
         return;
     }
     if stream.num_consumers() > 0 {
-        tidy(stream);
+        remove_unneeded(stream, Filter::All);
+    }
+}
+
+fn remove_unneeded(stream: &Arc<Stream>, filter: Filter<'_>) {
+    let mut next = 1;
+    loop {
+        let messages = stream.lock().subjects_from(filter, next);
+        let Some((last, _)) = messages.last() else { return };
+        next = last + 1;
+        let gone = unneeded(stream, &messages, None);
+        if !gone.is_empty() {
+            service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
+                stream.remove_done(&gone, posts);
+            });
+        }
+    }
+}
+
+/// Removes the messages that only the deleted consumer needed. Blocks.
+pub fn consumer_removed(stream: &Arc<Stream>, consumer: &Consumer) {
+    stream.lock().readers.remove(consumer);
+    if !drops_unwanted(stream) || !stream.leads() || awaits_consumers(stream) {
+        return;
+    }
+    if stream.num_consumers() > 0 {
+        filters(&consumer.config()).for_each(|filter| remove_unneeded(stream, Filter::of(filter)));
+    } else if stream.is_replicated() {
+        let (last_seq, name) = (stream.state().last_seq, stream.name.clone());
+        stream.propose(&Purge { stream: name, last_seq, ..Purge::default() }.encode());
     } else if let Err(e) = stream.lock().store.get_mut().purge() {
         stream.ctx.hub.log.error(format_args!("Stream {} is not emptied: {e}", stream.name));
     }
 }
 
-/// Has consumers stop waiting for acknowledgements of removed messages. Must not be called from within a
-/// delivery.
+/// Clears removed messages from the consumers' pending lists. Must not be called during a delivery.
 pub fn messages_removed(stream: &Stream) {
-    let waiting = std::mem::take(&mut stream.lock().waiting);
-    if !waiting.is_empty() {
-        service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
-            waiting.into_iter().for_each(|consumer| posts.later(consumer));
-        });
-    }
+    service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
+        stream.lock().readers.wake_all(posts)
+    });
 }
 
 impl State {
@@ -144,17 +157,17 @@ impl State {
     }
 
     /// Some messages from a sequence on.
-    fn subjects_from(&mut self, mut next: u64) -> Vec<(u64, Vec<u8>)> {
+    fn subjects_from(&mut self, filter: Filter<'_>, mut next: u64) -> Vec<(u64, Vec<u8>)> {
         let (store, mut message) = (self.store.get_mut(), StoredMessage::default());
         let mut found = Vec::new();
-        while found.len() < AT_ONCE && store.load_next(Filter::All, next, &mut message).is_ok() {
+        while found.len() < AT_ONCE && store.load_next(filter, next, &mut message).is_ok() {
             next = message.seq + 1;
             found.push((message.seq, message.subject().to_vec()));
         }
         found
     }
 
-    /// Takes what has become of the messages, and lets consumers know which have gone.
+    /// Collects the store's effects, and records removed messages for the consumers.
     pub fn take_effects(&mut self, out: &mut Effects) {
         self.store.get_mut().take_effects(out);
         self.removals.note(out, self.store.get());
@@ -162,10 +175,14 @@ impl State {
 }
 
 impl Stream {
-    /// Removes messages that all consumers are done with.
-    fn remove_done(&self, seqs: &[u64]) {
-        let mut effects = Effects::default();
+    /// Removes messages that all consumers are done with; on several servers, once these have agreed.
+    fn remove_done(self: &Arc<Self>, seqs: &[u64], posts: &mut Posts) {
+        let (mut effects, is_replicated) = (Effects::default(), self.is_replicated());
         for seqs in seqs.chunks(AT_ONCE) {
+            if is_replicated {
+                self.propose_removals(seqs, posts);
+                continue;
+            }
             let mut state = self.lock();
             for seq in seqs {
                 if let Err(e) = state.store.get_mut().remove(*seq) {

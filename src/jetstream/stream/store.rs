@@ -47,8 +47,7 @@ impl Store {
         Ok(Self::file(store))
     }
 
-    /// The one that is in the folder of the stream, where that has messages but no configuration.
-    /// Blocks.
+    /// Opens the stream's folder if it has messages but no configuration. Blocks.
     pub(super) fn adopt(
         account: &Arc<JsAccount>,
         config: &StreamConfig,
@@ -65,7 +64,7 @@ impl Store {
         Ok(opened.map(|opened| Self::opened(ctx, &dir, opened)))
     }
 
-    /// The one that is in a folder, with its configuration and when it was made. Blocks.
+    /// Opens the store in a folder. Also returns its configuration and creation time. Blocks.
     pub(super) fn open(
         account: &Arc<JsAccount>,
         dir: &Path,
@@ -77,11 +76,12 @@ impl Store {
         Ok((Self::opened(ctx, dir, opened), config, created))
     }
 
-    /// Says in the log what was damaged.
+    /// Logs the damage that recovery found.
     fn opened(ctx: &Context, dir: &Path, opened: Opened) -> Self {
         for fix in &opened.fixes {
             ctx.hub.log.warn(format_args!("Stream {}: {fix:?}", dir.display()));
         }
+        super::replica::mark_holes(ctx, dir, &opened.fixes, opened.store.last_seq());
         Self::file(opened.store)
     }
 
@@ -90,7 +90,7 @@ impl Store {
         Self::File(Box::new(store))
     }
 
-    /// What every store of messages does.
+    /// The store behind its common interface.
     pub fn get(&self) -> &dyn StreamStore {
         match self {
             Self::File(store) => &**store,
@@ -139,7 +139,7 @@ impl Store {
         Ok(())
     }
 
-    /// Writes what the next start needs. Blocks.
+    /// Saves the state for the next start. Blocks.
     pub(super) fn stop(&mut self) -> Result<(), StoreError> {
         match self {
             Self::File(store) => store.stop(),

@@ -9,7 +9,7 @@ use crate::store::stream::Effects;
 use std::sync::Arc;
 
 impl Stream {
-    /// Goes on with another configuration, one that was checked and may follow on the one it has. Blocks.
+    /// Applies a validated update of the configuration. Blocks.
     ///
     /// # Errors
     /// When consumers exceed its limits, or the disk refuses.
@@ -17,30 +17,33 @@ impl Stream {
         let old = self.config();
         let consumers = self.consumers();
         let configs: Vec<_> = consumers.iter().map(|c| (c.name.as_str(), c.config())).collect();
-        let configs = configs.iter().map(|(name, config)| (*name, config));
+        let configs = configs.iter().map(|(name, config)| (*name, &**config));
         config::check_consumers(&old, &new, configs)?;
         let new = Arc::new(new);
         {
             let mut state = self.lock();
             let store = state.store.get_mut();
             store.update_config(&new, self.ctx.now_ns()).map_err(errors::stream_update)?;
-            self.config.store(new.clone());
+            state.set_config(new.clone());
             state.take_effects(&mut Effects::default());
         }
         self.ctx.reservations.change(Some(&new), Some(&old));
-        self.subscribe(&new.subjects);
+        if self.leads() {
+            self.subscribe(&new.subjects);
+        }
         self.begin();
         if old.retention != new.retention {
             consumers.iter().for_each(|consumer| consumer.follow_retention(new.retention));
             retention::tidy(self);
         }
         retention::messages_removed(self);
-        self.sourcing.follow(self);
+        if self.leads() {
+            self.sourcing.follow(self);
+        }
         Ok(())
     }
 
-    /// From now on it gets what is published to these subjects, and to no others. What is no longer
-    /// wanted goes first, so that no message comes by an old and a new subscription.
+    /// Replaces the stream's subscriptions. Old ones end first, so that no message arrives twice.
     pub(super) fn subscribe(&self, subjects: &[String]) {
         let Some(account) = self.account.upgrade() else { return };
         let (endpoint, seed) = (self.endpoint(), self.ctx.hub.seed);

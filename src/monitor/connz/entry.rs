@@ -1,6 +1,5 @@
 //! One connection in the list.
 
-use crate::auth::claims::{User, decode};
 use crate::base::json::is_zero;
 use crate::base::text::go_duration;
 use crate::broker::Subscription;
@@ -28,6 +27,7 @@ pub struct Shown {
 pub struct Entry {
     cid: u64,
     kind: &'static str,
+    #[serde(skip_serializing_if = "str::is_empty")]
     r#type: &'static str,
     ip: String,
     port: u16,
@@ -78,6 +78,8 @@ pub struct Entry {
     name_tag: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tags: Vec<String>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    mqtt_client: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     proxy: Option<Proxy>,
 }
@@ -126,7 +128,7 @@ fn text(bytes: &[u8]) -> String {
 
 impl SubDetail {
     /// A subscription under its connection, which is `cid`.
-    fn new(sub: &Subscription, cid: u64) -> Self {
+    pub fn new(sub: &Subscription, cid: u64) -> Self {
         Self {
             account: String::new(),
             account_tag: String::new(),
@@ -164,11 +166,8 @@ impl Entry {
             subscriptions_list = details.subs.iter().map(|sub| text(sub.subject())).collect();
         }
         // As upstream: closed connections always tell what is in their JWT.
-        let claims = decode::<User>(&s.jwt).ok().filter(|_| shown.auth || closed);
-        let claims = claims.unwrap_or_default();
-        // Whoever has a bearer token can use it.
-        let jwt =
-            if claims.body.limits.bearer_token || claims.issuer.is_empty() { "" } else { &s.jwt };
+        let claims =
+            s.profile.as_deref().filter(|_| shown.auth || closed).cloned().unwrap_or_default();
         let name_tag = match (tagged, closed) {
             (true, _) => tag,
             (false, true) => claims.name,
@@ -177,8 +176,8 @@ impl Entry {
         let tls = s.tls.clone().unwrap_or_default();
         Self {
             cid: s.cid,
-            kind: "Client",
-            r#type: "nats",
+            kind: s.connection.kind(),
+            r#type: s.connection.client_type(),
             ip: s.peer.map(|peer| peer.ip().to_string()).unwrap_or_default(),
             port: s.peer.map_or(0, |peer| peer.port()),
             start: Time(s.start_ns),
@@ -206,10 +205,11 @@ impl Entry {
             account: if shown.auth && !global { s.account.clone() } else { String::new() },
             subscriptions_list,
             subscriptions_list_detail,
-            jwt: jwt.to_owned(),
+            jwt: claims.jwt,
             issuer_key: claims.issuer,
             name_tag,
-            tags: claims.body.tags,
+            tags: claims.tags,
+            mqtt_client: s.mqtt_client.clone(),
             proxy: s.proxy_key.clone().map(|key| Proxy { key }),
         }
     }
@@ -224,7 +224,7 @@ impl Cert {
 }
 
 /// Below a millisecond, nanoseconds are noise.
-fn rounded(rtt: Duration) -> Duration {
+pub fn rounded(rtt: Duration) -> Duration {
     if rtt > Duration::from_micros(1) && rtt < Duration::from_millis(1) {
         Duration::from_micros(u64::try_from(rtt.as_micros()).unwrap_or(0))
     } else {

@@ -3,12 +3,13 @@
 mod entry;
 mod sort;
 
-pub use entry::SubDetail;
+pub use entry::{SubDetail, rounded};
 
 use super::Monitor;
 use super::json::Time;
 use super::query::Query;
 use super::reply::{Refusal, Reply};
+use crate::broker::Subscription;
 use crate::broker::account::GLOBAL_ACCOUNT;
 use crate::conn::client::Snapshot;
 use crate::wire::subject;
@@ -132,12 +133,11 @@ impl Shown {
     /// What an entry of the page needs beside the snapshot.
     fn details(self, monitor: &Monitor, s: &Snapshot) -> Details {
         let with_subs = self.subs || self.subs_detail;
-        if s.stop_ns.is_some() {
+        // The snapshots of closed clients and of leaf nodes hold their subscriptions.
+        let Some(client) = monitor.ctx.registry.get(s.cid).filter(|_| s.stop_ns.is_none()) else {
             let subs = if with_subs { s.subs.clone() } else { Vec::new() };
             return Details { subs, peer_certs: Vec::new() };
-        }
-        // It may have ended since.
-        let Some(client) = monitor.ctx.registry.get(s.cid) else { return Details::default() };
+        };
         Details {
             subs: if with_subs { client.subs() } else { Vec::new() },
             peer_certs: if self.auth { client.peer_certs() } else { Vec::new() },
@@ -146,9 +146,9 @@ impl Shown {
 }
 
 impl Wanted<'_> {
-    fn is_interested(&self, client: &crate::conn::Client) -> bool {
+    fn is_interested(&self, subs: impl FnOnce() -> Vec<Arc<Subscription>>) -> bool {
         let subject = self.subject.as_bytes();
-        subject.is_empty() || client.subs().iter().any(|s| subject::collide(subject, s.subject()))
+        subject.is_empty() || subs().iter().any(|s| subject::collide(subject, s.subject()))
     }
 
     /// How many there are before the finer filters, and what those leave.
@@ -168,8 +168,15 @@ impl Wanted<'_> {
             let clients: Vec<_> = clients.filter(of_account).collect();
             total += clients.len();
             let one_of = |cid| self.cid == 0 || cid == self.cid;
-            let open = clients.iter().filter(|c| one_of(c.cid()) && self.is_interested(c));
+            let open =
+                clients.iter().filter(|c| one_of(c.cid()) && self.is_interested(|| c.subs()));
             found.extend(open.map(|c| Arc::new(c.snapshot())));
+            let leafs = monitor.ctx.leafs.iter().flat_map(|leafs| leafs.all());
+            let mut leafs: Vec<_> = leafs.filter_map(|leaf| leaf.as_client()).collect();
+            leafs.retain(|leaf| self.account.is_empty() || leaf.account == self.account);
+            total += leafs.len();
+            leafs.retain(|leaf| one_of(leaf.cid) && self.is_interested(|| leaf.subs.clone()));
+            found.extend(leafs.into_iter().map(Arc::new));
         }
         if self.state != State::Open {
             let mut closed = registry.closed();
@@ -183,8 +190,7 @@ impl Wanted<'_> {
             }
         }
         found.retain(|s| self.user.is_empty() || s.user == self.user);
-        // No connection here speaks MQTT.
-        found.retain(|_| self.mqtt_client.is_empty());
+        found.retain(|s| self.mqtt_client.is_empty() || s.mqtt_client == self.mqtt_client);
         (total, found)
     }
 }

@@ -102,7 +102,7 @@ fn labels<'a>(account: &'a JsAccount, stream: &'a Stream) -> [(&'static str, &'a
     [("account", &account.account.name), ("stream", &stream.name)]
 }
 
-/// What the server may use, and what streams have reserved of it.
+/// The server's storage limits and reservations.
 fn limits(jetstream: &JetStream, text: &mut Text) {
     let ctx = jetstream.context();
     let rooms = ctx.reservations.rooms(&ctx.options.load());

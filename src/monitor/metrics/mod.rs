@@ -27,11 +27,11 @@ const TRAFFIC: [Family<ServerStats>; 7] = [
     }),
     ("nats_server_sent_messages_total", Counter, "Messages to clients.", |s| load(&s.out_msgs)),
     ("nats_server_sent_bytes_total", Counter, "Payload bytes to clients.", |s| load(&s.out_bytes)),
-    ("nats_server_slow_consumers_total", Counter, "Clients that read too slowly.", |s| {
-        load_signed(&s.slow_consumers)
+    ("nats_server_slow_consumers_total", Counter, "Connections that read too slowly.", |s| {
+        load(&s.slow_consumers.all)
     }),
-    ("nats_server_stale_connections_total", Counter, "Clients that stopped answering.", |s| {
-        load_signed(&s.stale_connections)
+    ("nats_server_stale_connections_total", Counter, "Connections that stopped answering.", |s| {
+        load(&s.stale_connections.all)
     }),
     (
         "nats_server_publisher_stalls_total",
@@ -116,9 +116,9 @@ fn server(monitor: &Monitor, text: &mut Text) {
     let loaded = seconds(settings.loaded_ns);
     let help = "When the configuration was loaded.";
     text.one("nats_server_config_load_time_seconds", Gauge, help, loaded);
-    if let Some(end) = settings.tls.as_ref().and_then(ServerTls::not_after_ns) {
+    if let Some(end) = settings.tls.as_ref().and_then(ServerTls::not_after) {
         let help = "When the server's certificate expires.";
-        text.one("nats_server_certificate_expiry_time_seconds", Gauge, help, seconds(end));
+        text.one("nats_server_certificate_expiry_time_seconds", Gauge, help, end);
     }
     let connections = ctx.registry.num_open();
     text.one("nats_server_connections", Gauge, "Connected clients.", connections);

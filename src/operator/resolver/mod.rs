@@ -7,6 +7,7 @@ use crate::auth::claims::{self, Account};
 use crate::base::Env;
 use crate::base::lock::{Mutex, Rank};
 use crate::config::operator::{OperatorOptions, Resolver as Wanted};
+use arc_swap::ArcSwap;
 use directory::{Directory, StoreError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,7 +55,7 @@ pub enum Resolver {
     /// The configuration, and what the server was sent.
     Memory(Mutex<BTreeMap<String, String>>),
     /// A web server.
-    Web(Box<Web>),
+    Web(ArcSwap<Web>),
     /// A directory.
     Directory(Arc<Directory>),
 }
@@ -67,7 +68,9 @@ impl Resolver {
     pub fn new(env: &Env, wanted: &Wanted, options: &OperatorOptions) -> Result<Self, FetchError> {
         let resolver = match wanted {
             Wanted::Memory => Self::Memory(Mutex::new(Rank::Leaf, BTreeMap::new())),
-            Wanted::Url(url) => Self::Web(Box::new(Web::new(url, options.resolver_tls.clone()))),
+            Wanted::Url(url) => {
+                Self::Web(ArcSwap::from_pointee(Web::new(url, options.resolver_tls.clone())))
+            }
             Wanted::Dir(wanted) => Self::Directory(Arc::new(Directory::open(env, wanted)?)),
         };
         resolver.preload(env, options)?;
@@ -108,7 +111,7 @@ impl Resolver {
     pub async fn fetch(&self, env: &Env, name: &str) -> Result<String, FetchError> {
         match self {
             Self::Memory(jwts) => jwts.lock().get(name).cloned().ok_or(FetchError::Missing),
-            Self::Web(web) => web.fetch(env, name).await,
+            Self::Web(web) => web.load_full().fetch(env, name).await,
             Self::Directory(directory) => Ok(directory.load(env, name)?),
         }
     }
@@ -119,13 +122,13 @@ impl Resolver {
     /// If a web server does not answer.
     pub async fn test(&self, env: &Env) -> Result<(), FetchError> {
         match self {
-            Self::Web(web) => web.fetch(env, "").await.map(drop),
+            Self::Web(web) => web.load_full().fetch(env, "").await.map(drop),
             _ => Ok(()),
         }
     }
 
-    /// Takes over the JWTs of a changed configuration, and reads a directory again. Returns the
-    /// accounts in a directory whose JWTs changed.
+    /// Takes over the JWTs or the URL of a changed configuration, and reads a directory again.
+    /// Returns the accounts in a directory whose JWTs changed.
     ///
     /// # Errors
     /// If the directory cannot be read.
@@ -136,6 +139,9 @@ impl Resolver {
     ) -> Result<BTreeSet<String>, FetchError> {
         if let Self::Memory(jwts) = self {
             jwts.lock().clear();
+        }
+        if let (Self::Web(web), Some(Wanted::Url(url))) = (self, &options.resolver) {
+            web.store(Arc::new(Web::new(url, options.resolver_tls.clone())));
         }
         let changed = match self {
             Self::Directory(directory) => directory.reload(env)?,

@@ -4,23 +4,38 @@
 use crate::model::{AckPolicy, ConsumerConfig, ConsumerState, Pending, SequencePair};
 use crate::store::stream::StoreError;
 
-/// A consumer's state and configuration.
+/// The part of a consumer's configuration that decides how its state changes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AckConfig {
+    /// What an acknowledgement means.
+    pub ack_policy: AckPolicy,
+    /// Most deliveries of one message; unlimited unless positive.
+    pub max_deliver: i64,
+}
+
+impl From<&ConsumerConfig> for AckConfig {
+    fn from(config: &ConsumerConfig) -> Self {
+        Self { ack_policy: config.ack_policy, max_deliver: config.max_deliver }
+    }
+}
+
+/// A consumer's state.
 #[derive(Clone, Debug, Default)]
 pub struct ConsumerCore {
-    /// The configuration; it decides about acknowledgements and redelivery.
-    pub config: ConsumerConfig,
+    /// Decides about acknowledgements and redelivery.
+    pub config: AckConfig,
     state: ConsumerState,
 }
 
 impl ConsumerCore {
     /// The state of a consumer that has delivered nothing.
     pub fn new(config: &ConsumerConfig) -> Self {
-        Self { config: config.clone(), state: ConsumerState::default() }
+        Self::with_state(config, ConsumerState::default())
     }
 
     /// Continues from a stored state.
-    pub fn with_state(config: &ConsumerConfig, state: ConsumerState) -> Self {
-        Self { config: config.clone(), state }
+    pub fn with_state(config: impl Into<AckConfig>, state: ConsumerState) -> Self {
+        Self { config: config.into(), state }
     }
 
     /// The state.
@@ -168,7 +183,8 @@ impl ConsumerCore {
     }
 }
 
-fn validate(state: &ConsumerState) -> Result<(), StoreError> {
+/// Refuses a state that contradicts itself.
+pub(crate) fn validate(state: &ConsumerState) -> Result<(), StoreError> {
     let (floor, delivered) = (state.ack_floor, state.delivered);
     if floor.consumer_seq > delivered.consumer_seq {
         return Err(StoreError::BadState("bad ack floor for consumer"));

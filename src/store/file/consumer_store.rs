@@ -23,7 +23,7 @@ use super::hash::KeyedHash;
 use super::layout;
 use super::replace;
 use crate::base::fs::Fs;
-use crate::model::{ConsumerConfig, FileConsumerInfo};
+use crate::model::{ConsumerConfig, FileConsumerInfo, Time};
 use crate::store::consumer::core::ConsumerCore;
 use crate::store::consumer::{ConsumerStore, codec};
 use crate::store::stream::StoreError;
@@ -79,10 +79,12 @@ pub struct FileConsumerStore {
     fs: Arc<dyn Fs>,
     entropy: Entropy,
     dir: PathBuf,
-    hash: KeyedHash,
+    /// `<stream>/<consumer>`, which keys the hash in `meta.sum`.
+    hashed: Box<str>,
     key: Option<AssetKey>,
-    /// The content of `meta.inf`, except for the configuration, which `core` holds.
-    info: FileConsumerInfo,
+    /// With the configuration, which the owner holds, these are the content of `meta.inf`.
+    name: String,
+    created: Time,
     /// `None` after the store was stopped.
     core: Option<ConsumerCore>,
     durable: bool,
@@ -115,10 +117,11 @@ impl FileConsumerStore {
         let mut store = Self {
             fs: place.fs,
             entropy: place.entropy,
-            hash: KeyedHash::named(&format!("{stream}/{}", info.name)),
+            hashed: format!("{stream}/{}", info.name).into(),
             dir,
             key: None,
-            info: info.clone(),
+            name: info.name.clone(),
+            created: info.created,
             core: Some(ConsumerCore::new(&info.config)),
             durable: place.durable,
             dirty: false,
@@ -126,7 +129,7 @@ impl FileConsumerStore {
             sum_was_wrong: false,
         };
         let is_new = store.make_folder()?;
-        let opened = store.load(&stream, place.keys);
+        let opened = store.load(&stream, info, place.keys);
         if opened.is_err() && is_new {
             // Return the first error, not this one.
             let _ = store.fs.remove_dir_all(&store.dir);
@@ -176,18 +179,16 @@ impl FileConsumerStore {
     /// even if the disk may have the new one.
     pub fn update_config(&mut self, config: &ConsumerConfig) -> Result<(), StoreError> {
         self.core()?;
-        let info = FileConsumerInfo { config: config.clone(), ..self.info.clone() };
+        let info = FileConsumerInfo {
+            config: config.clone(),
+            name: self.name.clone(),
+            created: self.created,
+        };
         self.write_meta(&info)?;
-        self.info = info;
         if let Some(core) = &mut self.core {
-            core.config = config.clone();
+            core.config = config.into();
         }
         Ok(())
-    }
-
-    /// Sets whether data must be on disk before a call returns.
-    pub fn set_durable(&mut self, durable: bool) {
-        self.durable = durable;
     }
 
     /// Creates the consumer's folder; returns whether it was missing.
@@ -200,19 +201,24 @@ impl FileConsumerStore {
     }
 
     /// Reads existing files and writes missing ones.
-    fn load(&mut self, stream: &str, keys: Option<&KeyRing>) -> Result<(), OpenError> {
+    fn load(
+        &mut self,
+        stream: &str,
+        info: &FileConsumerInfo,
+        keys: Option<&KeyRing>,
+    ) -> Result<(), OpenError> {
         let [meta, sum, state] =
             [layout::META, layout::META_SUM, layout::CONSUMER_STATE].map(|n| self.dir.join(n));
         let key_path = self.dir.join(layout::META_KEY);
         replace::resume(&*self.fs, &[&meta, &sum, &state], &key_path)
             .map_err(io_error(&self.dir))?;
-        let name = self.info.name.clone();
+        let name = self.name.clone();
         if !replace::is_there(&*self.fs, &meta).map_err(io_error(&meta))? {
-            self.create(stream, keys, &key_path)?;
+            self.prepare(stream, keys, &key_path)?;
+            self.write_meta(info).map_err(io_error(&self.dir))?;
         }
         let asset = layout::consumer_asset(stream, &name);
-        let hashed = format!("{stream}/{name}");
-        let found = files::meta(&*self.fs, &self.dir, &asset, &hashed, keys);
+        let found = files::meta(&*self.fs, &self.dir, &asset, &self.hashed, keys);
         let found = found.map_err(ConsumerError::File)?;
         FileConsumerInfo::decode(&found.content)
             .map_err(|source| ConsumerError::Meta { path: meta.clone(), source })?;
@@ -227,12 +233,12 @@ impl FileConsumerStore {
             0 => found.key,
             _ => files::asset_key(fs, &key_path, &asset, keys).map_err(ConsumerError::File)?,
         };
-        self.load_state(state)
+        self.load_state(state, &info.config)
     }
 
-    /// Writes the configuration if it is missing. An existing state belongs to this consumer,
+    /// Makes folder and key ready for a missing configuration. An existing state belongs to this consumer,
     /// because the writes of a crashed process reach the disk in any order.
-    fn create(
+    fn prepare(
         &mut self,
         stream: &str,
         keys: Option<&KeyRing>,
@@ -242,7 +248,7 @@ impl FileConsumerStore {
         for folder in self.dir.ancestors().skip(1).take(2).filter(|_| self.durable) {
             self.fs.sync_dir(folder).map_err(io_error(folder))?;
         }
-        let asset = layout::consumer_asset(stream, &self.info.name);
+        let asset = layout::consumer_asset(stream, &self.name);
         let state = self.dir.join(layout::CONSUMER_STATE);
         let has_state = replace::is_there(&*self.fs, &state).map_err(io_error(&state))?;
         let key = files::asset_key(&*self.fs, key_path, &asset, keys);
@@ -259,11 +265,10 @@ impl FileConsumerStore {
             }
             (key, _) => key.map_err(ConsumerError::File)?,
         };
-        let info = self.info.clone();
-        self.write_meta(&info).map_err(io_error(&self.dir))
+        Ok(())
     }
 
-    fn load_state(&mut self, path: PathBuf) -> Result<(), OpenError> {
+    fn load_state(&mut self, path: PathBuf, config: &ConsumerConfig) -> Result<(), OpenError> {
         let file = files::read_if_there(&*self.fs, &path).map_err(ConsumerError::File)?;
         let Some(file) = file else { return Ok(()) };
         self.has_file = true;
@@ -275,7 +280,7 @@ impl FileConsumerStore {
         };
         let state =
             codec::decode_file(&content).map_err(|source| ConsumerError::State { path, source })?;
-        self.core = Some(ConsumerCore::with_state(&self.info.config, state));
+        self.core = Some(ConsumerCore::with_state(config, state));
         Ok(())
     }
 
@@ -291,7 +296,7 @@ impl FileConsumerStore {
     }
 
     fn write_sum(&self, content: &[u8]) -> io::Result<()> {
-        let sum = self.hash.hex(content);
+        let sum = KeyedHash::named(&self.hashed).hex(content);
         replace::file(&*self.fs, &self.dir.join(layout::META_SUM), sum.as_bytes(), self.durable)
     }
 }

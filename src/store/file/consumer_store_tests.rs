@@ -277,9 +277,10 @@ fn a_crash_while_the_configuration_changes_leaves_the_old_or_the_new() {
         };
         let act = |fs: &CrashFs| {
             let Ok(mut store) = open(fs, keys) else { return false };
-            let updated = store.update_config(&info("new").config).is_ok();
-            let now = &store.core().unwrap().config.description;
-            assert_eq!(now, if updated { "new" } else { "old" });
+            let updated = store
+                .update_config(&ConsumerConfig { max_deliver: 77, ..info("new").config })
+                .is_ok();
+            assert_eq!(store.core().unwrap().config.max_deliver == 77, updated);
             updated
         };
         at_every_crash(&before, &act, &|fs, done| {

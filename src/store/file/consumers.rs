@@ -99,7 +99,12 @@ pub fn consumer(
     };
     let info = meta.map_err(ConsumerError::from).and_then(|meta| {
         let decoded = FileConsumerInfo::decode(&meta.content);
-        decoded.map_err(|source| ConsumerError::Meta { path, source })
+        let mut info = decoded.map_err(|source| ConsumerError::Meta { path, source })?;
+        // Upstream drops the name when it rewrites the file of an ephemeral consumer after a restart.
+        if info.name.is_empty() {
+            name.clone_into(&mut info.name);
+        }
+        Ok(info)
     });
     let state = state(fs, dir, key.as_ref());
     Consumer { name: name.to_owned(), info, state, sum_matches }

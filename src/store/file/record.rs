@@ -54,7 +54,7 @@ pub enum Kind {
 /// A record of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// What it is.
+    /// The kind of record.
     pub kind: Kind,
     /// Its sequence, without the bits that encode its kind.
     pub seq: u64,
@@ -180,7 +180,7 @@ impl<'a> Record<'a> {
 /// The part of a record before its subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// What it is.
+    /// The kind of record.
     pub kind: Kind,
     /// Its sequence, without the bits that encode its kind.
     pub seq: u64,

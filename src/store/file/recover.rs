@@ -56,9 +56,9 @@ pub struct Damage {
     /// First and last sequence that may be lost. This is an upper bound, since some of them may
     /// have been deleted before.
     pub seqs: Option<(u64, u64)>,
-    /// What is wrong.
+    /// The cause.
     pub cause: Cause,
-    /// What must be done about it.
+    /// The repair that the damage needs.
     pub remedy: Remedy,
 }
 
@@ -140,7 +140,7 @@ pub struct Recovered {
     pub blocks: Vec<BlockState>,
     /// Its subjects; empty for streams whose messages have none.
     pub subjects: Subjects,
-    /// What the index was worth.
+    /// Whether the index was usable.
     pub index: IndexUse,
     /// All damage, in no particular order.
     pub damage: Vec<Damage>,

@@ -79,7 +79,7 @@ pub fn together(fs: &dyn Fs, files: &[(PathBuf, Vec<u8>)], last: (&Path, &[u8]))
 ///
 /// # Errors
 ///
-/// What the system says.
+/// If the file system fails.
 pub fn resume(fs: &dyn Fs, paths: &[&Path], last: &Path) -> io::Result<()> {
     let decides = aside(last);
     if is_there(fs, &decides)? {

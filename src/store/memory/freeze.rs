@@ -1,5 +1,5 @@
-//! The messages as they are at one moment, for an archive that takes its time. Go: StreamBackup of
-//! `server/memstore.go`.
+//! A point-in-time view of the messages, so that a slow snapshot does not block writers. Go:
+//! StreamBackup of `server/memstore.go`.
 
 use super::MemoryStore;
 use crate::model::StreamState;
@@ -15,10 +15,10 @@ pub struct Frozen {
 }
 
 impl MemoryStore {
-    /// Its messages as they are now.
+    /// Captures the current messages.
     ///
     /// # Errors
-    /// When it is closed.
+    /// If the store is closed.
     pub fn freeze(&mut self) -> Result<Frozen, StoreError> {
         let state = self.fast_state();
         let mut messages = Vec::with_capacity(usize::try_from(state.messages).unwrap_or(0));

@@ -105,7 +105,7 @@ impl MemoryStore {
         self.next_due()
     }
 
-    /// Whether the owner must mark the end of subjects.
+    /// Whether the owner must write subject delete markers.
     fn marks_ends(&self) -> bool {
         self.config.subject_delete_marker_ttl.0 >= SECOND_NS
     }

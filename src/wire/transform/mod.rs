@@ -69,7 +69,7 @@ pub enum TransformError {
     /// The destination is wrong.
     #[error("invalid mapping destination: {reason}{}", InToken(.token))]
     Destination {
-        /// What is wrong.
+        /// The cause.
         reason: DestinationError,
         /// The offending token; empty if upstream names none.
         token: String,

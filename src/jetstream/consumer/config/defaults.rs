@@ -1,4 +1,4 @@
-//! What a consumer's configuration leaves open.
+//! Defaults of a consumer's configuration.
 
 use super::Setting;
 use crate::base::duration::GoDuration;
@@ -9,19 +9,19 @@ use crate::model::{AckPolicy, ConsumerConfig, PriorityPolicy};
 const MAX_WAITING: i64 = 512;
 /// Messages that may wait for an acknowledgement.
 const MAX_ACK_PENDING: i64 = 1000;
-/// How long an acknowledgement is waited for.
+/// The default ack wait.
 const ACK_WAIT: GoDuration = GoDuration(30_000_000_000);
 /// How long a client stays pinned without pulling.
 const PINNED_TTL: GoDuration = GoDuration(120_000_000_000);
 /// How long a consumer stays without interest if it is not durable.
 const INACTIVE_THRESHOLD: GoDuration = GoDuration(5_000_000_000);
-/// Heartbeats of consumers that other streams read by.
+/// The heartbeat interval of the consumers of mirrors and sources.
 pub(super) const SOURCE_HEARTBEAT: GoDuration = GoDuration(1_000_000_000);
 
-/// Fills in what is open.
+/// Fills in the defaults.
 ///
 /// # Errors
-/// When the client is pedantic and something would be put right.
+/// In pedantic mode, if a value would have to be corrected.
 pub fn fill(config: &mut ConsumerConfig, setting: &Setting<'_>) -> Result<(), ApiError> {
     put_right(config, setting)?;
     let pulls = config.deliver_subject.is_empty();
@@ -72,7 +72,7 @@ pub fn fill(config: &mut ConsumerConfig, setting: &Setting<'_>) -> Result<(), Ap
     Ok(())
 }
 
-/// Negative numbers mean nothing, or that there is no limit.
+/// Normalizes negative values, which mean either the default or no limit.
 fn put_right(config: &mut ConsumerConfig, setting: &Setting<'_>) -> Result<(), ApiError> {
     if config.max_deliver < -1 {
         setting.or_pedantic("max_deliver must be set to -1")?;

@@ -1,4 +1,4 @@
-//! How a consumer delivers, and what has to be acknowledged.
+//! Validates the options of delivery and acknowledgement.
 
 use super::Setting;
 use super::defaults::SOURCE_HEARTBEAT;
@@ -11,7 +11,7 @@ const MILLISECOND_NS: i64 = 1_000_000;
 /// Characters of a group's name.
 const GROUP_LEN_MAX: usize = 16;
 
-/// Waiting for acknowledgements.
+/// Validates the options of acknowledgements.
 pub(super) fn check_acknowledgements(config: &ConsumerConfig) -> Result<(), ApiError> {
     if config.backoff.iter().any(|wait| wait.0 < 0) {
         return Err(errors::CONSUMER_BACK_OFF_NEGATIVE);
@@ -25,7 +25,7 @@ pub(super) fn check_acknowledgements(config: &ConsumerConfig) -> Result<(), ApiE
     check_backoff(config)
 }
 
-/// Every delivery that is waited for needs to be allowed.
+/// `backoff` must not have more entries than `max_deliver` allows.
 pub(super) fn check_backoff(config: &ConsumerConfig) -> Result<(), ApiError> {
     let waits = i64::try_from(config.backoff.len()).unwrap_or(i64::MAX);
     match config.max_deliver != -1 && waits > config.max_deliver {
@@ -34,8 +34,7 @@ pub(super) fn check_backoff(config: &ConsumerConfig) -> Result<(), ApiError> {
     }
 }
 
-/// Answers to flow control stand for acknowledgements, so there has to be flow control, and nothing is
-/// delivered again.
+/// Validates `ack_policy: flow_control`, which needs flow control and excludes redelivery.
 fn check_flow_control(config: &ConsumerConfig) -> Result<(), ApiError> {
     if config.deliver_subject.is_empty() {
         return Err(errors::CONSUMER_ACK_FC_REQUIRES_PUSH);
@@ -58,7 +57,7 @@ fn check_flow_control(config: &ConsumerConfig) -> Result<(), ApiError> {
     }
 }
 
-/// A consumer that delivers to a subject.
+/// Validates a push consumer.
 pub(super) fn check_push(config: &ConsumerConfig, stream: &StreamConfig) -> Result<(), ApiError> {
     let subject = config.deliver_subject.as_bytes();
     let comes_back = |taken: &String| subset_match(subject, taken.as_bytes());
@@ -83,7 +82,7 @@ pub(super) fn check_push(config: &ConsumerConfig, stream: &StreamConfig) -> Resu
     }
 }
 
-/// A consumer that is asked for messages.
+/// Validates a pull consumer.
 pub(super) fn check_pull(config: &ConsumerConfig, setting: &Setting<'_>) -> Result<(), ApiError> {
     let work_queue = setting.stream.retention == RetentionPolicy::WorkQueue;
     if config.ack_policy == AckPolicy::None && work_queue {
@@ -146,7 +145,7 @@ pub(super) fn check_sampling(frequency: &str) -> Result<(), ApiError> {
     }
 }
 
-/// Groups of clients that pull.
+/// Validates priority groups.
 pub(super) fn check_groups(config: &ConsumerConfig) -> Result<(), ApiError> {
     let groups = &config.priority_groups;
     if config.priority_policy == PriorityPolicy::None {

@@ -1,28 +1,33 @@
-//! Whether a consumer's configuration makes sense, and what it leaves open.
+//! Validates a consumer's configuration and fills in its defaults.
 //!
 //! | file | owns |
 //! | --- | --- |
 //! | `mod.rs` | the checks in their order |
-//! | `defaults.rs` | what is filled in |
+//! | `defaults.rs` | default values |
 //! | `delivery.rs` | pushing, pulling, acknowledgements and groups |
 //! | `start.rs` | filters and where a consumer begins |
-//! | `siblings.rs` | what other consumers of the stream leave |
-//! | `update.rs` | what may change |
+//! | `siblings.rs` | conflicts with the stream's other consumers |
+//! | `plan.rs` | whether a request creates or updates a consumer |
+//! | `update.rs` | the fields that an update may change |
 //!
 //! As with streams, nothing here looks at a running consumer, and the order of the checks is
 //! upstream's.
 
 mod defaults;
 mod delivery;
+mod plan;
 mod siblings;
 mod start;
 #[cfg(test)]
 mod tests;
 mod update;
 
-pub use defaults::{fill, fill_threshold};
-pub use siblings::{Siblings, check_new, check_partition};
-pub use update::check_update;
+pub use defaults::fill;
+use defaults::fill_threshold;
+pub use plan::{Plan, name, plan};
+pub use siblings::{Siblings, needs_siblings};
+use siblings::{check_new, check_partition};
+use update::check_update;
 
 use crate::config::accounts::AccountJetStream;
 use crate::config::jetstream::JetStreamLimits;
@@ -32,7 +37,7 @@ use crate::jetstream::stream::config::{DESCRIPTION_LEN_MAX, invalid};
 use crate::model::{ConsumerConfig, RetentionPolicy, StreamConfig};
 use crate::store::file::layout::is_asset_name;
 
-/// What a configuration is checked against.
+/// The stream and the limits that a configuration is checked against.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting<'a> {
     /// The stream that is read.
@@ -41,21 +46,21 @@ pub struct Setting<'a> {
     pub server: &'a JetStreamLimits,
     /// Limits of the account.
     pub account: &'a AccountJetStream,
-    /// What is not valid is refused, where it is put right otherwise.
+    /// Refuse invalid values instead of correcting them.
     pub pedantic: bool,
 }
 
 impl Setting<'_> {
-    /// Goes on where a value is put right, unless the client is pedantic.
+    /// Allows a value to be corrected, or fails in pedantic mode.
     fn or_pedantic(&self, text: &str) -> Result<(), ApiError> {
         if self.pedantic { Err(errors::pedantic(text)) } else { Ok(()) }
     }
 }
 
-/// A configuration with what it leaves open filled in.
+/// Validates a configuration and returns it with its defaults.
 ///
 /// # Errors
-/// When it does not make sense.
+/// If the configuration is invalid.
 pub fn check(
     mut config: ConsumerConfig,
     setting: &Setting<'_>,
@@ -121,7 +126,7 @@ fn check_replicas(config: &ConsumerConfig, stream: &StreamConfig) -> Result<(), 
     }
 }
 
-/// The subjects that a consumer filters; none is all.
+/// A consumer's filter subjects; without any, it gets all messages.
 pub fn filters(config: &ConsumerConfig) -> impl Iterator<Item = &String> {
     let single = Some(&config.filter_subject).filter(|filter| !filter.is_empty());
     config.filter_subjects.iter().chain(single)

@@ -1,11 +1,11 @@
-//! What the other consumers of a stream leave to a new one.
+//! Checks a new consumer against the stream's other consumers.
 
 use super::{Setting, filters};
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::{AckPolicy, ConsumerConfig, DeliverPolicy, RetentionPolicy};
 use crate::wire::subject::collide;
 
-/// Consumers that a stream has if neither it nor its account says how many.
+/// The limit of consumers if neither stream nor account sets one.
 const DEFAULT_MAX: i64 = 1000;
 
 /// The other consumers of a stream.
@@ -16,10 +16,16 @@ fn of_clients<'a>(siblings: Siblings<'a>) -> impl Iterator<Item = &'a ConsumerCo
     siblings.iter().copied().filter(|config| !config.direct && !config.sourcing)
 }
 
+/// Whether the checks have to see the other consumers of a stream that has `count` of them.
+pub fn needs_siblings(setting: &Setting<'_>, count: usize) -> bool {
+    setting.stream.retention == RetentionPolicy::WorkQueue
+        || max(setting).is_some_and(|max| count >= max)
+}
+
 /// Whether there may be one more consumer, with a configuration that was checked.
 ///
 /// # Errors
-/// When there are enough, or it would get what another one gets.
+/// If the limit of consumers is reached, or two consumers of a work queue would overlap.
 pub fn check_new(
     config: &ConsumerConfig,
     setting: &Setting<'_>,
@@ -44,7 +50,7 @@ pub fn check_new(
     }
 }
 
-/// Most consumers of a stream; `None` is without end.
+/// The stream's limit of consumers, if it has one.
 fn max(setting: &Setting<'_>) -> Option<usize> {
     let of_server = match setting.server.default_max_consumers {
         0 => DEFAULT_MAX,
@@ -58,7 +64,7 @@ fn max(setting: &Setting<'_>) -> Option<usize> {
 /// Every message of a work queue goes to one consumer only.
 ///
 /// # Errors
-/// When another one filters some of the same subjects.
+/// If the filters overlap those of another consumer.
 pub fn check_partition(config: &ConsumerConfig, siblings: Siblings<'_>) -> Result<(), ApiError> {
     let taken = |filter: &String| {
         of_clients(siblings).any(|other| {

@@ -1,4 +1,4 @@
-//! Which messages a consumer delivers, and with which it begins.
+//! Validates a consumer's filters and start position.
 
 use super::filters;
 use crate::jetstream::errors::{self, ApiError};
@@ -6,7 +6,7 @@ use crate::jetstream::stream::config::invalid;
 use crate::model::{ConsumerConfig, DeliverPolicy};
 use crate::wire::subject::{is_valid_subject, subset_match};
 
-/// Filters are subjects of which none contains another.
+/// Filters must be valid subjects, and none may contain another.
 pub(super) fn check_filters(config: &ConsumerConfig) -> Result<(), ApiError> {
     let bad_subject = || invalid("invalid subject");
     let single = &config.filter_subject;
@@ -28,7 +28,7 @@ pub(super) fn check_filters(config: &ConsumerConfig) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// A sequence or a time to begin at goes with the policy that wants it, and with no other.
+/// A start sequence or time requires the matching deliver policy, and the reverse.
 pub(super) fn check(config: &ConsumerConfig) -> Result<(), ApiError> {
     let refuse = |policy: &str, what: &str, is: &str| {
         let text =

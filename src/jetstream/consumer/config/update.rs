@@ -1,14 +1,13 @@
-//! What of a consumer's configuration may change.
+//! The fields of a consumer's configuration that an update may change.
 
 use super::delivery::check_backoff;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::{ConsumerConfig, Time};
 
-/// Whether a consumer may be changed so. `bound` is whether its present deliver subject has
-/// subscriptions.
+/// Validates an update. `bound` says whether the current deliver subject has subscribers.
 ///
 /// # Errors
-/// Names what cannot change.
+/// Names the field that cannot change.
 pub fn check_update(
     old: &ConsumerConfig,
     new: &ConsumerConfig,

@@ -1,13 +1,13 @@
-//! What clients answer to deliveries.
+//! Acknowledgements: `+ACK`, `-NAK`, `+WPI` and `+TERM`.
 
-use super::{Core, Entry, Event, Outlet};
+use super::{Core, Entry, Event, Outlet, Update};
 use crate::base::duration::GoDuration;
 use crate::base::json;
 use crate::model::AckPolicy;
 use crate::wire::subject;
 use serde::Deserialize;
 
-/// Which delivery is answered, from the subject of the answer.
+/// The delivery that an ack subject names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Token {
     /// Sequence in the stream.
@@ -38,10 +38,10 @@ struct NakOptions {
     delay: GoDuration,
 }
 
-/// How long a message that is refused shall rest, from what follows `-NAK`.
+/// The redelivery delay that follows `-NAK`.
 ///
 /// # Errors
-/// When that is neither a duration nor JSON.
+/// If the delay is neither a duration nor JSON.
 pub fn nak_delay(argument: &[u8]) -> Result<Option<i64>, String> {
     let argument = argument.trim_ascii();
     if argument.is_empty() {
@@ -55,8 +55,8 @@ pub fn nak_delay(argument: &[u8]) -> Result<Option<i64>, String> {
 }
 
 impl Core {
-    /// A message, or all up to it, is acknowledged; whether that gets an answer. `sampled` is that
-    /// observers are told how long it took.
+    /// Acknowledges a message, or all up to it. Returns whether the client gets a reply. With
+    /// `sampled`, the latency is published as a metric.
     pub fn ack(&mut self, token: Token, sampled: bool, now: i64, out: &mut dyn Outlet) -> bool {
         let Token { seq, consumer_seq, deliveries } = token;
         let delivered = seq < self.next || self.config.flow_control;
@@ -68,9 +68,11 @@ impl Core {
             AckPolicy::None => return false,
             AckPolicy::Explicit => {
                 self.redelivered.remove(&seq);
+                self.tell(Update::Acked { consumer_seq, seq });
                 if let Some(entry) = self.take_pending(seq) {
                     if sampled {
-                        let (consumer_seq, delay) = (entry.consumer_seq, now - entry.time);
+                        let (consumer_seq, delay) =
+                            (entry.consumer_seq, now.saturating_sub(entry.time));
                         out.event(Event::Acked { seq, consumer_seq, deliveries, delay });
                     }
                     self.is_done(seq);
@@ -88,7 +90,7 @@ impl Core {
         true
     }
 
-    /// The client of a consumer whose flow control acknowledges got this far.
+    /// Acknowledges everything up to a flow control reply (`ack_policy: flow_control`).
     pub fn flow_ack(&mut self, token: Token, now: i64, out: &mut dyn Outlet) {
         if self.config.ack_policy == AckPolicy::FlowControl {
             self.ack(token, false, now, out);
@@ -96,6 +98,7 @@ impl Core {
     }
 
     fn ack_all(&mut self, seq: u64, consumer_seq: u64) {
+        self.tell(Update::Acked { consumer_seq, seq });
         let up_to = self.pending.iter().take_while(|entry| entry.seq <= seq);
         let seqs: Vec<u64> = up_to.map(|entry| entry.seq).collect();
         for seq in seqs {
@@ -103,7 +106,7 @@ impl Core {
             self.is_done(seq);
         }
         self.redelivered = self.redelivered.split_off(&(seq + 1));
-        // The numbers are the client's, so they are not believed beyond what was delivered.
+        // The client supplies these numbers, so cap them at the last delivery.
         self.floor.stream_seq = seq.min(self.delivered.stream_seq);
         self.floor.consumer_seq = consumer_seq.min(self.delivered.consumer_seq);
     }
@@ -129,18 +132,22 @@ impl Core {
         if let Some(entry) = self.pending.get_mut(seq) {
             entry.queued = false;
             entry.time = now.saturating_add(delay).saturating_sub(wait);
+            let (consumer_seq, time) = (entry.consumer_seq, entry.time);
             self.changed = true;
+            self.tell(Update::Delivered { consumer_seq, seq, deliveries, time });
         }
         self.again.retain(|queued| *queued != seq);
         self.watch_acks(seq, now);
     }
 
-    /// A client is still at work: the time for its acknowledgement begins anew.
+    /// Restarts the ack wait, because the client is still working on the message.
     pub fn progress(&mut self, token: Token, now: i64) {
         self.last_used = now;
         if let Some(entry) = self.pending.get_mut(token.seq) {
             entry.time = now;
+            let (consumer_seq, seq) = (entry.consumer_seq, token.seq);
             self.changed = true;
+            self.tell(Update::Delivered { consumer_seq, seq, deliveries: 1, time: now });
         }
     }
 
@@ -153,7 +160,7 @@ impl Core {
         answered
     }
 
-    /// Takes a message out of those that wait, and raises the floor if nothing below it waits.
+    /// Removes a pending message, and raises the ack floor if it was the lowest one.
     pub(super) fn take_pending(&mut self, seq: u64) -> Option<Entry> {
         let lowest = self.pending.first()?.seq;
         let entry = self.pending.remove(seq)?;

@@ -1,4 +1,4 @@
-//! Which of the requests that wait gets a message.
+//! Priority groups: chooses the waiting request that gets a message.
 
 use super::{Core, Event, Interest, Outlet, Rest};
 use crate::model::PriorityPolicy;
@@ -6,19 +6,19 @@ use crate::model::PriorityPolicy;
 /// A client that alone gets the messages of its group.
 #[derive(Debug)]
 pub struct Pin {
-    /// What it has to say in its requests.
+    /// The pin id that the client must send with its requests.
     pub id: String,
     /// Its group.
     pub group: String,
-    /// Since when.
+    /// When the client was pinned.
     pub since: i64,
-    /// When that ends unless it asks for more.
+    /// When the pin expires unless the client pulls again.
     pub ends: i64,
 }
 
 impl Core {
-    /// Brings the request to the front that gets a message of `size` bytes, of `left` that are to be
-    /// delivered.
+    /// Moves the request that gets the next message to the front. The message has `size` bytes, and
+    /// `left` messages are undelivered.
     ///
     /// # Errors
     /// When no request may get it now.
@@ -137,7 +137,7 @@ impl Core {
         out.event(Event::Unpinned { group, reason });
     }
 
-    /// Takes the pin of a client back that has not asked for messages for long.
+    /// Unpins a client whose `priority_timeout` has passed.
     pub(super) fn unpin_late(&mut self, now: i64, out: &mut dyn Outlet) {
         if let Some(pin) = self.pin.take_if(|pin| pin.ends <= now) {
             out.event(Event::Unpinned { group: &pin.group, reason: "timeout" });

@@ -1,40 +1,39 @@
-//! How many messages a consumer has still to deliver, exactly, without counting them each time.
+//! Keeps `num_pending` exact without recounting the stream.
 
 use super::{Core, Event, Outlet, Source};
 use crate::jetstream::stream::removals::gone;
 use crate::store::stream::{Filter, StoreError};
 
-/// New messages whose subjects are looked at one by one. With more, the store counts.
+/// Up to this many new messages are matched one by one. The store counts more.
 const FEW: u64 = 64;
 
-/// A count and what it is good for.
+/// The cached `num_pending`, and the stream state for which it is valid.
 #[derive(Debug, Default)]
 pub struct Lag {
-    /// Messages from the next one on.
+    /// Undelivered messages that match the filters.
     pub left: u64,
-    /// The last sequence of the stream that was looked at.
+    /// The last stream sequence that was counted.
     counted: u64,
-    /// What [`gone`] said then.
+    /// The value of [`gone`] when the messages were counted.
     gone: u64,
-    /// The next removal to be looked at; none when the count has seen removals that were not in the
-    /// list yet.
+    /// The next entry to read in the stream's removals; `None` if the count is ahead of that list.
     read: Option<u64>,
-    /// Something was counted.
+    /// The count is valid.
     known: bool,
 }
 
 impl Lag {
-    /// The next look counts anew.
+    /// Invalidates the count.
     pub fn forget(&mut self) {
         self.known = false;
     }
 }
 
 impl Core {
-    /// Learns what has become of the stream since the last call.
+    /// Updates the count for messages that were stored or removed since the last call.
     ///
     /// # Errors
-    /// When messages that have to be looked at cannot be read.
+    /// If the store cannot be read.
     pub fn sync(
         &mut self,
         source: &mut Source<'_>,
@@ -50,7 +49,10 @@ impl Core {
             let removals = self.lag.read.and_then(|read| source.removals.since(read, gone));
             let Some(removals) = removals else { return self.recount(source, gone) };
             let filter = self.filters.get();
-            for (seq, subject) in removals {
+            // Removals cannot concern a consumer without undelivered or pending messages.
+            let is_idle =
+                self.left() == 0 && self.pending.is_empty() && self.redelivered.is_empty();
+            for (seq, subject) in removals.take_while(|_| !is_idle) {
                 let counted = seq >= self.next && seq <= self.lag.counted;
                 if counted && filter.matches(subject) {
                     self.lag.left = self.lag.left.saturating_sub(1);
@@ -73,7 +75,7 @@ impl Core {
         Ok(())
     }
 
-    /// Messages of a short range, or all from its beginning on.
+    /// Counts the matching messages from `from` to the stream's end.
     fn count_new(&self, source: &mut Source<'_>, from: u64, last: u64) -> Result<u64, StoreError> {
         let filter = self.filters.get();
         let simple = matches!(filter, Filter::All | Filter::Literal(_));
@@ -91,28 +93,31 @@ impl Core {
         Ok(meant)
     }
 
-    /// Counts all messages, and looks which of the delivered ones are still there.
+    /// Counts from scratch, and forgets pending messages that the stream has removed.
     fn recount(&mut self, source: &mut Source<'_>, gone: u64) -> Result<(), StoreError> {
         let state = source.store.fast_state();
         let purged = self.lag.known && gone != self.lag.gone;
         self.next = self.next.max(state.first_seq);
         let left = source.store.num_pending(self.next, self.filters.get(), false)?.0;
         if purged {
-            // What was not delivered is not there to be delivered, which counts as if it had been.
+            // No message is left to deliver, so move past the removed ones.
             if left == 0 {
                 self.next = self.next.max(state.last_seq + 1);
             }
             if left == 0 || self.next == state.first_seq {
                 self.delivered.stream_seq = self.delivered.stream_seq.max(self.next - 1);
+                self.tell_start();
                 self.changed = true;
             }
         }
         let there = |source: &mut Source<'_>, seq: u64| seq >= state.first_seq && source.holds(seq);
         let delivered: Vec<u64> = self.pending.iter().map(|entry| entry.seq).collect();
         for seq in delivered {
-            if !there(source, seq) {
+            if !there(source, seq)
+                && let Some(entry) = self.take_pending(seq)
+            {
                 self.changed = true;
-                self.take_pending(seq);
+                self.tell(super::Update::Acked { consumer_seq: entry.consumer_seq, seq });
             }
         }
         self.first.retain(|seq| there(source, *seq));
@@ -133,12 +138,13 @@ impl Core {
         Ok(())
     }
 
-    /// A message that was delivered is not in the stream any more: it cannot be acknowledged, and it
-    /// takes no place from others.
+    /// Forgets a delivered message that the stream removed, which frees its place in
+    /// `max_ack_pending`.
     pub(super) fn vanished(&mut self, seq: u64, out: &mut dyn Outlet) {
         let deliveries = self.redelivered.remove(&seq).unwrap_or(0) + 1;
         self.changed = true;
         if let Some(entry) = self.take_pending(seq) {
+            self.tell(super::Update::Acked { consumer_seq: entry.consumer_seq, seq });
             out.event(Event::Terminated {
                 seq,
                 consumer_seq: entry.consumer_seq,

@@ -1,7 +1,7 @@
-//! Where a consumer begins, what is kept of it, when it is abandoned.
+//! A consumer's start position, its saved state, and its inactivity threshold.
 
 use super::push::Push;
-use super::{Core, Filters, Names, Outlet, Rest, Source};
+use super::{Core, Filters, Names, Outlet, Rest, Source, Update};
 use crate::model::{
     AckPolicy, ConsumerConfig, ConsumerState, DeliverPolicy, Pending, ReplayPolicy, SequencePair,
 };
@@ -9,12 +9,12 @@ use crate::store::stream::{Filter, StoreError};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Whether a consumer stays.
+/// The result of the inactivity check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Life {
-    /// It is used, or may be again: look at this time.
+    /// The consumer is not abandoned yet; check again at this time.
     Until(i64),
-    /// It is abandoned.
+    /// The consumer has been inactive for too long.
     Over,
 }
 
@@ -47,11 +47,12 @@ impl Core {
             changed: false,
             tells_done: false,
             done: Vec::new(),
+            updates: None,
             config,
         }
     }
 
-    /// Whether the stream is told which messages are done with.
+    /// Sets whether finished messages are reported to the stream, for its retention.
     pub fn tell_done(&mut self, tells: bool) {
         self.tells_done = tells;
     }
@@ -59,7 +60,7 @@ impl Core {
     /// Begins where the configuration says.
     ///
     /// # Errors
-    /// When messages that have to be looked at cannot be read.
+    /// If the store cannot be read.
     pub fn begin(
         &mut self,
         source: &mut Source<'_>,
@@ -93,7 +94,7 @@ impl Core {
                 Filter::All => state.last_seq,
                 filter => source.store.filtered_state(1, filter)?.last_seq,
             },
-            // Such a stream has nothing else.
+            // With one message per subject, every message is the last of its subject.
             DeliverPolicy::LastPerSubject if one_per_subject => state.first_seq,
             DeliverPolicy::LastPerSubject => {
                 self.first = source.store.multi_last_seqs(filter, 0, 0)?.into();
@@ -116,7 +117,7 @@ impl Core {
         self.changed = true;
     }
 
-    /// Begins anew at a sequence, or after what is acknowledged if it is 0; where that is.
+    /// Restarts delivery at a sequence, or after the ack floor if that is 0. Returns the new start.
     ///
     /// # Errors
     /// Why the configuration does not allow it.
@@ -144,15 +145,25 @@ impl Core {
         self.first.clear();
         (self.last_delivery, self.last_ack) = (None, None);
         self.set_start(seq);
+        self.tell(Update::Reset(seq));
         Ok(seq)
     }
 
-    /// What is kept of it. `wall_ns` is what the wall clock says at `now`.
+    /// Replicates the consumer's position.
+    pub fn tell_start(&mut self) {
+        self.tell(Update::Begins(self.delivered.stream_seq + 1));
+    }
+
+    /// The state to save. `wall_ns` is the wall clock at `now`.
     pub fn state(&self, now: i64, wall_ns: i64) -> ConsumerState {
         let pending = self.pending.iter().map(|entry| {
-            // What was to be delivered again is that also after a restart.
+            // Backdate messages queued for redelivery, so that they are due after a restart too.
             let late = if entry.queued { self.ack_wait(entry.seq) } else { 0 };
-            let timestamp = entry.time.min(now - late).saturating_sub(now).saturating_add(wall_ns);
+            let timestamp = entry
+                .time
+                .min(now.saturating_sub(late))
+                .saturating_sub(now)
+                .saturating_add(wall_ns);
             (entry.seq, Pending { sequence: entry.consumer_seq, timestamp })
         });
         ConsumerState {
@@ -163,15 +174,15 @@ impl Core {
         }
     }
 
-    /// Goes on from what was kept. `last_seq` is the stream's: one that has lost its last messages
-    /// uses their sequences again.
+    /// Restores a saved state. `last_seq` is the stream's, which reuses the sequences of a lost
+    /// tail.
     pub fn restore(&mut self, state: &ConsumerState, last_seq: u64, now: i64, wall_ns: i64) {
         self.delivered = state.delivered;
         self.floor = state.ack_floor;
         self.redelivered.clone_from(&state.redelivered);
         for (seq, pending) in &state.pending {
             let time = pending.timestamp.saturating_sub(wall_ns).saturating_add(now);
-            // A clock that went back shall not have anybody wait for ever.
+            // A clock that went back must not delay the redelivery.
             let entry = super::Entry::new(*seq, pending.sequence, time.min(now));
             self.pending.push(entry);
         }
@@ -186,7 +197,7 @@ impl Core {
         }
     }
 
-    /// The stream ends earlier than it did.
+    /// Moves back, because the stream has lost its last messages.
     fn go_back(&mut self, last_seq: u64) {
         let beyond = self.pending.iter().filter(|entry| entry.seq > last_seq);
         let beyond: Vec<u64> = beyond.map(|entry| entry.seq).collect();
@@ -207,7 +218,7 @@ impl Core {
         self.threshold = threshold;
     }
 
-    /// When to ask whether it is abandoned.
+    /// When the next inactivity check is due.
     pub(super) fn next_life_check(&self) -> Option<i64> {
         (self.threshold > 0 && !self.is_active())
             .then(|| self.last_used.saturating_add(self.threshold))
@@ -229,7 +240,8 @@ impl Core {
         let until = at_work.map(|entry| entry.time.saturating_add(self.ack_wait(entry.seq))).max();
         if !self.requests.is_empty() {
             self.last_used = now;
-        } else if let Some(until) = until.filter(|until| until + self.threshold > now) {
+        } else if let Some(until) = until.filter(|until| until.saturating_add(self.threshold) > now)
+        {
             self.last_used = until;
         } else {
             return Life::Over;
@@ -237,12 +249,12 @@ impl Core {
         Life::Until(self.last_used.saturating_add(self.threshold))
     }
 
-    /// Sequences of the last delivery, and up to which all is acknowledged.
+    /// The last delivery and the ack floor.
     pub fn positions(&self) -> (SequencePair, SequencePair) {
         (self.delivered, self.floor)
     }
 
-    /// When it last delivered, and when something was last acknowledged.
+    /// The times of the last delivery and the last acknowledgement.
     pub fn last_times(&self) -> (Option<i64>, Option<i64>) {
         (self.last_delivery, self.last_ack)
     }

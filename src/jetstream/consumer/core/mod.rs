@@ -6,8 +6,8 @@
 //! | `mod.rs` | the next delivery |
 //! | `pending.rs` | messages that wait for an acknowledgement |
 //! | `acks.rs` | acknowledgements of all kinds |
-//! | `redelivery.rs` | what is delivered again, and when |
-//! | `pull.rs` `requests.rs` | pull requests that come, and those that wait |
+//! | `redelivery.rs` | ack wait, backoff and redelivery |
+//! | `pull.rs` `requests.rs` | new and waiting pull requests |
 //! | `groups.rs` | which of them gets a message |
 //! | `push.rs` | heartbeats and flow control of push consumers |
 //! | `pace.rs` | replay at the original speed, and rate limits |
@@ -45,26 +45,38 @@ use pace::Pace;
 use pending::{Entry, Pending};
 use push::Push;
 use requests::Requests;
-use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// Whether a subject has subscribers that can take a message now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Interest {
-    /// There are none.
+    /// The subject has no subscribers.
     None,
-    /// There are, but they should read first what was sent.
+    /// A subscriber has too much unread output.
     Behind,
-    /// There are.
+    /// The subscribers can take more.
     Ready,
 }
 
-/// Takes what a consumer sends.
+/// A change that other servers of a replicated consumer have to know. Times are the core's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Update {
+    /// A message was delivered; with its delivery count.
+    Delivered { consumer_seq: u64, seq: u64, deliveries: u64, time: i64 },
+    /// A message, or all up to it, is finished.
+    Acked { consumer_seq: u64, seq: u64 },
+    /// The consumer begins at this sequence.
+    Begins(u64),
+    /// Delivery restarts at this position.
+    Reset(u64),
+}
+
+/// Receives a consumer's output.
 pub trait Outlet {
     /// Sends a message. `subject` is what the receiver sees; `to` if it is empty.
     fn message(&mut self, to: &[u8], subject: &[u8], reply: &[u8], headers: &[u8], payload: &[u8]);
-    /// Sends a message without a payload and with nothing stored behind it.
+    /// Sends a status message, which has no payload.
     fn send(&mut self, to: &[u8], reply: &[u8], headers: &[u8], payload: &[u8]) {
         self.message(to, b"", reply, headers, payload);
     }
@@ -74,26 +86,30 @@ pub trait Outlet {
     fn is_full(&self) -> bool;
     /// Publishes an advisory or a metric.
     fn event(&mut self, event: Event<'_>);
+    /// Reports that a message cannot be read. Returns whether another replica will bring it again.
+    fn repairs(&mut self, _: &StoreError) -> bool {
+        false
+    }
     /// A unique token that cannot be guessed.
     fn unique(&mut self) -> String;
 }
 
-/// What is published as an advisory or a metric.
+/// An advisory or a metric.
 #[derive(Clone, Copy, Debug)]
 pub enum Event<'a> {
-    /// A message was acknowledged; how long that took.
+    /// A sampled acknowledgement, with its latency.
     Acked { seq: u64, consumer_seq: u64, deliveries: u64, delay: i64 },
-    /// A client wants a message again.
+    /// A client sent `-NAK`.
     Naked { seq: u64, consumer_seq: u64, deliveries: u64 },
-    /// A message is not delivered any more.
+    /// A message was terminated.
     Terminated { seq: u64, consumer_seq: u64, deliveries: u64, reason: &'a str },
-    /// A message was delivered as often as is allowed.
+    /// A message reached `max_deliver`.
     MaxDeliveries { seq: u64, deliveries: u64 },
-    /// A client of a group gets its messages from now on.
+    /// A client was pinned.
     Pinned { group: &'a str, id: &'a str },
-    /// That has ended.
+    /// A client was unpinned.
     Unpinned { group: &'a str, reason: &'a str },
-    /// It delivers nothing for now, or goes on.
+    /// The consumer was paused or resumed.
     Paused { paused: bool, until: Time },
     /// A message cannot be read.
     Unreadable { error: &'a StoreError },
@@ -103,36 +119,40 @@ pub enum Event<'a> {
 pub struct Source<'a> {
     /// The messages.
     pub store: &'a mut dyn StreamStore,
-    /// Which of them went lately.
+    /// The stream's recently removed messages.
     pub removals: &'a Removals,
-    /// What they are read into.
+    /// The buffer for loaded messages.
     pub message: &'a mut StoredMessage,
 }
 
 impl Source<'_> {
-    /// Whether there is a message of this sequence, readable or not.
+    /// Whether there is a message of this sequence, readable or not. A replica that lags will have it.
     fn holds(&mut self, seq: u64) -> bool {
-        !matches!(self.store.subject_for_seq(seq), Err(StoreError::NotFound | StoreError::Eof))
+        seq > self.store.last_seq()
+            || !matches!(
+                self.store.subject_for_seq(seq),
+                Err(StoreError::NotFound | StoreError::Eof)
+            )
     }
 }
 
 /// Why nothing more is delivered now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rest {
-    /// It was enough for one turn.
+    /// The turn has reached its limit.
     Full,
     /// There is nothing more to deliver. The next message changes that.
     CaughtUp,
-    /// Too many messages wait for an acknowledgement. That, or a removal, changes it.
+    /// `max_ack_pending` is reached, until a message is acknowledged or removed.
     AckPending,
     /// No client is there to deliver to, or none may get messages now. A request, an acknowledgement or
     /// a deadline changes that.
     Idle,
-    /// The receiving client should read first what was sent.
+    /// The receiving client has too much unread output.
     Behind,
 }
 
-/// Which messages of the stream it delivers.
+/// The consumer's subject filters.
 #[derive(Debug)]
 enum Filters {
     All,
@@ -150,7 +170,7 @@ impl Filters {
             (Some(one), Some(two)) => {
                 let mut set = SimpleSublist::new();
                 for subject in [one, two].into_iter().chain(subjects) {
-                    // A configuration that was checked has no others.
+                    // Validation has refused invalid subjects.
                     let _ = set.insert(subject, ());
                 }
                 Self::Several(Box::new(set))
@@ -167,7 +187,7 @@ impl Filters {
     }
 }
 
-/// The subjects that answers to a consumer go to, without their last tokens.
+/// The prefixes of a consumer's reply subjects.
 #[derive(Clone, Debug, Default)]
 pub struct Names {
     /// Of acknowledgements.
@@ -176,7 +196,7 @@ pub struct Names {
     pub flow: Box<[u8]>,
 }
 
-/// What a consumer knows.
+/// A consumer's delivery state.
 #[derive(Debug)]
 pub struct Core {
     config: Arc<ConsumerConfig>,
@@ -184,34 +204,36 @@ pub struct Core {
     filters: Filters,
     /// The next sequence of the stream to look at.
     next: u64,
-    /// With "last per subject": what comes before that.
+    /// With "last per subject": the messages to deliver first.
     first: VecDeque<u64>,
     delivered: SequencePair,
     floor: SequencePair,
     pending: Pending,
-    /// How often messages were delivered again; also those that are given up.
+    /// Redelivery counts, including those of messages that reached `max_deliver`.
     redelivered: BTreeMap<u64, u64>,
-    /// What is delivered again next.
+    /// The queue of redeliveries.
     again: VecDeque<u64>,
-    /// When the oldest message that waits for an acknowledgement has to be looked at.
+    /// When the earliest ack wait ends.
     check_at: Option<i64>,
     lag: Lag,
     requests: Requests,
     pin: Option<Box<Pin>>,
     push: Option<Box<Push>>,
     pace: Option<Box<Pace>>,
-    /// How long it stays without use, nanoseconds; 0 means forever.
+    /// The inactivity threshold in nanoseconds; 0 means none.
     threshold: i64,
     last_used: i64,
     last_delivery: Option<i64>,
     last_ack: Option<i64>,
     /// Why the last turn ended.
     rest: Rest,
-    /// What is kept of it has changed.
+    /// The state has changed since it was saved.
     changed: bool,
-    /// The stream wants to know what is done with.
+    /// The stream's retention depends on which messages are finished.
     tells_done: bool,
     done: Vec<u64>,
+    /// Changes to replicate; `None` without replicas.
+    updates: Option<Vec<Update>>,
 }
 
 impl Core {
@@ -238,32 +260,60 @@ impl Core {
         &self.config
     }
 
-    /// What the stream wants to know is done with, since the last call.
+    /// The messages finished since the last call, for the stream's retention.
     pub fn take_done(&mut self) -> Vec<u64> {
         std::mem::take(&mut self.done)
     }
 
-    /// Whether what is kept has changed since the last call.
+    /// The changes to replicate since the last call.
+    pub fn take_updates(&mut self) -> Vec<Update> {
+        self.updates.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Sets whether changes are collected for the replicas.
+    pub fn tell_updates(&mut self, tells: bool) {
+        self.updates = tells.then(Vec::new);
+    }
+
+    /// The reply subjects of the pull requests that wait.
+    pub fn waiting_replies(&self) -> impl Iterator<Item = &[u8]> {
+        self.requests.replies()
+    }
+
+    fn tell(&mut self, update: Update) {
+        if let Some(updates) = &mut self.updates {
+            updates.push(update);
+        }
+    }
+
+    /// Whether messages may only leave once other servers know of their delivery. Otherwise a new leader
+    /// could not tell which acknowledgements to expect.
+    pub fn waits_for_agreement(&self) -> bool {
+        self.config.ack_policy != AckPolicy::None && !self.config.flow_control
+    }
+
+    /// Whether the state to save has changed since the last call.
     pub fn take_changed(&mut self) -> bool {
         std::mem::take(&mut self.changed)
     }
 
-    /// What is kept has to be written again.
+    /// Marks the state as unsaved.
     pub fn change(&mut self) {
         self.changed = true;
     }
 
-    /// Whether something new may be delivered now that could not be when the last turn ended.
+    /// Whether the last turn stopped at `max_ack_pending`, so that an acknowledgement allows more
+    /// deliveries.
     pub fn rests_for_acks(&self) -> bool {
         self.rest == Rest::AckPending
     }
 
-    /// Whether it is paused.
+    /// Whether the consumer is paused.
     pub fn paused(&self, wall_ns: i64) -> bool {
         self.config.pause_until.is_some_and(|until| wall_ns < until.unix_ns())
     }
 
-    /// Delivers what can be delivered now.
+    /// Delivers as many messages as are allowed now.
     pub fn deliver(
         &mut self,
         source: &mut Source<'_>,
@@ -271,23 +321,25 @@ impl Core {
         wall_ns: i64,
         out: &mut dyn Outlet,
     ) -> Rest {
+        let mut reply = Vec::new();
         let rest = match self.sync(source, out) {
             Ok(()) if self.paused(wall_ns) => Rest::Idle,
             Ok(()) => loop {
                 if out.is_full() {
                     break Rest::Full;
                 }
-                if let Some(rest) = self.deliver_one(source, now, out) {
+                if let Some(rest) = self.deliver_one(source, &mut reply, now, out) {
                     break rest;
                 }
             },
+            Err(error) if out.repairs(&error) => Rest::CaughtUp,
             Err(error) => {
                 out.event(Event::Unreadable { error: &error });
                 Rest::Idle
             }
         };
-        // One that does not wait ends when there is nothing for it, but not when acknowledgements
-        // would change that.
+        // A `no_wait` request ends when no message is left, but not while `max_ack_pending` holds
+        // messages back.
         let end = !matches!(rest, Rest::Full | Rest::Behind | Rest::AckPending);
         if end && self.requests.any_no_wait() {
             self.requests.sweep(now, true, &self.idle(), out);
@@ -300,10 +352,11 @@ impl Core {
         self.rest
     }
 
-    /// Delivers the next message; why not, if so.
+    /// Delivers the next message; returns the reason if it cannot. `reply` is a buffer.
     fn deliver_one(
         &mut self,
         source: &mut Source<'_>,
+        reply: &mut Vec<u8>,
         now: i64,
         out: &mut dyn Outlet,
     ) -> Option<Rest> {
@@ -314,7 +367,7 @@ impl Core {
         }
         if let Some(seq) = self.next_again(source, out) {
             let deliveries = self.redelivered.get(&seq).copied().unwrap_or(0) + 2;
-            return self.send(source, deliveries, now, out);
+            return self.send(source, reply, deliveries, now, out);
         }
         let most = usize::try_from(self.config.max_ack_pending).unwrap_or(usize::MAX);
         let acks = self.config.ack_policy != AckPolicy::None;
@@ -323,20 +376,31 @@ impl Core {
         }
         while let Some(seq) = self.first.front().copied() {
             match source.store.load(seq, source.message) {
-                Ok(()) => return self.send(source, 1, now, out),
+                Ok(()) => return self.send(source, reply, 1, now, out),
                 Err(StoreError::NotFound | StoreError::Eof) => {}
+                Err(error) if out.repairs(&error) => return Some(Rest::CaughtUp),
                 Err(error) => out.event(Event::Unreadable { error: &error }),
             }
             self.first.pop_front();
         }
         match source.store.load_next(self.filters.get(), self.next, source.message) {
-            Ok(()) => self.send(source, 1, now, out),
+            Ok(()) => self.send(source, reply, 1, now, out),
             Err(StoreError::Eof | StoreError::NotFound) => {
                 // Everything up to here was looked at.
-                self.next = self.next.max(source.store.fast_state().last_seq + 1);
+                let last_seq = source.store.last_seq();
+                if last_seq > self.next && self.updates.is_some() {
+                    // The next leader need not look at them again.
+                    self.delivered.stream_seq = last_seq;
+                    if !acks {
+                        self.floor = self.delivered;
+                    }
+                    self.tell_start();
+                }
+                self.next = self.next.max(last_seq + 1);
                 self.lag.left = 0;
                 Some(Rest::CaughtUp)
             }
+            Err(error) if out.repairs(&error) => Some(Rest::CaughtUp),
             Err(StoreError::BadMessage(seq)) => {
                 out.event(Event::Unreadable { error: &StoreError::BadMessage(seq) });
                 self.next = self.next.max(seq + 1);
@@ -354,6 +418,7 @@ impl Core {
     fn send(
         &mut self,
         source: &mut Source<'_>,
+        reply: &mut Vec<u8>,
         deliveries: u64,
         now: i64,
         out: &mut dyn Outlet,
@@ -366,7 +431,7 @@ impl Core {
         let left = self.left().saturating_sub(u64::from(!again));
         let consumer_seq = self.delivered.consumer_seq + 1;
         let numbers = [deliveries, message.seq, consumer_seq, message.time_ns as u64, left];
-        let reply = self.ack_subject(numbers);
+        self.ack_subject(numbers, reply);
         let (mut own_headers, mut pinned) = (Vec::new(), Vec::new());
         let (mut headers, mut payload) = (message.headers(), message.payload());
         if self.config.headers_only {
@@ -380,11 +445,12 @@ impl Core {
             let to = self.config.deliver_subject.as_bytes();
             match out.wants(to) {
                 Interest::Behind => return Some(Rest::Behind),
-                // Its end is told another way as well, but the message would be lost until then.
+                // The consumer learns of an ended subscription only later, and the message would be
+                // lost.
                 Interest::None => return Some(Rest::Idle),
                 Interest::Ready => {}
             }
-            out.message(to, message.subject(), &reply, headers, payload);
+            out.message(to, message.subject(), reply, headers, payload);
         } else {
             if let Err(rest) = self.choose(size, left + 1, now, out) {
                 return Some(rest);
@@ -395,7 +461,7 @@ impl Core {
                 headers = &pinned;
             }
             let Some(request) = self.requests.front() else { return Some(Rest::Idle) };
-            out.message(&request.reply, message.subject(), &reply, headers, payload);
+            out.message(&request.reply, message.subject(), reply, headers, payload);
             let served = self.requests.served(self.config.priority_policy, now);
             if let Some(request) = served.filter(|request| request.bytes > 0) {
                 request.status("409 Batch Completed").send(&request.reply, out);
@@ -418,6 +484,7 @@ impl Core {
         let consumer_seq = self.delivered.consumer_seq;
         self.last_delivery = Some(now);
         self.last_used = now;
+        self.tell(Update::Delivered { consumer_seq, seq, deliveries, time: now });
         if deliveries > 1 {
             self.again.pop_front();
             self.redelivered.insert(seq, deliveries - 1);
@@ -455,18 +522,20 @@ impl Core {
     }
 
     /// Where a message is acknowledged: deliveries, both sequences, its time, what is left.
-    fn ack_subject(&self, numbers: [u64; 5]) -> SmallVec<[u8; 160]> {
-        let mut text = SmallVec::from_slice(&self.names.ack);
+    fn ack_subject(&self, numbers: [u64; 5], text: &mut Vec<u8>) {
+        const DIGITS_AND_DOT: usize = 21;
+        text.clear();
+        text.reserve(self.names.ack.len() + numbers.len() * DIGITS_AND_DOT);
+        text.extend_from_slice(&self.names.ack);
         for (at, number) in numbers.into_iter().enumerate() {
             if at > 0 {
                 text.push(b'.');
             }
             text.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
         }
-        text
     }
 
-    /// Whether a message is not done with as far as this consumer is concerned.
+    /// Whether this consumer still needs a message.
     pub fn needs(&self, seq: u64, subject: &[u8]) -> bool {
         if !self.filters.get().matches(subject) {
             return false;
@@ -477,11 +546,11 @@ impl Core {
             }
             _ => seq > self.floor.stream_seq,
         };
-        // What was delivered as often as is allowed stays.
+        // A message that reached `max_deliver` stays in the stream.
         waits || self.redelivered.contains_key(&seq)
     }
 
-    /// Whether it takes acknowledgements of single messages.
+    /// Whether the ack policy has acknowledgements of single messages.
     pub fn acknowledges(&self) -> bool {
         matches!(self.config.ack_policy, AckPolicy::Explicit | AckPolicy::All)
     }
@@ -491,7 +560,7 @@ impl Core {
         self.filters.get().matches(subject)
     }
 
-    /// When it has to be called again, if ever.
+    /// The next deadline, if there is one.
     pub fn next_due(&self, wall_ns: i64, now: i64) -> Option<i64> {
         let pause = self.config.pause_until.map(|until| until.unix_ns());
         let resumes = pause.filter(|until| *until > wall_ns).map(|until| until - wall_ns + now);
@@ -509,7 +578,7 @@ impl Core {
         .min()
     }
 
-    /// Does what is due but for deliveries.
+    /// Handles due deadlines, except for deliveries.
     pub fn tick(&mut self, now: i64, out: &mut dyn Outlet) {
         self.expire(now, out);
         self.unpin_late(now, out);

@@ -1,5 +1,4 @@
-//! Deliveries that are not made as fast as possible: at most so many bits a second, or in the
-//! rhythm in which the messages came.
+//! Slows deliveries down, for `rate_limit_bps` and for `replay_policy: original`.
 
 use super::Core;
 use crate::store::stream::StoredMessage;
@@ -11,11 +10,11 @@ const AT_ONCE: i64 = 1_000_000;
 /// How fast a consumer delivers.
 #[derive(Debug, Default)]
 pub struct Pace {
-    /// Bytes a second; 0 is any number.
+    /// Bytes per second; 0 means no limit.
     rate: i64,
-    /// How far it may be ahead of that, as time.
+    /// The allowed burst, as time at that rate.
     ahead: i64,
-    /// When what was delivered is within the rate.
+    /// The time at which the rate covers all bytes delivered so far.
     within: i64,
     /// How long the next message takes at that rate.
     takes: i64,
@@ -23,10 +22,10 @@ pub struct Pace {
     waits_until: Option<i64>,
 }
 
-/// Messages that are delivered in their own rhythm.
+/// The state of a replay at the original speed.
 #[derive(Debug)]
 struct Replay {
-    /// Up to this sequence; later ones come in their rhythm anyhow.
+    /// The last sequence to replay; later messages are delivered as they arrive.
     until: u64,
     /// When the last one was stored, and when it was delivered.
     last: Option<(i64, i64)>,
@@ -40,7 +39,7 @@ impl Pace {
             let size = i64::try_from(size).unwrap_or(i64::MAX).min(i64::MAX / SECOND);
             self.takes = size * SECOND / self.rate;
         }
-        // A message that is larger than what may be ahead waits until nothing is.
+        // A message larger than the burst waits until the whole burst is available.
         let mut at = self.within.saturating_add(self.takes.min(self.ahead));
         self.replay.take_if(|replay| message.seq > replay.until);
         if let Some((stored, delivered)) = self.replay.as_ref().and_then(|replay| replay.last) {
@@ -70,8 +69,7 @@ impl Pace {
 }
 
 impl Core {
-    /// Delivers at most `rate_limit_bps` bits a second from now on; 0 is any number. So many bytes may be
-    /// ahead of that.
+    /// Applies `rate_limit_bps` with a burst of this many bytes. A rate of 0 means no limit.
     pub fn limit_rate(&mut self, burst: u32, now: i64) {
         let bits = self.config.rate_limit_bps;
         if bits == 0 && self.pace.is_none() {
@@ -83,7 +81,7 @@ impl Core {
         (pace.within, pace.takes) = (now - pace.ahead, 0);
     }
 
-    /// Delivers the messages up to `until` in the rhythm in which they were stored.
+    /// Replays the messages up to `until` with their original intervals.
     pub fn replay(&mut self, until: u64) {
         self.pace.get_or_insert_default().replay = Some(Replay { until, last: None });
     }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-/// Entries of acknowledged messages that may stand between others before they are cleared away.
+/// How many acknowledged entries may stay between pending ones before the list is compacted.
 const SPARE: usize = 64;
 
 /// A message that was delivered.
@@ -12,9 +12,9 @@ pub struct Entry {
     pub seq: u64,
     /// The sequence of its first delivery.
     pub consumer_seq: u64,
-    /// When its acknowledgement began to be waited for.
+    /// When the ack wait began.
     pub time: i64,
-    /// It waits to be delivered again.
+    /// The message is queued for redelivery.
     pub queued: bool,
     done: bool,
 }
@@ -26,8 +26,8 @@ impl Entry {
     }
 }
 
-/// The messages, in the order of the stream. Most are acknowledged near the front, and their place
-/// can be told from their distance to it.
+/// Pending messages in stream order. Most are acknowledged near the front, where the sequence gives
+/// the index.
 #[derive(Debug, Default)]
 pub struct Pending {
     entries: VecDeque<Entry>,
@@ -40,12 +40,12 @@ impl Pending {
         self.len
     }
 
-    /// Whether there are none.
+    /// Whether no message is pending.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Adds a message behind all others.
+    /// Appends a message.
     pub fn push(&mut self, entry: Entry) {
         debug_assert!(self.entries.back().is_none_or(|last| last.seq < entry.seq));
         self.entries.push_back(entry);
@@ -114,7 +114,7 @@ mod tests {
             let (mut pending, mut model) = (Pending::default(), BTreeMap::new());
             let mut next = rng.below(100);
             for turn in 0..600 {
-                // First it grows, then it shrinks.
+                // The list first grows, then shrinks.
                 if rng.below(600) > turn {
                     next += 1 + rng.below(2) * rng.below(20);
                     pending.push(Entry::new(next, turn, 0));

@@ -1,11 +1,11 @@
-//! Pull requests that come in.
+//! Accepts or refuses new pull requests.
 
 use super::requests::Request;
 use super::{Core, Event, Interest, Outlet, Source, status};
 use crate::model::PriorityPolicy;
 
 impl Core {
-    /// Takes a request, or answers it with why not.
+    /// Queues a request, or refuses it with a status.
     pub fn pull_from(
         &mut self,
         request: Request,
@@ -21,15 +21,15 @@ impl Core {
         self.pull(request, self.left(), now, out);
     }
 
-    /// Takes a request, or answers it with why not. `left` is how many messages are to be delivered
-    /// for the first time, which only matters for requests that do not wait.
+    /// Queues a request, or refuses it with a status. `left` is the number of undelivered messages,
+    /// which matters only for `no_wait`.
     pub fn pull(&mut self, request: Request, left: u64, now: i64, out: &mut dyn Outlet) {
         if let Err(text) = self.admit(&request, left, now, out) {
             status::send(&text, &request.reply, out);
             return;
         }
         if self.is_crowded(now, out) {
-            // One that expects heartbeats notices that none come. An answer would make it ask again
+            // A client that expects heartbeats notices their absence. An error would make it retry
             // at once.
             if request.heartbeat == 0 {
                 status::send("409 Exceeded MaxWaiting", &request.reply, out);
@@ -69,7 +69,7 @@ impl Core {
         Ok(())
     }
 
-    /// Whether as many requests wait as may. Those whose client is gone do not count.
+    /// Whether `max_waiting` is reached. Requests without a subscriber do not count.
     fn is_crowded(&mut self, now: i64, out: &mut dyn Outlet) -> bool {
         let most = usize::try_from(self.config.max_waiting).unwrap_or(usize::MAX);
         if most == 0 || self.requests.len() < most {
@@ -82,6 +82,11 @@ impl Core {
     /// Forgets the requests whose clients are gone.
     pub fn forget_gone(&mut self, out: &mut dyn Outlet) {
         self.requests.retain(|request| out.wants(&request.reply) != Interest::None);
+    }
+
+    /// Forgets all requests without an answer.
+    pub fn forget_requests(&mut self) {
+        self.requests.retain(|_| false);
     }
 
     /// How many requests wait.

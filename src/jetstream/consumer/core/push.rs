@@ -4,23 +4,23 @@ use super::status::Idle;
 use super::{Core, Outlet};
 use crate::model::AckPolicy;
 
-/// Bytes that may be on their way at most.
+/// The largest flow control window, in bytes.
 const WINDOW: u64 = 32 * 1024 * 1024;
-/// The first answers allow more and more, from this part of it on.
+/// The window starts at this fraction of the maximum, and doubles with each reply.
 const FIRST_PART: u64 = 16;
 
-/// What a consumer knows of the clients that it pushes to.
+/// The state of a push consumer: interest, heartbeats and flow control.
 #[derive(Debug)]
 pub struct Push {
     /// The deliver subject has subscriptions.
     active: bool,
-    /// How often it shows that it lives; 0 is never.
+    /// The heartbeat interval; 0 means none.
     every: i64,
     next: i64,
     window: Option<Window>,
 }
 
-/// How much may be delivered before the client says that it got that far.
+/// The flow control window: bytes that may be sent before the client has to reply.
 #[derive(Debug)]
 struct Window {
     size: u64,
@@ -33,7 +33,7 @@ struct Window {
 #[derive(Debug)]
 struct Asked {
     reply: Box<[u8]>,
-    /// Bytes that its answer stands for.
+    /// Bytes that the reply confirms.
     bytes: u64,
 }
 
@@ -71,7 +71,7 @@ impl Core {
         }
     }
 
-    /// What it says when it has nothing to deliver.
+    /// The idle heartbeat.
     pub(super) fn idle(&self) -> Idle {
         let window = self.push.as_ref().and_then(|push| push.window.as_ref());
         let asked = window.and_then(|window| window.asked.as_ref());
@@ -91,13 +91,14 @@ impl Core {
         }
         push.next = now.saturating_add(push.every);
         idle.send(self.config.deliver_subject.as_bytes(), out);
-        // Where flow control acknowledges, the last messages need a request of their own.
+        // With `ack_policy: flow_control`, the last messages are acknowledged only after one more
+        // request.
         if self.config.ack_policy == AckPolicy::FlowControl && !self.pending.is_empty() {
             self.ask(out);
         }
     }
 
-    /// So many bytes were delivered.
+    /// Counts delivered bytes for flow control.
     pub(super) fn pushed(&mut self, bytes: usize, now: i64, out: &mut dyn Outlet) {
         let Some(push) = &mut self.push else { return };
         push.next = now.saturating_add(push.every);
@@ -119,7 +120,7 @@ impl Core {
         }
     }
 
-    /// Asks the client to say when it got this far.
+    /// Sends a flow control request.
     fn ask(&mut self, out: &mut dyn Outlet) {
         let Some(window) = self.push.as_mut().and_then(|push| push.window.as_mut()) else { return };
         if window.asked.is_some() {
@@ -132,7 +133,7 @@ impl Core {
         window.asked = Some(Asked { reply: reply.into(), bytes: window.sent });
     }
 
-    /// The answer to a request, at the subject that it named; whether it is the latest one's.
+    /// Handles a flow control reply. Returns whether it answers the latest request.
     pub fn answered(&mut self, subject: &[u8]) -> bool {
         let Some(window) = self.push.as_mut().and_then(|push| push.window.as_mut()) else {
             return false;

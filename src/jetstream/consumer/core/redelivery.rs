@@ -1,14 +1,14 @@
-//! What is delivered again, and when.
+//! Ack wait, backoff and redelivery.
 
-use super::{Core, Event, Outlet, Source};
+use super::{Core, Event, Outlet, Source, Update};
 use crate::model::AckPolicy;
 use crate::store::stream::StoreError;
 
-/// Deadlines that are so close together are met at once.
+/// Deadlines within this time are handled together.
 const SLACK: i64 = 1_000_000;
 
 impl Core {
-    /// How long an acknowledgement of this message is waited for.
+    /// This message's ack wait, from `backoff` if there is one.
     pub(super) fn ack_wait(&self, seq: u64) -> i64 {
         let backoff = &self.config.backoff;
         let Some(last) = backoff.len().checked_sub(1) else { return self.config.ack_wait.0 };
@@ -22,7 +22,7 @@ impl Core {
         let wait = self.ack_wait(seq);
         if wait > 0 && self.config.ack_policy != AckPolicy::FlowControl {
             let time = self.pending.get(seq).map_or(now, |entry| entry.time);
-            let at = time.saturating_add(wait + SLACK);
+            let at = time.saturating_add(wait).saturating_add(SLACK);
             self.check_at = Some(self.check_at.map_or(at, |other| other.min(at)));
         }
     }
@@ -53,7 +53,7 @@ impl Core {
         }
     }
 
-    /// Has a message delivered again as soon as a client can take it.
+    /// Queues a message for redelivery.
     pub(super) fn queue(&mut self, seq: u64) {
         if let Some(entry) = self.pending.get_mut(seq).filter(|entry| !entry.queued) {
             entry.queued = true;
@@ -61,13 +61,13 @@ impl Core {
         }
     }
 
-    /// Has everything that waits for an acknowledgement delivered again.
+    /// Queues all pending messages for redelivery.
     pub(super) fn requeue_all(&mut self) {
         let seqs: Vec<u64> = self.pending.iter().map(|entry| entry.seq).collect();
         seqs.into_iter().for_each(|seq| self.queue(seq));
     }
 
-    /// Gives a message up that was delivered as often as is allowed; whether that was so.
+    /// Gives up on a message that has reached `max_deliver`. Returns whether it has.
     pub(super) fn exhausted(&mut self, seq: u64, out: &mut dyn Outlet) -> bool {
         let deliveries = self.redelivered.get(&seq).copied().unwrap_or(0) + 1;
         let most = u64::try_from(self.config.max_deliver).unwrap_or(0);
@@ -75,8 +75,12 @@ impl Core {
             return false;
         }
         out.event(Event::MaxDeliveries { seq, deliveries });
-        self.take_pending(seq);
-        // So that a stream that waits for acknowledgements keeps it.
+        let (consumer_seq, time) = (self.delivered.consumer_seq, self.last_used);
+        // More deliveries than are allowed say that the message is given up.
+        self.tell(Update::Delivered { consumer_seq, seq, deliveries: most + 1, time });
+        // It is not acknowledged, so the floor stays until a later message is.
+        self.pending.remove(seq);
+        // The entry makes an interest or work queue stream keep the message.
         self.redelivered.insert(seq, deliveries.max(2) - 1);
         self.changed = true;
         true
@@ -93,6 +97,10 @@ impl Core {
             if self.pending.get(seq).is_some_and(|entry| entry.queued) {
                 match source.store.load(seq, source.message) {
                     Ok(()) => return Some(seq),
+                    // This replica of the stream lags, or is being repaired.
+                    Err(error) if seq > source.store.last_seq() || out.repairs(&error) => {
+                        return None;
+                    }
                     Err(StoreError::NotFound | StoreError::Eof) => self.vanished(seq, out),
                     Err(error) => {
                         out.event(Event::Unreadable { error: &error });

@@ -1,4 +1,4 @@
-//! Pull requests: what they ask for, and those that wait.
+//! Parses pull requests and keeps the waiting ones.
 
 use super::status::{self, PullStatus};
 use super::{Interest, Outlet};
@@ -8,7 +8,7 @@ use crate::wire::json::{self, Decoder};
 use serde::Deserialize;
 use std::collections::VecDeque;
 
-/// What a pull request says, as JSON.
+/// The JSON body of a pull request.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Wish {
@@ -25,50 +25,50 @@ struct Wish {
 }
 
 impl Wish {
-    /// Reads a document as upstream does, with its words for what is wrong.
+    /// Parses the body, with upstream's error texts.
     fn read(document: &[u8]) -> Result<Self, String> {
         const INTS: &[(&str, &str)] =
             &[("batch", "int"), ("max_bytes", "int"), ("priority", "int")];
         json::check(document).map_err(|e| e.to_string())?;
         let decoder = Decoder { types: INTS, ..Decoder::default() };
-        // Its struct has no name there.
+        // Upstream's struct is anonymous, and its error texts show that.
         decoder.decode(document).map_err(|e| e.to_string().replace(" Wish.", " ."))
     }
 }
 
-/// What a request says of its group.
+/// A request's options for priority groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Group {
     /// The group.
     pub name: String,
-    /// It wants messages only when so many are to be delivered.
+    /// Serve the request only while at least this many messages are undelivered.
     pub min_pending: u64,
-    /// The same, of those that wait for an acknowledgement.
+    /// Serve the request only while at least this many messages are unacknowledged.
     pub min_ack_pending: u64,
-    /// The pin that its client believes to have.
+    /// The pin id that the client sent.
     pub pin: String,
     /// Lower numbers are served first.
     pub priority: i64,
 }
 
-/// A pull request. Times are those of the core.
+/// A pull request. Its times are on the core's monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     /// Where the messages go.
     pub reply: Box<[u8]>,
-    /// How many messages it still wants.
+    /// Messages left in the batch.
     pub left: i64,
-    /// How many it had.
+    /// Messages delivered so far.
     pub delivered: u64,
-    /// How many bytes it still takes; 0 is any number.
+    /// Bytes left; 0 means no limit.
     pub bytes: i64,
-    /// When it ends.
+    /// When the request expires.
     pub expires: Option<i64>,
-    /// It does not wait for messages that are not there.
+    /// End the request as soon as no message is available.
     pub no_wait: bool,
-    /// How long it may be silent; 0 is for ever.
+    /// The heartbeat interval; 0 means none.
     pub heartbeat: i64,
-    /// When it must say something.
+    /// When the next heartbeat is due.
     pub next_heartbeat: i64,
     /// Its group, if it is a request that could name one.
     pub group: Option<Box<Group>>,
@@ -78,7 +78,7 @@ impl Request {
     /// Reads a request: nothing, a number of messages, or JSON.
     ///
     /// # Errors
-    /// The status that it is refused with.
+    /// The status with which the request is refused.
     pub fn parse(
         reply: &[u8],
         payload: &[u8],
@@ -171,7 +171,7 @@ impl Request {
         self.group.as_ref().map_or(i64::MAX, |group| group.priority)
     }
 
-    /// A status that tells what the request still wanted.
+    /// A status with the messages and bytes that the request had left.
     pub fn status(&self, text: &'static str) -> PullStatus {
         PullStatus { text, messages: self.left, bytes: self.bytes }
     }
@@ -184,6 +184,11 @@ pub struct Requests {
 }
 
 impl Requests {
+    /// Their reply subjects.
+    pub fn replies(&self) -> impl Iterator<Item = &[u8]> {
+        self.queue.iter().map(|request| &request.reply[..])
+    }
+
     /// How many wait.
     pub fn len(&self) -> usize {
         self.queue.len()
@@ -204,7 +209,7 @@ impl Requests {
         self.queue.iter().map(|request| u64::try_from(request.left).unwrap_or(0)).sum()
     }
 
-    /// Adds a request: behind all, or behind those of its priority.
+    /// Appends a request, after the others of its priority if priorities apply.
     pub fn add(&mut self, request: Request, policy: PriorityPolicy) {
         let at = match policy {
             PriorityPolicy::Prioritized => {
@@ -215,7 +220,7 @@ impl Requests {
         self.queue.insert(at, request);
     }
 
-    /// The one that is served next.
+    /// The request to serve next.
     pub fn front(&mut self) -> Option<&mut Request> {
         self.queue.front_mut()
     }
@@ -229,15 +234,15 @@ impl Requests {
         request
     }
 
-    /// Puts the first one behind all others.
+    /// Moves the first request to the end.
     pub fn cycle(&mut self) {
         if self.queue.len() > 1 {
             self.queue.rotate_left(1);
         }
     }
 
-    /// The first one had a message. It comes back last, of its priority if there are such; a request
-    /// that has all it wanted is returned.
+    /// Counts a delivery to the first request and moves it to the end of its priority. Returns the
+    /// request if it is complete.
     pub fn served(&mut self, policy: PriorityPolicy, now: i64) -> Option<Request> {
         let request = self.queue.front_mut()?;
         request.delivered += 1;
@@ -253,8 +258,8 @@ impl Requests {
         None
     }
 
-    /// Ends requests whose time is over or whose client is gone, and lets the others show that they
-    /// live. `end` is that there is nothing more to deliver: those that do not wait end too.
+    /// Ends requests that expired or lost their subscriber, and sends due heartbeats. With `end`,
+    /// no message is left, so `no_wait` requests end too.
     pub fn sweep(&mut self, now: i64, end: bool, idle: &status::Idle, out: &mut dyn Outlet) {
         self.queue.retain_mut(|request| {
             if request.expired(now) {
@@ -281,20 +286,20 @@ impl Requests {
         self.queue.iter().any(|request| request.no_wait)
     }
 
-    /// When one of them has to be looked at.
+    /// The earliest expiry or heartbeat.
     pub fn next_due(&self) -> Option<i64> {
         let heartbeat = |r: &Request| (r.heartbeat > 0).then_some(r.next_heartbeat);
         self.queue.iter().flat_map(|request| [request.expires, heartbeat(request)]).flatten().min()
     }
 
-    /// Ends all of them, with a status.
+    /// Ends all requests with a status.
     pub fn end(&mut self, text: &str, out: &mut dyn Outlet) {
         for request in std::mem::take(&mut self.queue) {
             status::send(text, &request.reply, out);
         }
     }
 
-    /// Ends all of them because the server ends. Clients ask again at once, where they are next.
+    /// Ends all requests at shutdown, so that clients pull again as soon as they have reconnected.
     pub fn end_with_server(&mut self, out: &mut dyn Outlet) {
         for request in std::mem::take(&mut self.queue) {
             request.status("409 Server Shutdown").send(&request.reply, out);

@@ -1,4 +1,4 @@
-//! Messages without a payload that say how things stand.
+//! Status messages and idle heartbeats.
 
 use super::Outlet;
 use std::fmt::Write;
@@ -16,12 +16,12 @@ pub struct PullStatus {
     pub text: &'static str,
     /// Messages that the request still wanted.
     pub messages: i64,
-    /// Bytes that it still took.
+    /// Bytes that the request had left.
     pub bytes: i64,
 }
 
 impl PullStatus {
-    /// Sends it.
+    /// Sends the status.
     pub fn send(&self, to: &[u8], out: &mut dyn Outlet) {
         let Self { text, messages, bytes } = self;
         let headers = format!(
@@ -31,7 +31,7 @@ impl PullStatus {
     }
 }
 
-/// What a consumer says when it has nothing to deliver.
+/// An idle heartbeat.
 #[derive(Clone, Debug)]
 pub struct Idle {
     /// Sequence of the last delivery.
@@ -43,7 +43,7 @@ pub struct Idle {
 }
 
 impl Idle {
-    /// Sends it.
+    /// Sends the heartbeat.
     pub fn send(&self, to: &[u8], out: &mut dyn Outlet) {
         let mut headers = format!(
             "NATS/1.0 100 Idle Heartbeat\r\nNats-Last-Consumer: {}\r\nNats-Last-Stream: {}\r\n",

@@ -1,4 +1,4 @@
-//! What of a configuration stands for itself.
+//! Defaults and checks that need nothing but the configuration itself.
 
 use super::{Setting, invalid};
 use crate::base::duration::GoDuration;
@@ -75,8 +75,7 @@ pub(super) fn fill_limits(
     }
 }
 
-/// How long message ids are remembered. A mirror or what has sources does not look for duplicates by
-/// itself.
+/// Sets the duplicate window. Mirrors and streams with sources have none by default.
 pub(super) fn fill_duplicate_window(
     config: &mut StreamConfig,
     setting: &Setting<'_>,

@@ -1,20 +1,21 @@
-//! What server and account allow a stream.
+//! Checks a stream against the limits of the server and the account.
 
 use super::Setting;
 use crate::config::accounts::AccountJetStream;
 use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::usage::tier_of;
 use crate::model::{StorageType, StreamConfig};
 
 /// Bytes that streams reserve by their `max_bytes`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Room {
-    /// What there is; -1 is without end.
+    /// The limit in bytes; -1 means none.
     pub total: i64,
-    /// What is taken.
+    /// Bytes that streams have reserved.
     pub reserved: i64,
 }
 
-/// The rooms of a server.
+/// A server's limits and reservations, by kind of storage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rooms {
     /// On disk.
@@ -23,18 +24,25 @@ pub struct Rooms {
     pub memory: Room,
 }
 
+impl Rooms {
+    /// No limit.
+    pub const UNLIMITED: Self =
+        Self { file: Room { total: -1, reserved: 0 }, memory: Room { total: -1, reserved: 0 } };
+}
+
 impl Room {
     /// Whether that many bytes still fit.
-    fn fits(self, bytes: i64) -> bool {
+    pub fn fits(self, bytes: i64) -> bool {
         self.total < 0 || (self.reserved <= self.total && bytes <= self.total - self.reserved)
     }
 }
 
-/// What an account wants `max_bytes` to be.
+/// Checks `max_bytes` against the account's rules for it.
 pub(super) fn check_max_bytes(
     config: &StreamConfig,
     account: &AccountJetStream,
 ) -> Result<(), ApiError> {
+    let account = account.tier(config.num_replicas).ok_or(errors::NO_LIMITS)?;
     let limit = match config.storage {
         StorageType::File => account.store_max_stream_bytes,
         StorageType::Memory => account.memory_max_stream_bytes,
@@ -48,22 +56,32 @@ pub(super) fn check_max_bytes(
     }
 }
 
-/// What a stream takes of its account's room: every replica counts.
-fn footprint(config: &StreamConfig) -> i64 {
-    config.max_bytes.max(0).saturating_mul(config.num_replicas.max(1))
+/// The other streams that count against the same limits as this one.
+fn rivals<'a>(
+    config: &'a StreamConfig,
+    setting: &'a Setting<'_>,
+) -> impl Iterator<Item = &'a StreamConfig> {
+    let others =
+        setting.streams.iter().map(|other| &**other).filter(|other| other.name != config.name);
+    others.filter(|other| setting.account.tiers.is_empty() || tier_of(other) == tier_of(config))
 }
 
-/// Whether account and server have room for a stream, and whether it may have as many consumers. `old`
-/// is what the stream has been until now.
+/// Checks a stream's reservation and `max_consumers` against account and server. `old` is the
+/// configuration before an update.
 ///
 /// # Errors
-/// When they have not.
+/// If a limit would be exceeded.
 pub fn check_room(
     config: &StreamConfig,
     old: Option<&StreamConfig>,
     setting: &Setting<'_>,
 ) -> Result<(), ApiError> {
-    let account = setting.account;
+    let account = setting.account.tier(config.num_replicas).ok_or(errors::NO_LIMITS)?;
+    // Without tiers, every replica counts.
+    let footprint = |config: &StreamConfig| {
+        let copies = if setting.account.tiers.is_empty() { config.num_replicas.max(1) } else { 1 };
+        config.max_bytes.max(0).saturating_mul(copies)
+    };
     if account.max_consumers > 0 && config.max_consumers > account.max_consumers {
         return Err(errors::MAXIMUM_CONSUMERS_LIMIT);
     }
@@ -75,10 +93,9 @@ pub fn check_room(
             (account.max_memory, setting.rooms.memory, errors::MEMORY_RESOURCES_EXCEEDED)
         }
     };
-    let others = setting.streams.iter().filter(|other| other.name != config.name);
-    let others = others.filter(|other| other.storage == config.storage);
+    let others = rivals(config, setting).filter(|other| other.storage == config.storage);
     let reserved = others.fold(0i64, |sum, other| sum.saturating_add(footprint(other)));
-    // A new stream without a limit wants to keep something at least.
+    // A new stream without `max_bytes` needs at least one free byte.
     let least = if old.is_none() { 1 } else { 0 };
     let more = config.max_bytes.max(0) - old.map_or(0, |old| old.max_bytes.max(0));
     let fits = Room { total, reserved }.fits(footprint(config).max(least));
@@ -91,10 +108,11 @@ pub fn check_room(
 /// Whether an account may have one more stream.
 ///
 /// # Errors
-/// When it may not.
-pub fn check_streams(name: &str, setting: &Setting<'_>) -> Result<(), ApiError> {
-    let others = setting.streams.iter().filter(|stream| stream.name != name).count();
-    match usize::try_from(setting.account.max_streams) {
+/// If the account has reached its limit of streams.
+pub fn check_streams(config: &StreamConfig, setting: &Setting<'_>) -> Result<(), ApiError> {
+    let account = setting.account.tier(config.num_replicas).ok_or(errors::NO_LIMITS)?;
+    let others = rivals(config, setting).count();
+    match usize::try_from(account.max_streams) {
         Ok(limit @ 1..) if others >= limit => Err(errors::MAXIMUM_STREAMS_LIMIT),
         _ => Ok(()),
     }

@@ -1,15 +1,15 @@
-//! Whether a stream's configuration makes sense, and what it leaves open.
+//! Validates a stream's configuration and fills in its defaults.
 //!
 //! | file | owns |
 //! | --- | --- |
 //! | `mod.rs` | the checks in their order |
-//! | `new.rs` | what more is asked of a stream that is to be made |
-//! | `defaults.rs` | what stands for itself: name, limits, windows, features that exclude each other |
+//! | `new.rs` | further checks for a new stream |
+//! | `defaults.rs` | name, limits, windows, features that exclude each other |
 //! | `origins.rs` | mirrors and sources, and the streams they read |
-//! | `subjects.rs` | subjects, what they are turned into, and where they are published again |
-//! | `limits.rs` | what server and account allow |
-//! | `update.rs` | what may change |
-//! | `recovered.rs` | what older servers let pass |
+//! | `subjects.rs` | subjects, transforms and republishing |
+//! | `limits.rs` | limits of the server and the account |
+//! | `update.rs` | the fields that an update may change |
+//! | `recovered.rs` | repairs of configurations that older servers accepted |
 //!
 //! Nothing here looks at a running stream: a configuration and its [`Setting`] go in, a complete
 //! configuration or an error comes out. The order of the checks decides which of several errors a
@@ -26,7 +26,7 @@ mod tests;
 mod update;
 
 pub use defaults::{DESCRIPTION_LEN_MAX, NAME_LEN_MAX};
-pub use limits::{Room, Rooms};
+pub use limits::{Room, Rooms, check_room, check_streams};
 pub use new::{Creation, check_new};
 pub use recovered::repair;
 pub use subjects::overlaps;
@@ -39,7 +39,7 @@ use crate::model::StreamConfig;
 use std::fmt::Display;
 use std::sync::Arc;
 
-/// What a configuration is checked against.
+/// The limits and the other streams that a configuration is checked against.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting<'a> {
     /// Limits of the server.
@@ -48,10 +48,12 @@ pub struct Setting<'a> {
     pub account: &'a AccountJetStream,
     /// The account's streams in the order of their names.
     pub streams: &'a [Arc<StreamConfig>],
-    /// What the server has left.
+    /// The server's storage limits and reservations.
     pub rooms: Rooms,
-    /// What is not valid is refused, where it is put right otherwise.
+    /// Refuse invalid values instead of correcting them.
     pub pedantic: bool,
+    /// There are other servers that streams can be on.
+    pub clustered: bool,
 }
 
 impl<'a> Setting<'a> {
@@ -61,21 +63,21 @@ impl<'a> Setting<'a> {
         at.ok().map(|at| &*self.streams[at])
     }
 
-    /// Goes on where a value is put right, unless the client is pedantic.
+    /// Allows a value to be corrected, or fails in pedantic mode.
     fn or_pedantic(&self, text: &str) -> Result<(), ApiError> {
         if self.pedantic { Err(errors::pedantic(text)) } else { Ok(()) }
     }
 }
 
-/// The error of a configuration that does not make sense.
+/// The error for an invalid configuration.
 pub fn invalid(text: impl Display) -> ApiError {
     errors::stream_invalid_config(text)
 }
 
-/// A configuration with what it leaves open filled in.
+/// Validates a configuration and returns it with its defaults.
 ///
 /// # Errors
-/// When it does not make sense.
+/// If the configuration is invalid.
 pub fn check(mut config: StreamConfig, setting: &Setting<'_>) -> Result<StreamConfig, ApiError> {
     defaults::check_names(&config)?;
     defaults::fill_limits(&mut config, setting)?;

@@ -1,6 +1,6 @@
-//! What more is asked of a stream that is to be made.
+//! Checks that apply only to a new stream.
 
-use super::limits::{check_room, check_streams};
+use super::limits::{check_max_bytes, check_room, check_streams};
 use super::subjects::{check_filter, overlaps};
 use super::{Setting, check, invalid};
 use crate::jetstream::errors::{self, ApiError};
@@ -8,19 +8,19 @@ use crate::jetstream::metadata;
 use crate::model::{StreamConfig, StreamSource};
 use crate::store::stream::seq_max;
 
-/// What becomes of a request to make a stream.
+/// The effect of a request to create a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Creation {
-    /// There will be one of this configuration.
+    /// Create a stream with this configuration.
     New(Box<StreamConfig>),
-    /// There is one of this name, which has the same configuration already.
+    /// The stream exists with the same configuration.
     Same,
 }
 
 /// Whether a stream can be made.
 ///
 /// # Errors
-/// When the configuration does not make sense, or not beside the streams that there are.
+/// If the configuration is invalid, or conflicts with existing streams.
 pub fn check_new(mut config: StreamConfig, setting: &Setting<'_>) -> Result<Creation, ApiError> {
     if config.name.contains(['\\', '/']) {
         return Err(errors::STREAM_NAME_CONTAINS_PATH_SEPARATORS);
@@ -38,10 +38,14 @@ pub fn check_new(mut config: StreamConfig, setting: &Setting<'_>) -> Result<Crea
         )));
     }
     metadata::set_stream_level(&mut config);
-    check_streams(&config.name, setting)?;
+    if setting.clustered {
+        // In a cluster, upstream reports the limit of one stream before that of the account.
+        check_max_bytes(&config, setting.account)?;
+    }
+    check_streams(&config, setting)?;
     check_room(&config, None, setting)?;
     let mut config = check(config, setting)?;
-    if config.num_replicas > 1 {
+    if config.num_replicas > 1 && !setting.clustered {
         return Err(errors::STREAM_REPLICAS_NOT_SUPPORTED);
     }
     if let Some(existing) = setting.stream(&config.name) {

@@ -9,10 +9,10 @@ use crate::wire::subject::{self, collide, is_valid_publish_subject, subset_match
 use crate::wire::transform::validate_mapping;
 use std::collections::{BTreeSet, VecDeque};
 
-/// What the API's subjects begin with.
+/// The prefix of the API's subjects.
 const API_PREFIX: &str = "$JS.API";
 
-/// Checks what is read, and lets a mirror answer direct gets if its origin does.
+/// Validates the mirror or the sources. A mirror answers direct gets if its origin does.
 pub(super) fn check(config: &mut StreamConfig, setting: &Setting<'_>) -> Result<(), ApiError> {
     if let Some(mirror) = &config.mirror {
         check_mirror_features(config)?;
@@ -75,8 +75,7 @@ fn check_mirror(mirror: &StreamSource) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Whether a source can be read by a consumer that exists: the consumer says where it starts and what
-/// it filters.
+/// Whether a source may use an existing consumer, which then decides start position and filters.
 fn is_consumer_valid(source: &StreamSource, consumer: &StreamConsumerSource) -> bool {
     is_asset_name(&consumer.name)
         && is_valid_publish_subject(consumer.deliver_subject.as_bytes())
@@ -150,7 +149,7 @@ fn check_source_transforms(source: &StreamSource) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// How other accounts and domains are reached must not meet what is read here.
+/// Checks that the prefixes of external sources overlap neither local streams nor the API.
 fn check_prefixes(config: &StreamConfig, setting: &Setting<'_>) -> Result<(), ApiError> {
     let origins = || config.mirror.iter().chain(&config.sources);
     let local = origins().filter(|origin| origin.external.is_none());
@@ -182,8 +181,8 @@ fn check_prefixes(config: &StreamConfig, setting: &Setting<'_>) -> Result<(), Ap
     Ok(())
 }
 
-/// Streams must not read each other in a circle. A source that comes to a stream a second time is no
-/// circle if its filter lets none of the reader's subjects through.
+/// Refuses cycles of sources. A source whose filter matches none of the reader's subjects does not
+/// close a cycle.
 fn check_cycle(config: &StreamConfig, setting: &Setting<'_>) -> Result<(), ApiError> {
     let cycle = || Err(invalid("detected cycle"));
     let mut visited = BTreeSet::new();

@@ -1,17 +1,17 @@
-//! Configurations that come from disk: older servers let some things pass.
+//! Repairs stored configurations that only older servers accepted.
 
 use super::invalid;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::StreamConfig;
 use crate::wire::subject::is_valid_subject;
 
-/// Puts right what older servers let pass: white space around subjects, subjects of mirrors, and
-/// mirrors that look for duplicates by themselves.
+/// Repairs settings that older servers accepted: white space around subjects, and mirrors with
+/// subjects or their own duplicate detection.
 ///
 /// # Errors
 /// When the stream cannot run here as it is.
-pub fn repair(config: &mut StreamConfig) -> Result<(), ApiError> {
-    if config.num_replicas > 1 {
+pub fn repair(config: &mut StreamConfig, clustered: bool) -> Result<(), ApiError> {
+    if config.num_replicas > 1 && !clustered {
         return Err(errors::STREAM_REPLICAS_NOT_SUPPORTED);
     }
     if config.mirror.is_some() {

@@ -1,4 +1,4 @@
-//! A stream's subjects: what it takes, what that is turned into, and where it is published again.
+//! Validates a stream's subjects, its subject transform and its republishing.
 
 use super::{Setting, invalid};
 use crate::base::text::quote;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 const ALL: &str = ">";
 
-/// The subjects. A stream that reads no other one has its name as subject if it has none.
+/// Validates the subjects. They default to the stream's name, unless it has a mirror or sources.
 pub(super) fn check(config: &mut StreamConfig) -> Result<(), ApiError> {
     if config.subjects.is_empty() && config.mirror.is_none() && config.sources.is_empty() {
         config.subjects.push(config.name.clone());
@@ -74,7 +74,7 @@ pub(super) fn check_filter(filter: &str) -> Result<(), String> {
     }
 }
 
-/// What subjects are turned into.
+/// Validates the subject transform.
 pub(super) fn check_transform(config: &StreamConfig) -> Result<(), ApiError> {
     let Some(transform) = &config.subject_transform else { return Ok(()) };
     check_filter(&transform.src).map_err(errors::stream_transform_invalid_source)?;

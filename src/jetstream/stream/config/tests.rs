@@ -10,10 +10,14 @@ fn config(text: &str) -> StreamConfig {
 /// An account without limits that has these streams, each as it was checked.
 fn with<T>(streams: &[&str], then: impl FnOnce(&Setting<'_>) -> T) -> T {
     let (server, account) = (JetStreamLimits::default(), AccountJetStream::default());
-    let unlimited = Room { total: -1, reserved: 0 };
-    let rooms = Rooms { file: unlimited, memory: unlimited };
-    let setting =
-        Setting { server: &server, account: &account, streams: &[], rooms, pedantic: false };
+    let setting = Setting {
+        server: &server,
+        account: &account,
+        streams: &[],
+        rooms: Rooms::UNLIMITED,
+        pedantic: false,
+        clustered: false,
+    };
     let streams: Vec<_> =
         streams.iter().map(|text| Arc::new(check(config(text), &setting).expect(text))).collect();
     then(&Setting { streams: &streams, ..setting })

@@ -1,4 +1,4 @@
-//! What of a stream's configuration may change.
+//! The fields of a stream's configuration that an update may change.
 
 use super::limits::check_room;
 use super::subjects::overlaps;
@@ -6,10 +6,10 @@ use super::{Setting, check, invalid};
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::{ConsumerConfig, DiscardPolicy, RetentionPolicy, StreamConfig};
 
-/// The configuration that a stream has from now on, if it may be changed so.
+/// Validates an update and returns the new configuration.
 ///
 /// # Errors
-/// When the new one does not make sense, or may not follow on the old one.
+/// If the configuration is invalid, or changes a fixed field.
 pub fn check_update(
     old: &StreamConfig,
     new: StreamConfig,
@@ -19,7 +19,7 @@ pub fn check_update(
     if new.name != old.name {
         return Err(invalid("stream configuration name must match original"));
     }
-    if new.num_replicas > 1 {
+    if new.num_replicas > 1 && !setting.clustered {
         return Err(errors::STREAM_REPLICAS_NOT_SUPPORTED);
     }
     let from_or_to = |policy| (new.retention == policy) != (old.retention == policy);
@@ -35,7 +35,7 @@ pub fn check_update(
             return Err(invalid(format_args!("{update} {text}")));
         }
     }
-    // Without it, a mirror becomes a stream like any other.
+    // Removing `mirror` is allowed: it promotes the mirror to an ordinary stream.
     if new.mirror.is_some() && new.mirror != old.mirror {
         return Err(errors::STREAM_MIRROR_NOT_UPDATABLE);
     }
@@ -61,7 +61,7 @@ pub fn check_update(
     Ok(new)
 }
 
-/// Nothing comes in or goes out any more.
+/// Sets the options that sealing implies.
 fn seal(config: &mut StreamConfig) {
     config.max_age.0 = 0;
     config.discard = DiscardPolicy::New;
@@ -69,10 +69,10 @@ fn seal(config: &mut StreamConfig) {
     config.allow_rollup_hdrs = false;
 }
 
-/// Limits of consumers can only change to what the stream's consumers keep to.
+/// Checks new `consumer_limits` against the existing consumers.
 ///
 /// # Errors
-/// Names those that do not.
+/// Names the consumers that exceed the limits.
 pub fn check_consumers<'a>(
     old: &StreamConfig,
     new: &StreamConfig,

@@ -1,4 +1,4 @@
-//! What is told of batches that were given up.
+//! Advisories of abandoned batches.
 
 use super::Turn;
 use super::atomic::Abandoned;
@@ -21,7 +21,7 @@ impl Event for BatchAbandoned<'_> {
 }
 
 impl Turn<'_> {
-    /// Tells the account that a batch was given up.
+    /// Publishes the advisory of an abandoned batch.
     pub(super) fn advise_abandoned(&mut self, id: &[u8], why: Abandoned) {
         let batch = &String::from_utf8_lossy(id);
         let event = BatchAbandoned { stream: &self.stream.name, batch, reason: why.name() };

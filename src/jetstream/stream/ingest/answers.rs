@@ -6,16 +6,16 @@ use crate::jetstream::errors::ApiError;
 use serde::Serialize;
 use std::io::Write;
 
-/// What an acknowledgement says beyond the sequence.
+/// Fields of an acknowledgement besides the sequence.
 #[derive(Clone, Copy, Debug)]
 pub enum More<'a> {
     /// Nothing.
     Nothing,
     /// The message was there already.
     Duplicate,
-    /// What the counter stands at.
+    /// The counter's new value.
     Value(&'a str),
-    /// It is for a batch: its id, and how many messages it has.
+    /// The id of a batch, and its number of messages.
     Batch(&'a str, u64),
     /// The only message of a batch was there already.
     DuplicateBatch(&'a str, u64),
@@ -39,7 +39,7 @@ impl Acks {
         Self { stream: stream.to_owned(), opening: opening.into_bytes() }
     }
 
-    /// Writes the acknowledgement of a sequence in the place of what `out` holds.
+    /// Replaces the contents of `out` with the acknowledgement of a sequence.
     pub fn write(&self, seq: u64, more: More<'_>, out: &mut Vec<u8>) {
         out.clear();
         out.extend_from_slice(&self.opening);
@@ -71,11 +71,11 @@ impl Acks {
     }
 }
 
-/// What a fast batch is told on its way.
+/// A flow control message to the publisher of a fast batch.
 #[derive(Clone, Debug, Serialize)]
 #[serde(tag = "type")]
 pub enum Flow<'a> {
-    /// Messages up to `seq` were dealt with; the next one of these comes after `msgs` more.
+    /// Messages up to `seq` are processed; the next acknowledgement follows after `msgs` more.
     #[serde(rename = "ack")]
     Ack { seq: u64, msgs: u16 },
     /// Messages from `last_seq` on and before `seq` did not come.

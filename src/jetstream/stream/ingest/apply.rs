@@ -1,4 +1,4 @@
-//! The second stage: a message that was checked is stored, and what follows from it is done.
+//! The second stage: stores a checked message and applies its effects, such as rollups.
 
 use super::Turn;
 use super::check::{Checked, Rollup};
@@ -16,12 +16,26 @@ impl Turn<'_> {
     /// # Errors
     /// When the disk refuses.
     pub(super) fn apply(&mut self, checked: &Checked<'_>) -> Result<u64, StoreError> {
-        self.is_changed = true;
         let by_interest = self.rules.config.retention == RetentionPolicy::Interest;
-        if by_interest && !retention::is_wanted(self.stream, &checked.subject) {
-            // It is acknowledged as if it had been stored and removed.
+        self.apply_if(
+            !by_interest || retention::is_wanted(self.stream, self.readers, &checked.subject),
+            checked,
+        )
+    }
+
+    /// As [`Turn::apply`]. A message that no consumer wants only uses up its sequence.
+    pub(super) fn apply_if(
+        &mut self,
+        wanted: bool,
+        checked: &Checked<'_>,
+    ) -> Result<u64, StoreError> {
+        self.is_changed = true;
+        self.readers.stored(&checked.subject);
+        if !wanted {
+            // Acknowledge the message as if it had been stored and removed.
             let seq = self.store.skip(0, self.now_ns, true)?;
-            self.remember(checked, seq);
+            self.removals.skipped();
+            self.remember(checked.id, seq, self.now_ns);
             self.replace(checked, 0)?;
             return Ok(seq);
         }
@@ -33,28 +47,31 @@ impl Turn<'_> {
         let time_ns = checked.time_ns.unwrap_or(self.now_ns);
         self.store.store_raw(checked.new_message(), 0, time_ns, false)?;
         let seq = self.store.last_seq();
-        self.remember(checked, seq);
+        self.remember(checked.id, seq, self.now_ns);
         self.replace(checked, 1)?;
         self.plan_for(checked);
-        if let Some(target) = target {
+        if let Some(target) = target
+            && self.speaks()
+        {
             self.republish(checked, &target, seq, before);
         }
         Ok(seq)
     }
 
-    fn remember(&mut self, checked: &Checked<'_>, seq: u64) {
+    /// Notes the id of the last message, which may be empty.
+    pub(super) fn remember(&mut self, id: &[u8], seq: u64, time_ns: i64) {
         let intake = &mut *self.intake;
         intake.last_id.clear();
-        if !checked.id.is_empty() {
-            intake.last_id.extend_from_slice(checked.id);
+        if !id.is_empty() {
+            intake.last_id.extend_from_slice(id);
             let window_ns = self.rules.config.duplicate_window.0;
-            intake.ids.insert(checked.id, seq, window_ns, self.now_ns);
-            self.plan(Task::Ids, self.now_ns.saturating_add(window_ns));
+            intake.ids.insert(id, seq, window_ns, time_ns);
+            self.plan(Task::Ids, time_ns.saturating_add(window_ns));
         }
     }
 
-    /// Removes what the message takes the place of, but for the last `keep` messages. Streams that do
-    /// not allow it still get such messages from their origins: those are messages like others.
+    /// Applies a rollup, keeping the last `keep` messages. A stream that forbids rollups may still
+    /// source such messages, and stores them as ordinary ones.
     fn replace(&mut self, checked: &Checked<'_>, keep: u64) -> Result<(), StoreError> {
         let config = &self.rules.config;
         if !config.allow_rollup_hdrs || config.deny_purge {
@@ -75,7 +92,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Sees to it that the message is looked at when its time is over or has come.
+    /// Sets the timers for the message's expiry or schedule.
     fn plan_for(&mut self, checked: &Checked<'_>) {
         let config = &self.rules.config;
         let ages = [config.max_age.0, checked.ttl_s.saturating_mul(1_000_000_000)];
@@ -112,7 +129,7 @@ impl Turn<'_> {
             b"" => headers::VERSION_LINE.to_vec(),
             block => block[..block.len().saturating_sub(2)].to_vec(),
         };
-        let time = Time::from_unix_ns(self.now_ns);
+        let time = Time::from_unix_ns(checked.time_ns.unwrap_or(self.now_ns));
         for (key, value) in
             [("Nats-Stream", config.name.as_bytes()), ("Nats-Subject", &checked.subject)]
         {

@@ -1,4 +1,4 @@
-//! What the headers of a published message ask for.
+//! Reads the `Nats-` headers of a published message.
 
 use super::Incoming;
 use crate::base::{json, text};
@@ -7,7 +7,7 @@ use memchr::{memchr, memmem};
 use serde::Deserialize;
 use std::borrow::Cow;
 
-/// What the server tells a stream of a message from another account.
+/// The header that the server adds to a message from another account.
 const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
 
 /// The first headers of each kind, as they are written; most messages have none.
@@ -88,12 +88,12 @@ impl<'a> Asks<'a> {
     }
 }
 
-/// What a header says, unless it is missing or empty.
+/// A header's value, unless it is missing or empty.
 pub fn given(value: Option<&[u8]>) -> Option<&[u8]> {
     value.filter(|value| !value.is_empty())
 }
 
-/// The sequence that a header expects. What is no number expects one that never comes.
+/// The sequence that a header expects. A value that is not a number matches no sequence.
 pub fn sequence(value: Option<&[u8]>) -> Option<u64> {
     given(value).map(|digits| text::parse_u64(digits).unwrap_or(u64::MAX))
 }
@@ -110,8 +110,8 @@ pub fn relayed_reply(message: &Incoming<'_>) -> Option<Vec<u8>> {
     Some(info.reply.into_bytes())
 }
 
-/// A header block as it is stored: without a status in its first line, and without what the server
-/// itself added about the client.
+/// The header block to store: without a status in its first line, and without the client
+/// information that the server added.
 pub fn stored(block: &[u8]) -> Cow<'_, [u8]> {
     const LINE: &[u8] = b"NATS/1.0\r";
     if block.is_empty() {

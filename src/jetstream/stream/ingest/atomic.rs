@@ -31,7 +31,7 @@ pub struct Batches(pub(super) HashMap<Vec<u8>, Batch>);
 pub struct Batch {
     messages: Letters,
     held: Held,
-    /// When it is given up, if nothing more comes. Nanoseconds since the Unix epoch.
+    /// When an idle batch is abandoned, in nanoseconds since the Unix epoch.
     pub(super) ends_ns: i64,
 }
 
@@ -40,16 +40,16 @@ pub struct Batch {
 pub enum Abandoned {
     /// Nothing came for too long.
     Timeout,
-    /// It has too many messages.
+    /// The batch has too many messages.
     Large,
     /// A message is missing.
     Incomplete,
-    /// It needs a newer server.
+    /// The batch needs a higher API level.
     Unsupported,
 }
 
 impl Abandoned {
-    /// The word for it.
+    /// The reason as advisories name it.
     pub fn name(self) -> &'static str {
         match self {
             Self::Timeout => "timeout",
@@ -60,14 +60,14 @@ impl Abandoned {
     }
 }
 
-/// What a message does to the batch that it belongs to.
+/// Whether a message commits its batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Commit {
     /// There is more to come.
     No,
-    /// It is the last one.
+    /// This message is the last one of the batch.
     Here,
-    /// The one before it was the last one.
+    /// The previous message was the last one (`eob`).
     Before,
 }
 
@@ -87,7 +87,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Adds a message to its batch, which is gone if something is wrong with that.
+    /// Adds a message to its batch. An invalid message ends the batch.
     fn stage_atomic(
         &mut self,
         message: &Incoming<'_>,
@@ -182,7 +182,7 @@ impl Turn<'_> {
         ends_ns
     }
 
-    /// Gives a batch up, and tells so.
+    /// Abandons a batch and publishes the advisory.
     pub(super) fn abandon(&mut self, id: &[u8], why: Abandoned) {
         self.intake.atomic.0.remove(id);
         self.advise_abandoned(id, why);
@@ -215,6 +215,15 @@ impl Turn<'_> {
         }
         let id = headers::value(&last.headers, b"Nats-Batch-Id").unwrap_or_default();
         let id = String::from_utf8_lossy(id).into_owned();
+        if self.is_replicated() {
+            let count = all.len() as u64;
+            for ((message, checked), seq) in messages.iter().zip(&all).zip(1..) {
+                let ends = seq == count;
+                let reply = if ends { reply } else { b"" };
+                self.propose(&message, checked, reply, Some((id.as_bytes(), seq, ends)));
+            }
+            return Ok(());
+        }
         let mut last_seq = 0;
         for checked in &all {
             match self.apply(checked) {
@@ -230,13 +239,12 @@ impl Turn<'_> {
     }
 }
 
-/// The last sequence before a batch at the end of a stream whose commit was not stored; `None` if
-/// there is none.
+/// If the stream ends with an uncommitted batch, the last sequence before that batch.
 pub(super) fn unfinished(store: &mut dyn StreamStore) -> Option<u64> {
     let mut last = StoredMessage::default();
     store.load(store.last_seq(), &mut last).ok()?;
     let asks = Asks::read(last.headers());
-    // What comes from another stream was committed there.
+    // Sourced messages were committed in their origin.
     if given(asks.batch_id).is_none() || asks.batch_commit.is_some() || asks.source.is_some() {
         return None;
     }

@@ -1,4 +1,4 @@
-//! The first stage: whether a message is stored, and as what. Nothing is changed by it.
+//! The first stage: decides whether and in which form a message is stored. It changes nothing.
 //!
 //! The order of the checks is upstream's, so that a message with several faults gets the same error.
 //! Messages of a batch are checked in another order ([`super::staged`]), as there.
@@ -21,9 +21,9 @@ const RECORD_LEN_MAX: u64 = record::RECORD_LEN_MAX as u64;
 /// Why a message is not stored.
 #[derive(Clone, Debug)]
 pub enum Refusal {
-    /// It is there, as this sequence.
+    /// The message is already stored with this sequence.
     Duplicate(u64),
-    /// Something is wrong with it, or the stream takes no more.
+    /// The message is invalid, or the stream is full.
     Error(ApiError),
 }
 
@@ -40,18 +40,18 @@ pub enum Origin {
     Client,
     /// A schedule of the stream that is due.
     Schedule,
-    /// The stream itself marks the end of a subject.
+    /// A subject delete marker.
     Marker,
-    /// Another stream, which checked it when it was published there.
+    /// Another stream, which has checked the message already.
     Other,
 }
 
-/// What a message replaces.
+/// The messages that a rollup removes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rollup {
-    /// All before it with its subject.
+    /// All earlier messages of the subject.
     Subject,
-    /// All before it.
+    /// All earlier messages.
     All,
 }
 
@@ -63,19 +63,19 @@ pub struct Checked<'a> {
     pub payload: Cow<'a, [u8]>,
     /// Seconds to live, as the store wants it.
     pub ttl_s: i64,
-    /// Empty if there is none.
+    /// The message id; empty without one.
     pub id: &'a [u8],
     pub rollup: Option<Rollup>,
-    /// The subject of the schedule that ends with it; empty if none does.
+    /// The subject of the schedule that this message cancels; empty if none.
     pub ends: &'a [u8],
-    /// What the counter stands at then.
+    /// The counter's value after this message.
     pub value: Option<String>,
-    /// When it was stored, in a stream that this one mirrors; `None` is now.
+    /// The timestamp in a mirror's origin; `None` means now.
     pub time_ns: Option<i64>,
 }
 
 impl<'a> Checked<'a> {
-    /// A message, with what its headers ask for.
+    /// Combines a message with the options in its headers.
     pub fn new(
         subject: Cow<'a, [u8]>,
         headers: &'a [u8],
@@ -104,7 +104,7 @@ impl<'a> Checked<'a> {
 }
 
 impl Turn<'_> {
-    /// Checks a message that stands for itself.
+    /// Checks a message that is not part of an atomic batch.
     pub fn check<'a>(
         &mut self,
         message: &super::Incoming<'a>,
@@ -113,7 +113,7 @@ impl Turn<'_> {
     ) -> Result<Checked<'a>, Refusal> {
         let config = &self.rules.config;
         let subject = match origin {
-            // That of the messages which have ended: it is transformed already.
+            // A marker has the subject of stored messages, which is transformed already.
             Origin::Marker => Cow::Borrowed(message.subject),
             _ => self.rules.subject(message.subject, &mut self.intake.rng),
         };
@@ -127,7 +127,7 @@ impl Turn<'_> {
                 incr = self.check_incr(asks, message.payload)?;
             }
             self.check_expected_stream(asks)?;
-            // What is no time to live is told last.
+            // An invalid TTL is reported after all other errors.
             if asked_ttl_s(asks).unwrap_or(0) != 0
                 && !config.allow_msg_ttl
                 && origin == Origin::Client
@@ -168,7 +168,7 @@ impl Turn<'_> {
         Ok(checked)
     }
 
-    /// By what a message adds to a counter.
+    /// Validates and returns the counter increment.
     pub(super) fn check_incr(
         &self,
         asks: &Asks<'_>,
@@ -205,7 +205,8 @@ impl Turn<'_> {
         }
     }
 
-    /// The last sequence that a subject has, or that the one has that the message names instead.
+    /// Checks `Nats-Expected-Last-Subject-Sequence`, for the message's subject or the one that it
+    /// names.
     fn check_last_of_subject(&mut self, asks: &Asks<'_>, subject: &[u8]) -> Result<(), ApiError> {
         let named = given(asks.expected_subject);
         match sequence(asks.expected_subject_seq) {
@@ -227,7 +228,7 @@ impl Turn<'_> {
         }
     }
 
-    /// The sequence that an id was stored as lately.
+    /// The sequence of this message id, if it is within the duplicate window.
     pub(super) fn known_id(&self, id: &[u8]) -> Option<u64> {
         let config = &self.rules.config;
         if id.is_empty() || config.mirror.is_some() {
@@ -246,7 +247,7 @@ impl Turn<'_> {
         }
     }
 
-    /// What the message replaces.
+    /// Validates the rollup header.
     pub(super) fn check_rollup(
         &self,
         what: Option<&[u8]>,
@@ -267,8 +268,11 @@ impl Turn<'_> {
         }
     }
 
-    /// Where the counter of a subject stands.
+    /// The current counter of a subject.
     pub(super) fn counter(&mut self, subject: &[u8]) -> Result<Counter, ApiError> {
+        if let Some(counter) = self.counter_in_flight(subject) {
+            return Ok(counter);
+        }
         let found = &mut self.intake.found;
         match self.store.load_last(Filter::Literal(subject), found) {
             Ok(()) => Counter::read(found.headers(), found.payload())
@@ -293,8 +297,8 @@ impl Turn<'_> {
         }
     }
 
-    /// Finds out how long the message lives. Where ends of subjects are marked, it must not end
-    /// before a marker that is there already, unless it has taken that one's place.
+    /// Determines the message's TTL. With delete markers, the message must outlive an existing
+    /// marker of its subject, unless it replaces that marker.
     pub(super) fn settle_ttl(
         &self,
         asks: &Asks<'_>,
@@ -310,7 +314,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Refuses what would not stay if it were the only message; its size in the store.
+    /// Refuses a message that alone exceeds the stream's limits. Returns its stored size.
     pub(super) fn check_fits(&self, checked: &Checked<'_>) -> Result<u64, ApiError> {
         let (size, kind) = (self.store.size_of(&checked.new_message()), self.store.kind());
         if self.store.last_seq() >= seq_max(kind) {
@@ -331,17 +335,17 @@ impl Turn<'_> {
         let grown = self.store.bytes().saturating_sub(self.bytes_before);
         match grown.saturating_add(size) <= self.room {
             true => Ok(()),
-            false => self.account.check_usage(self.store.kind(), grown, size),
+            false => self.account.check_usage(&self.stream.config(), grown, size),
         }
     }
 }
 
-/// Seconds to live by the message's header; -1 is for ever, 0 not said, `None` not readable.
+/// The header's TTL in seconds: -1 for `never`, 0 without the header, `None` if it is invalid.
 pub(super) fn asked_ttl_s(asks: &Asks<'_>) -> Option<i64> {
     given(asks.ttl).map_or(Some(0), message::parse_ttl_s)
 }
 
-/// Makes a message the next one of its counter; where that stands then.
+/// Rewrites a message to hold the incremented counter, which is returned.
 pub(super) fn count(checked: &mut Checked<'_>, counter: &Counter, incr: &Integer) -> Counter {
     let total = counter.total.plus(incr);
     let value = total.to_string();

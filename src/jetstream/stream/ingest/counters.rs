@@ -1,4 +1,4 @@
-//! Counters: messages whose value is a number of any length, to which the next one adds.
+//! Counters: each message adds to the integer, of any length, in its subject's last message.
 
 use crate::base::json;
 use crate::wire::headers;
@@ -7,20 +7,20 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What a counter has from each subject of each stream that it is fed by.
+/// A counter's contributions, by source stream and subject.
 pub type Sources = BTreeMap<String, Option<BTreeMap<String, String>>>;
 
-/// Where a counter stands.
+/// The state of a counter.
 #[derive(Clone, Debug, Default)]
 pub struct Counter {
     /// Its value.
     pub total: Integer,
-    /// What of it came from other streams; kept as it is.
+    /// The contributions of sources, which are carried over unchanged.
     pub sources: Sources,
 }
 
 impl Counter {
-    /// What a stored message says. `None` if it is no counter.
+    /// Parses a stored message. `None` if it is not a counter.
     pub fn read(block: &[u8], payload: &[u8]) -> Option<Self> {
         #[derive(Default, Deserialize)]
         #[serde(default)]

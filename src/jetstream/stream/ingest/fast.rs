@@ -1,5 +1,5 @@
-//! Fast batches: the publisher is told now and then how far the batch is, and once at its end.
-//! Go: `server/stream.go` `processJetStreamFastBatchMsg`, `server/batching.go`.
+//! Fast batches: the publisher gets periodic flow acknowledgements and a final one. Go:
+//! `server/stream.go` `processJetStreamFastBatchMsg`, `server/batching.go`.
 //!
 //! A message says by its reply subject where it belongs:
 //! `<prefix>.<id>.<flow>.<gap mode>.<sequence>.<operation>.$FI`.
@@ -28,40 +28,53 @@ const FLOW_MAX: u16 = 500;
 #[derive(Debug, Default)]
 pub struct Batches(pub(super) HashMap<String, Batch>);
 
+/// The last committed message of each open batch. Every replica keeps it, so that the next leader can go
+/// on with the batch.
+#[derive(Debug, Default)]
+pub struct Committed(HashMap<String, LastMessage>);
+
+#[derive(Clone, Debug)]
+struct LastMessage {
+    reply: Vec<u8>,
+    stream_seq: u64,
+    /// When the batch is given up. Nanoseconds since the Unix epoch.
+    ends_ns: i64,
+}
+
 /// A batch that is under way.
 #[derive(Debug)]
 pub struct Batch {
     _held: Held,
     /// Sequence of the last message that came.
     last: u64,
-    /// What the stream has stored it as.
+    /// The stream sequence of that message.
     stream_seq: u64,
     /// Sequence that was acknowledged last.
     told: u64,
-    /// An acknowledgement comes after so many messages.
+    /// Messages between two acknowledgements.
     every: u16,
-    /// As `every`, what the client wants at most.
+    /// The client's upper limit for `every`.
     every_max: u16,
     /// Messages may be missing.
     gaps: bool,
-    /// When it is given up, if nothing more comes. Nanoseconds since the Unix epoch.
+    /// When an idle batch is abandoned, in nanoseconds since the Unix epoch.
     pub(super) ends_ns: i64,
 }
 
-/// What a message is to its batch.
+/// The operation that a message's reply subject names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operation {
-    /// A message like others.
+    /// Append the message.
     Add,
-    /// The last one.
+    /// Append the message and commit.
     Commit,
-    /// None: the one before it was the last one.
+    /// Commit without appending.
     End,
-    /// None: the client wants to know how far it is.
+    /// Ask for a flow acknowledgement.
     Ping,
 }
 
-/// Where a message belongs.
+/// A message's batch and its position there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     id: String,
@@ -72,8 +85,8 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// What a reply subject says; nothing if it is not that of a fast batch, and then `None` if it
-    /// is not right.
+    /// Parses a reply subject. The outer `None` means no fast batch, the inner one a malformed
+    /// subject.
     pub(super) fn read(reply: &[u8]) -> Option<Option<Self>> {
         let rest = reply.strip_suffix(SUFFIX).filter(|rest| !rest.is_empty())?;
         Some(Self::parse(rest))
@@ -108,7 +121,7 @@ impl Place {
 }
 
 impl Turn<'_> {
-    /// Takes a message of a fast batch, or what else the client has to say about it.
+    /// Handles a message or a control operation of a fast batch.
     pub(super) fn take_fast(
         &mut self,
         message: &Incoming<'_>,
@@ -128,13 +141,15 @@ impl Turn<'_> {
             headers::remove(block.to_mut(), b"Nats-Required-Api-Level");
         }
         let ends_ns = self.batch_ends_ns();
-        // It is out while it is worked on, and comes back unless it has ended.
+        // Take the batch out of the table while working on it; it returns unless it ends.
         let Some(mut batch) = self.intake.fast.0.remove(&place.id) else { return };
         batch.ends_ns = ends_ns;
         let message = Incoming { headers: &block, ..*message };
+        let mark = self.posts.mark();
         if self.step(&mut batch, &place, &message) {
             self.intake.fast.0.insert(place.id, batch);
         }
+        self.intake.park(mark, self.posts);
     }
 
     /// Finds the batch, or opens it.
@@ -163,11 +178,16 @@ impl Turn<'_> {
         if place.seq != 1 {
             return Err(errors::BATCH_PUBLISH_UNKNOWN_BATCH_ID);
         }
+        self.open_fast(&place)?;
+        Ok(place)
+    }
+
+    fn open_fast(&mut self, place: &Place) -> Result<&mut Batch, ApiError> {
         let (of_stream, of_server) = self.batch_limits().fast;
         let open = &mut self.intake.fast.0;
         let held = (open.len() < of_stream).then(|| self.stream.ctx.fast.begin(of_server));
         let held = held.flatten().ok_or(errors::BATCH_PUBLISH_TOO_MANY_INFLIGHT)?;
-        // The first one has what it wants; others begin slowly.
+        // A lone batch gets the window that it asks for; further ones start small.
         let every = if open.is_empty() { place.flow.min(FLOW_MAX) } else { 1 };
         let batch = Batch {
             _held: held,
@@ -179,11 +199,45 @@ impl Turn<'_> {
             gaps: place.gaps,
             ends_ns: self.now_ns,
         };
-        open.insert(place.id.clone(), batch);
-        Ok(place)
+        Ok(open.entry(place.id.clone()).or_insert(batch))
     }
 
-    /// Takes the next step of a batch; whether it goes on after it.
+    /// Notes a committed message if it belongs to a fast batch. Returns whether it does.
+    pub(super) fn note_fast(&mut self, reply: &[u8], stream_seq: u64, time_ns: i64) -> bool {
+        let Some(place) = Place::read(reply).flatten() else { return false };
+        let ends_ns = time_ns.saturating_add(self.batch_limits().timeout_ns);
+        let Some(pipeline) = &mut self.intake.pipeline else { return true };
+        let open = &mut pipeline.fast.0;
+        // A batch may end without a message. Look for those whenever the table would grow.
+        if open.len() == open.capacity() {
+            open.retain(|_, last| last.ends_ns > self.now_ns);
+        }
+        match place.operation {
+            Operation::Commit => open.remove(&place.id),
+            _ => open.insert(place.id, LastMessage { reply: reply.to_vec(), stream_seq, ends_ns }),
+        };
+        true
+    }
+
+    /// Takes over the batches of the last leader, and tells their publishers what is stored.
+    pub(super) fn resume_fast(&mut self) {
+        let Some(pipeline) = &self.intake.pipeline else { return };
+        let open = pipeline.fast.0.values().filter(|last| last.ends_ns > self.now_ns);
+        for last in open.cloned().collect::<Vec<_>>() {
+            let Some(place) = Place::read(&last.reply).flatten() else { continue };
+            let ends_ns = self.batch_ends_ns();
+            if !self.intake.fast.0.contains_key(&place.id)
+                && let Ok(batch) = self.open_fast(&place)
+            {
+                (batch.last, batch.told) = (place.seq, place.seq);
+                (batch.stream_seq, batch.ends_ns) = (last.stream_seq, ends_ns);
+                let msgs = batch.every;
+                self.tell(&last.reply, &Flow::Ack { seq: place.seq, msgs });
+            }
+        }
+    }
+
+    /// Applies one operation. Returns whether the batch stays open.
     fn step(&mut self, batch: &mut Batch, place: &Place, message: &Incoming<'_>) -> bool {
         let reply = message.reply;
         if place.operation == Operation::Ping {
@@ -206,8 +260,10 @@ impl Turn<'_> {
             self.tell(reply, &Flow::Ack { seq: 0, msgs: batch.every });
         }
         let asks = Asks::read(message.headers);
+        // Replicas read the place from the reply subject. A relayed one has none.
+        let proposed = if reply.ends_with(SUFFIX) { reply } else { b"" };
         match self.check_staged(message, &asks, &mut Staged::default()) {
-            Ok(checked) => match self.apply(&checked) {
+            Ok(checked) => match self.put(message, &checked, proposed) {
                 Ok(seq) => batch.stream_seq = seq,
                 Err(e) => {
                     self.store_failed(e);
@@ -257,14 +313,14 @@ impl Turn<'_> {
         true
     }
 
-    /// Acknowledges a batch as a whole; it does not go on.
+    /// Sends the final acknowledgement, which ends the batch.
     fn end(&mut self, batch: &Batch, id: &str, reply: &[u8]) -> bool {
         self.acknowledge(reply, batch.stream_seq, More::Batch(id, batch.last));
         false
     }
 
-    /// Tells the client how far its batch is, if it is time, and when it hears the next time:
-    /// batches come to an equal share of that step by step.
+    /// Sends a flow acknowledgement if one is due, with the next window. The windows of concurrent
+    /// batches converge on equal shares.
     fn tell_progress(&mut self, batch: &mut Batch, reply: &[u8]) -> bool {
         let every = u64::from(batch.every);
         let steps = (batch.last - batch.told) / every;
@@ -272,7 +328,7 @@ impl Turn<'_> {
             return false;
         }
         batch.told += steps * every;
-        // The batch at hand is not among the others.
+        // The current batch is not in the table.
         let open = u16::try_from(self.intake.fast.0.len() + 1).unwrap_or(u16::MAX);
         let share = (FLOW_MAX / open).clamp(1, batch.every_max);
         batch.every = match batch.every {

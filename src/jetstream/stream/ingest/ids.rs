@@ -1,12 +1,12 @@
-//! Ids of messages that were stored lately, to find duplicates.
+//! Message ids within the duplicate window.
 
 use crate::base::Rng;
 use hashbrown::HashTable;
 use highway::{HighwayHash, HighwayHasher, Key};
 use std::collections::VecDeque;
 
-/// Ids within the stream's window, each for as long as that. An id is kept as 128 bits of a hash
-/// under a secret key, so that all cost the same and clients cannot make two that collide.
+/// The message ids within the duplicate window. Each is kept as a 128-bit keyed hash, so that all
+/// have the same size and clients cannot forge collisions.
 #[derive(Debug)]
 pub struct Ids {
     hasher: HighwayHasher,
@@ -55,7 +55,7 @@ impl Ids {
         self.entries[(number - self.gone) as usize]
     }
 
-    /// An id was stored as `seq`. A window that is not positive is none.
+    /// Remembers that an id was stored as `seq`, if the window is positive.
     pub fn insert(&mut self, id: &[u8], seq: u64, window_ns: i64, now_ns: i64) {
         if window_ns <= 0 {
             return;
@@ -72,7 +72,7 @@ impl Ids {
         }
     }
 
-    /// Forgets what is older than `window_ns`; when there is more to forget, if ever.
+    /// Forgets ids older than `window_ns`. Returns when the next one expires.
     pub fn forget(&mut self, window_ns: i64, now_ns: i64) -> Option<i64> {
         while let Some(first) = self.entries.front() {
             if now_ns.saturating_sub(first.time_ns) < window_ns {

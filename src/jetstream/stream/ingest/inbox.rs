@@ -31,7 +31,7 @@ impl Letters {
         self.ends.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no messages.
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
@@ -53,20 +53,20 @@ impl Letters {
         })
     }
 
-    /// All of them in order.
+    /// The messages in order.
     pub fn iter(&self) -> impl Iterator<Item = Incoming<'_>> {
         (0..self.len()).filter_map(|index| self.get(index))
     }
 }
 
-/// What became of messages that were brought.
+/// The result of offering messages to a stream.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Offered {
     /// No other thread is at work: the caller works on the stream from now on.
     Begin,
-    /// They wait.
+    /// The messages wait in the inbox.
     Left,
-    /// Too many wait already. So many of them were left.
+    /// The inbox is full, after taking this many of the messages.
     Full(usize),
 }
 

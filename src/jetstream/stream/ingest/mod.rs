@@ -1,23 +1,28 @@
-//! What is published to a stream: checked, stored, acknowledged.
+//! Checks, stores and acknowledges published messages.
 //!
 //! | file | owns |
 //! | --- | --- |
 //! | `mod.rs` | one hold of the stream, from a message to its answer |
 //! | `inbox.rs` | messages that came while another thread held the stream |
-//! | `asks.rs`, `answers.rs` | what headers ask for; what is answered |
+//! | `asks.rs`, `answers.rs` | request headers; acknowledgements |
 //! | `check.rs`, `schedules.rs`, `counters.rs` | the first stage: may refuse, changes nothing |
-//! | `apply.rs` | the second stage: stores what was checked |
+//! | `apply.rs` | the second stage: stores a checked message |
 //! | `atomic.rs`, `fast.rs`, `staged.rs`, `open.rs` | batches |
 //! | `sourced.rs` | messages of mirrors and sources |
+//! | `pipeline.rs` | the leader's proposals in a replicated stream |
+//! | `agreed.rs` | applies committed messages on every replica |
+//! | `fetched.rs` | what a replica takes over from its leader in a catch-up |
 //! | `ids.rs` | duplicates |
 //! | `rules.rs` | the configuration, made ready |
-//! | `timers.rs` | what is due at some time |
+//! | `timers.rs` | expiry, schedules and other deadlines |
+//! | `traced.rs` | message tracing |
 //! | `syncing.rs`, `upkeep.rs` | the disk |
 //!
 //! Neither stage depends on its caller: a checked message can be stored at once, as here, or after other
 //! servers have agreed to it.
 
 mod advisories;
+mod agreed;
 mod answers;
 mod apply;
 mod asks;
@@ -25,21 +30,26 @@ mod atomic;
 mod check;
 mod counters;
 mod fast;
+mod fetched;
 mod ids;
 mod inbox;
 pub mod open;
+mod pipeline;
 mod rules;
 mod schedules;
 mod sourced;
 mod staged;
 mod syncing;
 mod timers;
+mod traced;
 mod upkeep;
 
+pub use agreed::Agreed;
 pub use inbox::{Inbox, Letters};
 pub use sourced::Sourced;
 pub use syncing::Syncer;
 
+use super::readers::Readers;
 use super::removals::Removals;
 use super::{State, Store, Stream};
 use crate::base::Rng;
@@ -52,9 +62,10 @@ use crate::model::StreamConfig;
 use crate::store::stream::{Effects, StoreError, StoredMessage, StreamStore};
 use answers::More;
 use asks::Asks;
-use check::{Origin, Refusal};
+use check::{Checked, Origin, Refusal};
 use ids::Ids;
 use inbox::Offered;
+use pipeline::Pipeline;
 use rules::Rules;
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -65,7 +76,7 @@ use timers::{Agenda, Task};
 const HOLD: usize = 256;
 /// Messages whose subjects are looked up together.
 const TOGETHER: usize = 64;
-/// Messages of others that a connection takes before a task goes on with them.
+/// How many messages of other connections a thread stores before a task takes over.
 const FOR_OTHERS: usize = 4 * HOLD;
 /// Messages and bytes that wait for a stream at most, if not configured otherwise.
 const WAITING_MAX: (usize, usize) = (100_000, 128 << 20);
@@ -80,7 +91,7 @@ pub struct Incoming<'a> {
 }
 
 impl<'a> Incoming<'a> {
-    /// What came in, as a message.
+    /// The message in a delivery from the broker.
     pub fn new(arrival: &Arrival<'a>) -> Self {
         let Arrival { subject, reply, headers, payload, .. } = *arrival;
         Self { subject, reply, headers, payload }
@@ -91,7 +102,7 @@ impl<'a> Incoming<'a> {
     }
 }
 
-/// What a stream has to know between two messages, beside the messages that it stores.
+/// A stream's state for ingesting, besides its stored messages.
 #[derive(Debug)]
 pub struct Intake {
     rules: Arc<Rules>,
@@ -103,27 +114,30 @@ pub struct Intake {
     fast: fast::Batches,
     agenda: Agenda,
     written: Written,
+    /// Only where several servers store the stream.
+    pipeline: Option<Box<Pipeline>>,
     /// A task is tidying its files.
     is_kept_up: bool,
     /// Nothing is taken any more, nor answered.
     is_closed: bool,
-    /// A message that was looked up. It keeps its buffer, as the others do.
+    /// A reused buffer for loaded messages.
     found: StoredMessage,
     answer: Vec<u8>,
     effects: Effects,
 }
 
-/// One hold of a stream: everything that a message needs on its way.
+/// Everything needed to ingest messages while the stream's lock is held.
 struct Turn<'a> {
     stream: &'a Arc<Stream>,
     account: &'a Arc<JsAccount>,
     rules: &'a Rules,
     store: &'a mut dyn StreamStore,
+    readers: &'a mut Readers,
     removals: &'a mut Removals,
     intake: &'a mut Intake,
     posts: &'a mut Posts,
     now_ns: i64,
-    /// Bytes that the account could take when it began, and those of the stream then.
+    /// The account's free bytes and the stream's size at the start of the turn.
     room: u64,
     bytes_before: u64,
     /// Something was written.
@@ -134,6 +148,20 @@ struct Turn<'a> {
 
 impl Service for Stream {
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, posts: &mut Posts) {
+        match posts.trace() {
+            None => self.receive(arrivals, posts),
+            Some(trace) => self.take_traced(arrivals, &trace, posts),
+        }
+    }
+
+    fn takes_traces(&self) -> bool {
+        true
+    }
+}
+
+impl Stream {
+    /// Takes messages, or leaves them to the thread that is at work.
+    fn receive(self: Arc<Self>, arrivals: &[Arrival<'_>], posts: &mut Posts) {
         match self.inbox.offer(arrivals, self.waiting_max()) {
             Offered::Begin => {}
             Offered::Left => return,
@@ -151,7 +179,8 @@ impl Service for Stream {
 struct AtWork<'a>(&'a Arc<Stream>);
 
 impl AtWork<'_> {
-    /// Takes what others left meanwhile. A task goes on when it is much.
+    /// Stores the messages that other threads left in the inbox. A task takes over if there are
+    /// many.
     fn go_on(self, posts: &mut Posts) {
         let stream = self.0;
         let mut taken = 0;
@@ -209,7 +238,7 @@ impl Stream {
         }
     }
 
-    /// Does what may be due since the stream was last there, or had another configuration.
+    /// Runs the work that may be overdue after a start or an update.
     pub(super) fn begin(self: &Arc<Self>) {
         let (now, now_ns) = (self.ctx.hub.env.clock().now(), self.ctx.now_ns());
         let next = {
@@ -220,8 +249,8 @@ impl Stream {
         next.into_iter().for_each(|at| self.arm(at));
     }
 
-    /// Holds the stream for `work`. What that publishes is in `posts` afterwards, or parked until it
-    /// may be known.
+    /// Runs `work` under the stream's lock. Its output goes to `posts`, or is parked until the
+    /// messages are durable.
     fn turn(self: &Arc<Self>, posts: &mut Posts, work: impl FnOnce(&mut Turn<'_>)) {
         let Some(account) = self.account.upgrade() else { return };
         let (now, now_ns) = (self.ctx.hub.env.clock().now(), self.ctx.now_ns());
@@ -230,15 +259,18 @@ impl Stream {
         let mut parked = Posts::default();
         let (wants_sync, armed, failed) = {
             let mut state = self.lock();
-            let State { store, waiting, removals, intake } = &mut *state;
+            let State { store, readers, removals, intake } = &mut *state;
             if intake.is_closed {
                 return;
             }
             let is_file = matches!(store, Store::File(_));
-            let always = is_file && options.sync_always;
+            // Where several servers store the stream, their log is synced.
+            let always = is_file && options.sync_always && intake.pipeline.is_none();
             let rules = intake.rules(self);
-            let (room, bytes_before) = (account.room(self.storage), store.get().bytes());
+            let (room, bytes_before) = (account.room(&self.config.load()), store.get().bytes());
+            readers.begin(store.get(), removals);
             let mut turn = Turn {
+                readers,
                 stream: self,
                 account: &account,
                 rules: &rules,
@@ -254,8 +286,11 @@ impl Stream {
                 failed: None,
             };
             work(&mut turn);
-            let wants_sync = turn.finish(waiting);
+            let wants_sync = turn.finish();
             let Turn { is_changed, failed, .. } = turn;
+            if failed.is_none() {
+                intake.propose_batches(self, posts);
+            }
             let written = &mut intake.written;
             written.count += u64::from(is_changed);
             let mut sync = wants_sync.then_some(written.count);
@@ -297,8 +332,7 @@ impl Stream {
 }
 
 impl Intake {
-    /// For a stream whose messages are in `store`. Ids of messages that were stored lately count
-    /// again. Blocks.
+    /// Creates the state for `store`, and reads the ids within the duplicate window. Blocks.
     pub fn new(ctx: &Context, config: Arc<StreamConfig>, store: &mut dyn StreamStore) -> Self {
         let mut rng = ctx.hub.rng();
         let mut intake = Self {
@@ -310,12 +344,17 @@ impl Intake {
             fast: fast::Batches::default(),
             agenda: Agenda::default(),
             written: Written::default(),
+            pipeline: None,
             is_kept_up: false,
             is_closed: false,
             found: StoredMessage::default(),
             answer: Vec::new(),
             effects: Effects::default(),
         };
+        // A store that cannot be cut says so again when it is written to.
+        if let Some(last_seq) = atomic::unfinished(store) {
+            let _ = store.truncate(last_seq, ctx.now_ns());
+        }
         intake.recover(store, ctx.now_ns());
         intake
     }
@@ -329,10 +368,6 @@ impl Intake {
     }
 
     fn recover(&mut self, store: &mut dyn StreamStore, now_ns: i64) {
-        // A store that cannot be cut says so again when it is written to.
-        if let Some(last_seq) = atomic::unfinished(store) {
-            let _ = store.truncate(last_seq, now_ns);
-        }
         let window_ns = self.rules.config.duplicate_window.0;
         let last_seq = store.last_seq();
         let first = match window_ns {
@@ -364,12 +399,14 @@ impl Intake {
         }
     }
 
-    /// The configuration as it is now, made ready.
+    /// The rules of the current configuration.
     fn rules(&mut self, stream: &Stream) -> Arc<Rules> {
         let config = stream.config();
         if !Arc::ptr_eq(&config, &self.rules.config) {
+            self.atomic.0.retain(|_, _| config.allow_atomic);
+            self.fast.0.retain(|_, _| config.allow_batched);
             self.rules = Arc::new(Rules::new(&stream.ctx, config));
-            // It may have other limits.
+            // The new configuration may have other limits.
             self.agenda.plan(Task::Expire, stream.ctx.now_ns());
         }
         self.rules.clone()
@@ -392,7 +429,7 @@ impl Turn<'_> {
 
     /// Takes a message, and answers if an answer is wanted.
     fn take(&mut self, message: &Incoming<'_>) {
-        if self.failed.is_some() {
+        if self.failed.is_some() || self.waits(message) {
             return;
         }
         let relayed = asks::relayed_reply(message);
@@ -406,7 +443,9 @@ impl Turn<'_> {
             return self.take_atomic(message, &asks);
         }
         match self.check(message, &asks, Origin::Client) {
-            Ok(checked) => match self.apply(&checked) {
+            Ok(checked) => match self.put(message, &checked, message.reply) {
+                // Where several servers store it, that happens later.
+                Ok(_) if self.is_replicated() => {}
                 Ok(seq) => {
                     let value = checked.value.as_deref();
                     self.acknowledge(message.reply, seq, value.map_or(More::Nothing, More::Value));
@@ -416,6 +455,19 @@ impl Turn<'_> {
             Err(Refusal::Duplicate(seq)) => self.acknowledge(message.reply, seq, More::Duplicate),
             Err(Refusal::Error(error)) => self.refuse(message.reply, &error),
         }
+    }
+
+    /// Stores a message, or proposes it in a replicated stream. Returns its sequence.
+    fn put(
+        &mut self,
+        message: &Incoming<'_>,
+        checked: &Checked<'_>,
+        reply: &[u8],
+    ) -> Result<u64, StoreError> {
+        if !self.is_replicated() {
+            return self.apply(checked);
+        }
+        Ok(self.propose(message, checked, reply, None))
     }
 
     fn acknowledge(&mut self, reply: &[u8], seq: u64, more: More<'_>) {
@@ -452,7 +504,7 @@ impl Turn<'_> {
         open::Limits::of(&self.stream.ctx.options.load())
     }
 
-    /// Takes what has become of the messages, and lets consumers know which have gone.
+    /// Collects the store's effects, and records removed messages for the consumers.
     fn take_effects(&mut self, effects: &mut Effects) {
         self.store.take_effects(effects);
         self.removals.note(effects, self.store);
@@ -460,7 +512,7 @@ impl Turn<'_> {
 
     /// Writes the new messages to the files, so that they survive the end of this process, and wakes the
     /// consumers that wait for messages. Returns whether a sync is due.
-    fn finish(&mut self, waiting: &mut Vec<Arc<dyn crate::broker::Work>>) -> bool {
+    fn finish(&mut self) -> bool {
         if !self.is_changed {
             return self.wants_sync;
         }
@@ -472,8 +524,7 @@ impl Turn<'_> {
         let mut effects = std::mem::take(&mut self.intake.effects);
         self.take_effects(&mut effects);
         self.intake.effects = effects;
-        let woken = std::mem::take(waiting);
-        woken.into_iter().for_each(|consumer| self.posts.later(consumer));
+        self.readers.end(self.store, self.removals, self.posts);
         self.wants_sync
     }
 }

@@ -19,7 +19,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// What the configuration says.
+    /// The configured limits.
     pub fn of(options: &JetStreamOptions) -> Self {
         let limits = &options.limits;
         let or = |limit: i64, default: usize| {
@@ -45,7 +45,7 @@ impl Limits {
 /// Bytes that the atomic batches of a server hold at most, since they wait in memory.
 const BYTES_MAX: usize = 1 << 30;
 
-/// What the open batches of one kind hold, of all streams together.
+/// Counts the open batches of one kind, over all streams.
 #[derive(Debug, Default)]
 pub struct Open {
     batches: AtomicUsize,

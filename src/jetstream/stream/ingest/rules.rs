@@ -1,4 +1,4 @@
-//! What a stream's configuration means for what is published to it, made ready once.
+//! A stream's configuration, prepared once for ingesting.
 
 use super::answers::Acks;
 use crate::base::Rng;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 const SECOND_NS: i64 = 1_000_000_000;
 
-/// A configuration, made ready.
+/// A configuration, prepared for ingesting.
 #[derive(Debug)]
 pub struct Rules {
     /// The configuration.
@@ -23,7 +23,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// Makes a configuration ready that was checked.
+    /// Prepares a validated configuration.
     pub fn new(ctx: &Context, config: Arc<StreamConfig>) -> Self {
         let compile =
             |source: &str, destination: &str| Transform::new(source, destination).ok().flatten();
@@ -37,7 +37,7 @@ impl Rules {
         }
     }
 
-    /// The subject that a message is stored under. One that the transform is not for stays.
+    /// The subject to store a message under: transformed if the transform matches.
     pub fn subject<'a>(&self, subject: &'a [u8], rng: &mut Rng) -> Cow<'a, [u8]> {
         let changed = self.transform.as_ref().map(|of| of.match_subject(subject, rng));
         match changed {
@@ -46,12 +46,12 @@ impl Rules {
         }
     }
 
-    /// Seconds that the marker of a subject's end stays; 0 is that there is none.
+    /// The TTL of subject delete markers in seconds; 0 means no markers.
     pub fn marker_ttl_s(&self) -> i64 {
         self.config.subject_delete_marker_ttl.0 / SECOND_NS
     }
 
-    /// A message of these sizes is larger than any may be.
+    /// Whether a message of these sizes exceeds the maximum.
     pub fn is_too_large(&self, headers: usize, payload: usize) -> bool {
         let max = usize::try_from(self.config.max_msg_size).ok().filter(|max| *max > 0);
         max.is_some_and(|max| headers + payload > max)

@@ -1,4 +1,4 @@
-//! Messages that are schedules: what may be one, and what they publish when they are due.
+//! Validates message schedules, and publishes their messages when they are due.
 
 use super::asks::{Asks, given};
 use super::check::{Checked, Origin};
@@ -15,8 +15,8 @@ use crate::wire::{headers, subject};
 const RETRY_NS: i64 = 1_000_000_000;
 
 impl Turn<'_> {
-    /// Checks what a message says of schedules: that it is one, or that it ends one. What a batch has
-    /// before it counts too.
+    /// Validates the headers that create or cancel a schedule. Earlier messages of the same batch
+    /// count too.
     pub(super) fn check_schedule(
         &mut self,
         asks: &Asks<'_>,
@@ -69,7 +69,8 @@ impl Turn<'_> {
         next.map(|_| true).ok_or(errors::MESSAGE_SCHEDULES_PATTERN_INVALID)
     }
 
-    /// Checks what a schedule shall publish. It is the only message of its subject.
+    /// Validates the message that a schedule will publish. A schedule is the only message of its
+    /// subject.
     fn check_what_it_makes(
         &self,
         asks: &Asks<'_>,
@@ -111,21 +112,21 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Whether the last message of a subject is a schedule, or there is none.
+    /// Whether a subject is empty or its last message is a schedule.
     fn may_be_schedule(&mut self, subject: &[u8]) -> bool {
         let found = &mut self.intake.found;
         self.store.load_last(Filter::Literal(subject), found).is_err()
             || given(headers::value(found.headers(), b"Nats-Schedule")).is_some()
     }
 
-    /// Stores what schedules publish that are due.
+    /// Stores the messages of due schedules.
     pub(super) fn run_schedules(&mut self) {
         let env = &self.stream.ctx.hub.env;
         for made in scheduled::take_due(self.store, env, self.now_ns) {
             let Scheduled { subject, headers, payload, .. } = &made;
             let message = Incoming { subject, reply: b"", headers, payload };
             let is_taken = self.take_own(&message, Origin::Schedule);
-            // Else it would be taken for one on its way for ever.
+            // Otherwise the schedule would count as in flight forever.
             if !is_taken
                 && let Some(schedules) = self.store.schedules()
                 && let Some(scheduler) = headers::value(&made.headers, b"Nats-Scheduler")

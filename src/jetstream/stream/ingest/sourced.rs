@@ -26,10 +26,11 @@ pub struct Sourced<'a> {
 }
 
 impl Stream {
-    /// Stores messages of other streams, in order. Those that are here already are left out.
+    /// Stores sourced messages in order, skipping duplicates.
     ///
     /// # Errors
-    /// The first one that cannot be stored, by its place, and why; none behind it is.
+    /// The index of the first message that cannot be stored, and the reason. Later ones are not
+    /// stored.
     pub fn take_sourced(
         self: &Arc<Self>,
         messages: &[Sourced<'_>],
@@ -47,7 +48,7 @@ impl Stream {
         outcome
     }
 
-    /// Goes on behind `seq`, where the stream that this one mirrors begins.
+    /// Skips the sequences up to `seq`, after which the mirror's origin begins.
     pub fn skip_to(self: &Arc<Self>, seq: u64, posts: &mut Posts) {
         self.turn(posts, |turn| {
             if let Err(error) = turn.make_place(seq + 1) {
@@ -70,24 +71,33 @@ impl Turn<'_> {
             return Ok(());
         }
         let asks = Asks::read(headers);
+        // A mirror has all that its origin has.
+        if place.is_none() && self.is_in_flight(&asks) {
+            return Ok(());
+        }
         let incoming = &Incoming { subject, reply: b"", headers, payload };
+        if self.may_be_full_for(incoming) {
+            return Err(errors::stream_store_failed("messages in flight fill the stream"));
+        }
         let checked = match self.check(incoming, &asks, Origin::Other) {
             Ok(checked) => Checked { time_ns: place.map(|(_, time_ns)| time_ns), ..checked },
             Err(Refusal::Duplicate(_)) => return Ok(()),
             Err(Refusal::Error(error)) => return Err(error),
         };
-        self.apply(&checked).map(drop).map_err(|e| {
+        self.put(incoming, &checked, b"").map(drop).map_err(|e| {
             let error = errors::stream_store_failed(&e);
             self.store_failed(e);
             error
         })
     }
 
-    /// Uses up the sequences that the origin has no messages for, so that `seq` is the next one.
-    /// Whether it can be: it may be there already.
+    /// Skips the origin's deleted sequences, so that `seq` is the next one. Returns false if `seq`
+    /// is stored already.
     fn make_place(&mut self, seq: u64) -> Result<bool, ApiError> {
-        let next = self.store.last_seq() + 1;
-        if seq > next {
+        let next = self.last_seq() + 1;
+        if seq > next && self.is_replicated() {
+            self.propose_gap(next, seq - next);
+        } else if seq > next {
             self.is_changed = true;
             let skipped = self.store.skip_many(next, seq - next, self.now_ns);
             skipped.map_err(errors::stream_store_failed)?;
@@ -95,7 +105,7 @@ impl Turn<'_> {
         Ok(seq >= next)
     }
 
-    /// Adds to a counter what another stream's counter has more than the last time.
+    /// Adds the growth of a source's counter to this stream's counter.
     pub(super) fn count_sourced(&mut self, checked: &mut Checked<'_>) -> Result<(), ApiError> {
         let broken = || errors::MESSAGE_COUNTER_BROKEN;
         let theirs = Counter::read(b"", &checked.payload).ok_or_else(broken)?.total;

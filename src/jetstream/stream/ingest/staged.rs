@@ -1,5 +1,5 @@
-//! The checks of messages that belong to a batch: each also sees those before it, which are not
-//! stored yet. Go: `server/batching.go` `checkMsgHeadersPreClusteredProposal`.
+//! Checks the messages of an atomic batch, each against the earlier ones that are not stored yet.
+//! Go: `server/batching.go` `checkMsgHeadersPreClusteredProposal`.
 
 use super::asks::{Asks, given, sequence};
 use super::check::{Checked, Origin, Refusal, Rollup, asked_ttl_s, count};
@@ -10,7 +10,7 @@ use crate::model::DiscardPolicy;
 use crate::store::stream::{Filter, StoreError};
 use std::collections::{HashMap, HashSet};
 
-/// What the messages of a batch that were checked so far will change.
+/// The pending changes of the batch's messages checked so far.
 #[derive(Debug, Default)]
 pub struct Staged {
     ids: HashSet<Vec<u8>>,
@@ -95,8 +95,8 @@ impl Turn<'_> {
         Ok(checked)
     }
 
-    /// What the stream's last sequence shall be, or that of a subject. Clients cannot know
-    /// them once the batch itself has changed them.
+    /// Checks the expected last sequence of the stream or a subject. Clients cannot know it once
+    /// the batch has changed it.
     fn check_expected(
         &mut self,
         asks: &Asks<'_>,
@@ -134,7 +134,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Counts a message in, if the limits of the stream allow it after those before it.
+    /// Adds a message to the batch, if the stream's limits allow it together with the earlier ones.
     fn stage(
         &mut self,
         checked: &Checked<'_>,

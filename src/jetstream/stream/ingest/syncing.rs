@@ -1,8 +1,9 @@
-//! Making a stream durable, and telling publishers only then where they were promised that.
+//! Syncs a stream, and holds acknowledgements back until then if the configuration demands it.
 //!
-//! With `sync_interval: always` what a hold of the stream publishes (acknowledgements, republished
-//! messages, wake-ups of consumers) is parked until a sync that began after it has ended. All streams
-//! share the threads for that ([`crate::store::commit`]). Otherwise a stream is synced now and then.
+//! With `sync_interval: always`, a turn's output (acknowledgements, republished messages, wake-ups
+//! of consumers) is parked until a sync that began after the turn has ended. All streams share the
+//! sync threads ([`crate::store::commit`]). Otherwise a stream is synced at the configured
+//! interval.
 
 use super::Stream;
 use crate::broker::{Posts, Work, service};
@@ -14,16 +15,16 @@ use std::io;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Weak};
 
-/// What was written, and what waits for it to be durable.
+/// Unsynced writes, and the output that waits for their sync.
 #[derive(Debug, Default)]
 pub struct Written {
-    /// Counts holds that wrote something.
+    /// The number of turns that have written.
     pub count: u64,
-    /// With the count that has to be durable before.
+    /// Parked output, each with the count that must be durable first.
     pub parked: VecDeque<(u64, Posts)>,
 }
 
-/// A stream as the threads that sync know it.
+/// The sync threads' handle on a stream.
 pub struct Syncer(pub Weak<Stream>);
 
 impl Syncable for Syncer {
@@ -35,7 +36,7 @@ impl Syncable for Syncer {
             let Store::File(store) = &mut state.store else { return Ok(count) };
             match store.begin_sync() {
                 Ok(batch) => (count, batch),
-                // What it was stopped with is durable.
+                // Stopping the store has synced it.
                 Err(StoreError::Closed) => return Ok(count),
                 Err(StoreError::Io(e)) => return Err(e),
                 Err(e) => return Err(io::Error::other(e)),
@@ -64,13 +65,13 @@ impl Syncable for Syncer {
     }
 }
 
-/// Tells a thread that waits.
+/// Wakes a thread that waits for a sync.
 #[derive(Debug)]
 struct Waker(SyncSender<()>);
 
 impl Work for Waker {
     fn run(self: Arc<Self>, _: &mut Posts) {
-        // Nobody waits any more if this fails.
+        // This fails only if the thread has stopped waiting.
         let _ = self.0.try_send(());
     }
 }
@@ -80,7 +81,7 @@ impl Stream {
     /// with `sync_interval: always`. Blocks. Not to be called from within a delivery.
     ///
     /// # Errors
-    /// That of the change, or when the disk refuses.
+    /// If the change or the disk fails.
     pub(in crate::jetstream::stream) fn change<R>(
         self: &Arc<Self>,
         change: impl FnOnce(&mut dyn StreamStore) -> Result<R, StoreError>,
@@ -100,7 +101,7 @@ impl Stream {
         changed
     }
 
-    /// Nothing that waits is acknowledged any more: it may be lost.
+    /// Drops the parked acknowledgements, since their messages may be lost.
     fn sync_failed(&self, error: &io::Error) {
         {
             let mut state = self.lock();

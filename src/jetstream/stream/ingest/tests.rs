@@ -41,12 +41,13 @@ impl Bench {
         let env = Env::simulated_on(7, Arc::new(fs.clone()));
         let tasks = TaskScope::new();
         let hub = Arc::new(Hub::new(env.clone(), Logger::none(&env), tasks.clone()));
-        let accounts = Accounts::new(Seed(1), None);
+        let accounts = Accounts::new(Seed(1), None, Default::default());
         let options = JetStreamOptions { sync_always, ..JetStreamOptions::default() };
         let dir = Path::new("/js").to_owned();
         let who = Identity::default();
         let system = Some(accounts.global().clone());
-        let ctx = Context::new(hub.clone(), who, system, options, dir, false, &tasks);
+        let features = crate::config::feature_flags::Features::new(&Default::default());
+        let ctx = Context::new(hub.clone(), who, system, options, dir, features, &tasks);
         let account = JetStream::new(ctx).enable(accounts.global(), AccountJetStream::default());
         let answers = Arc::new(Answers(Mutex::new(Rank::Leaf, Vec::new())));
         let service: Weak<dyn Service> = Arc::<Answers>::downgrade(&answers) as _;

@@ -1,4 +1,4 @@
-//! What a stream does when its time has come: messages end, schedules are due, batches are given up.
+//! A stream's deadlines: expiry, schedules, syncs and idle batches.
 
 use super::atomic::Abandoned;
 use super::check::Origin;
@@ -11,18 +11,18 @@ use crate::store::stream::Effects;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// What there is to do at some time.
+/// Work with a deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Task {
-    /// Remove messages whose time is over.
+    /// Remove expired messages.
     Expire,
-    /// Publish what schedules make.
+    /// Publish the messages of due schedules.
     Schedules,
     /// Forget ids of messages.
     Ids,
     /// Give up batches to which nothing was added.
     Batches,
-    /// Make durable what was written.
+    /// Sync the store.
     Sync,
     /// Write the index, and make files smaller.
     Upkeep,
@@ -30,10 +30,10 @@ pub enum Task {
 
 const TASKS: usize = 6;
 
-/// However soon something is due, publishers are not disturbed more often than this.
+/// The least time between two runs of the timer, which takes the lock from publishers.
 const PAUSE_NS: i64 = 50_000_000;
 
-/// When what is to be done. Nanoseconds since the Unix epoch.
+/// The deadline of each task, in nanoseconds since the Unix epoch.
 #[derive(Debug, Default)]
 pub struct Agenda {
     due: [Option<i64>; TASKS],
@@ -42,19 +42,19 @@ pub struct Agenda {
 }
 
 impl Agenda {
-    /// Has something done at a time, if it is not to be done before that anyway.
+    /// Sets a task's deadline, unless it has an earlier one.
     pub fn plan(&mut self, task: Task, at_ns: i64) {
         let due = &mut self.due[task as usize];
         *due = Some(due.map_or(at_ns, |due| due.min(at_ns)));
     }
 
-    /// Whether something is to be done now. If so, it is not to be done again.
+    /// Whether a task is due. If so, its deadline is cleared.
     fn take(&mut self, task: Task, now_ns: i64) -> bool {
         self.due[task as usize].take_if(|due| *due <= now_ns).is_some()
     }
 
-    /// When the stream has to be called that would not be otherwise. It is `now` by one clock and
-    /// `now_ns` by the other.
+    /// The time for a new timer, unless one is set early enough. `now` and `now_ns` are the
+    /// monotonic and the wall clock.
     pub fn arm(&mut self, now: Mono, now_ns: i64) -> Option<Mono> {
         let next = self.due.into_iter().flatten().min()?;
         if self.armed.is_some_and(|(armed, _)| armed <= next) {
@@ -66,7 +66,7 @@ impl Agenda {
         Some(at)
     }
 
-    /// The stream is called. There may be other calls to come, for what was to be done later.
+    /// Notes that the timer fired. Timers for later deadlines may still be queued.
     fn called(&mut self, now: Mono) {
         self.armed.take_if(|(_, at)| *at <= now);
     }
@@ -88,7 +88,7 @@ impl Timed for Stream {
 }
 
 impl Stream {
-    /// Has itself called when something is to be done.
+    /// Sets the timer for the earliest deadline.
     pub(super) fn arm(self: &Arc<Self>, at: Mono) {
         let own: Weak<dyn Timed> = Arc::<Self>::downgrade(self) as _;
         self.ctx.deadlines.set(own, at);
@@ -96,12 +96,12 @@ impl Stream {
 }
 
 impl Turn<'_> {
-    /// Has something done at a time.
+    /// Sets a task's deadline.
     pub(super) fn plan(&mut self, task: Task, at_ns: i64) {
         self.intake.agenda.plan(task, at_ns.max(self.now_ns.saturating_add(PAUSE_NS)));
     }
 
-    /// Sees to it that schedules are looked at in time.
+    /// Sets the deadline for the next schedule.
     pub(super) fn plan_schedules(&mut self) {
         let armed = self.intake.agenda.due[Task::Schedules as usize];
         let schedules = self.store.schedules();
@@ -110,7 +110,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Does what is due; whether upkeep is, which takes longer.
+    /// Runs due tasks. Returns whether upkeep is due, which needs a blocking thread.
     fn run_due(&mut self) -> bool {
         let now_ns = self.now_ns;
         let mut due = |task| self.intake.agenda.take(task, now_ns);
@@ -119,7 +119,7 @@ impl Turn<'_> {
         if expire {
             self.expire();
         }
-        if schedules {
+        if schedules && self.speaks() {
             self.run_schedules();
             self.plan_schedules();
         }
@@ -136,7 +136,7 @@ impl Turn<'_> {
         upkeep
     }
 
-    /// Removes what is too old, and marks where a subject has ended.
+    /// Removes expired messages, and adds a delete marker where a subject becomes empty.
     pub(super) fn expire(&mut self) {
         self.is_changed = true;
         match self.store.expire(self.now_ns) {
@@ -147,15 +147,19 @@ impl Turn<'_> {
         let mut effects = Effects::default();
         self.take_effects(&mut effects);
         for expired in std::mem::take(&mut effects.expired) {
-            if expired.marker {
+            if !self.speaks() {
+                // The leader proposes the removal or the marker.
+            } else if expired.marker {
                 self.mark_end(&expired.subject);
+            } else if self.is_replicated() {
+                self.propose_removal(expired.seq);
             } else if let Err(e) = self.store.remove(expired.seq) {
                 return self.store_failed(e);
             }
         }
     }
 
-    /// Says in the place of a subject's messages that there are none any more.
+    /// Replaces a subject's messages with a delete marker.
     fn mark_end(&mut self, subject: &[u8]) {
         let seconds = u64::try_from(self.rules.marker_ttl_s()).unwrap_or(0);
         let ttl = go_duration(Duration::from_secs(seconds));
@@ -166,11 +170,11 @@ impl Turn<'_> {
         self.take_own(&Incoming { subject, reply: b"", headers, payload: b"" }, Origin::Marker);
     }
 
-    /// Stores a message of the stream's own; whether it was taken.
+    /// Stores a message that the stream itself produced. Returns whether it was accepted.
     pub(super) fn take_own(&mut self, message: &Incoming<'_>, origin: Origin) -> bool {
         let asks = super::Asks::read(message.headers);
         let Ok(checked) = self.check(message, &asks, origin) else { return false };
-        self.apply(&checked).map_err(|e| self.store_failed(e)).is_ok()
+        self.put(message, &checked, b"").map_err(|e| self.store_failed(e)).is_ok()
     }
 
     fn give_up_batches(&mut self) {

@@ -1,4 +1,4 @@
-//! What is done with a stream's files now and then, on a thread that may wait for the disk.
+//! Periodic maintenance of a stream's files, on a blocking thread.
 
 use super::Stream;
 use super::timers::Task;
@@ -36,8 +36,8 @@ pub fn begin(stream: &Arc<Stream>) {
     });
 }
 
-/// Removes what is of no use any more, and writes the state for the next start. The disk is waited
-/// for without holding the stream, except where blocks are written anew.
+/// Compacts the store and writes its index. Only the rewriting of blocks waits for the disk under
+/// the stream's lock.
 fn run(stream: &Stream) -> Result<(), StoreError> {
     let Some(batch) = with_files(stream, FileStore::begin_sync)? else { return Ok(()) };
     waited(stream, batch.run())?;
@@ -58,7 +58,7 @@ fn with_files<T>(
     }
 }
 
-/// The outcome of something that the store has to know of if it failed.
+/// Reports the result of disk work to the store, which must learn of a failure.
 fn waited<T>(stream: &Stream, outcome: io::Result<T>) -> Result<T, StoreError> {
     if let Err(e) = &outcome {
         with_files(stream, |store| {

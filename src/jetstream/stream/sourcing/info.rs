@@ -1,4 +1,4 @@
-//! What a stream says of its origins.
+//! The `mirror` and `sources` of stream information.
 
 use super::origin::{Origin, Phase};
 use crate::base::json::is_zero;
@@ -11,26 +11,29 @@ use serde::Serialize;
 pub struct SourceInfo {
     /// The stream that is read.
     pub name: String,
-    /// How it is reached, if it is elsewhere.
+    /// The prefixes of an origin in another account or domain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub external: Option<ExternalStream>,
-    /// Messages that it still has for this stream.
+    /// Messages that the origin has yet to deliver.
     pub lag: u64,
-    /// Nanoseconds since it was last heard of; -1 if it never was.
+    /// The last sequence read from a source. A mirror has none, since its own sequences say so.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub seq: u64,
+    /// Nanoseconds since the last message or heartbeat; -1 without contact.
     pub active: i64,
-    /// Why it is not read.
+    /// Why no messages arrive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<ApiError>,
     /// Subjects that are read.
     #[serde(skip_serializing_if = "is_zero")]
     pub filter_subject: String,
-    /// Subjects that are read, and what becomes of them.
+    /// Filters with their subject transforms.
     #[serde(skip_serializing_if = "is_zero")]
     pub subject_transforms: Vec<SubjectTransformConfig>,
 }
 
 impl Origin {
-    /// What is known of it.
+    /// The origin's entry in stream information.
     pub fn info(&self) -> SourceInfo {
         let state = self.state.lock();
         let now = self.ctx.hub.env.clock().now();
@@ -44,6 +47,7 @@ impl Origin {
             name: self.source.name.clone(),
             external: self.source.external.clone(),
             lag: state.progress.lag,
+            seq: if self.is_mirror { 0 } else { state.progress.stream_seq },
             active,
             error: state.error.clone().or_else(|| state.is_mixed.then(|| self.mixed())),
             filter_subject: self.source.filter_subject.clone(),

@@ -1,13 +1,13 @@
-//! Streams that take in the messages of others: mirrors and sources.
+//! Mirrors and sources: streams that copy the messages of an origin stream.
 //!
 //! | file | owns |
 //! | --- | --- |
 //! | `mod.rs` | the origins of a stream |
-//! | `origin.rs` | one of them: asked for a consumer, listened to, asked again |
-//! | `request.rs` | what it is asked |
-//! | `progress.rs` | how far it is read |
-//! | `past.rs` | how far it was read before |
-//! | `info.rs` | what the stream says of it |
+//! | `origin.rs` | follows one origin through a consumer |
+//! | `request.rs` | the request for that consumer |
+//! | `progress.rs` | detects duplicates and gaps |
+//! | `past.rs` | recovers the position after a restart |
+//! | `info.rs` | its entry in stream information |
 //!
 //! An origin is reached by its API alone, so that it may be in another account, behind a leaf node or
 //! on a server of upstream's.
@@ -24,7 +24,7 @@ pub use progress::Delivery;
 
 use super::Stream;
 use crate::base::lock::{Mutex, Rank};
-use crate::model::StreamSource;
+use request::Asker;
 use std::sync::Arc;
 
 /// The origins of a stream.
@@ -37,40 +37,68 @@ impl Default for Sourcing {
     }
 }
 
+impl Stream {
+    /// Has the store note how far each source was read. Followers need that once they lead.
+    pub(super) fn track_sources(&self) {
+        let config = self.config();
+        let names: Vec<_> = config.sources.iter().map(|s| s.index_name().into_bytes()).collect();
+        self.lock().store.get_mut().track_sources(&names);
+    }
+
+    /// Asks the origins that it could not reach again, without the usual backoff.
+    pub fn retry_origins(&self) {
+        let origins = self.sourcing.0.lock().clone();
+        origins.iter().for_each(Origin::retry);
+    }
+}
+
 impl Sourcing {
-    /// Follows the origins that the stream's configuration names, and no others. Those that are
-    /// followed already go on.
+    /// Starts and stops origins to match the configuration. Unchanged ones keep running.
     pub fn follow(&self, stream: &Arc<Stream>) {
         let config = stream.config();
-        let wanted: Vec<&StreamSource> = config.mirror.iter().chain(&config.sources).collect();
+        let Some(js) = stream.account.upgrade() else { return };
+        let options = stream.ctx.options.load();
+        let asker = Asker { stream: &config, account: &js.account.name, domain: &options.domain };
         let mut fresh = Vec::new();
         let gone = {
             let mut origins = self.0.lock();
-            let (kept, gone): (Vec<_>, Vec<_>) =
-                origins.drain(..).partition(|origin| wanted.contains(&&origin.source));
-            *origins = kept;
-            for source in wanted {
-                if !origins.iter().any(|origin| origin.source == *source) {
-                    let origin = Origin::new(stream, source.clone());
+            let mut old = std::mem::take(&mut *origins);
+            for source in config.mirror.iter().chain(&config.sources) {
+                let consumer = asker.consumer_name(source);
+                let known =
+                    old.iter().position(|old| old.source == *source && old.consumer == consumer);
+                origins.push(known.map(|at| old.remove(at)).unwrap_or_else(|| {
+                    let origin = Origin::new(stream, &js.account, source.clone(), consumer);
                     fresh.push(origin.clone());
-                    origins.push(origin);
-                }
+                    origin
+                }));
             }
-            gone
+            old
         };
-        gone.iter().for_each(|origin| origin.stop());
-        let names: Vec<_> = config.sources.iter().map(|s| s.index_name().into_bytes()).collect();
-        stream.lock().store.get_mut().track_sources(&names);
+        for origin in gone {
+            // A source that only has another filter now keeps its consumer.
+            match fresh.iter().any(|new| new.delete_subject() == origin.delete_subject()) {
+                true => origin.stop(),
+                false => origin.release(),
+            }
+        }
+        stream.track_sources();
         fresh.iter().for_each(|origin| origin.start(stream));
     }
 
-    /// Listens to none any more.
+    /// Stops following all origins.
     pub fn stop(&self) {
         let origins = std::mem::take(&mut *self.0.lock());
         origins.iter().for_each(|origin| origin.stop());
     }
 
-    /// What is known of each.
+    /// Stops following all origins, and deletes the consumers that they made for this stream.
+    pub fn release(&self) {
+        let origins = std::mem::take(&mut *self.0.lock());
+        origins.into_iter().for_each(Origin::release);
+    }
+
+    /// The information of each origin.
     pub fn info(&self) -> Vec<SourceInfo> {
         let origins = self.0.lock().clone();
         origins.iter().map(|origin| origin.info()).collect()

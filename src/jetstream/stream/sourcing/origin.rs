@@ -1,13 +1,13 @@
-//! One origin of a stream: it is asked for a consumer that pushes its messages here, and asked again
-//! whenever that falls silent or messages were missed.
+//! Follows one origin: requests a push consumer there, and requests it again after silence or a
+//! gap.
 
 use super::past;
 use super::progress::{Delivery, Next, Progress};
-use super::request::{Asker, SILENCE, Start, Terms};
+use super::request::{Asker, SILENCE, Start, Terms, reach, reply_tokens};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Mono, Rng, json};
 use crate::broker::batch::Publisher;
-use crate::broker::{Arrival, Endpoint, Post, Posts, Service, Subscription, service};
+use crate::broker::{Account, Arrival, Endpoint, Post, Posts, Service, Subscription, service};
 use crate::jetstream::context::Context;
 use crate::jetstream::deadlines::Timed;
 use crate::jetstream::errors::{self, ApiError};
@@ -25,69 +25,81 @@ use std::time::Duration;
 /// Ids of the subscriptions for answers and for messages.
 const ANSWER: &[u8] = b"answer";
 const MESSAGE: &[u8] = b"message";
-/// Time until the first request: streams that are recovered together are all there then.
+/// The delay of the first request, which lets streams that start together open first.
 const FIRST: Duration = Duration::from_millis(50);
 /// Time between two requests at least.
 const PAUSE: Duration = Duration::from_secs(2);
-/// What each failure adds to that, and how much all of them do at most.
+/// The delay that each failure adds, and its maximum.
 const BACKOFF: Duration = Duration::from_secs(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(2 * 60);
-/// How long an answer may take, and how long one about a consumer that is there already.
+/// The timeouts for creating a consumer, and for resetting an existing one.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
 const RESET_WITHIN: Duration = Duration::from_secs(5);
-/// Bytes that are kept of what comes before the answer. What is more is asked for again.
+/// The most bytes buffered of messages that overtake the answer. The rest is requested again.
 const EARLY_MAX: usize = 64 << 20;
+/// After this many heartbeats in a row that ask for flow control, the answers are taken to be lost.
+const STALLED_AFTER: u32 = 3;
 
 /// An origin of a stream.
 #[derive(Debug)]
 pub struct Origin {
     pub(super) ctx: Arc<Context>,
     stream: Weak<Stream>,
-    /// As the stream's configuration has it.
+    stream_name: String,
+    account: Arc<Account>,
+    /// The name of the consumer that is requested.
+    pub(super) consumer: String,
+    /// The entry in the stream's configuration.
     pub source: StreamSource,
-    is_mirror: bool,
+    pub(super) is_mirror: bool,
     transforms: Vec<Transform>,
     endpoint: OnceLock<Arc<Endpoint>>,
     pub(super) state: Mutex<State>,
 }
 
-/// Where it stands.
+/// The mutable state, under the origin's lock.
 #[derive(Debug)]
 pub(super) struct State {
     pub phase: Phase,
     pub progress: Progress,
-    /// Where to begin while nothing of it is known.
+    /// The start position while no message has been read.
     begin: Start,
     pub heard: Option<Mono>,
     pub error: Option<ApiError>,
-    /// A mirror's origin was deleted and made anew: there are messages of both.
+    /// The mirror's origin was recreated, so the mirror has messages of both streams.
     pub is_mixed: bool,
-    /// Tells the origin from one of the same name that is made after it.
+    /// Distinguishes the origin from a later stream of the same name.
     identity: String,
     /// Messages that overtook the answer, which has the identity that they are stored with.
     early: Letters,
-    /// What it is asked for.
+    /// The features that the next request asks for.
     terms: Terms,
     asked: Option<Mono>,
     fails: u32,
+    /// Heartbeats since the last message which said that the consumer waits for flow control.
+    stalls: u32,
+    /// The origin keeps the consumer until it is deleted: its retention depends on consumers.
+    is_durable: bool,
     armed: Option<Mono>,
     rng: Rng,
 }
 
-/// What happens with it.
+/// The state of the connection to the origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// It is asked at this time.
+    /// The next request is due at this time.
     Resting(Mono),
-    /// It was asked.
+    /// A request waits for its answer.
     Asked,
-    /// It sends.
+    /// The consumer delivers.
     Following,
-    /// It is none of the stream's any more.
+    /// The stream no longer follows the origin.
     Stopped,
+    /// Stopped, and the deletion of the consumer is not answered yet.
+    Releasing,
 }
 
-/// What is read of the answer to a request.
+/// The fields of the API's response that matter here.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Answer {
@@ -106,9 +118,14 @@ struct Refusal {
 
 impl Origin {
     /// An origin that is not asked yet.
-    pub(super) fn new(stream: &Arc<Stream>, source: StreamSource) -> Arc<Self> {
+    pub(super) fn new(
+        stream: &Arc<Stream>,
+        account: &Arc<Account>,
+        source: StreamSource,
+        consumer: String,
+    ) -> Arc<Self> {
         let transforms = source.subject_transforms.iter().filter(|each| !each.dest.is_empty());
-        // They were checked with the configuration.
+        // Validation has refused invalid transforms.
         let transforms = transforms
             .filter_map(|each| Transform::new(&each.src, &each.dest).ok().flatten())
             .collect();
@@ -125,11 +142,16 @@ impl Origin {
             terms: Terms::first(stream.config().mirror.is_some()),
             asked: None,
             fails: 0,
+            stalls: 0,
+            is_durable: false,
             armed: None,
             rng: ctx.hub.rng(),
         };
         let origin = Arc::new(Self {
             stream: Arc::downgrade(stream),
+            stream_name: stream.name.clone(),
+            account: account.clone(),
+            consumer,
             is_mirror: stream.config().mirror.is_some(),
             source,
             transforms,
@@ -146,7 +168,7 @@ impl Origin {
         self.endpoint.get().expect("set when it was made")
     }
 
-    /// Finds out how far it is read, and asks for the rest soon.
+    /// Recovers the position, and schedules the first request.
     pub(super) fn start(self: &Arc<Self>, stream: &Stream) {
         let now = self.ctx.hub.env.clock().now();
         let known = match self.is_mirror {
@@ -164,13 +186,73 @@ impl Origin {
         self.arm(&mut state, now.after(FIRST));
     }
 
-    /// Listens to it no more.
+    /// Stops following the origin.
     pub(super) fn stop(&self) {
         self.state.lock().phase = Phase::Stopped;
         self.listen(&[]);
     }
 
-    /// Is called at `at`, or earlier.
+    /// The subject that deletes the consumer.
+    pub(super) fn delete_subject(&self) -> String {
+        reach(&self.source, &format!("DELETE.{}.{}", self.source.name, self.consumer))
+    }
+
+    /// Stops, and tries once to delete the consumer unless an operator made it. An interest stream would
+    /// otherwise keep all further messages for it.
+    pub(super) fn release(self: Arc<Self>) {
+        if self.source.consumer.is_some() {
+            return self.stop();
+        }
+        service::publish(&self.ctx.hub, self.endpoint(), |posts| {
+            let mut state = self.state.lock();
+            state.phase = Phase::Releasing;
+            let reply = self.reply_subject(&mut state.rng);
+            self.listen(&[(&reply, ANSWER)]);
+            self.post(posts, self.delete_subject().as_bytes(), &reply, b"", b"");
+        });
+        self.ctx.tasks.clone().spawn_abortable(async move {
+            self.ctx.hub.env.clock().sleep(SILENCE.to_std()).await;
+            self.released(&mut self.state.lock(), Some("timed out"));
+        });
+    }
+
+    /// Ends a release, and warns if a consumer may be left behind.
+    fn released(&self, state: &mut State, problem: Option<&str>) {
+        let was = std::mem::replace(&mut state.phase, Phase::Stopped);
+        self.listen(&[]);
+        if let Some(problem) = problem.filter(|_| was == Phase::Releasing && state.is_durable) {
+            self.ctx.hub.log.warn(format_args!(
+                "Cleanup of {} consumer '{} > {}' failed for stream '{} > {}': {problem}",
+                self.kind(),
+                self.source.name,
+                self.consumer,
+                self.account.name,
+                self.stream_name
+            ));
+        }
+    }
+
+    fn kind(&self) -> &'static str {
+        if self.is_mirror { "mirror" } else { "source" }
+    }
+
+    fn reply_subject(&self, rng: &mut Rng) -> String {
+        let unique = rng.letters(16);
+        if !self.ctx.features.api_reply_v2 {
+            return format!("$JSC.R.{unique}");
+        }
+        format!(
+            "$JSC.R.{}.{unique}",
+            reply_tokens(&self.source, &self.account.name, &self.consumer)
+        )
+    }
+
+    fn post(&self, posts: &mut Posts, to: &[u8], reply: &str, headers: &[u8], payload: &[u8]) {
+        let (account, reply) = (&self.account, reply.as_bytes());
+        posts.post(&Post { account, to, subject: to, reply, headers, payload });
+    }
+
+    /// Sets the timer to `at`, unless it fires earlier.
     fn arm(self: &Arc<Self>, state: &mut State, at: Mono) {
         if state.armed.is_none_or(|armed| at < armed) {
             state.armed = Some(at);
@@ -179,11 +261,9 @@ impl Origin {
         }
     }
 
-    /// Subscribes to these subjects, and to no others any more.
+    /// Replaces all subscriptions with these.
     fn listen(&self, subjects: &[(&str, &[u8])]) {
-        let account = self.stream.upgrade().and_then(|stream| stream.account.upgrade());
-        let Some(account) = account else { return };
-        let sublist = &account.account.sublist;
+        let sublist = &self.account.sublist;
         for sub in self.endpoint().take_subs(false) {
             sublist.remove(&sub);
             sub.close();
@@ -198,27 +278,25 @@ impl Origin {
         }
     }
 
-    /// Asks for a consumer that begins behind what is here.
+    /// Requests a consumer that starts after the last stored message.
     fn ask(self: &Arc<Self>, state: &mut State, now: Mono, posts: &mut Posts) {
         let Some(stream) = self.stream.upgrade() else { return };
-        let Some(account) = stream.account.upgrade() else { return };
         let config = stream.config();
         let options = self.ctx.options.load();
         let start = match state.progress.stream_seq {
             0 => state.begin,
             last => Start::Seq(last + 1),
         };
-        let mut token = || format!("{:016x}", state.rng.next_u64());
-        let (reply, token) = (format!("$JSC.R.{}", token()), token());
-        let asker =
-            Asker { stream: &config, account: &account.account.name, domain: &options.domain };
+        let (reply, token) = (self.reply_subject(&mut state.rng), state.rng.letters(16));
+        let asker = Asker { stream: &config, account: &self.account.name, domain: &options.domain };
         let ask = asker.ask(&self.source, start, state.terms, &token);
         self.listen(&[(&reply, ANSWER), (&ask.deliver_subject, MESSAGE)]);
         let mut headers = Vec::new();
         if let Some(level) = state.terms.api_level() {
             headers::append(&mut headers, b"Nats-Required-Api-Level", level);
         }
-        // An empty one asks for it. Mirrors go on with whatever has the name.
+        // An empty header asks for the identity without requiring one: mirrors follow any stream of
+        // that name.
         match state.terms {
             Terms::Identity => {
                 let identity = state.identity.as_bytes();
@@ -229,21 +307,25 @@ impl Origin {
             }
             _ => {}
         }
-        posts.post(&Post {
-            account: &account.account,
-            to: ask.subject.as_bytes(),
-            subject: ask.subject.as_bytes(),
-            reply: reply.as_bytes(),
-            headers: &headers,
-            payload: &ask.payload,
-        });
+        self.post(posts, ask.subject.as_bytes(), &reply, &headers, &ask.payload);
         state.progress.restart();
         state.early = Letters::default();
         (state.phase, state.asked) = (Phase::Asked, Some(now));
         self.arm(state, now.after(self.patience()));
     }
 
-    /// How long it may take to answer.
+    /// Asks again soon unless the origin is sending, because a new connection may lead to it.
+    pub(super) fn retry(self: &Arc<Self>) {
+        /// Time for the connection to exchange interest.
+        const SOON: Duration = Duration::from_millis(250);
+        let (now, mut state) = (self.ctx.hub.env.clock().now(), self.state.lock());
+        if matches!(state.phase, Phase::Resting(_) | Phase::Asked) {
+            (state.fails, state.asked) = (0, None);
+            self.again(&mut state, now.after(SOON));
+        }
+    }
+
+    /// The timeout of a request.
     fn patience(&self) -> Duration {
         if self.source.consumer.is_some() { RESET_WITHIN } else { ANSWERED_WITHIN }
     }
@@ -268,13 +350,19 @@ impl Origin {
         if state.phase == Phase::Stopped {
             return;
         }
-        let answer: Answer = match json::from_slice(arrival.payload) {
+        let answer: Result<Answer, _> = json::from_slice(arrival.payload);
+        if state.phase == Phase::Releasing {
+            let refusal = answer.ok().and_then(|answer| answer.error);
+            let problem = refusal.map(|e| format!("{} ({})", e.description, e.err_code));
+            return self.released(state, problem.as_deref());
+        }
+        let answer = match answer {
             Ok(answer) => answer,
             Err(e) => return self.refused(state, errors::invalid_json(e), now),
         };
         if let Some(Refusal { code, err_code, description }) = answer.error {
             if err_code == errors::consumer_stream_identity_mismatch("").err_code {
-                // It was deleted and made anew: all of it is new.
+                // The origin was recreated, so read it from the start.
                 self.say_recreated();
                 state.identity.clear();
                 state.progress = Progress::default();
@@ -293,18 +381,20 @@ impl Origin {
         if let Err(error) = self.check(answer.config.as_ref()) {
             return self.refused(state, error, now);
         }
-        (state.error, state.fails) = (None, 0);
+        (state.error, state.fails, state.stalls) = (None, 0, 0);
+        state.is_durable = answer.config.is_some_and(|config| !config.durable_name.is_empty());
         if let Some(identity) = headers::value(arrival.headers, STREAM_IDENTITY.as_bytes()) {
             let identity = String::from_utf8_lossy(identity);
             if !state.identity.is_empty() && state.identity != identity {
                 self.say_recreated();
                 state.is_mixed = self.is_mirror;
                 if !self.is_mirror {
-                    // What was asked for is not where the new one begins.
+                    // The requested start sequence belonged to the old stream.
                     state.identity = identity.into_owned();
                     state.progress = Progress::default();
                     state.begin = match Start::configured(&self.source) {
-                        // An operator's consumer was moved to where the last one had been.
+                        // The last request moved an operator's consumer to the old position, so
+                        // move it back.
                         Start::All if self.source.consumer.is_some() => Start::Seq(1),
                         configured => configured,
                     };
@@ -315,7 +405,7 @@ impl Origin {
         }
         (state.phase, state.heard) = (Phase::Following, Some(now));
         self.arm(state, now.after(SILENCE.to_std()));
-        // Once something was delivered, this is no longer where it begins.
+        // `delivered` gives the start position only before the first delivery.
         if answer.delivered.consumer_seq == 0 {
             let begins = answer.delivered.stream_seq;
             state.progress.stream_seq = state.progress.stream_seq.max(begins);
@@ -329,7 +419,7 @@ impl Origin {
         self.follow(state, early.iter(), now, posts);
     }
 
-    /// Whether it made, or has, a consumer that can be followed.
+    /// Checks that the response describes a usable consumer.
     fn check(&self, consumer: Option<&ConsumerConfig>) -> Result<(), ApiError> {
         let Some(consumer) = consumer else {
             let text = "invalid consumer create response";
@@ -347,9 +437,9 @@ impl Origin {
         })
     }
 
-    /// It sends nothing: says why, and asks again later.
+    /// Records and logs the error, and retries with backoff.
     fn refused(self: &Arc<Self>, state: &mut State, error: ApiError, now: Mono) {
-        let stream = self.stream.upgrade().map(|stream| stream.name.clone()).unwrap_or_default();
+        let stream = &self.stream_name;
         self.ctx.hub.log.warn(format_args!(
             "JetStream error response for stream {stream} create source consumer {}: {error}",
             self.source.name
@@ -360,8 +450,7 @@ impl Origin {
     }
 
     fn say_recreated(&self) {
-        let (name, stream) = (&self.source.name, self.stream.upgrade());
-        let stream = stream.map(|stream| stream.name.clone()).unwrap_or_default();
+        let (name, stream) = (&self.source.name, &self.stream_name);
         self.ctx.hub.log.warn(format_args!(
             "JetStream source stream {name:?} for stream '{stream}' was recreated"
         ));
@@ -375,30 +464,38 @@ impl Origin {
         now: Mono,
         posts: &mut Posts,
     ) {
-        let account = self.stream.upgrade().and_then(|stream| stream.account.upgrade());
-        let Some(account) = account else { return };
-        let mut answer = |to: &[u8], headers: &[u8]| {
-            let account = &account.account;
-            posts.post(&Post { account, to, subject: to, reply: b"", headers, payload: b"" });
-        };
         if !arrival.reply.is_empty() {
             let Progress { stream_seq, consumer_seq, .. } = state.progress;
             let headers = format!(
                 "NATS/1.0\r\nNats-Last-Consumer: {consumer_seq}\r\nNats-Last-Stream: {stream_seq}\r\n\r\n"
             );
-            return answer(arrival.reply, headers.as_bytes());
+            return self.post(posts, arrival.reply, "", headers.as_bytes(), b"");
         }
         let last = headers::value(arrival.headers, b"Nats-Last-Consumer");
         let last = last.and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
         if last.is_some_and(|last| state.progress.has_missed(last)) {
             return self.again(state, now);
         }
-        if let Some(to) = headers::value(arrival.headers, b"Nats-Consumer-Stalled") {
-            answer(to, b"");
+        let Some(to) = headers::value(arrival.headers, b"Nats-Consumer-Stalled") else {
+            (state.stalls, state.error) = (0, None);
+            return;
+        };
+        self.post(posts, to, "", b"", b"");
+        state.stalls = state.stalls.saturating_add(1);
+        if state.stalls == STALLED_AFTER {
+            state.error = Some(errors::SOURCE_CONSUMER_FLOW_CONTROL_STALLED);
+            self.ctx.hub.log.warn(format_args!(
+                "JetStream stream '{} > {}' {} '{}' is stalled on flow control, replies are not \
+                 reaching the consumer",
+                self.account.name,
+                self.stream_name,
+                self.kind(),
+                self.source.name
+            ));
         }
     }
 
-    /// The message as it is stored here.
+    /// Converts a delivery into the message to store.
     fn adopt<'a>(
         &self,
         state: &mut State,
@@ -432,7 +529,7 @@ impl Origin {
         }
     }
 
-    /// Takes what the consumer sends.
+    /// Handles the consumer's deliveries and control messages.
     fn follow<'a>(
         self: &Arc<Self>,
         state: &mut State,
@@ -448,10 +545,14 @@ impl Origin {
             state.heard = Some(now);
             if message.payload.is_empty() && message.headers.starts_with(b"NATS/1.0 100 ") {
                 self.store(state, &mut gathered, now, posts);
+                let mark = posts.mark();
                 self.control(state, &message, now, posts);
+                // The answer lets a work queue remove its messages, so they have to be committed here.
+                self.stream.upgrade().inspect(|stream| stream.park(mark, posts));
                 continue;
             }
             let Some(delivery) = Delivery::read(message.reply) else { continue };
+            (state.stalls, state.error) = (0, None);
             let before = state.progress;
             match state.progress.next(&delivery) {
                 Next::Store => {
@@ -467,7 +568,7 @@ impl Origin {
         self.store(state, &mut gathered, now, posts);
     }
 
-    /// Stores what was gathered. `before` is where reading stood before each message.
+    /// Stores the gathered messages. Each comes with the progress to return to if storing it fails.
     fn store(
         self: &Arc<Self>,
         state: &mut State,
@@ -500,7 +601,8 @@ impl Service for Origin {
                 continue;
             }
             let messages = kind.iter().map(Incoming::new);
-            // What a durable consumer sends before it has answered is not in the new order.
+            // An operator's consumer may still deliver from before its reset, so those messages are
+            // dropped.
             if state.phase == Phase::Asked && self.source.consumer.is_none() {
                 for message in messages {
                     if state.early.bytes() < EARLY_MAX {
@@ -546,7 +648,7 @@ impl Timed for Origin {
                     self.arm(state, late);
                 }
             }
-            Phase::Stopped => {}
+            Phase::Stopped | Phase::Releasing => {}
         }
     }
 }

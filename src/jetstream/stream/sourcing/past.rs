@@ -1,4 +1,4 @@
-//! How far a source was read before it is followed, or followed again.
+//! Recovers the position in a source when a stream starts to follow it.
 
 use super::request::Start;
 use crate::jetstream::stream::Stream;
@@ -7,8 +7,8 @@ use crate::store::message;
 use crate::store::sources::SourceState;
 use crate::store::stream::{Filter, StoredMessage};
 
-/// Where to begin in a source that nothing is known of. What a stream has removed may have come from
-/// there, and does not come again.
+/// The start position of a source without saved progress. Messages that the stream has removed may
+/// have come from that source, and must not return.
 pub(super) fn begin(stream: &Stream, source: &StreamSource) -> Start {
     let StreamState { first_seq, last_ts: last, .. } = stream.state();
     match Start::configured(source) {
@@ -18,11 +18,11 @@ pub(super) fn begin(stream: &Stream, source: &StreamSource) -> Start {
     }
 }
 
-/// Messages that are looked at before others may use the stream.
+/// Messages to scan before releasing the stream's lock.
 const AT_ONCE: usize = 1000;
 
-/// What the store knows of a source. That is nothing for one that the configuration did not have
-/// lately: then the last message that came from it tells.
+/// The saved progress of a source. For a source that was added again, its last stored message gives
+/// the progress.
 pub(super) fn read_so_far(stream: &Stream, source: &StreamSource) -> SourceState {
     let known = stream.lock().store.get().sources_state();
     match known.0.get(source.index_name().as_bytes()) {

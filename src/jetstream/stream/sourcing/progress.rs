@@ -2,18 +2,18 @@
 
 use crate::wire::subject;
 
-/// What the subject of a delivery's acknowledgement says of it.
+/// The numbers in a delivery's ack subject.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Delivery {
     /// Sequence in the origin.
     pub stream_seq: u64,
     /// Number among the consumer's deliveries.
     pub consumer_seq: u64,
-    /// How often it was delivered.
+    /// The delivery count.
     pub deliveries: u64,
     /// When the origin stored it, nanoseconds since the Unix epoch.
     pub time_ns: i64,
-    /// Messages behind it.
+    /// Messages that the consumer has yet to deliver.
     pub pending: u64,
 }
 
@@ -42,29 +42,28 @@ pub struct Progress {
     pub stream_seq: u64,
     /// The last delivery of the consumer that is followed.
     pub consumer_seq: u64,
-    /// Messages that it still has for us.
+    /// Messages that the origin has yet to deliver.
     pub lag: u64,
 }
 
 /// What to do with a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Store it: it is the next one that the origin has for us.
+    /// The message is the next one.
     Store,
-    /// It is stored already.
+    /// The message is stored already.
     Ignore,
-    /// Others before it were missed: read again from the last one that is stored.
+    /// Deliveries were lost: request the messages after the last stored one.
     Again,
 }
 
 impl Progress {
-    /// Begins anew with another consumer, behind what is stored.
+    /// Prepares for a new consumer, which continues after the last stored message.
     pub fn restart(&mut self) {
         self.consumer_seq = 0;
     }
 
-    /// Takes a delivery into account. Nothing changes when it is not to be stored, but for the number
-    /// of deliveries.
+    /// Classifies a delivery. Only one that is to be stored advances the stream sequence.
     pub fn next(&mut self, delivery: &Delivery) -> Next {
         if delivery.deliveries > 1 {
             return Next::Ignore;

@@ -1,4 +1,4 @@
-//! What is asked of an origin: a consumer that pushes its messages here.
+//! Builds the request for the push consumer of a mirror or source.
 
 use crate::base::duration::GoDuration;
 use crate::base::json;
@@ -8,11 +8,11 @@ use crate::model::{
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// How often the consumer says that it is there.
+/// The consumer's heartbeat interval.
 const HEARTBEAT: GoDuration = GoDuration(1_000_000_000);
 /// How long the consumer may be silent, and how long it stays without a subscription.
 pub const SILENCE: GoDuration = GoDuration(10_000_000_000);
-/// It waits for no acknowledgement, so the time for one is only a number that no other consumer has.
+/// Upstream's value. It has no effect, since the consumer takes no acknowledgements.
 const ACK_WAIT: GoDuration = GoDuration(22 * 3_600_000_000_000);
 /// API prefix of this account.
 const API: &str = "$JS.API";
@@ -40,7 +40,7 @@ pub enum Start {
 }
 
 impl Start {
-    /// Where the configuration has it.
+    /// The configured start position.
     pub fn configured(source: &StreamSource) -> Self {
         match (source.opt_start_seq, source.opt_start_time) {
             (0, None) => Self::All,
@@ -50,24 +50,24 @@ impl Start {
     }
 }
 
-/// What a request asks for. Older servers understand less of it.
+/// The features that a request needs. Older servers support fewer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Terms {
-    /// A consumer that goes on where it was, of the very stream that was read before.
+    /// A resumable consumer, on the stream with the known identity.
     Identity,
-    /// One that goes on where it was.
+    /// A resumable consumer.
     Sourcing,
-    /// Any.
+    /// A plain ephemeral consumer.
     Plain,
 }
 
 impl Terms {
-    /// What is asked for first.
+    /// The features of the first attempt.
     pub fn first(is_mirror: bool) -> Self {
         if is_mirror { Self::Sourcing } else { Self::Identity }
     }
 
-    /// What is asked for when the origin is too old for this.
+    /// The fallback for an origin that is too old.
     pub fn lower(self) -> Option<Self> {
         match self {
             Self::Identity => Some(Self::Sourcing),
@@ -89,7 +89,7 @@ impl Terms {
 /// A request, ready to be sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ask {
-    /// Where it goes.
+    /// The API subject.
     pub subject: String,
     /// Its payload.
     pub payload: Vec<u8>,
@@ -115,7 +115,10 @@ impl Asker<'_> {
     }
 
     /// The name of the consumer for a source. Several sources that read one stream need several.
-    fn consumer_name(&self, source: &StreamSource) -> String {
+    pub fn consumer_name(&self, source: &StreamSource) -> String {
+        if let Some(consumer) = &source.consumer {
+            return consumer.name.clone();
+        }
         if self.stream.mirror.is_some() {
             return format!("JS_MIRROR_{}", self.id());
         }
@@ -136,7 +139,8 @@ impl Asker<'_> {
             .collect()
     }
 
-    /// Asks for the messages of a source from `start` on. `token` tells this attempt from others.
+    /// Builds the request for a source's messages from `start` on. `token` is unique to this
+    /// attempt.
     pub fn ask(&self, source: &StreamSource, start: Start, terms: Terms, token: &str) -> Ask {
         if let Some(consumer) = &source.consumer {
             let seq = match start {
@@ -144,7 +148,7 @@ impl Asker<'_> {
                 Start::All | Start::Time(_) => Vec::new(),
             };
             return Ask {
-                subject: self.reach(source, &format!("RESET.{}.{}", source.name, consumer.name)),
+                subject: reach(source, &format!("RESET.{}.{}", source.name, consumer.name)),
                 payload: seq,
                 deliver_subject: consumer.deliver_subject.clone(),
             };
@@ -158,7 +162,7 @@ impl Asker<'_> {
         let name = self.consumer_name(source);
         let sourcing = terms != Terms::Plain;
         let mut config = ConsumerConfig {
-            // Others make the name unique themselves.
+            // Servers that know `sourcing` make the name unique themselves.
             name: if sourcing { name } else { format!("{name}_{token}") },
             deliver_subject: deliver_subject.clone(),
             ack_policy: AckPolicy::None,
@@ -190,7 +194,7 @@ impl Asker<'_> {
         }
         let names = format!("CREATE.{}", source.name);
         let request = match filters.as_slice() {
-            // Permissions can be given for subjects that end with what is read.
+            // The filter goes into the subject, so that permissions can restrict it.
             [filter] => {
                 let request = format!("{names}.{}.{filter}", config.name);
                 config.filter_subject.clone_from(filter);
@@ -206,14 +210,21 @@ impl Asker<'_> {
             config: &config,
             action: "",
         });
-        Ask { subject: self.reach(source, &request), payload, deliver_subject }
+        Ask { subject: reach(source, &request), payload, deliver_subject }
     }
+}
 
-    /// The subject of a request about consumers, where the source is.
-    fn reach(&self, source: &StreamSource, request: &str) -> String {
-        let api = source.external.as_ref().map_or(API, |external| &external.api);
-        format!("{api}.CONSUMER.{request}").replace("..", ".")
-    }
+/// The subject of a request to the consumer API of a source.
+pub fn reach(source: &StreamSource, request: &str) -> String {
+    let api = source.external.as_ref().map_or(API, |external| &external.api);
+    format!("{api}.CONSUMER.{request}").replace("..", ".")
+}
+
+/// The tokens that `js_api_reply_v2` adds to reply subjects, so that permissions can tell sources apart.
+pub fn reply_tokens(source: &StreamSource, account: &str, consumer: &str) -> String {
+    let domain = source.external.as_ref().and_then(|external| external.api.split('.').nth(1));
+    let domain = domain.filter(|domain| !domain.is_empty()).unwrap_or("_");
+    format!("{domain}.{}.{}.{consumer}", short_hash(account), source.name)
 }
 
 #[cfg(test)]

@@ -210,7 +210,7 @@ impl FileStore {
         Ok(())
     }
 
-    /// Forgets buffered records that will never be written. Nobody was told that they are stored.
+    /// Drops buffered records that will never be written. None of them was acknowledged.
     pub(super) fn give_up_unwritten(&mut self) {
         let Some(at) = self.blocks.len().checked_sub(1) else { return };
         while let Some(block) = self.blocks.get_mut(at).filter(|block| block.pending() > 0) {

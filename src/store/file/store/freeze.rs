@@ -1,4 +1,4 @@
-//! The messages as they are at one moment, for an archive that takes its time.
+//! A point-in-time view of the messages, so that a slow snapshot does not block writers.
 //!
 //! Block files only grow or are replaced by other files. An open file can therefore be read as it was,
 //! whatever is removed meanwhile.
@@ -23,7 +23,7 @@ pub struct Frozen {
 }
 
 impl FileStore {
-    /// Its messages as they are now. Blocks.
+    /// Captures the current messages. Blocks.
     ///
     /// # Errors
     /// When the disk refuses.

@@ -179,6 +179,11 @@ impl FileStore {
         let Recovered { info, totals, blocks, subjects, index, messages_dir, key, .. } =
             repaired.stream;
         let config = info.config;
+        // An operator may have removed the folder, so that the replica fetches all messages again.
+        if blocks.is_empty() && env.fs().metadata(&messages_dir).is_err() {
+            let made = env.fs().create_dir_all(&messages_dir).and_then(|()| env.fs().sync_dir(dir));
+            made.map_err(FileError::io(&messages_dir))?;
+        }
         let disk = Disk::new(env, &messages_dir, &config.name, options.keys.clone());
         let block_len_max = options
             .block_len_max

@@ -21,9 +21,9 @@ pub(super) enum Why {
     Asked,
     /// Newer messages of its subject replaced it. They may be removed before its record is.
     Replaced,
-    /// It expired. Recovery would notice that again.
+    /// The message expired, which recovery would notice again.
     Age,
-    /// It was the first message of a full stream.
+    /// The message was the oldest of a full stream.
     Full,
 }
 

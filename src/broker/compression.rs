@@ -1,0 +1,244 @@
+//! The compression between two servers: between their protocol, and whatever else carries it.
+//!
+//! Each write is an S2 stream of its own, as upstream writes it. Reading accepts that, and one stream
+//! for the whole connection.
+
+use crate::base::lock::{Mutex, Rank};
+use crate::wire::s2::{self, BLOCK_MAX, BLOCK_WRITTEN, CHUNK_HEADER_LEN, Level};
+use std::cell::RefCell;
+use std::io::{self, IoSlice};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::task::{Context, Poll, ready};
+
+/// Most compressed bytes read at once.
+const RAW_READ: usize = 64 * 1024;
+/// Longest chunk that is accepted. One with a whole block that does not compress fits.
+const CHUNK_MAX: usize = BLOCK_MAX + 1024;
+/// An empty buffer of at most this many bytes is kept.
+const KEEP: usize = 64 * 1024;
+
+thread_local! {
+    static RAW: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+/// The compression of one connection.
+#[derive(Debug)]
+pub struct Compression {
+    level: AtomicU8,
+    reading: Mutex<Reading>,
+    /// Compressed bytes that were not accepted yet.
+    unsent: Mutex<Vec<u8>>,
+    wants_write: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Reading {
+    /// Received bytes of chunks that are not decoded yet.
+    raw: Vec<u8>,
+    /// Whether the stream's identifier came.
+    begun: bool,
+    /// Decoded bytes; the first `read` of them are taken.
+    clear: Vec<u8>,
+    read: usize,
+}
+
+impl Compression {
+    /// Compression from now on. The other side has sent `received` of its compressed bytes already.
+    pub fn new(level: Level, received: Vec<u8>) -> Self {
+        let reading = Reading { raw: received, ..Reading::default() };
+        Self {
+            level: AtomicU8::new(level as u8),
+            reading: Mutex::new(Rank::Leaf, reading),
+            unsent: Mutex::new(Rank::Leaf, Vec::new()),
+            wants_write: AtomicBool::new(false),
+        }
+    }
+
+    /// How hard this side compresses.
+    pub fn level(&self) -> Level {
+        let level = self.level.load(Ordering::Relaxed);
+        let all = [Level::Uncompressed, Level::Fast, Level::Better, Level::Best];
+        all.into_iter().find(|known| *known as u8 == level).unwrap_or_default()
+    }
+
+    /// Sets how hard this side compresses what it writes from now on.
+    pub fn set_level(&self, level: Level) {
+        self.level.store(level as u8, Ordering::Relaxed);
+    }
+
+    /// Whether there are compressed bytes left to write.
+    pub fn wants_write(&self) -> bool {
+        self.wants_write.load(Ordering::Acquire)
+    }
+
+    /// Reads what was compressed; `below` reads compressed bytes.
+    pub fn poll_read(
+        &self,
+        cx: &mut Context<'_>,
+        buf: &mut [u8],
+        mut below: impl FnMut(&mut Context<'_>, &mut [u8]) -> Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        loop {
+            let n = self.reading.lock().take(buf)?;
+            if n > 0 {
+                return Poll::Ready(Ok(n));
+            }
+            let received = RAW.with_borrow_mut(|raw| {
+                raw.resize(RAW_READ, 0);
+                let n = ready!(below(cx, raw))?;
+                self.reading.lock().raw.extend_from_slice(&raw[..n]);
+                Poll::Ready(io::Result::Ok(n))
+            });
+            if ready!(received)? == 0 {
+                return Poll::Ready(Ok(0));
+            }
+        }
+    }
+
+    /// Writes what was left over before, then compresses and writes `parts` from byte `skip` on.
+    /// `below` writes compressed bytes; it returns how many, and whether nothing more is accepted.
+    /// So does this. Only the holder of the connection's output may call it.
+    pub fn write(
+        &self,
+        parts: &[IoSlice<'_>],
+        skip: usize,
+        mut below: impl FnMut(&[u8]) -> io::Result<(usize, bool)>,
+    ) -> io::Result<(usize, bool)> {
+        let total: usize = parts.iter().map(|part| part.len()).sum();
+        let mut unsent = std::mem::take(&mut *self.unsent.lock());
+        let mut done = skip;
+        loop {
+            // Without bytes of its own, a layer below may still have some.
+            let (sent, blocked) = below(&unsent)?;
+            if blocked || sent < unsent.len() {
+                unsent.drain(..sent);
+                self.wants_write.store(!unsent.is_empty(), Ordering::Release);
+                *self.unsent.lock() = unsent;
+                return Ok((done, true));
+            }
+            unsent.clear();
+            if done == total {
+                self.wants_write.store(false, Ordering::Release);
+                return Ok((done, false));
+            }
+            let block = slice(parts, done, BLOCK_WRITTEN);
+            s2::encode_identifier(&mut unsent);
+            s2::encode_block_at(self.level(), &block, &mut unsent);
+            done += block.len();
+        }
+    }
+}
+
+impl Reading {
+    /// Moves decoded bytes to `buf`; 0 if more have to be received first.
+    fn take(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        while self.read == self.clear.len() {
+            self.clear.clear();
+            self.clear.shrink_to(KEEP);
+            self.read = 0;
+            if !self.decode()? {
+                return Ok(0);
+            }
+        }
+        let rest = &self.clear[self.read..];
+        let n = rest.len().min(buf.len());
+        buf[..n].copy_from_slice(&rest[..n]);
+        self.read += n;
+        Ok(n)
+    }
+
+    /// Decodes the next chunk; false if it is not complete.
+    fn decode(&mut self) -> io::Result<bool> {
+        let Some(&[kind, a, b, c]) = self.raw.first_chunk::<CHUNK_HEADER_LEN>() else {
+            return Ok(false);
+        };
+        let len = u32::from_le_bytes([a, b, c, 0]) as usize;
+        if len > CHUNK_MAX {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "compressed chunk too long"));
+        }
+        let end = CHUNK_HEADER_LEN + len;
+        let Some(body) = self.raw.get(CHUNK_HEADER_LEN..end) else { return Ok(false) };
+        s2::decode_chunk(kind, body, usize::from(self.begun), &mut self.clear)
+            .map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
+        self.begun = true;
+        self.raw.drain(..end);
+        if self.raw.is_empty() {
+            self.raw.shrink_to(KEEP);
+        }
+        Ok(true)
+    }
+}
+
+/// At most `len` bytes of `parts` from byte `skip` on.
+fn slice(parts: &[IoSlice<'_>], mut skip: usize, len: usize) -> Vec<u8> {
+    let mut found = Vec::new();
+    for part in parts {
+        let rest = &part[skip.min(part.len())..];
+        skip -= part.len() - rest.len();
+        found.extend_from_slice(&rest[..rest.len().min(len - found.len())]);
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::task::Waker;
+
+    /// Reads everything from `wire`, `step` bytes at once.
+    fn read(wire: &[u8], step: usize) -> io::Result<Vec<u8>> {
+        let compression = Compression::new(Level::Fast, Vec::new());
+        let (mut at, mut clear) = (0, Vec::new());
+        let mut cx = Context::from_waker(Waker::noop());
+        let mut buf = [0; 1000];
+        loop {
+            let read = compression.poll_read(&mut cx, &mut buf, |_, raw| {
+                let n = step.min(wire.len() - at).min(raw.len());
+                raw[..n].copy_from_slice(&wire[at..at + n]);
+                at += n;
+                Poll::Ready(Ok(n))
+            });
+            match read {
+                Poll::Ready(Ok(0)) => return Ok(clear),
+                Poll::Ready(Ok(n)) => clear.extend_from_slice(&buf[..n]),
+                Poll::Ready(Err(e)) => return Err(e),
+                Poll::Pending => unreachable!("there is always something to read"),
+            }
+        }
+    }
+
+    #[test]
+    fn what_a_slow_socket_takes_comes_out_whole() {
+        let compression = Compression::new(Level::Better, Vec::new());
+        let text = b"PUB foo 5\r\nhello\r\n".repeat(100_000);
+        let parts = [IoSlice::new(&text[..77]), IoSlice::new(&text[77..])];
+        let (mut wire, mut done, mut turn) = (Vec::new(), 0, 0);
+        while done < text.len() || compression.wants_write() {
+            turn += 1;
+            let mut room = 9;
+            (done, _) = compression
+                .write(&parts, done, |bytes| {
+                    let n = bytes.len().min(room);
+                    room -= n;
+                    wire.extend_from_slice(&bytes[..n]);
+                    Ok((n, n < bytes.len()))
+                })
+                .unwrap();
+        }
+        assert!(turn > 2 && wire.len() < text.len() / 10);
+        for step in [1, 7, 4096, usize::MAX] {
+            assert!(read(&wire, step).unwrap() == text, "{step}");
+        }
+    }
+
+    #[test]
+    fn what_claims_too_much_is_refused() {
+        let mut wire = Vec::new();
+        s2::encode_identifier(&mut wire);
+        // A block that claims 4 GiB.
+        let huge = [0, 9, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0x0f];
+        assert!(read(&[&wire[..], &huge].concat(), 5).is_err());
+        assert!(read(&[&wire[..], &[0xfe, 0xff, 0xff, 0xff]].concat(), 5).is_err());
+        assert!(read(b"PING\r\n", 5).is_err());
+    }
+}

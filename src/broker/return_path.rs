@@ -1,0 +1,240 @@
+//! How answers come back from other clusters.
+//!
+//! A request may reach another cluster before the subscription to its reply subject does. For some time
+//! after the subscription, the reply subject therefore has a prefix, which names the cluster and the
+//! server to answer to:
+//!
+//! ```text
+//! _GR_.<cluster>.<server>.<reply subject>
+//! ```
+//!
+//! Clients never see the prefix. The server of whoever answers puts it back.
+
+use super::batch::Publisher;
+use super::cache::{Scope, fill_for};
+use super::kind::Kind;
+use super::matched::Matched;
+use crate::base::Mono;
+use crate::base::lock::{Mutex, Rank};
+use crate::ds::generic_sublist::GenericSublist;
+use crate::model::short_hash;
+use crate::wire::subject::{RETURN_PATH_LEN, split_return_path};
+use hashbrown::HashMap;
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// How long a subscription is new, and how long answers to a request need its prefix. Other clusters
+/// know the subscription by then.
+const KNOWN_AFTER: Duration = Duration::from_secs(2);
+
+/// Stands for all services of an account: another one than was asked may answer.
+pub(super) const SERVICES: u64 = 0;
+
+/// The targets of an answer that `who` publishes to `subject`, if the request came from another cluster
+/// just now: the servers on the way there.
+#[cold]
+pub(super) fn answer_targets(by: &Publisher<'_>, who: u64, subject: &[u8]) -> Option<Rc<Matched>> {
+    let back = by.scope.account.return_paths.answer(who, subject, by.now)?;
+    let mut matched = Matched::default();
+    let scope = Scope { from: Kind::Leaf, permissions: None, ..by.scope };
+    fill_for(&scope, &back, Some(b""), &mut matched);
+    matched.deliver_as = Some(back.into());
+    (!matched.is_empty()).then(|| Rc::new(matched))
+}
+
+impl super::Account {
+    /// Whether a service got a request with this reply subject from another cluster just now. The answer
+    /// finds its way even if the subscription is not known here yet.
+    pub fn has_return_path(&self, reply: &[u8], now: Mono) -> bool {
+        self.return_paths.may_answer() && self.return_paths.answer(SERVICES, reply, now).is_some()
+    }
+}
+
+/// The prefix of reply subjects that lead to one server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReturnPath([u8; RETURN_PATH_LEN]);
+
+impl ReturnPath {
+    /// The way to the server of that id, in the cluster of that name.
+    pub fn new(cluster: &str, server_id: &str) -> Self {
+        let (cluster, server) = (short_hash(cluster), short_hash(server_id));
+        let text = format!("_GR_.{}.{}.", &cluster[..6], &server[..6]);
+        let mut path = [b'.'; RETURN_PATH_LEN];
+        path.copy_from_slice(text.as_bytes());
+        Self(path)
+    }
+
+    /// Its bytes.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// The part that names the cluster.
+    pub fn cluster(&self) -> &[u8] {
+        &self.0[..RETURN_PATH_LEN - 7]
+    }
+
+    /// The part that names the server.
+    pub fn server(&self) -> &[u8] {
+        &self.0[RETURN_PATH_LEN - 7..]
+    }
+
+    /// The prefix of a subject, and the subject without it.
+    pub fn split(subject: &[u8]) -> Option<(Self, &[u8])> {
+        let (path, rest) = split_return_path(subject)?;
+        Some((Self(path.try_into().ok()?), rest))
+    }
+}
+
+/// The return paths that an account needs now.
+#[derive(Debug)]
+pub struct ReturnPaths {
+    /// Whether there may be any of these.
+    any_fresh: AtomicBool,
+    fresh: Mutex<Fresh>,
+    /// Whether there may be any of these.
+    any_asked: AtomicBool,
+    asked: Mutex<Asked>,
+}
+
+/// Subjects that somebody subscribed to just now.
+#[derive(Debug, Default)]
+struct Fresh {
+    subjects: GenericSublist<u64>,
+    order: VecDeque<(u64, Box<[u8]>)>,
+}
+
+/// Who got a request, and its reply subject.
+type Request = (u64, Box<[u8]>);
+
+/// How requests from other clusters are answered, and until when that is known.
+#[derive(Debug, Default)]
+struct Asked {
+    paths: HashMap<Request, (ReturnPath, u64)>,
+    order: VecDeque<(u64, Request)>,
+}
+
+impl Default for ReturnPaths {
+    fn default() -> Self {
+        Self {
+            any_fresh: AtomicBool::new(false),
+            fresh: Mutex::new(Rank::Leaf, Fresh::default()),
+            any_asked: AtomicBool::new(false),
+            asked: Mutex::new(Rank::Leaf, Asked::default()),
+        }
+    }
+}
+
+impl Fresh {
+    fn forget(&mut self, now: Mono) {
+        while let Some((until, subject)) = self.order.pop_front_if(|(until, _)| *until <= now.0) {
+            // It was inserted with the same value.
+            let _ = self.subjects.remove(&subject, &until);
+        }
+    }
+}
+
+impl Asked {
+    fn forget(&mut self, now: Mono) {
+        while let Some((until, key)) = self.order.pop_front_if(|(until, _)| *until <= now.0) {
+            if self.paths.get(&key).is_some_and(|(_, latest)| *latest == until) {
+                self.paths.remove(&key);
+            }
+        }
+    }
+}
+
+impl ReturnPaths {
+    /// Somebody subscribed to this subject.
+    pub(super) fn subscribed(&self, subject: &[u8], now: Mono) {
+        let until = now.after(KNOWN_AFTER).0;
+        let mut fresh = self.fresh.lock();
+        fresh.forget(now);
+        if fresh.subjects.insert(subject, until) == Ok(true) {
+            fresh.order.push_back((until, subject.into()));
+        }
+        self.any_fresh.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether there may be new subscriptions.
+    pub(super) fn any_fresh(&self) -> bool {
+        self.any_fresh.load(Ordering::Relaxed)
+    }
+
+    /// Whether other clusters may not know the subscription to this reply subject yet.
+    pub(super) fn is_fresh(&self, reply: &[u8], now: Mono) -> bool {
+        let mut fresh = self.fresh.lock();
+        fresh.forget(now);
+        self.any_fresh.store(!fresh.order.is_empty(), Ordering::Relaxed);
+        fresh.subjects.has_interest(reply)
+    }
+
+    /// `who` got a request that is answered by this path.
+    pub(super) fn asked(&self, who: u64, reply: &[u8], path: ReturnPath, now: Mono) {
+        let until = now.after(KNOWN_AFTER).0;
+        let key = (who, reply.into());
+        let mut asked = self.asked.lock();
+        asked.forget(now);
+        asked.order.push_back((until, key.clone()));
+        asked.paths.insert(key, (path, until));
+        self.any_asked.store(true, Ordering::Relaxed);
+    }
+
+    /// `who` got a request of this cluster with that reply subject.
+    pub(super) fn answered_here(&self, who: u64, reply: &[u8]) {
+        self.asked.lock().paths.remove(&(who, reply.into()));
+    }
+
+    /// Whether any request may need its prefix in the answer.
+    #[inline]
+    pub(super) fn may_answer(&self) -> bool {
+        self.any_asked.load(Ordering::Relaxed)
+    }
+
+    /// The whole subject of an answer that `who` publishes to `subject`.
+    pub(super) fn answer(&self, who: u64, subject: &[u8], now: Mono) -> Option<Vec<u8>> {
+        let mut asked = self.asked.lock();
+        asked.forget(now);
+        self.any_asked.store(!asked.paths.is_empty(), Ordering::Relaxed);
+        let (path, _) = asked.paths.get(&(who, subject.into()))?;
+        Some([path.as_bytes(), subject].concat())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_name_cluster_and_server() {
+        let path = ReturnPath::new("A", "NABC");
+        let subject = [path.as_bytes(), b"inbox.1"].concat();
+        assert_eq!(ReturnPath::split(&subject), Some((path, &b"inbox.1"[..])));
+        assert_eq!([path.cluster(), path.server()].concat(), path.as_bytes());
+        assert_eq!(ReturnPath::split(b"_GR_.short"), None);
+    }
+
+    #[test]
+    fn subscriptions_are_new_for_a_while() {
+        let paths = ReturnPaths::default();
+        let start = Mono(1);
+        paths.subscribed(b"inbox.*", start);
+        let later = start.after(KNOWN_AFTER / 2);
+        assert!(paths.is_fresh(b"inbox.1", later) && !paths.is_fresh(b"other", later));
+        assert!(!paths.is_fresh(b"inbox.1", start.after(KNOWN_AFTER)));
+        assert!(paths.fresh.lock().subjects.is_empty());
+    }
+
+    #[test]
+    fn only_who_was_asked_answers() {
+        let (paths, path, start) = (ReturnPaths::default(), ReturnPath::new("A", "N"), Mono(1));
+        paths.asked(7, b"inbox", path, start);
+        let answer = [path.as_bytes(), b"inbox"].concat();
+        assert_eq!(paths.answer(7, b"inbox", start), Some(answer));
+        assert_eq!(paths.answer(8, b"inbox", start), None);
+        assert_eq!(paths.answer(7, b"inbox", start.after(KNOWN_AFTER)), None);
+        assert!(!paths.may_answer());
+    }
+}

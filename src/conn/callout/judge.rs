@@ -1,0 +1,99 @@
+//! Judges what the service says that the configuration names.
+
+use super::{Asking, Callout, Named, refused};
+use crate::auth::authenticator::{Identity, Refusal, UserLimits, Who};
+use crate::auth::claims::Claims;
+use crate::auth::claims::authorization::Response;
+use crate::auth::permissions::Checker;
+use crate::broker::Account;
+use crate::broker::account::GLOBAL_ACCOUNT;
+use crate::config::operator::AuthCallout;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A client that the service admits.
+#[derive(Debug)]
+pub struct Admitted {
+    /// The user and its account.
+    pub identity: Identity,
+    /// How long it may stay; `None` means forever.
+    pub valid_for: Option<Duration>,
+}
+
+impl Callout {
+    /// The service that the configuration names, and its account.
+    pub fn configured(&self) -> Option<(&AuthCallout, &Arc<Account>)> {
+        self.configured.as_ref().map(|(options, account)| (options, account))
+    }
+
+    /// What a client may do that the service names so.
+    ///
+    /// # Errors
+    /// If the service may not say that.
+    pub fn admit(
+        &self,
+        options: &AuthCallout,
+        asking: &Asking<'_>,
+        named: Named,
+    ) -> Result<Admitted, Refusal> {
+        let Named { claims, in_range, .. } = named;
+        let name = &asking.account.name;
+        if !claims.body.issuer_account.is_empty() {
+            return Err(refused(format!(
+                "error non operator mode account {name:?}: attempted to use issuer_account"
+            )));
+        }
+        if claims.issuer != options.issuer {
+            let (expected, got) = (&options.issuer, &claims.issuer);
+            return Err(refused(format!(
+                "wrong issuer for auth callout response on account {name:?}, \
+                 expected {expected:?} got {got:?}"
+            )));
+        }
+        let limits = claims.body.limits.clone().without_zeros();
+        let permissions = limits.grants().to_options();
+        let permissions = match claims.audience == *name {
+            true => Some(permissions.unwrap_or_default().without_callout()),
+            false => permissions,
+        };
+        let permissions = permissions.map(|permissions| {
+            Checker::compile(&Arc::new(permissions), &self.checker_ids).map(Arc::new)
+        });
+        let permissions = permissions.transpose().map_err(|e| refused(e.to_string()))?;
+        let size = |limit: Option<i64>| limit.and_then(|n| usize::try_from(n).ok());
+        let until_expiry = claims.left(self.hub.env.clock().wall_ns());
+        let valid_for = [in_range, until_expiry].into_iter().flatten().min();
+        let identity = Identity {
+            who: match claims.name.is_empty() {
+                true => Who::Anonymous,
+                false => Who::User(claims.name),
+            },
+            account: Some(claims.audience),
+            permissions,
+            proof: None,
+            proxy: None,
+            limits: UserLimits { subs: size(limits.subs), payload: size(limits.payload) },
+        };
+        Ok(Admitted { identity, valid_for })
+    }
+}
+
+impl AuthCallout {
+    /// Whether the service signed this answer.
+    pub(in crate::conn) fn signed(&self, answer: &Claims<Response>) -> Result<(), String> {
+        match answer.issuer == self.issuer {
+            true => Ok(()),
+            false => Err("auth callout signing key is unknown".to_owned()),
+        }
+    }
+}
+
+/// Whether the service decides about the client `user`, whom the configuration puts in this
+/// account; `None` is the global one or no account.
+pub(in crate::conn) fn decides(options: &AuthCallout, user: &str, account: Option<&str>) -> bool {
+    let AuthCallout { auth_users, allowed_accounts, .. } = options;
+    let account = account.filter(|name| *name != GLOBAL_ACCOUNT);
+    let delegated = allowed_accounts.is_empty()
+        || account.is_none_or(|account| allowed_accounts.iter().any(|name| name == account));
+    delegated && !auth_users.iter().any(|known| known == user)
+}

@@ -1,0 +1,303 @@
+//! Auth callout: a service in one of the accounts decides who may connect.
+//!
+//! ```text
+//! mod.rs     asks the service, and opens its answer
+//! judge.rs   what an answer allows if the configuration names the service
+//! ```
+//!
+//! The server asks with a signed JWT on `$SYS.REQ.USER.AUTH`. The answer holds the claims of a user,
+//! which the server judges: here if the configuration names the service, and in `operator` if an
+//! account's claims do. Go: `server/auth_callout.go`.
+
+mod judge;
+
+pub use judge::Admitted;
+pub(super) use judge::decides;
+
+use crate::auth::authenticator::Refusal;
+use crate::auth::claims::authorization::{Request, Response};
+use crate::auth::claims::{self, Claims, User};
+use crate::auth::nkey::{CurveKeyPair, KeyPair, Kind, PublicKey};
+use crate::auth::permissions::CheckerIds;
+use crate::auth::users::{CALLOUT_SUBJECT, ConnectionType};
+use crate::base::lock::{Mutex, Rank};
+use crate::base::secret::Secret;
+use crate::broker::batch::Publisher;
+use crate::broker::{Account, Arrival, Endpoint, Hub, Post, Posts, Service, Subscription, service};
+use crate::config::operator::AuthCallout;
+use hashbrown::HashMap;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// What the text of a JWT begins with; encrypted messages begin otherwise.
+const JWT: &[u8] = b"eyJ";
+
+/// The callouts of a server.
+#[derive(Debug)]
+pub struct Callout {
+    hub: Arc<Hub>,
+    /// What the configuration says, and the service's account; `None` in operator mode.
+    configured: Option<(AuthCallout, Arc<Account>)>,
+    /// Signs the questions.
+    key: KeyPair,
+    /// Encrypts them.
+    curve: CurveKeyPair,
+    checker_ids: CheckerIds,
+    /// Where answers arrive, by the account's id.
+    inboxes: Mutex<HashMap<u32, Arc<Inbox>>>,
+}
+
+/// Whom to ask about a client.
+#[derive(Clone, Copy, Debug)]
+pub struct Asking<'a> {
+    /// The service's account.
+    pub account: &'a Arc<Account>,
+    /// The account key that signs answers.
+    pub issuer: &'a str,
+    /// The service's public key for encryption; empty if it has none.
+    pub xkey: &'a str,
+    /// How long the client may wait.
+    pub patience: Duration,
+    /// The type of the client's connection.
+    pub connection: ConnectionType,
+    /// Whether the client must come through a trusted proxy.
+    pub needs_proxy: bool,
+    /// Whether it does.
+    pub proxied: bool,
+}
+
+/// A user that the service names for a client.
+#[derive(Debug)]
+pub struct Named {
+    /// Its claims.
+    pub claims: Claims<User>,
+    /// The same as a JWT.
+    pub jwt: Secret,
+    /// How long the user may stay because of the time of day; `None` means that this does not
+    /// matter.
+    pub in_range: Option<Duration>,
+}
+
+fn refused(detail: impl Into<String>) -> Refusal {
+    Refusal::Claims { detail: detail.into() }
+}
+
+impl Callout {
+    /// The callouts of a server with these keys. `configured` names the service and its account,
+    /// except in operator mode.
+    pub fn new(
+        hub: &Arc<Hub>,
+        configured: Option<(AuthCallout, Arc<Account>)>,
+        key: KeyPair,
+        curve: CurveKeyPair,
+        checker_ids: &CheckerIds,
+    ) -> Self {
+        Self {
+            hub: hub.clone(),
+            configured,
+            key,
+            curve,
+            checker_ids: checker_ids.clone(),
+            inboxes: Mutex::new(Rank::Leaf, HashMap::new()),
+        }
+    }
+
+    fn inbox(&self, account: &Arc<Account>) -> Arc<Inbox> {
+        let known = self.inboxes.lock().get(&account.id).cloned();
+        known.unwrap_or_else(|| {
+            let new = Inbox::new(&self.hub, account);
+            self.inboxes.lock().entry(account.id).or_insert(new).clone()
+        })
+    }
+
+    /// Asks the service. `fill` writes the question about a key that it gets, with the server's key
+    /// for encryption if it has to be encrypted.
+    ///
+    /// # Errors
+    /// If the client may not connect, or nobody answers in time.
+    pub async fn ask(
+        &self,
+        asking: &Asking<'_>,
+        signs: impl Fn(&Claims<Response>) -> Result<(), String>,
+        fill: impl FnOnce(&str, &str, &dyn Fn(&Request<'_>) -> String) -> String,
+    ) -> Result<Named, Refusal> {
+        let Asking { account, issuer, patience, .. } = *asking;
+        let clock = self.hub.env.clock();
+        let user = KeyPair::create(&self.hub.env, Kind::User).public().to_string();
+        let now_s = clock.wall_ns().div_euclid(1_000_000_000);
+        let expires_s = now_s.saturating_add(i64::try_from(patience.as_secs()).unwrap_or(0));
+        let peer = PublicKey::parse_kind(asking.xkey, Kind::Curve).ok();
+        let own = peer.map(|_| self.curve.public().to_string()).unwrap_or_default();
+        let question =
+            fill(&user, &own, &|request| request.encode(&self.key, issuer, now_s, expires_s));
+        let sealed = peer.map(|peer| self.curve.seal(&self.hub.env, question.as_bytes(), &peer));
+        let (headers, payload) = match sealed.transpose().map_err(|e| refused(e.to_string()))? {
+            Some(sealed) => (format!("NATS/1.0\r\nNats-Server-Xkey: {own}\r\n\r\n"), sealed),
+            None => (String::new(), question.into_bytes()),
+        };
+        let inbox = self.inbox(account);
+        let answer = inbox.request(&self.hub, account, &headers, &payload, patience).await;
+        let Some(answer) = answer else {
+            let name = &account.name;
+            self.hub.log.debug(format_args!(
+                "Authorization callout response not received in time on account {name:?}"
+            ));
+            return Err(Refusal::Unknown { detail: "no answer to the auth callout" });
+        };
+        self.open(&answer, &user, peer.as_ref(), asking, signs)
+    }
+
+    /// The user in an answer, which must be about the key `user`.
+    fn open(
+        &self,
+        answer: &[u8],
+        user: &str,
+        peer: Option<&PublicKey>,
+        asking: &Asking<'_>,
+        signs: impl Fn(&Claims<Response>) -> Result<(), String>,
+    ) -> Result<Named, Refusal> {
+        let now_s = self.hub.env.clock().wall_ns().div_euclid(1_000_000_000);
+        let on = format!("on account {:?}", asking.account.name);
+        if answer.is_empty() {
+            return Err(refused(format!("auth callout violation: \"no reason supplied\" {on}")));
+        }
+        // A service that gets encrypted questions may encrypt its answers, too.
+        let opened = match peer {
+            Some(peer) if !answer.starts_with(JWT) => Some(self.curve.open(answer, peer)),
+            _ => None,
+        };
+        let opened = opened
+            .transpose()
+            .map_err(|e| refused(format!("error decrypting auth callout response {on}: {e}")))?;
+        let text = String::from_utf8_lossy(opened.as_deref().unwrap_or(answer));
+        let response: Claims<Response> =
+            claims::decode(&text).map_err(|e| refused(e.to_string()))?;
+        if response.expires != 0 && response.expires <= now_s {
+            return Err(refused("authorization response had validation errors: claim is expired"));
+        }
+        let violation = |what: &str| refused(format!("auth callout violation: {what}"));
+        if response.subject != user {
+            return Err(violation("auth callout response is not for expected user"));
+        }
+        if response.audience != self.key.public().to_string() {
+            return Err(violation("auth callout response is not for server"));
+        }
+        if !response.body.error.is_empty() {
+            let error = &response.body.error;
+            return Err(refused(format!("auth callout service returned an error: {error}")));
+        }
+        signs(&response).map_err(refused)?;
+        let claims: Claims<User> =
+            claims::decode(&response.body.jwt).map_err(|e| refused(e.to_string()))?;
+        let limits = &claims.body.limits;
+        if (asking.needs_proxy || limits.proxy_required) && !asking.proxied {
+            return Err(Refusal::ProxyRequired);
+        }
+        if let Some(issue) = claims.validate(now_s).all().next() {
+            return Err(refused(format!("Error validating user JWT: {issue}")));
+        }
+        if claims.subject != user {
+            let got = &claims.subject;
+            return Err(refused(format!(
+                "Expected authorized user of {user:?} but got {got:?} {on}"
+            )));
+        }
+        let in_range = limits
+            .left_of_times(&self.hub.env)
+            .map_err(|_| refused(format!("authorized user {on} outside of valid connect times")))?;
+        let types = &limits.allowed_connection_types;
+        let allows = |name: &String| ConnectionType::from_name(name) == Some(asking.connection);
+        if !types.is_empty() && !types.iter().any(allows) {
+            return Err(refused(format!("authorized user {on} using invalid connection type")));
+        }
+        Ok(Named { claims, jwt: response.body.jwt.into(), in_range })
+    }
+
+    /// Logs why the service, or the server that judged its answer, refused a client. Returns what
+    /// events say.
+    pub fn report(&self, refusal: &Refusal) -> String {
+        let Refusal::Unknown { .. } = refusal else {
+            let reason = in_title_case(&refusal.detail());
+            self.hub.log.warn(format_args!("{reason}"));
+            return reason;
+        };
+        // There was no answer.
+        String::new()
+    }
+}
+
+/// Where answers arrive in one account.
+#[derive(Debug)]
+struct Inbox {
+    endpoint: OnceLock<Arc<Endpoint>>,
+    /// What reply subjects begin with.
+    prefix: String,
+    waiting: Mutex<Waiting>,
+}
+
+/// Who waits for the answer on each reply subject.
+type Waiting = HashMap<Box<[u8]>, oneshot::Sender<Vec<u8>>>;
+
+impl Inbox {
+    fn new(hub: &Arc<Hub>, account: &Arc<Account>) -> Arc<Self> {
+        let inbox = Arc::new(Self {
+            endpoint: OnceLock::new(),
+            prefix: format!("$SYS._INBOX.{}.", hub.rng().letters(8)),
+            waiting: Mutex::new(Rank::Leaf, HashMap::new()),
+        });
+        let service: Weak<dyn Service> = Arc::<Self>::downgrade(&inbox) as _;
+        let endpoint = inbox.endpoint.get_or_init(|| service::endpoint(hub, service));
+        let answers = format!("{}*", inbox.prefix);
+        let sub = Subscription::new(Arc::downgrade(endpoint), answers.as_bytes(), b"", b"1");
+        let sub = Arc::new(sub);
+        // The endpoint is new and its only subscription's subject is valid.
+        let _ = endpoint.add_sub(hub.seed, &sub);
+        let _ = account.sublist.insert(sub);
+        inbox
+    }
+
+    /// Publishes a question and waits for its answer.
+    async fn request(
+        &self,
+        hub: &Arc<Hub>,
+        account: &Arc<Account>,
+        headers: &str,
+        payload: &[u8],
+        patience: Duration,
+    ) -> Option<Vec<u8>> {
+        let reply = format!("{}{}", self.prefix, hub.rng().letters(12));
+        let (answer, answered) = oneshot::channel();
+        self.waiting.lock().insert(reply.as_bytes().into(), answer);
+        let subject = CALLOUT_SUBJECT.as_bytes();
+        service::publish(hub, self.endpoint.get()?, |posts| {
+            posts.post(&Post {
+                account,
+                to: subject,
+                subject,
+                reply: reply.as_bytes(),
+                headers: headers.as_bytes(),
+                payload,
+            });
+        });
+        let answer = hub.env.clock().timeout(patience, answered).await;
+        self.waiting.lock().remove(reply.as_bytes());
+        answer?.ok()
+    }
+}
+
+impl Service for Inbox {
+    fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, _: &mut Posts) {
+        for arrival in arrivals {
+            if let Some(waiting) = self.waiting.lock().remove(arrival.subject) {
+                // The client may have left.
+                let _ = waiting.send(arrival.payload.to_vec());
+            }
+        }
+    }
+}
+
+fn in_title_case(text: &str) -> String {
+    let mut chars = text.chars();
+    chars.next().map(|first| first.to_uppercase().chain(chars).collect()).unwrap_or_default()
+}

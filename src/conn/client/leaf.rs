@@ -1,0 +1,120 @@
+//! Leaf nodes authenticate as clients do.
+
+use super::handshake::Opened;
+use super::session::Session;
+use super::{Client, Snapshot};
+use crate::auth::authenticator::{Identity, UserLimits};
+use crate::auth::users::{ConnectionType, Permissions};
+use crate::base::Mono;
+use crate::base::secret::Secret;
+use crate::broker::{Account, CloseReason};
+use crate::conn::peer::Connection;
+use crate::operator::{Member, Standing};
+use crate::wire::connect::Connect;
+use std::sync::Arc;
+
+/// The user of a leaf node that connected to this server.
+pub(in crate::conn) struct LeafLogin {
+    pub account: Arc<Account>,
+    pub permissions: Permissions,
+    pub limits: UserLimits,
+    /// When the user's JWT expires.
+    pub expires: Option<Mono>,
+    /// Stands in for the leaf node during authentication. It is in no registry.
+    client: Arc<Client>,
+    options: Arc<Connect>,
+    nonce: String,
+    /// See [`Identity::proof`].
+    proof: Option<Secret>,
+    member: Option<Box<Member>>,
+}
+
+impl LeafLogin {
+    /// Authenticates a leaf node by its CONNECT. After an error it was told so.
+    pub(in crate::conn) async fn new(
+        leaf: &Connection,
+        nonce: String,
+        json: &[u8],
+    ) -> Result<Self, CloseReason> {
+        let connection = match leaf.endpoint.out.websocket() {
+            None => ConnectionType::Leafnode,
+            Some(_) => ConnectionType::LeafnodeWs,
+        };
+        let client = Client::new(leaf.ctx.clone(), leaf.endpoint.clone(), leaf.peer, connection);
+        let mut options = Connect::default();
+        options.merge(json).map_err(|_| CloseReason::ProtocolViolation)?;
+        let options = Arc::new(options);
+        let mut session = session_of(&client, &nonce);
+        session.remember(&options);
+        let proven = session.identify(&options, None).await?;
+        client.ctl().who = proven.who.clone();
+        // Timers reach only registered clients, so the leaf connection watches the expiry itself.
+        let expires = client.ctl().expiry_due;
+        client.stop_timers();
+        Ok(Self {
+            account: account_of(&client, &proven),
+            permissions: proven
+                .permissions
+                .as_ref()
+                .map(|p| p.listed().clone())
+                .unwrap_or_default(),
+            limits: proven.limits,
+            expires,
+            client,
+            options,
+            nonce,
+            proof: proven.proof,
+            member: session.member.take(),
+        })
+    }
+
+    /// What monitoring shows of its user and its CONNECT.
+    pub(in crate::conn) fn snapshot(&self) -> Snapshot {
+        self.client.snapshot()
+    }
+
+    /// Checks the user again after a reload, or after its account's claims changed.
+    pub(in crate::conn) async fn review(&mut self) -> Result<(), CloseReason> {
+        let ctx = &self.client.ctx;
+        if let Some((operator, member)) = ctx.operator.as_ref().zip(self.member.as_ref()) {
+            let (text, reason) = match operator.review(member) {
+                Standing::Member(member) => {
+                    self.limits = UserLimits { subs: member.max_subs, payload: member.max_payload };
+                    self.member = Some(member);
+                    return Ok(());
+                }
+                Standing::AccountExpired => {
+                    ("Account Authentication Expired", CloseReason::AuthenticationExpired)
+                }
+                Standing::Revoked => ("User Authentication Revoked", CloseReason::Revocation),
+                Standing::Refused(_) | Standing::SignerChanged => {
+                    ("Authorization Violation", CloseReason::AuthenticationViolation)
+                }
+            };
+            self.client.send_err(text);
+            return Err(reason);
+        }
+        if ctx.callout.get().is_some() {
+            // Its service knows users that the configuration does not.
+            return Ok(());
+        }
+        let mut session = session_of(&self.client, &self.nonce);
+        let proven = session.identify(&self.options, self.proof.clone()).await?;
+        match account_of(&self.client, &proven).id == self.account.id {
+            true => Ok(()),
+            false => Err(CloseReason::ClientClosed),
+        }
+    }
+}
+
+fn session_of(client: &Arc<Client>, nonce: &str) -> Session {
+    let opened = Opened { input: Vec::new(), nonce: nonce.to_owned() };
+    Session::new(client.clone(), opened, &client.ctx.settings.load())
+}
+
+fn account_of(client: &Client, proven: &Identity) -> Arc<Account> {
+    match &proven.account {
+        Some(name) => client.ctx.accounts.get_or_create(name),
+        None => client.ctx.accounts.global().clone(),
+    }
+}

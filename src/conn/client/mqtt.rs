@@ -1,0 +1,108 @@
+//! What differs for MQTT clients.
+
+use super::Client;
+use crate::auth::permissions::Checker;
+use crate::auth::users::ConnectionType;
+use crate::base::Mono;
+use crate::base::text::quote;
+use crate::broker::CloseReason;
+use crate::conn::context::Context;
+use crate::conn::timers::{Due, Kind};
+use crate::wire::mqtt::answer::{code, connack};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Where the server delivers to MQTT clients what consumers send.
+const DELIVERIES: [&[u8]; 2] = [b"$MQTT.sub.", b"$MQTT.deliver.pubrel."];
+
+impl Client {
+    pub(super) fn speaks_mqtt(&self) -> bool {
+        matches!(self.connection, ConnectionType::Mqtt | ConnectionType::MqttWs)
+    }
+
+    pub(in crate::conn) fn ctx(&self) -> &Arc<Context> {
+        &self.ctx
+    }
+
+    /// Sets the client's address that an HTTP proxy passed on.
+    pub(in crate::conn) fn set_forwarded_for(&self, ip: Option<IpAddr>) {
+        self.ctl().forwarded_for = ip;
+    }
+
+    /// Sets the id that the client has by MQTT. Log lines show it from now on.
+    pub(in crate::conn) fn name_mqtt(&self, id: &str) {
+        let mut ctl = self.ctl();
+        ctl.label_suffix = format!(" - {}", quote(id.as_bytes())).into_boxed_str();
+        ctl.mqtt = Some(Box::new((id.to_owned(), Duration::ZERO)));
+    }
+
+    /// Closes the client if it is silent for so long.
+    pub(in crate::conn) fn expect_every(&self, silence: Duration) {
+        let now = self.ctx.hub.env.clock().now();
+        {
+            let mut ctl = self.ctl();
+            ctl.last_ping_in = now;
+            if let Some(mqtt) = &mut ctl.mqtt {
+                mqtt.1 = silence;
+            }
+        }
+        self.await_mqtt(now.after(silence));
+    }
+
+    fn await_mqtt(&self, at: Mono) {
+        self.ctl().ping_due = Some(at);
+        self.ctx.timers.set(Due { at, cid: self.cid(), kind: Kind::Ping });
+    }
+
+    /// The client has sent something.
+    pub(in crate::conn) fn heard(&self) {
+        let mut ctl = self.ctl();
+        if ctl.ping_due.is_some() {
+            ctl.last_ping_in = self.ctx.hub.env.clock().now();
+        }
+    }
+
+    /// The client has published or subscribed.
+    pub(in crate::conn) fn active(&self, now: Mono) {
+        self.last.store(now.0, Ordering::Relaxed);
+    }
+
+    /// Closes the client if it was silent for too long; otherwise looks again when it may have been.
+    pub(super) fn check_silence(&self) {
+        let now = self.ctx.hub.env.clock().now();
+        let until = {
+            let ctl = self.ctl();
+            let Some(mqtt) = &ctl.mqtt else { return };
+            ctl.last_ping_in.after(mqtt.1)
+        };
+        if until <= now { self.close(CloseReason::ReadError) } else { self.await_mqtt(until) }
+    }
+
+    /// Tells the client that it may not connect.
+    pub(super) fn send_refusal(&self) {
+        if !self.speaks_mqtt() {
+            return self.send_err("Authorization Violation");
+        }
+        if self.traced() {
+            self.trace_out("CONNACK", format!("sp=false rc={}", code::NOT_AUTHORIZED).as_bytes());
+        }
+        self.endpoint.out.send_bytes(&self.endpoint, &connack(code::NOT_AUTHORIZED, false));
+    }
+
+    /// Whether permissions allow a subscription. Those that the server itself makes for MQTT clients are
+    /// only denied by name.
+    pub(super) fn may_subscribe(
+        &self,
+        permissions: &Checker,
+        subject: &[u8],
+        queue: Option<&[u8]>,
+    ) -> bool {
+        let own = self.speaks_mqtt() && DELIVERIES.iter().any(|inbox| subject.starts_with(inbox));
+        match own {
+            true => !permissions.denies_subscribe(subject, queue),
+            false => permissions.can_subscribe(subject, queue),
+        }
+    }
+}

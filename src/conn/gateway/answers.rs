@@ -1,0 +1,42 @@
+//! Hands answers to the server of this cluster that asked.
+
+use crate::broker::Account;
+use crate::broker::endpoint::flag;
+use crate::broker::return_path::ReturnPath;
+use crate::conn::context::Context;
+use crate::wire::peer::Message;
+
+impl Context {
+    /// Sends an answer on to the server that `path` leads to. Returns false if there is no route; whoever
+    /// is interested gets the answer from this server then.
+    pub(super) fn answer_by_route(
+        &self,
+        account: &Account,
+        path: &ReturnPath,
+        message: &Message<'_>,
+    ) -> bool {
+        let routes = self.routes.as_ref();
+        let Some(route) = routes.and_then(|routes| routes.towards(path, &account.name)) else {
+            return false;
+        };
+        let endpoint = &route.endpoint;
+        let has_headers = !message.header_size.is_empty();
+        if has_headers && endpoint.flags() & flag::HEADERS == 0 {
+            return false;
+        }
+        let mut out = if has_headers { b"HMSG".to_vec() } else { b"RMSG".to_vec() };
+        let one_account = endpoint.flags() & flag::ONE_ACCOUNT != 0;
+        let name = if one_account { "" } else { &account.name };
+        let args =
+            [name.as_bytes(), message.subject, message.reply, message.header_size, message.size];
+        for arg in args.into_iter().filter(|arg| !arg.is_empty()) {
+            out.push(b' ');
+            out.extend_from_slice(arg);
+        }
+        for part in [b"\r\n", message.payload, b"\r\n"] {
+            out.extend_from_slice(part);
+        }
+        endpoint.out.send_bytes(endpoint, &out);
+        true
+    }
+}

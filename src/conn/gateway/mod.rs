@@ -1,0 +1,166 @@
+//! Gateways: the connections between clusters.
+//!
+//! ```text
+//! opening.rs   from accepting or connecting to the protocol, and the end
+//! session.rs   what its operations mean
+//! greeting.rs  what the other server's INFO says, and what follows from it
+//! solicit.rs   connecting to other clusters, again and again if necessary
+//! remote.rs    another cluster: its addresses and its TLS
+//! registry.rs  the clusters that are known, and the connections to and from them
+//! admission.rs decides which clusters may connect
+//! answers.rs   hands answers to the server of this cluster that asked
+//! gossip.rs    telling others which clusters there are
+//! telling.rs   passes on what this cluster's subscribers are interested in
+//! interest.rs  what another cluster wants, as far as it says so
+//! snapshot.rs  what monitoring shows
+//! ```
+//!
+//! Each server has one outbound connection to each other cluster. It sends messages on it and
+//! receives that cluster's interest. On inbound connections it receives messages and sends its own
+//! interest.
+
+mod admission;
+mod answers;
+mod gossip;
+mod greeting;
+mod interest;
+mod opening;
+mod registry;
+mod remote;
+mod session;
+mod snapshot;
+mod solicit;
+mod telling;
+
+pub use interest::{InterestMode, NO_INTEREST_MAX};
+pub use opening::accept;
+pub use registry::Gateways;
+pub use snapshot::{AccountInterest, GatewaySnapshot};
+
+use super::context::Context;
+use super::peer::Connection;
+use super::peer::pulse::Pulsing;
+use crate::base::lock::{Guard, Mutex, Rank};
+use crate::broker::endpoint::Owner;
+use crate::broker::{Account, CloseReason, Endpoint, Subscription};
+use crate::config::url::Url;
+use crate::model::ClientInfo;
+use crate::wire::server_info::ServerInfo;
+use interest::Wants;
+use remote::Remote;
+use std::net::SocketAddr;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Longest interval between PINGs: the round trip time decides which cluster gets a message first.
+const PING_INTERVAL_MAX: Duration = Duration::from_secs(15);
+
+/// Where this server connected to.
+#[derive(Clone, Debug)]
+struct Target {
+    remote: Arc<Remote>,
+    url: Url,
+}
+
+/// A connection to or from a server of another cluster.
+#[derive(Debug)]
+pub struct Gateway {
+    connection: Connection,
+    /// `None` if the other server connected.
+    target: Option<Target>,
+    /// The other cluster's interest modes and refusals.
+    wants: Mutex<Wants>,
+    ctl: Mutex<Ctl>,
+}
+
+#[derive(Debug, Default)]
+struct Ctl {
+    /// The other server, once its INFO came.
+    info: Option<Arc<ServerInfo>>,
+    /// Whether its CONNECT came.
+    admitted: bool,
+    /// Whether not to connect again.
+    done: bool,
+}
+
+impl Gateway {
+    fn new(
+        ctx: Arc<Context>,
+        endpoint: Arc<Endpoint>,
+        peer: Option<SocketAddr>,
+        target: Option<Target>,
+    ) -> Arc<Self> {
+        let gateway = Arc::new(Self {
+            connection: Connection::new(ctx, endpoint, peer, "gateway"),
+            target,
+            wants: Mutex::new(Rank::Leaf, Wants::default()),
+            ctl: Mutex::new(Rank::Client, Ctl::default()),
+        });
+        let owner: Arc<dyn Owner> = gateway.clone();
+        gateway.endpoint.set_owner(Arc::downgrade(&owner));
+        let block = &gateway.ctx.settings.load_full().options.gateway;
+        gateway.limit_output(block.write_deadline, block.write_timeout);
+        gateway
+    }
+
+    fn ctl(&self) -> Guard<'_, Ctl> {
+        self.ctl.lock()
+    }
+
+    /// Its id.
+    pub fn gid(&self) -> u64 {
+        self.endpoint.id
+    }
+
+    /// The name of the other cluster; empty while it is not known.
+    fn cluster(&self) -> String {
+        match &self.target {
+            Some(target) => target.remote.name.clone(),
+            None => self.ctl().info.as_ref().map(|info| info.gateway.clone()).unwrap_or_default(),
+        }
+    }
+
+    /// Closes the connection. With `done`, this server does not connect there again.
+    fn end(&self, reason: CloseReason, done: bool) {
+        self.ctl().done |= done;
+        self.endpoint.close(reason);
+    }
+}
+
+impl Pulsing for Gateway {
+    fn ping_settings(&self) -> (Duration, i64) {
+        let options = &self.ctx.settings.load().options;
+        (options.ping_interval.min(PING_INTERVAL_MAX), options.max_pings_out)
+    }
+}
+
+impl Deref for Gateway {
+    type Target = Connection;
+
+    fn deref(&self) -> &Connection {
+        &self.connection
+    }
+}
+
+impl Owner for Gateway {
+    fn label(&self) -> String {
+        self.name()
+    }
+
+    fn info(&self) -> ClientInfo {
+        let name =
+            self.ctl().info.as_ref().map(|info| info.server_name.clone()).unwrap_or_default();
+        ClientInfo { id: self.gid(), name, kind: "Gateway", ..ClientInfo::default() }
+    }
+
+    fn slow_consumer(&self) {}
+
+    fn sub_exhausted(&self, _: &Account, _: &Arc<Subscription>) {}
+
+    fn trace_delivery(&self, _: &[u8], _: &[u8], _: usize) {}
+
+    fn may_want(&self, account: &Account, subject: &[u8]) -> bool {
+        self.wants.lock().may_want(&account.name, subject)
+    }
+}

@@ -1,0 +1,220 @@
+//! The clusters that are known, and the connections to and from them.
+
+use super::Gateway;
+use super::remote::Remote;
+use super::telling::Audience;
+use crate::base::Env;
+use crate::base::lock::{Guard, Mutex, Rank};
+use crate::broker::interest::Teller;
+use crate::config::gateway::GatewayOptions;
+use crate::tls::{ClientTls, PeerTls, TlsError};
+use crate::wire::server_info::ServerInfo;
+use arc_swap::ArcSwapOption;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Weak};
+
+/// The gateways of a server.
+#[derive(Debug)]
+pub struct Gateways {
+    /// The name of this cluster.
+    pub name: String,
+    pub(super) audience: Arc<Audience>,
+    /// TLS between clusters, if this one uses it.
+    tls: ArcSwapOption<PeerTls>,
+    listening: AtomicI64,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// What this server says of itself.
+    info: ServerInfo,
+    remotes: BTreeMap<String, Arc<Remote>>,
+    outbound: BTreeMap<String, Arc<Gateway>>,
+    inbound: BTreeMap<u64, Arc<Gateway>>,
+    /// Connections that are not registered yet.
+    opening: BTreeMap<u64, Arc<Gateway>>,
+    /// No connections may come any more.
+    ended: bool,
+}
+
+impl Gateways {
+    /// The gateways of a server that has no connections yet.
+    pub fn new(options: &GatewayOptions) -> Self {
+        let others = options.gateways.iter().filter(|remote| remote.name != options.name);
+        let remotes =
+            others.map(|remote| (remote.name.clone(), Arc::new(Remote::configured(remote))));
+        let state = State { remotes: remotes.collect(), ..State::default() };
+        Self {
+            name: options.name.clone(),
+            audience: Arc::new(Audience::new(&options.name)),
+            tls: ArcSwapOption::empty(),
+            listening: AtomicI64::new(0),
+            state: Mutex::new(Rank::ServerRegistry, state),
+        }
+    }
+
+    /// Announces interest to other clusters.
+    pub fn teller(&self) -> Weak<dyn Teller> {
+        Arc::<Audience>::downgrade(&self.audience) as _
+    }
+
+    /// Loads the files for TLS and uses them from now on.
+    ///
+    /// # Errors
+    /// What is wrong with the files. Nothing changes then.
+    pub fn load_tls(&self, env: &Env, options: &GatewayOptions) -> Result<(), TlsError> {
+        let tls = options.tls.as_ref().map(|tls| PeerTls::load(env, tls)).transpose()?;
+        let mut own = BTreeMap::new();
+        for remote in &options.gateways {
+            if let Some(tls) = &remote.tls {
+                own.insert(remote.name.as_str(), (ClientTls::load(env, tls)?, remote.tls_timeout));
+            }
+        }
+        let usual = tls.as_ref().map(|tls| tls.connects.clone());
+        for remote in self.remotes() {
+            let (tls, timeout) = match own.remove(remote.name.as_str()) {
+                Some((tls, timeout)) => (Some(tls), timeout),
+                None => (usual.clone(), options.tls_timeout),
+            };
+            remote.set_tls(tls, timeout);
+        }
+        self.tls.store(tls.map(Arc::new));
+        Ok(())
+    }
+
+    /// What was loaded from the `tls` block.
+    pub fn tls(&self) -> Option<Arc<PeerTls>> {
+        self.tls.load_full()
+    }
+
+    /// When the certificate for other clusters expires, seconds since the Unix epoch.
+    pub fn not_after(&self) -> Option<i64> {
+        self.tls()?.accepts.not_after()
+    }
+
+    fn state(&self) -> Guard<'_, State> {
+        self.state.lock()
+    }
+
+    /// Sets what this server says of itself, and the port where it listens.
+    pub fn introduce(&self, info: ServerInfo, port: u16) {
+        self.state().info = info;
+        self.listening.store(i64::from(port), Ordering::Relaxed);
+    }
+
+    /// What this server says of itself.
+    pub fn info(&self) -> ServerInfo {
+        self.state().info.clone()
+    }
+
+    /// The port where other clusters connect.
+    pub fn port(&self) -> i64 {
+        self.listening.load(Ordering::Relaxed)
+    }
+
+    /// The addresses of the servers of a cluster, as `host:port`.
+    pub fn urls_of(&self, cluster: &str) -> Vec<String> {
+        self.remote(cluster).map(|remote| remote.hosts()).unwrap_or_default()
+    }
+
+    /// Sets the addresses of the servers of this cluster, after this one's own. Returns whether they are
+    /// others than before.
+    pub(super) fn set_urls(&self, others: Vec<String>) -> bool {
+        let mut state = self.state();
+        let mut urls = vec![state.info.gateway_url.clone()];
+        urls.extend(others);
+        urls.sort();
+        urls.dedup();
+        let changed = state.info.gateway_urls != urls;
+        state.info.gateway_urls = urls;
+        changed
+    }
+
+    /// The cluster of that name, if it is known.
+    pub(super) fn remote(&self, name: &str) -> Option<Arc<Remote>> {
+        self.state().remotes.get(name).cloned()
+    }
+
+    /// The clusters that are known.
+    pub(super) fn remotes(&self) -> Vec<Arc<Remote>> {
+        self.state().remotes.values().cloned().collect()
+    }
+
+    /// Adds a cluster; returns the one of that name if there is one.
+    pub(super) fn add_remote(&self, remote: &Arc<Remote>) -> Option<Arc<Remote>> {
+        let mut state = self.state();
+        let known = state.remotes.get(&remote.name).cloned();
+        if known.is_none() {
+            state.remotes.insert(remote.name.clone(), remote.clone());
+        }
+        known
+    }
+
+    /// Forgets a cluster that this server cannot reach, unless that one is connected to this one.
+    pub(super) fn forget(&self, remote: &Remote) -> bool {
+        // Connections have locks of their own.
+        let connected = self.inbound().iter().any(|gateway| gateway.cluster() == remote.name);
+        if !connected {
+            self.state().remotes.remove(&remote.name);
+        }
+        !connected
+    }
+
+    /// Remembers a connection until it is registered; false if the server is ending.
+    pub(super) fn open(&self, gateway: &Arc<Gateway>) -> bool {
+        let mut state = self.state();
+        if !state.ended {
+            state.opening.insert(gateway.gid(), gateway.clone());
+        }
+        !state.ended
+    }
+
+    /// Registers a connection; false if there is one to that cluster already.
+    pub(super) fn add(&self, gateway: &Arc<Gateway>) -> bool {
+        let mut state = self.state();
+        match &gateway.target {
+            Some(target) if state.outbound.contains_key(&target.remote.name) => return false,
+            Some(target) => {
+                state.outbound.insert(target.remote.name.clone(), gateway.clone());
+            }
+            None => {
+                state.inbound.insert(gateway.gid(), gateway.clone());
+            }
+        }
+        state.opening.remove(&gateway.gid());
+        true
+    }
+
+    pub(super) fn remove(&self, gateway: &Arc<Gateway>) {
+        let mut state = self.state();
+        state.opening.remove(&gateway.gid());
+        state.inbound.remove(&gateway.gid());
+        state.outbound.retain(|_, other| !Arc::ptr_eq(other, gateway));
+    }
+
+    /// The connections to other clusters, the nearest first.
+    pub fn outbound(&self) -> Vec<Arc<Gateway>> {
+        let mut all: Vec<_> = self.state().outbound.values().cloned().collect();
+        all.sort_by_cached_key(|gateway| gateway.endpoint.distance());
+        all
+    }
+
+    /// The connections from other clusters, oldest first.
+    pub fn inbound(&self) -> Vec<Arc<Gateway>> {
+        self.state().inbound.values().cloned().collect()
+    }
+
+    /// All connections, those that are not registered yet, too.
+    pub fn all(&self) -> Vec<Arc<Gateway>> {
+        let state = self.state();
+        let registered = state.outbound.values().chain(state.inbound.values());
+        registered.chain(state.opening.values()).cloned().collect()
+    }
+
+    /// Lets no connections come any more.
+    pub fn end(&self) {
+        self.state().ended = true;
+    }
+}

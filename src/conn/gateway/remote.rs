@@ -1,0 +1,121 @@
+//! Another cluster: where its servers are, and TLS towards them.
+
+use crate::base::Rng;
+use crate::base::lock::{Mutex, Rank};
+use crate::config::gateway::RemoteGateway;
+use crate::config::url::Url;
+use crate::tls::ClientTls;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+/// A cluster that this server connects to.
+#[derive(Debug)]
+pub(super) struct Remote {
+    pub name: String,
+    /// Whether the cluster was discovered by gossip, not configured.
+    pub implicit: bool,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// As configured.
+    configured: Vec<Url>,
+    /// The addresses of its servers: the configured ones, and those that it told.
+    urls: BTreeMap<String, Url>,
+    /// The name that certificates must have if an address has none.
+    tls_name: Option<String>,
+    tls: Option<ClientTls>,
+    tls_timeout: Duration,
+}
+
+impl Remote {
+    /// A configured cluster.
+    pub(super) fn configured(options: &RemoteGateway) -> Self {
+        let remote = Self {
+            name: options.name.clone(),
+            implicit: false,
+            state: Mutex::new(Rank::Leaf, State::default()),
+        };
+        remote.state.lock().configured.clone_from(&options.urls);
+        remote.replace_urls(&[]);
+        remote
+    }
+
+    /// A cluster that another server told about.
+    pub(super) fn learned(name: &str, urls: &[String]) -> Self {
+        let name = name.to_owned();
+        let state = Mutex::new(Rank::Leaf, State::default());
+        let remote = Self { name, implicit: true, state };
+        remote.add_urls(urls);
+        remote
+    }
+
+    /// Uses TLS from now on, or does not.
+    pub(super) fn set_tls(&self, tls: Option<ClientTls>, timeout: Duration) {
+        let mut state = self.state.lock();
+        (state.tls, state.tls_timeout) = (tls, timeout);
+    }
+
+    /// TLS towards its servers, and how long a handshake may take.
+    pub(super) fn tls(&self) -> Option<(ClientTls, Duration)> {
+        let state = self.state.lock();
+        Some((state.tls.clone()?, state.tls_timeout))
+    }
+
+    /// The name that the certificate of the server at `url` must have. Servers tell each other addresses,
+    /// so it is the first name among all of them then.
+    pub(super) fn certified(&self, url: &Url) -> String {
+        let host = url.host_and_port().map(|(host, _)| host).unwrap_or_default();
+        match host.parse::<IpAddr>() {
+            Err(_) => host,
+            Ok(_) => self.state.lock().tls_name.clone().unwrap_or(host),
+        }
+    }
+
+    /// Adds addresses, as `host:port`.
+    pub(super) fn add_urls(&self, told: &[String]) {
+        let mut state = self.state.lock();
+        for host in told {
+            if !state.urls.contains_key(host)
+                && let Ok(url) = Url::parse(&format!("nats://{host}"))
+            {
+                state.add(url);
+            }
+        }
+    }
+
+    /// Replaces the addresses that the cluster told before.
+    pub(super) fn replace_urls(&self, told: &[String]) {
+        {
+            let mut state = self.state.lock();
+            state.urls.clear();
+            state.configured.clone().into_iter().for_each(|url| state.add(url));
+        }
+        self.add_urls(told);
+    }
+
+    /// Its addresses, in a random order.
+    pub(super) fn urls(&self, rng: &mut Rng) -> Vec<Url> {
+        let mut urls: Vec<_> = self.state.lock().urls.values().cloned().collect();
+        for at in (1..urls.len()).rev() {
+            urls.swap(at, rng.below(at as u64 + 1) as usize);
+        }
+        urls
+    }
+
+    /// Its addresses as `host:port`.
+    pub(super) fn hosts(&self) -> Vec<String> {
+        self.state.lock().urls.keys().cloned().collect()
+    }
+}
+
+impl State {
+    fn add(&mut self, url: Url) {
+        let name = url.host_and_port().map(|(host, _)| host);
+        let name = name.filter(|host| host.parse::<IpAddr>().is_err());
+        self.tls_name = self.tls_name.take().or(name);
+        self.urls.insert(url.host.clone(), url);
+    }
+}

@@ -1,0 +1,73 @@
+//! What monitoring shows of a gateway.
+
+use super::Gateway;
+use super::interest::InterestMode;
+use crate::broker::Subscription;
+use crate::conn::peer::Activity;
+use crate::wire::server_info::ServerInfo;
+use crate::wire::subject::is_gateway_reply;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The state of a gateway at one moment.
+#[derive(Clone, Debug)]
+#[allow(missing_docs)]
+pub struct GatewaySnapshot {
+    pub gid: u64,
+    pub cluster: String,
+    pub remote: Arc<ServerInfo>,
+    pub is_configured: bool,
+    pub activity: Activity,
+    pub tls: Option<crate::tls::session::SessionInfo>,
+    pub accounts: BTreeMap<String, AccountInterest>,
+}
+
+/// What the cluster that gets messages on a connection wants of an account.
+#[derive(Clone, Debug, Default)]
+#[allow(missing_docs)]
+pub struct AccountInterest {
+    pub mode: InterestMode,
+    pub refused: usize,
+    pub subs: Vec<Arc<Subscription>>,
+}
+
+impl Gateway {
+    /// Its current state, once the other server introduced itself.
+    pub fn snapshot(&self) -> Option<GatewaySnapshot> {
+        let remote = self.ctl().info.clone()?;
+        let activity = self.activity();
+        Some(GatewaySnapshot {
+            gid: self.gid(),
+            cluster: self.cluster(),
+            remote,
+            is_configured: self.target.as_ref().is_some_and(|target| !target.remote.implicit),
+            activity,
+            tls: self.endpoint.out.tls().map(|tls| tls.info()),
+            accounts: self.interest(),
+        })
+    }
+
+    /// What the cluster that gets messages on this connection wants.
+    fn interest(&self) -> BTreeMap<String, AccountInterest> {
+        if self.target.is_none() {
+            let told = AccountInterest { mode: InterestMode::InterestOnly, ..Default::default() };
+            let accounts = self.ctx.accounts.all();
+            return accounts.iter().map(|a| (a.name.clone(), told.clone())).collect();
+        }
+        let mut accounts: BTreeMap<_, _> = {
+            let wants = self.wants.lock();
+            let of = |of: &super::interest::OfAccount| AccountInterest {
+                mode: of.mode,
+                refused: of.refused.len(),
+                subs: Vec::new(),
+            };
+            wants.accounts.iter().map(|(name, one)| (name.clone(), of(one))).collect()
+        };
+        for (account, sub) in self.subs.all() {
+            if !sub.is_guess() && !is_gateway_reply(sub.subject()) {
+                accounts.entry(account.name.clone()).or_default().subs.push(sub);
+            }
+        }
+        accounts
+    }
+}

@@ -1,0 +1,88 @@
+//! Connects to other clusters, again and again if necessary.
+
+use super::remote::Remote;
+use super::{Target, opening};
+use crate::base::net::Stream;
+use crate::conn::context::{Context, Phase};
+use crate::conn::peer::dial::{DIAL, PAUSE, PAUSE_MAX, is_reported};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Pause before the first attempts: this cluster should have formed by then, so that the others learn all of
+/// its addresses.
+const FORMING: Duration = Duration::from_secs(1);
+
+impl Context {
+    /// Connects to the configured clusters.
+    pub fn solicit_gateways(self: &Arc<Self>) {
+        let ctx = self.clone();
+        self.tasks.spawn_abortable(async move {
+            ctx.hub.env.clock().sleep(FORMING).await;
+            let remotes = ctx.gateways.iter().flat_map(|gateways| gateways.remotes());
+            for remote in remotes.filter(|remote| !remote.implicit) {
+                ctx.solicit_gateway(remote, true);
+            }
+        });
+    }
+
+    /// Connects to a cluster; `first` if it has not been connected yet.
+    pub(super) fn solicit_gateway(self: &Arc<Self>, remote: Arc<Remote>, first: bool) {
+        let ctx = self.clone();
+        self.tasks.spawn_abortable(async move {
+            if let Some((stream, peer, target)) = ctx.connect_to_cluster(remote, first).await {
+                let serving = opening::serve(ctx.clone(), stream, peer, Some(target));
+                // The connection outlives the scope's end, to say goodbye.
+                ctx.tasks.spawn(serving);
+            }
+        });
+    }
+
+    async fn connect_to_cluster(
+        &self,
+        remote: Arc<Remote>,
+        first: bool,
+    ) -> Option<(Stream, Option<SocketAddr>, Target)> {
+        let clock = self.hub.env.clock();
+        let kind = if remote.implicit { "implicit" } else { "explicit" };
+        let (mut attempts, mut pause) = (0_i64, PAUSE);
+        while self.phase() != Phase::ShuttingDown {
+            let urls = remote.urls(&mut self.hub.rng());
+            attempts += 1;
+            let settings = self.settings.load_full();
+            let options = &settings.options;
+            let reports = is_reported(options, first, attempts);
+            for url in urls {
+                let (log, name, at) = (&self.hub.log, &remote.name, &url.host);
+                let what = format!("{kind} gateway {name:?} ({at}) at {at} (attempt {attempts})");
+                match reports {
+                    true => log.info(format_args!("Connecting to {what}")),
+                    false => log.debug(format_args!("Connecting to {what}")),
+                }
+                let problem = match self.dial_url(&url, DIAL).await {
+                    Ok(stream) => {
+                        let peer = stream.peer_addr();
+                        return Some((stream, peer, Target { remote, url }));
+                    }
+                    Err(problem) => problem,
+                };
+                match reports {
+                    true => log.error(format_args!("Error connecting to {what}: {problem}")),
+                    false => log.debug(format_args!("Error connecting to {what}: {problem}")),
+                }
+            }
+            let retries = options.gateway.connect_retries;
+            if remote.implicit
+                && (retries == 0 || attempts > retries)
+                && self.gateways.as_ref().is_none_or(|gateways| gateways.forget(&remote))
+            {
+                return None;
+            }
+            clock.sleep(pause).await;
+            if options.gateway.connect_backoff {
+                pause = (pause * 2).min(PAUSE_MAX);
+            }
+        }
+        None
+    }
+}

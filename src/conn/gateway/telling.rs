@@ -1,0 +1,104 @@
+//! Passes on what this cluster's subscribers are interested in.
+
+use super::Gateway;
+use super::gossip::{ALL_SUBS_END, ALL_SUBS_START};
+use crate::broker::interest::{Teller, Wish};
+use crate::broker::{Account, Kind};
+use crate::wire::server_info::{ServerInfo, line};
+use arc_swap::ArcSwap;
+use data_encoding::BASE64;
+use std::sync::Arc;
+
+/// The connections that follow what happens to accounts.
+#[derive(Debug)]
+pub(super) struct Audience {
+    /// The name of this cluster.
+    name: String,
+    /// From other clusters, which learn what this one wants.
+    inbound: Links,
+    /// To other clusters.
+    outbound: Links,
+}
+
+type Links = ArcSwap<Vec<Arc<Gateway>>>;
+
+impl Audience {
+    pub(super) fn new(name: &str) -> Self {
+        Self { name: name.to_owned(), inbound: Links::default(), outbound: Links::default() }
+    }
+
+    /// Has a connection learn of everything, now and from now on.
+    pub(super) fn add(&self, gateway: &Arc<Gateway>) {
+        let links = if gateway.target.is_some() { &self.outbound } else { &self.inbound };
+        links.rcu(|links| [&links[..], std::slice::from_ref(gateway)].concat());
+        for account in gateway.ctx.accounts.all() {
+            self.introduce_to(gateway, &account);
+        }
+    }
+
+    pub(super) fn remove(&self, gateway: &Arc<Gateway>) {
+        for links in [&self.inbound, &self.outbound] {
+            let others = |link: &&Arc<Gateway>| !Arc::ptr_eq(link, gateway);
+            links.rcu(|links| links.iter().filter(others).cloned().collect::<Vec<_>>());
+        }
+    }
+
+    fn introduce_to(&self, gateway: &Gateway, account: &Arc<Account>) {
+        if gateway.target.is_some() {
+            return gateway.enter(account);
+        }
+        let interests = account.sublist.interests();
+        let interest = interests.iter().find(|interest| interest.is_for(Kind::Gateway));
+        let Some(interest) = interest else { return };
+        interest.all(|wishes| {
+            let mut out = self.command(ALL_SUBS_START, &account.name);
+            write(&mut out, &account.name, wishes);
+            out.extend_from_slice(&self.command(ALL_SUBS_END, &account.name));
+            gateway.send(&out);
+        });
+        let name = &account.name;
+        let other = gateway.cluster();
+        let mode = "Interest-Only";
+        gateway.log_debug(&format!("Gateway {other:?}: switching account {name:?} to {mode} mode"));
+        gateway.log_debug(&format!(
+            "Gateway {other:?}: switching account {name:?} to {mode} mode complete"
+        ));
+    }
+
+    fn command(&self, command: u8, account: &str) -> Vec<u8> {
+        let info = ServerInfo {
+            gateway: self.name.clone(),
+            gateway_cmd: command,
+            gateway_cmd_payload: BASE64.encode(account.as_bytes()),
+            ..ServerInfo::default()
+        };
+        line("INFO", &info)
+    }
+}
+
+fn write(out: &mut Vec<u8>, account: &str, wishes: &[Wish<'_>]) {
+    for wish in wishes {
+        out.extend_from_slice(if wish.weight > 0 { b"RS+ " } else { b"RS- " });
+        out.extend_from_slice(account.as_bytes());
+        out.push(b' ');
+        wish.write_to(out);
+    }
+}
+
+impl Teller for Audience {
+    fn tell(&self, account: &str, wishes: &[Wish<'_>]) {
+        let links = self.inbound.load();
+        if links.is_empty() {
+            return;
+        }
+        let mut out = Vec::new();
+        write(&mut out, account, wishes);
+        links.iter().for_each(|link| link.send(&out));
+    }
+
+    fn introduce(&self, account: &Arc<Account>) {
+        for links in [&self.inbound, &self.outbound] {
+            links.load().iter().for_each(|link| self.introduce_to(link, account));
+        }
+    }
+}

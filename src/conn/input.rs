@@ -1,0 +1,200 @@
+//! A connection's unprocessed input.
+//!
+//! A reader processes input in the buffer of its thread. Between turns it keeps only the bytes of an
+//! incomplete operation, so that an idle connection owns no buffer.
+
+use crate::base::limits::{BATCHES_PER_TURN, GREETING_MAX, LARGE_REST, READ_SCRATCH, TURN_TIME};
+use crate::broker::{Batch, CloseReason, Endpoint, Hub, Workspace};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+/// The unprocessed input of one connection.
+#[derive(Debug)]
+pub(super) struct Input {
+    bytes: Vec<u8>,
+    /// Whether `bytes` may hold complete operations.
+    resume: bool,
+    /// Length of the operation at the front of `bytes`; 0 if unknown.
+    need: usize,
+    /// Most bytes to read at once.
+    window: usize,
+}
+
+/// How far input was processed.
+pub(super) struct Done<T> {
+    /// Bytes that were processed.
+    pub used: usize,
+    /// Length of the operation after them; 0 if unknown.
+    pub need: usize,
+    /// Most bytes to read at once from now on.
+    pub window: usize,
+    /// Set if the reader has something to do before it goes on.
+    pub turn: Option<T>,
+}
+
+impl Default for Input {
+    fn default() -> Self {
+        Self::after(Vec::new())
+    }
+}
+
+impl Input {
+    /// Begins with bytes that were read before.
+    pub(super) fn after(bytes: Vec<u8>) -> Self {
+        Self { resume: !bytes.is_empty(), bytes, need: 0, window: READ_SCRATCH }
+    }
+
+    /// Takes the bytes that were not processed.
+    pub(super) fn take_rest(&mut self) -> Vec<u8> {
+        (self.resume, self.need) = (false, 0);
+        std::mem::take(&mut self.bytes)
+    }
+
+    /// Reads and has batches processed until the reader has something else to do, or should let other
+    /// tasks run: `None`.
+    pub(super) fn poll_turn<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        hub: &Arc<Hub>,
+        endpoint: &Arc<Endpoint>,
+        mut process: impl FnMut(&[u8], &mut Batch) -> Done<T>,
+    ) -> Poll<Result<Option<T>, CloseReason>> {
+        endpoint.set_reader(cx.waker());
+        let clock = hub.env.clock();
+        let end = clock.now().after(TURN_TIME);
+        Workspace::with(hub, |scratch, batch| {
+            for _ in 0..BATCHES_PER_TURN {
+                if let Some(reason) = endpoint.closing() {
+                    return Poll::Ready(Err(reason));
+                }
+                let turn = ready!(self.poll(cx, endpoint, scratch, |data| process(data, batch)))?;
+                if turn.is_some() {
+                    return Poll::Ready(Ok(turn));
+                }
+                if clock.now() >= end {
+                    break;
+                }
+            }
+            Poll::Ready(Ok(None))
+        })
+    }
+
+    /// Reads once and has the input processed. Returns what there is to do before the next read, or
+    /// why the connection ends.
+    pub(super) fn poll<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        endpoint: &Arc<Endpoint>,
+        scratch: &mut [u8],
+        process: impl FnOnce(&[u8]) -> Done<T>,
+    ) -> Poll<Result<Option<T>, CloseReason>> {
+        let kept = self.bytes.len();
+        if self.resume {
+            self.resume = false;
+            let bytes = std::mem::take(&mut self.bytes);
+            return Poll::Ready(Ok(self.process(&bytes, process)));
+        }
+        let is_large = self.need > scratch.len() || self.rest() >= LARGE_REST;
+        if is_large || kept >= scratch.len() {
+            return self.poll_large(cx, endpoint, scratch, process);
+        }
+        let end = self.window.max(self.need).max(kept + 1).min(scratch.len());
+        let n = ready!(read(cx, endpoint, &mut scratch[kept..end]))?;
+        scratch[..kept].copy_from_slice(&self.bytes);
+        self.bytes.clear();
+        let turn = self.process(&scratch[..kept + n], process);
+        if self.bytes.is_empty() {
+            self.bytes = Vec::new();
+        }
+        Poll::Ready(Ok(turn))
+    }
+
+    /// Bytes missing from the operation at the front of `bytes`; 0 if unknown.
+    fn rest(&self) -> usize {
+        self.need.saturating_sub(self.bytes.len())
+    }
+
+    /// Collects a long operation directly in `bytes`, up to its end. Reading further would copy it to
+    /// the thread's buffer and back at every read.
+    fn poll_large<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        endpoint: &Arc<Endpoint>,
+        scratch: &mut [u8],
+        process: impl FnOnce(&[u8]) -> Done<T>,
+    ) -> Poll<Result<Option<T>, CloseReason>> {
+        let end = match self.rest() {
+            0 => scratch.len(),
+            rest => rest.min(scratch.len()),
+        };
+        let n = ready!(read(cx, endpoint, &mut scratch[..end]))?;
+        self.bytes.extend_from_slice(&scratch[..n]);
+        if self.bytes.len() < self.need {
+            return Poll::Ready(Ok(None));
+        }
+        let bytes = std::mem::take(&mut self.bytes);
+        Poll::Ready(Ok(self.process(&bytes, process)))
+    }
+
+    /// Has `data` processed and keeps the incomplete rest.
+    fn process<T>(&mut self, data: &[u8], process: impl FnOnce(&[u8]) -> Done<T>) -> Option<T> {
+        let Done { used, need, window, turn } = process(data);
+        self.bytes.extend_from_slice(&data[used..]);
+        (self.need, self.window) = (need, window);
+        if turn.is_some() {
+            self.resume = !self.bytes.is_empty();
+        }
+        turn
+    }
+}
+
+/// Runs `opening` until it is done or the connection is closed. A silent peer, or a password that
+/// waits to be hashed, must not delay a shutdown.
+pub(super) async fn until_closed<T>(
+    endpoint: &Endpoint,
+    mut opening: Pin<Box<impl Future<Output = Result<T, CloseReason>>>>,
+) -> Result<T, CloseReason> {
+    std::future::poll_fn(|cx| {
+        endpoint.set_reader(cx.waker());
+        match endpoint.closing() {
+            Some(reason) => Poll::Ready(Err(reason)),
+            None => opening.as_mut().poll(cx),
+        }
+    })
+    .await
+}
+
+/// Reads more of what another server sends before it is known.
+pub(super) async fn read_greeting(
+    endpoint: &Arc<Endpoint>,
+    input: &mut Vec<u8>,
+) -> Result<(), CloseReason> {
+    if input.len() >= GREETING_MAX {
+        return Err(CloseReason::MaxControlLineExceeded);
+    }
+    std::future::poll_fn(|cx| {
+        let mut buf = [0; 4096];
+        let n = ready!(read(cx, endpoint, &mut buf))?;
+        input.extend_from_slice(&buf[..n]);
+        Poll::Ready(Ok(()))
+    })
+    .await
+}
+
+fn read(
+    cx: &mut Context<'_>,
+    endpoint: &Arc<Endpoint>,
+    buf: &mut [u8],
+) -> Poll<Result<usize, CloseReason>> {
+    let n = match ready!(endpoint.out.poll_read(cx, buf)) {
+        Ok(0) => return Poll::Ready(Err(CloseReason::ClientClosed)),
+        Ok(n) => n,
+        Err(e) if e.kind() == std::io::ErrorKind::UnexpectedEof => {
+            return Poll::Ready(Err(CloseReason::ClientClosed));
+        }
+        Err(_) => return Poll::Ready(Err(CloseReason::ReadError)),
+    };
+    endpoint.out.flush_tls(endpoint);
+    Poll::Ready(Ok(n))
+}

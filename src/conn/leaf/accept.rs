@@ -1,0 +1,251 @@
+//! The hub's side of a leaf connection, until the leaf node is known.
+
+use super::session::NAMES;
+use super::{Leaf, Leafs, MINIMUM_VERSION, SAME_CLUSTER};
+use crate::base::net::Stream;
+use crate::broker::endpoint::flag;
+use crate::broker::{CloseReason, Endpoint, Kind};
+use crate::conn::client::LeafLogin;
+use crate::conn::compression::{self, Mode};
+use crate::conn::context::Context;
+use crate::conn::input::{read_greeting, until_closed};
+use crate::conn::peer::pulse::watch;
+use crate::conn::trace;
+use crate::conn::websocket::{self, Upgraded};
+use crate::tls::ServerTls;
+use crate::tls::session::{HandshakeError, TlsSession};
+use crate::wire::peer::{Op, Step, parse};
+use crate::wire::server_info::{LeafConnect, ServerInfo, line};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// Serves a connection from a leaf node until it ends.
+pub async fn accept(ctx: Arc<Context>, stream: Stream, peer: Option<SocketAddr>) {
+    let id = ctx.registry.next_id();
+    let endpoint = Endpoint::of_server(id, stream, ctx.hub.clone(), Kind::Leaf);
+    run(ctx, Arc::new(endpoint), peer).await;
+}
+
+/// Serves a leaf node over WebSocket until its connection ends, from after its HTTP request on.
+pub async fn accept_upgraded(
+    ctx: Arc<Context>,
+    stream: Stream,
+    peer: Option<SocketAddr>,
+    upgraded: Upgraded,
+) {
+    let id = ctx.registry.next_id();
+    let endpoint = Arc::new(Endpoint::of_server(id, stream, ctx.hub.clone(), Kind::Leaf));
+    endpoint.out.set_websocket(&endpoint, upgraded.session, upgraded.tls);
+    run(ctx, endpoint, peer).await;
+}
+
+async fn run(ctx: Arc<Context>, endpoint: Arc<Endpoint>, peer: Option<SocketAddr>) {
+    let Some(leafs) = ctx.leafs.clone() else { return };
+    endpoint.set_flag(flag::NO_ECHO, true);
+    let account = ctx.accounts.global().clone();
+    let leaf = Leaf::new(ctx.clone(), endpoint.clone(), peer, None, account);
+    let timeout = ctx.settings.load().options.leafnode.auth_timeout;
+    watch(&leaf, Some(timeout), |leaf: &Leaf| {
+        if leaf.ctl().interest.is_none() {
+            leaf.send_err_and_log("Authentication Timeout");
+            leaf.endpoint.close(CloseReason::AuthenticationTimeout);
+        }
+    });
+    if !leafs.add(&leaf) {
+        endpoint.close(CloseReason::ServerShutdown);
+    }
+    leaf.log_info("Leafnode connection created");
+    let serving = async {
+        let (rest, login) = until_closed(&endpoint, Box::pin(leaf.admit(&leafs))).await?;
+        leaf.join();
+        leaf.read(rest, Some(login)).await
+    };
+    let unregister = |reason: CloseReason| {
+        leaf.leave();
+        let name = leaf.ctl().name.clone();
+        leaf.log_info(&format!("Leafnode connection closed: {} - Remote: {name}", reason.as_str()));
+        websocket::say_why(&endpoint.out, reason);
+    };
+    leaf.serve(serving, unregister).await;
+}
+
+impl Leaf {
+    /// Greets the leaf node and waits for its CONNECT. Returns what it sent afterwards, and its user.
+    async fn admit(self: &Arc<Self>, leafs: &Leafs) -> Result<(Vec<u8>, LeafLogin), CloseReason> {
+        let nonce = self.ctx.nonce();
+        self.ctl().nonce.clone_from(&nonce);
+        let mut info = self.own_info();
+        if self.endpoint.out.websocket().is_some_and(|websocket| websocket.is_compressed()) {
+            info.compression.clear();
+        }
+        self.greet(leafs, &line("INFO", &info)).await?;
+        let (json, rest) = self.read_connect().await?;
+        let said: LeafConnect = serde_json::from_slice(&json).map_err(|e| {
+            self.send_err_and_log(&format!("Invalid CONNECT: {e}"));
+            CloseReason::ProtocolViolation
+        })?;
+        self.check(&said, &info)?;
+        let login = LeafLogin::new(self, nonce, &json).await?;
+        let (account, mut permissions) = (login.account.clone(), login.permissions.clone());
+        let told = permissions.clone();
+        permissions.subscribe.get_or_insert_default().deny.extend(said.deny_pub);
+        self.ctl().domain = said.domain;
+        self.limit(permissions, &account);
+        self.endpoint.set_flag(flag::HEADERS, said.headers && info.headers);
+        trace::note_proto(&self.endpoint, said.protocol);
+        self.endpoint.set_origin(&said.cluster);
+        // Who connected decides which of the two is the hub.
+        let _ = self.role.set(if said.is_hub { Kind::Hub } else { Kind::Leaf });
+        {
+            let login = login.snapshot();
+            let mut ctl = self.ctl();
+            ctl.login = login;
+            ctl.account = account.clone();
+            ctl.name = said.name;
+            ctl.remote_account = said.remote_account;
+            ctl.isolated |= said.isolate;
+            ctl.compression.get_or_insert(match said.compress_mode.as_str() {
+                "" | "not supported" => Mode::NotSupported,
+                _ => Mode::Off,
+            });
+        }
+        self.count_in()?;
+        if let Some(other) = leafs.replaced_by(self) {
+            other.replace();
+            let log = &self.ctx.hub.log;
+            log.warn(format_args!("{} - Replacing connection from same server", self.name()));
+        }
+        let info = ServerInfo {
+            connect_info: true,
+            remote_account: account.name.clone(),
+            acc_is_sys: account.is_system,
+            import: crate::conn::route::told_subjects(&told.subscribe),
+            export: crate::conn::route::told_subjects(&told.publish),
+            ..info
+        };
+        self.send(&line("INFO", &info));
+        Ok((rest, login))
+    }
+
+    /// Sends INFO and does the TLS handshake, if there is one. The configuration may want the handshake
+    /// first, at least from leaf nodes that begin it without waiting.
+    async fn greet(&self, leafs: &Leafs, info: &[u8]) -> Result<(), CloseReason> {
+        let (out, settings) = (&self.endpoint.out, self.ctx.settings.load_full());
+        let leafnode = &settings.options.leafnode;
+        let config = leafs.tls.load_full().filter(|_| out.websocket().is_none());
+        let Some((config, tls)) = config.zip(leafnode.tls.as_ref()) else {
+            self.send(info);
+            return Ok(());
+        };
+        let (clock, stream, mut byte) = (self.ctx.hub.env.clock(), out.stream(), [0]);
+        let begun: Option<&[u8]> = match (tls.handshake_first, tls.handshake_first_fallback) {
+            (false, _) => None,
+            (true, None) => Some(&[]),
+            (true, Some(delay)) => match clock.timeout(delay, stream.read(&mut byte)).await {
+                Some(Ok(1)) => Some(&byte),
+                Some(_) => return Err(CloseReason::ClientClosed),
+                None => None,
+            },
+        };
+        if begun.is_none() {
+            stream.write_all(info).await.map_err(|_| CloseReason::WriteError)?;
+        }
+        let session = TlsSession::accept(ServerTls::clone(&config), begun.unwrap_or_default());
+        let session = session.map_err(|e| self.tls_failed(e))?;
+        // Port scans and health checks must not fill the log.
+        let probed = |problem: &str| {
+            self.log_debug(&format!("TLS leafnode handshake error: {problem}"));
+            Err(CloseReason::TlsHandshakeError)
+        };
+        match clock.timeout(leafnode.tls_timeout, session.handshake(stream)).await {
+            Some(Err(e @ HandshakeError::NotTls)) => return probed(&e.to_string()),
+            Some(done) => done.map_err(|e| self.tls_failed(e))?,
+            None => return probed("i/o timeout"),
+        }
+        if let Err(refusal) = self.ctx.judge_certificate("Leafnode", &session, &config, tls).await {
+            session.close(stream);
+            return Err(self.tls_failed(refusal));
+        }
+        out.set_tls(session);
+        if begun.is_some() {
+            self.send(info);
+        }
+        Ok(())
+    }
+
+    /// Waits for a CONNECT; also returns what came after it.
+    async fn read_connect(&self) -> Result<(Vec<u8>, Vec<u8>), CloseReason> {
+        let mut input = Vec::new();
+        loop {
+            match parse(&input, NAMES) {
+                Step::Op(Op::Connect(json), len) => {
+                    return Ok((json.to_vec(), input[len..].to_vec()));
+                }
+                Step::Op(Op::Ping | Op::Pong, len) => {
+                    input.drain(..len);
+                    continue;
+                }
+                Step::Op(Op::Info(json), len) if self.may_agree() => {
+                    let info = serde_json::from_slice::<ServerInfo>(json).map_err(|e| {
+                        self.send_err_and_log(&format!("Invalid INFO: {e}"));
+                        CloseReason::ProtocolViolation
+                    })?;
+                    input.drain(..len);
+                    self.agree(&info.compression, &mut input).await?;
+                    continue;
+                }
+                Step::Incomplete { .. } => {}
+                Step::Op(..) | Step::Fail(_) => {
+                    self.send_err_and_log("Authorization Violation");
+                    return Err(CloseReason::ProtocolViolation);
+                }
+            }
+            read_greeting(&self.endpoint, &mut input).await?;
+        }
+    }
+
+    /// Whether an INFO may come before the CONNECT: once, to agree on compression.
+    fn may_agree(&self) -> bool {
+        let wanted = compression::is_wanted(&self.compression_options());
+        wanted && self.ctl().compression.is_none()
+    }
+
+    /// Refuses who is no leaf node, or cannot be one of this server.
+    fn check(&self, said: &LeafConnect, own: &ServerInfo) -> Result<(), CloseReason> {
+        let refuse = |text: &str, reason| {
+            self.send_err_and_log(text);
+            Err(reason)
+        };
+        if !said.lang.is_empty() {
+            return refuse("attempted to connect to leaf node port", CloseReason::WrongPort);
+        }
+        if !said.gateway.is_empty() {
+            let text = format!(
+                "Rejecting connection from gateway {:?} on the leafnode port",
+                said.gateway
+            );
+            return refuse(&text, CloseReason::WrongGateway);
+        }
+        if said.cluster.contains(' ') {
+            let text = "cluster name cannot contain spaces or special characters";
+            return refuse(text, CloseReason::ProtocolViolation);
+        }
+        let cluster = self.ctx.info.load().cluster.clone();
+        if !said.cluster.is_empty() && said.cluster == cluster {
+            return refuse(SAME_CLUSTER, CloseReason::ClusterNamesIdentical);
+        }
+        let minimum = &self.ctx.settings.load().options.leafnode.min_version;
+        if !minimum.is_empty() && version(&said.version) < version(minimum) {
+            self.send(&line("INFO", &ServerInfo { connect_info: true, ..own.clone() }));
+            let text = format!("{MINIMUM_VERSION} {minimum:?}");
+            return refuse(&text, CloseReason::MinimumVersionRequired);
+        }
+        Ok(())
+    }
+}
+
+/// The numbers of a version.
+fn version(text: &str) -> Vec<u64> {
+    let core = text.split(['-', '+']).next().unwrap_or_default();
+    core.split('.').map(|part| part.parse().unwrap_or(0)).collect()
+}

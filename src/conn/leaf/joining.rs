@@ -1,0 +1,160 @@
+//! From knowing each other to exchanging interest, and back.
+
+use super::{LOOP_DETECTION, Leaf};
+use crate::auth::permissions::{Checker, CheckerIds};
+use crate::auth::users::{Permissions, SubjectPermission};
+use crate::broker::endpoint::Owner;
+use crate::broker::interest::{Interest, Teller};
+use crate::broker::{Account, CloseReason, Kind};
+use crate::conn::context::Phase;
+use crate::conn::peer::pulse::Pulsing;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+impl Leaf {
+    /// Sets the connection's permissions, and adds the JetStream subjects that must not cross it.
+    pub(super) fn limit(&self, mut permissions: Permissions, account: &Account) {
+        // MQTT clients of a leaf node may keep their sessions on the other side; only `deny` forbids it.
+        for side in permissions.publish.iter_mut().chain(&mut permissions.subscribe) {
+            if let Some(allowed) = side.allow.as_mut().filter(|allowed| !allowed.is_empty()) {
+                allowed.push("$MQTT.>".to_owned());
+            }
+        }
+        let [incoming, outgoing] = self.jetstream_denies(account);
+        let with = |side: Option<SubjectPermission>, denied: Vec<String>| {
+            let mut side = side.unwrap_or_default();
+            side.deny.extend(denied);
+            Some(side)
+        };
+        let inbound = permissions.clone();
+        let permissions = Permissions {
+            publish: with(permissions.publish, incoming),
+            subscribe: with(permissions.subscribe, outgoing),
+            ..permissions
+        };
+        let compile = |permissions| {
+            Checker::compile(&Arc::new(permissions), &CheckerIds::default()).map(Arc::new)
+        };
+        match compile(inbound).and_then(|inbound| Ok((inbound, compile(permissions)?))) {
+            Ok((inbound, checker)) => {
+                self.inbound.store(Some(inbound));
+                let now = self.ctx.hub.env.clock().now();
+                self.permissions.store(Some(checker.clone()));
+                self.endpoint.set_permissions(Some(checker), now);
+            }
+            Err(e) => {
+                self.log_error(&format!("Permissions of a leafnode: {e}"));
+                self.endpoint.close(CloseReason::ProtocolViolation);
+            }
+        }
+    }
+
+    /// Counts the connection for its account, which may allow only so many.
+    pub(super) fn count_in(&self) -> Result<(), CloseReason> {
+        let account = self.account();
+        if !account.admit_leaf() {
+            self.exceeds_account_connections();
+            return Err(CloseReason::MaxAccountConnectionsExceeded);
+        }
+        self.ctl().counted = true;
+        self.ctx.counted(&account);
+        Ok(())
+    }
+
+    /// Announces this side's current interest, and then every change.
+    pub(super) fn join(self: &Arc<Self>) {
+        self.announce_domain();
+        let (account, seed) = (self.account(), self.ctx.hub.seed);
+        let teller: Weak<dyn Teller> = Arc::<Self>::downgrade(self) as _;
+        let except = Arc::downgrade(&self.endpoint);
+        let interest = Interest::new(seed, &account.name, self.kind(), except, teller);
+        let interest = Arc::new(match self.ctl().isolated {
+            true => interest.without_leafs(),
+            false => interest,
+        });
+        interest.want(&self.loop_subject());
+        // Mappings change subjects on this side, so the other one must send what they begin with.
+        let mapped = mapped(&account);
+        mapped.iter().for_each(|source| interest.want(source));
+        account.sublist.follow(&interest);
+        account.count_importers(&interest);
+        {
+            let mut ctl = self.ctl();
+            (ctl.interest, ctl.mapped) = (Some(interest.clone()), mapped);
+        }
+        interest.announce_all();
+        self.send_ping();
+        if let Some(observer) = self.ctx.observer() {
+            observer.joined(self.info());
+        }
+    }
+
+    /// Follows a reload that changed the mappings of its account.
+    pub fn follow_mappings(&self) {
+        let (now, before, interest) = {
+            let mut ctl = self.ctl();
+            let now = mapped(&ctl.account);
+            (now.clone(), std::mem::replace(&mut ctl.mapped, now), ctl.interest.clone())
+        };
+        if let Some(interest) = interest {
+            interest.want_instead(&before, &now);
+        }
+    }
+
+    /// Closes the connection because its account has too many.
+    pub(in crate::conn) fn exceeds_account_connections(&self) {
+        self.send_err_and_log("maximum account active connections exceeded");
+        self.endpoint.close(CloseReason::MaxAccountConnectionsExceeded);
+    }
+
+    /// Shows this server that a connection leads back to it.
+    pub(super) fn loop_subject(&self) -> Vec<u8> {
+        let id = &self.ctx.info.load().server_id;
+        [LOOP_DETECTION, id.as_bytes(), b".", self.account().id.to_string().as_bytes()].concat()
+    }
+
+    /// Ends everything that the connection stands for.
+    pub(super) fn leave(&self) {
+        let (account, interest, counted) = {
+            let mut ctl = self.ctl();
+            (ctl.account.clone(), ctl.interest.clone(), std::mem::take(&mut ctl.counted))
+        };
+        if counted {
+            account.stats.leaf_connections.fetch_sub(1, Ordering::Relaxed);
+            self.ctx.counted(&account);
+        }
+        if let Some(interest) = interest {
+            account.sublist.forget(&interest);
+            self.list_as_closed();
+        }
+        if self.ctx.phase() != Phase::ShuttingDown {
+            self.subs.end();
+        }
+        // Whoever does not see it any more may connect again, which must not look like a loop.
+        self.ctl().interest = None;
+        if let Some(leafs) = &self.ctx.leafs {
+            leafs.remove(self);
+        }
+    }
+
+    /// Ends the connection because another one takes its place. That one must not learn of these
+    /// subscriptions, which would look like a loop.
+    pub(super) fn replace(&self) {
+        let reason = CloseReason::DuplicateRemoteLeafnodeConnection;
+        self.send_err_and_log(reason.as_str());
+        self.endpoint.close(reason);
+        self.subs.end();
+    }
+
+    /// Whether the other side is a leaf node of this server.
+    pub(super) fn is_hub(&self) -> bool {
+        self.kind() == Kind::Leaf
+    }
+}
+
+/// The subjects that an account maps to others.
+fn mapped(account: &Account) -> Vec<Vec<u8>> {
+    let mappings = account.mappings();
+    let sources = mappings.iter().flat_map(|mappings| mappings.sources());
+    sources.map(<[u8]>::to_vec).collect()
+}

@@ -1,0 +1,49 @@
+//! A leaf connection as `/connz` and events list it among the clients.
+
+use super::Leaf;
+use crate::auth::users::ConnectionType;
+use crate::broker::CloseReason;
+use crate::conn::client::Snapshot;
+
+impl Leaf {
+    /// Its current state with its subscriptions, once both sides know each other.
+    pub fn as_client(&self) -> Option<Snapshot> {
+        let subs = self.snapshot()?.subs;
+        let tls = self.endpoint.out.tls().map(|tls| tls.agreed());
+        Some(Snapshot { num_subs: subs.len(), subs, tls, ..self.summary() })
+    }
+
+    /// The part of that which events have.
+    pub(super) fn summary(&self) -> Snapshot {
+        let activity = self.activity();
+        let ctl = self.ctl();
+        Snapshot {
+            cid: self.lid(),
+            connection: ConnectionType::Leafnode,
+            peer: activity.peer,
+            start_ns: activity.start_ns,
+            last_activity_ns: activity.last_activity_ns,
+            rtt: activity.rtt,
+            pending: activity.pending,
+            in_msgs: activity.in_msgs,
+            in_bytes: activity.in_bytes,
+            out_msgs: activity.out_msgs,
+            out_bytes: activity.out_bytes,
+            stalls: self.endpoint.out.stalls(),
+            name: ctl.name.clone(),
+            account: ctl.account.name.clone(),
+            ..ctl.login.clone()
+        }
+    }
+
+    /// Publishes its end, and lists it among the closed connections.
+    pub(super) fn list_as_closed(&self) {
+        let Some(open) = self.as_client() else { return };
+        let reason = self.endpoint.closing().or(Some(CloseReason::ClientClosed));
+        let last = Snapshot { stop_ns: Some(self.ctx.hub.env.clock().wall_ns()), reason, ..open };
+        if let Some(observer) = self.ctx.observer() {
+            observer.ended(&last);
+        }
+        self.ctx.registry.remove(last.cid, Some(last));
+    }
+}

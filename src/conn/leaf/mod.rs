@@ -1,0 +1,304 @@
+//! Leaf nodes: servers that share one account with this one.
+//!
+//! ```text
+//! accept.rs    the hub's side: INFO, TLS, CONNECT, who the leaf node is
+//! remote.rs    the leaf node's side: connecting to a hub, again and again
+//! dial.rs      directly, through a proxy, over WebSocket
+//! opening.rs   from the connection to the hub's answer
+//! session.rs   what its operations mean
+//! joining.rs   from knowing each other to exchanging interest
+//! domain.rs    which of JetStream's subjects cross
+//! registry.rs  the leaf connections of a server
+//! snapshot.rs  what monitoring shows
+//! ```
+//!
+//! Each side sends only messages that the other one subscribed to. The hub's permissions hold on
+//! both sides: the leaf node learns them, and does not send forbidden messages at all.
+
+mod accept;
+mod dial;
+mod domain;
+mod joining;
+mod listed;
+mod opening;
+mod registry;
+mod remote;
+mod session;
+mod snapshot;
+
+pub use accept::{accept, accept_upgraded};
+pub use domain::Watcher;
+pub use registry::Leafs;
+pub use snapshot::LeafSnapshot;
+
+use super::compression::{self, Mode};
+use super::context::Context;
+use super::peer::Connection;
+use super::peer::pulse::Pulsing;
+use crate::auth::permissions::Checker;
+use crate::base::lock::{Guard, Mutex, Rank};
+use crate::base::text::quote;
+use crate::broker::endpoint::Owner;
+use crate::broker::interest::{Interest, Teller, Wish};
+use crate::broker::{Account, CloseReason, Endpoint, Kind, Subscription};
+use crate::config::cluster::CompressionOptions;
+use crate::config::leafnode::{LeafNodeOptions, RemoteLeaf};
+use crate::conn::client::Snapshot;
+use crate::model::ClientInfo;
+use crate::wire::server_info::{ServerInfo, line};
+use crate::wire::subject::{is_internal, subset_match};
+use arc_swap::ArcSwapOption;
+use std::net::SocketAddr;
+use std::ops::Deref;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// Subjects that begin so show a leaf node its own interest, if connections form a loop.
+const LOOP_DETECTION: &[u8] = b"$LDS.";
+
+/// Why a hub refuses a leaf node; the leaf node looks for these words.
+const SAME_CLUSTER: &str = "remote leafnode has same cluster name";
+const MINIMUM_VERSION: &str = "connection rejected since minimum version required is";
+
+/// A leaf connection, on either side.
+#[derive(Debug)]
+pub struct Leaf {
+    connection: Connection,
+    /// The hub that this server connected to; `None` if this one is the hub.
+    remote: Option<Arc<RemoteLeaf>>,
+    /// The other side's role. The soliciting side may declare itself the hub.
+    role: OnceLock<Kind>,
+    /// What the other side may send and get, as if it were a client. `None` allows everything.
+    permissions: ArcSwapOption<Checker>,
+    /// What the other side may publish, also to JetStream here.
+    inbound: ArcSwapOption<Checker>,
+    ctl: Mutex<Ctl>,
+}
+
+#[derive(Debug)]
+struct Ctl {
+    account: Arc<Account>,
+    /// The other server's name.
+    name: String,
+    /// Its account.
+    remote_account: String,
+    /// Its JetStream domain.
+    domain: String,
+    /// Whether each side has accepted the other.
+    is_admitted: bool,
+    /// Its user and version, if it connected to this server.
+    login: Snapshot,
+    /// What the other side has to sign.
+    nonce: String,
+    /// What the two agreed on, once they have.
+    compression: Option<Mode>,
+    /// Whether the other side does not learn what leaf nodes are interested in.
+    isolated: bool,
+    /// Whether the account counts it.
+    counted: bool,
+    /// What this side is interested in.
+    interest: Option<Arc<Interest>>,
+    /// The subjects that the account's mappings begin with, as the other side knows them.
+    mapped: Vec<Vec<u8>>,
+    /// How long to wait before connecting again, if longer than usual.
+    pause: Option<Duration>,
+    /// Where the hub says that it and others of its cluster are.
+    hubs: Vec<String>,
+}
+
+impl Leaf {
+    fn new(
+        ctx: Arc<Context>,
+        endpoint: Arc<Endpoint>,
+        peer: Option<SocketAddr>,
+        remote: Option<Arc<RemoteLeaf>>,
+        account: Arc<Account>,
+    ) -> Arc<Self> {
+        let isolates = remote.as_ref().is_some_and(|remote| remote.local_isolation)
+            || ctx.settings.load().options.leafnode.isolate_leafnode_interest;
+        let ctl = Ctl {
+            account,
+            name: String::new(),
+            remote_account: String::new(),
+            domain: String::new(),
+            is_admitted: false,
+            login: Snapshot::default(),
+            nonce: String::new(),
+            compression: None,
+            isolated: isolates,
+            counted: false,
+            interest: None,
+            mapped: Vec::new(),
+            pause: None,
+            hubs: Vec::new(),
+        };
+        let role = match &remote {
+            Some(remote) => OnceLock::from(if remote.hub { Kind::Leaf } else { Kind::Hub }),
+            None => OnceLock::new(),
+        };
+        let leaf = Arc::new(Self {
+            connection: Connection::new(ctx, endpoint, peer, "leafnode"),
+            remote,
+            role,
+            permissions: ArcSwapOption::empty(),
+            inbound: ArcSwapOption::empty(),
+            ctl: Mutex::new(Rank::Client, ctl),
+        });
+        let owner: Arc<dyn Owner> = leaf.clone();
+        leaf.endpoint.set_owner(Arc::downgrade(&owner));
+        let block = &leaf.ctx.settings.load_full().options.leafnode;
+        leaf.limit_output(block.write_deadline, block.write_timeout);
+        leaf
+    }
+
+    /// Tells a leaf node where else it can connect.
+    pub(super) fn tell_hubs(&self) {
+        if self.remote.is_none() && self.ctl().interest.is_some() {
+            self.send(&line("INFO", &ServerInfo { nonce: String::new(), ..self.own_info() }));
+        }
+    }
+
+    /// Ends the connection if its remote was removed or disabled, or its certificate is not pinned.
+    pub fn follow(&self, options: &LeafNodeOptions) {
+        match &self.remote {
+            Some(hub) => match options.remotes.iter().find(|remote| remote.is_same(hub)) {
+                Some(remote) if !remote.disabled => self.check_pinned(remote.tls.as_ref()),
+                _ => {
+                    self.endpoint.close(CloseReason::ClientClosed);
+                }
+            },
+            // TLS is that of the WebSocket port then.
+            None if self.endpoint.out.websocket().is_some() => {}
+            None => self.check_pinned(options.tls.as_ref()),
+        }
+    }
+
+    /// Follows a reload that changed how this connection is compressed.
+    pub fn follow_compression(&self, before: &LeafNodeOptions) {
+        let (options, agreed) = (self.compression_options(), self.ctl().compression);
+        if let Some(agreed) = agreed.filter(|_| self.compression_in(before) != options) {
+            let rtt = self.pulse().rtt;
+            compression::reload(&self.endpoint, Mode::of(&self.endpoint, agreed), &options, rtt);
+        }
+    }
+
+    fn compression_options(&self) -> CompressionOptions {
+        self.compression_in(&self.ctx.settings.load().options.leafnode)
+    }
+
+    /// How this configuration wants the connection compressed.
+    fn compression_in(&self, leafnode: &LeafNodeOptions) -> CompressionOptions {
+        let Some(hub) = &self.remote else { return leafnode.compression.clone() };
+        let remote = leafnode.remotes.iter().find(|remote| remote.is_same(hub));
+        remote.map_or_else(|| hub.compression.clone(), |remote| remote.compression.clone())
+    }
+
+    /// What the other side is to this server.
+    fn kind(&self) -> Kind {
+        self.role.get().copied().unwrap_or(Kind::Leaf)
+    }
+
+    fn ctl(&self) -> Guard<'_, Ctl> {
+        self.ctl.lock()
+    }
+
+    /// Its id.
+    pub fn lid(&self) -> u64 {
+        self.endpoint.id
+    }
+
+    /// Its account on this server.
+    pub fn account(&self) -> Arc<Account> {
+        self.ctl().account.clone()
+    }
+
+    /// Ends the connection because its account's messages would go in circles.
+    fn loop_detected(&self, tell: bool) {
+        /// Time for somebody to mend the configuration.
+        const PAUSE: Duration = Duration::from_secs(30);
+        let account = quote(self.account().name.as_bytes());
+        let text = format!(
+            "Loop detected for leafnode account={account}. Delaying attempt to reconnect for 30s"
+        );
+        self.ctl().pause = Some(PAUSE);
+        match tell {
+            true => self.send_err_and_log(&text),
+            false => self.log_error(&text),
+        }
+        self.endpoint.close(CloseReason::ProtocolViolation);
+    }
+
+    /// Ends the connection because the leaf node did what it may not.
+    fn violation(&self, what: &str, subject: &[u8]) {
+        let subject = quote(subject);
+        self.send(format!("-ERR 'Permissions Violation for {what} to {subject}'\r\n").as_bytes());
+        let what = what.trim_end_matches(" to");
+        self.log_error(&format!("{what} Violation on {subject} - Check other side configuration"));
+        self.endpoint.close(CloseReason::ProtocolViolation);
+    }
+}
+
+impl Teller for Leaf {
+    fn tell(&self, _: &str, wishes: &[Wish<'_>]) {
+        // A hub also announces JetStream's subjects, for leaf nodes with an empty `default_js_domain`.
+        let permissions = if self.is_hub() { &self.inbound } else { &self.permissions }.load_full();
+        let allowed = |subject: &[u8]| {
+            is_internal(subject) || permissions.as_ref().is_none_or(|p| may_send_to(p, subject))
+        };
+        let mut out = Vec::new();
+        for wish in wishes.iter().filter(|wish| wish.weight == 0 || allowed(wish.subject)) {
+            out.extend_from_slice(if wish.weight > 0 { b"LS+ " } else { b"LS- " });
+            wish.write_to(&mut out);
+        }
+        if !out.is_empty() {
+            self.send(&out);
+        }
+    }
+}
+
+/// Whether the other side may send any message that a subscription matches.
+fn may_send_to(permissions: &Checker, subject: &[u8]) -> bool {
+    let allowed = permissions.listed().publish.iter().flat_map(|publish| &publish.allow);
+    permissions.can_publish(subject)
+        || !permissions.denies_publish(subject)
+            && allowed.flatten().any(|allowed| subset_match(allowed.as_bytes(), subject))
+}
+
+impl Pulsing for Leaf {
+    fn ping_settings(&self) -> (Duration, i64) {
+        let options = &self.ctx.settings.load().options;
+        (options.ping_interval, options.max_pings_out)
+    }
+
+    fn compression(&self) -> Option<CompressionOptions> {
+        Some(self.compression_options())
+    }
+
+    fn may_ping(&self) -> bool {
+        self.ctl().interest.is_some()
+    }
+}
+
+impl Deref for Leaf {
+    type Target = Connection;
+
+    fn deref(&self) -> &Connection {
+        &self.connection
+    }
+}
+
+impl Owner for Leaf {
+    fn label(&self) -> String {
+        self.name()
+    }
+
+    fn info(&self) -> ClientInfo {
+        self.summary().info()
+    }
+
+    fn slow_consumer(&self) {}
+
+    fn sub_exhausted(&self, _: &Account, _: &Arc<Subscription>) {}
+
+    fn trace_delivery(&self, _: &[u8], _: &[u8], _: usize) {}
+}

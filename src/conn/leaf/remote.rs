@@ -1,0 +1,158 @@
+//! The leaf node's side: connects to a hub, and again when the connection ends.
+
+use super::Leaf;
+use crate::base::net::Stream;
+use crate::broker::endpoint::flag;
+use crate::broker::{CloseReason, Endpoint, Kind};
+use crate::config::leafnode::RemoteLeaf;
+use crate::config::url::Url;
+use crate::conn::context::{Context, Phase};
+use crate::conn::input::until_closed;
+use crate::conn::peer::dial::{DIAL, is_reported};
+use crate::conn::peer::pulse::watch;
+use std::sync::Arc;
+use std::time::Duration;
+
+impl Context {
+    /// Connects to a hub as long as the server runs and the configuration names it. Does nothing if a
+    /// task does so already.
+    pub fn join_hub(self: &Arc<Self>, remote: RemoteLeaf) {
+        let Some(leafs) = &self.leafs else { return };
+        if !leafs.solicited.lock().insert(remote.describe(false)) {
+            return;
+        }
+        let ctx = self.clone();
+        self.tasks.spawn(async move {
+            let clock = ctx.hub.env.clock().clone();
+            let (mut attempts, mut first) = (0_i64, true);
+            let mut urls = remote.urls.clone();
+            while ctx.phase() == Phase::Running && let Some(remote) = ctx.configured_hub(&remote) {
+                let pause = match ctx.connect_to_hub(&remote, &urls, attempts).await {
+                    Ok((stream, url)) => {
+                        (attempts, first) = (0, false);
+                        let (pause, hubs) = ctx.clone().serve_hub(stream, &remote, &url).await;
+                        urls = all_urls(&remote, &hubs);
+                        pause
+                    }
+                    Err((url, problem)) => {
+                        attempts += 1;
+                        let line = format!(
+                            "Error trying to connect as leafnode to remote server {:?} (attempt {attempts}): {problem}",
+                            url.host
+                        );
+                        match is_reported(&ctx.settings.load().options, first, attempts) {
+                            true => ctx.hub.log.error(format_args!("{line}")),
+                            false => ctx.hub.log.debug(format_args!("{line}")),
+                        }
+                        None
+                    }
+                };
+                let usual = ctx.settings.load().options.leafnode.reconnect_interval;
+                let pause = clock.sleep(pause.unwrap_or(usual));
+                tokio::select! {
+                    () = pause => {}
+                    () = ctx.tasks.cancelled() => return,
+                }
+            }
+        });
+    }
+
+    /// The current options of a remote. After `None` its task must end, and a reload may start another.
+    fn configured_hub(&self, remote: &RemoteLeaf) -> Option<Arc<RemoteLeaf>> {
+        let mut solicited = self.leafs.as_ref()?.solicited.lock();
+        let remotes = &self.settings.load().options.leafnode.remotes;
+        let current = remotes.iter().find(|other| other.is_same(remote) && !other.disabled);
+        if current.is_none() {
+            solicited.remove(&remote.describe(false));
+        }
+        current.cloned().map(Arc::new)
+    }
+
+    /// Connects to the next address of a hub.
+    async fn connect_to_hub(
+        &self,
+        remote: &RemoteLeaf,
+        urls: &[Url],
+        attempts: i64,
+    ) -> Result<(Stream, Url), (Url, String)> {
+        let count = urls.len().max(1);
+        let at = match remote.no_randomize {
+            true => usize::try_from(attempts).unwrap_or(0) % count,
+            false => self.hub.rng().below(count as u64) as usize,
+        };
+        let url = urls.get(at).cloned().unwrap_or_default();
+        let configured = self.settings.load().options.leafnode.dial_timeout;
+        let longest = [remote.dial_timeout, configured, DIAL].into_iter().find(|t| !t.is_zero());
+        match self.dial(remote, &url, longest.unwrap_or(DIAL)).await {
+            Ok(stream) => Ok((stream, url)),
+            Err(problem) => Err((url, problem)),
+        }
+    }
+
+    /// Serves a connection to a hub until it ends. Returns how long to wait before the next one, if
+    /// longer than usual, and where the hub's cluster is.
+    async fn serve_hub(
+        self: Arc<Self>,
+        stream: Stream,
+        remote: &Arc<RemoteLeaf>,
+        url: &Url,
+    ) -> (Option<Duration>, Vec<String>) {
+        let Some(leafs) = self.leafs.clone() else { return (None, Vec::new()) };
+        if let Some(operator) = &self.operator
+            && let Err(e) = Box::pin(operator.account(&remote.local_account)).await
+        {
+            self.hub.log.debug(format_args!("Account of a leafnode remote: {e}"));
+        }
+        let account = match remote.local_account.as_str() {
+            "" => self.accounts.global().clone(),
+            name => match self.accounts.get(name) {
+                Some(account) => account,
+                None => {
+                    self.hub.log.error(format_args!(
+                        "Unable to lookup account {name} for solicited leafnode connection"
+                    ));
+                    return (None, Vec::new());
+                }
+            },
+        };
+        let (id, peer) = (self.registry.next_id(), stream.peer_addr());
+        let kind = if remote.hub { Kind::Leaf } else { Kind::Hub };
+        let endpoint = Arc::new(Endpoint::of_server(id, stream, self.hub.clone(), kind));
+        endpoint.set_flag(flag::NO_ECHO, true);
+        let leaf = Leaf::new(self, endpoint.clone(), peer, Some(remote.clone()), account);
+        watch(&leaf, None, |_: &Leaf| {});
+        if !leafs.add(&leaf) {
+            endpoint.close(CloseReason::ServerShutdown);
+        }
+        // A reload may have removed the remote while this task was connecting.
+        leaf.follow(&leaf.ctx.settings.load().options.leafnode);
+        let name = leaf.account().name.clone();
+        leaf.log_info(&format!("Leafnode connection created for account: {name}"));
+        let serving = async {
+            let rest = until_closed(&endpoint, Box::pin(leaf.enter(url))).await?;
+            leaf.join();
+            leaf.read(rest, None).await
+        };
+        let unregister = |reason: CloseReason| {
+            leaf.leave();
+            leaf.log_info(&format!("Leafnode connection closed: {}", reason.as_str()));
+        };
+        leaf.serve(serving, unregister).await;
+        let mut ctl = leaf.ctl();
+        (ctl.pause, std::mem::take(&mut ctl.hubs))
+    }
+}
+
+/// The configured addresses of a hub, and those that it told, with the configured user.
+fn all_urls(remote: &RemoteLeaf, hubs: &[String]) -> Vec<Url> {
+    let mut urls = remote.urls.clone();
+    let has_user = |url: &&Url| url.username.is_some();
+    let model = remote.urls.iter().find(has_user).or(remote.urls.first());
+    let Some(model) = model.filter(|_| !remote.ignore_discovered_servers) else { return urls };
+    for hub in hubs {
+        if !urls.iter().any(|url| url.host == *hub) {
+            urls.push(Url { host: hub.clone(), ..model.clone() });
+        }
+    }
+    urls
+}

@@ -1,0 +1,157 @@
+//! The dialect of leaf connections.
+
+use super::Leaf;
+use crate::auth::authenticator::UserLimits;
+use crate::auth::permissions::Checker;
+use crate::base::text::quote;
+use crate::broker::{Account, CloseReason};
+use crate::conn::client::LeafLogin;
+use crate::conn::peer::pulse::Pulsing;
+use crate::conn::peer::reader::{Dialect, Event, Read, Reader, Rules, SubArgs, SubFields};
+use crate::wire::peer::{Message, Names, Op};
+use crate::wire::subject::{has_wildcard, is_internal, is_valid_subject, split_return_path};
+use std::sync::Arc;
+
+/// Leaf nodes name no accounts.
+pub(super) const NAMES: Names = Names { usual: 0, leaf: 0, leaf_headers: false };
+
+/// The state of a leaf connection that operations need.
+struct Session<'a> {
+    leaf: &'a Leaf,
+    account: Arc<Account>,
+    user_limits: UserLimits,
+    max_subs: Option<usize>,
+    inbound: Option<Arc<Checker>>,
+}
+
+impl Leaf {
+    /// Reads until the connection ends. `input` was read already. `login` is that of the other side,
+    /// if it connected.
+    pub(super) async fn read(
+        &self,
+        input: Vec<u8>,
+        mut login: Option<LeafLogin>,
+    ) -> Result<(), CloseReason> {
+        let mut reader = Reader::new(self.kind(), self.account(), input);
+        loop {
+            let user_limits = login.as_ref().map(|login| login.limits).unwrap_or_default();
+            let account = self.account();
+            let mut session =
+                Session { leaf: self, account, user_limits, max_subs: None, inbound: None };
+            let (clock, next) = (self.ctx.hub.env.clock(), reader.next(self, &mut session));
+            let event = match login.as_ref().and_then(|login| login.expires) {
+                Some(at) => clock.timeout(at.since(clock.now()), next).await,
+                None => Some(next.await),
+            };
+            match (event, &mut login) {
+                (None, _) => {
+                    self.send_err("User Authentication Expired");
+                    return Err(CloseReason::AuthenticationExpired);
+                }
+                (Some(Event::Info(json)), _) => self.hear(&json),
+                (Some(Event::Review), Some(login)) => Box::pin(login.review()).await?,
+                (Some(Event::Review | Event::Connect(_)), _) => {}
+                (Some(Event::Close(reason)), _) => return Err(reason),
+            }
+        }
+    }
+}
+
+impl Dialect for Session<'_> {
+    const PEER: &'static str = "Leafnode";
+
+    fn begin(&mut self) -> Rules {
+        let (settings, account) = (self.leaf.ctx.settings.load(), self.account.limits());
+        let lowest = |limits: [Option<usize>; 3]| limits.into_iter().flatten().min();
+        let user = self.user_limits;
+        self.max_subs = lowest([settings.max_subs(), account.subscriptions, user.subs]);
+        self.inbound = self.leaf.inbound.load_full();
+        let max_payload =
+            lowest([settings.limits(true).max_payload, account.payload, user.payload]);
+        Rules { names: NAMES, registered: true, max_payload }
+    }
+
+    #[inline]
+    fn operation(&mut self, read: &mut Read<'_>, op: Op<'_>) -> Option<Event> {
+        match op {
+            Op::Message(message) => self.message(read, &message),
+            Op::Sub { leaf: true, args } => match self.parse(args, true) {
+                Some(args) => self.subscribe(read, args),
+                None => return Some(read.malformed("processLeafSub", args)),
+            },
+            Op::Unsub { leaf: true, args } => read.unsubscribe(self.parse(args, false)?, false),
+            Op::Info(json) => return Some(Event::Info(json.to_vec())),
+            Op::Ping => read.answer_ping(),
+            Op::Pong => self.leaf.pong(),
+            Op::Ok => {}
+            Op::Err(text) => self.leaf.scolded(&String::from_utf8_lossy(text)),
+            _ => {
+                return Some(
+                    read.unknown("Leafnode sent an operation that leaf nodes do not have"),
+                );
+            }
+        }
+        None
+    }
+}
+
+impl Session<'_> {
+    #[inline]
+    fn message(&self, read: &mut Read<'_>, message: &Message<'_>) {
+        let leaf = self.leaf;
+        // Answers for other clusters have a prefix, which permissions do not concern.
+        let back = split_return_path(message.subject);
+        let subject = back.map_or(message.subject, |(_, subject)| subject);
+        let allows = |subject: &[u8]| {
+            self.inbound.as_ref().is_none_or(|inbound| inbound.can_publish(subject))
+                || is_internal(subject)
+        };
+        let allowed = allows(subject)
+            || back.is_some() && !leaf.is_hub()
+            || leaf.endpoint.reply_allowed(subject, read.now);
+        if !allowed {
+            if leaf.is_hub() {
+                leaf.violation("Publish", message.subject);
+            }
+        } else if let Some(denied) = read.relay(leaf.endpoint.origin(), message, allows) {
+            let error =
+                format!("-ERR 'Permissions Violation for Publish to {}'\r\n", quote(&denied));
+            read.batch.control(&leaf.endpoint, error.as_bytes());
+        }
+    }
+
+    fn parse<'a>(&'a self, args: &'a [u8], weight: bool) -> Option<SubArgs<'a>> {
+        let args = SubArgs::parse(args, SubFields { origin: false, account: false, weight })?;
+        Some(SubArgs {
+            account: self.account.name.as_bytes(),
+            origin: self.leaf.endpoint.origin(),
+            ..args
+        })
+    }
+
+    fn subscribe(&self, read: &mut Read<'_>, args: SubArgs<'_>) {
+        let (leaf, subject) = (self.leaf, args.subject);
+        if is_internal(subject) && subject == leaf.loop_subject() {
+            return leaf.loop_detected(true);
+        }
+        let queue = (!args.queue.is_empty()).then_some(args.queue);
+        // A wildcard may cover allowed subjects among others; delivery checks each message.
+        let allows = |permissions: Arc<Checker>| match has_wildcard(subject) {
+            true => !permissions.denies_subscribe(subject, queue),
+            false => permissions.can_subscribe(subject, queue),
+        };
+        if !is_internal(subject) && !leaf.permissions.load_full().is_none_or(allows) {
+            leaf.log_debug(&format!("Not permitted to subscribe to {}", quote(subject)));
+        } else if !is_valid_subject(subject) {
+            leaf.send_err_and_log("Invalid Subscription");
+        } else if self.max_subs.is_some_and(|max| leaf.subs.count() >= max) {
+            let text = "maximum subscriptions exceeded";
+            leaf.send_err(text);
+            if leaf.ctx.first_in_a_while(&format!("{text} in {}", self.account.name)) {
+                leaf.log_error(text);
+            }
+        } else {
+            read.subscribe(args);
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! What monitoring shows of a leaf connection.
+
+use super::Leaf;
+use crate::broker::Subscription;
+use crate::conn::compression::Mode;
+use crate::conn::peer::Activity;
+use std::sync::Arc;
+
+/// The state of a leaf connection at one moment.
+#[derive(Clone, Debug)]
+#[allow(missing_docs)]
+pub struct LeafSnapshot {
+    pub id: u64,
+    pub name: String,
+    /// Whether this server is the leaf node.
+    pub is_spoke: bool,
+    pub is_isolated: bool,
+    pub account: String,
+    pub compression: Mode,
+    pub activity: Activity,
+    pub subs: Vec<Arc<Subscription>>,
+}
+
+impl Leaf {
+    /// Its current state, once both sides know each other.
+    pub fn snapshot(&self) -> Option<LeafSnapshot> {
+        let subs = self.subs.all().into_iter().map(|(_, sub)| sub).collect();
+        let activity = self.activity();
+        let ctl = self.ctl();
+        ctl.interest.as_ref()?;
+        Some(LeafSnapshot {
+            id: self.lid(),
+            name: ctl.name.clone(),
+            is_spoke: !self.is_hub(),
+            is_isolated: ctl.isolated,
+            account: ctl.account.name.clone(),
+            compression: Mode::of(&self.endpoint, ctl.compression.unwrap_or_default()),
+            activity,
+            subs,
+        })
+    }
+}

@@ -1,0 +1,489 @@
+//! Requests to JetStream, by which all state of MQTT is kept.
+
+use super::names::PREFIX;
+use super::receiver::Receiver;
+use crate::base::json;
+use crate::base::lock::{Mutex, Rank};
+use crate::base::text::{go_duration, parse_u64, quote};
+use crate::broker::{Account, Arrival, Endpoint, Hub, Post, Posts, service};
+use crate::wire::json::Decoder;
+use data_encoding::BASE64;
+use hashbrown::HashMap;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use thiserror::Error;
+use tokio::sync::{Semaphore, oneshot};
+
+/// More requests at once would only wait in JetStream's queue, which is bounded.
+const REQUESTS_MAX: usize = 256;
+
+/// The kinds of requests. Their names are a token of the reply subject, where other servers see them.
+#[allow(missing_docs)]
+pub(super) mod kind {
+    pub(in super::super) const CREATE_STREAM: &str = "SC";
+    pub(in super::super) const UPDATE_STREAM: &str = "SU";
+    pub(in super::super) const STREAM_INFO: &str = "SL";
+    pub(in super::super) const DELETE_STREAM: &str = "SD";
+    pub(in super::super) const STREAM_NAMES: &str = "SN";
+    pub(in super::super) const CREATE_CONSUMER: &str = "CC";
+    pub(in super::super) const DELETE_CONSUMER: &str = "CD";
+    pub(in super::super) const STORE: &str = "MS";
+    pub(in super::super) const GET: &str = "ML";
+    pub(in super::super) const DELETE: &str = "MD";
+    pub(in super::super) const STORE_SESSION: &str = "SP";
+    /// Any request whose answer nobody reads.
+    pub(in super::super) const UNREAD: &str = "NR";
+}
+
+/// Why a request failed.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub(super) enum ApiError {
+    /// JetStream refused it.
+    #[error("{description} ({code})")]
+    Refused { code: u32, description: String },
+    /// Nobody answered in time.
+    #[error("timeout after {after}: request type {kind:?} on {}", quote(.subject.as_bytes()))]
+    Timeout { after: String, kind: &'static str, subject: String },
+    /// The answer makes no sense.
+    #[error("{0}")]
+    Answer(String),
+}
+
+impl ApiError {
+    pub(super) const NO_CONSUMER: u32 = 10014;
+    pub(super) const NO_MESSAGE: u32 = 10037;
+    pub(super) const NO_SEQUENCE: u32 = 10043;
+    pub(super) const STREAM_EXISTS: u32 = 10058;
+    pub(super) const NO_STREAM: u32 = 10059;
+    const STORE_FAILED: u32 = 10077;
+
+    pub(super) fn is(&self, wanted: u32) -> bool {
+        matches!(self, Self::Refused { code, .. } if *code == wanted)
+    }
+
+    /// Whether the stream has a message of that subject already, and keeps only one.
+    fn is_repeated(&self) -> bool {
+        matches!(self, Self::Refused { code: Self::STORE_FAILED, description }
+            if description == "maximum messages per subject exceeded")
+    }
+}
+
+/// `Ok(None)` if the request failed with `code`, which was to be expected.
+pub(super) fn unless<T>(result: Result<T, ApiError>, code: u32) -> Result<Option<T>, ApiError> {
+    match result {
+        Err(e) if e.is(code) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Requests of one account.
+#[derive(Debug)]
+pub(super) struct Api {
+    pub(super) hub: Arc<Hub>,
+    pub(super) account: Arc<Account>,
+    /// Publishes the requests and gets the answers.
+    pub(super) endpoint: Arc<Endpoint>,
+    /// The server, as reply subjects and records name it.
+    pub(super) server: String,
+    /// `$JS.API.`, or with the domain that the requests go to.
+    prefix: String,
+    timeout: Duration,
+    /// The random prefix of a reply subject's last token, so that clients cannot forge answers.
+    secret: String,
+    next: AtomicU64,
+    /// By the number that ends the reply subject.
+    waiting: Mutex<HashMap<u64, Waiting>>,
+    permits: Semaphore,
+}
+
+/// The recipient of an answer.
+#[derive(Debug)]
+enum Waiting {
+    Request(oneshot::Sender<Vec<u8>>),
+    Stored(Stored),
+}
+
+/// A message that is being stored for a client, and what follows.
+#[derive(Debug)]
+pub(super) struct Stored {
+    pub(super) client: Arc<Receiver>,
+    pub(super) then: Then,
+}
+
+/// The step that follows once a message is stored.
+#[derive(Debug)]
+pub(super) enum Then {
+    Nothing,
+    /// The client gets this packet.
+    Answer([u8; 4]),
+    /// This subject gets an acknowledgement.
+    Acknowledge(Box<[u8]>),
+    /// The message is a retained one with this subject. A failure is only logged.
+    Retained(String),
+}
+
+/// Consecutive stored messages of one client, whose answers leave in one write.
+#[derive(Default)]
+struct Settled {
+    client: Option<Arc<Receiver>>,
+    count: u32,
+    answers: Vec<[u8; 4]>,
+}
+
+impl Settled {
+    fn flush(&mut self) {
+        let Self { client, count, answers } = std::mem::take(self);
+        if let Some(client) = client {
+            client.paid(count, &answers);
+        }
+    }
+}
+
+/// A stored message as the API describes it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub(super) struct Message {
+    pub(super) subject: String,
+    pub(super) seq: u64,
+    #[serde(deserialize_with = "base64")]
+    pub(super) hdrs: Vec<u8>,
+    #[serde(deserialize_with = "base64")]
+    pub(super) data: Vec<u8>,
+}
+
+fn base64<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
+    let text = String::deserialize(from)?;
+    BASE64.decode(text.as_bytes()).map_err(serde::de::Error::custom)
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Failure {
+    error: Option<Problem>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Problem {
+    err_code: u32,
+    description: String,
+}
+
+/// Which message is asked for.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(super) struct Get<'a> {
+    #[serde(skip_serializing_if = "json::is_zero")]
+    pub(super) seq: u64,
+    #[serde(skip_serializing_if = "json::is_zero")]
+    pub(super) last_by_subj: &'a str,
+    #[serde(skip_serializing_if = "json::is_zero")]
+    pub(super) next_by_subj: &'a str,
+}
+
+impl Api {
+    pub(super) fn new(
+        hub: &Arc<Hub>,
+        account: &Arc<Account>,
+        endpoint: Arc<Endpoint>,
+        server: String,
+        domain: &str,
+        timeout: Duration,
+    ) -> Self {
+        let prefix = match domain {
+            "" => "$JS.API.".to_owned(),
+            domain => format!("$JS.{domain}.API."),
+        };
+        Self {
+            hub: hub.clone(),
+            account: account.clone(),
+            endpoint,
+            server,
+            prefix,
+            timeout,
+            secret: hub.rng().letters(12),
+            next: AtomicU64::new(0),
+            waiting: Mutex::new(Rank::Leaf, HashMap::new()),
+            permits: Semaphore::new(REQUESTS_MAX),
+        }
+    }
+
+    /// The prefix of all reply subjects.
+    pub(super) fn inbox(&self) -> String {
+        format!("{PREFIX}JSA.{}.", self.server)
+    }
+
+    /// A name that nobody else has chosen.
+    pub(super) fn unique(&self) -> String {
+        self.hub.rng().letters(22)
+    }
+
+    /// A new reply subject and its number. `about` is a further token that other servers read.
+    fn reply(&self, kind: &str, about: &str) -> (SmallVec<[u8; 64]>, u64) {
+        let (number, mut digits) = (self.next.fetch_add(1, Ordering::Relaxed), itoa::Buffer::new());
+        let (dot, digits) = (if about.is_empty() { "" } else { "." }, digits.format(number));
+        let mut reply = SmallVec::new();
+        for part in [PREFIX, "JSA.", &self.server, ".", kind, ".", about, dot, &self.secret, digits]
+        {
+            reply.extend_from_slice(part.as_bytes());
+        }
+        (reply, number)
+    }
+
+    /// Takes out the entry that waits for an answer to `reply`.
+    fn claim(&self, reply: &[u8]) -> Option<Waiting> {
+        let last = &reply[memchr::memrchr(b'.', reply)? + 1..];
+        let number = parse_u64(last.strip_prefix(self.secret.as_bytes())?)?;
+        self.waiting.lock().remove(&number)
+    }
+
+    /// Publishes a message for the account, and does not wait for anything.
+    pub(super) fn publish(&self, subject: &str, headers: &[u8], payload: &[u8]) {
+        service::publish(&self.hub, &self.endpoint, |posts| {
+            posts.post(&self.post(subject.as_bytes(), b"", headers, payload));
+        });
+    }
+
+    fn post<'a>(
+        &'a self,
+        to: &'a [u8],
+        reply: &'a [u8],
+        headers: &'a [u8],
+        payload: &'a [u8],
+    ) -> Post<'a> {
+        Post { account: &self.account, to, subject: to, reply, headers, payload }
+    }
+
+    /// Adds an acknowledgement, unless there is nothing to acknowledge.
+    pub(super) fn acknowledge(&self, posts: &mut Posts, subject: &[u8]) {
+        if !subject.is_empty() {
+            posts.post(&self.post(subject, b"", b"", b""));
+        }
+    }
+
+    /// Adds a message that is stored for a client. The client's reader waits until that is done.
+    pub(super) fn store(
+        &self,
+        posts: &mut Posts,
+        subject: &[u8],
+        headers: &[u8],
+        payload: &[u8],
+        stored: Stored,
+    ) {
+        stored.client.owe();
+        let (reply, number) = self.reply(kind::STORE, "");
+        posts.post(&self.post(subject, &reply, headers, payload));
+        self.waiting.lock().insert(number, Waiting::Stored(stored));
+    }
+
+    /// Forgets what a client still waits for.
+    pub(super) fn forget(&self, client: &Arc<Receiver>) {
+        let of_client = |waiting: &Waiting| match waiting {
+            Waiting::Stored(stored) => Arc::ptr_eq(&stored.client, client),
+            Waiting::Request(_) => false,
+        };
+        let forgotten: Vec<_> =
+            self.waiting.lock().extract_if(|_, waiting| of_client(waiting)).collect();
+        drop(forgotten);
+    }
+
+    /// Takes the answers to requests and stored messages.
+    pub(super) fn answered(&self, arrivals: &[Arrival<'_>], posts: &mut Posts) {
+        let mut settled = Settled::default();
+        for arrival in arrivals {
+            match self.claim(arrival.to) {
+                // The client may have left.
+                Some(Waiting::Request(sender)) => drop(sender.send(arrival.payload.to_vec())),
+                Some(Waiting::Stored(stored)) => {
+                    self.stored(stored, arrival.payload, &mut settled, posts)
+                }
+                None => {}
+            }
+        }
+        settled.flush();
+    }
+
+    fn stored(&self, stored: Stored, answer: &[u8], settled: &mut Settled, posts: &mut Posts) {
+        let Stored { client, then } = stored;
+        let failure = check(answer).err().filter(|e| !e.is_repeated());
+        if failure.is_some()
+            || settled.client.as_ref().is_some_and(|last| !Arc::ptr_eq(last, &client))
+        {
+            settled.flush();
+        }
+        match (failure, then) {
+            (None, Then::Nothing | Then::Retained(_)) => {}
+            (None, Then::Answer(packet)) => settled.answers.push(packet),
+            (None, Then::Acknowledge(subject)) => self.acknowledge(posts, &subject),
+            (Some(e), Then::Retained(subject)) => client.log_error(&format!(
+                "unable to store retained message for account {:?}, subject {subject:?}: {e}",
+                self.account.name
+            )),
+            (Some(e), _) => client.fail(&e.to_string()),
+        }
+        settled.client = Some(client);
+        settled.count += 1;
+    }
+
+    /// Sends a request and waits for its answer.
+    async fn ask(
+        &self,
+        kind: &'static str,
+        about: &str,
+        subject: &str,
+        headers: &[u8],
+        payload: &[u8],
+    ) -> Result<Vec<u8>, ApiError> {
+        let permit = self.permits.acquire().await;
+        let (reply, number) = self.reply(kind, about);
+        let (sender, answer) = oneshot::channel();
+        self.waiting.lock().insert(number, Waiting::Request(sender));
+        service::publish(&self.hub, &self.endpoint, |posts| {
+            posts.post(&self.post(subject.as_bytes(), &reply, headers, payload));
+        });
+        let answer = self.hub.env.clock().timeout(self.timeout, answer).await;
+        drop(permit);
+        if let Some(Ok(answer)) = answer {
+            return Ok(answer);
+        }
+        self.waiting.lock().remove(&number);
+        Err(self.timed_out(kind, subject))
+    }
+
+    fn timed_out(&self, kind: &'static str, subject: &str) -> ApiError {
+        ApiError::Timeout { after: go_duration(self.timeout), kind, subject: subject.to_owned() }
+    }
+
+    /// Waits until everything is stored that the client published.
+    pub(super) async fn settle(&self, client: &Arc<Receiver>) -> Result<(), ApiError> {
+        if self.hub.env.clock().timeout(self.timeout, client.settled()).await.is_some() {
+            return Ok(());
+        }
+        self.forget(client);
+        Err(self.timed_out(kind::STORE, super::names::MESSAGES.1))
+    }
+
+    /// Asks the API, with a subject that follows `$JS.API.`.
+    pub(super) async fn request<T: DeserializeOwned + Default>(
+        &self,
+        kind: &'static str,
+        subject: &str,
+        body: &impl Serialize,
+    ) -> Result<T, ApiError> {
+        let subject = format!("{}{subject}", self.prefix);
+        let answer = self.ask(kind, "", &subject, b"", &encode(body)).await?;
+        read(&answer)
+    }
+
+    /// Asks the API without waiting for the answer.
+    pub(super) fn request_only(&self, subject: &str, body: &impl Serialize) {
+        let (subject, reply) =
+            (format!("{}{subject}", self.prefix), self.reply(kind::UNREAD, "").0);
+        service::publish(&self.hub, &self.endpoint, |posts| {
+            posts.post(&self.post(subject.as_bytes(), &reply, b"", &encode(body)));
+        });
+    }
+
+    /// Stores a message and returns its sequence.
+    pub(super) async fn put(
+        &self,
+        (kind, about): (&'static str, &str),
+        subject: &str,
+        headers: &[u8],
+        payload: &[u8],
+    ) -> Result<u64, ApiError> {
+        #[derive(Default, Deserialize)]
+        #[serde(default)]
+        struct Put {
+            seq: u64,
+        }
+        let answer = self.ask(kind, about, subject, headers, payload).await?;
+        Ok(read::<Put>(&answer)?.seq)
+    }
+
+    /// The message of a stream that `which` means.
+    pub(super) async fn get(&self, stream: &str, which: Get<'_>) -> Result<Message, ApiError> {
+        #[derive(Default, Deserialize)]
+        #[serde(default)]
+        struct Got {
+            message: Option<Message>,
+        }
+        let subject = format!("STREAM.MSG.GET.{stream}");
+        let got: Got = self.request(kind::GET, &subject, &which).await?;
+        let none = || "no message found".to_owned();
+        got.message
+            .ok_or_else(|| ApiError::Refused { code: ApiError::NO_MESSAGE, description: none() })
+    }
+
+    /// Deletes a message.
+    pub(super) async fn delete(&self, stream: &str, seq: u64) -> Result<(), ApiError> {
+        let subject = format!("STREAM.MSG.DELETE.{stream}");
+        self.request::<Nothing>(kind::DELETE, &subject, &Deletion::of(seq)).await.map(drop)
+    }
+
+    /// Deletes a message without waiting for the answer.
+    pub(super) fn delete_only(&self, stream: &str, seq: u64) {
+        self.request_only(&format!("STREAM.MSG.DELETE.{stream}"), &Deletion::of(seq));
+    }
+
+    /// Adds a message that is stored without an answer.
+    pub(super) fn post_message(
+        &self,
+        posts: &mut Posts,
+        subject: &[u8],
+        headers: &[u8],
+        payload: &[u8],
+    ) {
+        posts.post(&self.post(subject, b"", headers, payload));
+    }
+}
+
+/// The body of a request; `()` is none.
+fn encode(body: &impl Serialize) -> Vec<u8> {
+    let mut text = json::compact(body);
+    if text == b"null" {
+        text.clear();
+    }
+    text
+}
+
+#[derive(Serialize)]
+struct Deletion {
+    seq: u64,
+    no_erase: bool,
+}
+
+impl Deletion {
+    fn of(seq: u64) -> Self {
+        Self { seq, no_erase: true }
+    }
+}
+
+/// An answer without anything of interest.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Nothing {}
+
+/// Checks that an answer is no error. Most are none, and are not decoded.
+fn check(answer: &[u8]) -> Result<(), ApiError> {
+    if answer.starts_with(br#"{"stream":"#) && memchr::memmem::find(answer, b"\"error\"").is_none()
+    {
+        return Ok(());
+    }
+    read::<Nothing>(answer).map(drop)
+}
+
+fn read<T: DeserializeOwned + Default>(answer: &[u8]) -> Result<T, ApiError> {
+    let invalid =
+        |e: crate::wire::json::DecodeError| ApiError::Answer(format!("invalid JSON: {e}"));
+    let failure: Failure = Decoder::default().decode(answer).map_err(invalid)?;
+    match failure.error {
+        Some(Problem { err_code: code, description }) => {
+            Err(ApiError::Refused { code, description })
+        }
+        None => Decoder::default().decode(answer).map_err(invalid),
+    }
+}

@@ -1,0 +1,130 @@
+//! MQTT clients.
+//!
+//! ```text
+//! connection.rs   the reader: what a client sends, packet by packet
+//! connect.rs      CONNECT, and what follows when a client leaves
+//! publish.rs      PUBLISH from a client
+//! subscribe.rs    SUBSCRIBE and UNSUBSCRIBE
+//! receiver.rs     PUBLISH to a client
+//! inflight.rs     messages that it has not confirmed
+//! session.rs      what outlives a connection
+//! sessions.rs     the sessions of an account
+//! retained.rs     retained messages
+//! streams.rs      the streams that hold all this
+//! api.rs          requests to JetStream
+//! names.rs        names that upstream's server uses too
+//! ```
+//!
+//! A connection is a [`Client`](super::Client) like any other: it has its identity, account, limits and
+//! timers from there, and monitoring sees it there. Sessions, retained messages and messages with QoS 1
+//! and 2 are in streams, which this part of the server uses like a client of JetStream.
+
+mod api;
+mod connect;
+mod connection;
+mod inflight;
+mod names;
+mod publish;
+mod receiver;
+mod retained;
+mod session;
+mod sessions;
+mod streams;
+mod subscribe;
+
+pub use connection::{serve, serve_upgraded};
+
+use super::context::Context;
+use crate::base::lock::{Mutex, Rank};
+use crate::broker::Account;
+use hashbrown::HashMap;
+use sessions::Sessions;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use std::task::Poll;
+use tokio::sync::OnceCell;
+
+/// The default of `max_ack_pending`.
+const MAX_ACK_PENDING: u16 = 1024;
+
+/// State shared by a server's MQTT clients.
+#[derive(Debug)]
+pub struct Mqtt {
+    /// The listener's port, once it is open.
+    port: OnceLock<u16>,
+    accounts: Mutex<HashMap<String, Arc<OnceCell<Arc<Sessions>>>>>,
+}
+
+impl Default for Mqtt {
+    fn default() -> Self {
+        Self { port: OnceLock::new(), accounts: Mutex::new(Rank::Leaf, HashMap::new()) }
+    }
+}
+
+impl Mqtt {
+    /// The port where clients connect.
+    pub fn port(&self) -> Option<u16> {
+        self.port.get().copied()
+    }
+
+    /// Clients can connect at this port.
+    pub fn opened_at(&self, port: u16) {
+        // The listener opens only once.
+        let _ = self.port.set(port);
+    }
+
+    /// MQTT in this account. The first client of an account opens it.
+    async fn sessions(
+        &self,
+        ctx: &Arc<Context>,
+        account: &Arc<Account>,
+    ) -> Result<Arc<Sessions>, String> {
+        let cell = self.accounts.lock().entry(account.name.clone()).or_default().clone();
+        cell.get_or_try_init(|| Sessions::open(ctx, account)).await.cloned()
+    }
+
+    fn opened(&self) -> Vec<Arc<Sessions>> {
+        self.accounts.lock().values().filter_map(|cell| cell.get().cloned()).collect()
+    }
+
+    /// Applies changed options: the limit of unconfirmed messages, and what users may publish.
+    pub async fn reload(&self, ctx: &Context) {
+        let settings = ctx.settings.load_full();
+        let max = max_ack_pending(&settings.options.mqtt);
+        for sessions in self.opened() {
+            sessions.set_max_inflight(max);
+            sessions.review_retained(&settings.mqtt.authenticator).await;
+        }
+    }
+}
+
+fn max_ack_pending(options: &crate::config::mqtt::MqttOptions) -> u16 {
+    if options.max_ack_pending == 0 { MAX_ACK_PENDING } else { options.max_ack_pending }
+}
+
+/// Awaits all futures, some at once, and returns their results in order.
+async fn all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
+    const AT_ONCE: usize = 64;
+    let (mut futures, mut results) = (futures.into_iter(), Vec::new());
+    loop {
+        let mut some: Vec<_> =
+            futures.by_ref().take(AT_ONCE).map(|one| (Box::pin(one), None)).collect();
+        if some.is_empty() {
+            return results;
+        }
+        let done = pin!(std::future::poll_fn(|cx| {
+            for (future, result) in some.iter_mut().filter(|(_, result)| result.is_none()) {
+                if let Poll::Ready(value) = future.as_mut().poll(cx) {
+                    *result = Some(value);
+                }
+            }
+            if some.iter().all(|(_, result)| result.is_some()) {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        }));
+        done.await;
+        results.extend(some.into_iter().filter_map(|(_, result)| result));
+    }
+}

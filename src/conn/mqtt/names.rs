@@ -1,0 +1,147 @@
+//! Streams, subjects and headers that upstream uses too, so that a store can move between both
+//! servers.
+
+use crate::wire::headers;
+use crate::wire::mqtt::Qos;
+use smallvec::SmallVec;
+
+/// The prefix of MQTT's internal subjects. Clients may not subscribe to them.
+pub(super) const PREFIX: &str = "$MQTT.";
+/// Consumers deliver to subjects below this.
+pub(super) const DELIVER: &str = "$MQTT.sub.";
+/// Consumers of PUBRELs deliver to subjects below this.
+pub(super) const DELIVER_RELEASES: &str = "$MQTT.deliver.pubrel.";
+
+/// Messages with QoS 1 and 2 for subscriptions with QoS 1 and 2.
+pub(super) const MESSAGES: (&str, &str) = ("$MQTT_msgs", "$MQTT.msgs.");
+/// Retained messages.
+pub(super) const RETAINED: (&str, &str) = ("$MQTT_rmsgs", "$MQTT.rmsgs.");
+/// Sessions.
+pub(super) const SESSIONS: (&str, &str) = ("$MQTT_sess", "$MQTT.sess.");
+/// Messages with QoS 2 that their publishers have not released.
+pub(super) const UNRELEASED: (&str, &str) = ("$MQTT_qos2in", "$MQTT.qos2.in.");
+/// PUBRELs that subscribers have not confirmed.
+pub(super) const RELEASES: (&str, &str) = ("$MQTT_out", "$MQTT.out.");
+/// The subjects of PUBRELs begin with this.
+pub(super) const RELEASE: &str = "$MQTT.out.pubrel.";
+
+/// The QoS with which a message was published by MQTT.
+const PUBLISHED: &[u8] = b"Nmqtt-Pub";
+const HEADER: &[u8] = b"NATS/1.0\r\nNmqtt-Pub:";
+
+/// The header block of a message that came by MQTT.
+pub(super) fn published(qos: Qos) -> &'static [u8] {
+    match qos {
+        0 => b"NATS/1.0\r\nNmqtt-Pub:0\r\n\r\n",
+        1 => b"NATS/1.0\r\nNmqtt-Pub:1\r\n\r\n",
+        _ => b"NATS/1.0\r\nNmqtt-Pub:2\r\n\r\n",
+    }
+}
+
+/// The QoS that a message was published with; `None` if it did not come by MQTT.
+#[inline]
+pub(super) fn published_qos(block: &[u8]) -> Option<Qos> {
+    let digit = match block.strip_prefix(HEADER) {
+        Some(rest) => rest.first(),
+        None if block.is_empty() => None,
+        None => headers::value(block, PUBLISHED)?.first(),
+    };
+    digit.map(|digit| digit.wrapping_sub(b'0'))
+}
+
+const SUBJECT: &[u8] = b"Nmqtt-Subject";
+const RELEASED: &[u8] = b"Nmqtt-PubRel";
+
+/// The header block of a message with QoS 2 until it is released: with the flags of its PUBLISH, and its
+/// subject.
+pub(super) fn unreleased(flags: u8, subject: &[u8]) -> Vec<u8> {
+    let flags = char::from_digit(u32::from(flags & 0x0f), 16).unwrap_or('0');
+    let mut block = format!("NATS/1.0\r\nNmqtt-Pub:2{flags}\r\nNmqtt-Subject:").into_bytes();
+    block.extend_from_slice(subject);
+    block.extend_from_slice(b"\r\n\r\n");
+    block
+}
+
+/// The flags and the subject in [`unreleased`]; `None` if the message is none of that kind. Older
+/// servers wrote no flags.
+pub(super) fn read_unreleased(block: &[u8]) -> Option<(u8, &[u8])> {
+    let published = headers::value(block, PUBLISHED)?;
+    let subject = headers::value(block, SUBJECT).filter(|subject| !subject.is_empty())?;
+    let flags = published.get(1).and_then(|flags| char::from(*flags).to_digit(16)).unwrap_or(0);
+    (published.first() == Some(&b'2')).then_some((flags as u8, subject))
+}
+
+/// The header block under which a released message with QoS 2 is stored. Its id is the sequence that it
+/// had while unreleased, so the stream drops the copy that a repeated PUBREL would store.
+pub(super) fn published_once(unreleased_seq: u64) -> Vec<u8> {
+    format!("NATS/1.0\r\nNmqtt-Pub:2\r\nNats-Msg-Id:q2-{unreleased_seq}\r\n\r\n").into_bytes()
+}
+
+/// The header block of a PUBREL.
+pub(super) fn release(identifier: u16) -> Vec<u8> {
+    format!("NATS/1.0\r\nNmqtt-PubRel:{identifier}\r\n\r\n").into_bytes()
+}
+
+/// The packet identifier in [`release`].
+pub(super) fn released(block: &[u8]) -> Option<u16> {
+    let number = headers::value(block, RELEASED)?;
+    std::str::from_utf8(number).ok()?.trim().parse().ok().filter(|identifier| *identifier > 0)
+}
+
+/// Which message a consumer delivers, by the subject for its acknowledgement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Delivered {
+    /// Its sequence in the stream.
+    pub(super) seq: u64,
+    /// The delivery count.
+    pub(super) times: u64,
+    /// How many more the consumer has.
+    pub(super) pending: u64,
+}
+
+impl Delivered {
+    /// Reads `$JS.ACK.<stream>.<consumer>.<times>.<seq>.<consumer seq>.<time>.<pending>`. Behind
+    /// `$JS.ACK` there may be a domain and an account.
+    pub(super) fn read(reply: &[u8]) -> Option<Self> {
+        let tokens: SmallVec<[&[u8]; 10]> =
+            reply.strip_prefix(b"$JS.ACK.")?.split(|b| *b == b'.').collect();
+        let numbers = match tokens.len() {
+            7 => &tokens[2..],
+            9.. => &tokens[4..],
+            _ => return None,
+        };
+        let number = |at: usize| crate::base::text::parse_u64(numbers[at]);
+        Some(Self { times: number(0)?, seq: number(1)?, pending: number(4)? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn headers_are_read_as_written() {
+        for qos in 0..3 {
+            assert_eq!(published_qos(published(qos)), Some(qos));
+        }
+        assert_eq!(published_qos(b""), None);
+        assert_eq!(published_qos(b"NATS/1.0\r\nA: b\r\n\r\n"), None);
+        assert_eq!(published_qos(b"NATS/1.0\r\nA: b\r\nNmqtt-Pub: 1\r\n\r\n"), Some(1));
+        assert_eq!(read_unreleased(&unreleased(5, b"foo.bar")), Some((5, &b"foo.bar"[..])));
+        let older = b"NATS/1.0\r\nNmqtt-Pub:2\r\nNmqtt-Subject:foo\r\n\r\n";
+        assert_eq!(read_unreleased(older), Some((0, &b"foo"[..])));
+        assert_eq!(read_unreleased(published(2)), None);
+        assert_eq!(released(&release(65535)), Some(65535));
+        assert_eq!(released(published(1)), None);
+    }
+
+    #[test]
+    fn what_a_consumer_delivers() {
+        let delivered = Some(Delivered { seq: 7, times: 2, pending: 5 });
+        assert_eq!(Delivered::read(b"$JS.ACK.S.C.2.7.3.1700000000.5"), delivered);
+        assert_eq!(Delivered::read(b"$JS.ACK.hub.abc.S.C.2.7.3.1700000000.5"), delivered);
+        for other in ["", "$JS.ACK.S.C.2.7", "$JS.ACK.S.C.x.7.3.1700000000.5", "_INBOX.1"] {
+            assert_eq!(Delivered::read(other.as_bytes()), None, "{other}");
+        }
+    }
+}

@@ -1,0 +1,270 @@
+//! Delivers messages to an MQTT client.
+//!
+//! Each subscription of a client is one of the account, whose messages become PUBLISH packets here, on
+//! the publisher's thread. With QoS 1 or 2, there is a second one, to which a consumer delivers the
+//! messages that were published with QoS 1 or 2. Each message comes by one of them: by the consumer if
+//! both its publisher and its subscriber want to be sure, otherwise directly.
+
+use super::names::{Delivered, MESSAGES, published_qos, released};
+use super::session::{Route, Session, State, Way};
+use crate::base::net::Stream;
+use crate::broker::batch::Publisher;
+use crate::broker::endpoint::flag;
+use crate::broker::{Arrival, CloseReason, Endpoint, Hub, Post, Posts, Service, Subscription};
+use crate::wire::mqtt::sparkplug::{self, Event};
+use crate::wire::mqtt::{Publish, Qos, answer, kind, topic};
+use std::borrow::Cow;
+use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::task::Poll;
+
+/// The output of an MQTT client.
+#[derive(Debug)]
+pub(in crate::conn) struct Receiver {
+    pub(in crate::conn) endpoint: Arc<Endpoint>,
+    hub: Arc<Hub>,
+    /// Set when the client has connected.
+    session: OnceLock<Arc<Session>>,
+    /// Most messages that wait for the client's confirmation (`max_ack_pending`).
+    pub(super) max_inflight: AtomicU16,
+    /// Messages of the client that are not stored yet.
+    owed: AtomicU32,
+}
+
+impl Receiver {
+    /// The output of a connection over `stream`.
+    pub(in crate::conn) fn new(cid: u64, stream: Stream, hub: &Arc<Hub>) -> Arc<Self> {
+        Arc::new_cyclic(|me: &Weak<Self>| {
+            let service: Weak<dyn Service> = me.clone();
+            Self {
+                endpoint: Arc::new(Endpoint::serving(cid, stream, hub.clone(), service)),
+                hub: hub.clone(),
+                session: OnceLock::new(),
+                max_inflight: AtomicU16::new(0),
+                owed: AtomicU32::new(0),
+            }
+        })
+    }
+
+    /// The client has this session now.
+    pub(super) fn enter(&self, session: &Arc<Session>) {
+        // A connection has one CONNECT.
+        let _ = self.session.set(session.clone());
+    }
+
+    /// Sends a packet.
+    pub(super) fn send(&self, packet: &[u8]) {
+        self.endpoint.out.send_bytes(&self.endpoint, packet);
+        if self.endpoint.flags() & flag::TRACE != 0 {
+            self.trace(&answer::describe(packet));
+        }
+    }
+
+    fn trace(&self, line: &str) {
+        if let Some(owner) = self.endpoint.owner() {
+            owner.trace_delivery(line.as_bytes(), b"", 0);
+        }
+    }
+
+    pub(super) fn log_error(&self, text: &str) {
+        self.hub.log.error(format_args!("{} - {text}", self.endpoint.label()));
+    }
+
+    /// Ends the connection, because what the client asked for failed.
+    pub(super) fn fail(&self, text: &str) {
+        if self.endpoint.close(CloseReason::ProtocolViolation) {
+            self.log_error(text);
+        }
+    }
+
+    /// A message of the client is being stored.
+    pub(super) fn owe(&self) {
+        self.owed.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// `count` messages are stored or have failed. Sends their answers, then lets the reader continue.
+    pub(super) fn paid(&self, count: u32, answers: &[[u8; 4]]) {
+        if self.endpoint.flags() & flag::TRACE != 0 {
+            answers.iter().for_each(|answer| self.send(answer));
+        } else if !answers.is_empty() {
+            self.endpoint.out.send_bytes(&self.endpoint, answers.as_flattened());
+        }
+        if self.owed.fetch_sub(count, Ordering::SeqCst) == count {
+            self.endpoint.wake();
+        }
+    }
+
+    /// Whether all messages of the client are stored.
+    pub(super) fn is_settled(&self) -> bool {
+        self.owed.load(Ordering::SeqCst) == 0
+    }
+
+    /// Waits until all messages of the client are stored, or it is closed. Only its reader may.
+    pub(super) async fn settled(&self) {
+        std::future::poll_fn(|cx| {
+            self.endpoint.set_reader(cx.waker());
+            match self.is_settled() || self.endpoint.closing().is_some() {
+                true => Poll::Ready(()),
+                false => Poll::Pending,
+            }
+        })
+        .await;
+    }
+}
+
+impl Service for Receiver {
+    fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
+        let Some(session) = self.session.get() else { return };
+        let mut delivery = Delivery {
+            client: &self,
+            by,
+            posts,
+            flags: self.endpoint.flags(),
+            max_inflight: usize::from(self.max_inflight.load(Ordering::Relaxed)),
+            out: Vec::new(),
+            topic: Vec::new(),
+            subject: None,
+            traced: Vec::new(),
+        };
+        let mut state = session.lock();
+        if !state.is_held_by(&self) {
+            return arrivals.iter().for_each(|_| delivery.posts.reached_nobody());
+        }
+        let State { routes, inflight, .. } = &mut *state;
+        for arrivals in arrivals.chunk_by(|one, next| Arc::ptr_eq(one.sub, next.sub)) {
+            let Some(route) = routes.get_mut(arrivals[0].sub.sid()) else { continue };
+            for arrival in arrivals {
+                let before = delivery.out.len();
+                let sent = match &route.way {
+                    Way::Direct => delivery.direct(route, arrival),
+                    Way::Consumer(name) => delivery.consumed(route, name, inflight, arrival),
+                    Way::Releases(name) => delivery.release(name, inflight, arrival),
+                };
+                if sent.is_none() {
+                    delivery.posts.reached_nobody();
+                } else if !route.retained.is_empty() {
+                    // Retained messages are older, so they go first.
+                    delivery.out.splice(before..before, std::mem::take(&mut route.retained));
+                }
+            }
+        }
+        drop(state);
+        if !delivery.out.is_empty() {
+            self.endpoint.out.send_bytes(&self.endpoint, &delivery.out);
+        }
+        delivery.traced.iter().for_each(|line| self.trace(line));
+    }
+}
+
+/// The deliveries of one batch.
+struct Delivery<'a, 'b> {
+    client: &'a Arc<Receiver>,
+    by: &'a Publisher<'a>,
+    posts: &'a mut Posts,
+    flags: u32,
+    max_inflight: usize,
+    out: Vec<u8>,
+    /// The topic of `subject`, which mostly is that of the next message too.
+    topic: Vec<u8>,
+    subject: Option<&'b [u8]>,
+    traced: Vec<String>,
+}
+
+/// `None` if the client does not get the message.
+type Sent = Option<()>;
+
+impl<'b> Delivery<'_, 'b> {
+    fn direct(&mut self, route: &Route, arrival: &Arrival<'b>) -> Sent {
+        // Skip deliveries of JetStream consumers, which an MQTT client cannot acknowledge.
+        let consumed =
+            arrival.reply.starts_with(b"$JS.ACK.") && self.by.endpoint.service().is_some();
+        let by_consumer =
+            route.qos > 0 && published_qos(arrival.headers).is_some_and(|qos| qos > 0);
+        let skips = self.client.endpoint.skips_messages();
+        if consumed || by_consumer || skips || !self.may_see(route, arrival.sub, arrival.subject) {
+            return None;
+        }
+        self.message(arrival.subject, arrival.payload, 0, 0, false);
+        Some(())
+    }
+
+    fn consumed(
+        &mut self,
+        route: &Route,
+        consumer: &Arc<str>,
+        inflight: &mut super::inflight::Inflight,
+        arrival: &Arrival<'b>,
+    ) -> Sent {
+        let subject = arrival.subject.strip_prefix(MESSAGES.1.as_bytes())?;
+        let qos = published_qos(arrival.headers).unwrap_or(0).min(route.qos);
+        if subject.is_empty() || qos == 0 {
+            return None;
+        }
+        if !self.may_see(route, arrival.sub, subject) {
+            self.acknowledge(arrival.reply);
+            return None;
+        }
+        let delivered = Delivered::read(arrival.reply)?;
+        let identifier = inflight.message(consumer, delivered, arrival.reply, self.max_inflight)?;
+        self.message(subject, arrival.payload, qos, identifier, delivered.times > 1);
+        Some(())
+    }
+
+    fn release(
+        &mut self,
+        consumer: &Arc<str>,
+        inflight: &mut super::inflight::Inflight,
+        arrival: &Arrival<'b>,
+    ) -> Sent {
+        let identifier = released(arrival.headers)?;
+        let delivered = Delivered::read(arrival.reply)?;
+        inflight.release(consumer, identifier, Some((delivered, arrival.reply)));
+        let packet = answer::about(kind::PUBREL, identifier);
+        self.out.extend_from_slice(&packet);
+        if self.flags & flag::TRACE != 0 {
+            self.traced.push(answer::describe(&packet));
+        }
+        Some(())
+    }
+
+    fn acknowledge(&mut self, subject: &[u8]) {
+        let account = self.by.scope.account;
+        let (to, nothing) = (subject, &b""[..]);
+        if !to.is_empty() {
+            let (reply, headers, payload) = (nothing, nothing, nothing);
+            self.posts.post(&Post { account, to, subject, reply, headers, payload });
+        }
+    }
+
+    /// Whether the subscription means this subject, and the client's permissions allow it.
+    fn may_see(&self, route: &Route, sub: &Subscription, subject: &[u8]) -> bool {
+        let hidden = route.hides && subject.first() == Some(&b'$');
+        let denied = self.flags & flag::DENY_FILTER != 0
+            && self.client.endpoint.delivery_denied(subject, sub.queue());
+        !hidden && !denied
+    }
+
+    fn message(&mut self, subject: &'b [u8], payload: &[u8], qos: Qos, identifier: u16, dup: bool) {
+        if self.subject != Some(subject) {
+            self.topic.clear();
+            topic::write(subject, &mut self.topic);
+            self.subject = Some(subject);
+        }
+        let (mut payload, mut retain) = (Cow::Borrowed(payload), false);
+        match sparkplug::event(&self.topic) {
+            Some(Event::Birth { certificate }) if qos == 0 => retain = certificate,
+            Some(Event::Death { certificate: false }) => {
+                let now_ms = self.by.hub.env.clock().wall_ns() / 1_000_000;
+                let now_ms = u64::try_from(now_ms).unwrap_or(0);
+                payload = Cow::Owned(sparkplug::with_time(&payload, now_ms));
+            }
+            _ => {}
+        }
+        let topic = &self.topic;
+        let message = Publish { topic, identifier, qos, dup, retain, payload: &payload };
+        message.write(&mut self.out);
+        if self.flags & flag::TRACE != 0 {
+            self.traced.push(format!("PUBLISH {message}"));
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! Retained messages: a new subscriber gets the last one of each matching subject.
+//!
+//! A stream stores them. Each server has a consumer on it, from which it builds an index of
+//! subjects; the messages are loaded when a client subscribes.
+//!
+//! A message without a payload is a delete marker. The server that stored it removes it a little later.
+
+use super::api::{Api, ApiError, Get, Message};
+use super::names::{Delivered, RETAINED};
+use crate::base::Mono;
+use crate::base::lock::{Mutex, Rank};
+use crate::broker::Arrival;
+use crate::conn::client::Client;
+use crate::ds::subject_tree::SubjectTree;
+use crate::wire::json;
+use crate::wire::json::Decoder;
+use crate::wire::mqtt::{Qos, topic};
+use data_encoding::BASE64;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+
+/// How long a delete marker stays in the stream. Other servers, and streams that source this one, keep
+/// the deleted message for good unless they read its marker.
+const MARKER_LIFE: Duration = Duration::from_secs(5);
+/// Time between two searches for markers that are due.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+const TOPIC: &str = "Nmqtt-RTopic";
+const FLAGS: &str = "Nmqtt-RFlags";
+const ORIGIN: &str = "Nmqtt-ROrigin";
+const SOURCE: &str = "Nmqtt-RSource";
+
+/// A retained message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Retained<'a> {
+    /// The flags of its PUBLISH.
+    pub(super) flags: u8,
+    /// The server that received the PUBLISH.
+    pub(super) origin: Cow<'a, str>,
+    /// The user who published it.
+    pub(super) source: Cow<'a, str>,
+    pub(super) payload: Cow<'a, [u8]>,
+}
+
+impl<'a> Retained<'a> {
+    pub(super) fn qos(&self) -> Qos {
+        self.flags >> 1 & 3
+    }
+
+    /// The header block under which the message is stored.
+    pub(super) fn headers(&self, topic: &[u8]) -> Vec<u8> {
+        let mut block = format!("NATS/1.0\r\n{TOPIC}:").into_bytes();
+        block.extend_from_slice(topic);
+        // Without a payload, the message before it is deleted. Older servers do not read such flags.
+        let mark = if self.payload.is_empty() { "-" } else { "" };
+        let flags = format!("\r\n{FLAGS}:{mark}{:x}\r\n", self.flags);
+        block.extend_from_slice(flags.as_bytes());
+        for (name, value) in [(ORIGIN, &self.origin), (SOURCE, &self.source)] {
+            if !value.is_empty() {
+                block.extend_from_slice(format!("{name}:{value}\r\n").as_bytes());
+            }
+        }
+        block.extend_from_slice(b"\r\n");
+        block
+    }
+
+    /// Reads a stored message. Old servers stored one as JSON, without headers.
+    pub(super) fn read(block: &'a [u8], payload: &'a [u8]) -> Option<Self> {
+        let text = |name| value(block, name).map(String::from_utf8_lossy).unwrap_or_default();
+        let flags = text(FLAGS);
+        let message = match &*flags {
+            "" => Self::read_json(payload)?,
+            flags => {
+                let flags = match flags.strip_prefix('-') {
+                    Some(flags) if !flags.is_empty() => flags,
+                    _ => flags,
+                };
+                Self {
+                    flags: u8::from_str_radix(flags, 16).ok()?,
+                    origin: text(ORIGIN),
+                    source: text(SOURCE),
+                    payload: Cow::Borrowed(payload),
+                }
+            }
+        };
+        (message.qos() <= 2 && message.flags < 0x0f).then_some(message)
+    }
+
+    fn read_json(text: &[u8]) -> Option<Self> {
+        #[derive(Default, serde::Deserialize)]
+        #[serde(default)]
+        struct Old {
+            origin: String,
+            msg: String,
+            flags: u8,
+            source: String,
+        }
+        json::members(text)?;
+        let Old { origin, msg, flags, source } = Decoder::default().decode(text).ok()?;
+        let payload = BASE64.decode(msg.as_bytes()).ok()?.into();
+        Some(Self { flags, origin: origin.into(), source: source.into(), payload })
+    }
+}
+
+/// Which subjects have a retained message, with its sequence.
+#[derive(Debug)]
+pub(super) struct Index {
+    subjects: Mutex<SubjectTree<u64>>,
+    /// Whether the consumer has delivered all messages that existed at its start.
+    complete: watch::Sender<bool>,
+    /// This server's delete markers by subject: the sequence, and when to remove it.
+    markers: Mutex<BTreeMap<Vec<u8>, (u64, Mono)>>,
+    marker_added: Notify,
+}
+
+impl Index {
+    pub(super) fn new() -> Self {
+        Self {
+            subjects: Mutex::new(Rank::Leaf, SubjectTree::new()),
+            complete: watch::Sender::new(false),
+            markers: Mutex::new(Rank::Leaf, BTreeMap::new()),
+            marker_added: Notify::new(),
+        }
+    }
+
+    /// Takes what the consumer delivers.
+    pub(super) fn update(&self, arrivals: &[Arrival<'_>], api: &Api) {
+        for arrival in arrivals {
+            let Some(delivered) = Delivered::read(arrival.reply) else { continue };
+            let subject = arrival.subject.strip_prefix(RETAINED.1.as_bytes()).unwrap_or_default();
+            // The index uses DEL itself.
+            let usable = !subject.is_empty() && !subject.contains(&0x7f);
+            if !usable {
+                let subject = String::from_utf8_lossy(subject);
+                api.hub.log.warn(format_args!(
+                    "Skipping retained message for subject {subject:?}: unsupported character 0x7f"
+                ));
+            } else if let Some(message) = Retained::read(arrival.headers, arrival.payload) {
+                // The stream keeps one message per subject, so an earlier marker is gone.
+                self.markers.lock().remove(subject);
+                if arrival.payload.is_empty() {
+                    self.subjects.lock().remove(subject);
+                    if message.origin == api.server {
+                        let due = api.hub.env.clock().now().after(MARKER_LIFE);
+                        self.markers.lock().insert(subject.to_vec(), (delivered.seq, due));
+                        self.marker_added.notify_one();
+                    }
+                } else {
+                    self.subjects.lock().insert(subject, delivered.seq);
+                }
+            }
+            if delivered.pending == 0 {
+                self.complete();
+            }
+        }
+    }
+
+    /// Removes delete markers from the stream as they come due. Never returns.
+    pub(super) async fn sweep_markers(&self, api: &Api) {
+        let clock = api.hub.env.clock();
+        loop {
+            while self.markers.lock().is_empty() {
+                self.marker_added.notified().await;
+            }
+            clock.sleep(SWEEP_INTERVAL).await;
+            let (now, mut deletions) = (clock.now(), Vec::new());
+            self.markers.lock().retain(|_, (seq, due)| {
+                if *due <= now {
+                    deletions.push(*seq);
+                }
+                *due > now
+            });
+            // A marker that cannot be deleted does no harm, and the next start finds it again.
+            super::all(deletions.into_iter().map(|seq| api.delete(RETAINED.0, seq))).await;
+        }
+    }
+
+    pub(super) fn complete(&self) {
+        self.complete.send_replace(true);
+    }
+
+    /// Waits until the messages are known that there were at the start.
+    pub(super) async fn completed(&self) {
+        // The sender lives as long as this.
+        let _ = self.complete.subscribe().wait_for(|complete| *complete).await;
+    }
+
+    /// The subjects with a message that match `pattern`.
+    pub(super) fn find(&self, pattern: &str, found: &mut BTreeMap<Vec<u8>, u64>) {
+        self.subjects.lock().for_each_match(pattern.as_bytes(), |subject, seq| {
+            found.insert(subject.to_vec(), *seq);
+        });
+    }
+
+    /// The sequences of all messages, in order.
+    pub(super) fn sequences(&self) -> Vec<u64> {
+        let mut sequences = Vec::new();
+        self.subjects.lock().for_each(|_, seq| sequences.push(*seq));
+        sequences.sort_unstable();
+        sequences
+    }
+
+    /// Forgets a subject, unless it has a newer message.
+    fn remove(&self, subject: &[u8], seq: u64) {
+        let mut subjects = self.subjects.lock();
+        if subjects.get(subject) == Some(&seq) {
+            subjects.remove(subject);
+        }
+    }
+
+    /// Loads the last messages of these subjects. Those that cannot be loaded are missing.
+    pub(super) async fn load(
+        &self,
+        api: &Api,
+        subjects: &BTreeMap<Vec<u8>, u64>,
+        client: &Client,
+    ) -> Vec<(Vec<u8>, Message)> {
+        let mut loading = Vec::with_capacity(subjects.len());
+        for subject in subjects.keys() {
+            loading.push(load_last(api, subject));
+        }
+        let mut loaded = Vec::with_capacity(subjects.len());
+        for ((subject, seq), message) in subjects.iter().zip(super::all(loading).await) {
+            match message {
+                // A delete marker that the index has not seen yet.
+                Ok(message) if message.data.is_empty() => {}
+                Ok(message) => loaded.push((subject.clone(), message)),
+                Err(e) => {
+                    if e.is(ApiError::NO_MESSAGE) {
+                        self.remove(subject, *seq);
+                    }
+                    let subject = String::from_utf8_lossy(subject);
+                    client.log_warn(&format!(
+                        "failed to load retained message for subject {subject:?}: {e}"
+                    ));
+                }
+            }
+        }
+        loaded
+    }
+}
+
+async fn load_last(api: &Api, subject: &[u8]) -> Result<Message, ApiError> {
+    let stored = format!("{}{}", RETAINED.1, String::from_utf8_lossy(subject));
+    api.get(RETAINED.0, Get { last_by_subj: &stored, ..Get::default() }).await
+}
+
+/// The value of a header. Other programs may write these messages, with spaces around the colon.
+fn value<'a>(block: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    let lines =
+        block.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line));
+    let mut values = lines.filter_map(|line| {
+        let colon = memchr::memchr(b':', line)?;
+        let is_it = line[..colon].trim_ascii_end() == name.as_bytes();
+        is_it.then(|| line[colon + 1..].trim_ascii_start())
+    });
+    values.next_back()
+}
+
+/// The topic under which clients know a stored subject.
+pub(super) fn topic_of(subject: &[u8]) -> Vec<u8> {
+    topic::from_subject(subject)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_read_as_they_were_stored() {
+        let message = |payload: &'static [u8]| Retained {
+            flags: 3,
+            origin: "server".into(),
+            source: "user".into(),
+            payload: payload.into(),
+        };
+        let full = message(b"on");
+        let headers = full.headers(b"home/lamp");
+        let text = "NATS/1.0\r\nNmqtt-RTopic:home/lamp\r\nNmqtt-RFlags:3\r\nNmqtt-ROrigin:server\r\n\
+                    Nmqtt-RSource:user\r\n\r\n";
+        assert_eq!(String::from_utf8_lossy(&headers), text);
+        assert_eq!(Retained::read(&headers, b"on"), Some(full));
+        let empty = message(b"");
+        let headers = empty.headers(b"home/lamp");
+        assert!(String::from_utf8_lossy(&headers).contains("Nmqtt-RFlags:-3\r\n"));
+        assert_eq!(Retained::read(&headers, b""), Some(empty));
+    }
+
+    #[test]
+    fn what_old_servers_stored_and_what_nobody_did() {
+        let old = br#"{"origin":"s","subject":"a","topic":"a","msg":"b24=","flags":1}"#;
+        let read = Retained::read(b"", old).unwrap();
+        assert_eq!((&*read.payload, read.flags, &*read.origin), (&b"on"[..], 1, "s"));
+        for other in [&b""[..], b"null", b"[]", b"{\"msg\":\"*\"}", b"{\"flags\":7}"] {
+            assert_eq!(Retained::read(b"", other), None, "{other:?}");
+        }
+        let flags = |text: &str| format!("NATS/1.0\r\nNmqtt-RFlags:{text}\r\n\r\n").into_bytes();
+        for wrong in ["x", "-", "100", "7"] {
+            assert_eq!(Retained::read(&flags(wrong), b"a"), None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! A client's session: its subscriptions, their consumers, and the stored record of both.
+
+use super::api::{Api, ApiError, kind, unless};
+use super::inflight::Inflight;
+use super::names::{MESSAGES, RELEASES, SESSIONS};
+use super::receiver::Receiver;
+use crate::base::json::{self, is_zero};
+use crate::base::lock::{Guard, Mutex, Rank};
+use crate::model::{ConsumerConfig, short_hash};
+use crate::wire::json::Decoder;
+use crate::wire::mqtt::Qos;
+use hashbrown::HashMap;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+/// The session of a client id.
+#[derive(Debug)]
+pub(super) struct Session {
+    /// The client's id.
+    pub(super) id: String,
+    /// A short name for it in subjects.
+    pub(super) hash: String,
+    state: Mutex<State>,
+}
+
+/// The part of a session that deliveries use and change.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    /// The connection that has the session.
+    pub(super) holder: Weak<Receiver>,
+    /// The session ends with the connection.
+    pub(super) clean: bool,
+    /// Sequence of its record; 0 if there is none.
+    pub(super) record: u64,
+    /// The QoS of each subscription, by subject.
+    pub(super) subs: BTreeMap<String, Qos>,
+    /// The consumers of subscriptions with QoS 1 and 2, by subscription id.
+    pub(super) consumers: BTreeMap<String, Box<ConsumerConfig>>,
+    /// The consumer of PUBRELs.
+    pub(super) releases: Option<Box<ConsumerConfig>>,
+    /// Packets that the client has not confirmed.
+    pub(super) inflight: Inflight,
+    /// How messages for each subscription of the connection reach the client, by subscription id.
+    pub(super) routes: HashMap<Box<[u8]>, Route>,
+}
+
+/// How messages for a subscription reach the client.
+#[derive(Debug)]
+pub(super) struct Route {
+    /// The highest QoS that they get.
+    pub(super) qos: Qos,
+    /// The subscription began with a wildcard, and does not mean the server's own topics.
+    pub(super) hides: bool,
+    pub(super) way: Way,
+    /// Packets with retained messages that go first.
+    pub(super) retained: Vec<u8>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Way {
+    /// As published.
+    Direct,
+    /// Through the consumer of this name.
+    Consumer(Arc<str>),
+    /// PUBRELs, through the consumer of this name.
+    Releases(Arc<str>),
+}
+
+/// A session as its stream holds it, for upstream's server too.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Record {
+    #[serde(skip_serializing_if = "is_zero")]
+    origin: String,
+    #[serde(skip_serializing_if = "is_zero")]
+    id: String,
+    #[serde(skip_serializing_if = "is_zero")]
+    clean: bool,
+    #[serde(skip_serializing_if = "is_zero")]
+    subs: BTreeMap<String, Qos>,
+    #[serde(skip_serializing_if = "is_zero")]
+    cons: BTreeMap<String, Option<Box<ConsumerConfig>>>,
+    #[serde(skip_serializing_if = "is_zero")]
+    pubrel: Option<Box<ConsumerConfig>>,
+}
+
+impl Session {
+    pub(super) fn new(id: &str) -> Self {
+        let state = Mutex::new(Rank::Session, State::default());
+        Self { id: id.to_owned(), hash: short_hash(id), state }
+    }
+
+    /// The session in a record with this sequence.
+    ///
+    /// # Errors
+    /// If the record is unreadable, or belongs to another client id with the same hash.
+    pub(super) fn restore(id: &str, seq: u64, record: &[u8]) -> Result<Self, Unusable> {
+        let record: Record = Decoder::default().decode(record).map_err(|e| {
+            Unusable::Record(format!("unmarshal of session record at sequence {seq}: {e}"))
+        })?;
+        if record.id != id {
+            return Err(Unusable::Collision);
+        }
+        let session = Self::new(id);
+        {
+            let mut state = session.lock();
+            (state.record, state.clean, state.subs) = (seq, record.clean, record.subs);
+            let consumers = record.cons.into_iter();
+            state.consumers = consumers.filter_map(|(sid, config)| Some((sid, config?))).collect();
+            state.releases = record.pubrel;
+        }
+        Ok(session)
+    }
+
+    pub(super) fn lock(&self) -> Guard<'_, State> {
+        self.state.lock()
+    }
+
+    /// Whether this connection has the session.
+    pub(super) fn is_held_by(&self, client: &Arc<Receiver>) -> bool {
+        self.lock().is_held_by(client)
+    }
+
+    /// Writes the record.
+    pub(super) async fn save(&self, api: &Api, domain: &str) -> Result<(), String> {
+        let (record, seq) = {
+            let state = self.lock();
+            let consumers = state.consumers.iter();
+            let record = Record {
+                origin: api.server.clone(),
+                id: self.id.clone(),
+                clean: state.clean,
+                subs: state.subs.clone(),
+                cons: consumers.map(|(sid, config)| (sid.clone(), Some(config.clone()))).collect(),
+                pubrel: state.releases.clone(),
+            };
+            (json::compact(&record), state.record)
+        };
+        let headers = match seq {
+            0 => String::new(),
+            seq => format!("NATS/1.0\r\nNats-Expected-Last-Subject-Sequence:{seq}\r\n\r\n"),
+        };
+        let subject = format!("{}{domain}{}", SESSIONS.1, self.hash);
+        let about = (kind::STORE_SESSION, self.hash.as_str());
+        let stored = api.put(about, &subject, headers.as_bytes(), &record).await;
+        let stored = stored
+            .map_err(|e| format!("unable to persist session {:?} (seq={seq}): {e}", self.id))?;
+        self.lock().record = stored;
+        Ok(())
+    }
+
+    /// Removes its consumers and its record. If the client is gone, nobody waits for that.
+    pub(super) async fn clear(&self, api: &Api, waits: bool) -> Result<(), String> {
+        let (consumers, releases, record) = {
+            let mut state = self.lock();
+            state.inflight.clear();
+            state.subs.clear();
+            let consumers = std::mem::take(&mut state.consumers);
+            (consumers, state.releases.take(), std::mem::take(&mut state.record))
+        };
+        let consumers = consumers.into_values().map(|config| (MESSAGES.0, config));
+        let releases = releases.into_iter().map(|config| (RELEASES.0, config));
+        for (stream, config) in consumers.chain(releases) {
+            let name = &config.durable_name;
+            if !waits {
+                delete_consumer_only(api, stream, name);
+                continue;
+            }
+            let deleted = delete_consumer(api, stream, name).await;
+            deleted.map_err(|e| {
+                format!("unable to delete consumer {name:?} for session {:?}: {e}", self.id)
+            })?;
+        }
+        match record {
+            0 => return Ok(()),
+            seq if !waits => api.delete_only(SESSIONS.0, seq),
+            seq => {
+                let deleted = api.delete(SESSIONS.0, seq).await;
+                unless(deleted, ApiError::NO_SEQUENCE).map_err(|e| {
+                    let id = &self.id;
+                    format!("unable to delete session {id:?} record at sequence {seq}: {e}")
+                })?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Why a stored session is not used.
+#[derive(Debug)]
+pub(super) enum Unusable {
+    /// Its record cannot be read.
+    Record(String),
+    /// The record belongs to another client id.
+    Collision,
+}
+
+impl State {
+    pub(super) fn is_held_by(&self, client: &Arc<Receiver>) -> bool {
+        std::ptr::eq(self.holder.as_ptr(), Arc::as_ptr(client))
+    }
+
+    /// How many messages all consumers together may leave unconfirmed.
+    pub(super) fn max_ack_pending(&self) -> i64 {
+        self.consumers.values().chain(&self.releases).map(|config| config.max_ack_pending).sum()
+    }
+}
+
+/// Deletes a consumer if it is there.
+pub(super) async fn delete_consumer(api: &Api, stream: &str, name: &str) -> Result<(), ApiError> {
+    let subject = format!("CONSUMER.DELETE.{stream}.{name}");
+    let deleted = api.request::<super::api::Nothing>(kind::DELETE_CONSUMER, &subject, &()).await;
+    unless(deleted, ApiError::NO_CONSUMER).map(drop)
+}
+
+/// Deletes a consumer without waiting for the answer.
+fn delete_consumer_only(api: &Api, stream: &str, name: &str) {
+    api.request_only(&format!("CONSUMER.DELETE.{stream}.{name}"), &());
+}

@@ -1,0 +1,328 @@
+//! The sessions of an account, and their takeover by new connections.
+
+use super::api::{Api, ApiError, Get, unless};
+use super::names::{DELIVER, MESSAGES, PREFIX, RETAINED, SESSIONS, published_qos};
+use super::receiver::Receiver;
+use super::retained::{Index, Retained, topic_of};
+use super::session::{Session, Unusable};
+use super::streams::{self, Wanted};
+use crate::auth::authenticator::Authenticator;
+use crate::base::Mono;
+use crate::base::lock::{Mutex, Rank};
+use crate::broker::batch::Publisher;
+use crate::broker::{Account, Arrival, CloseReason, Keeper, Posts, Service, Subscription, service};
+use crate::conn::context::Context;
+use crate::model::short_hash;
+use crate::wire::json::Decoder;
+use crate::wire::subject;
+use hashbrown::{HashMap, HashSet};
+use serde::Deserialize;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// How long a client id that two clients want is refused to the next one.
+const JAIL: Duration = Duration::from_secs(1);
+/// How often, and how long in between, a client waits for one that has its session at work.
+const ATTEMPTS: (usize, Duration) = (10, Duration::from_millis(100));
+const DEFAULT_API_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// MQTT in an account.
+#[derive(Debug)]
+pub(super) struct Sessions {
+    pub(super) ctx: Arc<Context>,
+    pub(super) api: Api,
+    pub(super) retained: Index,
+    /// The token of the domain in subjects of sessions, with its dot.
+    pub(super) domain: String,
+    table: Mutex<Table>,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    /// By the hash of the client id, which is all that other servers announce.
+    by_hash: HashMap<String, Arc<Session>>,
+    /// Client ids whose session is being changed.
+    busy: HashSet<String>,
+    /// When a client lost its session to another with the same id.
+    replaced: HashMap<String, Mono>,
+}
+
+/// Ids of the service's subscriptions.
+const ANSWERS: &[u8] = b"1";
+const STORED_SESSIONS: &[u8] = b"2";
+const RETAINED_MESSAGES: &[u8] = b"3";
+
+impl Sessions {
+    /// Opens MQTT in an account, whose streams are created if necessary.
+    ///
+    /// # Errors
+    /// If JetStream refuses, or does not answer.
+    pub(super) async fn open(
+        ctx: &Arc<Context>,
+        account: &Arc<Account>,
+    ) -> Result<Arc<Self>, String> {
+        let options = ctx.settings.load().options.clone();
+        let (mqtt, jetstream) = (&options.mqtt, &options.jetstream);
+        let of_account = jetstream.account_default_domain.get(&account.name);
+        let named = of_account.filter(|domain| !domain.is_empty()).or(match &*mqtt.js_domain {
+            "" => None,
+            _ => Some(&mqtt.js_domain),
+        });
+        let domain = named.or(of_account);
+        let token = match domain.unwrap_or(&jetstream.domain).as_str() {
+            "" => String::new(),
+            domain => format!("{domain}."),
+        };
+        let replicas = streams::replicas(ctx.hub.env.net(), &options).await;
+        let name = &account.name;
+        let place = domain.map(|domain| format!(" in domain {domain:?}")).unwrap_or_default();
+        ctx.hub.log.info(format_args!(
+            "Creating MQTT streams/consumers with replicas {replicas} for account {name:?}{place}"
+        ));
+        let server = short_hash(&ctx.info.load().server_name);
+        let timeout = match mqtt.js_api_timeout {
+            Duration::ZERO => DEFAULT_API_TIMEOUT,
+            timeout => timeout,
+        };
+        let new = Arc::new_cyclic(|me: &Weak<Self>| {
+            let service: Weak<dyn Service> = me.clone();
+            let endpoint = service::endpoint(&ctx.hub, service);
+            let domain = domain.map_or("", String::as_str);
+            Self {
+                ctx: ctx.clone(),
+                api: Api::new(&ctx.hub, account, endpoint, server, domain, timeout),
+                retained: Index::new(),
+                domain: token,
+                table: Mutex::new(Rank::Leaf, Table::default()),
+            }
+        });
+        let keeper: Weak<dyn Keeper> = Arc::<Self>::downgrade(&new) as _;
+        account.set_keeper(keeper);
+        let insists = mqtt.stream_replicas != 0;
+        let opened = new.start(&Wanted { replicas, insists, domain: &new.domain }).await;
+        opened.inspect_err(|_| new.stop())?;
+        let sweeper = new.clone();
+        ctx.tasks
+            .spawn_abortable(async move { sweeper.retained.sweep_markers(&sweeper.api).await });
+        Ok(new)
+    }
+
+    async fn start(&self, wanted: &Wanted<'_>) -> Result<(), String> {
+        let api = &self.api;
+        let inbox = format!("{DELIVER}{}", api.unique());
+        let answers = format!("{}>", api.inbox());
+        let sessions = format!("{PREFIX}JSA.*.SP.*.*");
+        for (subject, id) in
+            [(&answers, ANSWERS), (&sessions, STORED_SESSIONS), (&inbox, RETAINED_MESSAGES)]
+        {
+            let endpoint = Arc::downgrade(&api.endpoint);
+            let sub = Arc::new(Subscription::new(endpoint, subject.as_bytes(), b"", id));
+            // The endpoint is new, and these subjects are valid.
+            let _ = api.endpoint.add_sub(api.hub.seed, &sub);
+            let _ = api.account.sublist.insert(sub);
+        }
+        streams::open(api, wanted).await?;
+        let count = streams::read_retained(api, &inbox).await.map_err(|e| {
+            let account = &api.account.name;
+            format!("create retained messages consumer for account {account:?}: {e}")
+        })?;
+        if count == 0 {
+            self.retained.complete();
+        }
+        // If this takes longer, clients may miss retained messages, as they may with upstream.
+        let clock = api.hub.env.clock();
+        clock.timeout(DEFAULT_API_TIMEOUT, self.retained.completed()).await;
+        Ok(())
+    }
+
+    fn stop(&self) {
+        let subs = self.api.endpoint.take_subs(true);
+        subs.iter().for_each(|sub| sub.close());
+        self.api.account.sublist.remove_batch(&subs);
+    }
+
+    /// Reserves a client id for a new client. If another client works on the session, waits a little
+    /// for it. The error is the reason for which the new client is closed, and a text for the log.
+    pub(super) async fn reserve(
+        self: &Arc<Self>,
+        id: &str,
+    ) -> Result<Reserved, (CloseReason, Option<String>)> {
+        let clock = self.ctx.hub.env.clock();
+        for _ in 0..ATTEMPTS.0 {
+            let flaps = {
+                let mut table = self.table.lock();
+                let flaps = table.replaced.get(id).is_some_and(|at| clock.now().since(*at) <= JAIL);
+                if !flaps {
+                    table.replaced.remove(id);
+                    if table.busy.insert(id.to_owned()) {
+                        return Ok(Reserved { sessions: self.clone(), id: id.to_owned() });
+                    }
+                }
+                flaps
+            };
+            if flaps {
+                // Two clients have this id, and each would connect again at once.
+                clock.sleep(JAIL).await;
+                return Err((CloseReason::DuplicateClientId, None));
+            }
+            clock.sleep(ATTEMPTS.1).await;
+        }
+        let problem =
+            format!("other session with client ID {id:?} is in the process of connecting");
+        Err((CloseReason::ProtocolViolation, Some(problem)))
+    }
+
+    /// Reserves the session of a client that is connected.
+    ///
+    /// # Errors
+    /// If another client takes it.
+    pub(super) fn reserve_own(
+        self: &Arc<Self>,
+        session: &Session,
+        client: &Arc<Receiver>,
+    ) -> Result<Reserved, String> {
+        let id = session.id.clone();
+        let taken = || format!("another session is in use with client ID {:?}", session.id);
+        if !self.table.lock().busy.insert(id.clone()) {
+            return Err(taken());
+        }
+        let reserved = Reserved { sessions: self.clone(), id };
+        if session.is_held_by(client) { Ok(reserved) } else { Err(taken()) }
+    }
+
+    /// The session of a client id: the one in memory or the one in the stream.
+    pub(super) async fn find(&self, id: &str) -> Result<Option<Arc<Session>>, Unusable> {
+        let hash = short_hash(id);
+        let known = self.table.lock().by_hash.get(&hash).cloned();
+        if let Some(known) = known {
+            return if known.id == id { Ok(Some(known)) } else { Err(Unusable::Collision) };
+        }
+        let subject = format!("{}{}{hash}", SESSIONS.1, self.domain);
+        let last = Get { last_by_subj: &subject, ..Get::default() };
+        let record = unless(self.api.get(SESSIONS.0, last).await, ApiError::NO_MESSAGE)
+            .map_err(|e| Unusable::Record(format!("loading session record: {e}")))?;
+        let Some(record) = record else { return Ok(None) };
+        Session::restore(id, record.seq, &record.data).map(|session| Some(Arc::new(session)))
+    }
+
+    pub(super) fn add(&self, session: &Arc<Session>) {
+        self.table.lock().by_hash.insert(session.hash.clone(), session.clone());
+    }
+
+    pub(super) fn remove(&self, session: &Session) {
+        self.table.lock().by_hash.remove(&session.hash);
+    }
+
+    /// Notes that a client lost its session to another one.
+    pub(super) fn replaced(&self, id: &str) {
+        let now = self.ctx.hub.env.clock().now();
+        let mut table = self.table.lock();
+        table.replaced.retain(|_, at| now.since(*at) <= JAIL);
+        table.replaced.insert(id.to_owned(), now);
+    }
+
+    /// The client with this id has left.
+    pub(super) fn left(&self, id: &str) {
+        self.table.lock().replaced.remove(id);
+    }
+
+    /// Closes the local client of a session that another server has just stored.
+    fn taken_elsewhere(&self, arrival: &Arrival<'_>) {
+        #[derive(Default, Deserialize)]
+        #[serde(default)]
+        struct Stored {
+            stream: String,
+            seq: u64,
+            domain: String,
+        }
+        // `$MQTT.JSA.<server>.SP.<hash>.<unique>`
+        let (server, hash) = (subject::token_at(arrival.to, 3), subject::token_at(arrival.to, 5));
+        if server == self.api.server.as_bytes() {
+            return;
+        }
+        let Ok(stored) = Decoder::default().decode::<Stored>(arrival.payload) else { return };
+        if stored.stream != SESSIONS.0 || stored.domain != self.domain.trim_end_matches('.') {
+            return;
+        }
+        let session = self.table.lock().by_hash.get(&*String::from_utf8_lossy(hash)).cloned();
+        let Some(session) = session else { return };
+        let holder = {
+            let mut state = session.lock();
+            if stored.seq < state.record {
+                return;
+            }
+            std::mem::take(&mut state.holder).upgrade()
+        };
+        self.remove(&session);
+        if let Some(client) = holder {
+            self.replaced(&session.id);
+            self.ctx.hub.log.warn(format_args!(
+                "{} - Closing because a remote connection has started with the same client ID: {:?}",
+                client.endpoint.label(),
+                session.id
+            ));
+            client.endpoint.close(CloseReason::DuplicateClientId);
+        }
+    }
+
+    /// Removes retained messages whose publisher may not publish them any more.
+    pub(super) async fn review_retained(&self, users: &Authenticator) {
+        for seq in self.retained.sequences() {
+            let Ok(message) = self.api.get(RETAINED.0, Get { seq, ..Get::default() }).await else {
+                continue;
+            };
+            let Some(retained) = Retained::read(&message.hdrs, &message.data) else { continue };
+            let subject = message.subject.strip_prefix(RETAINED.1).unwrap_or_default();
+            let ours = !retained.source.is_empty() && retained.origin == self.api.server;
+            if ours && !users.may_publish(&retained.source, subject.as_bytes()) {
+                let topic = topic_of(subject.as_bytes());
+                let deletion = Retained { payload: b"".into(), ..retained.clone() };
+                self.api.publish(&message.subject, &deletion.headers(&topic), b"");
+            }
+        }
+    }
+
+    /// Applies `max_ack_pending` to all clients.
+    pub(super) fn set_max_inflight(&self, max: u16) {
+        let sessions: Vec<Arc<Session>> = self.table.lock().by_hash.values().cloned().collect();
+        for client in sessions.iter().filter_map(|session| session.lock().holder.upgrade()) {
+            client.max_inflight.store(max, std::sync::atomic::Ordering::Relaxed);
+        }
+    }
+}
+
+impl Service for Sessions {
+    fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, posts: &mut Posts) {
+        for arrivals in arrivals.chunk_by(|one, next| Arc::ptr_eq(one.sub, next.sub)) {
+            match arrivals[0].sub.sid() {
+                ANSWERS => self.api.answered(arrivals, posts),
+                STORED_SESSIONS => {
+                    arrivals.iter().for_each(|arrival| self.taken_elsewhere(arrival))
+                }
+                _ => self.retained.update(arrivals, &self.api),
+            }
+        }
+    }
+}
+
+/// The messages with QoS 1 and 2 of other accounts, for the consumers of this one.
+impl Keeper for Sessions {
+    fn keep(&self, subject: &[u8], headers: &[u8], payload: &[u8], posts: &mut Posts) {
+        if published_qos(headers).is_some_and(|qos| qos > 0) {
+            let subject = [MESSAGES.1.as_bytes(), subject].concat();
+            self.api.post_message(posts, &subject, headers, payload);
+        }
+    }
+}
+
+/// Keeps others from changing a session until it is dropped.
+pub(super) struct Reserved {
+    sessions: Arc<Sessions>,
+    id: String,
+}
+
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        self.sessions.table.lock().busy.remove(&self.id);
+    }
+}

@@ -1,0 +1,304 @@
+//! The streams that hold the state of MQTT in an account. What servers before 2.10 wrote is moved to
+//! where it belongs now.
+
+use super::api::{Api, ApiError, Get, Nothing, kind, unless};
+use super::names::{MESSAGES, RELEASES, RETAINED, SESSIONS, UNRELEASED};
+use crate::base::duration::GoDuration;
+use crate::base::net::Net;
+use crate::config::options::Options;
+use crate::model::{
+    AckPolicy, ConsumerConfig, DiscardPolicy, RetentionPolicy, StreamConfig, short_hash,
+};
+use crate::wire::json::Decoder;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// How long moving the retained messages of an old server may take.
+const MOVING_MAX: Duration = Duration::from_secs(10);
+/// The subject under which old servers stored all retained messages.
+const OLD_RETAINED: &str = "$MQTT.rmsgs";
+/// Old servers had a stream for each session.
+const OLD_SESSION: &str = "$MQTT_sess_";
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Info {
+    config: Option<StreamConfig>,
+    cluster: Option<Cluster>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Cluster {
+    replicas: Option<Vec<Nothing>>,
+}
+
+/// The configured properties of the streams.
+pub(super) struct Wanted<'a> {
+    pub(super) replicas: i64,
+    /// Whether the configuration names the number of replicas.
+    pub(super) insists: bool,
+    /// The token of the domain in subjects of sessions; empty without one.
+    pub(super) domain: &'a str,
+}
+
+/// The replicas of new streams: `stream_replicas`, or one for each server that the routes name.
+pub(super) async fn replicas(net: &Net, options: &Options) -> i64 {
+    const DEFAULT_MAX: usize = 3;
+    if options.mqtt.stream_replicas > 0 {
+        return options.mqtt.stream_replicas;
+    }
+    let mut servers = 0;
+    if options.jetstream.enabled {
+        for (host, _) in options.routes.iter().filter_map(|url| url.host_and_port()) {
+            servers += net.resolve(&host, 0).await.map_or(0, |addresses| addresses.len());
+        }
+    }
+    servers.clamp(1, DEFAULT_MAX) as i64
+}
+
+/// Creates the streams that the account does not have.
+///
+/// # Errors
+/// If JetStream refuses, or does not answer.
+pub(super) async fn open(api: &Api, wanted: &Wanted<'_>) -> Result<(), String> {
+    let subject = |prefix: &str| vec![format!("{prefix}>")];
+    let stream = |(name, prefix): (&str, &str)| StreamConfig {
+        name: name.to_owned(),
+        subjects: subject(prefix),
+        num_replicas: wanted.replicas,
+        ..StreamConfig::default()
+    };
+    let sessions = StreamConfig {
+        subjects: subject(&format!("{}{}", SESSIONS.1, wanted.domain)),
+        max_msgs_per_subject: 1,
+        ..stream(SESSIONS)
+    };
+    if ensure(api, wanted, "sessions", &sessions).await?.1 {
+        move_sessions(api, wanted.domain).await;
+    }
+    let retention = RetentionPolicy::Interest;
+    let messages = StreamConfig { retention, ..stream(MESSAGES) };
+    ensure(api, wanted, "messages", &messages).await?;
+    let unreleased = StreamConfig {
+        discard: DiscardPolicy::New,
+        discard_new_per_subject: true,
+        max_msgs_per_subject: 1,
+        ..stream(UNRELEASED)
+    };
+    ensure(api, wanted, "QoS2 incoming messages", &unreleased).await?;
+    let releases = StreamConfig { retention, ..stream(RELEASES) };
+    ensure(api, wanted, "QoS2 outgoing PUBREL", &releases).await?;
+    let retained = StreamConfig { max_msgs_per_subject: 1, ..stream(RETAINED) };
+    let (found, _) = ensure(api, wanted, "retained messages", &retained).await?;
+    update_retained(api, found, &retained).await
+}
+
+/// The configuration of a stream, which is created if it is not there; and whether it was.
+async fn ensure(
+    api: &Api,
+    wanted: &Wanted<'_>,
+    what: &str,
+    config: &StreamConfig,
+) -> Result<(StreamConfig, bool), String> {
+    let account = &api.account.name;
+    let look_up = async || {
+        let info = format!("STREAM.INFO.{}", config.name);
+        let info = api.request::<Info>(kind::STREAM_INFO, &info, &()).await;
+        let info = unless(info, ApiError::NO_STREAM);
+        info.map_err(|e| format!("lookup {what} stream for account {account:?}: {e}"))
+    };
+    if let Some(info) = look_up().await? {
+        let others = info.cluster.and_then(|cluster| cluster.replicas).map_or(0, |all| all.len());
+        let replicas = others as i64 + 1;
+        if wanted.insists && replicas != wanted.replicas {
+            api.hub.log.warn(format_args!(
+                "MQTT {what} stream replicas mismatch: current is {replicas} but configuration is {} \
+                 for '{account} > {}'",
+                wanted.replicas, config.name
+            ));
+        }
+        return Ok((info.config.unwrap_or_default(), false));
+    }
+    let create = format!("STREAM.CREATE.{}", config.name);
+    match api.request::<Info>(kind::CREATE_STREAM, &create, config).await {
+        Ok(created) => Ok((created.config.unwrap_or_default(), true)),
+        // Another server was faster.
+        Err(e) if e.is(ApiError::STREAM_EXISTS) => {
+            let info = look_up().await?.and_then(|info| info.config);
+            Ok((info.unwrap_or_default(), false))
+        }
+        Err(e) => Err(format!("create {what} stream for account {account:?}: {e}")),
+    }
+}
+
+/// Gives the stream of retained messages the form that it has since 2.10, where each subject keeps one.
+async fn update_retained(
+    api: &Api,
+    mut found: StreamConfig,
+    wanted: &StreamConfig,
+) -> Result<(), String> {
+    let update = async |config: &StreamConfig| {
+        let subject = format!("STREAM.UPDATE.{}", config.name);
+        let updated = api.request::<Info>(kind::UPDATE_STREAM, &subject, config).await;
+        updated.map(drop).map_err(|e| format!("failed to update stream config: {e}"))
+    };
+    if found.subjects != wanted.subjects {
+        found.subjects.clone_from(&wanted.subjects);
+        update(&found).await?;
+    }
+    if found.max_msgs_per_subject == wanted.max_msgs_per_subject {
+        return Ok(());
+    }
+    // Ignore a failure here; the second attempt finds at most one message.
+    let _ = move_retained(api).await;
+    found.max_msgs_per_subject = wanted.max_msgs_per_subject;
+    update(&found).await?;
+    move_retained(api).await
+}
+
+/// Stores the retained messages of an old server under their own subjects.
+async fn move_retained(api: &Api) -> Result<(), String> {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Old {
+        subject: String,
+    }
+    let (log, clock) = (&api.hub.log, api.hub.env.clock());
+    let (start, mut seen, mut moved) = (clock.now(), 0, 0);
+    loop {
+        let next = Get { next_by_subj: OLD_RETAINED, ..Get::default() };
+        let next = unless(api.get(RETAINED.0, next).await, ApiError::NO_MESSAGE);
+        let Some(message) = next.map_err(|e| e.to_string())? else { break };
+        match Decoder::default().decode::<Old>(&message.data) {
+            Ok(Old { subject }) if !subject.is_empty() => {
+                let subject = format!("{}{subject}", RETAINED.1);
+                api.put((kind::STORE, ""), &subject, b"", &message.data)
+                    .await
+                    .map_err(|e| e.to_string())?;
+                moved += 1;
+            }
+            _ => log.warn(format_args!(
+                "    Unable to unmarshal retained message with sequence {}, skipping",
+                message.seq
+            )),
+        }
+        api.delete(RETAINED.0, message.seq).await.map_err(|e| e.to_string())?;
+        seen += 1;
+        if clock.now().since(start) > MOVING_MAX {
+            let after = crate::base::text::go_duration(clock.now().since(start));
+            return Err(format!(
+                "timed out while transferring retained messages from '{OLD_RETAINED}' after {after}, \
+                 {seen} processed, {moved} successfully transferred"
+            ));
+        }
+    }
+    if seen > 0 {
+        let took = crate::base::text::go_duration(clock.now().since(start));
+        log.info(format_args!(
+            "Processed {seen} messages from '{OLD_RETAINED}', successfully transferred {moved} in {took}"
+        ));
+    }
+    Ok(())
+}
+
+/// Moves the sessions of an old server into the stream that holds them all.
+async fn move_sessions(api: &Api, domain: &str) {
+    if let Err(problem) = try_move_sessions(api, domain).await {
+        api.hub.log.error(format_args!("Unable to transfer MQTT session streams: {problem}"));
+    }
+}
+
+async fn try_move_sessions(api: &Api, domain: &str) -> Result<(), ApiError> {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Names {
+        total: usize,
+        streams: Option<Vec<String>>,
+    }
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Old {
+        id: String,
+    }
+    #[derive(Serialize)]
+    struct From {
+        offset: usize,
+    }
+    let log = &api.hub.log;
+    let (mut offset, mut old) = (0, Vec::new());
+    loop {
+        let names: Names =
+            api.request(kind::STREAM_NAMES, "STREAM.NAMES", &From { offset }).await?;
+        let streams = names.streams.unwrap_or_default();
+        offset += streams.len();
+        let done = streams.is_empty() || offset >= names.total;
+        old.extend(streams.into_iter().filter(|name| name.starts_with(OLD_SESSION)));
+        if done {
+            break;
+        }
+    }
+    if old.is_empty() {
+        return Ok(());
+    }
+    log.info(format_args!("Transferring {} MQTT session streams...", old.len()));
+    for name in &old {
+        log.info(format_args!("  Transferring stream {name:?} to {:?}", SESSIONS.0));
+        let last = Get { last_by_subj: name, ..Get::default() };
+        let record = api.get(name, last).await?.data;
+        let Some(Old { id }) =
+            Decoder::default().decode(&record).ok().filter(|old: &Old| !old.id.is_empty())
+        else {
+            log.warn(format_args!(
+                "    Unable to unmarshal the content of this stream, may not be a legitimate MQTT session \
+                 stream, skipping"
+            ));
+            continue;
+        };
+        let hash = short_hash(&id);
+        let subject = format!("{}{domain}{hash}", SESSIONS.1);
+        api.put((kind::STORE_SESSION, &hash), &subject, b"", &record).await?;
+        api.request::<Nothing>(kind::DELETE_STREAM, &format!("STREAM.DELETE.{name}"), &()).await?;
+    }
+    log.info(format_args!("Transfer of {} MQTT session streams done!", old.len()));
+    Ok(())
+}
+
+/// A request for a consumer.
+#[derive(Serialize)]
+pub(super) struct NewConsumer<'a> {
+    pub(super) stream_name: &'a str,
+    pub(super) config: &'a ConsumerConfig,
+    pub(super) action: &'a str,
+}
+
+/// Creates a consumer that delivers all retained messages to `inbox`. Returns their number.
+pub(super) async fn read_retained(api: &Api, inbox: &str) -> Result<u64, ApiError> {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Created {
+        num_pending: u64,
+        delivered: Sequences,
+    }
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Sequences {
+        consumer_seq: u64,
+    }
+    const UNUSED_MAX: Duration = Duration::from_secs(5 * 60);
+    // Of a server before 2.10.11.
+    let old = format!("{}_{}", RETAINED.0, api.server);
+    api.request_only(&format!("CONSUMER.DELETE.{}.{old}", RETAINED.0), &());
+    let config = ConsumerConfig {
+        name: format!("{}_{}", RETAINED.0, api.unique()),
+        filter_subject: format!("{}>", RETAINED.1),
+        deliver_subject: inbox.to_owned(),
+        ack_policy: AckPolicy::None,
+        inactive_threshold: GoDuration(UNUSED_MAX.as_nanos() as i64),
+        ..ConsumerConfig::default()
+    };
+    let new = NewConsumer { stream_name: RETAINED.0, config: &config, action: "" };
+    let subject = format!("CONSUMER.CREATE.{}", RETAINED.0);
+    let created: Created = api.request(kind::CREATE_CONSUMER, &subject, &new).await?;
+    Ok(created.num_pending + created.delivered.consumer_seq)
+}

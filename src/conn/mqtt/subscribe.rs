@@ -1,0 +1,452 @@
+//! SUBSCRIBE and UNSUBSCRIBE.
+//!
+//! A topic filter with QoS 0 is one subscription. With QoS 1 or 2 it also has a consumer, and a
+//! second subscription for the consumer's deliveries. `a/#` also matches `a`, so it becomes two
+//! such filters, `a.>` and `a`.
+
+use super::api::{Api, Message, kind};
+use super::connection::{Connection, Ended, Link};
+use super::names::{DELIVER, DELIVER_RELEASES, MESSAGES, PREFIX, RELEASE, RELEASES};
+use super::retained::{Retained, topic_of};
+use super::session::{Route, Session, Way, delete_consumer};
+use super::streams::NewConsumer;
+use super::{api, max_ack_pending};
+use crate::base::duration::GoDuration;
+use crate::config::mqtt::MqttOptions;
+use crate::model::{AckPolicy, ConsumerConfig, DeliverPolicy};
+use crate::wire::mqtt::answer::{SUBACK_FAILURE, suback, unsuback};
+use crate::wire::mqtt::{Filter, Publish, Qos, subscribe, topic};
+use crate::wire::subject;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The default of `ack_wait`.
+const ACK_WAIT: Duration = Duration::from_secs(30);
+/// All consumers of a session together may leave as many messages unconfirmed as there are packet
+/// identifiers.
+const UNCONFIRMED_MAX: i64 = 0xffff;
+/// Longer work on a subscription is logged.
+const LONG: Duration = Duration::from_millis(100);
+
+/// A subscription that a client asks for.
+pub(super) struct Asked {
+    subject: String,
+    /// The granted QoS, or [`SUBACK_FAILURE`].
+    qos: Qos,
+}
+
+impl Asked {
+    pub(super) fn new(subject: String, qos: Qos) -> Self {
+        Self { subject, qos }
+    }
+}
+
+/// Loaded retained messages by subject.
+type Loaded = Vec<(Vec<u8>, Message)>;
+
+impl Connection {
+    /// Handles a SUBSCRIBE.
+    pub(super) async fn subscribe(&mut self, body: &[u8]) -> Result<(), Ended> {
+        let (identifier, filters) = subscribe::subscribe(body)?;
+        let mut asked = self.subjects(&filters);
+        if self.inner.who.traced() {
+            let args =
+                describe(&filters, &asked, |asked| format!(" QoS={}", asked.qos), identifier);
+            self.trace_in("SUBSCRIBE", &args);
+        }
+        let Some(Link { sessions, session }) = self.link.clone() else { return Ok(()) };
+        let _reserved = sessions.reserve_own(&session, &self.client)?;
+        self.subscribe_to(&mut asked, true).await;
+        let changed = {
+            let mut state = session.lock();
+            let granted = asked.iter().filter(|asked| asked.qos != SUBACK_FAILURE);
+            granted.fold(false, |changed, Asked { subject, qos }| {
+                state.subs.insert(subject.clone(), *qos) != Some(*qos) || changed
+            })
+        };
+        if changed {
+            session.save(&sessions.api, &sessions.domain).await?;
+        }
+        let granted: Vec<Qos> = asked.iter().map(|asked| asked.qos).collect();
+        self.client.send(&suback(identifier, &granted));
+        self.send_retained(&session, &asked);
+        Ok(())
+    }
+
+    /// Converts topic filters to subjects, and refuses invalid ones.
+    fn subjects(&self, filters: &[Filter<'_>]) -> Vec<Asked> {
+        let subject = |filter: &Filter<'_>| match topic::to_pattern(filter.topic) {
+            Ok(subject) => Asked::new(String::from_utf8_lossy(&subject).into_owned(), filter.qos),
+            Err(problem) => {
+                let topic = crate::base::text::quote(filter.topic);
+                let client = &self.inner.who.client;
+                client.log_error(&format!("invalid topic {topic}: {problem}"));
+                Asked::new(String::new(), SUBACK_FAILURE)
+            }
+        };
+        filters.iter().map(subject).collect()
+    }
+
+    /// Subscribes the client to all that is not refused. `is_new` if it asks now, and gets retained
+    /// messages; otherwise the subscriptions are those of its session.
+    pub(super) async fn subscribe_to(&mut self, asked: &mut [Asked], is_new: bool) {
+        let Some(Link { sessions, session }) = self.link.clone() else { return };
+        let client = self.inner.who.client.clone();
+        let (clock, options) = (self.inner.who.hub.env.clock().clone(), self.options());
+        for one in asked.iter_mut().filter(|one| one.qos != SUBACK_FAILURE) {
+            if one.qos == 2 && self.downgrades_qos2 {
+                let subject = &one.subject;
+                client.log_warn(&format!(
+                    "Downgrading subscription QoS2 to QoS1 for {subject:?}, as configured"
+                ));
+                one.qos = 1;
+            }
+            // There, the client would get what its permissions deny.
+            let refused = one.subject.starts_with(PREFIX)
+                || one.qos == 2 && !self.receive_releases(&session, &sessions.api, &options).await;
+            if refused {
+                one.qos = SUBACK_FAILURE;
+            }
+        }
+        let mut found = BTreeMap::new();
+        for one in asked.iter().filter(|one| is_new && one.qos != SUBACK_FAILURE) {
+            for (subject, _) in all_of(&one.subject) {
+                sessions.retained.find(subject, &mut found);
+            }
+        }
+        let loaded = match found.is_empty() {
+            true => Vec::new(),
+            false => sessions.retained.load(&sessions.api, &found, &client).await,
+        };
+        for one in asked.iter_mut().filter(|one| one.qos != SUBACK_FAILURE) {
+            let start = clock.now();
+            for (subject, sid) in all_of(&one.subject) {
+                let api = &sessions.api;
+                let done = self.listen(&session, subject, &sid, one.qos, &loaded)
+                    && self.consume(&session, api, &options, subject, &sid, one.qos).await;
+                if !done {
+                    for (_, sid) in all_of(&one.subject) {
+                        self.end(&session, api, &sid).await;
+                    }
+                    one.qos = SUBACK_FAILURE;
+                    break;
+                }
+            }
+            let took = clock.now().since(start);
+            if took > LONG {
+                let (subject, took) = (&one.subject, crate::base::text::go_duration(took));
+                client.log_warn(&format!(
+                    "Took too long to process subscription for {subject:?}: {took}"
+                ));
+            }
+        }
+    }
+
+    /// Subscribes to messages as they are published. The retained ones wait for [`Self::send_retained`],
+    /// or go before the first that comes.
+    fn listen(
+        &self,
+        session: &Session,
+        subject: &str,
+        sid: &str,
+        qos: Qos,
+        loaded: &Loaded,
+    ) -> bool {
+        let hides = topic::begins_with_wildcard(subject.as_bytes());
+        let packets = self.retained_packets(session, subject, sid, qos, loaded);
+        // Under the lock, so that messages wait for their route.
+        let mut state = session.lock();
+        if !self.inner.who.subscribe_to(&self.inner.state, subject.as_bytes(), sid.as_bytes()) {
+            return false;
+        }
+        let new = || Route { qos, hides, way: Way::Direct, retained: Vec::new() };
+        let route = state.routes.entry(sid.as_bytes().into()).or_insert_with(new);
+        route.qos = qos;
+        route.retained.extend_from_slice(&packets);
+        true
+    }
+
+    /// The packets with the retained messages that match a subscription.
+    fn retained_packets(
+        &self,
+        session: &Session,
+        pattern: &str,
+        sid: &str,
+        qos: Qos,
+        loaded: &Loaded,
+    ) -> Vec<u8> {
+        let (client, mut packets) = (&self.inner.who.client, Vec::new());
+        let endpoint = &self.client.endpoint;
+        for (subject, message) in loaded {
+            let pattern = pattern.as_bytes();
+            // The flag that tells it faster is set only once the client has the subscription.
+            let denied = endpoint.delivery_denied(subject, b"");
+            if denied || !subject::matches(subject, pattern) || topic::is_hidden(pattern, subject) {
+                continue;
+            }
+            let Some(retained) = Retained::read(&message.hdrs, &message.data) else {
+                let subject = String::from_utf8_lossy(subject);
+                client.log_warn(&format!(
+                    "failed to decode retained message for subject {subject:?}"
+                ));
+                continue;
+            };
+            let mut qos = retained.qos().min(qos);
+            if qos == 2 && self.refuses_qos2 {
+                let pattern = String::from_utf8_lossy(pattern);
+                client.log_warn(&format!(
+                    "Rejecting retained message with QoS2 for subscription {pattern:?}, as configured"
+                ));
+                continue;
+            }
+            let identifier = match qos {
+                0 => None,
+                _ => session.lock().inflight.retained(&retained_for(sid)),
+            };
+            if identifier.is_none() {
+                qos = 0;
+            }
+            let message = Publish {
+                topic: &topic_of(subject),
+                identifier: identifier.unwrap_or(0),
+                qos,
+                dup: false,
+                retain: true,
+                payload: &retained.payload,
+            };
+            message.write(&mut packets);
+            if self.inner.who.traced() {
+                client.trace_out("PUBLISH", message.to_string().as_bytes());
+            }
+        }
+        packets
+    }
+
+    /// Sends the retained messages that wait, in the order in which the client asked.
+    fn send_retained(&self, session: &Session, asked: &[Asked]) {
+        // Under the lock, so that no later message overtakes them.
+        let mut state = session.lock();
+        for (_, sid) in asked.iter().flat_map(|asked| all_of(&asked.subject)) {
+            let Some(route) = state.routes.get_mut(sid.as_bytes()) else { continue };
+            let packets = std::mem::take(&mut route.retained);
+            if !packets.is_empty() {
+                let endpoint = &self.client.endpoint;
+                endpoint.out.send_bytes(endpoint, &packets);
+            }
+        }
+    }
+
+    /// Gives a subscription the consumer that its QoS needs, or takes it away.
+    #[allow(clippy::too_many_arguments)]
+    async fn consume(
+        &self,
+        session: &Session,
+        api: &Api,
+        options: &MqttOptions,
+        subject: &str,
+        sid: &str,
+        qos: Qos,
+    ) -> bool {
+        let (known, pending) = {
+            let state = session.lock();
+            (state.consumers.get(sid).cloned(), state.max_ack_pending())
+        };
+        let config = match (known, qos) {
+            (None, 0) => return true,
+            (Some(_), 0) => {
+                self.end_consumer(session, api, sid).await;
+                return true;
+            }
+            (Some(config), _) => config,
+            (None, _) => {
+                let name = format!("{}_{}", session.hash, api.unique());
+                let config = ConsumerConfig {
+                    deliver_subject: format!("{DELIVER}{}", api.unique()),
+                    filter_subject: format!("{}{subject}", MESSAGES.1),
+                    ..consumer(name, options)
+                };
+                let created = self.create(api, MESSAGES.0, &config, pending).await;
+                if let Err(problem) = created {
+                    self.inner.who.client.log_error(&format!(
+                        "Unable to add JetStream consumer for subscription on {subject:?}: err={problem}"
+                    ));
+                    return false;
+                }
+                session.lock().consumers.insert(sid.to_owned(), Box::new(config.clone()));
+                Box::new(config)
+            }
+        };
+        let way = Way::Consumer(config.durable_name.as_str().into());
+        let hides = topic::begins_with_wildcard(subject.as_bytes());
+        self.receive(
+            session,
+            &config.deliver_subject,
+            Route { qos, hides, way, retained: Vec::new() },
+        )
+    }
+
+    /// Subscribes to what a consumer delivers.
+    fn receive(&self, session: &Session, inbox: &str, route: Route) -> bool {
+        let inbox = inbox.as_bytes();
+        let mut state = session.lock();
+        state.routes.insert(inbox.into(), route);
+        let subscribed = self.inner.who.subscribe_to(&self.inner.state, inbox, inbox);
+        if !subscribed {
+            state.routes.remove(inbox);
+        }
+        subscribed
+    }
+
+    /// Creates a consumer. `pending` messages may be unconfirmed by others already.
+    async fn create(
+        &self,
+        api: &Api,
+        stream: &str,
+        config: &ConsumerConfig,
+        pending: i64,
+    ) -> Result<(), String> {
+        let pending = pending + config.max_ack_pending;
+        if pending > UNCONFIRMED_MAX {
+            return Err(format!(
+                "max_ack_pending for all consumers would be {pending} which exceeds the limit of \
+                 {UNCONFIRMED_MAX}"
+            ));
+        }
+        let subject = format!("CONSUMER.DURABLE.CREATE.{stream}.{}", config.durable_name);
+        let new = NewConsumer { stream_name: stream, config, action: "" };
+        let created = api.request::<api::Nothing>(kind::CREATE_CONSUMER, &subject, &new).await;
+        created.map(drop).map_err(|e| e.to_string())
+    }
+
+    /// Sets up the consumer that delivers PUBRELs, which QoS 2 needs.
+    async fn receive_releases(&self, session: &Session, api: &Api, options: &MqttOptions) -> bool {
+        let inbox = format!("{DELIVER_RELEASES}{}", session.hash);
+        let (known, pending, subscribed) = {
+            let state = session.lock();
+            let subscribed = state.routes.contains_key(inbox.as_bytes());
+            (state.releases.is_some(), state.max_ack_pending(), subscribed)
+        };
+        let name = format!("$MQTT_PUBREL_{}", session.hash);
+        if !subscribed {
+            let way = Way::Releases(name.as_str().into());
+            let route = Route { qos: 2, hides: false, way, retained: Vec::new() };
+            if !self.receive(session, &inbox, route) {
+                return false;
+            }
+        }
+        if known {
+            return true;
+        }
+        let config = ConsumerConfig {
+            deliver_subject: inbox,
+            filter_subject: format!("{RELEASE}{}", session.hash),
+            ..consumer(name, options)
+        };
+        match self.create(api, RELEASES.0, &config, pending).await {
+            Ok(()) => {
+                session.lock().releases = Some(Box::new(config));
+                true
+            }
+            Err(problem) => {
+                let id = &session.id;
+                self.inner.who.client.log_error(&format!(
+                    "Unable to add JetStream consumer for PUBREL for client {id:?}: err={problem}"
+                ));
+                false
+            }
+        }
+    }
+
+    /// Handles an UNSUBSCRIBE.
+    pub(super) async fn unsubscribe(&mut self, body: &[u8]) -> Result<(), Ended> {
+        let (identifier, filters) = subscribe::unsubscribe(body)?;
+        let ended = self.subjects(&filters);
+        if self.inner.who.traced() {
+            let args = describe(&filters, &ended, |_| String::new(), identifier);
+            self.trace_in("UNSUBSCRIBE", &args);
+        }
+        let Some(Link { sessions, session }) = self.link.clone() else { return Ok(()) };
+        let _reserved = sessions.reserve_own(&session, &self.client)?;
+        let mut changed = false;
+        for Asked { subject, .. } in ended.iter().filter(|ended| !ended.subject.is_empty()) {
+            for (_, sid) in all_of(subject) {
+                self.end(&session, &sessions.api, &sid).await;
+            }
+            changed |= session.lock().subs.remove(subject).is_some();
+        }
+        if changed {
+            session.save(&sessions.api, &sessions.domain).await?;
+        }
+        self.client.send(&unsuback(identifier));
+        Ok(())
+    }
+
+    /// Ends a subscription and its consumer.
+    async fn end(&self, session: &Session, api: &Api, sid: &str) {
+        session.lock().routes.remove(sid.as_bytes());
+        self.inner.who.unsubscribe_from(sid.as_bytes());
+        self.end_consumer(session, api, sid).await;
+    }
+
+    async fn end_consumer(&self, session: &Session, api: &Api, sid: &str) {
+        let config = {
+            let mut state = session.lock();
+            state.inflight.end(&retained_for(sid));
+            let Some(config) = state.consumers.remove(sid) else { return };
+            state.inflight.end(&config.durable_name);
+            state.routes.remove(config.deliver_subject.as_bytes());
+            config
+        };
+        self.inner.who.unsubscribe_from(config.deliver_subject.as_bytes());
+        // A server that stops right after the answer to the client must not leave it behind. Without
+        // an answer from JetStream, the client still is unsubscribed.
+        let _ = delete_consumer(api, MESSAGES.0, &config.durable_name).await;
+    }
+}
+
+/// Subject and id of each subscription that a filter needs. The ids are upstream's.
+fn all_of(subject: &str) -> Vec<(&str, String)> {
+    let mut all = vec![(subject, subject.to_owned())];
+    if let Some(above) = topic::level_above(subject.as_bytes()) {
+        let above = &subject[..above.len()];
+        all.push((above, format!("{above} fwc")));
+    }
+    all
+}
+
+/// Stands for the consumer that retained messages do not have.
+fn retained_for(sid: &str) -> Arc<str> {
+    format!("$MQTT_rmsgs/{sid}").into()
+}
+
+/// The configuration that all consumers of subscriptions share.
+fn consumer(name: String, options: &MqttOptions) -> ConsumerConfig {
+    let ns =
+        |duration: Duration| GoDuration(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX));
+    let ack_wait = if options.ack_wait.is_zero() { ACK_WAIT } else { options.ack_wait };
+    ConsumerConfig {
+        durable_name: name,
+        ack_policy: AckPolicy::Explicit,
+        deliver_policy: DeliverPolicy::New,
+        ack_wait: ns(ack_wait),
+        max_ack_pending: i64::from(max_ack_pending(options)),
+        mem_storage: options.consumer_memory_storage,
+        inactive_threshold: ns(options.consumer_inactive_threshold),
+        ..ConsumerConfig::default()
+    }
+}
+
+/// Filters as trace lines show them.
+fn describe(
+    filters: &[Filter<'_>],
+    asked: &[Asked],
+    more: impl Fn(&Asked) -> String,
+    identifier: u16,
+) -> String {
+    let one = |(filter, asked): (&Filter<'_>, &Asked)| {
+        format!("{} ({}){}", String::from_utf8_lossy(filter.topic), asked.subject, more(asked))
+    };
+    let all: Vec<String> = filters.iter().zip(asked).map(one).collect();
+    format!("[{}] pi={identifier}", all.join(", "))
+}

@@ -1,0 +1,196 @@
+//! What another server subscribed to, by account.
+
+use crate::base::lock::{Mutex, Rank};
+use crate::broker::account::Accounts;
+use crate::broker::hash::{Place, Seed, Table};
+use crate::broker::sublist::{Change, InvalidSubject};
+use crate::broker::{Account, Subscription};
+use smallvec::SmallVec;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The subscriptions of another server.
+#[derive(Debug)]
+pub(in crate::conn) struct Foreign {
+    seed: Seed,
+    subs: Mutex<Subs>,
+}
+
+#[derive(Debug, Default)]
+struct Subs {
+    by_account: BTreeMap<Box<[u8]>, OfAccount>,
+    /// None may come any more.
+    ended: bool,
+}
+
+#[derive(Debug, Default)]
+struct OfAccount {
+    /// `None` while this server lacks the account. The subscriptions are in no sublist then.
+    account: Option<Arc<Account>>,
+    subs: Table<Arc<Subscription>>,
+}
+
+/// What to change in the account's sublist.
+pub(in crate::conn) type Changes = SmallVec<[Change; 2]>;
+
+impl Foreign {
+    pub(super) fn new(seed: Seed) -> Self {
+        Self { seed, subs: Mutex::new(Rank::ConnCtl, Subs::default()) }
+    }
+
+    fn hash(&self, subject: &[u8], queue: &[u8]) -> u64 {
+        self.seed.hash(subject) ^ self.seed.hash(queue).rotate_left(1)
+    }
+
+    /// Adds a subscription, or replaces one with another weight.
+    pub(in crate::conn) fn add(
+        &self,
+        account: &Arc<Account>,
+        sub: Subscription,
+    ) -> Result<Changes, InvalidSubject> {
+        let sub = Arc::new(sub);
+        let coming = account.sublist.coming(sub.clone())?;
+        let mut subs = self.subs.lock();
+        let Some(of_account) = subs.of(account.name.as_bytes()) else { return Ok(Changes::new()) };
+        let mut changes = of_account.adopt(account);
+        match of_account.subs.place(self.hash(sub.subject(), sub.queue()), |held| is(held, &sub)) {
+            Place::Held(held) if held.weight() == sub.weight() => return Ok(changes),
+            // Leaf nodes have to learn of the new weight, so this is a new subscription for them.
+            Place::Held(held) => changes.push(account.sublist.going(std::mem::replace(held, sub))),
+            Place::Free(free) => free.insert(sub),
+        }
+        changes.push(coming);
+        Ok(changes)
+    }
+
+    /// Keeps a subscription until [`Foreign::adopt`] brings its account. Gives it back if that has
+    /// happened already.
+    pub(super) fn defer(&self, account: &[u8], sub: Subscription) -> Option<Subscription> {
+        let mut subs = self.subs.lock();
+        let of_account = subs.of(account)?;
+        if of_account.account.is_some() {
+            return Some(sub);
+        }
+        let hash = self.hash(sub.subject(), sub.queue());
+        of_account.subs.remove(hash, |held| is(held, &sub));
+        of_account.subs.insert(hash, Arc::new(sub));
+        None
+    }
+
+    /// Enters the subscriptions that waited for an account into its sublist.
+    pub(in crate::conn) fn adopt(&self, account: &Arc<Account>) {
+        let name = account.name.as_bytes();
+        let changes = self.subs.lock().of(name).map(|waiting| waiting.adopt(account));
+        account.sublist.apply(&mut changes.unwrap_or_default().into_vec());
+    }
+
+    /// Removes the subscriptions of these origins.
+    pub(super) fn remove(
+        &self,
+        account: &[u8],
+        subject: &[u8],
+        queue: &[u8],
+        is_origin: impl Fn(&[u8]) -> bool,
+    ) -> Changes {
+        let (mut all, mut changes) = (self.subs.lock(), Changes::new());
+        let Some(OfAccount { account, subs }) = all.by_account.get_mut(account) else {
+            return changes;
+        };
+        let same = |held: &Arc<Subscription>| {
+            held.subject() == subject && held.queue() == queue && is_origin(held.sid())
+        };
+        let hash = self.hash(subject, queue);
+        while let Some(held) = subs.remove(hash, same) {
+            held.close();
+            changes.extend(account.as_ref().map(|account| account.sublist.going(held)));
+        }
+        subs.shrink();
+        changes
+    }
+
+    /// Ends all subscriptions, for good.
+    pub(in crate::conn) fn end(&self) {
+        self.subs.lock().ended = true;
+        self.end_where(|_, _| true);
+    }
+
+    /// Ends the subscriptions that are `unwanted`, which also gets the name of their account.
+    pub(in crate::conn) fn end_where(&self, unwanted: impl Fn(&[u8], &Subscription) -> bool) {
+        let mut ended = Vec::new();
+        for (name, OfAccount { account, subs }) in &mut self.subs.lock().by_account {
+            let gone: Vec<_> = subs.iter().filter(|sub| unwanted(name, sub)).cloned().collect();
+            for sub in &gone {
+                subs.remove(self.hash(sub.subject(), sub.queue()), |held| Arc::ptr_eq(held, sub));
+                sub.close();
+            }
+            subs.shrink();
+            ended.extend(account.clone().map(|account| (account, gone)));
+        }
+        for (account, subs) in ended {
+            account.sublist.remove_batch(&subs);
+        }
+    }
+
+    /// The number of subscriptions.
+    pub(in crate::conn) fn count(&self) -> usize {
+        self.subs.lock().by_account.values().map(|one| one.subs.len()).sum()
+    }
+
+    /// All subscriptions in accounts that this server has.
+    pub(in crate::conn) fn all(&self) -> Vec<(Arc<Account>, Arc<Subscription>)> {
+        let mut all = Vec::new();
+        for OfAccount { account, subs } in self.subs.lock().by_account.values() {
+            all.extend(subs.iter().filter_map(|sub| Some((account.clone()?, sub.clone()))));
+        }
+        all
+    }
+}
+
+impl Subs {
+    /// `None` once the connection has ended.
+    fn of(&mut self, account: &[u8]) -> Option<&mut OfAccount> {
+        if self.ended {
+            return None;
+        }
+        if !self.by_account.contains_key(account) {
+            self.by_account.insert(account.into(), OfAccount::default());
+        }
+        self.by_account.get_mut(account)
+    }
+}
+
+impl OfAccount {
+    fn adopt(&mut self, account: &Arc<Account>) -> Changes {
+        if self.account.is_some() {
+            return Changes::new();
+        }
+        self.account = Some(account.clone());
+        self.subs.iter().filter_map(|sub| account.sublist.coming(sub.clone()).ok()).collect()
+    }
+}
+
+/// Whether two subscriptions differ in their weight at most.
+fn is(a: &Subscription, b: &Subscription) -> bool {
+    a.subject() == b.subject() && a.queue() == b.queue() && a.sid() == b.sid()
+}
+
+/// Accounts by name, as far as another server named them.
+#[derive(Debug, Default)]
+pub(super) struct Named(hashbrown::HashMap<Box<[u8]>, Arc<Account>>);
+
+impl Named {
+    /// The account of that name, if this server has it.
+    pub(super) fn get(&mut self, accounts: &Accounts, name: &[u8]) -> Option<Arc<Account>> {
+        /// Most names to remember.
+        const ACCOUNTS_MAX: usize = 1024;
+        if let Some(account) = self.0.get(name) {
+            return Some(account.clone());
+        }
+        let account = accounts.get(std::str::from_utf8(name).ok()?)?;
+        if self.0.len() >= ACCOUNTS_MAX {
+            self.0.clear();
+        }
+        self.0.insert(name.into(), account.clone());
+        Some(account)
+    }
+}

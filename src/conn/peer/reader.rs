@@ -1,0 +1,337 @@
+//! Reads what another server sends, and hands each operation to the connection's [`Dialect`].
+
+use super::Connection;
+use super::foreign::Named;
+use crate::base::Mono;
+use crate::base::limits::{GREETING_MAX, INPUT_PER_FLUSH, READ_SCRATCH};
+use crate::base::text::{quote, same};
+use crate::broker::batch::Publisher;
+use crate::broker::cache::Scope;
+use crate::broker::endpoint::flag;
+use crate::broker::{Account, Batch, CloseReason, Kind, Subscription};
+use crate::conn::input::{Done, Input};
+use crate::conn::trace;
+use crate::wire::parser::parse_size;
+use crate::wire::peer::{Message, Names, Op, Step, parse};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+
+/// Lines between servers may be this many times as long as `max_control_line`.
+const CONTROL_LINE_FACTOR: usize = 16;
+
+/// What operations mean on one kind of connection.
+pub(in crate::conn) trait Dialect {
+    /// How the log calls the other side.
+    const PEER: &'static str;
+
+    /// Is called before the operations of each read.
+    fn begin(&mut self) -> Rules;
+
+    /// Handles an operation. Returns an event if reading has to pause for it.
+    fn operation(&mut self, read: &mut Read<'_>, op: Op<'_>) -> Option<Event>;
+}
+
+/// What holds until the next [`Event`].
+pub(in crate::conn) struct Rules {
+    pub names: Names,
+    /// Whether the handshake is done. Until then, the other side may send only little.
+    pub registered: bool,
+    pub max_payload: Option<usize>,
+}
+
+/// Work that is done outside a batch, because it may take long or send much.
+pub(in crate::conn) enum Event {
+    Info(Vec<u8>),
+    Connect(Vec<u8>),
+    /// See [`Connection::review`].
+    Review,
+    Close(CloseReason),
+}
+
+/// The reader of a connection to another server.
+pub(in crate::conn) struct Reader {
+    pub input: Input,
+    source: Source,
+    accounts: Named,
+    /// A buffer for the subject of a message with its queue groups.
+    key: Vec<u8>,
+}
+
+/// Where the operations in the current batch come from.
+struct Source {
+    from: Kind,
+    account: Arc<Account>,
+    /// The cluster of leaf nodes that published them; empty if others did.
+    origin: Vec<u8>,
+}
+
+/// One read, while its operations are handled.
+pub(in crate::conn) struct Read<'a> {
+    pub batch: &'a mut Batch,
+    pub now: Mono,
+    connection: &'a Connection,
+    source: &'a mut Source,
+    accounts: &'a mut Named,
+    key: &'a mut Vec<u8>,
+    data: &'a [u8],
+    /// The offset of the current operation in `data`.
+    at: usize,
+}
+
+/// The arguments of `RS+`, `RS-`, `LS+` and `LS-`.
+#[derive(Clone, Copy)]
+pub(in crate::conn) struct SubArgs<'a> {
+    /// The cluster of the leaf nodes that subscribed; empty if clients did.
+    pub origin: &'a [u8],
+    pub account: &'a [u8],
+    pub subject: &'a [u8],
+    pub queue: &'a [u8],
+    pub weight: u32,
+}
+
+/// Which optional arguments a line has. Only queue groups have a weight.
+#[derive(Clone, Copy)]
+pub(in crate::conn) struct SubFields {
+    pub origin: bool,
+    pub account: bool,
+    pub weight: bool,
+}
+
+impl<'a> SubArgs<'a> {
+    /// `None` if there are too few or too many arguments.
+    pub(in crate::conn) fn parse(args: &'a [u8], has: SubFields) -> Option<Self> {
+        let mut args = args.split(|b| matches!(b, b' ' | b'\t')).filter(|arg| !arg.is_empty());
+        let origin = if has.origin { args.next()? } else { &[] };
+        let account = if has.account { args.next()? } else { &[] };
+        let subject = args.next()?;
+        let queue = args.next().unwrap_or_default();
+        let weight = match has.weight && !queue.is_empty() {
+            true => u32::try_from(parse_size(args.next()?)?).ok()?,
+            false => 1,
+        };
+        args.next().is_none().then_some(Self { origin, account, subject, queue, weight })
+    }
+}
+
+impl Connection {
+    /// Makes the reader apply changed settings or claims, between two of its batches.
+    pub fn review(&self) {
+        self.endpoint.set_flag(flag::REVIEW, true);
+        self.endpoint.wake();
+    }
+}
+
+impl Reader {
+    /// A reader that begins in `account`, with `input` that was read already.
+    pub(in crate::conn) fn new(from: Kind, account: Arc<Account>, input: Vec<u8>) -> Self {
+        let source = Source { from, account, origin: Vec::new() };
+        Self { input: Input::after(input), source, accounts: Named::default(), key: Vec::new() }
+    }
+
+    /// Reads and delivers until the next event.
+    pub(in crate::conn) async fn next(
+        &mut self,
+        connection: &Connection,
+        dialect: &mut impl Dialect,
+    ) -> Event {
+        let Self { input, source, accounts, key } = self;
+        let (hub, endpoint) = (&connection.ctx.hub, &connection.endpoint);
+        loop {
+            let turn = std::future::poll_fn(|cx| {
+                endpoint.set_reader(cx.waker());
+                if endpoint.flags() & flag::REVIEW != 0 {
+                    endpoint.set_flag(flag::REVIEW, false);
+                    return Poll::Ready(Ok(Some(Event::Review)));
+                }
+                input.poll_turn(cx, hub, endpoint, |data, batch| {
+                    let now = hub.env.clock().now();
+                    let read = Read { batch, now, connection, source, accounts, key, data, at: 0 };
+                    read.process(dialect)
+                })
+            });
+            match turn.await {
+                Ok(None) => tokio::task::yield_now().await,
+                Ok(Some(event)) => return event,
+                Err(reason) => return Event::Close(reason),
+            }
+        }
+    }
+}
+
+impl Source {
+    #[inline]
+    fn publisher<'a>(&'a self, connection: &'a Connection, now: Mono) -> Publisher<'a> {
+        let hub = &connection.ctx.hub;
+        let scope = Scope {
+            seed: hub.seed,
+            account: &self.account,
+            permissions: None,
+            from: self.from,
+            uncached: hub.no_match_cache.load(Ordering::Relaxed),
+            relayed: &[],
+        };
+        Publisher { hub, endpoint: &connection.endpoint, scope, origin: &self.origin, now }
+    }
+}
+
+impl Read<'_> {
+    fn process<D: Dialect>(mut self, dialect: &mut D) -> Done<Event> {
+        let (connection, data, rules) = (self.connection, self.data, dialect.begin());
+        connection.pulse().last_in = self.now;
+        let max_line = connection.ctx.settings.load().limits(true).max_control_line;
+        let max_line = max_line.saturating_mul(CONTROL_LINE_FACTOR);
+        // No operation up to this length can break a limit.
+        let short = rules.max_payload.map_or(max_line, |max| max.min(max_line));
+        let (mut flushed, mut need, mut event) = (0, 0, None);
+        while self.at < data.len() && event.is_none() {
+            let rest = &data[self.at..];
+            let (op, len) = match parse(rest, rules.names) {
+                Step::Op(op, len) => (Some(op), len),
+                Step::Incomplete { need: whole } => {
+                    need = whole;
+                    (None, whole.max(rest.len()))
+                }
+                Step::Fail(problem) => {
+                    event = Some(match rules.registered {
+                        true => self.unknown(&format!("{} parser error: {problem}", D::PEER)),
+                        false => Event::Close(connection.unauthorized()),
+                    });
+                    break;
+                }
+            };
+            if len > short || !rules.registered {
+                event = self.check_length(len, &rules, max_line).err().map(Event::Close);
+            }
+            let (Some(op), None) = (op, &event) else { break };
+            event = dialect.operation(&mut self, op);
+            self.at += len;
+            if self.batch.is_full() || self.at - flushed >= INPUT_PER_FLUSH {
+                self.flush();
+                flushed = self.at;
+            }
+        }
+        self.flush();
+        self.batch.take_behind();
+        Done { used: self.at, need, window: READ_SCRATCH, turn: event }
+    }
+
+    /// Refuses the current operation, which has at least `len` bytes, before it is buffered whole.
+    fn check_length(&self, len: usize, rules: &Rules, max_line: usize) -> Result<(), CloseReason> {
+        let (connection, rest) = (self.connection, &self.data[self.at..]);
+        if !rules.registered && len > GREETING_MAX {
+            return Err(connection.unauthorized());
+        }
+        let line = memchr::memchr(b'\n', rest).map_or(rest, |end| &rest[..=end]);
+        let args = memchr::memchr(b' ', line).map_or(line, |verb| &line[verb + 1..]);
+        if args.trim_ascii_end().len() > max_line {
+            connection.send_err_and_log("maximum control line exceeded");
+            return Err(CloseReason::MaxControlLineExceeded);
+        }
+        let size = len.saturating_sub(line.len() + "\r\n".len());
+        if let Some(max) = rules.max_payload.filter(|max| size > *max) {
+            connection.log_error(&format!("maximum payload exceeded: {size} vs {max}"));
+            connection.send_err("Maximum Payload Violation");
+            return Err(CloseReason::MaxPayloadExceeded);
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self) {
+        self.batch.flush(&self.source.publisher(self.connection, self.now), self.data);
+    }
+
+    /// The account that operations apply to.
+    pub(in crate::conn) fn account(&self) -> &Arc<Account> {
+        &self.source.account
+    }
+
+    /// Switches to an account; false if this server does not have it.
+    #[inline]
+    pub(in crate::conn) fn enter(&mut self, name: &[u8]) -> bool {
+        if self.source.account.name.as_bytes() != name {
+            let accounts = &self.connection.ctx.accounts;
+            let Some(account) = self.accounts.get(accounts, name) else { return false };
+            // A batch holds the operations of one account.
+            self.flush();
+            self.source.account = account;
+        }
+        true
+    }
+
+    /// Delivers a message in the current account. `origin` is its cluster of leaf nodes, if any.
+    /// Returns the destination of its trace instead, if `allows` denies that.
+    #[inline]
+    pub(in crate::conn) fn relay(
+        &mut self,
+        origin: &[u8],
+        message: &Message<'_>,
+        allows: impl Fn(&[u8]) -> bool,
+    ) -> Option<Vec<u8>> {
+        if !same(&self.source.origin, origin) {
+            self.flush();
+            origin.clone_into(&mut self.source.origin);
+        }
+        let (connection, at, data) = (self.connection, self.at, self.data);
+        let by = self.source.publisher(connection, self.now);
+        if !trace::may_ask(message) {
+            self.batch.relay(&by, self.key, at, message);
+            return None;
+        }
+        let (ctx, log) = (&*connection.ctx, |problem: &str| connection.log_error(problem));
+        let relayed = trace::Relayed { ctx, by: &by, allows, log, at, data };
+        let denied = relayed.deliver(self.batch, self.key, message)?;
+        connection.log_error(&format!("Publish Violation - Subject {}", quote(&denied)));
+        Some(denied)
+    }
+
+    /// Adds a subscription or changes its weight. If this server lacks the account, the subscription
+    /// waits for it, since the other server will not repeat it.
+    pub(in crate::conn) fn subscribe(&mut self, args: SubArgs<'_>) {
+        let connection = self.connection;
+        let endpoint = Arc::downgrade(&connection.endpoint);
+        let sub = Subscription::new(endpoint, args.subject, args.queue, args.origin);
+        let mut sub = sub.of_server(self.source.from, args.weight);
+        if !self.enter(args.account) {
+            let (name, subject) = (quote(args.account), quote(args.subject));
+            connection.log_debug(&format!("Unknown account {name} for remote subject {subject}"));
+            match connection.subs.defer(args.account, sub) {
+                // Another thread added the account just now.
+                Some(back) if self.enter(args.account) => sub = back,
+                _ => return,
+            }
+        }
+        match connection.subs.add(self.account(), sub) {
+            Ok(changes) => changes.into_iter().for_each(|change| self.batch.change(change)),
+            Err(e) => connection.log_error(&format!("Could not insert subscription: {e}")),
+        }
+    }
+
+    /// Ends a subscription; with `any_origin`, those of all clusters of leaf nodes, too.
+    pub(in crate::conn) fn unsubscribe(&mut self, args: SubArgs<'_>, any_origin: bool) {
+        let subs = &self.connection.subs;
+        let same_origin = |origin: &[u8]| any_origin || same(origin, args.origin);
+        let removed = subs.remove(args.account, args.subject, args.queue, same_origin);
+        if self.enter(args.account) {
+            removed.into_iter().for_each(|change| self.batch.change(change));
+        }
+    }
+
+    /// Answers a PING, after the deliveries that came before it.
+    pub(in crate::conn) fn answer_ping(&mut self) {
+        self.batch.control(&self.connection.endpoint, b"PONG\r\n");
+    }
+
+    /// Refuses an operation that the dialect does not have.
+    pub(in crate::conn) fn unknown(&self, problem: &str) -> Event {
+        self.connection.send_err("Unknown Protocol Operation");
+        self.connection.log_error(problem);
+        Event::Close(CloseReason::ProtocolViolation)
+    }
+
+    /// Refuses the arguments of an operation; `step` is upstream's name for it in the log.
+    pub(in crate::conn) fn malformed(&self, step: &str, args: &[u8]) -> Event {
+        self.connection.log_error(&format!("{step} Parse Error: {}", quote(args)));
+        Event::Close(CloseReason::ProtocolViolation)
+    }
+}

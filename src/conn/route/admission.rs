@@ -1,0 +1,42 @@
+//! Which servers may join the cluster.
+
+use super::Route;
+use crate::auth::hook;
+use crate::conn::peer::auth::Admission;
+
+/// What another server logged in with.
+#[derive(Clone, Debug)]
+pub(super) struct Login {
+    pub user: String,
+    pub pass: String,
+}
+
+impl Route {
+    /// Whether the other server may connect with its login. True if this server connected.
+    pub(super) async fn is_admitted(&self) -> bool {
+        let Some(login) = self.ctl().login.clone() else { return true };
+        let settings = self.ctx.settings.load_full();
+        let cluster = &settings.options.cluster;
+        let certs = self.endpoint.out.tls().map(|tls| tls.info().peer_certs);
+        if let Some(hook) = settings.options.auth_hooks.routes.clone() {
+            let login = hook::Login {
+                id: self.rid(),
+                address: self.peer,
+                user: login.user,
+                password: login.pass.as_str().into(),
+                certificates: certs.unwrap_or_default(),
+                ..hook::Login::default()
+            };
+            return self.ctx.tasks.blocking(move || hook.check(&login)).await == Some(true);
+        }
+        let (username, password) = (&cluster.username, &cluster.password);
+        let urls = settings.options.routes.iter().collect();
+        let rules = Admission { tls: cluster.tls.as_ref(), username, password, urls };
+        self.meets(rules, &login.user, login.pass).await
+    }
+
+    pub(super) fn requires_login(&self) -> bool {
+        let options = &self.ctx.settings.load().options;
+        !options.cluster.username.is_empty() || options.auth_hooks.routes.is_some()
+    }
+}

@@ -1,0 +1,41 @@
+//! What monitoring shows of a route.
+
+use super::Route;
+use crate::broker::Subscription;
+use crate::conn::compression::Mode;
+use crate::conn::peer::Activity;
+use crate::wire::server_info::ServerInfo;
+use std::sync::Arc;
+
+/// The state of a route at one moment.
+#[derive(Clone, Debug)]
+#[allow(missing_docs)]
+pub struct RouteSnapshot {
+    pub rid: u64,
+    pub remote: Arc<ServerInfo>,
+    pub did_solicit: bool,
+    pub is_configured: bool,
+    pub activity: Activity,
+    pub account: String,
+    pub compression: Mode,
+    pub subs: Vec<(Arc<crate::broker::Account>, Arc<Subscription>)>,
+}
+
+impl Route {
+    /// Its current state, once the other server introduced itself.
+    pub fn snapshot(&self) -> Option<RouteSnapshot> {
+        let subs = self.subs.all();
+        let activity = self.activity();
+        let ctl = self.ctl();
+        Some(RouteSnapshot {
+            rid: self.rid(),
+            remote: ctl.remote.clone()?,
+            did_solicit: ctl.target.is_some(),
+            is_configured: ctl.target.as_ref().is_some_and(|target| target.configured),
+            activity,
+            account: ctl.account.clone(),
+            compression: Mode::of(&self.endpoint, ctl.compression.unwrap_or_default()),
+            subs,
+        })
+    }
+}

@@ -1,0 +1,190 @@
+//! Messages that ask to be traced: whether they may, and where their traces go.
+//!
+//! `broker::trace` tells what a trace is.
+
+use super::context::Context;
+use crate::base::text::quote;
+use crate::broker::batch::Publisher;
+use crate::broker::endpoint::flag;
+use crate::broker::{Batch, Kind, Publication, Trace, routed};
+use crate::wire::headers::{self, TRACE_DEST, TRACE_DEST_DISABLED, TraceRequest};
+use crate::wire::parser::parse_size;
+use crate::wire::peer::Message;
+use crate::wire::subject;
+use std::sync::Arc;
+
+/// Servers before 2.11 named the account of a trace so. A client that does it could trace in others.
+const ORIGIN_ACCOUNT: &[u8] = b"Nats-Trace-Origin-Account";
+const ONLY: &[u8] = b"Nats-Trace-Only";
+
+/// The level of the protocol between servers from which on they trace messages.
+pub const PROTO: i64 = 3;
+
+/// What is to be done with a message that seems to ask for a trace.
+pub(super) enum Asked {
+    /// The message is not traced.
+    Plain,
+    /// The same, and with these headers no other server traces it either.
+    Untraced(Vec<u8>),
+    /// It was to be traced only, and cannot be.
+    Nothing,
+    /// Its publisher may not send to the subject for the trace.
+    Denied(Vec<u8>),
+    /// It is traced.
+    Traced(Arc<Trace>),
+}
+
+impl Asked {
+    /// Finds out what a message asks for. `allows` says whether its publisher may send to a subject, and
+    /// `log` gets what is wrong.
+    pub(super) fn read(
+        by: &Publisher<'_>,
+        publication: &Publication<'_>,
+        allows: impl Fn(&[u8]) -> bool,
+        log: impl Fn(&str),
+    ) -> Self {
+        let header_len = parse_size(publication.header_size).unwrap_or(0);
+        let block = &publication.payload[..header_len.min(publication.payload.len())];
+        let Some(request) = headers::trace_request(block) else { return Self::Plain };
+        let (account, from) = (by.scope.account, by.scope.from);
+        let disabled = || {
+            let mut block = block.to_vec();
+            headers::replace(&mut block, TRACE_DEST, TRACE_DEST_DISABLED);
+            Self::Untraced(block)
+        };
+        let is_on = |value: &[u8]| {
+            [&b"1"[..], b"true", b"on"].iter().any(|on| value.eq_ignore_ascii_case(on))
+        };
+        let own = request == TraceRequest::Destination;
+        let only = own && headers::value(block, ONLY).is_some_and(is_on);
+        let given_up = |otherwise: Self| if only { Self::Nothing } else { otherwise };
+        if let Some(origin) = headers::value(block, ORIGIN_ACCOUNT).filter(|v| !v.is_empty()) {
+            log(&format!(
+                "Message tracing disabled because of header {:?} with value={}",
+                String::from_utf8_lossy(ORIGIN_ACCOUNT),
+                String::from_utf8_lossy(origin)
+            ));
+            return given_up(disabled());
+        }
+        let dest = match own {
+            true => headers::value(block, TRACE_DEST).unwrap_or_default().trim_ascii().to_vec(),
+            false => {
+                let Some(trace) = account.trace() else { return Self::Plain };
+                let percent = u64::try_from(trace.sampling).ok().filter(|n| (1..100).contains(n));
+                let drawn = percent.is_none_or(|percent| by.hub.rng().below(100) < percent);
+                // Only the first server draws.
+                if from == Kind::Client && !drawn {
+                    return disabled();
+                }
+                trace.dest.clone().into_bytes()
+            }
+        };
+        if !subject::is_valid_literal_subject(&dest) {
+            let dest = quote(&dest);
+            log(&format!("Destination {dest} is not valid, won't be able to trace events"));
+            return given_up(Self::Plain);
+        }
+        let reserved =
+            subject::is_gateway_reply(&dest) || dest.starts_with(b"$NRG.") && !account.is_system;
+        if reserved || !allows(&dest) {
+            return Self::Denied(dest);
+        }
+        let (to, size) = ((dest, only), publication.payload.len());
+        let trace = Trace::new(by.endpoint, account, publication.subject, block, size, to);
+        Self::Traced(Arc::new(trace))
+    }
+}
+
+/// The headers and the size of a message with other headers, as it is published.
+pub(super) struct Changed {
+    payload: Vec<u8>,
+    header_size: String,
+    size: String,
+}
+
+impl Changed {
+    pub(super) fn new(headers: Vec<u8>, publication: &Publication<'_>) -> Self {
+        let before = parse_size(publication.header_size).unwrap_or(0);
+        let (header_size, mut payload) = (headers.len().to_string(), headers);
+        payload.extend_from_slice(publication.payload.get(before..).unwrap_or_default());
+        Self { size: payload.len().to_string(), payload, header_size }
+    }
+
+    pub(super) fn publication<'a>(&'a self, before: &Publication<'a>) -> Publication<'a> {
+        Publication {
+            header_size: self.header_size.as_bytes(),
+            size: self.size.as_bytes(),
+            payload: &self.payload,
+            canonical: false,
+            ..*before
+        }
+    }
+}
+
+/// Whether a message from another server may ask for a trace.
+#[inline]
+pub(super) fn may_ask(message: &Message<'_>) -> bool {
+    !message.header_size.is_empty()
+        && parse_size(message.header_size)
+            .and_then(|len| message.payload.get(..len))
+            .is_some_and(headers::may_ask_for_trace)
+}
+
+/// How another server's connection treats a message that may ask for a trace.
+pub(super) struct Relayed<'a, Allows, Log> {
+    pub ctx: &'a Context,
+    pub by: &'a Publisher<'a>,
+    /// See [`Asked::read`].
+    pub allows: Allows,
+    /// See [`Asked::read`].
+    pub log: Log,
+    /// The message's offset in `data`.
+    pub at: usize,
+    /// The input.
+    pub data: &'a [u8],
+}
+
+impl<Allows: Fn(&[u8]) -> bool, Log: Fn(&str)> Relayed<'_, Allows, Log> {
+    /// Delivers the message. Returns the subject for its trace if that is denied.
+    #[cold]
+    pub(super) fn deliver(
+        self,
+        batch: &mut Batch,
+        key: &mut Vec<u8>,
+        message: &Message<'_>,
+    ) -> Option<Vec<u8>> {
+        let Self { ctx, by, allows, log, at, data } = self;
+        let (publication, _) = routed::publication(at, message);
+        match Asked::read(by, &publication, allows, log) {
+            Asked::Plain => batch.relay(by, key, at, message),
+            Asked::Untraced(headers) => {
+                let changed = Changed::new(headers, &publication);
+                let Publication { header_size, size, payload, canonical, .. } =
+                    changed.publication(&publication);
+                let message = Message { header_size, size, payload, canonical, ..*message };
+                batch.relay(by, key, at, &message);
+            }
+            Asked::Nothing => {}
+            Asked::Denied(dest) => return Some(dest),
+            Asked::Traced(trace) => {
+                batch.relay_traced(by, key, message, data, &trace);
+                ctx.finish_trace(&trace);
+            }
+        }
+        None
+    }
+}
+
+impl Context {
+    /// Sends a trace off, once nothing more happens to its message on this server.
+    pub(super) fn finish_trace(&self, trace: &Arc<Trace>) {
+        if let Some(observer) = self.observer() {
+            observer.traced(trace);
+        }
+    }
+}
+
+/// Notes whether the server at the other end traces messages.
+pub(super) fn note_proto(endpoint: &crate::broker::Endpoint, proto: i64) {
+    endpoint.set_flag(flag::TRACES, proto >= PROTO);
+}

@@ -1,0 +1,90 @@
+//! From which web pages browsers may connect. Programs that are no browsers send no `Origin`, or any.
+
+use crate::config::url::Url;
+use crate::config::websocket::WebsocketOptions;
+
+/// Where a page comes from.
+#[derive(Debug, PartialEq, Eq)]
+struct Origin {
+    scheme: String,
+    host: String,
+    port: String,
+}
+
+impl Origin {
+    /// `host` may have a port; otherwise it is that of the scheme.
+    fn new(scheme: &str, host: &str) -> Self {
+        let end = host.rfind(']').unwrap_or(0);
+        let (name, port) = match host[end..].rfind(':') {
+            Some(colon) => (&host[..end + colon], &host[end + colon + 1..]),
+            None => (host, if scheme == "https" { "443" } else { "80" }),
+        };
+        let name = name.trim_start_matches('[').trim_end_matches(']');
+        Self { scheme: scheme.to_owned(), host: name.to_lowercase(), port: port.to_owned() }
+    }
+
+    fn parse(text: &str) -> Result<Self, String> {
+        // Browsers say `null` of local files, which is none.
+        Url::parse_target(text).map(|url| Self::new(&url.scheme, &url.host))
+    }
+}
+
+/// Checks the `Origin` of a request to `host`.
+///
+/// # Errors
+/// Why pages from there may not connect.
+pub(super) fn check(
+    options: &WebsocketOptions,
+    origin: &str,
+    host: &str,
+    secure: bool,
+) -> Result<(), String> {
+    let allowed = &options.allowed_origins;
+    if origin.is_empty() || !options.same_origin && allowed.is_empty() {
+        return Ok(());
+    }
+    let origin = Origin::parse(origin)?;
+    if options.same_origin && origin != Origin::new(if secure { "https" } else { "http" }, host) {
+        return Err("not same origin".to_owned());
+    }
+    let listed = allowed.iter().any(|text| Origin::parse(text).is_ok_and(|ok| ok == origin));
+    if !allowed.is_empty() && !listed {
+        return Err("not in the allowed list".to_owned());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_from_elsewhere_are_refused() {
+        let check = |same_origin: bool,
+                     allowed: &[&str],
+                     origin: &str,
+                     host: &str,
+                     secure: bool| {
+            let allowed_origins = allowed.iter().map(|s| s.to_string()).collect();
+            let options =
+                WebsocketOptions { same_origin, allowed_origins, ..WebsocketOptions::default() };
+            super::check(&options, origin, host, secure).err().unwrap_or_default()
+        };
+        let same = |origin, host, secure| check(true, &[], origin, host, secure);
+        assert_eq!(check(false, &[], "null", "h", false), "");
+        assert_eq!(same("", "h", false), "");
+        assert_eq!(same("http://H:80", "h", false), "");
+        assert_eq!(same("https://h", "h:443", true), "");
+        assert_eq!(same("http://[::1]", "[::1]:80", false), "");
+        assert_eq!(same("http://h", "h", true), "not same origin");
+        assert_eq!(same("http://h:81", "h", false), "not same origin");
+        assert_eq!(same("http://g", "h", false), "not same origin");
+        assert_eq!(same("null", "h", false), "parse \"null\": invalid URI for request");
+        let listed = |origin| check(false, &["http://a", "https://b:8443"], origin, "h", false);
+        assert_eq!(listed("http://a:80"), "");
+        assert_eq!(listed("https://b:8443"), "");
+        assert_eq!(listed("https://b"), "not in the allowed list");
+        assert_eq!(listed("https://a:80"), "not in the allowed list");
+        assert_eq!(check(true, &["http://a"], "http://h", "h", false), "not in the allowed list");
+    }
+}

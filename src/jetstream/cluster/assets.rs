@@ -1,0 +1,488 @@
+//! Reconciles this server with the table of assignments: opens, updates and removes its streams and
+//! consumers.
+
+use super::assignment::{Assigned, ConsumerAssignment, RaftGroup, Requester, StreamAssignment};
+use super::meta::Before;
+use super::table::Change;
+use super::{CONSUMER_RESULT, Cluster, STREAM_RESULT};
+use crate::base::json;
+use crate::jetstream::account::JsAccount;
+use crate::jetstream::api::{self, Later};
+use crate::jetstream::consumer::Consumer;
+use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::events::Action;
+use crate::jetstream::group::Group;
+use crate::jetstream::stream::{Offline, Stream};
+use crate::model::{ConsumerConfig, StorageType, StreamConfig};
+use serde::Serialize;
+use serde_json::value::RawValue;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// Reports to the meta leader that this server cannot run a stream or consumer.
+#[derive(Serialize)]
+struct Failure<'a> {
+    account: &'a str,
+    stream: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    consumer: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    create_response: Option<&'a RawValue>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    response: Option<&'a RawValue>,
+    is_update: bool,
+}
+
+impl StreamAssignment {
+    /// Answers the request that has made the assignment. Returns what was asked for.
+    pub fn answer(&self, account: &Arc<JsAccount>, stream: &Arc<Stream>) -> Action {
+        let asks = |what: &str| self.subject.starts_with(what);
+        if asks("$JS.API.STREAM.CREATE.") {
+            self.request().send(account, "stream_create", Ok(api::streams::created(stream)));
+            return Action::Create;
+        }
+        let cancels =
+            asks("$JS.API.STREAM.CANCEL_MOVE.") || asks("$JS.API.ACCOUNT.STREAM.CANCEL_MOVE.");
+        let kind = if cancels { "stream_cancel_move" } else { "stream_update" };
+        self.request().send(account, kind, Ok(json::compact(&stream.info())));
+        Action::Modify
+    }
+
+    pub(super) fn request(&self) -> Later {
+        Later::new(&self.subject, &self.reply, self.client.as_ref())
+    }
+}
+
+impl ConsumerAssignment {
+    pub(super) fn request(&self) -> Later {
+        Later::new(&self.subject, &self.reply, self.client.as_ref())
+    }
+}
+
+/// Leaves the group of a consumer that lives on elsewhere. A leader hands over, which spares the others an
+/// election timeout, and does not announce a deletion. Blocks.
+fn give_up_consumer(consumer: &Consumer) {
+    let Some(replica) = consumer.replica() else { return };
+    if let Some(group) = replica.group() {
+        group.step_down(None);
+    }
+    replica.leave(true);
+}
+
+/// The same for a stream and its consumers.
+fn give_up_stream(stream: &Stream) {
+    stream.consumers().iter().for_each(|consumer| give_up_consumer(consumer));
+    let Some(replica) = stream.replica() else { return };
+    if let Some(group) = replica.group() {
+        group.step_down(None);
+    }
+    replica.leave(true);
+}
+
+fn apply_config(stream: &Arc<Stream>, assignment: &StreamAssignment) -> Result<(), ApiError> {
+    let config = assignment.running_config();
+    if *stream.config() == config { Ok(()) } else { stream.update(config) }
+}
+
+fn delete_if_there(account: &JsAccount, name: &str) -> Result<(), ApiError> {
+    account
+        .delete_stream(name)
+        .or_else(|e| if e == errors::STREAM_NOT_FOUND { Ok(()) } else { Err(e) })
+}
+
+/// Stops a stream and leaves its files. Blocks.
+fn close(account: &JsAccount, name: &str) {
+    let running = account.streams.lock().remove(name);
+    if let Some(stream) = running {
+        stream.stop();
+    }
+}
+
+impl Cluster {
+    /// Sees to all accounts that have JetStream. Blocks.
+    pub(super) fn settle_all(self: &Arc<Self>) {
+        for account in self.accounts() {
+            self.settle_account(&account.account.name);
+        }
+    }
+
+    /// Sees to the streams of an account, once it is known which there are. Blocks.
+    pub fn settle_account(self: &Arc<Self>, name: &str) {
+        if !self.is_ready() {
+            return;
+        }
+        let Some(account) = self.account(name) else { return };
+        let _assigned = self.settling.lock();
+        let table = self.table();
+        self.needs_sweep.store(true, Ordering::Relaxed);
+        let running = account.streams().into_iter().map(|stream| stream.config());
+        for config in running.chain(account.offline().into_iter().map(|offline| offline.config)) {
+            if table.get(name, &config.name).is_none()
+                && let Err(e) = account.delete_stream(&config.name)
+            {
+                self.warn(name, &config.name, &e);
+            }
+        }
+        table.of_account(name).for_each(|assigned| self.settle_whole(&account, assigned));
+    }
+
+    /// Sees to a stream and all its consumers, without a request to answer.
+    fn settle_whole(self: &Arc<Self>, account: &Arc<JsAccount>, assigned: &Assigned) {
+        let name = &assigned.stream.config.name;
+        let check = |result: Result<(), ApiError>| {
+            if let Err(e) = result {
+                self.warn(&account.account.name, name, &e);
+            }
+        };
+        check(self.settle_stream(account, assigned, None));
+        let Ok(stream) = account.stream(name) else { return };
+        for consumer in stream.client_consumers() {
+            // A consumer found only on disk may be assigned by later entries, so leave it to the
+            // sweep.
+            if !assigned.consumers.contains_key(&consumer.name) && consumer.replica().is_some() {
+                check(stream.delete_consumer(&consumer.name));
+            }
+        }
+        for consumer in assigned.consumers.values() {
+            check(self.settle_consumer(&stream, consumer, None));
+        }
+    }
+
+    pub(super) fn warn(&self, account: &str, stream: &str, error: &ApiError) {
+        let log = &self.ctx.hub.log;
+        log.warn(format_args!("JetStream cluster can not settle '{account} > {stream}': {error}"));
+    }
+
+    /// Does what a change asks for, and answers its request. Blocks.
+    pub(super) fn settle(self: &Arc<Self>, change: &Change, before: &Before) {
+        let (name, stream) = change.place();
+        let Some(account) = self.account(name) else { return };
+        let _assigned = self.settling.lock();
+        let table = self.table();
+        let was_running = account.stream(stream).is_ok();
+        match (change, table.get(name, stream)) {
+            (Change::StreamGone(gone), _) => self.remove_stream(&account, gone),
+            (_, None) => {}
+            (Change::Stream(_) | Change::StreamUpdate(_), Some(assigned)) => {
+                if let Err(e) = self.settle_stream(&account, assigned, Some(before)) {
+                    self.tell_failure(change, before.stream.is_some(), e);
+                } else if !was_running && !assigned.consumers.is_empty() {
+                    self.settle_whole(&account, assigned);
+                }
+            }
+            (Change::Consumer(one), Some(assigned)) => match account.stream(stream) {
+                Ok(stream) if Offline::consumer_reason(one).is_none() => {
+                    if let Err(e) = self.settle_consumer(&stream, one, Some(before)) {
+                        self.tell_failure(change, before.consumer.is_some(), e);
+                    }
+                }
+                // A consumer that cannot run here stops its stream, which would not know what to keep for it.
+                _ => self.settle_whole(&account, assigned),
+            },
+            // Another one of its name may have come meanwhile.
+            (Change::ConsumerGone(gone), Some(assigned))
+                if assigned.consumers.contains_key(&gone.name) => {}
+            (Change::ConsumerGone(gone), Some(assigned)) => {
+                self.remove_consumer(&account, gone);
+                if !was_running {
+                    self.settle_whole(&account, assigned);
+                }
+            }
+        }
+        if was_running || account.stream(stream).is_ok() {
+            self.has_news.store(true, Ordering::Relaxed);
+        }
+    }
+
+    fn tell_failure(&self, change: &Change, is_update: bool, error: ApiError) {
+        let (account, stream) = change.place();
+        self.warn(account, stream, &error);
+        let (to, kind, consumer) = match change {
+            Change::Consumer(one) => (CONSUMER_RESULT, "consumer_create", &*one.name),
+            _ => (STREAM_RESULT, "stream_create", ""),
+        };
+        let text = api::response(kind, Err(error));
+        let (create_response, response) =
+            if consumer.is_empty() { (Some(&*text), None) } else { (None, Some(&*text)) };
+        self.send(
+            to,
+            b"",
+            &json::compact(&Failure {
+                account,
+                stream,
+                consumer,
+                create_response,
+                response,
+                is_update,
+            }),
+        );
+    }
+
+    /// Opens, changes or removes a stream. Without `before`, the assignment is not new and has no request.
+    fn settle_stream(
+        self: &Arc<Self>,
+        account: &Arc<JsAccount>,
+        assigned: &Assigned,
+        before: Option<&Before>,
+    ) -> Result<(), ApiError> {
+        let (assignment, name) = (&assigned.stream, &*assigned.stream.config.name);
+        self.drop_predecessor(account, assignment, before.is_some())?;
+        if !assignment.group.has(self.id) {
+            if let Ok(stream) = account.stream(name) {
+                give_up_stream(&stream);
+            }
+            return delete_if_there(account, name);
+        }
+        if let Some(offline) = Offline::assigned(assigned) {
+            let (whose, reason) = (&account.account.name, &offline.reason);
+            self.ctx
+                .hub
+                .log
+                .warn(format_args!("Detected unsupported stream '{whose} > {name}': {reason}"));
+            account.offline.lock().insert(name.to_owned(), offline);
+            close(account, name);
+            return Ok(());
+        }
+        account.offline.lock().remove(name);
+        let old = before.and_then(|before| before.stream.as_ref());
+        match account.stream(name) {
+            Err(_) if assignment.restore.is_some() && before.is_some() => {
+                self.restore(account, assigned)
+            }
+            // Without a client that sends an archive, only a finished restore has something to open.
+            Err(_)
+                if assignment.restore.is_some()
+                    && self.ctx.hub.env.fs().metadata(&account.dir().join(name)).is_err() => {}
+            Err(_) => {
+                let was_here =
+                    old.is_some_and(|old| old.group.has(self.id) && old.restore.is_none());
+                let is_new = before.is_some() && !was_here;
+                if is_new {
+                    self.check_capacity(assignment, None)?;
+                }
+                let stream = self.open_stream(account, assignment, is_new)?;
+                account.streams.lock().insert(name.to_owned(), stream.clone());
+                stream.join(self, assignment, is_new).map_err(errors::stream_create)?;
+            }
+            // Upstream's meta leader repeats the last request in each step of a migration.
+            Ok(stream) if old.is_none_or(|old| old.reply == assignment.reply) => {
+                self.update_stream(account, &stream, &Arc::new(assignment.unasked()))?
+            }
+            Ok(stream) => {
+                self.check_capacity(assignment, Some(&stream.config()))?;
+                self.update_stream(account, &stream, assignment)?;
+            }
+        }
+        self.migrations.watch(&account.account.name, name, "");
+        Ok(())
+    }
+
+    /// Ends a running stream whose name now belongs to another one.
+    fn drop_predecessor(
+        &self,
+        account: &JsAccount,
+        assignment: &StreamAssignment,
+        is_entry: bool,
+    ) -> Result<(), ApiError> {
+        let name = &assignment.config.name;
+        let running = account.stream(name).ok().and_then(|stream| stream.replica());
+        let Some(old) = running.map(|replica| replica.assignment()) else { return Ok(()) };
+        if old.created == assignment.created || old.sync == assignment.sync {
+            return Ok(());
+        }
+        if !is_entry || old.config.storage == StorageType::Memory {
+            // A snapshot has skipped its deletion.
+            return account.delete_stream(name);
+        }
+        // Nobody has deleted it: two servers have each brought a stream of this name.
+        close(account, name);
+        self.set_aside(&account.account.name, &account.dir().join(name))
+            .map_err(errors::stream_create)
+    }
+
+    /// Whether this server's own limits allow a stream. The meta leader may have other limits, or old numbers.
+    fn check_capacity(
+        &self,
+        assignment: &StreamAssignment,
+        old: Option<&StreamConfig>,
+    ) -> Result<(), ApiError> {
+        let options = self.ctx.options.load();
+        let rooms = self.ctx.reservations.rooms(&options);
+        let (room, error) = match assignment.config.storage {
+            StorageType::File => (rooms.file, errors::STORAGE_RESOURCES_EXCEEDED),
+            StorageType::Memory => (rooms.memory, errors::MEMORY_RESOURCES_EXCEEDED),
+        };
+        let more = assignment.config.max_bytes.max(0) - old.map_or(0, |old| old.max_bytes.max(0));
+        if more > 0 && !room.fits(more) {
+            return Err(error);
+        }
+        let is_full = usize::try_from(options.limits.max_ha_assets)
+            .is_ok_and(|max| max > 0 && self.ctx.groups.count() > max);
+        match is_full && old.is_none() && assignment.group.is_replicated() {
+            true => Err(errors::stream_create("system limit reached")),
+            false => Ok(()),
+        }
+    }
+
+    fn update_stream(
+        self: &Arc<Self>,
+        account: &Arc<JsAccount>,
+        stream: &Arc<Stream>,
+        assignment: &Arc<StreamAssignment>,
+    ) -> Result<(), ApiError> {
+        apply_config(stream, assignment)?;
+        let Some(replica) = stream.replica() else {
+            // The stream was restored on this server.
+            return stream.join(self, assignment, true).map_err(errors::stream_create);
+        };
+        replica.reassign(stream, assignment).map_err(errors::stream_update)?;
+        if !assignment.subject.is_empty() && !replica.owe(assignment) {
+            account.tell_stream(&stream.name, assignment.answer(account, stream));
+        }
+        Ok(())
+    }
+
+    /// Opens the stream from disk, or creates it.
+    fn open_stream(
+        &self,
+        account: &Arc<JsAccount>,
+        assignment: &StreamAssignment,
+        is_new: bool,
+    ) -> Result<Arc<Stream>, ApiError> {
+        let StreamAssignment { config, created, group, .. } = assignment;
+        let (whose, dir) = (&account.account.name, account.dir().join(&config.name));
+        if self.ctx.hub.env.fs().metadata(&dir).is_ok() {
+            // The time alone proves nothing: upstream's files need not have that of the assignment.
+            let may_be_stale = is_new || self.meta.lock().may_be_stale(whose, &config.name);
+            let is_stale = |stream: &Stream| {
+                config.storage == StorageType::Memory
+                    || may_be_stale && stream.created.unix_ns() < created.unix_ns()
+            };
+            match Stream::recover(account, &dir) {
+                Ok(stream) if is_stale(&stream) => stream.stop(),
+                Ok(stream) => return apply_config(&stream, assignment).map(|()| stream),
+                // Other servers have its messages.
+                Err(e) if group.peers.len() > 1 || is_new => {
+                    self.ctx
+                        .hub
+                        .log
+                        .warn(format_args!("  Error recreating stream {:?}: {e}", config.name));
+                }
+                Err(e) => return Err(errors::stream_create(e)),
+            }
+            self.set_aside(whose, &dir).map_err(errors::stream_create)?;
+        }
+        Stream::create(account, assignment.running_config(), *created)
+    }
+
+    /// Whether this member answers for the deletion of a group: as its leader, or because there is none.
+    fn answers_deletion(&self, group: Option<Arc<Group>>) -> bool {
+        let leader = group.and_then(|group| group.leader());
+        leader
+            .is_none_or(|leader| leader == self.id || self.peers.all_offline([&leader.to_string()]))
+    }
+
+    /// The same for an asset that does not run on this server.
+    fn stands_in_for(&self, group: &RaftGroup) -> bool {
+        group.has(self.id) || self.is_leader() && self.peers.all_offline(&group.peers)
+    }
+
+    fn remove_stream(&self, account: &Arc<JsAccount>, gone: &StreamAssignment) {
+        let name = &*gone.config.name;
+        let speaks = match account.stream(name) {
+            Ok(stream) => {
+                self.answers_deletion(stream.replica().and_then(|replica| replica.group()))
+            }
+            Err(_) => self.stands_in_for(&gone.group),
+        };
+        let deleted = delete_if_there(account, name).and_then(|()| api::success());
+        if speaks {
+            gone.request().send(account, "stream_delete", deleted);
+        }
+    }
+
+    fn settle_consumer(
+        self: &Arc<Self>,
+        stream: &Arc<Stream>,
+        assignment: &Arc<ConsumerAssignment>,
+        before: Option<&Before>,
+    ) -> Result<(), ApiError> {
+        let (name, is_member) = (&assignment.name, assignment.group.has(self.id));
+        if let Ok(consumer) = stream.consumer(name) {
+            // A snapshot may have skipped the deletion of an earlier consumer of this name.
+            let running = consumer.replica().map(|replica| replica.assignment());
+            let is_other = match running {
+                Some(old) => {
+                    old.created != assignment.created && old.group.name != assignment.group.name
+                }
+                None => {
+                    before.is_some() && consumer.created.unix_ns() < assignment.created.unix_ns()
+                }
+            };
+            if is_other || !is_member {
+                give_up_consumer(&consumer);
+                stream.delete_consumer(name)?;
+            }
+        }
+        if !is_member {
+            return Ok(());
+        }
+        let old = before.and_then(|before| before.consumer.as_ref());
+        let config = assignment.named_config();
+        let consumer = match stream.consumer(name) {
+            Ok(consumer) if *consumer.config() == config => consumer,
+            Ok(consumer) => consumer.update(config).map(|_| consumer.clone())?,
+            Err(_) => stream.add_consumer(config, assignment.created)?,
+        };
+        if let Some(replica) = consumer.replica() {
+            let is_asked = old.is_some_and(|old| old.reply != assignment.reply);
+            let assignment = if is_asked { assignment } else { &Arc::new(assignment.unasked()) };
+            replica.reassign(&consumer, assignment).map_err(errors::consumer_create)?;
+            if !assignment.reply.is_empty()
+                && !replica.owe(assignment)
+                && let Some(account) = stream.account.upgrade()
+            {
+                let info = api::consumers::described(&consumer);
+                assignment.request().send(&account, "consumer_create", Ok(info));
+            }
+        } else {
+            let is_new = before.is_some() && old.is_none_or(|old| !old.group.has(self.id));
+            consumer.join(self, assignment, is_new).map_err(errors::consumer_create)?;
+        }
+        self.migrations.watch(assignment.account(), &stream.name, name);
+        Ok(())
+    }
+
+    /// A consumer that only this server knows delivers from now on: one that a stream has made for itself
+    /// and that ends with it. Blocks.
+    pub fn host(
+        self: &Arc<Self>,
+        stream: &Arc<Stream>,
+        consumer: &Arc<Consumer>,
+    ) -> Result<(), ApiError> {
+        let Some(account) = stream.account.upgrade() else { return Ok(()) };
+        let group = RaftGroup { peers: vec![self.id.to_string()], ..RaftGroup::default() };
+        let client = Requester::of_account(&account.account.name, &self.ctx.identity.cluster);
+        let (place, config) = ((&*stream.name, &*consumer.name), consumer.config());
+        let config = ConsumerConfig::clone(&config);
+        let own = ConsumerAssignment::new(client, consumer.created, place, config, group);
+        consumer.join(self, &Arc::new(own), false).map_err(errors::consumer_create)
+    }
+
+    fn remove_consumer(&self, account: &Arc<JsAccount>, gone: &ConsumerAssignment) {
+        let consumer = account.stream(&gone.stream).and_then(|stream| {
+            let consumer = stream.consumer(&gone.name)?;
+            Ok((stream, consumer))
+        });
+        let (speaks, deleted) = match consumer {
+            Ok((stream, consumer)) => (
+                self.answers_deletion(consumer.replica().and_then(|replica| replica.group())),
+                stream.delete_consumer(&gone.name).and_then(|()| api::success()),
+            ),
+            Err(_) => (self.stands_in_for(&gone.group), api::success()),
+        };
+        if speaks {
+            gone.request().send(account, "consumer_delete", deleted);
+        }
+    }
+}

@@ -1,0 +1,400 @@
+//! The meta group: all servers with JetStream. It agrees on the table of streams and consumers, and its
+//! leader decides about changes.
+
+use super::Cluster;
+use super::assignment::{ConsumerAssignment, StreamAssignment};
+use super::peers::PeerRoom;
+use super::placement::Chooser;
+use super::table::{Change, Table};
+use crate::broker::{Posts, service};
+use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::events::{self, DomainLeader, ServerRemoved};
+use crate::jetstream::group::{Event, Group, Owner, Told};
+use crate::model::StorageType;
+use crate::raft::wire::{AppendEntry, Batch, EntryKind, PeerId};
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+/// The table, and what the leader has proposed for it.
+#[derive(Debug, Default)]
+pub struct Meta {
+    table: Arc<Table>,
+    /// Only on the leader.
+    ahead: Option<Ahead>,
+    /// Up to this index, entries are replayed at the start: what they say may be outdated.
+    replayed: u64,
+    is_ready: bool,
+    /// The store has streams, but the log is empty. Old entries must then not touch those streams, so the
+    /// replay lasts until this server has caught up.
+    is_blank: bool,
+    /// Streams that replayed entries deleted, with their accounts.
+    deleted: BTreeSet<(String, String)>,
+}
+
+/// The table as it will be when all proposals are committed.
+#[derive(Debug)]
+struct Ahead {
+    term: u64,
+    table: Table,
+    /// Indexes of the leader's own proposals.
+    own: BTreeSet<u64>,
+}
+
+impl Meta {
+    /// The log has entries up to this index.
+    pub fn replay_until(&mut self, index: u64, has_streams: bool) {
+        self.is_blank = index == 0 && has_streams;
+        (self.replayed, self.is_ready) = (index, index == 0 && !has_streams);
+    }
+
+    /// Whether the store may still hold an earlier stream of this name.
+    pub fn may_be_stale(&self, account: &str, stream: &str) -> bool {
+        self.is_blank || self.deleted.contains(&(account.to_owned(), stream.to_owned()))
+    }
+}
+
+/// The assignments before a change.
+#[derive(Clone, Debug, Default)]
+pub struct Before {
+    /// The stream.
+    pub stream: Option<Arc<StreamAssignment>>,
+    /// The consumer, if the change is about one.
+    pub consumer: Option<Arc<ConsumerAssignment>>,
+}
+
+impl Before {
+    fn new(table: &Table, change: &Change) -> Self {
+        let (account, name) = change.place();
+        let Some(known) = table.get(account, name) else { return Self::default() };
+        let consumer = match change {
+            Change::Consumer(one) | Change::ConsumerGone(one) => known.consumers.get(&one.name),
+            _ => None,
+        };
+        Self { stream: Some(known.stream.clone()), consumer: consumer.cloned() }
+    }
+}
+
+impl Cluster {
+    /// All streams and consumers, as far as they are agreed on.
+    pub fn table(&self) -> Arc<Table> {
+        self.meta.lock().table.clone()
+    }
+
+    /// Whether the start is over, and streams run.
+    pub fn is_ready(&self) -> bool {
+        self.meta.lock().is_ready
+    }
+
+    /// Whether this server leads the meta group.
+    pub fn is_leader(&self) -> bool {
+        self.meta.lock().ahead.is_some()
+    }
+
+    /// Whether the table has all that a leader has agreed on with this server.
+    pub(super) fn is_current(&self) -> bool {
+        self.group().map(|group| group.status()).is_some_and(|status| {
+            status.leader.is_some() && status.is_current && status.applied >= status.last.1
+        })
+    }
+
+    /// Whether no leader is known.
+    pub fn is_leaderless(&self) -> bool {
+        self.group().is_none_or(|group| group.is_leaderless())
+    }
+
+    /// As the leader, looks at the table with everything that is proposed.
+    ///
+    /// # Errors
+    /// When this server does not lead.
+    pub fn look<R>(&self, look: impl FnOnce(&Table) -> R) -> Result<R, ApiError> {
+        let meta = self.meta.lock();
+        let ahead = meta.ahead.as_ref().ok_or(errors::CLUSTER_NOT_LEADER)?;
+        Ok(look(&ahead.table))
+    }
+
+    /// As the leader, decides about a change by everything that is proposed so far, and proposes it. Not
+    /// to be called from within a delivery.
+    ///
+    /// # Errors
+    /// If `decide` fails, or this server no longer leads.
+    pub fn decide(
+        &self,
+        decide: impl FnOnce(&Table) -> Result<Vec<Change>, ApiError>,
+    ) -> Result<(), ApiError> {
+        let mut outcome = Err(errors::CLUSTER_NOT_LEADER);
+        service::publish(&self.ctx.hub, self.endpoint(), |posts| {
+            let mut meta = self.meta.lock();
+            let (Some(ahead), Some(group)) = (&mut meta.ahead, self.group()) else { return };
+            outcome = decide(&ahead.table).and_then(|changes| {
+                for change in changes {
+                    let batch = Batch::of(EntryKind::Normal, &change.encode());
+                    let index = group.propose(ahead.term, batch, posts);
+                    let index = index.map_err(|_| errors::CLUSTER_NOT_LEADER)?;
+                    ahead.own.insert(index);
+                    ahead.table.apply(&change);
+                }
+                Ok(())
+            });
+        });
+        outcome
+    }
+
+    /// As [`Cluster::decide`], for changes that no client waits for and that the next leader would make, too.
+    pub(super) fn propose(&self, changes: impl FnOnce(&Table) -> Vec<Change>) {
+        let _ = self.decide(|table| Ok(changes(table)));
+    }
+
+    /// Sends a change to the leader, whoever that is. Not to be called from within a delivery.
+    pub fn forward(&self, change: &Change) {
+        if let Some(group) = self.group() {
+            service::publish(&self.ctx.hub, self.endpoint(), |posts| {
+                group.forward(&change.encode(), posts);
+            });
+        }
+    }
+
+    /// Chooses servers by what is known of them now.
+    pub fn chooser<R>(&self, table: &Table, choose: impl FnOnce(&Chooser<'_>) -> R) -> R {
+        let members = self.group().map(|group| group.peers()).unwrap_or_default();
+        self.peers.set_room(self.id, self.room());
+        choose(&Chooser {
+            peers: &self.peers,
+            members: &members,
+            table,
+            ha_assets_max: self.ctx.options.load().limits.max_ha_assets,
+            unique_tag: &self.setting.unique_tag,
+        })
+    }
+
+    /// This server's storage limits and usage.
+    fn room(&self) -> PeerRoom {
+        let (options, usage) = (self.ctx.options.load(), &self.ctx.usage);
+        PeerRoom {
+            max: (options.max_memory, options.max_store),
+            used: (usage.get(StorageType::Memory), usage.get(StorageType::File)),
+        }
+    }
+
+    fn handle(self: &Arc<Self>, event: Event) {
+        match event {
+            Event::Restore(snapshot) => match Table::decode(&snapshot.data) {
+                Ok(table) => {
+                    self.meta.lock().table = Arc::new(table);
+                    match self.is_ready() {
+                        true => self.settle_all(),
+                        false => self.end_replay(snapshot.index),
+                    }
+                }
+                Err(e) => self.fail(&e.to_string()),
+            },
+            Event::Committed(entries) => entries.iter().for_each(|entry| self.apply(entry)),
+            Event::Leader { leader, leading, term } => self.led_by(leader, leading, term),
+            Event::QuorumLost => {}
+            Event::Removed => {
+                let log = &self.ctx.hub.log;
+                log.error(format_args!(
+                    "JetStream being DISABLED, our server was removed from the cluster"
+                ));
+                self.ctx.end();
+            }
+        }
+    }
+
+    /// There is a server that this one did not know, or that was gone.
+    pub(super) fn met_server(&self) {
+        let (all, with_jetstream) = self.peers.counts();
+        // A new group waits for as many servers as are configured, and some of them may have no JetStream.
+        if all >= self.setting.expected
+            && with_jetstream < all
+            && let Some(group) = self.group()
+        {
+            let (size, status) =
+                (u32::try_from(with_jetstream).unwrap_or(u32::MAX), group.status());
+            group.set_boot_size(size);
+            if status.is_leader && (status.peers.len()..status.size).contains(&with_jetstream) {
+                group.set_size(size);
+            }
+        }
+        self.heal();
+    }
+
+    /// Tells the system account that a server does not belong to the cluster any more.
+    fn tell_removed(&self, peer: PeerId) {
+        let Some(peer) = self.peers.get(peer) else { return };
+        self.tell_system(&ServerRemoved {
+            server: &peer.name,
+            server_id: &peer.id,
+            cluster: &peer.cluster,
+        });
+    }
+
+    /// Publishes an event in the system account.
+    pub(super) fn tell_system(&self, event: &impl events::Event) {
+        let Some(system) = &self.ctx.system else { return };
+        service::publish(&self.ctx.hub, self.endpoint(), |posts| {
+            events::publish(&self.ctx, system, posts, event);
+        });
+    }
+
+    fn fail(&self, problem: &str) {
+        let log = &self.ctx.hub.log;
+        log.error(format_args!("JetStream cluster meta group critical write error: {problem}"));
+    }
+
+    fn apply(self: &Arc<Self>, entry: &AppendEntry) {
+        let index = entry.index();
+        let removed = entry.entries().filter(|item| item.kind == EntryKind::RemovePeer);
+        for peer in removed.filter_map(|item| PeerId::decode(item.data)) {
+            self.forget_usage(peer);
+            if self.is_leader() {
+                self.tell_removed(peer);
+            }
+        }
+        if entry
+            .entries()
+            .any(|item| matches!(item.kind, EntryKind::AddPeer | EntryKind::RemovePeer))
+        {
+            self.heal();
+        }
+        for item in entry.entries().filter(|item| item.kind == EntryKind::Normal) {
+            let change = match Change::decode(item.data) {
+                Ok(change) => change,
+                Err(e) => {
+                    self.fail(&e.to_string());
+                    continue;
+                }
+            };
+            if let Change::Stream(stream) | Change::StreamUpdate(stream) = &change
+                && stream.group.has(self.id)
+                && self.is_ready()
+            {
+                // First, so that the account does not take the stream for one that existed before.
+                self.fetch_account(stream.account());
+            }
+            let (before, is_ready) = {
+                let mut meta = self.meta.lock();
+                let before = Before::new(&meta.table, &change);
+                Arc::make_mut(&mut meta.table).apply(&change);
+                if let Some(ahead) = &mut meta.ahead
+                    && !ahead.own.remove(&index)
+                {
+                    ahead.table.apply(&change);
+                }
+                if !meta.is_ready
+                    && let Change::StreamGone(gone) = &change
+                {
+                    meta.deleted.insert((gone.account().to_owned(), gone.config.name.clone()));
+                }
+                (before, meta.is_ready)
+            };
+            if is_ready {
+                self.settle(&change, &before);
+            }
+        }
+        self.end_replay(index);
+    }
+
+    /// Opens the streams if the table, which has the entries up to `index`, is recent enough. Blocks.
+    pub(super) fn end_replay(self: &Arc<Self>, index: u64) {
+        let Some(status) = self.group().filter(|_| !self.is_ready()).map(|group| group.status())
+        else {
+            return;
+        };
+        let begins = {
+            let mut meta = self.meta.lock();
+            let begins = !meta.is_ready
+                && match meta.is_blank {
+                    true => index > 0 && index >= status.last.1 && !status.catches_up,
+                    // The end of the log may have been replaced by what the leader has.
+                    false => index >= meta.replayed.min(status.last.1),
+                };
+            meta.is_ready |= begins;
+            begins
+        };
+        if begins {
+            self.settle_all();
+        }
+    }
+
+    fn led_by(&self, leader: Option<PeerId>, leading: bool, term: u64) {
+        let log = &self.ctx.hub.log;
+        match leader {
+            _ if leading => {
+                log.info(format_args!("Self is new JetStream cluster metadata leader"));
+            }
+            None => log.info(format_args!("JetStream cluster no metadata leader")),
+            // This server must first apply the entries of earlier leaders.
+            Some(id) if id == self.id => {}
+            Some(id) => match self.peers.get(id) {
+                Some(peer) => log.info(format_args!(
+                    "JetStream cluster new metadata leader: {}/{}",
+                    peer.name, peer.cluster
+                )),
+                None => log.info(format_args!("JetStream cluster new remote metadata leader")),
+            },
+        }
+        {
+            let mut meta = self.meta.lock();
+            let table = Table::clone(&meta.table);
+            meta.ahead = leading.then(|| Ahead { term, table, own: BTreeSet::new() });
+        }
+        if leading {
+            self.ask_statsz();
+            self.tell_elected();
+            self.heal();
+        }
+    }
+
+    fn tell_elected(&self) {
+        let Some(status) = self.group().map(|group| group.status()) else { return };
+        let replicas: Vec<_> =
+            status.peers.iter().map(|peer| self.peer_info(peer.id, &status)).collect();
+        let (leader, cluster) = (&self.id.to_string(), &self.ctx.identity.cluster);
+        self.tell_system(&DomainLeader { leader, replicas: &replicas, cluster });
+    }
+
+    /// The stream of an account.
+    pub fn stream(&self, account: &str, stream: &str) -> Option<Arc<StreamAssignment>> {
+        self.table().get(account, stream).map(|one| one.stream.clone())
+    }
+
+    /// The consumer of a stream.
+    pub fn consumer(
+        &self,
+        account: &str,
+        stream: &str,
+        consumer: &str,
+    ) -> Option<Arc<ConsumerAssignment>> {
+        self.table().consumer(account, stream, consumer).cloned()
+    }
+}
+
+impl Owner for Cluster {
+    fn take(self: Arc<Self>, group: &Arc<Group>, event: Event, _: &mut Posts) -> Told {
+        let group = group.clone();
+        // Streams are opened, which may take long.
+        self.ctx.tasks.clone().spawn_blocking(move || {
+            self.handle(event);
+            group.go_on();
+        });
+        Told::Later
+    }
+
+    fn snapshot(&self) -> Option<Vec<u8>> {
+        Some(self.table().encode())
+    }
+
+    fn save(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn log_max(&self) -> (u64, u64) {
+        let options = self.ctx.options.load();
+        let above = |limit: u64| if limit == 0 { u64::MAX } else { limit.saturating_add(1) };
+        match (options.meta_compact, options.meta_compact_size) {
+            (0, 0) => (1024, 8 << 20),
+            (entries, bytes) => (above(entries), above(bytes)),
+        }
+    }
+}

@@ -1,0 +1,355 @@
+//! JetStream on several servers.
+//!
+//! | file | owns |
+//! | --- | --- |
+//! | `mod.rs` | this server in the cluster: its start, its end, what it hears |
+//! | `assignment.rs` | which servers have a stream or consumer, in upstream's JSON |
+//! | `table.rs` | all of them |
+//! | `meta.rs` | the group of all servers that agrees on the table |
+//! | `assets.rs` | making what runs here agree with the table |
+//! | `peers.rs` | the servers, and what they have and use |
+//! | `placement.rs` | which servers get a stream |
+//! | `ask.rs` | questions to other servers |
+//! | `info.rs` | what answers say of groups |
+//! | `desired.rs` | where a move or a change of size leads |
+//! | `reconcile.rs` | the meta leader's part in such a change |
+//! | `migration/` | the part of the group's leader |
+//! | `orphans.rs` | streams on disk that the table does not assign to this server |
+//! | `usage.rs` | what accounts use on other servers |
+//! | `extension.rs` | a leaf node's part in the meta group of its hub |
+//! | `restoring.rs` | streams from archives |
+//! | `requests/` | the API: who answers, and what only the leader of the meta group can do |
+//!
+//! Clients send their requests to `$JS.API.`. Every account imports that from the system account, where
+//! all servers get each request, and the one that leads the meta group, the stream or the consumer
+//! answers.
+
+mod ask;
+mod assets;
+pub mod assignment;
+mod desired;
+mod extension;
+mod info;
+mod meta;
+mod migration;
+mod orphans;
+pub mod peers;
+pub mod placement;
+mod reconcile;
+pub(in crate::jetstream) mod requests;
+mod restoring;
+pub mod table;
+mod usage;
+
+pub use extension::HubLink;
+pub use info::{Alternate, ClusterInfo, PeerInfo};
+
+use super::context::Context;
+use super::group::{Group, Owner, Plan};
+use super::{JetStream, JsAccount};
+use crate::base::lock::{Mutex, Rank};
+use crate::broker::batch::Publisher;
+use crate::broker::{Account, Arrival, Endpoint, Post, Posts, Service, Subscription, service};
+use crate::model::StorageType;
+use crate::raft::log::LogError;
+use crate::raft::wire::{Extension, PeerId, PeerState};
+use ask::Questions;
+use meta::Meta;
+use migration::Migrations;
+use peers::{Peer, Peers};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+/// The name of the group of all servers.
+pub const META: &str = "_meta_";
+
+// What a server subscribes to in the system account. Each subject is also the id of its subscription.
+const STATSZ: &[u8] = b"$SYS.SERVER.*.STATSZ";
+const SHUTDOWN: &[u8] = b"$SYS.SERVER.*.SHUTDOWN";
+const LAME_DUCK: &[u8] = b"$SYS.SERVER.*.LAMEDUCK";
+const API: &[u8] = b"$JS.API.>";
+const USAGE: &[u8] = b"$JSC.ARU.*.*";
+const STREAM_RESULT: &[u8] = b"$SYS.JSC.STREAM.ASSIGNMENT.RESULT";
+const CONSUMER_RESULT: &[u8] = b"$SYS.JSC.CONSUMER.ASSIGNMENT.RESULT";
+const STREAM_RECONCILE: &[u8] = b"$SYS.JSC.STREAM.ASSIGNMENT.RECONCILE";
+const CONSUMER_RECONCILE: &[u8] = b"$SYS.JSC.CONSUMER.ASSIGNMENT.RECONCILE";
+/// The id of subscriptions for answers.
+const ANSWER: &[u8] = b"answer";
+
+/// Asks all servers to publish their statistics.
+const ASK_STATSZ: &[u8] = b"$SYS.REQ.SERVER.PING.STATSZ";
+
+/// Time between two rounds of upkeep.
+const TICK: Duration = Duration::from_millis(250);
+
+/// The accounts of the server, with or without JetStream.
+pub trait Accounts: Send + Sync + std::fmt::Debug {
+    /// An account that the server has loaded.
+    fn get(&self, name: &str) -> Option<Arc<Account>>;
+
+    /// Loads an account through the resolver, if there is one. Blocks.
+    fn fetch(&self, name: &str);
+}
+
+/// How this server knows the cluster when it starts.
+#[derive(Debug)]
+pub struct Setting {
+    /// This server.
+    pub own: Peer,
+    /// Servers that routes and gateways name: a new meta group expects at least as many.
+    pub expected: usize,
+    /// Whether a hub leads the meta group.
+    pub hub: HubLink,
+    /// The server's accounts.
+    pub accounts: Box<dyn Accounts>,
+    /// No two servers of a stream have the same tag that begins so.
+    pub unique_tag: String,
+}
+
+/// This server in the cluster.
+#[derive(Debug)]
+pub struct Cluster {
+    ctx: Arc<Context>,
+    jetstream: Weak<JetStream>,
+    /// This server, as groups name it.
+    pub id: PeerId,
+    /// All servers.
+    pub peers: Peers,
+    setting: Setting,
+    endpoint: OnceLock<Arc<Endpoint>>,
+    meta: Mutex<Meta>,
+    group: OnceLock<Arc<Group>>,
+    questions: Questions,
+    subs: Mutex<Vec<Arc<Subscription>>>,
+    /// Held while streams and consumers are brought in line with the table.
+    settling: Mutex<()>,
+    migrations: Migrations,
+    /// Accounts that carry the traffic of their own groups, by name.
+    own_traffic: Mutex<BTreeMap<String, Arc<Account>>>,
+    /// The store has to be compared with the table.
+    needs_sweep: AtomicBool,
+    /// Assets have changed since this server last published its statistics.
+    has_news: AtomicBool,
+}
+
+impl Cluster {
+    /// Takes part from now on. Streams start when the meta group's log is read. Blocks.
+    ///
+    /// # Errors
+    /// When the log of the meta group cannot be used.
+    pub fn start(
+        ctx: &Arc<Context>,
+        jetstream: &Arc<JetStream>,
+        setting: Setting,
+    ) -> Result<Arc<Self>, LogError> {
+        let id = PeerId::of_server(&ctx.identity.name);
+        let cluster = Arc::new(Self {
+            ctx: ctx.clone(),
+            jetstream: Arc::downgrade(jetstream),
+            id,
+            peers: Peers::new(setting.own.clone()),
+            endpoint: OnceLock::new(),
+            meta: Mutex::new(Rank::Cluster, Meta::default()),
+            group: OnceLock::new(),
+            questions: Questions::default(),
+            subs: Mutex::new(Rank::Leaf, Vec::new()),
+            settling: Mutex::new(Rank::Assigned, ()),
+            migrations: Migrations::default(),
+            own_traffic: Mutex::new(Rank::Leaf, BTreeMap::new()),
+            needs_sweep: AtomicBool::new(false),
+            has_news: AtomicBool::new(false),
+            setting,
+        });
+        let service: Weak<dyn Service> = Arc::<Self>::downgrade(&cluster) as _;
+        cluster.endpoint.get_or_init(|| service::endpoint(&ctx.hub, service));
+        ctx.join(&cluster);
+        let known: Vec<_> = cluster.peers.all().into_iter().map(|(id, _)| id).collect();
+        let expected = known.len().max(cluster.setting.expected).max(2);
+        let size = u32::try_from(expected).unwrap_or(u32::MAX);
+        let plan = Plan {
+            name: META.to_owned(),
+            storage: StorageType::File,
+            peers: PeerState { size, peers: known, extension: Extension::Undetermined },
+            // Servers that lost their disks must not begin a new cluster without those that did not.
+            maybe_lost: true,
+            ..Plan::default()
+        };
+        let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(&cluster) as _;
+        let has_streams = cluster.inspect_store();
+        let group = Group::start(ctx, plan, owner)?;
+        cluster.observe_hub(&group);
+        let status = group.status();
+        let replayed = group.last_change();
+        cluster.meta.lock().replay_until(replayed, has_streams);
+        let is_new = status.term == 0;
+        let group = cluster.group.get_or_init(|| group);
+        for subject in [
+            STATSZ,
+            SHUTDOWN,
+            LAME_DUCK,
+            API,
+            USAGE,
+            STREAM_RESULT,
+            CONSUMER_RESULT,
+            STREAM_RECONCILE,
+            CONSUMER_RECONCILE,
+        ] {
+            cluster.subscribe(subject, subject);
+        }
+        group.begin();
+        if is_new {
+            group.campaign();
+        }
+        cluster.ask_statsz();
+        Ok(cluster)
+    }
+
+    /// Runs migrations and upkeep, forever.
+    pub async fn run(self: Arc<Self>) {
+        tokio::join!(self.clone().run_migrations(), self.share_usage(), self.keep_up());
+    }
+
+    async fn keep_up(self: &Arc<Self>) {
+        let mut was_current = false;
+        loop {
+            self.ctx.hub.env.clock().sleep(TICK).await;
+            self.peers.age(TICK);
+            if self.has_news.swap(false, Ordering::Relaxed) {
+                // An upstream meta leader places streams by these statistics.
+                let id = &self.ctx.identity.id;
+                let (request, event) =
+                    (format!("$SYS.REQ.SERVER.{id}.STATSZ"), format!("$SYS.SERVER.{id}.STATSZ"));
+                self.send(request.as_bytes(), event.as_bytes(), b"");
+            }
+            let is_due =
+                (self.needs_sweep.load(Ordering::Relaxed) || !self.is_ready()) && self.is_current();
+            // Twice in a row, so that a pause in a catch-up is not taken for its end.
+            if std::mem::replace(&mut was_current, is_due) && is_due {
+                let cluster = self.clone();
+                self.ctx.tasks.blocking(move || cluster.sweep()).await;
+            }
+        }
+    }
+
+    /// JetStream of an account, if it is on here.
+    fn account(&self, name: &str) -> Option<Arc<JsAccount>> {
+        self.jetstream.upgrade()?.account(name)
+    }
+
+    fn accounts(&self) -> Vec<Arc<JsAccount>> {
+        self.jetstream.upgrade().map(|all| all.accounts()).unwrap_or_default()
+    }
+
+    /// As [`Cluster::account`], also for an account that no client of this server has used yet. Blocks.
+    fn fetch_account(&self, name: &str) -> Option<Arc<JsAccount>> {
+        self.account(name).or_else(|| {
+            self.setting.accounts.fetch(name);
+            self.account(name)
+        })
+    }
+
+    /// The account of this name, if it carries the traffic of its own groups.
+    pub fn traffic_account(&self, name: &str) -> Option<Arc<Account>> {
+        self.own_traffic.lock().get(name).cloned()
+    }
+
+    /// Applies `cluster_traffic` of an account to its present and future groups.
+    pub fn route_traffic(&self, account: &JsAccount) {
+        let (name, is_own) = (&account.account.name, account.limits.load().traffic_in_account);
+        let before = match is_own {
+            true => self.own_traffic.lock().insert(name.clone(), account.account.clone()),
+            false => self.own_traffic.lock().remove(name),
+        };
+        if before.is_some() != is_own {
+            self.groups().iter().for_each(|group| group.follow_traffic_account());
+        }
+    }
+
+    /// The publisher of its messages, for the broker.
+    pub fn endpoint(&self) -> &Arc<Endpoint> {
+        self.endpoint.get().expect("set when it was made")
+    }
+
+    /// All groups that this server is in.
+    pub fn groups(&self) -> Vec<Arc<Group>> {
+        self.ctx.groups.all()
+    }
+
+    /// The meta group.
+    pub fn group(&self) -> Option<&Arc<Group>> {
+        self.group.get()
+    }
+
+    fn subscribe(&self, subject: &[u8], sid: &[u8]) -> Option<Arc<Subscription>> {
+        let system = self.ctx.system.as_ref()?;
+        let sub = Subscription::new(Arc::downgrade(self.endpoint()), subject, b"", sid);
+        let sub = Arc::new(sub);
+        system.sublist.insert(sub.clone()).ok()?;
+        self.subs.lock().push(sub.clone());
+        Some(sub)
+    }
+
+    fn unsubscribe(&self, sub: &Arc<Subscription>) {
+        self.subs.lock().retain(|other| !Arc::ptr_eq(other, sub));
+        if let Some(system) = &self.ctx.system {
+            system.sublist.remove(sub);
+        }
+        sub.close();
+    }
+
+    /// Sends a message in the system account, from a thread that is in no delivery.
+    pub fn send(&self, to: &[u8], reply: &[u8], payload: &[u8]) {
+        service::publish(&self.ctx.hub, self.endpoint(), |posts| {
+            self.post(posts, to, reply, payload);
+        });
+    }
+
+    fn post(&self, posts: &mut Posts, to: &[u8], reply: &[u8], payload: &[u8]) {
+        if let Some(account) = &self.ctx.system {
+            posts.post(&Post { account, to, subject: to, reply, headers: b"", payload });
+        }
+    }
+
+    fn ask_statsz(&self) {
+        self.send(ASK_STATSZ, b"", b"");
+    }
+
+    /// Answers no more requests, and leaves the meta group. Blocks.
+    pub fn stop(&self) {
+        let subs = self.subs.lock().clone();
+        subs.iter().for_each(|sub| self.unsubscribe(sub));
+        if let Some(group) = self.group.get() {
+            group.stop();
+        }
+    }
+}
+
+impl Service for Cluster {
+    fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
+        for arrival in arrivals {
+            match arrival.sub.sid() {
+                STATSZ => {
+                    let domain = &self.ctx.options.load().domain;
+                    if self.peers.heard(arrival.payload, domain) {
+                        // It may not know this server yet.
+                        self.post(posts, ASK_STATSZ, b"", b"");
+                        let cluster = self.clone();
+                        self.ctx.tasks.spawn_blocking(move || cluster.met_server());
+                    }
+                }
+                SHUTDOWN | LAME_DUCK => self.peers.left(arrival.payload),
+                API => self.take_request(arrival, by, posts),
+                USAGE => self.take_usage(arrival),
+                STREAM_RESULT | CONSUMER_RESULT => self.take_result(arrival),
+                STREAM_RECONCILE | CONSUMER_RECONCILE if self.is_leader() => {
+                    let (cluster, report) = (self.clone(), arrival.payload.to_vec());
+                    self.ctx.tasks.spawn_blocking(move || cluster.reconcile(&report));
+                }
+                ANSWER => self.questions.answered(arrival),
+                _ => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! Streams and logs on disk that the table does not assign to this server.
+//!
+//! A server that ran alone brings its streams into the cluster. Other orphans are set aside and never
+//! deleted, because only an operator can tell whether their messages exist elsewhere.
+
+use super::assignment::{RaftGroup, Requester, StreamAssignment};
+use super::placement::group_name;
+use super::table::{Change, Table};
+use super::{Cluster, META};
+use crate::jetstream::account::JsAccount;
+use crate::jetstream::group::Group;
+use crate::jetstream::stream::config::check_new;
+use crate::jetstream::stream::{Offline, Stream};
+use crate::model::StreamConfig;
+use crate::store::file::layout;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// Orphans are moved to this folder of their account.
+const SET_ASIDE: &str = "set_aside";
+/// An account has this empty folder until the cluster has adopted its streams, so that a restart in between
+/// does not make them orphans.
+const ADOPT: &str = "adopt";
+
+fn name_of(dir: &Path) -> String {
+    dir.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+impl Cluster {
+    fn list(&self, dir: &Path) -> Vec<PathBuf> {
+        self.ctx.hub.env.fs().read_dir(dir).unwrap_or_default()
+    }
+
+    /// Whether the store has streams. Marks them for adoption if it was never part of a cluster. Blocks.
+    pub(super) fn inspect_store(&self) -> bool {
+        let fs = self.ctx.hub.env.fs();
+        let mut accounts = self.list(&self.ctx.dir);
+        accounts.retain(|dir| !self.list(&dir.join(layout::STREAMS)).is_empty());
+        let was_alone = fs.metadata(&Group::dir(&self.ctx, "")).is_err();
+        for dir in accounts.iter().filter(|_| was_alone) {
+            if let Err(e) = fs.create_dir_all(&dir.join(ADOPT)) {
+                self.ctx.hub.log.warn(format_args!("Streams in {dir:?} will not be adopted: {e}"));
+            }
+        }
+        !accounts.is_empty()
+    }
+
+    /// Moves the folder of a stream or log out of the way. Blocks.
+    pub(super) fn set_aside(&self, account: &str, dir: &Path) -> io::Result<()> {
+        let (fs, name) = (self.ctx.hub.env.fs(), name_of(dir));
+        let place = self.ctx.dir.join(account).join(SET_ASIDE);
+        let to = place.join(format!("{name}.{}", self.ctx.now_ns()));
+        self.ctx
+            .hub
+            .log
+            .warn(format_args!("Detected orphan '{account} > {name}', keeping it in {to:?}"));
+        fs.create_dir_all(&place).and_then(|()| fs.rename(dir, &to))
+    }
+
+    /// Compares the store with the table, which has to be current. Blocks.
+    pub(super) fn sweep(self: &Arc<Self>) {
+        let Some(meta) = self.group().filter(|meta| meta.peers().contains(&self.id)) else {
+            return;
+        };
+        self.end_replay(meta.status().applied);
+        if !self.is_ready() {
+            return;
+        }
+        self.needs_sweep.store(false, Ordering::Relaxed);
+        let table = self.table();
+        let here = table.all().filter(|one| one.stream.group.has(self.id));
+        for account in here.map(|one| one.stream.account()).collect::<BTreeSet<_>>() {
+            self.fetch_account(account);
+        }
+        let _assigned = self.settling.lock();
+        let table = self.table();
+        self.accounts().iter().for_each(|account| self.sweep_consumers(&table, account));
+        let streams =
+            self.accounts().iter().try_for_each(|account| self.sweep_streams(&table, account));
+        if let Err(e) = streams.and(self.sweep_logs(&table, &meta.account)) {
+            self.ctx
+                .hub
+                .log
+                .warn(format_args!("JetStream cluster can not set an orphan aside: {e}"));
+        }
+    }
+
+    /// Deletes consumers whose deletion this server has missed. They would hold messages back.
+    fn sweep_consumers(&self, table: &Table, account: &JsAccount) {
+        let whose = &account.account.name;
+        for stream in account.streams().iter().filter(|stream| stream.replica().is_some()) {
+            for consumer in
+                stream.client_consumers().iter().filter(|consumer| consumer.replica().is_none())
+            {
+                if table.consumer(whose, &stream.name, &consumer.name).is_none()
+                    && let Err(e) = stream.delete_consumer(&consumer.name)
+                {
+                    self.warn(whose, &stream.name, &e);
+                }
+            }
+        }
+    }
+
+    fn sweep_streams(&self, table: &Table, account: &Arc<JsAccount>) -> io::Result<()> {
+        let (fs, whose) = (self.ctx.hub.env.fs(), &account.account.name);
+        let marker = self.ctx.dir.join(whose).join(ADOPT);
+        let (adopts, mut is_done) = (fs.metadata(&marker).is_ok(), true);
+        for dir in self.list(&account.dir()) {
+            let name = name_of(&dir);
+            let assigned = table.get(whose, &name);
+            // Folders that begin with a dot are being restored or deleted.
+            let is_in_use = name.starts_with('.') || account.stream(&name).is_ok();
+            if is_in_use || assigned.is_some_and(|one| one.stream.group.has(self.id)) {
+                continue;
+            }
+            if adopts
+                && assigned.is_none()
+                && let Some(changes) = self.adoption(table, account, &dir)
+            {
+                changes.iter().for_each(|change| self.forward(change));
+                // The proposal may get lost.
+                self.needs_sweep.store(true, Ordering::Relaxed);
+                is_done = false;
+            } else {
+                self.set_aside(whose, &dir)?;
+            }
+        }
+        if adopts && is_done { fs.remove_dir_all(&marker) } else { Ok(()) }
+    }
+
+    /// The assignments of a stream on disk and of its consumers, if it fits among the cluster's streams.
+    fn adoption(&self, table: &Table, account: &Arc<JsAccount>, dir: &Path) -> Option<Vec<Change>> {
+        if Offline::look(account, dir).is_some() {
+            return None;
+        }
+        let stream = Stream::recover(account, dir).ok()?;
+        let (whose, cluster) = (&account.account.name, &self.ctx.identity.cluster);
+        let config = StreamConfig::clone(&stream.config());
+        let unsealed = StreamConfig { sealed: false, ..config.clone() };
+        let checked = account
+            .check_among(&table.configs(whose), false, |setting| check_new(unsealed, setting));
+        let fits = checked.is_ok() && config.num_replicas <= 1;
+        let group = RaftGroup {
+            name: group_name('S', 1, config.storage, &mut self.ctx.hub.rng()),
+            peers: vec![self.id.to_string()],
+            store: config.storage,
+            cluster: cluster.clone(),
+            ..RaftGroup::default()
+        };
+        let new = StreamAssignment::new(
+            Requester::of_account(whose, cluster),
+            stream.created,
+            config,
+            group,
+        );
+        let assignment = StreamAssignment { sync: self.inbox("SYNC"), ..new };
+        let mut changes = self.assign_consumers(&assignment, &stream);
+        changes.insert(0, Change::Stream(Arc::new(assignment)));
+        stream.stop();
+        fits.then_some(changes)
+    }
+
+    fn sweep_logs(&self, table: &Table, system: &str) -> io::Result<()> {
+        let running = self.groups();
+        let assigned = table.groups().filter(|group| group.has(self.id)).map(|group| &*group.name);
+        let used: BTreeSet<_> =
+            assigned.chain(running.iter().map(|group| &*group.name)).chain([META]).collect();
+        let logs = self.list(&Group::dir(&self.ctx, ""));
+        logs.iter()
+            .filter(|dir| !used.contains(&*name_of(dir)))
+            .try_for_each(|dir| self.set_aside(system, dir))
+    }
+}

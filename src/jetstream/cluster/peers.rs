@@ -1,0 +1,232 @@
+//! The servers that this one knows, by what they say of themselves in the system account.
+
+use crate::base::json;
+use crate::base::lock::{Mutex, Rank};
+use crate::raft::wire::PeerId;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A server that publishes no statistics for so long is offline.
+const SILENCE_MAX: Duration = Duration::from_secs(150);
+
+/// A server.
+#[derive(Clone, Debug, Default)]
+pub struct Peer {
+    /// Its name.
+    pub name: String,
+    /// Its id.
+    pub id: String,
+    /// Its cluster.
+    pub cluster: String,
+    /// Its JetStream domain.
+    pub domain: String,
+    /// Tags for placement.
+    pub tags: Vec<String>,
+    /// Whether it has JetStream.
+    pub jetstream: bool,
+    /// The server has shut down, or has fallen silent.
+    pub offline: bool,
+    /// The server's limits and usage; `None` until it has reported them.
+    pub room: Option<PeerRoom>,
+    /// Time since its last statistics.
+    pub silence: Duration,
+    /// This process has announced its end, so later statistics do not bring it back.
+    pub has_left: bool,
+}
+
+/// A server's storage limits and usage.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PeerRoom {
+    /// Bytes that streams may take in memory and in files.
+    pub max: (i64, i64),
+    /// Bytes in use.
+    pub used: (u64, u64),
+}
+
+impl PeerRoom {
+    /// Bytes that are neither used nor `reserved`.
+    pub fn free(&self, in_files: bool, reserved: u64) -> u64 {
+        let (max, used) =
+            if in_files { (self.max.1, self.used.1) } else { (self.max.0, self.used.0) };
+        u64::try_from(max).unwrap_or(0).saturating_sub(used.max(reserved))
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Message {
+    server: Server,
+    statsz: Statsz,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Server {
+    name: String,
+    id: String,
+    cluster: String,
+    domain: String,
+    tags: Vec<String>,
+    jetstream: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Statsz {
+    jetstream: Option<JetStream>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct JetStream {
+    config: Option<Config>,
+    stats: Option<Stats>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Config {
+    max_memory: i64,
+    max_storage: i64,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Stats {
+    memory: u64,
+    storage: u64,
+}
+
+/// All known servers.
+#[derive(Debug)]
+pub struct Peers(Mutex<BTreeMap<PeerId, Peer>>);
+
+impl Peers {
+    /// Only this server is known.
+    pub fn new(own: Peer) -> Self {
+        let all = BTreeMap::from([(PeerId::of_server(&own.name), own)]);
+        Self(Mutex::new(Rank::Leaf, all))
+    }
+
+    /// A server has published its statistics. Whether it was not known, or offline.
+    pub fn heard(&self, message: &[u8], domain: &str) -> bool {
+        let Ok(Message { server, statsz }) = json::from_slice(message) else { return false };
+        let same = domain.is_empty() || server.domain.is_empty() || server.domain == domain;
+        if server.name.is_empty() || !same {
+            return false;
+        }
+        let room = statsz.jetstream.and_then(|jetstream| {
+            let (config, stats) = (jetstream.config?, jetstream.stats?);
+            Some(PeerRoom {
+                max: (config.max_memory, config.max_storage),
+                used: (stats.memory, stats.storage),
+            })
+        });
+        let peer = Peer {
+            id: server.id,
+            cluster: server.cluster,
+            domain: server.domain,
+            tags: server.tags,
+            jetstream: server.jetstream,
+            room,
+            name: server.name,
+            ..Peer::default()
+        };
+        let (id, mut all) = (PeerId::of_server(&peer.name), self.0.lock());
+        let before = all.get(&id).filter(|before| before.id == peer.id);
+        if before.is_some_and(|before| before.has_left) {
+            return false;
+        }
+        let is_news = before
+            .is_none_or(|before| before.offline || before.room.is_none() && peer.room.is_some());
+        all.insert(id, peer);
+        is_news
+    }
+
+    /// How many servers there are, and how many of them have JetStream.
+    pub fn counts(&self) -> (usize, usize) {
+        let peers = self.0.lock();
+        (peers.len(), peers.values().filter(|peer| peer.jetstream).count())
+    }
+
+    /// Sets this server's limits and usage.
+    pub fn set_room(&self, id: PeerId, room: PeerRoom) {
+        if let Some(peer) = self.0.lock().get_mut(&id) {
+            peer.room = Some(room);
+        }
+    }
+
+    /// A server has said that it ends.
+    pub fn left(&self, message: &[u8]) {
+        let Ok(server) = json::from_slice::<Server>(message) else { return };
+        if let Some(peer) = self.0.lock().get_mut(&PeerId::of_server(&server.name))
+            && (peer.id == server.id || server.id.is_empty())
+        {
+            (peer.offline, peer.has_left) = (true, true);
+        }
+    }
+
+    /// Lets time pass, so that servers which were killed or cut off become offline.
+    pub fn age(&self, by: Duration) {
+        for peer in self.0.lock().values_mut() {
+            peer.silence += by;
+            peer.offline |= peer.silence > SILENCE_MAX;
+        }
+    }
+
+    /// The server that an assignment names so.
+    pub fn find(&self, peer: &str) -> Option<Peer> {
+        self.get(PeerId::decode(peer.as_bytes())?)
+    }
+
+    /// A server.
+    pub fn get(&self, id: PeerId) -> Option<Peer> {
+        self.0.lock().get(&id).cloned()
+    }
+
+    /// The name of a server, if it is known.
+    pub fn name(&self, id: PeerId) -> Option<String> {
+        self.0.lock().get(&id).map(|peer| peer.name.clone())
+    }
+
+    /// All servers.
+    pub fn all(&self) -> Vec<(PeerId, Peer)> {
+        self.0.lock().iter().map(|(id, peer)| (*id, peer.clone())).collect()
+    }
+
+    /// Whether none of these servers is up.
+    pub fn all_offline<'a>(&self, peers: impl IntoIterator<Item = &'a String>) -> bool {
+        let known = self.0.lock();
+        let is_off = |peer: &String| {
+            let id = PeerId::decode(peer.as_bytes());
+            id.and_then(|id| known.get(&id)).is_some_and(|peer| peer.offline)
+        };
+        let mut peers = peers.into_iter().peekable();
+        peers.peek().is_some() && peers.all(is_off)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn servers_come_and_go() {
+        let peers = Peers::new(Peer { name: "own".to_owned(), ..Peer::default() });
+        let statsz = br#"{"server":{"name":"b","id":"NB","cluster":"C","jetstream":true},"statsz":{"jetstream":{"config":{"max_storage":100},"stats":{"storage":10,"reserved_storage":30}}}}"#;
+        assert!(peers.heard(statsz, "") && !peers.heard(statsz, ""));
+        let id = PeerId::of_server("b");
+        assert_eq!(peers.get(id).unwrap().room.unwrap().free(true, 30), 70);
+        let all = [String::from_utf8(id.0.to_vec()).unwrap()];
+        assert!(!peers.all_offline(&all));
+        peers.left(br#"{"name":"b","id":"NB"}"#);
+        assert!(!peers.heard(statsz, "") && peers.all_offline(&all));
+        assert!(
+            peers.heard(br#"{"server":{"name":"b","id":"NC"}}"#, "") && !peers.all_offline(&all)
+        );
+        peers.age(2 * SILENCE_MAX);
+        assert!(peers.all_offline(&all));
+        assert!(!peers.heard(b"{", "") && !peers.all_offline(&[]));
+    }
+}

@@ -1,0 +1,343 @@
+//! Which servers get a stream. Go: `selectPeerGroup`.
+
+use super::assignment::{RaftGroup, Requester};
+use super::peers::{Peer, Peers};
+use super::table::Table;
+use crate::base::Rng;
+use crate::jetstream::errors::{self, ApiError};
+use crate::model::{StorageType, StreamConfig};
+use crate::raft::wire::PeerId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Servers with this tag get no streams.
+const EXCLUDED: &str = "!jetstream";
+
+/// Why servers were passed over.
+#[derive(Debug, Default)]
+struct Reasons {
+    offline: bool,
+    excluded: bool,
+    storage: bool,
+    unique: bool,
+    misc: bool,
+    no_jetstream: bool,
+    missing: BTreeSet<String>,
+    forbidden: BTreeSet<String>,
+}
+
+impl Reasons {
+    /// As the error says it.
+    fn text(&self) -> String {
+        let mut text = "no suitable peers for placement".to_owned();
+        for (is_so, reason) in [
+            (self.offline, "peer offline"),
+            (self.excluded, "exclude tag set"),
+            (self.storage, "insufficient storage"),
+            (self.unique, "server tag not unique"),
+            (self.misc, "miscellaneous issue"),
+            (self.no_jetstream, "jetstream not enabled in cluster"),
+        ] {
+            if is_so {
+                text += ", ";
+                text += reason;
+            }
+        }
+        for (tags, reason) in
+            [(&self.missing, "tags not matched"), (&self.forbidden, "tags excluded")]
+        {
+            if !tags.is_empty() {
+                let tags: Vec<_> = tags.iter().map(|tag| format!("'{tag}'")).collect();
+                text += &format!(", {reason} [{}]", tags.join(", "));
+            }
+        }
+        text
+    }
+}
+
+/// The inputs of a placement.
+pub struct Chooser<'a> {
+    /// All servers.
+    pub peers: &'a Peers,
+    /// The members of the meta group.
+    pub members: &'a [PeerId],
+    /// All streams.
+    pub table: &'a Table,
+    /// Groups that a server may be in; 0 is no limit.
+    pub ha_assets_max: i64,
+    /// No two servers of a stream have the same tag that begins so.
+    pub unique_tag: &'a str,
+}
+
+/// A server that could have a stream.
+struct Candidate {
+    id: PeerId,
+    offline: bool,
+    free: u64,
+    load: Load,
+}
+
+/// What the table assigns to a server. Its own statistics would lag behind requests that come at once.
+#[derive(Clone, Copy, Default)]
+struct Load {
+    streams: usize,
+    /// Streams with more than one peer.
+    replicated: usize,
+    /// Bytes of one kind of storage.
+    reserved: u64,
+}
+
+impl Chooser<'_> {
+    /// The servers for a new stream: in the cluster that it names, else in that of the client, else in
+    /// another one near it.
+    ///
+    /// # Errors
+    /// When there are not enough.
+    pub fn group(
+        &self,
+        client: &Requester,
+        config: &StreamConfig,
+        rng: &mut Rng,
+    ) -> Result<RaftGroup, ApiError> {
+        let named = config.placement.as_ref().map(|placement| placement.cluster.as_str());
+        let named = named.filter(|cluster| !cluster.is_empty());
+        let clusters: Vec<&str> = match named {
+            Some(named) => vec![named],
+            None => client.clusters().collect(),
+        };
+        let mut reasons = Reasons::default();
+        for cluster in clusters {
+            if let Some(peers) = self.choose(cluster, config, &[], &[], &mut reasons, rng) {
+                let mut group = RaftGroup {
+                    name: group_name('S', peers.len(), config.storage, rng),
+                    peers,
+                    store: config.storage,
+                    cluster: cluster.to_owned(),
+                    ..RaftGroup::default()
+                };
+                self.prefer(&mut group, rng);
+                return Ok(group);
+            }
+        }
+        Err(errors::cluster_no_peers(reasons.text()))
+    }
+
+    /// More servers for a stream that has some.
+    ///
+    /// # Errors
+    /// When there are not enough.
+    pub fn grow(
+        &self,
+        cluster: &str,
+        config: &StreamConfig,
+        existing: &[String],
+        ignored: &[String],
+        rng: &mut Rng,
+    ) -> Result<Vec<String>, ApiError> {
+        let mut reasons = Reasons::default();
+        self.choose(cluster, config, existing, ignored, &mut reasons, rng)
+            .ok_or_else(|| errors::cluster_no_peers(reasons.text()))
+    }
+
+    /// Whether a server may join no further group.
+    pub fn is_full(&self, peer: &String) -> bool {
+        let Ok(max @ 1..) = usize::try_from(self.ha_assets_max) else { return false };
+        self.table
+            .groups()
+            .filter(|group| group.is_replicated() && group.peers.contains(peer))
+            .count()
+            >= max
+    }
+
+    fn loads(&self, storage: StorageType) -> BTreeMap<&str, Load> {
+        let mut loads = BTreeMap::<&str, Load>::new();
+        for stream in self.table.all().map(|one| &one.stream) {
+            let peers = stream.group.target().0;
+            let bytes = u64::try_from(stream.config.max_bytes)
+                .ok()
+                .filter(|_| stream.config.storage == storage);
+            for peer in peers {
+                let load = loads.entry(peer).or_default();
+                load.streams += 1;
+                load.replicated += usize::from(peers.len() > 1);
+                load.reserved = load.reserved.saturating_add(bytes.unwrap_or(0));
+            }
+        }
+        loads
+    }
+
+    /// Picks the first leader: one that is up, if any is.
+    pub fn prefer(&self, group: &mut RaftGroup, rng: &mut Rng) {
+        let is_up = |peer: &&String| self.peers.find(peer).is_some_and(|peer| !peer.offline);
+        let up: Vec<_> = group.peers.iter().filter(is_up).collect();
+        let all = if up.is_empty() { group.peers.iter().collect() } else { up };
+        if !all.is_empty() {
+            group.preferred = all[rng.below(all.len() as u64) as usize].clone();
+        }
+    }
+
+    fn choose(
+        &self,
+        cluster: &str,
+        config: &StreamConfig,
+        existing: &[String],
+        ignored: &[String],
+        reasons: &mut Reasons,
+        rng: &mut Rng,
+    ) -> Option<Vec<String>> {
+        let wanted = usize::try_from(config.num_replicas).unwrap_or(1).max(1);
+        if existing.len() >= wanted {
+            return Some(existing[..wanted].to_vec());
+        }
+        let loads = self.loads(config.storage);
+        let tags = config.placement.as_ref().map_or(&[][..], |placement| &placement.tags);
+        let named = tags.iter().any(|tag| tag.trim_start_matches('!').starts_with(self.unique_tag));
+        let unique = Some(self.unique_tag).filter(|tag| !tag.is_empty() && !named);
+        let mut taken = BTreeSet::new();
+        let of = |peer: &Peer| {
+            let tag = unique.and_then(|prefix| peer.tags.iter().find(|t| t.starts_with(prefix)));
+            tag.cloned()
+        };
+        for peer in existing.iter().filter_map(|peer| PeerId::decode(peer.as_bytes())) {
+            taken.extend(self.peers.get(peer).and_then(|peer| of(&peer)));
+        }
+        let mut members = self.members.to_vec();
+        shuffle(&mut members, rng);
+        // A server that is up gets its unique tag before one that is not.
+        members.sort_by_cached_key(|id| self.peers.get(*id).is_none_or(|peer| peer.offline));
+        let mut found = Vec::new();
+        for id in members {
+            let own = id.to_string();
+            let Some(peer) = self.peers.get(id) else {
+                reasons.misc = true;
+                continue;
+            };
+            if peer.cluster != cluster {
+                continue;
+            }
+            let Some(room) = peer.room else {
+                reasons.offline = true;
+                continue;
+            };
+            if ignored.contains(&own) || existing.contains(&own) {
+                continue;
+            }
+            if peer.tags.iter().any(|tag| tag == EXCLUDED) {
+                reasons.excluded = true;
+                continue;
+            }
+            if !matches(&peer.tags, tags, reasons) {
+                continue;
+            }
+            let load = loads.get(&*own).copied().unwrap_or_default();
+            let free = room.free(config.storage == StorageType::File, load.reserved);
+            if u64::try_from(config.max_bytes).is_ok_and(|bytes| bytes > free) {
+                reasons.storage = true;
+                continue;
+            }
+            if self.is_full(&own) {
+                reasons.misc = true;
+                continue;
+            }
+            if unique.is_some() && !of(&peer).is_some_and(|tag| taken.insert(tag)) {
+                reasons.unique = true;
+                continue;
+            }
+            found.push(Candidate { id, offline: peer.offline, free, load });
+        }
+        let up = found.iter().filter(|one| !one.offline).count() + existing.len();
+        let missing = wanted - existing.len();
+        if found.len() < missing || up < wanted / 2 + 1 {
+            reasons.no_jetstream |= self.members.is_empty();
+            reasons.offline |= found.len() >= missing;
+            return None;
+        }
+        found.sort_by_key(|one| (one.offline, std::cmp::Reverse(one.free), one.load.streams));
+        if wanted > 1 {
+            found.sort_by_key(|one| (one.offline, one.load.replicated));
+        }
+        let new = found.iter().take(missing).map(|one| one.id.to_string());
+        Some(existing.iter().cloned().chain(new).collect())
+    }
+}
+
+/// Whether a server has all tags that are asked for, and none that is forbidden.
+fn matches(tags: &[String], wanted: &[String], reasons: &mut Reasons) -> bool {
+    for want in wanted {
+        let (tag, forbidden) = match want.strip_prefix('!') {
+            Some(tag) => (tag, true),
+            None => (&**want, false),
+        };
+        let has = tags.iter().any(|own| own.eq_ignore_ascii_case(tag));
+        if has == forbidden {
+            let list = if forbidden { &mut reasons.forbidden } else { &mut reasons.missing };
+            list.insert(tag.to_owned());
+            return false;
+        }
+    }
+    true
+}
+
+/// Names a new group: `S-R3F-` and eight letters.
+pub fn group_name(kind: char, replicas: usize, storage: StorageType, rng: &mut Rng) -> String {
+    let storage = if storage == StorageType::File { 'F' } else { 'M' };
+    format!("{kind}-R{replicas}{storage}-{}", rng.letters(8))
+}
+
+/// Brings a list into a random order.
+pub fn shuffle<T>(list: &mut [T], rng: &mut Rng) {
+    for at in (1..list.len()).rev() {
+        list.swap(at, rng.below(at as u64 + 1) as usize);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::Placement;
+
+    fn peers(count: usize) -> (Peers, Vec<PeerId>) {
+        let peers = Peers::new(Peer { name: "s0".to_owned(), ..Peer::default() });
+        for n in 0..count {
+            let statsz = format!(
+                r#"{{"server":{{"name":"s{n}","cluster":"C","tags":["az:{}","n{n}"],"jetstream":true}},"statsz":{{"jetstream":{{"config":{{"max_storage":100}},"stats":{{}}}}}}}}"#,
+                n % 3
+            );
+            peers.heard(statsz.as_bytes(), "");
+        }
+        let ids = (0..count).map(|n| PeerId::of_server(&format!("s{n}"))).collect();
+        (peers, ids)
+    }
+
+    fn place(unique_tag: &str, replicas: i64, tags: &[&str], bytes: i64) -> Result<usize, String> {
+        let (peers, members) = peers(6);
+        let table = Table::default();
+        let chooser = Chooser {
+            peers: &peers,
+            members: &members,
+            table: &table,
+            ha_assets_max: 0,
+            unique_tag,
+        };
+        let tags = tags.iter().map(|tag| (*tag).to_owned()).collect();
+        let config = StreamConfig {
+            num_replicas: replicas,
+            max_bytes: bytes,
+            placement: Some(Placement { tags, ..Placement::default() }),
+            ..StreamConfig::default()
+        };
+        let client = Requester::of_account("A", "C");
+        let group = chooser.group(&client, &config, &mut Rng::from_seed(1));
+        group.map(|group| group.peers.len()).map_err(|e| e.description.into_owned())
+    }
+
+    #[test]
+    fn servers_are_chosen_by_what_is_asked_for() {
+        assert_eq!(place("", 5, &[], -1), Ok(5));
+        assert_eq!(place("az:", 3, &[], -1), Ok(3));
+        assert_eq!(place("", 1, &["n4", "!az:0"], 100), Ok(1));
+        let failed = |text: &str| Err(format!("no suitable peers for placement, {text}"));
+        assert_eq!(place("az:", 4, &[], -1), failed("server tag not unique"));
+        assert_eq!(place("", 1, &[], 101), failed("insufficient storage"));
+        assert_eq!(place("", 1, &["x"], -1), failed("tags not matched ['x']"));
+    }
+}

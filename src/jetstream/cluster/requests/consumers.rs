@@ -1,0 +1,195 @@
+//! Consumers are made, changed and removed, as streams are.
+
+use super::{Cluster, Decision};
+use crate::config::accounts::AccountJetStream;
+use crate::jetstream::api::consumers::{
+    self, CreateConsumerRequest, PauseRequest, check_identity, make_lasting,
+};
+use crate::jetstream::api::{Call, Outcome};
+use crate::jetstream::cluster::assignment::{
+    Assigned, ConsumerAssignment, RaftGroup, consumer_replicas,
+};
+use crate::jetstream::cluster::placement::{group_name, shuffle};
+use crate::jetstream::cluster::table::{Change, Table};
+use crate::jetstream::consumer::config::{self, Plan, Setting};
+use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::stream::Offline;
+use crate::jetstream::stream::identity;
+use crate::model::{ConsumerConfig, StorageType, Time};
+use std::sync::Arc;
+
+/// Letters of a name that the server chooses.
+const NAME_LEN: usize = 8;
+
+fn asked(call: &Call<'_>, assignment: ConsumerAssignment) -> Arc<ConsumerAssignment> {
+    Arc::new(ConsumerAssignment {
+        client: Some(call.requester().for_proposal()),
+        subject: String::from_utf8_lossy(&call.request.subject).into_owned(),
+        reply: String::from_utf8_lossy(&call.request.reply).into_owned(),
+        ..assignment
+    })
+}
+
+/// `CONSUMER.CREATE` and `CONSUMER.DURABLE.CREATE`. Consumers that streams make for themselves, and that
+/// end with their connection, are known to the stream's leader alone.
+pub fn create(cluster: &Arc<Cluster>, call: &Call<'_>, is_enough: bool) -> Outcome {
+    if let Ok(request) = CreateConsumerRequest::read(call)
+        && request.config.direct
+    {
+        let (account, stream) = (&call.account.account.name, &request.stream_name);
+        let retention = cluster.look_anywhere(|table| {
+            table.get(account, stream).map(|one| one.stream.config.retention)
+        });
+        if retention.is_some_and(|retention| request.is_passing(retention)) {
+            let leads = call.account.stream(stream).is_ok_and(|stream| stream.leads());
+            return match leads {
+                true => Outcome::Answer(consumers::create(call)),
+                false => Outcome::Silence,
+            };
+        }
+    }
+    cluster.lead_decision(call, is_enough, create_everywhere)
+}
+
+fn create_everywhere(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
+    let request = CreateConsumerRequest::read(call)?;
+    let CreateConsumerRequest { stream_name, mut config, action, pedantic } = request;
+    if config.direct && config.sourcing && !config.name.is_empty() {
+        make_lasting(&mut config);
+    }
+    let account = call.account;
+    let (whose, created) = (&account.account.name, Time::from_unix_ns(cluster.ctx.now_ns()));
+    cluster.decide(|table| {
+        let known = table.get(whose, &stream_name).ok_or(errors::STREAM_NOT_FOUND)?;
+        check_identity(call, &config, &identity(known.stream.created))?;
+        let (limits, options) =
+            (limits_for(&account.limits.load(), &config, known)?, cluster.ctx.options.load());
+        let stream = &*known.stream.config;
+        let setting = Setting { stream, server: &options.limits, account: &limits, pedantic };
+        let named = |(name, one): (&String, &Arc<ConsumerAssignment>)| {
+            (name.clone(), Arc::new(one.named_config()))
+        };
+        let all: Vec<_> = known.consumers.iter().map(named).collect();
+        let is_bound = |subject: &str| account.account.has_interest(subject.as_bytes());
+        let assignment = match config::plan(config, action, &setting, &all, is_bound)? {
+            Plan::Change(name, config) => {
+                let consumer = known.consumers.get(&name).ok_or(errors::CONSUMER_NOT_FOUND)?;
+                if cluster.peers.all_offline(&consumer.group.peers) {
+                    return Err(errors::CONSUMER_OFFLINE);
+                }
+                if let Some(reason) = Offline::consumer_reason(consumer) {
+                    return Err(errors::consumer_offline_reason(reason));
+                }
+                let scales = consumer_replicas(&config, stream)
+                    != consumer_replicas(&consumer.config, stream);
+                let mut changed = consumer.unasked().with_config(config);
+                if scales && let Some(group) = cluster.consumer_group(&changed, &known.stream, &[])
+                {
+                    changed.group = group;
+                }
+                changed
+            }
+            Plan::New(mut config) => {
+                let mut rng = cluster.ctx.hub.rng();
+                while config.name.is_empty() && config.durable_name.is_empty() {
+                    let name = rng.letters(NAME_LEN);
+                    if !known.consumers.contains_key(&name) {
+                        config.name = name;
+                    }
+                }
+                let name = match config.durable_name.is_empty() {
+                    true => config.name.clone(),
+                    false => config.durable_name.clone(),
+                };
+                let group = new_group(cluster, table, known, &config)?;
+                let (client, place) = (call.requester(), (&*stream_name, &*name));
+                ConsumerAssignment::new(client, created, place, config, group)
+            }
+        };
+        Ok(vec![Change::Consumer(asked(call, assignment))])
+    })?;
+    Ok(None)
+}
+
+/// The limits of the tier that a consumer belongs to by its own replicas.
+fn limits_for(
+    account: &AccountJetStream,
+    config: &ConsumerConfig,
+    known: &Assigned,
+) -> Result<AccountJetStream, ApiError> {
+    let tier = |config: &ConsumerConfig| consumer_replicas(config, &known.stream.config);
+    let mut limits = account.tier(tier(config) as i64).ok_or(errors::NO_LIMITS)?.clone();
+    if !account.tiers.is_empty() && limits.max_consumers > 0 {
+        // The limit is compared with all consumers of the stream, but those of other tiers do not count.
+        let others = known
+            .consumers
+            .values()
+            .filter(|one| !one.config.sourcing && tier(&one.config) != tier(config));
+        limits.max_consumers = limits.max_consumers.saturating_add(others.count() as i64);
+    }
+    Ok(limits)
+}
+
+/// The peers of a new consumer: some of its stream's, first those that are up and have the messages.
+fn new_group(
+    cluster: &Cluster,
+    table: &Table,
+    known: &Assigned,
+    config: &ConsumerConfig,
+) -> Result<RaftGroup, ApiError> {
+    let (stream, rng) = (&known.stream, &mut cluster.ctx.hub.rng());
+    let is_down = |peer: &String| cluster.peers.all_offline([peer]);
+    let is_empty = |peer: &String| {
+        stream.group.desired.as_ref().is_some_and(|desired| !desired.members.contains(peer))
+    };
+    let mut peers = stream.group.peers.clone();
+    shuffle(&mut peers, rng);
+    peers.sort_by_cached_key(|peer| {
+        (is_down(peer), is_empty(peer), !stream.consumer_hosts().contains(peer))
+    });
+    peers.truncate(consumer_replicas(config, &stream.config));
+    let has_quorum = peers.iter().filter(|peer| !is_down(peer)).count() > peers.len() / 2;
+    if !has_quorum
+        || peers.len() > 1
+            && cluster.chooser(table, |chooser| peers.iter().any(|peer| chooser.is_full(peer)))
+    {
+        return Err(errors::INSUFFICIENT_RESOURCES);
+    }
+    let store = if config.mem_storage { StorageType::Memory } else { stream.config.storage };
+    Ok(RaftGroup {
+        name: group_name('C', peers.len(), store, rng),
+        preferred: peers.first().cloned().unwrap_or_default(),
+        peers,
+        store,
+        cluster: stream.group.cluster.clone(),
+        ..RaftGroup::default()
+    })
+}
+
+/// `CONSUMER.DELETE.<stream>.<consumer>`.
+pub fn delete(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
+    call.no_body()?;
+    let (account, stream, name) = (&call.account.account.name, call.name(2), call.name(3));
+    cluster.decide(|table| {
+        let known = table.get(account, &stream).ok_or(errors::STREAM_NOT_FOUND)?;
+        let consumer = known.consumers.get(&name).ok_or(errors::CONSUMER_NOT_FOUND)?;
+        Ok(vec![Change::ConsumerGone(asked(call, ConsumerAssignment::clone(consumer)))])
+    })?;
+    Ok(None)
+}
+
+/// `CONSUMER.PAUSE.<stream>.<consumer>`.
+pub fn pause(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
+    let request: PauseRequest = call.optional_body()?;
+    let (account, stream, name) = (&call.account.account.name, call.name(2), call.name(3));
+    cluster.decide(|table| {
+        let known = table.get(account, &stream).ok_or(errors::STREAM_NOT_FOUND)?;
+        let consumer = known.consumers.get(&name).ok_or(errors::CONSUMER_NOT_FOUND)?;
+        if let Some(reason) = Offline::consumer_reason(consumer) {
+            return Err(errors::consumer_offline_reason(reason));
+        }
+        let new = consumer.unasked();
+        Ok(vec![Change::Consumer(Arc::new(new.with_config(request.apply(&consumer.config))))])
+    })?;
+    Ok(Some(request.answer(cluster.ctx.now_ns())))
+}

@@ -1,0 +1,275 @@
+//! Requests to JetStream's API in a cluster. Every server gets each request, and one answers.
+//!
+//! | file | owns |
+//! | --- | --- |
+//! | `mod.rs` | who that is |
+//! | `streams.rs` | streams are made, changed and removed |
+//! | `consumers.rs` | the same for consumers |
+//! | `lists.rs` | what there is on all servers together |
+//! | `leaders.rs` | handing over the lead of a stream or consumer |
+//! | `peers.rs` | a server is taken out of a stream or consumer |
+//! | `moves.rs` | a stream moves or scales |
+//! | `control.rs` | what operators ask of the cluster, from the system account |
+//! | `results.rs` | servers that cannot have what is assigned to them |
+
+mod consumers;
+mod control;
+mod leaders;
+mod lists;
+mod moves;
+mod peers;
+mod results;
+mod streams;
+
+pub use consumers::{
+    create as create_consumer, delete as delete_consumer, pause as pause_consumer,
+};
+pub use leaders::{consumer_step_down, stream_step_down};
+pub use lists::{
+    account_info, consumers as list_consumers, name_consumers, name_streams,
+    streams as list_streams,
+};
+pub use peers::{replace_consumer_peer, replace_stream_peer};
+pub use streams::{cancel_move, create, delete, restore, update};
+
+use super::Cluster;
+use super::assignment::{RaftGroup, Requester};
+use super::table::Table;
+use crate::broker::batch::Publisher;
+use crate::broker::{Arrival, Posts, service};
+use crate::jetstream::api::{self, Call, Handler, Outcome, Request};
+use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::group::Group;
+use crate::wire::headers;
+use control::Control;
+use std::sync::Arc;
+
+/// The meta leader's result for a request: a response, or none until its proposal is committed.
+pub type Decision = Result<Option<Vec<u8>>, ApiError>;
+
+/// The server that answers a request.
+#[derive(Clone, Copy, Debug)]
+pub enum Place {
+    /// The leader of the meta group.
+    Meta(fn(&Arc<Cluster>, &Call<'_>) -> Decision),
+    /// That depends on what the request says.
+    Depends(fn(&Arc<Cluster>, &Call<'_>, bool) -> Outcome),
+    /// The leader of the stream that this token of the subject names.
+    Stream(usize),
+    /// The leader of the consumer that this token and the next one name.
+    Consumer(usize),
+}
+
+/// By this header, a request says who sent it.
+const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
+
+/// Requests that go straight to the server that can answer them.
+const DIRECT: [&[u8]; 2] = [b"CONSUMER.MSG.NEXT.", b"DIRECT.GET."];
+
+impl Cluster {
+    /// Takes a request from the system account.
+    pub(in crate::jetstream::cluster) fn take_request(
+        self: &Arc<Self>,
+        arrival: &Arrival<'_>,
+        by: &Publisher<'_>,
+        posts: &mut Posts,
+    ) {
+        let Some(subject) = arrival.subject.strip_prefix(api::PREFIX) else { return };
+        if DIRECT.iter().any(|begin| subject.starts_with(begin)) {
+            return;
+        }
+        let relayed = headers::value(arrival.headers, REQUEST_INFO).map(Requester::read);
+        let system = self.ctx.system.as_ref().map_or("", |system| &system.name);
+        let name = relayed.as_ref().map_or(system, Requester::account).to_owned();
+        let request = Request { relayed, ..Request::new(arrival, by) };
+        if let Some(control) =
+            Control::of(subject).filter(|control| name == system || control.is_open_to(&name))
+        {
+            self.take_control(control, request);
+        } else if let Some(account) = self.account(&name) {
+            api::take(&account, request, posts);
+        } else if self.is_leader() {
+            let cluster = self.clone();
+            self.ctx.tasks.spawn_blocking(move || cluster.take_stranger(&name, request));
+        }
+    }
+
+    /// Takes the request of an account that has no JetStream here, or is not loaded yet. Blocks.
+    fn take_stranger(&self, name: &str, request: Request) {
+        let (enabled, account) = (self.fetch_account(name), self.setting.accounts.get(name));
+        service::publish(&self.ctx.hub, self.endpoint(), |posts| {
+            if let Some(account) = enabled {
+                return api::take(&account, request, posts);
+            }
+            let refusal = account.and_then(|account| {
+                api::not_enabled(&account, &request.subject[api::PREFIX.len()..])
+            });
+            if let Some(refusal) = refusal
+                .filter(|_| !request.reply.is_empty() && !request.reply.starts_with(api::PREFIX))
+            {
+                self.post(posts, &request.reply, b"", &refusal);
+            }
+        });
+    }
+
+    /// Answers a request if this server has to.
+    pub(in crate::jetstream) fn answer(
+        self: &Arc<Self>,
+        call: &Call<'_>,
+        place: Place,
+        handler: Option<Handler>,
+        is_enough: bool,
+    ) -> Outcome {
+        let concerned = match place {
+            Place::Meta(decide) => return self.lead_decision(call, is_enough, decide),
+            Place::Depends(decide) => return decide(self, call, is_enough),
+            Place::Stream(at) => self.speaks_for_stream(call, &call.name(at)),
+            Place::Consumer(at) => {
+                self.speaks_for_consumer(call, &call.name(at), &call.name(at + 1))
+            }
+        };
+        match (concerned, handler) {
+            // Without a leader, a replica's view is better than no answer.
+            (Err(Outcome::Late(_)), Some(handler))
+                if call.name(0) == "STREAM" && call.name(1) == "INFO" && is_here(call) =>
+            {
+                Outcome::Answer(handler(call))
+            }
+            (Err(outcome), _) => outcome,
+            (Ok(()), _) if !is_enough => errors::REQUIRED_API_LEVEL.into(),
+            (Ok(()), Some(handler)) => {
+                let answer = handler(call);
+                if call.is_late() { Outcome::Silence } else { Outcome::Answer(answer) }
+            }
+            (Ok(()), None) => Outcome::Silence,
+        }
+    }
+
+    /// Decides as the leader of the meta group; without one, servers say so.
+    fn lead_decision(
+        self: &Arc<Self>,
+        call: &Call<'_>,
+        is_enough: bool,
+        decide: fn(&Arc<Self>, &Call<'_>) -> Decision,
+    ) -> Outcome {
+        match self.is_leader() {
+            true if !is_enough => errors::REQUIRED_API_LEVEL.into(),
+            true => match decide(self, call) {
+                Ok(Some(answer)) => Outcome::Answer(Ok(answer)),
+                Ok(None) => Outcome::Silence,
+                // Another server leads by now. The client asks again.
+                Err(error) if error == errors::CLUSTER_NOT_LEADER => Outcome::Silence,
+                Err(error) if is_offline(&error) => Outcome::Late(error),
+                Err(error) => error.into(),
+            },
+            false if self.is_leaderless() => Outcome::Late(errors::CLUSTER_NOT_AVAIL),
+            false if self.group().is_some_and(|group| group.awaits_leader()) => Outcome::Again,
+            false => Outcome::Silence,
+        }
+    }
+
+    /// Reads the table of assignments; on the leader, including uncommitted proposals.
+    fn look_anywhere<R>(&self, look: impl Fn(&Table) -> R) -> R {
+        self.look(&look).unwrap_or_else(|_| look(&self.table()))
+    }
+
+    /// Whether this server speaks for a stream.
+    ///
+    /// # Errors
+    /// The request's outcome, if this server does not answer for the stream.
+    fn speaks_for_stream(&self, call: &Call<'_>, name: &str) -> Result<(), Outcome> {
+        let account = &call.account.account.name;
+        let group = self
+            .look_anywhere(|table| table.get(account, name).map(|one| one.stream.group.clone()));
+        let local = call.account.stream(name);
+        let missing = errors::STREAM_NOT_FOUND;
+        self.speaks(group, missing, errors::STREAM_OFFLINE, || match local {
+            Ok(stream) if stream.leads() => Speaks::Here,
+            Ok(stream) => Speaks::of(stream.replica().and_then(|replica| replica.group())),
+            Err(error) if error == errors::STREAM_NOT_FOUND => Speaks::Elsewhere,
+            // It cannot run here.
+            Err(_) => Speaks::Here,
+        })
+    }
+
+    /// As [`Cluster::speaks_for_stream`], for a consumer.
+    fn speaks_for_consumer(
+        &self,
+        call: &Call<'_>,
+        stream: &str,
+        name: &str,
+    ) -> Result<(), Outcome> {
+        let account = &call.account.account.name;
+        let found = self.look_anywhere(|table| {
+            let stream = table.get(account, stream)?;
+            Some(stream.consumers.get(name).map(|one| one.group.clone()))
+        });
+        let missing = match found {
+            Some(_) => errors::CONSUMER_NOT_FOUND,
+            None => errors::STREAM_NOT_FOUND,
+        };
+        let local = call.account.stream(stream).and_then(|stream| stream.consumer(name));
+        let unknown = [errors::CONSUMER_NOT_FOUND, errors::STREAM_NOT_FOUND];
+        self.speaks(found.flatten(), missing, errors::CONSUMER_OFFLINE, || match local {
+            Ok(consumer) if consumer.leads() => Speaks::Here,
+            Ok(consumer) => Speaks::of(consumer.replica().and_then(|replica| replica.group())),
+            Err(error) if unknown.contains(&error) => Speaks::Elsewhere,
+            Err(_) => Speaks::Here,
+        })
+    }
+
+    fn speaks(
+        &self,
+        group: Option<RaftGroup>,
+        missing: ApiError,
+        offline: ApiError,
+        who: impl FnOnce() -> Speaks,
+    ) -> Result<(), Outcome> {
+        let (leads, leaderless) = (self.is_leader(), self.is_leaderless());
+        match group {
+            None if leads => Err(missing.into()),
+            None if leaderless => Err(Outcome::Late(errors::CLUSTER_NOT_AVAIL)),
+            None if self.group().is_some_and(|group| group.awaits_leader()) => Err(Outcome::Again),
+            None => Err(Outcome::Silence),
+            Some(group) if leads && self.peers.all_offline(&group.peers) => {
+                Err(Outcome::Late(offline))
+            }
+            Some(_) => match who() {
+                Speaks::Here => Ok(()),
+                Speaks::Soon => Err(Outcome::Again),
+                Speaks::Elsewhere if !leaderless => Err(Outcome::Silence),
+                Speaks::Elsewhere | Speaks::Nobody => Err(Outcome::Late(errors::CLUSTER_NOT_AVAIL)),
+            },
+        }
+    }
+}
+
+/// The server that answers for a stream or consumer, as far as this one knows.
+enum Speaks {
+    Here,
+    Elsewhere,
+    /// A leader is being elected.
+    Soon,
+    /// There was time to elect one, and there is none.
+    Nobody,
+}
+
+impl Speaks {
+    /// For a group that this server does not lead; `None` if it is being joined.
+    fn of(group: Option<Arc<Group>>) -> Self {
+        match group {
+            Some(group) if group.is_leaderless() => Self::Nobody,
+            Some(group) if !group.awaits_leader() => Self::Elsewhere,
+            _ => Self::Soon,
+        }
+    }
+}
+
+/// Whether this server has the stream that a request for its description names.
+fn is_here(call: &Call<'_>) -> bool {
+    call.account.stream(&call.name(2)).is_ok()
+}
+
+fn is_offline(error: &ApiError) -> bool {
+    [errors::STREAM_OFFLINE, errors::CONSUMER_OFFLINE].contains(error)
+}

@@ -1,0 +1,179 @@
+//! Requests that give a stream a desired state: moves, scaling, changes of the retention, and their
+//! cancellation.
+
+use super::Cluster;
+use crate::jetstream::cluster::assignment::{RaftGroup, Requester, StreamAssignment};
+use crate::jetstream::cluster::desired::{among, without};
+use crate::jetstream::cluster::table::Table;
+use crate::jetstream::errors::{self, ApiError};
+use crate::model::{RetentionPolicy, StreamConfig};
+use serde::Deserialize;
+use std::collections::BTreeSet;
+
+/// Moves a stream off a server.
+#[derive(Default, Deserialize)]
+#[serde(default, rename = "JSApiMetaServerStreamMoveRequest")]
+pub struct MoveRequest {
+    server: String,
+    cluster: String,
+    domain: String,
+    /// The new peers need these too, for this move only.
+    tags: Vec<String>,
+}
+
+fn check_at_rest(stream: &StreamAssignment) -> Result<(), ApiError> {
+    match stream.group.desired {
+        _ if stream.is_moving() => Err(errors::STREAM_MOVE_IN_PROGRESS),
+        Some(_) => Err(errors::STREAM_RECONFIGURE_IN_PROGRESS),
+        None => Ok(()),
+    }
+}
+
+impl Cluster {
+    /// The group of a stream that gets another configuration.
+    pub(super) fn updated_group(
+        &self,
+        table: &Table,
+        stream: &StreamAssignment,
+        new: &StreamConfig,
+        client: &Requester,
+    ) -> Result<RaftGroup, ApiError> {
+        let old = &stream.config;
+        let moves = new.placement.is_some() && new.placement != old.placement;
+        let mut group = match (moves, new.num_replicas != old.num_replicas) {
+            (true, true) => return Err(errors::STREAM_MOVE_AND_SCALE),
+            (true, false) => {
+                check_at_rest(stream)?;
+                let target = self.chooser(table, |chooser| {
+                    chooser.group(client, new, &mut self.ctx.hub.rng())
+                })?;
+                self.moving(stream, target.peers, target.cluster)
+            }
+            (false, true) => self.scaling(table, stream, new)?,
+            (false, false) => RaftGroup { preferred: String::new(), ..stream.group.clone() },
+        };
+        let changes_retention = new.retention != old.retention;
+        if changes_retention && group.is_replicated() && group.desired.is_none() {
+            group.head_for(stream.consumer_hosts().to_vec(), &mut self.stamp()).moves =
+                stream.is_moving();
+        }
+        if let Some(desired) = &mut group.desired {
+            let origin = desired.origin.get_or_insert_with(|| stream.as_origin());
+            if changes_retention {
+                // A replica without all consumers would remove messages that they still need.
+                let waits = new.retention != RetentionPolicy::Limits;
+                origin.retention = waits.then_some(origin.retention.unwrap_or(old.retention));
+            }
+        }
+        Ok(group)
+    }
+
+    fn moving(&self, stream: &StreamAssignment, peers: Vec<String>, cluster: String) -> RaftGroup {
+        let mut group = stream.group.clone();
+        let desired = group.head_for(peers, &mut self.stamp());
+        (desired.cluster, desired.moves, desired.origin) =
+            (cluster, true, Some(stream.as_origin()));
+        group
+    }
+
+    fn scaling(
+        &self,
+        table: &Table,
+        stream: &StreamAssignment,
+        new: &StreamConfig,
+    ) -> Result<RaftGroup, ApiError> {
+        if stream.is_moving() {
+            return Err(errors::STREAM_MOVE_IN_PROGRESS);
+        }
+        let (mut group, mut stamp) = (stream.group.clone(), self.stamp());
+        let (peers, cluster) = stream.group.target();
+        if new.num_replicas <= peers.len() as i64 {
+            group.head_for(peers.to_vec(), &mut stamp).scale_down = true;
+            return Ok(group);
+        }
+        // Old assignments name no cluster.
+        let cluster = peers
+            .iter()
+            .find_map(|peer| self.peers.find(peer))
+            .filter(|_| cluster.is_empty())
+            .map_or_else(|| cluster.to_owned(), |peer| peer.cluster);
+        let peers =
+            self.chooser(table, |chooser| chooser.grow(&cluster, new, peers, &[], &mut stamp.rng))?;
+        group.head_for(peers, &mut stamp).cluster = cluster;
+        Ok(group)
+    }
+
+    /// A stream that leaves one of its servers. If its cluster has no other, all of it moves to another
+    /// cluster.
+    pub(super) fn moved(
+        &self,
+        table: &Table,
+        stream: &StreamAssignment,
+        request: MoveRequest,
+    ) -> Result<StreamAssignment, ApiError> {
+        let (peers, own) = stream.group.target();
+        let old = match request.server.is_empty() {
+            true => peers.first().cloned(),
+            false => Some(self.server_of(&request)?).filter(|peer| peers.contains(peer)),
+        };
+        let old = [old.ok_or(errors::CLUSTER_PEER_NOT_MEMBER)?];
+        let mut config = StreamConfig::clone(&stream.config);
+        config.placement.get_or_insert_default().tags.extend(request.tags);
+        let others: BTreeSet<_> = self
+            .peers
+            .all()
+            .into_iter()
+            .map(|(_, peer)| peer.cluster)
+            .filter(|other| other != own)
+            .collect();
+        let (peers, cluster) = self.chooser(table, |chooser| {
+            let place = |cluster: &str, kept: &[String]| {
+                chooser
+                    .grow(cluster, &config, kept, &old, &mut self.ctx.hub.rng())
+                    .map(|peers| (peers, cluster.to_owned()))
+            };
+            place(own, &without(peers, &old))
+                .or_else(|e| others.iter().find_map(|other| place(other, &[]).ok()).ok_or(e))
+        })?;
+        check_at_rest(stream)?;
+        if self.peers.all_offline(&stream.group.peers) {
+            return Err(errors::STREAM_OFFLINE);
+        }
+        Ok(StreamAssignment { group: self.moving(stream, peers, cluster), ..stream.clone() })
+    }
+
+    fn server_of(&self, request: &MoveRequest) -> Result<String, ApiError> {
+        let fits = |wanted: &str, has: &str| wanted.is_empty() || wanted == has;
+        let is_meant = |peer: &String| {
+            self.peers.find(peer).is_some_and(|peer| {
+                peer.name == request.server
+                    && fits(&request.cluster, &peer.cluster)
+                    && fits(&request.domain, &peer.domain)
+            })
+        };
+        self.members().into_iter().find(is_meant).ok_or(errors::CLUSTER_SERVER_NOT_MEMBER)
+    }
+
+    /// A stream that returns to the peers and the configuration that it had before its pending changes.
+    pub(super) fn cancelled(
+        &self,
+        stream: &StreamAssignment,
+    ) -> Result<StreamAssignment, ApiError> {
+        let origin = stream.origin().ok_or(errors::STREAM_RECONFIGURE_NOT_IN_PROGRESS)?;
+        let config = StreamConfig {
+            num_replicas: origin.replicas,
+            placement: origin.placement.clone(),
+            ..stream.running_config()
+        };
+        let peers = among(&origin.peers, &self.members());
+        if peers.is_empty() {
+            return Err(errors::PEER_REMAP);
+        }
+        let mut group = stream.group.clone();
+        let desired = group.head_for(peers, &mut self.stamp());
+        (desired.moves, desired.cancel_move) = (stream.is_moving(), true);
+        desired.cluster.clone_from(&origin.cluster);
+        desired.origin = Some(origin);
+        Ok(StreamAssignment { group, ..stream.clone() }.with_config(config))
+    }
+}

@@ -1,0 +1,68 @@
+//! Requests that take a peer out of a stream or consumer. They are refused if no server can replace it.
+
+use super::{Cluster, Decision};
+use crate::jetstream::api::{Call, success};
+use crate::jetstream::cluster::assignment::{ConsumerAssignment, RaftGroup, consumer_replicas};
+use crate::jetstream::cluster::reconcile::Leaving;
+use crate::jetstream::cluster::table::Change;
+use crate::jetstream::errors::{self, ApiError};
+use crate::raft::wire::PeerId;
+use serde::Deserialize;
+use std::sync::Arc;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct RemoveRequest {
+    peer: String,
+}
+
+impl RemoveRequest {
+    fn read(call: &Call<'_>, go_type: &'static str) -> Result<(Self, Leaving), ApiError> {
+        call.says_something()?;
+        let request: Self = call.read(&call.decoder(go_type))?;
+        let leaving = if call.name(2) == "REMOVE" { Leaving::Removed } else { Leaving::Evacuated };
+        if request.peer.is_empty() { Err(errors::BAD_REQUEST) } else { Ok((request, leaving)) }
+    }
+
+    /// The peer of a group that is meant, by its server's name or its id.
+    fn peer_in(&self, group: &RaftGroup) -> Result<String, ApiError> {
+        let by_name = PeerId::of_server(&self.peer).to_string();
+        let found =
+            group.involved().into_iter().find(|peer| *peer == by_name || *peer == self.peer);
+        found.ok_or(errors::CLUSTER_PEER_NOT_MEMBER)
+    }
+}
+
+/// `STREAM.PEER.REMOVE.<stream>` and `STREAM.PEER.EVACUATE.<stream>`.
+pub fn replace_stream_peer(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
+    let (request, leaving) = RemoveRequest::read(call, "JSApiStreamRemovePeerRequest")?;
+    cluster.decide(|table| {
+        let known =
+            table.get(&call.account.account.name, &call.name(3)).ok_or(errors::STREAM_NOT_FOUND)?;
+        let old = [request.peer_in(&known.stream.group)?];
+        let group = cluster.replace_peers(table, &known.stream, &old, leaving);
+        let whole = group.filter(|group| group.target().0.len() >= known.stream.replicas());
+        Ok(cluster.regroup(known, whole.ok_or(errors::PEER_REMAP)?))
+    })?;
+    success().map(Some)
+}
+
+/// `CONSUMER.PEER.REMOVE.<stream>.<consumer>` and `CONSUMER.PEER.EVACUATE.<stream>.<consumer>`.
+pub fn replace_consumer_peer(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
+    let (request, leaving) = RemoveRequest::read(call, "JSApiConsumerRemovePeerRequest")?;
+    cluster.decide(|table| {
+        let known =
+            table.get(&call.account.account.name, &call.name(3)).ok_or(errors::STREAM_NOT_FOUND)?;
+        let consumer = known.consumers.get(&call.name(4)).ok_or(errors::CONSUMER_NOT_FOUND)?;
+        let old = [request.peer_in(&consumer.group)?];
+        let replicas = consumer_replicas(&consumer.config, &known.stream.config);
+        let group = cluster.consumer_group(consumer, &known.stream, &old);
+        let mut group =
+            group.filter(|group| group.target().0.len() >= replicas).ok_or(errors::PEER_REMAP)?;
+        if leaving == Leaving::Removed {
+            group.remove(&old);
+        }
+        Ok(vec![Change::Consumer(Arc::new(ConsumerAssignment { group, ..consumer.unasked() }))])
+    })?;
+    success().map(Some)
+}

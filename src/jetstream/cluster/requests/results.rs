@@ -1,0 +1,68 @@
+//! Servers that cannot have what is assigned to them say so to the leader of the meta group, which answers
+//! the request and takes the assignment back if it is a new one.
+
+use super::Cluster;
+use crate::base::json;
+use crate::broker::Arrival;
+use crate::jetstream::cluster::table::Change;
+use serde::Deserialize;
+use serde_json::Value;
+use std::sync::Arc;
+
+/// An assignment this old is not taken back, in nanoseconds.
+const NEW_NS: i64 = 5_000_000_000;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Outcome {
+    account: String,
+    stream: String,
+    consumer: String,
+    create_response: Option<Value>,
+    restore_response: Option<Value>,
+    response: Option<Value>,
+    /// Upstream's servers never say it of consumers, which then stay.
+    is_update: Option<bool>,
+}
+
+impl Cluster {
+    /// A server says what has become of an assignment.
+    pub(in crate::jetstream::cluster) fn take_result(self: &Arc<Self>, arrival: &Arrival<'_>) {
+        if !self.is_leader() {
+            return;
+        }
+        let Ok(outcome) = json::from_slice::<Outcome>(arrival.payload) else { return };
+        let cluster = self.clone();
+        self.ctx.tasks.spawn_blocking(move || cluster.settle_failure(&outcome));
+    }
+
+    fn settle_failure(&self, outcome: &Outcome) {
+        let Outcome { account, stream, consumer, .. } = outcome;
+        let is_new = |created: i64| {
+            !outcome.is_update.unwrap_or(!consumer.is_empty())
+                && self.ctx.now_ns().saturating_sub(created) < NEW_NS
+        };
+        let answers = [&outcome.create_response, &outcome.restore_response, &outcome.response];
+        let Some(answer) = answers.into_iter().flatten().next() else { return };
+        let mut request = None;
+        self.propose(|table| {
+            let Some(known) = table.get(account, stream) else { return Vec::new() };
+            let (created, removal) = match known.consumers.get(consumer) {
+                Some(one) => {
+                    request = Some(one.request());
+                    (one.created, Change::ConsumerGone(Arc::new(one.unasked())))
+                }
+                None if consumer.is_empty() => {
+                    request = Some(known.stream.request());
+                    (known.stream.created, Change::StreamGone(Arc::new(known.stream.unasked())))
+                }
+                None => return Vec::new(),
+            };
+            Vec::from_iter(is_new(created.unix_ns()).then_some(removal))
+        });
+        // Not while deciding: an answer may lead to a request, which needs the table.
+        if let Some((request, account)) = request.zip(self.account(account)) {
+            request.pass_on(&account, &json::compact(answer), true);
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! Streams are made, changed and removed: the leader of the meta group checks the request and proposes
+//! what is to be. The server that leads the stream answers once that is so.
+
+use super::{Cluster, Decision};
+use crate::jetstream::api::{self, Call};
+use crate::jetstream::cluster::assignment::StreamAssignment;
+use crate::jetstream::cluster::table::Change;
+use crate::jetstream::errors;
+use crate::jetstream::metadata;
+use crate::jetstream::stream::Offline;
+use crate::jetstream::stream::config::{self, Creation};
+use crate::jetstream::stream::restore::check_restore;
+use crate::model::{StreamState, Time};
+use std::sync::Arc;
+
+/// An assignment whose stream's leader answers this request.
+fn asked(call: &Call<'_>, assignment: StreamAssignment) -> Arc<StreamAssignment> {
+    Arc::new(StreamAssignment {
+        client: Some(call.requester().for_proposal()),
+        subject: String::from_utf8_lossy(&call.request.subject).into_owned(),
+        reply: String::from_utf8_lossy(&call.request.reply).into_owned(),
+        ..assignment
+    })
+}
+
+/// `STREAM.CREATE.<stream>`.
+pub fn create(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
+    let (config, pedantic) = api::streams::config(call)?;
+    if config.name != call.name(2) {
+        return Err(errors::STREAM_MISMATCH);
+    }
+    let (account, name, client) = (call.account, config.name.clone(), call.requester());
+    let created = Time::from_unix_ns(cluster.ctx.now_ns());
+    cluster.decide(|table| {
+        let streams = table.configs(&account.account.name);
+        let creation =
+            account.check_among(&streams, pedantic, |setting| config::check_new(config, setting));
+        let assignment = match creation? {
+            Creation::Same => {
+                let known = table.get(&account.account.name, &name);
+                StreamAssignment::clone(&known.ok_or(errors::STREAM_NOT_FOUND)?.stream)
+            }
+            Creation::New(config) => {
+                let mut rng = cluster.ctx.hub.rng();
+                let group =
+                    cluster.chooser(table, |chooser| chooser.group(&client, &config, &mut rng))?;
+                let new = StreamAssignment::new(client, created, *config, group);
+                StreamAssignment { sync: cluster.inbox("SYNC"), ..new }
+            }
+        };
+        Ok(vec![Change::Stream(asked(call, assignment))])
+    })?;
+    Ok(None)
+}
+
+/// `STREAM.RESTORE.<stream>`: one server takes the archive, and shares what was in it.
+pub fn restore(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
+    let (config, client) = (api::restore::requested(call)?, call.requester());
+    let (account, created) = (call.account, Time::from_unix_ns(cluster.ctx.now_ns()));
+    cluster.decide(|table| {
+        let streams = table.configs(&account.account.name);
+        let config =
+            account.check_among(&streams, false, |setting| check_restore(config, setting))?;
+        let mut rng = cluster.ctx.hub.rng();
+        let group = cluster.chooser(table, |chooser| chooser.group(&client, &config, &mut rng))?;
+        let new = StreamAssignment::new(client, created, config, group);
+        let restore = Some(StreamState::default());
+        let assignment = StreamAssignment { sync: cluster.inbox("SYNC"), restore, ..new };
+        Ok(vec![Change::Stream(asked(call, assignment))])
+    })?;
+    Ok(None)
+}
+
+/// `STREAM.UPDATE.<stream>`.
+pub fn update(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
+    let (config, pedantic) = api::streams::config(call)?;
+    let (account, name) = (call.account, call.name(2));
+    cluster.decide(|table| {
+        let streams = table.configs(&account.account.name);
+        let mut config =
+            account.check_among(&streams, pedantic, |setting| config::check(config, setting))?;
+        if config.name != name {
+            return Err(errors::STREAM_MISMATCH);
+        }
+        let known = table.get(&account.account.name, &name).ok_or(errors::STREAM_NOT_FOUND)?;
+        if cluster.peers.all_offline(&known.stream.group.peers) {
+            return Err(errors::STREAM_OFFLINE);
+        }
+        if let Some(reason) = Offline::stream_reason(&known.stream) {
+            return Err(errors::stream_offline_reason(reason));
+        }
+        metadata::set_stream_level(&mut config);
+        let old = &known.stream.config;
+        let new = account.check_among(&streams, pedantic, |setting| {
+            if config.num_replicas > old.num_replicas {
+                config::check_streams(&config, setting)?;
+                config::check_room(&config, None, setting)?;
+            }
+            config::check_update(old, config, setting)
+        })?;
+        let consumers = known.consumers.iter().map(|(name, one)| (&**name, &*one.config));
+        config::check_consumers(old, &new, consumers)?;
+        let group = cluster.updated_group(table, &known.stream, &new, &call.requester())?;
+        let mut assignment = StreamAssignment { group, restore: None, ..known.stream.unasked() };
+        if assignment.sync.is_empty() {
+            assignment.sync = cluster.inbox("SYNC");
+        }
+        Ok(vec![Change::StreamUpdate(asked(call, assignment.with_config(new)))])
+    })?;
+    Ok(None)
+}
+
+/// `STREAM.DELETE.<stream>`.
+pub fn delete(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
+    call.no_body()?;
+    let (account, name) = (&call.account.account.name, call.name(2));
+    cluster.decide(|table| {
+        let known = table.get(account, &name).ok_or(errors::STREAM_NOT_FOUND)?;
+        Ok(vec![Change::StreamGone(asked(call, StreamAssignment::clone(&known.stream)))])
+    })?;
+    Ok(None)
+}
+
+/// `STREAM.CANCEL_MOVE.<stream>`.
+pub fn cancel_move(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
+    cluster.decide(|table| {
+        let known =
+            table.get(&call.account.account.name, &call.name(2)).ok_or(errors::STREAM_NOT_FOUND)?;
+        Ok(vec![Change::StreamUpdate(asked(call, cluster.cancelled(&known.stream)?))])
+    })?;
+    Ok(None)
+}

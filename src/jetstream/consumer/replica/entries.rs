@@ -1,0 +1,100 @@
+//! Entries of a consumer's group, byte for byte upstream's.
+
+use super::Update;
+use crate::base::codec::{Cursor, put_uvarint, put_varint, unzigzag};
+
+const DELIVERED: u8 = 7;
+const ACKED: u8 = 8;
+const SKIP: u8 = 10;
+const ADD_REQUEST: u8 = 12;
+const REMOVE_REQUEST: u8 = 13;
+const RESET: u8 = 18;
+
+/// An entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Entry<'a> {
+    /// Something has changed.
+    Update(Update),
+    /// A client waits for messages at this subject.
+    Request(&'a [u8]),
+    /// It does not any more.
+    RequestGone(&'a [u8]),
+}
+
+/// The entry for a change. `wall` is what the wall clock said at a time.
+pub fn encode(update: &Update, wall: impl Fn(i64) -> i64) -> Vec<u8> {
+    let mut out = Vec::with_capacity(32);
+    match *update {
+        Update::Delivered { consumer_seq, seq, deliveries, time } => {
+            out.push(DELIVERED);
+            [consumer_seq, seq, deliveries]
+                .iter()
+                .for_each(|number| put_uvarint(&mut out, *number));
+            put_varint(&mut out, wall(time));
+        }
+        Update::Acked { consumer_seq, seq } => {
+            out.push(ACKED);
+            put_uvarint(&mut out, consumer_seq);
+            put_uvarint(&mut out, seq);
+        }
+        Update::Begins(seq) => {
+            out.push(SKIP);
+            out.extend_from_slice(&seq.to_le_bytes());
+        }
+        Update::Reset(seq) => {
+            out.push(RESET);
+            out.extend_from_slice(&seq.to_le_bytes());
+        }
+    }
+    out
+}
+
+/// The entry for a pull request that begins to wait, or waits no longer.
+pub fn encode_request(reply: &[u8], waits: bool) -> Vec<u8> {
+    [&[if waits { ADD_REQUEST } else { REMOVE_REQUEST }], reply].concat()
+}
+
+/// Reads an entry; `None` if it is damaged or unknown. Times are the wall clock's.
+pub fn decode(bytes: &[u8]) -> Option<Entry<'_>> {
+    let (op, rest) = bytes.split_first()?;
+    let mut cursor = Cursor::new(rest);
+    Some(match *op {
+        DELIVERED => Entry::Update(Update::Delivered {
+            consumer_seq: cursor.uvarint()?,
+            seq: cursor.uvarint()?,
+            deliveries: cursor.uvarint()?,
+            time: unzigzag(cursor.uvarint()?),
+        }),
+        ACKED => {
+            Entry::Update(Update::Acked { consumer_seq: cursor.uvarint()?, seq: cursor.uvarint()? })
+        }
+        SKIP => Entry::Update(Update::Begins(cursor.u64()?)),
+        RESET => Entry::Update(Update::Reset(cursor.u64()?)),
+        ADD_REQUEST => Entry::Request(rest),
+        REMOVE_REQUEST => Entry::RequestGone(rest),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_are_read_as_they_were_written() {
+        for update in [
+            Update::Delivered { consumer_seq: 300, seq: 70_000, deliveries: 2, time: 5 },
+            Update::Acked { consumer_seq: 1, seq: 2 },
+            Update::Begins(9),
+            Update::Reset(10),
+        ] {
+            let entry = encode(&update, |at| at);
+            assert_eq!(decode(&entry), Some(Entry::Update(update)));
+            for end in 0..entry.len() {
+                assert_eq!(decode(&entry[..end]), None);
+            }
+        }
+        assert_eq!(decode(b"\x0c_INBOX"), Some(Entry::Request(b"_INBOX")));
+        assert_eq!(decode(b"\x63"), None);
+    }
+}

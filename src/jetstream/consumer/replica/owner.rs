@@ -1,0 +1,240 @@
+//! Handles the events of a consumer's group.
+
+use super::entries::{self, Entry};
+use super::{Replica, Update};
+use crate::broker::Posts;
+use crate::jetstream::cluster::PeerInfo;
+use crate::jetstream::consumer::Consumer;
+use crate::jetstream::events;
+use crate::jetstream::group::{Event, Group, Owner, Told};
+use crate::jetstream::stream::retention;
+use crate::model::{AckPolicy, ConsumerConfig, ConsumerState, RetentionPolicy};
+use crate::raft::core::Snapshot;
+use crate::raft::wire::{AppendEntry, EntryKind};
+use crate::store::consumer::codec;
+use crate::store::consumer::core::ConsumerCore;
+use hashbrown::HashSet;
+use serde::Serialize;
+use std::io;
+use std::sync::Arc;
+
+/// The committed state of a consumer.
+#[derive(Debug)]
+pub(super) struct Agreed {
+    pub core: ConsumerCore,
+    /// Whether its start is chosen. A start at the first sequence leaves no trace in the state.
+    pub has_begun: bool,
+    /// Whether the group's log has told anything of it.
+    pub is_in_log: bool,
+    /// Whether the state is still the one that the consumer was opened with.
+    is_as_opened: bool,
+    /// The reply subjects of the pull requests that wait at the leader.
+    pub requests: HashSet<Box<[u8]>>,
+}
+
+impl Agreed {
+    pub fn new(config: &ConsumerConfig, state: Option<ConsumerState>) -> Self {
+        let has_begun = state.is_some();
+        let core = ConsumerCore::with_state(config, state.unwrap_or_default());
+        Self {
+            core,
+            has_begun,
+            is_in_log: false,
+            is_as_opened: has_begun,
+            requests: HashSet::new(),
+        }
+    }
+
+    pub fn replace(&mut self, state: ConsumerState) {
+        self.core = ConsumerCore::with_state(self.core.config, state);
+        (self.has_begun, self.is_as_opened) = (true, false);
+    }
+
+    /// Adds the messages that are done with to `done`. The core refuses replayed updates.
+    fn update(&mut self, update: Update, done: &mut Vec<u64>) {
+        (self.has_begun, self.is_in_log) = (true, true);
+        let core = &mut self.core;
+        match update {
+            Update::Delivered { consumer_seq, seq, deliveries, time } => {
+                // A log that has the first delivery has all. Unlike the state file, it has checksums.
+                if std::mem::take(&mut self.is_as_opened) && consumer_seq == 1 {
+                    core.reset(0);
+                }
+                let _ = core.update_delivered(consumer_seq, seq, deliveries, time);
+                if core.config.ack_policy == AckPolicy::None {
+                    done.push(seq);
+                }
+            }
+            Update::Acked { consumer_seq, mut seq } => {
+                done.push(seq);
+                if core.config.ack_policy != AckPolicy::Explicit {
+                    let pending = &core.state().pending;
+                    done.extend(pending.range(..seq).map(|(seq, _)| *seq));
+                    // Flow control may name a message that the filter has skipped.
+                    seq = pending.range(..=seq).next_back().map_or(seq, |(seq, _)| *seq);
+                }
+                let _ = core.update_acks(consumer_seq, seq);
+            }
+            Update::Begins(seq) => core.update_starting(seq.saturating_sub(1)),
+            Update::Reset(seq) => core.reset(seq.saturating_sub(1)),
+        }
+    }
+}
+
+/// The advisory that too few servers of a consumer answer.
+#[derive(Serialize)]
+struct QuorumLost<'a> {
+    stream: &'a str,
+    consumer: &'a str,
+    replicas: &'a [PeerInfo],
+}
+
+impl events::Event for QuorumLost<'_> {
+    const TYPE: &'static str = "advisory.v1.consumer_quorum_lost";
+
+    fn subject(&self) -> String {
+        format!("ADVISORY.CONSUMER.QUORUM_LOST.{}.{}", self.stream, self.consumer)
+    }
+}
+
+impl Consumer {
+    fn tell_quorum_lost(&self) {
+        let Some(stream) = self.stream.upgrade() else { return };
+        let Some(account) = stream.account.upgrade() else { return };
+        self.ctx.hub.log.warn(format_args!(
+            "JetStream cluster consumer '{} > {} > {}' has NO quorum, stalled.",
+            account.account.name, stream.name, self.name
+        ));
+        let replicas = &self.cluster_info().unwrap_or_default().replicas;
+        events::tell(
+            &account,
+            &QuorumLost { stream: &stream.name, consumer: &self.name, replicas },
+        );
+    }
+
+    /// The state has jumped, so the stream was not told of each message that is done with.
+    fn tidy_stream(&self) {
+        let replica = self.stream.upgrade().and_then(|stream| stream.replica());
+        replica.filter(|replica| replica.leads()).inspect(|replica| replica.tidy_soon());
+    }
+}
+
+impl Replica {
+    pub(super) fn apply(
+        &self,
+        consumer: &Arc<Consumer>,
+        entries: &[AppendEntry],
+        posts: &mut Posts,
+    ) {
+        let (config, mut done, mut is_reset) = (consumer.config(), Vec::new(), false);
+        {
+            let mut agreed = self.agreed.lock();
+            agreed.core.config.max_deliver = config.max_deliver;
+            let items = entries.iter().flat_map(AppendEntry::entries);
+            for item in items.filter(|item| item.kind == EntryKind::Normal) {
+                match entries::decode(item.data) {
+                    Some(Entry::Update(update)) => {
+                        is_reset |= matches!(update, Update::Reset(_));
+                        agreed.update(update, &mut done);
+                    }
+                    Some(Entry::Request(reply)) => _ = agreed.requests.insert(reply.into()),
+                    Some(Entry::RequestGone(reply)) => _ = agreed.requests.remove(reply),
+                    None => {}
+                }
+            }
+        }
+        if let Some(proposals) = &mut consumer.state.lock().proposals {
+            proposals.committed(entries, posts);
+        }
+        if is_reset {
+            consumer.tidy_stream();
+        }
+        let Some(stream) = consumer.stream.upgrade().filter(|_| !done.is_empty()) else { return };
+        if stream.config().retention != RetentionPolicy::Limits && stream.leads() {
+            posts.later(Arc::new(retention::Done::new(&stream, consumer, done)));
+        }
+    }
+
+    fn restore(&self, consumer: &Consumer, snapshot: &Snapshot) {
+        let state = match codec::decode(&snapshot.data) {
+            Ok(state) => state,
+            Err(e) => {
+                let (log, label) = (&consumer.ctx.hub.log, consumer.label());
+                return log.error(format_args!(
+                    "JetStream cluster could not decode consumer snapshot for '{label}': {e}"
+                ));
+            }
+        };
+        {
+            let mut agreed = self.agreed.lock();
+            // The snapshot of a log holds even if it is behind, as after a reset. One within an entry,
+            // which names no peers, may have been overtaken by the entries before it.
+            let is_behind =
+                state.delivered.consumer_seq < agreed.core.state().delivered.consumer_seq;
+            if !is_behind || !snapshot.peers.peers.is_empty() {
+                agreed.replace(state);
+            }
+            agreed.is_in_log = true;
+            agreed.requests.clear();
+        }
+        consumer.tidy_stream();
+    }
+
+    /// Handles an event that may block.
+    fn handle(self: &Arc<Self>, consumer: &Consumer, group: &Arc<Group>, event: &Event) {
+        let _leading = self.leading.lock();
+        match *event {
+            _ if !self.has(group) => {}
+            Event::Leader { leading: true, term, .. } => self.lead(term),
+            // A consumer that is older than its group goes on delivering.
+            Event::Leader { leader, .. }
+                if leader == Some(consumer.ctx.peer_id()) && !self.leads() => {}
+            Event::Leader { leader, .. } => {
+                if leader.is_some() {
+                    // That leader answers.
+                    self.owed.lock().clear();
+                } else if self.leads() && !group.status().has_quorum {
+                    consumer.tell_quorum_lost();
+                }
+                self.follow(consumer);
+            }
+            Event::QuorumLost => consumer.tell_quorum_lost(),
+            _ => {}
+        }
+    }
+}
+
+impl Owner for Replica {
+    fn take(self: Arc<Self>, group: &Arc<Group>, event: Event, posts: &mut Posts) -> Told {
+        let Some(consumer) = self.consumer.upgrade().filter(|_| self.has(group)) else {
+            return Told::Stopped;
+        };
+        match event {
+            Event::Committed(entries) => self.apply(&consumer, &entries, posts),
+            Event::Restore(snapshot) => self.restore(&consumer, &snapshot),
+            event => {
+                let group = group.clone();
+                consumer.ctx.tasks.clone().spawn_blocking(move || {
+                    self.handle(&consumer, &group, &event);
+                    group.go_on();
+                });
+                return Told::Later;
+            }
+        }
+        Told::Done
+    }
+
+    fn snapshot(&self) -> Option<Vec<u8>> {
+        let now_ns = self.consumer.upgrade()?.ctx.now_ns();
+        let agreed = self.agreed.lock();
+        agreed.has_begun.then(|| codec::encode(agreed.core.state(), now_ns))
+    }
+
+    fn save(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn log_max(&self) -> (u64, u64) {
+        (1024, 1 << 20)
+    }
+}

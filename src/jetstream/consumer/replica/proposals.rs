@@ -1,0 +1,102 @@
+//! The leader's side of a replicated consumer: it proposes deliveries, acknowledgements and waiting pull
+//! requests, and holds its messages to clients back until those are committed.
+
+use super::entries;
+use crate::broker::Posts;
+use crate::broker::posts::Mark;
+use crate::jetstream::consumer::core::Core;
+use crate::jetstream::consumer::{Consumer, State};
+use crate::jetstream::group::Group;
+use crate::raft::wire::{AppendEntry, Batch, EntryKind};
+use hashbrown::HashSet;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// Entries in one append entry.
+const BATCH_LEN: usize = 4096;
+
+/// What a leader has proposed.
+#[derive(Debug)]
+pub struct Proposals {
+    group: Arc<Group>,
+    term: u64,
+    /// Messages that may leave when this index is committed.
+    parked: VecDeque<(u64, Posts)>,
+    /// The reply subjects of the pull requests that the followers know of.
+    requests: HashSet<Box<[u8]>>,
+}
+
+impl Proposals {
+    pub(super) fn new(group: Arc<Group>, term: u64, requests: HashSet<Box<[u8]>>) -> Box<Self> {
+        Box::new(Self { group, term, parked: VecDeque::new(), requests })
+    }
+
+    /// Sends the messages that waited for these entries. Those of a later term do not count: they come
+    /// before the news of the next leader, and may have replaced this one's proposals.
+    pub(super) fn committed(&mut self, entries: &[AppendEntry], posts: &mut Posts) {
+        if let Some(own) = entries.iter().rfind(|entry| entry.header.term == self.term) {
+            self.release(own.index(), posts);
+        }
+    }
+
+    /// Sends the messages that waited for the entries up to `index`.
+    pub(super) fn release(&mut self, index: u64, posts: &mut Posts) {
+        while let Some((_, parked)) = self.parked.pop_front_if(|(at, _)| *at <= index) {
+            posts.append(parked);
+        }
+    }
+
+    /// Adds entries for the requests that came or went. The next leader tells their clients to ask again.
+    fn note_requests(&mut self, core: &Core, out: &mut Vec<Vec<u8>>) {
+        let waiting: HashSet<&[u8]> = core.waiting_replies().collect();
+        let gone = self.requests.extract_if(|reply| !waiting.contains(&**reply));
+        out.extend(gone.map(|reply| entries::encode_request(&reply, false)));
+        for reply in waiting {
+            if !self.requests.contains(reply) {
+                self.requests.insert(reply.into());
+                out.push(entries::encode_request(reply, true));
+            }
+        }
+    }
+
+    /// Returns the index of the last entry. If another server leads by now, that is one which is never
+    /// committed: clients get their messages from the new leader.
+    fn propose(&self, entries: &[Vec<u8>], posts: &mut Posts) -> Option<u64> {
+        let mut index = None;
+        for entries in entries.chunks(BATCH_LEN) {
+            let mut batch = Batch::default();
+            let added = entries.iter().all(|entry| batch.push(EntryKind::Normal, &[entry]));
+            debug_assert!(added, "a batch takes more entries");
+            index = Some(self.group.propose(self.term, batch, posts).unwrap_or(u64::MAX));
+        }
+        index
+    }
+}
+
+impl Consumer {
+    /// Proposes what has changed. Holds back what was posted since `mark` until that is committed.
+    pub(in crate::jetstream::consumer) fn replicate(
+        &self,
+        state: &mut State,
+        mark: Mark,
+        posts: &mut Posts,
+    ) {
+        let Some(proposals) = &mut state.proposals else { return };
+        // The wall clock is read last, so that a delay in between never shortens a wait.
+        let (updates, now) = (state.core.take_updates(), self.now());
+        let offset = self.ctx.now_ns() - now;
+        let encode = |update| entries::encode(update, |at| at.saturating_add(offset));
+        let mut entries: Vec<_> = updates.iter().map(encode).collect();
+        proposals.note_requests(&state.core, &mut entries);
+        let output = posts.split_off(mark);
+        let index = proposals.propose(&entries, posts).filter(|_| !updates.is_empty());
+        // A repeated acknowledgement has no entry, and must not be confirmed before the first one.
+        let before = proposals.parked.back().filter(|_| !output.is_empty());
+        match index.or(before.map(|(index, _)| *index)) {
+            Some(index) if state.core.waits_for_agreement() => {
+                proposals.parked.push_back((index, output))
+            }
+            _ => posts.append(output),
+        }
+    }
+}

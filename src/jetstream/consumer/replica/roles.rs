@@ -1,0 +1,81 @@
+//! A consumer in a cluster rests, delivers alone, or delivers as the leader of its group.
+
+use super::{Proposals, Replica};
+use crate::broker::{Post, Posts};
+use crate::jetstream::account::JsAccount;
+use crate::jetstream::consumer::outlet::answer;
+use crate::jetstream::consumer::{Consumer, fresh_core};
+use crate::jetstream::stream::Stream;
+use crate::model::RetentionPolicy;
+use crate::raft::wire::{Batch, EntryKind};
+use crate::store::consumer::codec;
+use std::sync::Arc;
+
+impl Replica {
+    /// Has the consumer deliver: from the committed state if it rested, else from where it is. The caller
+    /// starts it with [`Consumer::call_soon`]. Returns the answers to the pull requests that waited at the
+    /// last leader. Blocks.
+    pub(super) fn deliver(
+        &self,
+        consumer: &Arc<Consumer>,
+        stream: &Arc<Stream>,
+        account: &JsAccount,
+        term: u64,
+    ) -> Result<Posts, String> {
+        let (found, requests) = {
+            let mut agreed = self.agreed.lock();
+            let found = agreed.has_begun.then(|| agreed.core.state().clone());
+            (found, std::mem::take(&mut agreed.requests))
+        };
+        let (is_new, rested) = (found.is_none(), consumer.state.lock().rests);
+        let core =
+            rested.then(|| fresh_core(stream, account, &consumer.name, &consumer.config(), found));
+        let (core, group) = (core.transpose()?, self.group());
+        let has_files = consumer.kept.lock().is_some();
+        let mut ended = Posts::default();
+        consumer.publish(|posts| {
+            let state = &mut *consumer.state.lock();
+            if let Some(core) = core {
+                state.core = core;
+                (state.rests, state.busy, state.again) = (false, false, false);
+                consumer.look_for_listeners(state);
+                for reply in &requests {
+                    let headers = b"NATS/1.0 409 Leadership Change\r\n\r\n";
+                    ended.post(&Post { headers, ..answer(&account.account, reply) });
+                }
+            }
+            if let Some(mut proposals) = state.proposals.take() {
+                proposals.release(u64::MAX, posts);
+            }
+            // In a group, the log keeps the state and tells the stream what is acknowledged.
+            state.volatile = group.is_some() || !has_files;
+            state.core.tell_updates(group.is_some());
+            state
+                .core
+                .tell_done(group.is_none() && stream.config().retention != RetentionPolicy::Limits);
+            let Some(group) = group else { return };
+            let wall_ns = consumer.ctx.now_ns();
+            if rested && is_new {
+                state.core.tell_start();
+            } else if !rested || !self.agreed.lock().is_in_log {
+                // The consumer is older than its group. Should this fail, the next term tries again.
+                let own = state.core.state(consumer.now(), wall_ns);
+                let batch = Batch::of(EntryKind::Snapshot, &codec::encode(&own, wall_ns));
+                let _ = group.propose(term, batch, posts);
+                self.agreed.lock().replace(own);
+            }
+            state.proposals = Some(Proposals::new(group, term, requests));
+        });
+        Ok(ended)
+    }
+}
+
+impl Consumer {
+    /// Leaves delivering to another server, which also ends the pull requests.
+    pub(super) fn rest(&self) {
+        let mut state = self.state.lock();
+        (state.rests, state.proposals, state.listeners) = (true, None, None);
+        state.requests.clear();
+        state.core.forget_requests();
+    }
+}

@@ -1,0 +1,155 @@
+//! Carries out the actions of the Raft core.
+
+use super::mail::Subjects;
+use super::{Event, Group, State};
+use crate::base::Mono;
+use crate::broker::{Posts, Work};
+use crate::raft::core::Action;
+use crate::raft::log::LogError;
+use crate::raft::wire::PeerId;
+use bytes::Bytes;
+use std::sync::Arc;
+
+/// Bytes of entries that are sent to a follower at once when it catches up.
+const PART: usize = 2 << 20;
+
+impl Group {
+    /// Carries out what the core wants, until it wants nothing more. Messages go to `posts`, unless
+    /// earlier ones are still on their way from another thread.
+    pub(super) fn carry_out(
+        &self,
+        state: &mut State,
+        now: Mono,
+        posts: &mut Posts,
+    ) -> Result<(), LogError> {
+        let mut actions = Vec::new();
+        loop {
+            state.core.take_actions(&mut actions);
+            if actions.is_empty() {
+                break;
+            }
+            for action in actions.drain(..) {
+                self.act(state, action, now)?;
+            }
+            self.report_saved(state, now)?;
+        }
+        if !state.outbox.is_empty() && !state.sending {
+            state.sending = true;
+            posts.append(std::mem::take(&mut state.outbox));
+            posts.later(self.teller.sender());
+        }
+        Ok(())
+    }
+
+    /// Messages that were posted are out: posts those that came meanwhile.
+    pub(super) fn sent(&self, posts: &mut Posts) {
+        let mut state = self.state.lock();
+        state.sending = !state.outbox.is_empty();
+        if state.sending {
+            posts.append(std::mem::take(&mut state.outbox));
+            posts.later(self.teller.sender());
+        }
+    }
+
+    fn act(&self, state: &mut State, action: Action, now: Mono) -> Result<(), LogError> {
+        let now_ns = self.ctx.now_ns();
+        let subjects = &self.subjects;
+        let Some(log) = &mut state.log else { return Ok(()) };
+        match action {
+            Action::SaveVote { term, vote } => log.save_vote(term, vote)?,
+            Action::SavePeers(peers) => log.save_peers(&peers)?,
+            Action::Trust => log.trust()?,
+            Action::Append(entry) => {
+                log.append(&entry, now_ns)?;
+                state.unsaved = Some((entry.header.term, entry.index()));
+                state.recent.push(entry);
+            }
+            Action::Truncate { last } => {
+                log.truncate(last, now_ns)?;
+                state.recent.truncate(last);
+                state.unsaved = state.unsaved.filter(|(_, index)| *index <= last);
+            }
+            Action::SaveSnapshot { snapshot, keeps_rest } => {
+                log.save_snapshot(&snapshot, keeps_rest, now_ns)?;
+                match keeps_rest {
+                    true => state.recent.forget(snapshot.index),
+                    false => (state.recent, state.unsaved) = Default::default(),
+                }
+            }
+            Action::Restore(snapshot) => state.telling.add(Event::Restore(snapshot)),
+            Action::Commit { first, last } => state.telling.commit(first, last),
+            Action::Publish { entry, .. } => {
+                let bytes = entry.bytes().clone();
+                self.post(&mut state.outbox, &subjects.entries, &subjects.answers, &bytes);
+            }
+            Action::RequestVotes(request) => {
+                let request = request.encode();
+                self.post(&mut state.outbox, &subjects.candidates, &subjects.votes, &request);
+            }
+            Action::Vote { to, response } => {
+                self.post(&mut state.outbox, &to, b"", &response.encode());
+            }
+            Action::Answer { to, response, inbox } => {
+                let inbox = inbox.map(Subjects::inbox).unwrap_or_default();
+                self.post(&mut state.outbox, &to, &inbox, &response.encode());
+            }
+            Action::Listen(inbox) => state.inbox = Some((inbox, self.listen(inbox))),
+            Action::Unlisten(inbox) => {
+                if let Some((_, sub)) = state.inbox.take_if(|(current, _)| *current == inbox) {
+                    self.unsubscribe(&sub);
+                }
+            }
+            Action::SendSnapshot { to, header } => {
+                let message = log.load_snapshot()?.and_then(|snapshot| snapshot.message(header));
+                if let Some(message) = message {
+                    self.post(&mut state.outbox, &to, b"", message.bytes());
+                }
+            }
+            Action::SendEntries { peer, to, first, last, term } => {
+                self.send_entries(state, now, (peer, &to), (first, last), term)?;
+            }
+            Action::Leader { leader, leading, term } => {
+                state.leader_since = leader.map(|_| now_ns);
+                state.telling.add(Event::Leader { leader, leading, term });
+            }
+            Action::QuorumLost => state.telling.add(Event::QuorumLost),
+            Action::Removed => state.telling.add(Event::Removed),
+            // Nobody here starts rounds of reads.
+            Action::Read { .. } => {}
+        }
+        Ok(())
+    }
+
+    /// Sends the next part of what a follower lacks.
+    fn send_entries(
+        &self,
+        state: &mut State,
+        now: Mono,
+        (peer, to): (PeerId, &Bytes),
+        (first, last): (u64, u64),
+        term: u64,
+    ) -> Result<(), LogError> {
+        let (mut next, mut sent) = (first, 0);
+        while next <= last && sent < PART {
+            let entry = state.entry(next)?;
+            let bytes = entry.sent_again(term);
+            sent += bytes.len();
+            self.post(&mut state.outbox, to, b"", &bytes);
+            next += 1;
+        }
+        state.core.sent(now, peer, first, next);
+        Ok(())
+    }
+}
+
+/// Runs when the messages before it are out.
+#[derive(Debug)]
+pub struct Sender(pub std::sync::Weak<Group>);
+
+impl Work for Sender {
+    fn run(self: Arc<Self>, posts: &mut Posts) {
+        if let Some(group) = self.0.upgrade() {
+            group.sent(posts);
+        }
+    }
+}

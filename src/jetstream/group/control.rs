@@ -1,0 +1,90 @@
+//! What the meta layer asks of a running group.
+
+use super::{Context, Group};
+use crate::broker::{Account, Subscription};
+use crate::raft::wire::{EntryKind, Extension, PeerId};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A peer that was silent for three heartbeats is not counted on.
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// The account that carries the traffic of `owner`'s groups (`cluster_traffic`), unless it is the system's.
+pub(super) fn own_traffic(ctx: &Context, owner: &str) -> Option<Arc<Account>> {
+    ctx.cluster()?.traffic_account(owner)
+}
+
+impl Group {
+    /// Those of `peers` that answer. A peer that was removed lately is not listened to, and counts too.
+    pub fn answering(&self, peers: &[PeerId]) -> Vec<PeerId> {
+        let (now, state) = (self.ctx.hub.env.clock().now(), self.state.lock());
+        let core = &state.core;
+        let answers = |peer: &PeerId| {
+            *peer == core.id()
+                || core.has_removed(now, *peer)
+                || core.last_heard(*peer).is_some_and(|at| now.since(at) < SILENCE)
+        };
+        peers.iter().copied().filter(answers).collect()
+    }
+
+    /// The last index that is committed or may change the owner's state. Later entries only concern the group.
+    pub fn last_change(&self) -> u64 {
+        let mut state = self.state.lock();
+        let (commit, last) = (state.core.commit(), state.core.last().index);
+        let changes = |index: &u64| {
+            state
+                .entry(*index)
+                .ok()
+                .is_none_or(|entry| entry.entries().any(|item| item.kind == EntryKind::Normal))
+        };
+        (commit + 1..=last).rev().find(changes).unwrap_or(commit)
+    }
+
+    /// Makes the owner's state durable. Blocks.
+    ///
+    /// # Errors
+    /// When the disk refuses.
+    pub fn save_owner(&self) -> io::Result<()> {
+        self.owner.upgrade().map_or(Ok(()), |owner| owner.save())
+    }
+
+    /// Sets whether this member stays out of the lead. A leader hands over.
+    pub fn set_observer(&self, observer: bool) {
+        self.drive_alone(|state, now| state.core.set_observer(now, observer));
+        if observer {
+            self.step_down(None);
+        }
+    }
+
+    /// Whether the group is known to extend a hub's.
+    pub fn extension(&self) -> Extension {
+        self.state.lock().core.extension()
+    }
+
+    /// Notes that; it is saved with the members.
+    pub fn set_extension(&self, extension: Extension) {
+        self.state.lock().core.set_extension(extension);
+    }
+
+    /// The account in which the members talk.
+    pub fn traffic_account(&self) -> Arc<Account> {
+        self.traffic.load_full()
+    }
+
+    /// Moves the subscriptions if `cluster_traffic` of the group's account has changed.
+    pub fn follow_traffic_account(&self) {
+        let wanted = own_traffic(&self.ctx, &self.account).or_else(|| self.ctx.system.clone());
+        let Some(wanted) = wanted.filter(|wanted| wanted.id != self.traffic.load().id) else {
+            return;
+        };
+        let state = &mut *self.state.lock();
+        let inbox = state.inbox.iter_mut().map(|(_, sub)| sub);
+        let subs: Vec<&mut Arc<Subscription>> = state.subs.iter_mut().chain(inbox).collect();
+        subs.iter().for_each(|sub| self.unsubscribe(sub));
+        self.traffic.store(wanted);
+        for sub in subs {
+            *sub = self.subscribe(sub.subject(), sub.sid());
+        }
+    }
+}

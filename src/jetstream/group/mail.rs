@@ -1,0 +1,150 @@
+//! The subjects of a group in the system account, and what arrives there.
+
+use super::{Group, State};
+use crate::base::{Mono, Rng};
+use crate::broker::batch::Publisher;
+use crate::broker::{Arrival, Post, Posts, Service, Subscription};
+use crate::raft::core::{Inbox, Source};
+use crate::raft::wire::{AppendEntry, AppendEntryResponse, PeerId, VoteRequest, VoteResponse};
+use bytes::Bytes;
+use std::sync::Arc;
+
+/// Ids of the subscriptions, which tell messages apart.
+const ENTRIES: &[u8] = b"e";
+const CANDIDATES: &[u8] = b"c";
+const PROPOSALS: &[u8] = b"p";
+const REMOVALS: &[u8] = b"r";
+const ANSWERS: &[u8] = b"a";
+const VOTES: &[u8] = b"v";
+const CATCH_UP: &[u8] = b"u";
+
+/// Where the members of a group send their messages.
+#[derive(Debug)]
+pub struct Subjects {
+    name: String,
+    /// Of entries from the leader.
+    pub entries: Vec<u8>,
+    /// Of requests for votes.
+    pub candidates: Vec<u8>,
+    /// Of answers to this member's entries.
+    pub answers: Vec<u8>,
+    /// Of answers to this member's requests for votes.
+    pub votes: Vec<u8>,
+}
+
+impl Subjects {
+    /// A group's subjects, with new reply subjects.
+    pub fn new(name: &str, rng: &mut Rng) -> Self {
+        let subject = |kind: &str| format!("$NRG.{kind}.{name}").into_bytes();
+        let mut reply = || format!("$NRG.R.{}", rng.letters(8)).into_bytes();
+        Self {
+            entries: subject("AE"),
+            candidates: subject("V"),
+            answers: reply(),
+            votes: reply(),
+            name: name.to_owned(),
+        }
+    }
+
+    /// All that a member listens to, with the ids of the subscriptions.
+    pub fn all(&self) -> [(Vec<u8>, &'static [u8]); 6] {
+        let subject = |kind: &str| format!("$NRG.{kind}.{}", self.name).into_bytes();
+        [
+            (self.entries.clone(), ENTRIES),
+            (self.candidates.clone(), CANDIDATES),
+            (subject("P"), PROPOSALS),
+            (subject("RP"), REMOVALS),
+            (self.answers.clone(), ANSWERS),
+            (self.votes.clone(), VOTES),
+        ]
+    }
+
+    /// Where the entries of a catch-up arrive.
+    pub fn inbox(inbox: Inbox) -> Vec<u8> {
+        format!("$NRG.CR.{}", Rng::from_seed(inbox.0).letters(8)).into_bytes()
+    }
+}
+
+impl Service for Group {
+    fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, posts: &mut Posts) {
+        // All messages of one read are handled before anything is written or answered.
+        self.drive(posts, |state, now| {
+            arrivals.iter().for_each(|arrival| state.receive(now, arrival));
+        });
+    }
+}
+
+impl Group {
+    pub(super) fn subscribe(&self, subject: &[u8], sid: &[u8]) -> Arc<Subscription> {
+        let sub = Subscription::new(Arc::downgrade(self.endpoint()), subject, b"", sid);
+        let sub = Arc::new(sub);
+        self.traffic.load().sublist.insert(sub.clone()).expect("a valid subject");
+        sub
+    }
+
+    pub(super) fn listen(&self, inbox: Inbox) -> Arc<Subscription> {
+        self.subscribe(&Subjects::inbox(inbox), CATCH_UP)
+    }
+
+    pub(super) fn unsubscribe(&self, sub: &Arc<Subscription>) {
+        self.traffic.load().sublist.remove(sub);
+        sub.close();
+    }
+
+    pub(super) fn post(&self, posts: &mut Posts, to: &[u8], reply: &[u8], payload: &[u8]) {
+        posts.post_internal(&Post {
+            account: &self.traffic.load(),
+            to,
+            subject: to,
+            reply,
+            headers: b"",
+            payload,
+        });
+    }
+}
+
+impl State {
+    /// Takes a message. One that cannot be read is ignored, as upstream does.
+    fn receive(&mut self, now: Mono, arrival: &Arrival<'_>) {
+        let Arrival { payload, reply, .. } = *arrival;
+        let reply = || Bytes::copy_from_slice(reply);
+        let core = &mut self.core;
+        match arrival.sub.sid() {
+            sid @ (ENTRIES | CATCH_UP) => {
+                let source = match &self.inbox {
+                    _ if sid == ENTRIES => Source::Live,
+                    Some((inbox, _)) => Source::CatchUp(*inbox),
+                    None => return,
+                };
+                if let Ok(entry) = AppendEntry::decode(Bytes::copy_from_slice(payload)) {
+                    core.append_entry(now, source, entry, reply());
+                }
+            }
+            CANDIDATES => {
+                if let Some(request) = VoteRequest::decode(payload) {
+                    core.vote_request(now, request, reply());
+                }
+            }
+            ANSWERS => {
+                if let Some(answer) = AppendEntryResponse::decode(payload) {
+                    let inbox = Some(reply()).filter(|inbox| !inbox.is_empty());
+                    core.append_response(now, answer, inbox, None);
+                }
+            }
+            VOTES => {
+                if let Some(vote) = VoteResponse::decode(payload) {
+                    core.vote_response(now, vote);
+                }
+            }
+            // Members other than the leader get these, too.
+            PROPOSALS => drop(core.forwarded(now, payload)),
+            REMOVALS => {
+                if let Some(peer) = PeerId::decode(payload) {
+                    // The one who asked asks again if this is not possible now.
+                    let _ = core.remove_peer(now, peer);
+                }
+            }
+            _ => {}
+        }
+    }
+}

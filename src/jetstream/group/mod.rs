@@ -1,0 +1,408 @@
+//! A member of a Raft group at work: it connects [`crate::raft`] with the other members, the disk, and
+//! the owner of the group.
+//!
+//! | file | owns |
+//! | --- | --- |
+//! | `mod.rs` | the member: its start, proposals, its end |
+//! | `open.rs` | its log at the start |
+//! | `actions.rs` | what the core wants done |
+//! | `mail.rs` | the subjects of a group, and what arrives there |
+//! | `control.rs` | what the meta layer asks of a running group |
+//! | `owner.rs` | delivers events to the owner, in order |
+//! | `snapshots.rs` | the owner's state instead of old entries |
+//! | `durability.rs` | syncing the log |
+//! | `recent.rs` | entries that the owner has not seen yet |
+//! | `running.rs` | all groups of this server |
+//! | `status.rs` | what monitoring and the API say of a group |
+//!
+//! A group has no task or thread. The thread that brings a message, a proposal or a deadline drives
+//! it: the core decides, its actions run under the group's lock, and messages to peers leave in
+//! order. The owner gets commits afterwards, without that lock.
+
+mod actions;
+mod control;
+mod durability;
+mod mail;
+mod open;
+mod owner;
+mod recent;
+mod running;
+mod snapshots;
+mod status;
+
+pub use owner::{Event, Owner, Told};
+pub use running::Groups;
+pub use status::Status;
+
+use super::context::Context;
+use super::deadlines::Timed;
+use crate::base::Mono;
+use crate::base::lock::{Mutex, Rank};
+use crate::broker::{Account, Endpoint, Posts, Service, Subscription, service};
+use crate::model::StorageType;
+use crate::raft::core::{Core, Inbox, MembershipError, ProposeError, Start};
+use crate::raft::log::{Log, LogError, Options, boot_id};
+use crate::raft::wire::{Batch, PeerId, PeerState};
+use crate::store::commit::CommitHandle;
+use arc_swap::ArcSwap;
+use durability::Syncer;
+use mail::Subjects;
+use owner::{Teller, Telling};
+use recent::Recent;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock, Weak};
+
+/// Where the logs of all groups are, in the folder of the system account.
+pub const FOLDER: &str = "_js_";
+
+/// How a group begins on this server.
+#[derive(Clone, Debug, Default)]
+pub struct Plan {
+    /// Its name.
+    pub name: String,
+    /// Where its log is kept.
+    pub storage: StorageType,
+    /// Its members, and how many there will be; used only if this server has no log yet.
+    pub peers: PeerState,
+    /// Labels for the log's metadata.
+    pub labels: BTreeMap<String, String>,
+    /// The group existed before this process, so a missing log was lost.
+    pub existed: bool,
+    /// A missing log may have been lost, rather than never created.
+    pub maybe_lost: bool,
+    /// The group has data that this member lacks.
+    pub joins: bool,
+    /// Somebody else decides who is a member.
+    pub managed: bool,
+    /// This member never leads.
+    pub observer: bool,
+    /// The first leader should be this one.
+    pub preferred: Option<PeerId>,
+}
+
+/// A member of a group.
+#[derive(Debug)]
+pub struct Group {
+    /// Its name.
+    pub name: String,
+    /// The account whose stream or consumer it is for; the system account's is for the cluster.
+    pub account: String,
+    /// When this process started it.
+    pub created: Mono,
+    ctx: Arc<Context>,
+    /// The account in which the members talk.
+    traffic: ArcSwap<Account>,
+    endpoint: OnceLock<Arc<Endpoint>>,
+    subjects: Subjects,
+    owner: Weak<dyn Owner>,
+    teller: Arc<Teller>,
+    state: Mutex<State>,
+    syncs: OnceLock<CommitHandle>,
+}
+
+/// What the group's lock guards.
+struct State {
+    core: Core,
+    /// `None` once the group is closed.
+    log: Option<Log>,
+    always_synced: bool,
+    recent: Recent,
+    /// The last entry that was added to the log and not reported to the core.
+    unsaved: Option<(u64, u64)>,
+    /// Term and index of the last entry that was in the log when its last sync began.
+    syncing: (u64, u64),
+    /// Counts the requests for a sync. Indexes will not do, since a truncated log uses them again.
+    syncs_requested: u64,
+    /// When the log is to be synced.
+    sync_at: Option<Mono>,
+    /// Messages that wait until those before them are out.
+    outbox: Posts,
+    /// A thread has messages of this group that are not out yet.
+    sending: bool,
+    telling: Telling,
+    /// The next call of its timer.
+    timer: Option<Mono>,
+    /// Where a catch-up arrives.
+    inbox: Option<(Inbox, Arc<Subscription>)>,
+    leader_since: Option<i64>,
+    /// When this process wrote the last snapshot, nanoseconds since the Unix epoch.
+    snapshot_at: Option<i64>,
+    subs: Vec<Arc<Subscription>>,
+}
+
+impl std::fmt::Debug for State {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.core.fmt(f)
+    }
+}
+
+impl Group {
+    /// Opens the group's log, or makes one, and takes part from then on. The owner calls
+    /// [`Group::begin`] next. Blocks.
+    ///
+    /// # Errors
+    /// When there is no system account, or the log cannot be used.
+    pub fn start(
+        ctx: &Arc<Context>,
+        plan: Plan,
+        owner: Weak<dyn Owner>,
+    ) -> Result<Arc<Self>, LogError> {
+        let system = ctx.system.clone().ok_or(LogError::NoPeers)?;
+        let env = &ctx.hub.env;
+        let now = env.clock().now();
+        let always_synced = ctx.options.load().sync_always && plan.storage == StorageType::File;
+        let options = Options {
+            storage: plan.storage,
+            keys: ctx.keys(&plan.name),
+            block_len_max: None,
+            always_synced,
+            boot: boot_id(env.fs()),
+        };
+        let account = plan.labels.get("account").unwrap_or(&system.name).clone();
+        let (opened, existed) = open::open(ctx, &plan, &options)?;
+        for finding in &opened.findings {
+            ctx.hub.log.warn(format_args!("RAFT [{}] {finding}", plan.name));
+        }
+        let start = Start {
+            id: PeerId::of_server(&ctx.identity.name),
+            seed: env.rng().next_u64(),
+            saved: opened.saved,
+            new: !existed && !plan.existed,
+            maybe_lost: plan.maybe_lost,
+            joins: plan.joins,
+            managed: plan.managed,
+            observer: plan.observer,
+        };
+        let mut core = Core::new(now, start);
+        if plan.preferred == Some(core.id()) && core.term() == 0 {
+            core.campaign_first(now);
+        }
+        let traffic = ArcSwap::new(control::own_traffic(ctx, &account).unwrap_or(system));
+        let group = Arc::new_cyclic(|me: &Weak<Self>| Self {
+            subjects: Subjects::new(&plan.name, &mut env.rng()),
+            name: plan.name,
+            account,
+            created: now,
+            ctx: ctx.clone(),
+            traffic,
+            endpoint: OnceLock::new(),
+            owner,
+            teller: Teller::new(me),
+            state: Mutex::new(
+                Rank::Group,
+                State {
+                    core,
+                    log: Some(opened.log),
+                    always_synced,
+                    recent: Recent::default(),
+                    unsaved: None,
+                    syncing: (0, 0),
+                    syncs_requested: 0,
+                    sync_at: None,
+                    outbox: Posts::default(),
+                    sending: false,
+                    telling: Telling::beginning_with(opened.snapshot),
+                    timer: None,
+                    inbox: None,
+                    leader_since: None,
+                    snapshot_at: None,
+                    subs: Vec::new(),
+                },
+            ),
+            syncs: OnceLock::new(),
+        });
+        let service: Weak<dyn Service> = Arc::<Self>::downgrade(&group) as _;
+        group.endpoint.get_or_init(|| service::endpoint(&ctx.hub, service));
+        let syncer = Arc::new(Syncer(Arc::downgrade(&group)));
+        group.syncs.get_or_init(|| ctx.commits.join(syncer));
+        let subs = group.subjects.all().map(|(subject, sid)| group.subscribe(&subject, sid));
+        group.state.lock().subs = subs.to_vec();
+        ctx.groups.add(&group);
+        Ok(group)
+    }
+
+    /// Starts delivering events to the owner, beginning with the log's content. The owner calls
+    /// this once it has stored its handle on the group.
+    pub fn begin(self: &Arc<Self>) {
+        self.state.lock().telling.allow();
+        self.ctx.deadlines.set(Arc::<Self>::downgrade(self), Mono(0));
+    }
+
+    /// The folder of a group's log.
+    pub fn dir(ctx: &Context, name: &str) -> PathBuf {
+        let system = ctx.system.as_ref().map_or("$SYS", |system| &system.name);
+        ctx.dir.join(system).join(FOLDER).join(name)
+    }
+
+    fn endpoint(&self) -> &Arc<Endpoint> {
+        self.endpoint.get().expect("set when it was made")
+    }
+
+    /// Lets the core do something, and does what it wants done. `None` if the group is closed.
+    fn drive<R>(&self, posts: &mut Posts, work: impl FnOnce(&mut State, Mono) -> R) -> Option<R> {
+        let now = self.ctx.hub.env.clock().now();
+        let mut state = self.state.lock();
+        state.log.as_ref()?;
+        let result = work(&mut state, now);
+        if let Err(error) = self.carry_out(&mut state, now, posts) {
+            self.fail(&mut state, &error);
+        }
+        if state.telling.begin() {
+            posts.later(self.teller.clone());
+        }
+        self.arm(&mut state);
+        Some(result)
+    }
+
+    /// As [`Group::drive`], from a thread that is in no delivery.
+    fn drive_alone<R>(&self, work: impl FnOnce(&mut State, Mono) -> R) -> Option<R> {
+        let mut result = None;
+        service::publish(&self.ctx.hub, self.endpoint(), |posts| result = self.drive(posts, work));
+        result
+    }
+
+    /// The log cannot be written: this member takes no further part. A new process finds what was
+    /// written.
+    #[cold]
+    fn fail(&self, state: &mut State, error: &LogError) {
+        self.ctx.hub.log.error(format_args!("RAFT [{}] Critical write error: {error}", self.name));
+        // Without a successor, since nothing can be appended.
+        let _ = state.core.step_down(self.ctx.hub.env.clock().now(), None, |_| false);
+        self.close(state);
+        self.tell_failure(state.core.term());
+    }
+
+    /// Ends all subscriptions; the log.
+    fn close(&self, state: &mut State) -> Option<Log> {
+        self.ctx.groups.remove(self);
+        let inbox = state.inbox.take().map(|(_, sub)| sub);
+        for sub in state.subs.drain(..).chain(inbox) {
+            self.unsubscribe(&sub);
+        }
+        state.recent = Recent::default();
+        state.log.take()
+    }
+
+    fn arm(&self, state: &mut State) {
+        let next = state.sync_at.map_or(state.core.deadline(), |at| at.min(state.core.deadline()));
+        if state.timer.is_none_or(|at| at > next) {
+            state.timer = Some(next);
+            let me: Weak<Self> = self.teller.group();
+            self.ctx.deadlines.set(me, next);
+        }
+    }
+
+    /// Proposes entries. Their index; they are committed when the owner is told so. May be called while
+    /// the owner's lock is held.
+    ///
+    /// # Errors
+    /// When this member does not lead in that term.
+    pub fn propose(&self, term: u64, batch: Batch, posts: &mut Posts) -> Result<u64, ProposeError> {
+        let proposed = self.drive(posts, |state, now| state.core.propose(now, term, batch));
+        proposed.unwrap_or(Err(ProposeError::NotLeader))
+    }
+
+    /// Proposes an entry if this member leads, else sends it to the leader.
+    pub fn forward(&self, data: &[u8], posts: &mut Posts) {
+        let accepted = self.drive(posts, |state, now| state.core.forwarded(now, data));
+        if accepted == Some(false) {
+            let subject = format!("$NRG.P.{}", self.name);
+            self.post(posts, subject.as_bytes(), b"", data);
+        }
+    }
+
+    /// Hands the lead over, to `preferred` or to the best follower; whether this member led.
+    pub fn step_down(&self, preferred: Option<PeerId>) -> bool {
+        let stepped = self.drive_alone(|state, now| state.core.step_down(now, preferred, |_| true));
+        stepped.is_some_and(|stepped| stepped.is_ok())
+    }
+
+    /// Starts an election soon.
+    pub fn campaign(&self) {
+        self.drive_alone(|state, now| state.core.campaign_soon(now));
+    }
+
+    /// Adds a member.
+    ///
+    /// # Errors
+    /// When this member does not lead, or another change is under way.
+    pub fn add_peer(&self, peer: PeerId) -> Result<(), MembershipError> {
+        let added = self.drive_alone(|state, now| state.core.add_peer(now, peer));
+        added.unwrap_or(Err(MembershipError::NotLeader))
+    }
+
+    /// Removes a member.
+    ///
+    /// # Errors
+    /// When this member does not lead, or another change is under way.
+    pub fn remove_peer(&self, peer: PeerId) -> Result<(), MembershipError> {
+        let removed = self.drive_alone(|state, now| state.core.remove_peer(now, peer));
+        removed.unwrap_or(Err(MembershipError::NotLeader))
+    }
+
+    /// Removes members that the meta group has removed, from a group that cannot elect a leader.
+    ///
+    /// # Errors
+    /// When the group can help itself.
+    pub fn evict(&self, peers: &[PeerId]) -> Result<Vec<PeerId>, MembershipError> {
+        let evicted = self.drive_alone(|state, now| state.core.evict(now, peers));
+        evicted.unwrap_or(Err(MembershipError::NotVoting))
+    }
+
+    /// Lowers the quorum for some minutes, since the others are lost; it before and after.
+    ///
+    /// # Errors
+    /// When the group can help itself.
+    pub fn rescue(&self, quorum: usize) -> Result<(usize, usize), MembershipError> {
+        let rescued = self.drive_alone(|state, now| {
+            let before = state.core.quorum();
+            state.core.rescue(now, quorum).map(|()| (before, state.core.quorum()))
+        });
+        rescued.unwrap_or(Err(MembershipError::NotVoting))
+    }
+
+    /// Corrects how many members a new group expects.
+    pub fn set_boot_size(&self, size: u32) {
+        self.drive_alone(|state, _| state.core.set_boot_size(size));
+    }
+
+    /// Corrects the size of the group, as its leader.
+    pub fn set_size(&self, size: u32) {
+        self.drive_alone(|state, now| state.core.set_size(now, size));
+    }
+
+    /// Writes what the next start needs, and takes no further part. Blocks.
+    pub fn stop(&self) {
+        self.step_down(None);
+        self.save_at_end();
+        let log = self.close(&mut self.state.lock());
+        if let Some(Err(e)) = log.map(Log::stop) {
+            self.ctx.hub.log.error(format_args!("RAFT [{}] Error stopping: {e}", self.name));
+        }
+    }
+
+    /// Takes no further part, and removes the log. Blocks.
+    pub fn delete(&self) {
+        let log = self.close(&mut self.state.lock());
+        if let Some(Err(e)) = log.map(Log::delete) {
+            self.ctx.hub.log.warn(format_args!("RAFT [{}] Error deleting: {e}", self.name));
+        }
+    }
+}
+
+impl Timed for Group {
+    fn publisher(&self) -> Arc<Endpoint> {
+        self.endpoint().clone()
+    }
+
+    fn due(self: Arc<Self>, now: Mono, posts: &mut Posts) {
+        self.drive(posts, |state, _| {
+            state.timer.take_if(|at| *at <= now);
+            if state.sync_at.take_if(|at| *at <= now).is_some() {
+                self.request_sync(state);
+            }
+            state.core.tick(now);
+        });
+    }
+}

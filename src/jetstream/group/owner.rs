@@ -1,0 +1,310 @@
+//! Delivers a group's events to its owner: a stream, a consumer or the meta layer.
+
+use super::actions::Sender;
+use super::{Group, State};
+use crate::broker::{Posts, Work, service};
+use crate::raft::core::Snapshot;
+use crate::raft::log::LogError;
+use crate::raft::wire::{AppendEntry, EntryKind, PeerId, PeerState};
+use std::collections::VecDeque;
+use std::fmt;
+use std::io;
+use std::sync::{Arc, Weak};
+
+/// Entries and their bytes that the owner gets at once.
+const AT_ONCE: (usize, usize) = (64, 1 << 20);
+/// Events that a connection's thread brings to the owner before a task goes on.
+const IN_A_ROW: u32 = 32;
+
+/// Something that the owner of a group has to know.
+#[derive(Clone, Debug)]
+pub enum Event {
+    /// Its state is this one from now on.
+    Restore(Snapshot),
+    /// These entries are committed. Each comes once, in order.
+    Committed(Vec<AppendEntry>),
+    /// The group has another leader, or none.
+    Leader {
+        /// The leader, if one is known.
+        leader: Option<PeerId>,
+        /// Whether this server leads, and the owner has been told of everything before.
+        leading: bool,
+        /// The term in which this is so.
+        term: u64,
+    },
+    /// Too few members answer.
+    QuorumLost,
+    /// The group has removed this server.
+    Removed,
+}
+
+impl Event {
+    /// The last index that the owner has seen after it.
+    fn end(&self) -> Option<u64> {
+        match self {
+            Self::Restore(snapshot) => Some(snapshot.index),
+            Self::Committed(entries) => entries.last().map(AppendEntry::index),
+            _ => None,
+        }
+    }
+}
+
+/// The owner's result for an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Told {
+    /// The event is applied.
+    Done,
+    /// The same, but a new process needs the entries after this index again.
+    UpTo(u64),
+    /// The owner is still working, and will call [`Group::go_on`].
+    Later,
+    /// It has left the group, or cannot store. The event does not count as applied, so no snapshot
+    /// covers it, and no further one follows.
+    Stopped,
+}
+
+/// The owner of a group.
+pub trait Owner: Send + Sync + fmt::Debug {
+    /// Takes an event; the next one comes when it is done with this one. It runs on a connection's
+    /// thread and must not block.
+    fn take(self: Arc<Self>, group: &Arc<Group>, event: Event, posts: &mut Posts) -> Told;
+
+    /// The owner's state after all delivered events; `None` if it is unavailable.
+    fn snapshot(&self) -> Option<Vec<u8>>;
+
+    /// Makes durable what its last snapshot says that it has. Blocks.
+    ///
+    /// # Errors
+    /// When the disk refuses.
+    fn save(&self) -> io::Result<()>;
+
+    /// Entries and bytes of the log above which a snapshot is worth its cost.
+    fn log_max(&self) -> (u64, u64);
+}
+
+/// Something that waits to be told.
+#[derive(Debug)]
+enum Waiting {
+    Event(Event),
+    /// Entries from the first to the last index.
+    Commit(u64, u64),
+}
+
+/// Events that the owner has yet to get.
+#[derive(Debug, Default)]
+pub struct Telling {
+    waiting: VecDeque<Waiting>,
+    /// The owner is being told something, or will be soon.
+    busy: bool,
+    /// The last index of the event in progress.
+    end: Option<u64>,
+    in_a_row: u32,
+}
+
+impl Telling {
+    /// The owner begins with the snapshot of its log.
+    pub fn beginning_with(snapshot: Option<Snapshot>) -> Self {
+        let waiting = snapshot.into_iter().map(|it| Waiting::Event(Event::Restore(it))).collect();
+        Self { waiting, busy: true, ..Self::default() }
+    }
+
+    /// The owner may be told from now on.
+    pub fn allow(&mut self) {
+        self.busy = false;
+    }
+
+    pub fn add(&mut self, event: Event) {
+        self.waiting.push_back(Waiting::Event(event));
+    }
+
+    pub fn commit(&mut self, first: u64, last: u64) {
+        match self.waiting.back_mut() {
+            Some(Waiting::Commit(_, end)) if *end + 1 == first => *end = last,
+            _ => self.waiting.push_back(Waiting::Commit(first, last)),
+        }
+    }
+
+    /// Whether the caller must start delivering events.
+    pub fn begin(&mut self) -> bool {
+        !self.waiting.is_empty() && !std::mem::replace(&mut self.busy, true)
+    }
+}
+
+/// The state that an entry brings: the first leader of a group has data that the others lack.
+fn carried(entry: &AppendEntry) -> Option<Snapshot> {
+    let item = entry.entries().find(|item| item.kind == EntryKind::Snapshot)?;
+    let data = entry.bytes().slice_ref(item.data);
+    let (term, index) = (entry.header.term, entry.index());
+    Some(Snapshot { term, index, peers: PeerState::default(), data })
+}
+
+impl State {
+    /// An entry of the log.
+    pub(super) fn entry(&mut self, index: u64) -> Result<AppendEntry, LogError> {
+        match (self.recent.get(index), &mut self.log) {
+            (Some(entry), _) => Ok(entry.clone()),
+            (None, Some(log)) => log.load(index),
+            (None, None) => Err(LogError::NoPeers),
+        }
+    }
+
+    /// The owner's next event.
+    fn next_event(&mut self) -> Result<Option<Event>, LogError> {
+        let mut event = None;
+        while event.is_none()
+            && let Some(waiting) = self.telling.waiting.pop_front()
+        {
+            event = match waiting {
+                Waiting::Event(event) => Some(event),
+                Waiting::Commit(first, last) => {
+                    // A later entry brings the leader's snapshot, which covers the entries that the
+                    // log no longer has.
+                    self.committed(first.max(self.core.snapshot().index + 1), last)?
+                }
+            };
+        }
+        self.telling.busy = event.is_some();
+        self.telling.end = event.as_ref().and_then(Event::end);
+        Ok(event)
+    }
+
+    /// The first of these entries that the owner can be told at once.
+    fn committed(&mut self, first: u64, last: u64) -> Result<Option<Event>, LogError> {
+        let (mut entries, mut bytes, mut next) = (Vec::new(), 0, first);
+        let mut event = None;
+        while next <= last && entries.len() < AT_ONCE.0 && bytes < AT_ONCE.1 {
+            let entry = self.entry(next)?;
+            if let Some(snapshot) = carried(&entry) {
+                if entries.is_empty() {
+                    event = Some(Event::Restore(snapshot));
+                    next += 1;
+                }
+                break;
+            }
+            bytes += entry.bytes().len();
+            entries.push(entry);
+            next += 1;
+        }
+        if next <= last {
+            self.telling.waiting.push_front(Waiting::Commit(next, last));
+        }
+        Ok(event.or((!entries.is_empty()).then_some(Event::Committed(entries))))
+    }
+}
+
+/// Delivers events to the owner, after the replies to peers have left.
+#[derive(Debug)]
+pub struct Teller {
+    group: Weak<Group>,
+    sender: Arc<Sender>,
+}
+
+impl Teller {
+    pub fn new(group: &Weak<Group>) -> Arc<Self> {
+        Arc::new(Self { group: group.clone(), sender: Arc::new(Sender(group.clone())) })
+    }
+
+    pub fn group(&self) -> Weak<Group> {
+        self.group.clone()
+    }
+
+    pub fn sender(&self) -> Arc<Sender> {
+        self.sender.clone()
+    }
+}
+
+impl Work for Teller {
+    fn run(self: Arc<Self>, posts: &mut Posts) {
+        if let Some(group) = self.group.upgrade() {
+            group.tell(posts);
+        }
+    }
+}
+
+impl Group {
+    /// Delivers one event.
+    fn tell(self: &Arc<Self>, posts: &mut Posts) {
+        let event = {
+            let mut state = self.state.lock();
+            if state.log.is_none() {
+                return;
+            }
+            match state.next_event() {
+                Ok(event) => event,
+                Err(error) => return self.fail(&mut state, &error),
+            }
+        };
+        let (Some(event), Some(owner)) = (event, self.owner.upgrade()) else { return };
+        let told = owner.take(self, event, posts);
+        self.told(told, posts);
+    }
+
+    /// The owner has finished an event.
+    fn told(self: &Arc<Self>, told: Told, posts: &mut Posts) {
+        let applied = match told {
+            Told::Later | Told::Stopped => return,
+            Told::Done => None,
+            Told::UpTo(applied) => Some(applied),
+        };
+        let next = self.drive(posts, |state, _| {
+            if let Some(end) = state.telling.end.take() {
+                state.core.processed(end, applied.unwrap_or(end));
+                state.recent.forget(end);
+            }
+            // Stay busy, so that no other thread starts delivering.
+            state.telling.in_a_row += 1;
+            state.telling.in_a_row
+        });
+        self.compact_if_large();
+        match next {
+            None => {}
+            Some(row) if row % IN_A_ROW != 0 => posts.later(self.teller.clone()),
+            Some(_) => {
+                let group = self.clone();
+                self.ctx.tasks.spawn(async move {
+                    let hub = group.ctx.hub.clone();
+                    service::publish(&hub, group.endpoint(), |posts| group.tell(posts));
+                });
+            }
+        }
+    }
+
+    /// The owner is done with an event for which it needed time ([`Told::Later`]). Not to be called from
+    /// within a delivery.
+    pub fn go_on(self: &Arc<Self>) {
+        self.go_on_after(Told::Done);
+    }
+
+    /// As [`Group::go_on`], with another outcome.
+    pub fn go_on_after(self: &Arc<Self>, told: Told) {
+        service::publish(&self.ctx.hub, self.endpoint(), |posts| self.told(told, posts));
+    }
+
+    /// Tells the owner again who leads, so that it can do something between two events.
+    pub fn repeat_leader(&self) {
+        self.drive_alone(|state, _| {
+            let (leader, term) = (state.core.leader(), state.core.term());
+            if !state.core.is_leader() {
+                state.telling.add(Event::Leader { leader, leading: false, term });
+            }
+        });
+    }
+
+    /// Tells the owner of a failed log that it does not lead.
+    pub(super) fn tell_failure(&self, term: u64) {
+        let (group, owner) = (self.teller.group(), self.owner.clone());
+        self.ctx.tasks.spawn(async move {
+            let (Some(group), Some(owner)) = (group.upgrade(), owner.upgrade()) else { return };
+            service::publish(&group.ctx.hub, group.endpoint(), |posts| {
+                owner.take(&group, Event::Leader { leader: None, leading: false, term }, posts);
+            });
+        });
+    }
+
+    /// The entries that the owner has not applied, committed or not, for an owner that goes on alone.
+    pub fn unapplied(&self) -> Vec<AppendEntry> {
+        let mut state = self.state.lock();
+        let indexes = state.core.applied() + 1..=state.core.last().index;
+        indexes.map_while(|index| state.entry(index).ok()).collect()
+    }
+}

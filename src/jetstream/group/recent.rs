@@ -1,0 +1,54 @@
+//! Entries that the owner has not seen yet, so that the log need not be read for them.
+
+use crate::raft::wire::AppendEntry;
+use std::collections::VecDeque;
+
+/// Bytes that are kept at most. Older entries are read from the log.
+const BYTES_MAX: usize = 8 << 20;
+
+/// The last entries of the log.
+#[derive(Debug, Default)]
+pub struct Recent {
+    entries: VecDeque<AppendEntry>,
+    bytes: usize,
+}
+
+impl Recent {
+    /// Adds the next entry.
+    pub fn push(&mut self, entry: AppendEntry) {
+        self.bytes += entry.bytes().len();
+        self.entries.push_back(entry);
+        while self.bytes > BYTES_MAX && self.entries.len() > 1 {
+            self.drop_first();
+        }
+    }
+
+    fn drop_first(&mut self) {
+        if let Some(first) = self.entries.pop_front() {
+            self.bytes -= first.bytes().len();
+        }
+    }
+
+    /// The entry at an index, if it is here.
+    pub fn get(&self, index: u64) -> Option<&AppendEntry> {
+        let first = self.entries.front()?.index();
+        self.entries.get(usize::try_from(index.checked_sub(first)?).ok()?)
+    }
+
+    /// Forgets entries up to an index.
+    pub fn forget(&mut self, index: u64) {
+        while self.entries.front().is_some_and(|entry| entry.index() <= index) {
+            self.drop_first();
+        }
+        if self.entries.is_empty() {
+            self.entries = VecDeque::new();
+        }
+    }
+
+    /// Removes entries after an index, which are not in the log any more.
+    pub fn truncate(&mut self, last: u64) {
+        while let Some(entry) = self.entries.pop_back_if(|entry| entry.index() > last) {
+            self.bytes -= entry.bytes().len();
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Snapshots: the owner's state instead of the entries that led to it.
+
+use super::{Group, Owner};
+use crate::raft::core::{Checkpoint, Snapshot};
+use crate::raft::log::{Log, LogError, SnapshotWriter};
+use crate::store::stream::StoreError;
+use std::sync::Arc;
+
+/// Compacting a log in files holds its group up for several syncs. For this long after a snapshot, the
+/// log may therefore grow to [`BUSY_GROWTH`] times its usual size.
+const BUSY_NS: u64 = 500_000_000;
+const BUSY_GROWTH: u64 = 8;
+
+impl Group {
+    /// Has a snapshot written if the log has become large. Must be called between two events, so that
+    /// the owner's state is that of the last index which the core knows as applied.
+    pub(super) fn compact_if_large(self: &Arc<Self>) {
+        let Some(owner) = self.owner.upgrade() else { return };
+        let (entries, bytes) = owner.log_max();
+        let is_large = {
+            let mut state = self.state.lock();
+            let held = state.core.applied().saturating_sub(state.core.snapshot().index);
+            let last = state.snapshot_at;
+            let is_busy = || last.is_some_and(|at| self.ctx.now_ns().abs_diff(at) < BUSY_NS);
+            let is_full = |log: &mut Log| match log.bytes() {
+                size if size < bytes => false,
+                size => size / BUSY_GROWTH >= bytes || !log.is_in_files() || !is_busy(),
+            };
+            held >= entries || held > 0 && state.log.as_mut().is_some_and(is_full)
+        };
+        if is_large {
+            self.compact(owner);
+        }
+    }
+
+    fn compact(self: &Arc<Self>, owner: Arc<dyn Owner>) {
+        let Some((checkpoint, writer)) = self.begin_snapshot(false) else { return };
+        let Some(data) = owner.snapshot() else {
+            return self.state.lock().core.abort_snapshot(&checkpoint);
+        };
+        let group = self.clone();
+        self.ctx.tasks.spawn_blocking(move || {
+            if let Err(e) = group.write_snapshot(&*owner, &checkpoint, &writer, data) {
+                group.state.lock().core.abort_snapshot(&checkpoint);
+                let log = &group.ctx.hub.log;
+                log.warn(format_args!("RAFT [{}] Snapshot was not written: {e}", group.name));
+            }
+        });
+    }
+
+    /// The snapshot that the log begins with. Blocks.
+    pub fn saved_snapshot(&self) -> Option<Snapshot> {
+        self.state.lock().log.as_ref()?.load_snapshot().ok()?
+    }
+
+    fn begin_snapshot(&self, force: bool) -> Option<(Checkpoint, SnapshotWriter)> {
+        let mut state = self.state.lock();
+        let writer = state.log.as_mut()?.snapshot_writer();
+        let checkpoint = state.core.begin_snapshot(force).ok()?;
+        Some((checkpoint, writer))
+    }
+
+    /// Writes a snapshot, and removes the entries that it covers. Blocks.
+    fn write_snapshot(
+        &self,
+        owner: &dyn Owner,
+        checkpoint: &Checkpoint,
+        writer: &SnapshotWriter,
+        data: Vec<u8>,
+    ) -> Result<(), LogError> {
+        // The entries may only go once what they led to is on disk.
+        owner.save().map_err(StoreError::Io)?;
+        let Checkpoint { end, peers, .. } = checkpoint;
+        let (term, index) = (end.term, end.index);
+        writer.write(&Snapshot { term, index, peers: peers.clone(), data: data.into() })?;
+        let mut state = self.state.lock();
+        let wanted = state.core.finish_snapshot(checkpoint);
+        state.snapshot_at = Some(self.ctx.now_ns());
+        match &mut state.log {
+            Some(log) if wanted => log.adopt_snapshot(writer, *end),
+            _ => Ok(writer.discard()?),
+        }
+    }
+
+    /// Writes a last snapshot, so that the next start has little to repeat. Blocks.
+    pub(super) fn save_at_end(&self) {
+        let Some(owner) = self.owner.upgrade() else { return };
+        let Some((checkpoint, writer)) = self.begin_snapshot(true) else { return };
+        let written = match owner.snapshot() {
+            Some(data) => self.write_snapshot(&*owner, &checkpoint, &writer, data),
+            None => Ok(()),
+        };
+        if let Err(e) = written {
+            let log = &self.ctx.hub.log;
+            log.warn(format_args!("RAFT [{}] Snapshot was not written: {e}", self.name));
+        }
+    }
+}

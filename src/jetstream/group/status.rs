@@ -1,0 +1,124 @@
+//! A group's status, for monitoring and the API.
+
+use super::Group;
+use crate::base::Mono;
+use crate::model::StreamState;
+use crate::raft::core::PeerInfo;
+use crate::raft::wire::PeerId;
+use std::time::Duration;
+
+/// A group at one moment.
+#[derive(Clone, Debug)]
+pub struct Status {
+    /// This server in the group.
+    pub id: PeerId,
+    /// The leader, if one is known.
+    pub leader: Option<PeerId>,
+    /// When that was learned, nanoseconds since the Unix epoch.
+    pub leader_since: Option<i64>,
+    /// When all this was so.
+    pub now: Mono,
+    /// The log can be written, and the group was not left.
+    pub is_open: bool,
+    /// Whether the group ever had a leader, as far as this process knows.
+    pub had_leader: bool,
+    /// Whether this server asks for votes.
+    pub is_candidate: bool,
+    /// The member that is being added or removed.
+    pub changing: Option<PeerId>,
+    /// The entries of the log.
+    pub log: StreamState,
+    /// When the last snapshot was written, nanoseconds since the Unix epoch.
+    pub snapshot_at: Option<i64>,
+    /// Whether this server leads.
+    pub is_leader: bool,
+    /// Whether this server has all that is committed, as far as it knows.
+    pub is_current: bool,
+    /// Whether a majority was heard lately.
+    pub has_quorum: bool,
+    /// The term.
+    pub term: u64,
+    /// Who has this server's vote in that term.
+    pub vote: Option<PeerId>,
+    /// The last index that is committed, and the last one that the owner's state includes.
+    pub commit: u64,
+    /// See `commit`.
+    pub applied: u64,
+    /// The last entry.
+    pub last: (u64, u64),
+    /// The end of the snapshot.
+    pub snapshot: u64,
+    /// Whether an operator has lowered the quorum.
+    pub is_rescued: bool,
+    /// How many members the group has, and how many must agree.
+    pub size: usize,
+    /// See `size`.
+    pub quorum: usize,
+    /// Each member.
+    pub peers: Vec<PeerInfo>,
+    /// Whether this member never leads.
+    pub is_observer: bool,
+    /// Whether it catches up.
+    pub catches_up: bool,
+}
+
+impl Group {
+    /// The group's current status.
+    pub fn status(&self) -> Status {
+        let now = self.ctx.hub.env.clock().now();
+        let mut state = self.state.lock();
+        let log = state.log.as_mut().map(|log| log.state()).unwrap_or_default();
+        let core = &state.core;
+        let last = core.last();
+        Status {
+            now,
+            is_open: state.log.is_some(),
+            had_leader: core.had_leader(),
+            is_candidate: core.is_candidate(),
+            changing: core.changing(),
+            log,
+            snapshot_at: state.snapshot_at,
+            id: core.id(),
+            leader: core.leader(),
+            leader_since: state.leader_since,
+            is_leader: core.is_leader(),
+            is_current: core.is_current(now),
+            has_quorum: core.has_quorum(now),
+            term: core.term(),
+            vote: core.vote(),
+            commit: core.commit(),
+            applied: core.applied(),
+            last: (last.term, last.index),
+            snapshot: core.snapshot().index,
+            size: core.size(),
+            quorum: core.quorum(),
+            is_rescued: core.is_rescued(),
+            peers: core.peer_infos(now),
+            is_observer: core.is_observer(),
+            catches_up: core.catching_up().is_some(),
+        }
+    }
+
+    /// The leader, if one is known.
+    pub fn leader(&self) -> Option<PeerId> {
+        self.state.lock().core.leader()
+    }
+
+    /// Whether it has no leader, though there was time to elect one.
+    pub fn is_leaderless(&self) -> bool {
+        const PATIENCE: Duration = Duration::from_secs(10);
+        let age = self.ctx.hub.env.clock().now().since(self.created);
+        age > PATIENCE && self.leader().is_none()
+    }
+
+    /// Whether a leader is being elected, or this server will lead as soon as its owner is ready.
+    pub fn awaits_leader(&self) -> bool {
+        let state = self.state.lock();
+        state.core.leader().is_none_or(|leader| leader == state.core.id())
+    }
+
+    /// The members.
+    pub fn peers(&self) -> Vec<PeerId> {
+        self.state.lock().core.peers().to_vec()
+    }
+}

@@ -1,0 +1,367 @@
+//! Applies the committed entries of a stream's group. Every replica does so in the same way, so that all
+//! have the same messages under the same sequences. Go: `applyStreamEntries`.
+//!
+//! After a restart, the entries since the last snapshot come again although the store may have them.
+//! Applying an entry a second time must therefore change nothing.
+
+use super::Turn;
+use super::answers::More;
+use super::asks::{Asks, given};
+use super::check::{Checked, Origin, asked_ttl_s};
+use super::counters::Counter;
+use crate::broker::Posts;
+use crate::jetstream::stream::replica::{Body, Delete, Entry, Gap, Message, Purge};
+use crate::jetstream::stream::{Stream, retention};
+use crate::jetstream::{api, errors};
+use crate::raft::wire::{AppendEntry, EntryKind};
+use crate::store::stream::{Filter, StoreError};
+use std::sync::Arc;
+
+/// What became of entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Agreed {
+    /// All are applied.
+    All,
+    /// The same, but those after this index are needed again after a restart: a batch is open.
+    UpTo(u64),
+    /// The next entry follows messages that this replica lacks.
+    Missing {
+        /// The last sequence that it lacks.
+        last_seq: u64,
+        /// The index of that entry.
+        index: u64,
+        /// How many entries before it are applied.
+        done: usize,
+    },
+    /// The store has failed, or is closed.
+    Failed,
+}
+
+/// The last sequence that a replica has to fetch before it can apply an entry.
+struct Missing(u64);
+
+/// A batch whose last message was not there yet.
+#[derive(Debug, Default)]
+pub struct OpenBatch {
+    id: Vec<u8>,
+    /// Its entries so far.
+    entries: Vec<Vec<u8>>,
+    /// The index of the log's entry in which it begins.
+    since: u64,
+}
+
+impl Stream {
+    /// Applies committed entries, except for the first `done` of them.
+    pub(in crate::jetstream::stream) fn store_agreed(
+        self: &Arc<Self>,
+        entries: &[AppendEntry],
+        done: usize,
+        posts: &mut Posts,
+    ) -> Agreed {
+        let mut agreed = Agreed::Failed;
+        self.turn(posts, |turn| {
+            agreed = turn.apply_agreed(entries, done);
+            turn.take_waiting();
+        });
+        agreed
+    }
+}
+
+impl Turn<'_> {
+    pub(super) fn apply_agreed(&mut self, entries: &[AppendEntry], done: usize) -> Agreed {
+        let Some(pipeline) = &mut self.intake.pipeline else { return Agreed::Failed };
+        // Entries of the next leader may come before the news of it, in the place of this one's proposals.
+        let term = entries.last().map_or(0, |last| last.header.term);
+        pipeline.leading.take_if(|leading| leading.term < term);
+        let items =
+            entries.iter().flat_map(|entry| entry.entries().map(|item| (entry.index(), item)));
+        for (done, (index, item)) in items.enumerate().skip(done) {
+            if item.kind != EntryKind::Normal {
+                self.reject_open();
+            } else if let Err(Missing(last_seq)) = self.apply_entry(index, item.data) {
+                return Agreed::Missing { last_seq, index, done };
+            }
+            if self.failed.is_some() {
+                return Agreed::Failed;
+            }
+        }
+        self.open_batch().map_or(Agreed::All, |open| Agreed::UpTo(open.since - 1))
+    }
+
+    fn apply_entry(&mut self, index: u64, data: &[u8]) -> Result<(), Missing> {
+        let entry = Entry::decode(data);
+        if !matches!(entry, Some(Entry::Batched(..))) {
+            self.reject_open();
+        }
+        match entry {
+            Some(Entry::Message(body)) => match body.message(&mut Vec::new()) {
+                // Upstream's leaders send their answers to a source's flow control through the log.
+                Some(message) if message.subject.is_empty() && !message.is_skipped() => {}
+                Some(message) => {
+                    self.require(self.seq_before(&message))?;
+                    self.apply_message(&message, None);
+                }
+                None => self.unknown_entry(data),
+            },
+            Some(Entry::Batched(id, seq, ends, body)) => {
+                self.stage_batched(index, data, (id, seq), body)?;
+                if ends {
+                    self.apply_batch();
+                }
+            }
+            Some(Entry::Purge(purge)) => self.apply_purge(&purge),
+            Some(Entry::Delete(delete)) => self.apply_delete(&delete),
+            Some(Entry::Gap(gap)) => self.apply_gap(gap)?,
+            None => self.unknown_entry(data),
+        }
+        Ok(())
+    }
+
+    fn require(&self, seq: u64) -> Result<(), Missing> {
+        if seq > self.store.last_seq() { Err(Missing(seq)) } else { Ok(()) }
+    }
+
+    /// The sequence that a message follows.
+    fn seq_before(&self, message: &Message<'_>) -> u64 {
+        let refused = self.intake.pipeline.as_ref().map_or(0, |pipeline| pipeline.refused);
+        message.last_seq.saturating_sub(refused)
+    }
+
+    /// The last sequence according to the log, if the store is further.
+    fn replayed_seq(&self) -> Option<u64> {
+        self.intake.pipeline.as_ref()?.position.filter(|seq| *seq < self.store.last_seq())
+    }
+
+    /// Notes that the log has led up to this sequence.
+    fn reached(&mut self, seq: u64) {
+        if let Some(pipeline) = &mut self.intake.pipeline {
+            pipeline.position = pipeline.position.max(Some(seq));
+        }
+    }
+
+    #[cold]
+    fn unknown_entry(&mut self, data: &[u8]) {
+        let (name, op) = (&self.stream.name, data.first().copied());
+        self.stream.ctx.hub.log.error(format_args!(
+            "JetStream cluster could not decode an entry of stream {name}: {op:?}"
+        ));
+    }
+
+    /// A batch that was begun has no end: its messages use up no sequences.
+    fn reject_open(&mut self) {
+        let Some(pipeline) = &mut self.intake.pipeline else { return };
+        if let Some(open) = pipeline.open.take() {
+            pipeline.refused += open.entries.len() as u64;
+        }
+    }
+
+    /// Keeps a message of an atomic batch until the last one is committed.
+    fn stage_batched(
+        &mut self,
+        index: u64,
+        data: &[u8],
+        (id, seq): (&[u8], u64),
+        body: Body<'_>,
+    ) -> Result<(), Missing> {
+        let is_next = |open: &&mut OpenBatch| open.id == id && open.entries.len() as u64 + 1 == seq;
+        if let Some(open) = self.open_batch().filter(is_next) {
+            open.entries.push(data.to_vec());
+            return Ok(());
+        }
+        self.reject_open();
+        let before = body.message(&mut Vec::new()).map_or(0, |message| self.seq_before(&message));
+        self.require(before)?;
+        let Some(pipeline) = &mut self.intake.pipeline else { return Ok(()) };
+        if seq == 1 {
+            let entries = vec![data.to_vec()];
+            pipeline.open = Some(OpenBatch { id: id.to_vec(), entries, since: index });
+        } else if before == self.store.last_seq() {
+            // Its batch has a gap. With an earlier sequence, the batch began before the snapshot.
+            pipeline.refused += 1;
+        }
+        Ok(())
+    }
+
+    fn apply_batch(&mut self) {
+        let Some(open) = self.intake.pipeline.as_mut().and_then(|it| it.open.take()) else {
+            return;
+        };
+        let (mut buffer, count) = (Vec::new(), open.entries.len() as u64);
+        let id = String::from_utf8_lossy(&open.id);
+        for entry in &open.entries {
+            if let Some(Entry::Batched(_, seq, _, body)) = Entry::decode(entry)
+                && let Some(message) = body.message(&mut buffer)
+            {
+                self.apply_message(&message, (seq == count).then_some(More::Batch(&id, count)));
+            }
+        }
+    }
+
+    fn open_batch(&mut self) -> Option<&mut OpenBatch> {
+        self.intake.pipeline.as_mut()?.open.as_mut()
+    }
+
+    /// Stores a message unless the store has it. `batch` is the one that ends with it.
+    fn apply_message(&mut self, message: &Message<'_>, batch: Option<More<'_>>) {
+        let seq = self.seq_before(message).saturating_add(1);
+        let applied = self.drop_diverged(seq, message).and_then(|()| match seq {
+            seq if seq <= self.store.last_seq() => Ok(()),
+            seq if message.is_skipped() => self.skip_through(seq),
+            _ => self.apply_next(message, batch),
+        });
+        if let Err(e) = applied {
+            return self.store_failed(e);
+        }
+        self.reached(seq.min(self.store.last_seq()));
+        if let Some(leading) = self.intake.pipeline.as_mut().and_then(|it| it.leading.as_mut()) {
+            leading.stored(message.last_seq, self.posts);
+        }
+    }
+
+    /// Rewinds a store that has another message under this sequence. After a power cut, a store may
+    /// hold messages that all logs have lost, and the next leader uses their sequences again.
+    fn drop_diverged(&mut self, seq: u64, message: &Message<'_>) -> Result<(), StoreError> {
+        if seq > self.store.last_seq() || message.is_skipped() {
+            return Ok(());
+        }
+        // A sequence that the log has used already was purged, or its entry comes twice.
+        let position = self.intake.pipeline.as_ref().and_then(|pipeline| pipeline.position);
+        let found = &mut self.intake.found;
+        if position >= Some(seq)
+            || self.store.load(seq, found).is_err()
+            || found.time_ns == message.time_ns
+        {
+            return Ok(());
+        }
+        let (whose, name) = (&self.account.account.name, &self.stream.name);
+        self.stream.ctx.hub.log.warn(format_args!(
+            "Stream '{whose} > {name}' differs from its group's log from sequence {seq} on, and follows the log"
+        ));
+        self.rewind(seq - 1)
+    }
+
+    fn apply_next(
+        &mut self,
+        message: &Message<'_>,
+        batch: Option<More<'_>>,
+    ) -> Result<(), StoreError> {
+        let asks = Asks::read(message.headers);
+        let config = &self.rules.config;
+        if let Some(expected) = given(asks.expected_last_id)
+            && expected != self.intake.last_id
+            && !message.checked
+        {
+            if let Some(pipeline) = &mut self.intake.pipeline {
+                pipeline.refused += 1;
+            }
+            let last = String::from_utf8_lossy(&self.intake.last_id).into_owned();
+            if self.speaks() {
+                self.refuse(message.reply, &errors::stream_wrong_last_msg_id(last));
+            }
+            return Ok(());
+        }
+        let subject = self.rules.subject(message.subject, &mut self.intake.rng);
+        let mut checked = Checked::new(subject, message.headers, message.payload, &asks);
+        checked.time_ns = Some(message.time_ns);
+        checked.ttl_s = asked_ttl_s(&asks).unwrap_or(0);
+        checked.rollup = self.check_rollup(given(asks.rollup), Origin::Other).ok().flatten();
+        if config.allow_msg_counter {
+            let counter = Counter::read(&checked.headers, &checked.payload);
+            checked.value = counter.map(|counter| counter.total.to_string());
+        }
+        if let Err(e) = self.settle_ttl(&asks, &mut checked) {
+            let name = &self.stream.name;
+            self.stream.ctx.hub.log.debug(format_args!("Stream {name}: {e}"));
+        }
+        let seq = match message.wanted {
+            Some(wanted) => self.apply_if(wanted, &checked)?,
+            None => self.apply(&checked)?,
+        };
+        // A fast batch has answers of its own.
+        let is_fast = self.note_fast(message.reply, seq, message.time_ns);
+        if self.speaks() {
+            let more = batch.or(checked.value.as_deref().map(More::Value));
+            self.acknowledge(
+                if is_fast { b"" } else { message.reply },
+                seq,
+                more.unwrap_or(More::Nothing),
+            );
+            // Its last consumer was deleted while it was in flight.
+            if message.wanted == Some(true)
+                && !retention::is_wanted(self.stream, self.readers, &checked.subject)
+            {
+                self.propose_removal(seq);
+            }
+        }
+        Ok(())
+    }
+
+    fn apply_gap(&mut self, gap: Gap) -> Result<(), Missing> {
+        let before = gap.first.saturating_sub(1);
+        self.require(before)?;
+        let last = before.saturating_add(gap.num);
+        match self.skip_through(last) {
+            Ok(()) => self.reached(last),
+            Err(e) => self.store_failed(e),
+        }
+        Ok(())
+    }
+
+    fn apply_purge(&mut self, purge: &Purge) {
+        self.is_changed = true;
+        let mut request = purge.request.clone().unwrap_or_default();
+        // What came after the request was taken stays.
+        if request.seq == 0 && request.keep == 0 {
+            request.seq = purge.last_seq.saturating_add(1);
+        }
+        let filter = Filter::of(request.filter.as_bytes());
+        // A purge of all subjects may skip sequences.
+        if matches!(filter, Filter::All) && request.seq > 1 {
+            self.reached(request.seq - 1);
+        }
+        // A replayed purge must not see the messages that came after it.
+        if let Some(last) = self.replayed_seq() {
+            request.seq = request.seq.min(last + 1);
+            if request.seq <= 1 {
+                return;
+            }
+        }
+        let purged = self.store.purge_ex(filter, request.seq, request.keep);
+        let first_seq = self.store.fast_state().first_seq;
+        self.readers.all().for_each(|consumer| consumer.stream_purged(first_seq, self.posts));
+        let skipped = self.store.last_seq().saturating_sub(self.last_seq());
+        if let Some(leading) = self.leading() {
+            leading.last_seq += skipped;
+        }
+        if !self.speaks() || purge.reply.is_empty() {
+            return;
+        }
+        let answer = match purged {
+            Ok(purged) => Ok(format!("{{\"success\":true,\"purged\":{purged}}}").into_bytes()),
+            Err(e) => Err(errors::stream_general_error(e)),
+        };
+        let asked = api::Later::new(&purge.subject, &purge.reply, purge.client.as_ref());
+        asked.post(self.account, "stream_purge", answer, self.posts);
+    }
+
+    fn apply_delete(&mut self, delete: &Delete) {
+        self.is_changed = true;
+        let seq = delete.seq;
+        let removed = match seq {
+            _ if seq < self.store.fast_state().first_seq.max(1) => Err(StoreError::NotFound),
+            _ if seq > self.replayed_seq().unwrap_or(self.store.last_seq()) => Err(StoreError::Eof),
+            _ if delete.no_erase => self.store.remove(seq),
+            _ => self.store.erase(seq),
+        };
+        if !self.speaks() || delete.reply.is_empty() {
+            return;
+        }
+        let answer = match removed {
+            Ok(true) => api::success(),
+            Ok(false) => Err(errors::sequence_not_found(seq)),
+            Err(e) => Err(errors::stream_msg_delete_failed(e)),
+        };
+        let asked = api::Later::new(&delete.subject, &delete.reply, delete.client.as_ref());
+        asked.post(self.account, "stream_msg_delete", answer, self.posts);
+    }
+}

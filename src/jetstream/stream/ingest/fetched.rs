@@ -1,0 +1,131 @@
+//! What a replica takes over from its leader outside the log: the state of a snapshot, and the messages
+//! of a catch-up.
+
+use super::Turn;
+use super::asks::Asks;
+use super::ids::Ids;
+use super::timers::Task;
+use crate::jetstream::stream::Stream;
+use crate::jetstream::stream::replica::{Entry, Gap, Message};
+use crate::store::message;
+use crate::store::stream::{NewMessage, StoreError};
+use crate::store::stream_state::EncodedStreamState;
+use std::sync::Arc;
+
+impl Stream {
+    /// The state for a snapshot of the group.
+    pub(in crate::jetstream::stream) fn encoded_state(&self) -> Option<Vec<u8>> {
+        let state = self.lock();
+        let refused = state.intake.pipeline.as_ref()?.refused;
+        state.store.get().encoded_stream_state(refused, self.ctx.features.snapshot_sources).ok()
+    }
+
+    /// The last sequence according to the entries that were applied.
+    pub(in crate::jetstream::stream) fn applied_seq(&self) -> u64 {
+        let state = self.lock();
+        let position = state.intake.pipeline.as_ref().and_then(|pipeline| pipeline.position);
+        position.unwrap_or_else(|| state.store.get().last_seq())
+    }
+
+    /// Removes the messages that a snapshot does not have, and applies the log from there on.
+    pub(in crate::jetstream::stream) fn follow_state(self: &Arc<Self>, state: &EncodedStreamState) {
+        self.write(|turn| {
+            if let Some(pipeline) = &mut turn.intake.pipeline {
+                (pipeline.refused, pipeline.position) = (state.failed, Some(state.last_seq));
+                pipeline.open = None;
+            }
+            if state.first_seq > turn.store.fast_state().first_seq {
+                turn.store.compact(state.first_seq)?;
+            }
+            turn.store.sync_deleted(&state.deleted)
+        });
+    }
+
+    /// Removes the messages after `seq`, which the log or the leader brings again. Returns whether
+    /// that worked.
+    pub(in crate::jetstream::stream) fn rewind(self: &Arc<Self>, seq: u64) -> bool {
+        self.write(|turn| turn.rewind(seq))
+    }
+
+    /// Stores parts of a catch-up. Returns whether all were readable, in order, and stored.
+    pub(in crate::jetstream::stream) fn store_fetched<'a>(
+        self: &Arc<Self>,
+        parts: impl Iterator<Item = &'a [u8]>,
+    ) -> bool {
+        let mut fit = true;
+        let written = self.write(|turn| {
+            for part in parts {
+                fit = fit && turn.store_fetched(part)?;
+            }
+            turn.plan(Task::Expire, turn.now_ns);
+            Ok(())
+        });
+        written && fit
+    }
+
+    /// Changes the store of a replica. Returns whether that worked.
+    fn write(self: &Arc<Self>, work: impl FnOnce(&mut Turn<'_>) -> Result<(), StoreError>) -> bool {
+        let mut written = false;
+        self.turn_alone(|turn| {
+            // The stream may have left its group meanwhile, and be the only copy.
+            if turn.is_replicated() {
+                turn.is_changed = true;
+                written = work(turn).map_err(|e| turn.store_failed(e)).is_ok();
+            }
+        });
+        written
+    }
+}
+
+impl Turn<'_> {
+    /// Removes the messages after `seq`, and forgets their ids.
+    pub(super) fn rewind(&mut self, seq: u64) -> Result<(), StoreError> {
+        self.is_changed = true;
+        let is_emptied = seq < self.store.fast_state().first_seq;
+        self.store.truncate(if is_emptied { 0 } else { seq }, self.now_ns)?;
+        let next = (seq + 1).max(self.rules.config.first_seq);
+        if next > self.store.last_seq() + 1 {
+            self.store.compact(next)?;
+        }
+        self.intake.ids = Ids::new(&mut self.intake.rng);
+        self.intake.last_id.clear();
+        self.intake.recover(self.store, self.now_ns);
+        Ok(())
+    }
+
+    /// Uses up the sequences up to `last`.
+    pub(super) fn skip_through(&mut self, last: u64) -> Result<(), StoreError> {
+        let count = last.saturating_sub(self.store.last_seq());
+        if count > 0 {
+            self.is_changed = true;
+            self.store.skip_many(0, count, self.now_ns)?;
+        }
+        Ok(())
+    }
+
+    /// Stores a message or a gap under the leader's sequence. Returns whether it comes next: a route
+    /// that reconnects loses parts.
+    fn store_fetched(&mut self, part: &[u8]) -> Result<bool, StoreError> {
+        let (next, mut buffer) = (self.store.last_seq() + 1, Vec::new());
+        let message = match Entry::decode(part) {
+            Some(Entry::Gap(Gap { first, num })) if first == next => {
+                return self.skip_through((first - 1).saturating_add(num)).map(|()| true);
+            }
+            Some(Entry::Message(body)) => body.message(&mut buffer),
+            _ => None,
+        };
+        // In a catch-up, the field holds the message's own sequence.
+        let Some(message) = message.filter(|message| message.last_seq == next) else {
+            return Ok(false);
+        };
+        if message.is_skipped() {
+            return self.skip_through(next).map(|()| true);
+        }
+        let Message { time_ns, subject, headers, payload, .. } = message;
+        let new = NewMessage { subject, headers, payload, ttl_s: message::ttl_s(headers) };
+        self.store.store_raw(new, next, time_ns, false)?;
+        // This replica has to recognize duplicates once it leads.
+        self.remember(Asks::read(headers).msg_id.unwrap_or_default(), next, time_ns);
+        Ok(true)
+    }
+}

@@ -1,0 +1,480 @@
+//! The leader's side of a replicated stream: it checks messages and proposes them, and every replica
+//! stores them once they are committed.
+//!
+//! A message whose checks depend on messages in flight waits until those are stored: one that expects
+//! a certain last sequence, for example. All later messages wait behind it, so that the order stays.
+
+use super::agreed::OpenBatch;
+use super::asks::{Asks, given};
+use super::check::Checked;
+use super::counters::Counter;
+use super::inbox::Letters;
+use super::timers::Task;
+use super::{HOLD, Incoming, Intake, Turn};
+use crate::broker::posts::Mark;
+use crate::broker::{Posts, service};
+use crate::jetstream::errors;
+use crate::jetstream::stream::replica::entries::MESSAGE;
+use crate::jetstream::stream::replica::{Delete, Gap, Message, batch_head};
+use crate::jetstream::stream::{Stream, retention};
+use crate::model::{DiscardPolicy, RetentionPolicy};
+use crate::raft::wire::{Batch, EntryKind};
+use crate::store::stream::{Filter, NewMessage};
+use hashbrown::{DefaultHashBuilder, HashMap, HashSet};
+use std::collections::VecDeque;
+use std::hash::BuildHasher;
+use std::sync::Arc;
+
+/// Bytes at which the next append entry begins.
+const BATCH_BYTES: usize = 256 << 10;
+/// A smaller append entry gathers more messages until those before it are stored. Many publishers with
+/// one message each then share the writes and round trips of one entry.
+const GATHER_BYTES: usize = 16 << 10;
+/// Bytes in flight at which messages wait, so that a route never has more than it may buffer.
+const IN_FLIGHT_BYTES: u64 = 16 << 20;
+/// Bytes that the checks may add to a message: a counter's value, a time to live.
+const GROWTH: u64 = 1024;
+/// Gaps up to this length are proposed as skipped messages, which servers before 2.14 can read.
+const SHORT_GAP: u64 = 4096;
+
+/// The state of a replicated stream between two messages.
+#[derive(Debug, Default)]
+pub struct Pipeline {
+    /// Messages that were committed and then refused: they have an entry, but no sequence.
+    pub refused: u64,
+    /// The last sequence after the entries that were applied, once one of them has told it. The store
+    /// is further while the log is replayed.
+    pub position: Option<u64>,
+    /// An atomic batch whose last message is not committed yet.
+    pub open: Option<OpenBatch>,
+    /// How far the fast batches are.
+    pub fast: super::fast::Committed,
+    /// Only on the leader.
+    pub leading: Option<Leading>,
+    waiting: Waiting,
+}
+
+/// Messages that wait for those in flight, or for the first election of a group.
+#[derive(Debug, Default)]
+struct Waiting {
+    chunks: VecDeque<Letters>,
+    /// Messages of the first chunk that are taken already.
+    taken: usize,
+    messages: usize,
+    bytes: usize,
+}
+
+impl Waiting {
+    fn push(&mut self, message: &Incoming<'_>) {
+        let mut chunk = self.chunks.pop_back_if(|last| last.len() < HOLD).unwrap_or_default();
+        chunk.push(message);
+        self.chunks.push_back(chunk);
+        self.messages += 1;
+        self.bytes += message.len();
+    }
+
+    fn first(&self) -> Option<Incoming<'_>> {
+        self.chunks.front()?.get(self.taken)
+    }
+
+    fn pop(&mut self) {
+        self.bytes -= self.first().map_or(0, |message| message.len());
+        self.messages -= 1;
+        self.taken += 1;
+        if self.chunks.pop_front_if(|first| first.len() == self.taken).is_some() {
+            self.taken = 0;
+        }
+    }
+}
+
+/// What the leader knows of its proposals that are not stored yet.
+#[derive(Debug, Default)]
+pub struct Leading {
+    /// The term in which it leads.
+    pub term: u64,
+    /// The last sequence, counting messages in flight and refused ones.
+    pub last_seq: u64,
+    /// Entries that the group has not been given yet.
+    batches: Vec<Batch>,
+    /// `last_seq` when the group was last given entries.
+    proposed: u64,
+    in_flight: VecDeque<InFlight>,
+    /// The size of the messages in flight, as the store counts it.
+    bytes: u64,
+    /// The number of messages in flight by the hash of their subject.
+    subjects: HashMap<u64, u64>,
+    /// The last value in flight of each counter, by the same hash.
+    counters: HashMap<u64, Counter>,
+    ids: HashSet<u64>,
+    hasher: DefaultHashBuilder,
+    /// Answers that may leave when this sequence is stored.
+    parked: VecDeque<(u64, Posts)>,
+    /// Reused to encode messages.
+    buffer: Vec<u8>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct InFlight {
+    last_seq: u64,
+    bytes: u64,
+    subject: u64,
+    id: Option<u64>,
+}
+
+impl Leading {
+    fn of_subject(&self, subject: &[u8]) -> u64 {
+        self.subjects.get(&self.hasher.hash_one(subject)).copied().unwrap_or(0)
+    }
+
+    fn push(&mut self, parts: &[&[u8]]) {
+        let open = self.batches.last_mut().filter(|batch| batch.bytes() < BATCH_BYTES);
+        if !open.is_some_and(|batch| batch.push(EntryKind::Normal, parts)) {
+            let mut batch = Batch::default();
+            let added = batch.push(EntryKind::Normal, parts);
+            debug_assert!(added, "the first entry fits");
+            self.batches.push(batch);
+        }
+    }
+
+    /// Adds a message with the next sequence. `head` is what its entry begins with.
+    fn push_message(&mut self, head: &[u8], message: Message<'_>) {
+        let mut body = std::mem::take(&mut self.buffer);
+        Message { last_seq: self.last_seq, ..message }.encode(&mut body);
+        self.push(&[head, &body]);
+        self.last_seq += 1;
+        body.clear();
+        body.shrink_to(16 << 10);
+        self.buffer = body;
+    }
+
+    /// Notes that the messages up to this one are stored, or refused.
+    pub fn stored(&mut self, last_seq: u64, posts: &mut Posts) {
+        // Another server may have forwarded the entry.
+        self.last_seq = self.last_seq.max(last_seq.saturating_add(1));
+        while let Some(one) = self.in_flight.pop_front_if(|one| one.last_seq <= last_seq) {
+            self.bytes -= one.bytes;
+            if let Some(count) = self.subjects.get_mut(&one.subject) {
+                *count -= 1;
+                if *count == 0 {
+                    self.subjects.remove(&one.subject);
+                    if !self.counters.is_empty() {
+                        self.counters.remove(&one.subject);
+                    }
+                }
+            }
+            if let Some(id) = one.id {
+                self.ids.remove(&id);
+            }
+        }
+        while let Some((_, parked)) = self.parked.pop_front_if(|(seq, _)| *seq <= last_seq) {
+            posts.append(parked);
+        }
+    }
+}
+
+impl Intake {
+    fn leading(&self) -> Option<&Leading> {
+        self.pipeline.as_ref()?.leading.as_ref()
+    }
+
+    /// Hands the entries of a turn to the group, unless they gather; see [`GATHER_BYTES`].
+    pub(super) fn propose_batches(&mut self, stream: &Stream, posts: &mut Posts) {
+        let gathers = |leading: &Leading| {
+            matches!(&leading.batches[..], [open] if open.bytes() < GATHER_BYTES)
+                && leading.in_flight.front().is_some_and(|one| one.last_seq < leading.proposed)
+        };
+        if !self.leading().is_some_and(gathers) {
+            self.propose_all(stream, posts);
+        }
+    }
+
+    fn propose_all(&mut self, stream: &Stream, posts: &mut Posts) {
+        let Some(pipeline) = &mut self.pipeline else { return };
+        let Some(Leading { term, batches, last_seq, proposed, .. }) = &mut pipeline.leading else {
+            return;
+        };
+        *proposed = *last_seq;
+        let accepts =
+            |batch| stream.group().is_some_and(|group| group.propose(*term, batch, posts).is_ok());
+        if !batches.drain(..).all(accepts) {
+            // Another server leads, or will. The publishers time out and send again.
+            pipeline.leading = None;
+        }
+    }
+
+    /// Holds back what was posted since `mark` until the messages in flight are stored.
+    pub(super) fn park(&mut self, mark: Mark, posts: &mut Posts) {
+        let Some(pipeline) = &mut self.pipeline else { return };
+        let Some(leading) = &mut pipeline.leading else { return posts.undo(mark) };
+        if let Some(last) = leading.in_flight.back() {
+            let parked = posts.split_off(mark);
+            if !parked.is_empty() {
+                leading.parked.push_back((last.last_seq, parked));
+            }
+        }
+    }
+}
+
+impl Stream {
+    /// A turn from a thread that is in no delivery.
+    pub(super) fn turn_alone(self: &Arc<Self>, work: impl FnOnce(&mut Turn<'_>)) {
+        service::publish(&self.ctx.hub, self.endpoint(), |posts| self.turn(posts, work));
+    }
+
+    /// Holds back what was posted since `mark` until the messages taken so far are committed.
+    pub(in crate::jetstream::stream) fn park(&self, mark: Mark, posts: &mut Posts) {
+        self.lock().intake.park(mark, posts);
+    }
+
+    /// Stores only committed messages from now on. Published ones wait for the first election.
+    pub(in crate::jetstream::stream) fn begin_replication(&self) {
+        self.lock().intake.pipeline = Some(Box::default());
+    }
+
+    /// Stores messages directly from now on. The rest of the group's log comes first: another leader
+    /// may have acknowledged it, and this server's own publishers wait for it.
+    pub(in crate::jetstream::stream) fn end_replication(self: &Arc<Self>) {
+        self.turn_alone(|turn| {
+            turn.intake.propose_all(self, turn.posts);
+            let entries = self.group().map(|group| group.unapplied()).unwrap_or_default();
+            turn.apply_agreed(&entries, 0);
+            if let Some(mut pipeline) = turn.intake.pipeline.take() {
+                turn.take_ready(&mut pipeline.waiting);
+            }
+            turn.plan_as_leader();
+        });
+    }
+
+    /// Proposes published messages from now on, beginning with those that waited.
+    pub(in crate::jetstream::stream) fn begin_leading(self: &Arc<Self>, term: u64) {
+        self.turn_alone(|turn| {
+            let last_seq = turn.store.last_seq();
+            let Some(pipeline) = &mut turn.intake.pipeline else { return };
+            pipeline.position = Some(last_seq);
+            let last_seq = last_seq + pipeline.refused;
+            pipeline.leading = Some(Leading { term, last_seq, ..Leading::default() });
+            turn.plan_as_leader();
+            turn.resume_fast();
+            turn.take_waiting();
+        });
+    }
+
+    /// Forgets all that is not committed: publishers send it to the next leader.
+    pub(in crate::jetstream::stream) fn end_leading(&self) {
+        let intake = &mut self.lock().intake;
+        (intake.atomic, intake.fast) = Default::default();
+        if let Some(pipeline) = &mut intake.pipeline {
+            (pipeline.leading, pipeline.waiting) = Default::default();
+        }
+    }
+
+    /// Proposes an entry that is no message, such as a purge. Returns whether this server leads. Not to
+    /// be called from within a delivery.
+    pub fn propose(self: &Arc<Self>, entry: &[u8]) -> bool {
+        let mut leads = false;
+        self.turn_alone(|turn| {
+            leads = turn.speaks();
+            turn.propose_entry(entry);
+        });
+        leads
+    }
+
+    /// Proposes to remove messages that all consumers are done with.
+    pub(in crate::jetstream::stream) fn propose_removals(
+        self: &Arc<Self>,
+        seqs: &[u64],
+        posts: &mut Posts,
+    ) {
+        self.turn(posts, |turn| seqs.iter().for_each(|seq| turn.propose_removal(*seq)));
+    }
+}
+
+impl Turn<'_> {
+    /// Whether other servers store the stream, too.
+    pub(super) fn is_replicated(&self) -> bool {
+        self.intake.pipeline.is_some()
+    }
+
+    /// Whether this server answers for the stream: it is alone, or leads.
+    pub(super) fn speaks(&self) -> bool {
+        self.intake.pipeline.as_ref().is_none_or(|pipeline| pipeline.leading.is_some())
+    }
+
+    pub(super) fn leading(&mut self) -> Option<&mut Leading> {
+        self.intake.pipeline.as_mut()?.leading.as_mut()
+    }
+
+    /// Looks at the schedules and expired messages that a follower leaves to its leader.
+    fn plan_as_leader(&mut self) {
+        self.store.reset_state();
+        self.plan(Task::Expire, self.now_ns);
+        self.plan_schedules();
+    }
+
+    /// Queues a message that cannot be checked yet. Returns whether it cannot.
+    pub(super) fn waits(&mut self, message: &Incoming<'_>) -> bool {
+        let Some(pipeline) = &self.intake.pipeline else { return false };
+        let Waiting { messages, bytes, .. } = pipeline.waiting;
+        if messages == 0 && self.is_ready_for(message) {
+            return false;
+        }
+        let max = self.stream.waiting_max();
+        match &mut self.intake.pipeline {
+            Some(pipeline) if messages < max.0 && bytes < max.1 => pipeline.waiting.push(message),
+            _ => self.refuse(message.reply, &errors::STREAM_TOO_MANY_REQUESTS),
+        }
+        true
+    }
+
+    /// Takes the waiting messages that can be checked now.
+    pub(super) fn take_waiting(&mut self) {
+        let Some(pipeline) = &mut self.intake.pipeline else { return };
+        let mut waiting = std::mem::take(&mut pipeline.waiting);
+        self.take_ready(&mut waiting);
+        if let Some(pipeline) = &mut self.intake.pipeline {
+            pipeline.waiting = waiting;
+        }
+    }
+
+    fn take_ready(&mut self, waiting: &mut Waiting) {
+        while let Some(message) = waiting.first().filter(|message| self.is_ready_for(message)) {
+            self.take(&message);
+            waiting.pop();
+        }
+    }
+
+    /// Whether the messages in flight cannot change the outcome of this one's checks.
+    fn is_ready_for(&mut self, message: &Incoming<'_>) -> bool {
+        let Some(leading) = self.intake.leading() else { return !self.is_replicated() };
+        if leading.in_flight.is_empty() {
+            return true;
+        }
+        if leading.bytes >= IN_FLIGHT_BYTES || self.may_be_full_for(message) {
+            return false;
+        }
+        if message.headers.is_empty() {
+            return true;
+        }
+        let asks = Asks::read(message.headers);
+        let depends = given(asks.expected_last_seq).is_some()
+            || given(asks.expected_last_id).is_some()
+            || given(asks.expected_subject).is_some()
+            || asks.schedule_next.is_some()
+            || asks.batch_commit.is_some()
+            || self.is_in_flight(&asks)
+            || given(asks.expected_subject_seq).is_some() && {
+                let subject = self.rules.subject(message.subject, &mut self.intake.rng);
+                self.intake.leading().is_some_and(|leading| leading.of_subject(&subject) > 0)
+            };
+        !depends
+    }
+
+    /// Whether the messages in flight may take the room that this one needs under `discard: new`.
+    pub(super) fn may_be_full_for(&mut self, message: &Incoming<'_>) -> bool {
+        let config = &self.rules.config;
+        if config.discard != DiscardPolicy::New {
+            return false;
+        }
+        let subject = self.rules.subject(message.subject, &mut self.intake.rng);
+        let Some(leading) = self.intake.leading().filter(|it| !it.in_flight.is_empty()) else {
+            return false;
+        };
+        let reaches =
+            |max: i64, all: u64| u64::try_from(max).is_ok_and(|max| max > 0 && all >= max);
+        let Incoming { headers, payload, .. } = *message;
+        let size =
+            self.store.size_of(&NewMessage { subject: &subject, headers, payload, ttl_s: 0 });
+        let (state, of_subject) = (self.store.fast_state(), leading.of_subject(&subject));
+        reaches(config.max_msgs, state.messages + leading.in_flight.len() as u64)
+            || reaches(config.max_bytes, state.bytes + leading.bytes + size + GROWTH)
+            || config.discard_new_per_subject && of_subject > 0 && {
+                let stored = self.store.subjects_totals(Filter::Literal(&subject));
+                reaches(config.max_msgs_per_subject, stored.values().sum::<u64>() + of_subject)
+            }
+    }
+
+    /// Whether a message of the same id is in flight.
+    pub(super) fn is_in_flight(&self, asks: &Asks<'_>) -> bool {
+        let both = self.intake.leading().zip(given(asks.msg_id));
+        both.is_some_and(|(leading, id)| leading.ids.contains(&leading.hasher.hash_one(id)))
+    }
+
+    /// The value that a counter will have, if it has messages in flight.
+    pub(super) fn counter_in_flight(&self, subject: &[u8]) -> Option<Counter> {
+        let leading = self.intake.leading()?;
+        leading.counters.get(&leading.hasher.hash_one(subject)).cloned()
+    }
+
+    /// Proposes a checked message, and returns the sequence that it will have. `batch` is the id of its
+    /// atomic batch, its place there, and whether it is the last one.
+    pub(super) fn propose(
+        &mut self,
+        message: &Incoming<'_>,
+        checked: &Checked<'_>,
+        reply: &[u8],
+        batch: Option<(&[u8], u64, bool)>,
+    ) -> u64 {
+        let by_interest = self.rules.config.retention == RetentionPolicy::Interest;
+        let message = Message {
+            time_ns: checked.time_ns.unwrap_or(self.now_ns),
+            // Each replica transforms the subject itself.
+            subject: message.subject,
+            reply,
+            headers: &checked.headers,
+            payload: &checked.payload,
+            checked: true,
+            wanted: by_interest
+                .then(|| retention::is_wanted(self.stream, self.readers, &checked.subject)),
+            ..Message::default()
+        };
+        let bytes = self.store.size_of(&checked.new_message());
+        let Some(leading) = self.leading() else { return 0 };
+        let subject = leading.hasher.hash_one::<&[u8]>(&checked.subject);
+        let id = (!checked.id.is_empty()).then(|| leading.hasher.hash_one(checked.id));
+        *leading.subjects.entry(subject).or_default() += 1;
+        leading.ids.extend(id);
+        if checked.value.is_some() {
+            let counter = Counter::read(message.headers, message.payload);
+            leading.counters.extend(counter.map(|counter| (subject, counter)));
+        }
+        leading.bytes += bytes;
+        leading.in_flight.push_back(InFlight { last_seq: leading.last_seq, bytes, subject, id });
+        match batch {
+            Some((id, seq, ends)) => leading.push_message(&batch_head(id, seq, ends), message),
+            None => leading.push_message(&[MESSAGE], message),
+        }
+        self.last_seq()
+    }
+
+    fn propose_entry(&mut self, entry: &[u8]) {
+        if let Some(leading) = self.leading() {
+            leading.push(&[entry]);
+        }
+    }
+
+    /// Proposes to skip `num` sequences from `first` on, which is the next one.
+    pub(super) fn propose_gap(&mut self, first: u64, num: u64) {
+        let has_ranges = self.stream.ctx.features.raft_delete_range;
+        let Some(leading) = self.leading() else { return };
+        if num <= SHORT_GAP || !has_ranges {
+            (0..num).for_each(|_| leading.push_message(&[MESSAGE], Message::default()));
+        } else {
+            leading.push(&[&Gap { first, num }.encode()]);
+            leading.last_seq += num;
+        }
+    }
+
+    /// Proposes to remove a message.
+    pub(super) fn propose_removal(&mut self, seq: u64) {
+        let stream = self.stream.name.clone();
+        self.propose_entry(&Delete { seq, no_erase: true, stream, ..Delete::default() }.encode());
+    }
+
+    /// The last sequence, counting messages in flight.
+    pub(super) fn last_seq(&self) -> u64 {
+        match self.intake.pipeline.as_deref() {
+            Some(Pipeline { leading: Some(leading), refused, .. }) => leading.last_seq - refused,
+            _ => self.store.last_seq(),
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! The JetStream events of message tracing.
+
+use super::asks::{self, Asks, given, sequence};
+use super::check::{Origin, Refusal};
+use super::{Incoming, Turn};
+use crate::base::text::quote;
+use crate::broker::trace::{Stored, Trace};
+use crate::broker::{Arrival, Posts};
+use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::stream::{Stream, retention};
+use crate::wire::headers;
+use std::sync::Arc;
+
+impl Stream {
+    /// Adds trace events for messages, and stores them unless they are trace-only.
+    #[cold]
+    pub(super) fn take_traced(
+        self: Arc<Self>,
+        arrivals: &[Arrival<'_>],
+        trace: &Trace,
+        posts: &mut Posts,
+    ) {
+        for arrival in arrivals {
+            let endpoint = self.endpoint().clone();
+            let message = Incoming::new(arrival);
+            self.turn(posts, |turn| trace.store(&endpoint, turn.foresee(&message)));
+            if trace.only {
+                continue;
+            }
+            // Later deliveries of the stored message are not part of this trace.
+            let mut headers = arrival.headers.to_vec();
+            headers::replace(&mut headers, headers::TRACE_DEST, headers::TRACE_DEST_DISABLED);
+            self.clone().receive(&[Arrival { headers: &headers, ..*arrival }], posts);
+        }
+    }
+}
+
+impl Turn<'_> {
+    /// Predicts whether the stream would store a message.
+    fn foresee(&mut self, message: &Incoming<'_>) -> Stored {
+        let stream = self.rules.config.name.clone();
+        let headers = asks::stored(message.headers);
+        let message = Incoming { headers: &headers, ..*message };
+        let asks = Asks::read(message.headers);
+        let error = match self.check(&message, &asks, Origin::Client) {
+            Ok(checked) => {
+                let no_interest =
+                    !retention::is_wanted(self.stream, self.readers, &checked.subject);
+                let subject = checked.subject.into_owned();
+                return Stored { stream, subject, no_interest, error: String::new() };
+            }
+            Err(Refusal::Duplicate(_)) => "msgid is duplicate".to_owned(),
+            Err(Refusal::Error(error)) => self.explain(&message, &asks, &error),
+        };
+        Stored { stream, error, ..Stored::default() }
+    }
+
+    /// An error in the words of traces, which say more than answers.
+    fn explain(&mut self, message: &Incoming<'_>, asks: &Asks<'_>, error: &ApiError) -> String {
+        let text = &error.description;
+        // The error text ends with the actual value.
+        let found = text.rsplit(' ').next().unwrap_or_default();
+        let is = |other: &ApiError| error.err_code == other.err_code;
+        if is(&errors::stream_wrong_last_sequence(0)) {
+            let subject = self.rules.subject(message.subject, &mut self.intake.rng);
+            let subject = given(asks.expected_subject).unwrap_or(&subject).to_vec();
+            let of_subject = sequence(asks.expected_subject_seq)
+                .filter(|expected| self.check_last(&subject, *expected).is_err());
+            return match of_subject {
+                Some(wanted) => {
+                    format!("last sequence by subject mismatch: {wanted} vs {found}")
+                }
+                None => {
+                    let wanted = sequence(asks.expected_last_seq).unwrap_or_default();
+                    format!("last sequence mismatch: {wanted} vs {found}")
+                }
+            };
+        }
+        if is(&errors::stream_wrong_last_msg_id("")) {
+            let wanted = quote(given(asks.expected_last_id).unwrap_or_default());
+            return format!("last msgid mismatch: {wanted} vs {}", quote(found.as_bytes()));
+        }
+        if is(&errors::STREAM_MESSAGE_EXCEEDS_MAXIMUM) {
+            return "maximum payload exceeded".to_owned();
+        }
+        let is_plain = is(&errors::STREAM_NOT_MATCH) || is(&errors::stream_rollup_failed(""));
+        if is_plain { text.clone().into_owned() } else { error.to_string() }
+    }
+}

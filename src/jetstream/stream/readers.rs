@@ -1,0 +1,164 @@
+//! A stream's consumers by filter, so that a message costs nothing for the consumers of other subjects.
+//!
+//! The index says which consumers may need a message, and which sleeping ones a change has to wake.
+//! Waking too many is harmless, so a change that is not known message by message wakes all.
+
+use super::removals::{Removals, gone};
+use crate::broker::{Posts, Work};
+use crate::ds::generic_sublist::GenericSublist;
+use crate::jetstream::consumer::{Consumer, config};
+use crate::model::ConsumerConfig;
+use crate::store::stream::StreamStore;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Up to this many sleepers are all woken, which is cheaper than looking up the subjects of a batch.
+const FEW_SLEEPERS: usize = 16;
+/// About how many look-ups cost as much as one needless turn of a consumer.
+const LOOKUPS_PER_TURN: usize = 8;
+
+/// The consumers of a stream, under the stream's lock.
+#[derive(Debug, Default)]
+pub struct Readers {
+    last_id: u64,
+    /// Each consumer with the configuration whose filters are indexed.
+    by_id: BTreeMap<u64, (Arc<Consumer>, Arc<ConsumerConfig>)>,
+    by_filter: GenericSublist<u64>,
+    asleep: BTreeMap<u64, Arc<dyn Work>>,
+    change: Change,
+}
+
+/// The change of the stream that is under way.
+#[derive(Debug, Default)]
+struct Change {
+    /// The last sequence before it.
+    last_seq: u64,
+    /// The number of its first removal.
+    removal: u64,
+    /// New sequences that were reported one by one.
+    reported: u64,
+    /// Look-ups left; at 0, all sleepers are woken.
+    budget: usize,
+    woken: Vec<Arc<dyn Work>>,
+}
+
+/// A consumer's filters; `>` if it has none.
+pub(super) fn filters(config: &ConsumerConfig) -> impl Iterator<Item = &[u8]> {
+    let all = config::filters(config).next().is_none().then_some(&b">"[..]);
+    config::filters(config).map(String::as_bytes).chain(all)
+}
+
+impl Readers {
+    /// An id for a new consumer.
+    pub fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    /// Adds a consumer with the filters in `config`.
+    pub fn insert(&mut self, consumer: Arc<Consumer>, config: Arc<ConsumerConfig>) {
+        for filter in filters(&config) {
+            // Validation has refused invalid subjects.
+            let _ = self.by_filter.insert(filter, consumer.id);
+        }
+        self.by_id.insert(consumer.id, (consumer, config));
+    }
+
+    /// Replaces the filters of a consumer, unless it was removed meanwhile.
+    pub fn update(&mut self, id: u64, config: Arc<ConsumerConfig>) {
+        if let Some(consumer) = self.unindex(id) {
+            self.insert(consumer, config);
+        }
+    }
+
+    /// Removes a consumer.
+    pub(super) fn remove(&mut self, consumer: &Consumer) {
+        self.unindex(consumer.id);
+        self.asleep.remove(&consumer.id);
+    }
+
+    fn unindex(&mut self, id: u64) -> Option<Arc<Consumer>> {
+        let (consumer, config) = self.by_id.remove(&id)?;
+        for filter in filters(&config) {
+            let _ = self.by_filter.remove(filter, &id);
+        }
+        Some(consumer)
+    }
+
+    /// Whether a filter of any consumer matches `subject`.
+    pub(super) fn has_interest(&self, subject: &[u8]) -> bool {
+        self.by_filter.has_interest(subject)
+    }
+
+    /// Whether the stream has another consumer than this one.
+    pub(super) fn has_other_than(&self, id: u64) -> bool {
+        self.by_id.keys().any(|other| *other != id)
+    }
+
+    /// The consumers with a filter that matches `subject`.
+    pub(super) fn matching(&self, subject: &[u8]) -> Vec<Arc<Consumer>> {
+        let mut found = Vec::new();
+        self.by_filter.for_each_match(subject, |id| {
+            found.extend(self.by_id.get(id).map(|(consumer, _)| consumer.clone()));
+        });
+        found
+    }
+
+    /// All consumers.
+    pub(super) fn all(&self) -> impl Iterator<Item = &Arc<Consumer>> {
+        self.by_id.values().map(|(consumer, _)| consumer)
+    }
+
+    /// Runs `wake` once, when a message that matches the consumer's filters is stored or removed. A
+    /// consumer that found no message calls this before it releases the stream's lock, so it misses none.
+    pub fn sleep(&mut self, id: u64, wake: Arc<dyn Work>) {
+        self.asleep.insert(id, wake);
+    }
+
+    /// Wakes all sleepers.
+    pub(super) fn wake_all(&mut self, posts: &mut Posts) {
+        while let Some((_, wake)) = self.asleep.pop_first() {
+            posts.later(wake);
+        }
+    }
+
+    /// Begins a change of the stream.
+    pub(super) fn begin(&mut self, store: &dyn StreamStore, removals: &Removals) {
+        let change = &mut self.change;
+        (change.last_seq, change.removal, change.reported) = (store.last_seq(), removals.end(), 0);
+        change.budget = self.asleep.len().saturating_sub(FEW_SLEEPERS) * LOOKUPS_PER_TURN;
+    }
+
+    /// Reports that a message of this subject takes the next sequence.
+    pub(super) fn stored(&mut self, subject: &[u8]) {
+        self.change.reported += 1;
+        self.wake_matching(subject);
+    }
+
+    fn wake_matching(&mut self, subject: &[u8]) {
+        let Change { budget, woken, .. } = &mut self.change;
+        if *budget > 0 {
+            *budget -= 1;
+            self.by_filter.for_each_match(subject, |id| {
+                *budget = budget.saturating_sub(1);
+                woken.extend(self.asleep.remove(id));
+            });
+        }
+    }
+
+    /// Ends a change, and wakes the consumers that it concerns.
+    pub(super) fn end(&mut self, store: &dyn StreamStore, removals: &Removals, posts: &mut Posts) {
+        let Change { last_seq, removal, reported, budget, .. } = self.change;
+        let is_known = budget > 0
+            && store.last_seq() == last_seq.wrapping_add(reported)
+            && (reported > 0 || removals.end() > removal);
+        match is_known.then(|| removals.since(removal, gone(store))).flatten() {
+            Some(removed) => removed.for_each(|(_, subject)| self.wake_matching(subject)),
+            None => self.change.budget = 0,
+        }
+        self.change.woken.drain(..).for_each(|wake| posts.later(wake));
+        if self.change.budget == 0 {
+            self.wake_all(posts);
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! The consumers in the backup of a stream in a cluster. They may be on other servers.
+
+use super::Replica;
+use crate::base::json;
+use crate::jetstream::cluster::assignment::ConsumerAssignment;
+use crate::model::{ConsumerState, SequencePair};
+use crate::store::file::snapshot::Consumer;
+use serde::Deserialize;
+use std::io;
+use std::sync::Arc;
+
+/// The part of a consumer's info that a backup keeps.
+#[derive(Deserialize)]
+struct Position {
+    delivered: SequencePair,
+    ack_floor: SequencePair,
+    num_ack_pending: u64,
+}
+
+impl Replica {
+    /// Asks the leader of each consumer for its position. Blocks.
+    ///
+    /// # Errors
+    /// If one of them does not answer.
+    pub fn archived_consumers(&self) -> io::Result<Vec<Consumer>> {
+        let cluster = self.cluster.upgrade().ok_or(io::ErrorKind::NotConnected)?;
+        let (table, assignment) = (cluster.table(), self.assignment());
+        let (account, stream) = (assignment.account(), &assignment.config.name);
+        let archived = |consumer: &Arc<ConsumerAssignment>| {
+            let (name, mut position) = (&consumer.name, None);
+            cluster.ask(&[format!("$JSC.CI.{account}.{stream}.{name}")], b"", |answer| {
+                position = json::from_slice(answer).ok();
+                true
+            });
+            let Some(Position { delivered, ack_floor, num_ack_pending }) = position else {
+                return Err(io::Error::other(format!(
+                    "failed to get consumer state for '{stream} > {name}'"
+                )));
+            };
+            // The info does not say which messages are pending, so all above the floor come again.
+            let delivered = if num_ack_pending > 0 { ack_floor } else { delivered };
+            let state = ConsumerState { delivered, ack_floor, ..ConsumerState::default() };
+            Ok(Consumer { config: consumer.named_config(), state })
+        };
+        let known = table.get(account, stream);
+        known.into_iter().flat_map(|known| known.consumers.values()).map(archived).collect()
+    }
+}

@@ -1,0 +1,167 @@
+//! The follower's side of a catch-up: fetches the messages that the group's log does not have any more
+//! from the leader. Go: `processSnapshot`.
+
+use super::Replica;
+use crate::base::json;
+use crate::jetstream::group::Group;
+use crate::jetstream::stream::Stream;
+use crate::store::stream_state::EncodedStreamState;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// The first message has to come within this time. A leader that is not ready ignores requests.
+const FIRST: Duration = Duration::from_secs(2);
+/// The same for each further one.
+const NEXT: Duration = Duration::from_secs(10);
+/// Time between two attempts.
+const PAUSE: Duration = Duration::from_millis(250);
+/// How often a waiting thread looks whether the leader has changed, or the stream has ended.
+pub(super) const POLL: Duration = Duration::from_millis(50);
+/// Parts that are stored at once.
+const AT_ONCE: usize = 256;
+
+/// Asks the leader for messages.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SyncRequest {
+    /// The server that asks.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub peer: String,
+    /// The first sequence.
+    pub first_seq: u64,
+    /// The last sequence.
+    pub last_seq: u64,
+    /// Ranges without messages may come as such.
+    pub delete_ranges: bool,
+    /// The leader must have applied this index of the log.
+    pub min_applied: u64,
+}
+
+impl Replica {
+    pub(super) fn warn(&self, problem: &str) {
+        if let Some(stream) = self.stream.upgrade() {
+            let (whose, name) = (self.assignment().account().to_owned(), &stream.name);
+            stream
+                .ctx
+                .hub
+                .log
+                .warn(format_args!("Catchup for stream '{whose} > {name}': {problem}"));
+        }
+    }
+
+    /// Whether this replica lacks messages that it has to fetch from the leader.
+    pub fn is_catching_up(&self) -> bool {
+        self.catching_up.load(Ordering::Acquire) || self.is_damaged()
+    }
+
+    /// Takes over the state of the snapshot at `index`. Returns whether it did. Blocks.
+    pub(super) fn restore(
+        self: &Arc<Self>,
+        stream: &Arc<Stream>,
+        group: &Arc<Group>,
+        state: &EncodedStreamState,
+        index: u64,
+    ) -> bool {
+        stream.follow_state(state);
+        if stream.state().last_seq < state.last_seq
+            && !self.catch_up(stream, group, state.last_seq, index)
+        {
+            return false;
+        }
+        let mut locked = stream.lock();
+        // A store with later messages knows later positions.
+        if locked.store.get().last_seq() == state.last_seq {
+            locked.store.get_mut().apply_sources_state(&state.sources);
+        }
+        true
+    }
+
+    /// Fetches the messages up to `last_seq`, from a leader that has applied index `min_applied`. Blocks
+    /// until they are here, and returns `false` if the stream leaves its group before.
+    pub(super) fn catch_up(
+        self: &Arc<Self>,
+        stream: &Arc<Stream>,
+        group: &Arc<Group>,
+        last_seq: u64,
+        min_applied: u64,
+    ) -> bool {
+        let is_complete = || !self.is_damaged() && stream.state().last_seq >= last_seq;
+        self.catching_up.store(true, Ordering::Release);
+        self.answer_direct();
+        while !is_complete() && self.has(group) && !stream.ctx.tasks.is_cancelled() {
+            // Only another server can have them.
+            group.step_down(None);
+            if group.leader().is_none() {
+                stream.ctx.hub.env.pause(POLL);
+                continue;
+            }
+            let first_seq = match self.is_damaged() {
+                true => stream.config().first_seq.max(1),
+                false => stream.state().last_seq + 1,
+            };
+            let peer = stream.ctx.peer_id().to_string();
+            let request =
+                SyncRequest { peer, first_seq, last_seq, delete_ranges: true, min_applied };
+            if let Err(problem) = self.fetch(stream, group, &request) {
+                self.warn(&format!("will retry: {problem}"));
+                stream.ctx.hub.env.pause(PAUSE);
+            }
+        }
+        self.catching_up.store(false, Ordering::Release);
+        if !is_complete() {
+            return false;
+        }
+        let (assignment, log) = (self.assignment(), &stream.ctx.hub.log);
+        let (whose, name) = (assignment.account(), &stream.name);
+        log.info(format_args!("Catchup for stream '{whose} > {name}' complete"));
+        self.answer_direct();
+        true
+    }
+
+    fn fetch(
+        &self,
+        stream: &Arc<Stream>,
+        group: &Arc<Group>,
+        request: &SyncRequest,
+    ) -> Result<(), &'static str> {
+        let cluster = self.cluster.upgrade().ok_or("JetStream has stopped")?;
+        let (inbox, clock) = (cluster.inbox("R").into_bytes(), stream.ctx.hub.env.clock());
+        let (ears, leader) = (cluster.listen(&inbox), group.leader());
+        cluster.send(self.assignment().sync.as_bytes(), &inbox, &json::compact(request));
+        let mut deadline = clock.now().after(FIRST);
+        while self.has(group) {
+            let Ok(first) = ears.heard.recv_timeout(POLL) else {
+                if clock.now() > deadline || group.leader() != leader {
+                    return Err("catchup stalled");
+                }
+                continue;
+            };
+            let mut parts = vec![first];
+            parts.extend(ears.heard.try_iter().take(AT_ONCE));
+            let has_ended = parts.pop_if(|last| last.payload.is_empty()).is_some();
+            let is_served = !parts.is_empty() || request.first_seq > request.last_seq;
+            if is_served && self.is_damaged() && stream.rewind(0) {
+                self.forget_damage(stream);
+            }
+            let is_stored = stream.store_fetched(parts.iter().map(|part| &part.payload[..]));
+            let mut replies =
+                parts.iter().map(|part| &part.reply).filter(|reply| !reply.is_empty());
+            if !is_stored {
+                let problem = "bad catchup msg";
+                // Upstream's leaders take one such answer only.
+                replies.next().inspect(|reply| cluster.send(reply, b"", problem.as_bytes()));
+                return Err(problem);
+            }
+            replies.for_each(|reply| cluster.send(reply, b"", b""));
+            if !self.is_damaged() && stream.state().last_seq >= request.last_seq {
+                break;
+            } else if has_ended {
+                return Err("catchup ended early");
+            }
+            deadline = clock.now().after(NEXT);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,171 @@
+//! The leader's side of a catch-up: sends a replica the messages that it lacks. Go: `runCatchup`.
+
+use super::catch_up::{POLL, SyncRequest};
+use super::entries::{MESSAGE, Message};
+use super::{Gap, Replica};
+use crate::base::{json, text};
+use crate::jetstream::context::Context;
+use crate::jetstream::stream::Stream;
+use crate::raft::wire::PeerId;
+use crate::store::stream::{Filter, StoreError, StoredMessage};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Unacknowledged bytes of one catch-up.
+const BYTES_MAX: usize = 8 << 20;
+/// The same for all catch-ups of a server, unless `max_outstanding_catchup` says otherwise.
+const TOTAL_BYTES_MAX: usize = 64 << 20;
+/// An acknowledgement has to come within this time.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The parts of a catch-up that are not acknowledged yet.
+struct Window<'a> {
+    ctx: &'a Context,
+    /// The last sequence and the size of each.
+    parts: VecDeque<(u64, usize)>,
+    bytes: usize,
+}
+
+impl Window<'_> {
+    /// One part is always allowed, so that a stalled catch-up does not stop the others.
+    fn has_room(&self) -> bool {
+        let total = usize::try_from(self.ctx.options.load().max_catchup).ok();
+        let total = total.filter(|total| *total > 0).unwrap_or(TOTAL_BYTES_MAX);
+        let outstanding = self.ctx.groups.catch_up_bytes.load(Ordering::Relaxed);
+        self.parts.is_empty() || self.bytes < BYTES_MAX && outstanding < total
+    }
+
+    fn sent(&mut self, seq: u64, bytes: usize) {
+        self.parts.push_back((seq, bytes));
+        self.bytes += bytes;
+        self.ctx.groups.catch_up_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    fn acknowledged(&mut self, seq: u64) {
+        while let Some((_, bytes)) = self.parts.pop_front_if(|(last, _)| *last <= seq) {
+            self.bytes -= bytes;
+            self.ctx.groups.catch_up_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for Window<'_> {
+    fn drop(&mut self) {
+        self.acknowledged(u64::MAX);
+    }
+}
+
+/// The latest catch-up of a peer.
+#[derive(Debug)]
+pub(super) struct Feed {
+    /// Where its messages go. A new request ends the catch-up before it.
+    to: Vec<u8>,
+    /// Sequences that the peer has not acknowledged.
+    lag: u64,
+}
+
+impl Replica {
+    /// How many sequences a peer still has to fetch from this leader. Its log may be complete already.
+    pub fn catch_up_lag(&self, peer: PeerId) -> u64 {
+        self.feeds.lock().get(&peer.to_string()).map_or(0, |feed| feed.lag)
+    }
+
+    /// Answers a request for messages. Blocks.
+    pub(super) fn feed(&self, request: &[u8], to: &[u8]) {
+        let Ok(request) = json::from_slice::<SyncRequest>(request) else { return };
+        let (Some(stream), Some(group)) = (self.stream.upgrade(), self.group()) else { return };
+        let lag = request.last_seq.saturating_sub(request.first_seq.saturating_sub(1));
+        self.feeds.lock().insert(request.peer.clone(), Feed { to: to.to_vec(), lag });
+        // A follower may apply an entry before its leader does.
+        let needed = request.min_applied.min(group.status().commit);
+        while group.status().applied < needed && self.leads() {
+            stream.ctx.hub.env.pause(POLL);
+        }
+        if stream.state().last_seq < request.last_seq {
+            // Sending a gap instead would lose messages that another replica may have.
+            self.warn(&format!("sequence {} is not here, stepping down", request.last_seq));
+            group.step_down(None);
+        } else if let Err(problem) = self.send_parts(&stream, &request, to) {
+            self.warn(&problem);
+        }
+    }
+
+    fn send_parts(
+        &self,
+        stream: &Arc<Stream>,
+        request: &SyncRequest,
+        to: &[u8],
+    ) -> Result<(), String> {
+        let Some(cluster) = self.cluster.upgrade() else { return Ok(()) };
+        let (inbox, clock) = (cluster.inbox("ACK"), stream.ctx.hub.env.clock());
+        let ears = cluster.listen(format!("{inbox}.*").as_bytes());
+        let mut window = Window { ctx: &stream.ctx, parts: VecDeque::new(), bytes: 0 };
+        let (mut next, last, mut heard_at) =
+            (request.first_seq.max(1), request.last_seq, clock.now());
+        while self.leads() && !self.is_damaged() {
+            while next <= last && window.has_room() {
+                let (seq, part) = stream.part(next, last).map_err(|e| {
+                    stream.repair_after(&e);
+                    format!("Error loading message for catchup: {e}")
+                })?;
+                window.sent(seq, part.len());
+                cluster.send(to, format!("{inbox}.{seq}").as_bytes(), &part);
+                next = seq + 1;
+            }
+            let is_stalled = clock.now().since(heard_at) > PATIENCE;
+            // With all parts sent, only the acknowledgements may be lost. Otherwise the peer asks again.
+            let first = window.parts.front().filter(|_| !is_stalled || next <= last);
+            let lag = first.map_or(0, |(seq, _)| last + 1 - seq);
+            match self.feeds.lock().get_mut(&request.peer) {
+                Some(feed) if feed.to == to => feed.lag = lag,
+                _ => break,
+            }
+            if lag == 0 {
+                break;
+            } else if is_stalled {
+                return Err("stalled".to_owned());
+            }
+            for heard in ears.heard.recv_timeout(POLL).into_iter().chain(ears.heard.try_iter()) {
+                if !heard.payload.is_empty() {
+                    let why = String::from_utf8_lossy(&heard.payload);
+                    return Err(format!("was aborted on the remote due to: {why:?}"));
+                }
+                let seq = heard.to.rsplit(|byte| *byte == b'.').next().and_then(text::parse_u64);
+                window.acknowledged(seq.unwrap_or(0));
+                heard_at = clock.now();
+            }
+        }
+        // The end. A peer that still lacks messages asks the next leader.
+        cluster.send(to, b"", b"");
+        Ok(())
+    }
+}
+
+impl Stream {
+    /// Encodes message `next`, or the gap that begins there. Also returns the part's last sequence.
+    fn part(&self, next: u64, last: u64) -> Result<(u64, Vec<u8>), StoreError> {
+        let mut found = StoredMessage::default();
+        let loaded = self.lock().store.get_mut().load_next(Filter::All, next, &mut found);
+        let seq = match loaded {
+            Ok(()) => found.seq.min(last + 1),
+            Err(StoreError::Eof | StoreError::NotFound) => last + 1,
+            Err(e) => return Err(e),
+        };
+        if seq > next {
+            return Ok((seq - 1, Gap { first: next, num: seq - next }.encode()));
+        }
+        let mut bytes = vec![MESSAGE];
+        Message {
+            last_seq: seq,
+            time_ns: found.time_ns,
+            subject: found.subject(),
+            headers: found.headers(),
+            payload: found.payload(),
+            ..Message::default()
+        }
+        .encode(&mut bytes);
+        Ok((seq, bytes))
+    }
+}

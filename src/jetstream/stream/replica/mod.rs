@@ -1,0 +1,428 @@
+//! A stream on several servers, as one of them has it.
+//!
+//! | file | owns |
+//! | --- | --- |
+//! | `mod.rs` | the stream's place in the cluster: its group, whether it leads |
+//! | `owner.rs` | what the group tells |
+//! | `entries.rs` | the group's entries, as upstream writes them |
+//! | `archive.rs` | its consumers, for a backup |
+//! | `repair.rs` | damaged files |
+//! | `catch_up.rs` | messages that the log does not have any more, asked of the leader |
+//! | `feed.rs` | the same, given to others |
+//! | `questions.rs` | what other servers ask about the stream |
+//!
+//! The leader alone subscribes to the stream's subjects. What it proposes is in `ingest/pipeline.rs`, what
+//! all servers do with it in `ingest/agreed.rs`. A stream on one server has no group, and leads.
+
+mod archive;
+mod catch_up;
+pub mod entries;
+mod feed;
+mod owner;
+mod questions;
+mod repair;
+
+pub use entries::{Body, Delete, Entry, Gap, Message, Purge, PurgeRequest, batch_head};
+pub(super) use repair::mark_holes;
+
+use super::{Stream, retention};
+use crate::base::lock::{Mutex, Rank};
+use crate::broker::{Endpoint, Service, Subscription, service};
+use crate::jetstream::account::JsAccount;
+use crate::jetstream::cluster::assignment::StreamAssignment;
+use crate::jetstream::cluster::{Cluster, ClusterInfo};
+use crate::jetstream::events;
+use crate::jetstream::group::{Group, Owner};
+use crate::raft::log::LogError;
+use crate::raft::wire::{Batch, EntryKind, PeerId};
+use crate::store::stream::Filter;
+use arc_swap::{ArcSwap, ArcSwapOption};
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+/// All servers of a stream may answer direct gets; one of them gets each.
+const DIRECT_GROUP: &[u8] = b"_sys_";
+
+/// Time between two looks whether something is ready that no event tells.
+const AGAIN: Duration = Duration::from_millis(250);
+
+/// A stream's place in the cluster.
+#[derive(Debug)]
+pub struct Replica {
+    stream: Weak<Stream>,
+    cluster: Weak<Cluster>,
+    assignment: ArcSwap<StreamAssignment>,
+    /// `None` if the stream is on this server alone.
+    group: ArcSwapOption<Group>,
+    leads: AtomicBool,
+    /// Held while it begins to lead, or ceases to.
+    leading: Mutex<()>,
+    /// The stream was here before its group: the other servers need its state.
+    brings_state: AtomicBool,
+    catching_up: AtomicBool,
+    damaged: AtomicBool,
+    /// A task will look for messages that no consumer needs.
+    tidies: AtomicBool,
+    /// A task will look whether this replica can answer direct gets.
+    awaits_direct: AtomicBool,
+    /// The catch-ups that it serves as the leader, by peer.
+    feeds: Mutex<HashMap<String, feed::Feed>>,
+    /// Requests that the leader answers.
+    owed: Mutex<Vec<Arc<StreamAssignment>>>,
+    endpoint: OnceLock<Arc<Endpoint>>,
+    /// In the system account: what other servers ask.
+    subs: Mutex<Vec<Arc<Subscription>>>,
+    /// In the stream's account: direct gets.
+    direct: Mutex<Vec<Arc<Subscription>>>,
+}
+
+impl Stream {
+    /// Its place in the cluster, if there is one.
+    pub fn replica(&self) -> Option<Arc<Replica>> {
+        self.replica.load_full()
+    }
+
+    /// Whether this server speaks for the stream.
+    pub fn leads(&self) -> bool {
+        match &*self.replica.load() {
+            Some(replica) => replica.leads(),
+            None => !self.ctx.is_clustered(),
+        }
+    }
+
+    /// Whether other servers have the stream, too.
+    pub fn is_replicated(&self) -> bool {
+        self.replica.load().as_ref().is_some_and(|replica| replica.group.load().is_some())
+    }
+
+    /// Takes its place in the cluster. `is_new` says that the assignment was made just now, and its client
+    /// waits for an answer. Blocks.
+    ///
+    /// # Errors
+    /// When the group's log cannot be used.
+    pub(in crate::jetstream) fn join(
+        self: &Arc<Self>,
+        cluster: &Arc<Cluster>,
+        assignment: &Arc<StreamAssignment>,
+        is_new: bool,
+    ) -> Result<(), LogError> {
+        let replica = Arc::new(Replica {
+            stream: Arc::downgrade(self),
+            cluster: Arc::downgrade(cluster),
+            assignment: ArcSwap::new(assignment.clone()),
+            group: ArcSwapOption::empty(),
+            leads: AtomicBool::new(false),
+            leading: Mutex::new(Rank::Leading, ()),
+            // A new stream with messages comes from an archive. A single peer may have stopped while it
+            // began to scale up.
+            brings_state: AtomicBool::new(
+                (is_new || assignment.group.peers.len() == 1) && self.state().last_seq > 0,
+            ),
+            owed: Mutex::new(Rank::Leaf, is_new.then(|| assignment.clone()).into_iter().collect()),
+            catching_up: AtomicBool::new(false),
+            damaged: AtomicBool::new(false),
+            tidies: AtomicBool::new(false),
+            awaits_direct: AtomicBool::new(false),
+            feeds: Mutex::new(Rank::Leaf, HashMap::new()),
+            endpoint: OnceLock::new(),
+            subs: Mutex::new(Rank::Leaf, Vec::new()),
+            direct: Mutex::new(Rank::Leaf, Vec::new()),
+        });
+        let service: Weak<dyn Service> = Arc::<Replica>::downgrade(&replica) as _;
+        replica.endpoint.get_or_init(|| service::endpoint(&self.ctx.hub, service));
+        self.replica.store(Some(replica.clone()));
+        replica.hear_questions();
+        let _leading = replica.leading.lock();
+        replica.begin(self, is_new)
+    }
+
+    /// What answers say of its servers.
+    pub fn cluster_info(&self) -> Option<ClusterInfo> {
+        let replica = self.replica()?;
+        let cluster = replica.cluster.upgrade()?;
+        let (group, assignment) = (replica.group.load_full(), replica.assignment.load());
+        let mut info = cluster.info(&assignment.group, group.as_deref());
+        for peer in &mut info.replicas {
+            let lag = PeerId::decode(peer.peer.as_bytes()).map(|id| replica.catch_up_lag(id));
+            if let Some(lag @ 1..) = lag {
+                (peer.current, peer.lag) = (false, lag);
+            }
+        }
+        Some(info)
+    }
+}
+
+impl Replica {
+    /// Whether this server speaks for the stream.
+    pub fn leads(&self) -> bool {
+        self.leads.load(Ordering::Acquire)
+    }
+
+    /// Whether this is its group now.
+    fn has(&self, group: &Arc<Group>) -> bool {
+        self.group().is_some_and(|own| Arc::ptr_eq(&own, group))
+    }
+
+    /// The group, if others have the stream, too.
+    pub fn group(&self) -> Option<Arc<Group>> {
+        self.group.load_full()
+    }
+
+    /// How many consumers the stream has on all servers.
+    pub fn consumer_count(&self) -> Option<u64> {
+        let (cluster, assignment) = (self.cluster.upgrade()?, self.assignment());
+        let table = cluster.table();
+        let known = table.get(assignment.account(), &assignment.config.name)?;
+        Some(known.consumers.len() as u64)
+    }
+
+    /// Where it is, by the meta group.
+    pub fn assignment(&self) -> Arc<StreamAssignment> {
+        self.assignment.load_full()
+    }
+
+    /// Begins to replicate, or to lead alone. Blocks.
+    fn begin(self: &Arc<Self>, stream: &Arc<Stream>, is_new: bool) -> Result<(), LogError> {
+        let assignment = self.assignment();
+        let group = &assignment.group;
+        if !group.is_replicated() {
+            self.look_for_damage(stream);
+            self.lead(stream, 0);
+            return Ok(());
+        }
+        stream.begin_replication();
+        stream.track_sources();
+        let labels =
+            [("type", "stream"), ("account", assignment.account()), ("stream", &stream.name)];
+        let brings_state = self.brings_state.load(Ordering::Acquire);
+        let plan = group.plan(group.store, &labels, is_new, brings_state);
+        let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(self) as _;
+        let group = Group::start(&stream.ctx, plan, owner)?;
+        self.group.store(Some(group.clone()));
+        self.look_for_damage(stream);
+        if !is_new {
+            stream.scrub();
+        }
+        group.begin();
+        Ok(())
+    }
+
+    /// Leaves publishers and sources to another server. Blocks.
+    fn follow(self: &Arc<Self>, stream: &Arc<Stream>) {
+        self.leads.store(false, Ordering::Release);
+        stream.retire();
+        stream.end_leading();
+        self.feeds.lock().clear();
+        self.dismiss(stream);
+        self.answer_direct();
+    }
+
+    /// Leads from now on. Blocks.
+    fn lead(self: &Arc<Self>, stream: &Arc<Stream>, term: u64) {
+        let Some(account) = stream.account.upgrade() else { return };
+        let group = self.group.load_full();
+        if let Some(group) = &group
+            && self.brings_state.swap(false, Ordering::AcqRel)
+        {
+            self.share_state(group, term);
+        }
+        // Subscribe first: a client that learns of the leader may publish at once. Its messages wait
+        // until the shared state is in the log before them.
+        stream.subscribe(&stream.config().subjects);
+        stream.begin_leading(term);
+        stream.speak();
+        self.leads.store(true, Ordering::Release);
+        if group.is_some() {
+            let (whose, log) = (&account.account.name, &stream.ctx.hub.log);
+            log.info(format_args!(
+                "JetStream cluster new stream leader for '{whose} > {}'",
+                stream.name
+            ));
+            self.tell_elected(&account, stream);
+        }
+        retention::tidy(stream);
+        self.answer_direct();
+        let owed = std::mem::take(&mut *self.owed.lock());
+        for (at, assignment) in owed.iter().enumerate() {
+            let action = assignment.answer(&account, stream);
+            if at == 0 {
+                account.tell_stream(&stream.name, action);
+            }
+        }
+    }
+
+    /// Leaves the request of an assignment to the next leader or another server. False if this server leads,
+    /// and has to answer now. Blocks.
+    pub(in crate::jetstream) fn owe(&self, assignment: &Arc<StreamAssignment>) -> bool {
+        let _leading = self.leading.lock();
+        if !self.leads() && self.group().is_some_and(|group| group.awaits_leader()) {
+            self.owed.lock().push(assignment.clone());
+        }
+        !self.leads()
+    }
+
+    /// Tells the other servers what the stream has.
+    fn share_state(self: &Arc<Self>, group: &Arc<Group>, term: u64) {
+        let Some(state) = self.snapshot() else { return };
+        let batch = Batch::of(EntryKind::Snapshot, &state);
+        if let Some(stream) = self.stream.upgrade() {
+            service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
+                if group.propose(term, batch, posts).is_err() {
+                    self.brings_state.store(true, Ordering::Release);
+                }
+            });
+        }
+    }
+
+    /// Consumers that only the leader has end: the streams that read by them ask the new leader.
+    fn dismiss(&self, stream: &Arc<Stream>) {
+        for consumer in stream.consumers().iter().filter(|consumer| consumer.is_direct()) {
+            if let Err(e) = stream.delete_consumer(&consumer.name) {
+                self.warn(&e.to_string());
+            }
+        }
+    }
+
+    fn tell_elected(&self, account: &JsAccount, stream: &Stream) {
+        let info = stream.cluster_info();
+        events::tell(
+            account,
+            &events::StreamLeader {
+                stream: &stream.name,
+                leader: &stream.ctx.identity.name,
+                replicas: info.as_ref().map(|info| &info.replicas[..]).unwrap_or_default(),
+            },
+        );
+    }
+
+    /// Runs `work` soon, once for all calls until then. `flag` tells that it is due.
+    fn soon(self: &Arc<Self>, flag: fn(&Self) -> &AtomicBool, work: fn(&Arc<Self>)) {
+        let Some(ctx) = self.stream.upgrade().map(|stream| stream.ctx.clone()) else { return };
+        if flag(self).swap(true, Ordering::AcqRel) {
+            return;
+        }
+        let replica = self.clone();
+        ctx.tasks.clone().spawn_abortable(async move {
+            ctx.hub.env.clock().sleep(AGAIN).await;
+            flag(&replica).store(false, Ordering::Release);
+            ctx.tasks.spawn_blocking(move || work(&replica));
+        });
+    }
+
+    /// As the leader, soon removes the messages that no consumer needs.
+    pub fn tidy_soon(self: &Arc<Self>) {
+        self.soon(
+            |replica| &replica.tidies,
+            |replica| replica.stream.upgrade().iter().for_each(retention::tidy),
+        );
+    }
+
+    /// Whether a consumer of this subject is assigned. It may not be open on this server yet.
+    pub fn has_consumer_for(&self, subject: &[u8]) -> bool {
+        let (Some(cluster), assignment) = (self.cluster.upgrade(), self.assignment.load()) else {
+            return true;
+        };
+        let table = cluster.table();
+        let known = table.get(assignment.account(), &assignment.config.name);
+        let matches = |filter: &String| Filter::of(filter.as_bytes()).matches(subject);
+        let mut consumers = known.into_iter().flat_map(|known| known.consumers.values());
+        consumers.any(|consumer| match &consumer.config.filter_subjects[..] {
+            [] => matches(&consumer.config.filter_subject),
+            filters => filters.iter().any(matches),
+        })
+    }
+
+    /// Answers direct gets, if the configuration allows them and this replica has caught up.
+    fn answer_direct(self: &Arc<Self>) {
+        let stream = self.stream.upgrade().filter(|stream| stream.replica().is_some());
+        let Some((account, stream)) = stream.and_then(|it| Some((it.account.upgrade()?, it)))
+        else {
+            return;
+        };
+        let config = stream.config();
+        let mut names = Vec::new();
+        if config.allow_direct {
+            names.push(config.name.clone());
+        }
+        let origin = config.mirror.as_ref().filter(|mirror| mirror.external.is_none());
+        names.extend(origin.filter(|_| config.mirror_direct).map(|mirror| mirror.name.clone()));
+        // Under load a follower is always a little behind. One that answers goes on without a leader.
+        let answers = !self.direct.lock().is_empty();
+        let lags = self.group().filter(|_| !answers && !self.leads()).is_some_and(|group| {
+            let status = group.status();
+            status.leader.is_none() || status.catches_up || status.applied < status.commit / 10 * 9
+        });
+        if !names.is_empty() && (lags || self.is_catching_up()) {
+            names.clear();
+            self.soon(|replica| &replica.awaits_direct, Self::answer_direct);
+        }
+        let subjects = names.iter().flat_map(|name| {
+            [format!("$JS.API.DIRECT.GET.{name}"), format!("$JS.API.DIRECT.GET.{name}.>")]
+        });
+        let new = subjects.map(|subject| account.listen(subject.as_bytes(), DIRECT_GROUP));
+        let new: Vec<_> = new.collect();
+        let mut before = std::mem::replace(&mut *self.direct.lock(), new);
+        if stream.replica().is_none() {
+            // The stream has ended meanwhile.
+            before.append(&mut self.direct.lock());
+        }
+        before.iter().for_each(|sub| account.unlisten(sub));
+    }
+
+    /// The assignment has changed: another configuration, other servers. Blocks.
+    ///
+    /// # Errors
+    /// When the log of a new group cannot be used.
+    pub(in crate::jetstream) fn reassign(
+        self: &Arc<Self>,
+        stream: &Arc<Stream>,
+        assignment: &Arc<StreamAssignment>,
+    ) -> Result<(), LogError> {
+        let _leading = self.leading.lock();
+        let before = self.assignment.swap(assignment.clone());
+        let other_group = before.group.name != assignment.group.name;
+        let has_group = self.group.load().is_some();
+        if !other_group && has_group == assignment.group.is_replicated() {
+            stream.track_sources();
+            self.answer_direct();
+            return Ok(());
+        }
+        if has_group && !assignment.group.is_replicated() {
+            stream.end_replication();
+            // The log is about to go, and may be all that is synced.
+            self.save().map_err(crate::store::stream::StoreError::Io)?;
+        } else {
+            self.leads.store(false, Ordering::Release);
+        }
+        if let Some(group) = self.group.swap(None) {
+            group.delete();
+        }
+        self.brings_state.store(!has_group, Ordering::Release);
+        self.begin(stream, true)
+    }
+
+    /// Answers nobody any more, and leaves the group; `delete` removes the group's log. Blocks.
+    pub(in crate::jetstream) fn leave(&self, delete: bool) {
+        self.leads.store(false, Ordering::Release);
+        let subs = std::mem::take(&mut *self.subs.lock());
+        if let Some(stream) = self.stream.upgrade() {
+            if let Some(system) = &stream.ctx.system {
+                for sub in &subs {
+                    system.sublist.remove(sub);
+                    sub.close();
+                }
+            }
+            if let Some(account) = stream.account.upgrade() {
+                let direct = std::mem::take(&mut *self.direct.lock());
+                direct.iter().for_each(|sub| account.unlisten(sub));
+            }
+        }
+        match self.group.swap(None) {
+            Some(group) if delete => group.delete(),
+            Some(group) => group.stop(),
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Handles the events of a stream's group.
+
+use super::Replica;
+use crate::broker::{Posts, service};
+use crate::jetstream::events;
+use crate::jetstream::group::{Event, Group, Owner, Told};
+use crate::jetstream::stream::ingest::Agreed;
+use crate::jetstream::stream::{Store, Stream};
+use crate::raft::wire::{AppendEntry, PeerId};
+use crate::store::stream::StoreError;
+use crate::store::stream_state::EncodedStreamState;
+use std::io;
+use std::sync::Arc;
+
+impl Replica {
+    /// Handles an event that may block.
+    fn handle(self: &Arc<Self>, stream: &Arc<Stream>, group: &Arc<Group>, event: Event) -> Told {
+        let mut is_done = true;
+        match event {
+            Event::Restore(snapshot) => match EncodedStreamState::decode(&snapshot.data) {
+                Ok(state) => is_done = self.restore(stream, group, &state, snapshot.index),
+                // The next message shows what this replica lacks.
+                Err(e) => self.warn(&format!("snapshot: {e}")),
+            },
+            Event::Leader { leader, leading, term } => {
+                self.led_by(stream, group, leader, leading.then_some(term));
+                is_done = !self.is_damaged() || self.repair(stream, group);
+            }
+            Event::QuorumLost => self.tell_quorum_lost(),
+            // The meta group removes the stream.
+            Event::Removed | Event::Committed(_) => {}
+        }
+        if is_done { Told::Done } else { Told::Stopped }
+    }
+
+    /// `term` is the one in which this server leads, if it does.
+    fn led_by(
+        self: &Arc<Self>,
+        stream: &Arc<Stream>,
+        group: &Arc<Group>,
+        leader: Option<PeerId>,
+        term: Option<u64>,
+    ) {
+        let _leading = self.leading.lock();
+        if !self.has(group) {
+            return;
+        }
+        let is_elected = leader == Some(stream.ctx.peer_id());
+        if leader.is_some() && !is_elected {
+            // That leader answers.
+            self.owed.lock().clear();
+            self.brings_state.store(false, std::sync::atomic::Ordering::Release);
+        }
+        if leader.is_none() && self.leads() && !group.status().has_quorum {
+            self.tell_quorum_lost();
+        }
+        match term {
+            _ if self.is_damaged() => self.follow(stream),
+            Some(term) => self.lead(stream, term),
+            // Messages that wait for the first election of a new group go on waiting.
+            None if is_elected && !self.leads() => {}
+            None => self.follow(stream),
+        }
+    }
+
+    /// Applies committed entries, except for the first `done` of them.
+    fn apply(
+        self: Arc<Self>,
+        stream: Arc<Stream>,
+        group: &Arc<Group>,
+        (entries, done): (Vec<AppendEntry>, usize),
+        posts: &mut Posts,
+    ) -> Told {
+        let (last_seq, index, done) = match stream.store_agreed(&entries, done, posts) {
+            Agreed::All => return Told::Done,
+            Agreed::UpTo(index) => return Told::UpTo(index),
+            Agreed::Missing { last_seq, index, done } => (last_seq, index, done),
+            Agreed::Failed => {
+                let group = group.clone();
+                stream.ctx.tasks.spawn_blocking(move || {
+                    group.step_down(None);
+                });
+                return Told::Stopped;
+            }
+        };
+        let (ctx, group) = (stream.ctx.clone(), group.clone());
+        ctx.tasks.clone().spawn_blocking(move || {
+            let mut told = Told::Stopped;
+            if self.catch_up(&stream, &group, last_seq, index - 1) {
+                service::publish(&ctx.hub, stream.endpoint(), |posts| {
+                    told = self.apply(stream.clone(), &group, (entries, done), posts);
+                });
+            }
+            group.go_on_after(told);
+        });
+        Told::Later
+    }
+
+    /// Tells that too few servers answer.
+    fn tell_quorum_lost(&self) {
+        let Some(stream) = self.stream.upgrade() else { return };
+        let Some(account) = stream.account.upgrade() else { return };
+        stream.ctx.hub.log.warn(format_args!(
+            "JetStream cluster stream '{} > {}' has NO quorum, stalled",
+            account.account.name, stream.name
+        ));
+        let info = stream.cluster_info();
+        let replicas = info.as_ref().map(|info| &info.replicas[..]).unwrap_or_default();
+        events::tell(&account, &events::StreamQuorumLost { stream: &stream.name, replicas });
+    }
+}
+
+impl Owner for Replica {
+    fn take(self: Arc<Self>, group: &Arc<Group>, event: Event, posts: &mut Posts) -> Told {
+        let Some(stream) = self.stream.upgrade().filter(|_| self.has(group)) else {
+            return Told::Stopped;
+        };
+        match event {
+            Event::Committed(entries) => self.apply(stream, group, (entries, 0), posts),
+            // The leader has proposed this state itself.
+            Event::Restore(_) if self.leads() => Told::Done,
+            event => {
+                let group = group.clone();
+                stream.ctx.tasks.clone().spawn_blocking(move || {
+                    group.go_on_after(self.handle(&stream, &group, event));
+                });
+                Told::Later
+            }
+        }
+    }
+
+    fn snapshot(&self) -> Option<Vec<u8>> {
+        let stream = self.stream.upgrade()?;
+        // An interrupted repair leaves fewer messages than the applied entries have brought.
+        let is_whole = !self.is_catching_up() && stream.applied_seq() <= stream.state().last_seq;
+        stream.encoded_state().filter(|_| is_whole)
+    }
+
+    fn save(&self) -> io::Result<()> {
+        let Some(stream) = self.stream.upgrade() else { return Ok(()) };
+        let batch = match &mut stream.lock().store {
+            Store::File(store) => match store.begin_sync() {
+                Ok(batch) => batch,
+                // What it was stopped with is durable.
+                Err(StoreError::Closed) => return Ok(()),
+                Err(StoreError::Io(e)) => return Err(e),
+                Err(e) => return Err(io::Error::other(e)),
+            },
+            Store::Memory(_) => return Ok(()),
+        };
+        batch.run().map(drop)
+    }
+
+    fn log_max(&self) -> (u64, u64) {
+        (65_536, 8 << 20)
+    }
+}

@@ -1,0 +1,159 @@
+//! Repairs a replica whose files are damaged, with the leader's messages.
+//!
+//! Damage shows when the store is opened, when a message is read, or in the scrub that follows each
+//! start. A damaged replica does not lead, serves no reads and writes no snapshot, since others would
+//! take its holes for deleted messages. It keeps what it has until a leader begins to send its own.
+
+use super::Replica;
+use crate::jetstream::context::Context;
+use crate::jetstream::group::Group;
+use crate::jetstream::stream::Stream;
+use crate::store::file::recover::Remedy;
+use crate::store::file::repair::Fix;
+use crate::store::stream::{Filter, StoreError, StoredMessage};
+use crate::store::stream_state::EncodedStreamState;
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Marks a stream's folder as damaged over restarts. It holds the first sequence that may be lost.
+const MARK: &str = "damaged.idx";
+/// Messages and bytes that the scrub reads while it holds the stream.
+const SCRUB_STEP: (usize, usize) = (1024, 256 << 10);
+/// Time between two steps of the scrub.
+const SCRUB_PAUSE: Duration = Duration::from_millis(5);
+
+/// Marks the folder of a stream that ends at `last_seq`, if opening it has left holes. A lost end needs
+/// no mark: the log or a catch-up brings it again.
+pub fn mark_holes(ctx: &Context, dir: &Path, fixes: &[Fix], last_seq: u64) {
+    let first_lost = |fix: &Fix| match (fix.damage.remedy, fix.damage.seqs) {
+        (Remedy::Rewrite | Remedy::Remove, _) | (Remedy::Cut, None) => None,
+        (_, seqs) => Some(seqs.map_or(1, |(first, _)| first)),
+    };
+    let first = fixes.iter().filter_map(first_lost).min();
+    if let Some(first) = first.filter(|first| ctx.is_clustered() && *first <= last_seq) {
+        mark(ctx, dir, first);
+    }
+}
+
+fn mark(ctx: &Context, dir: &Path, first: u64) {
+    let (path, first) = (dir.join(MARK), marked(ctx, dir).map_or(first, |old| old.min(first)));
+    if let Err(e) = ctx.hub.env.fs().replace(&path, first.to_string().as_bytes(), 0o600) {
+        ctx.hub.log.error(format_args!("{}: {e}", path.display()));
+    }
+}
+
+fn marked(ctx: &Context, dir: &Path) -> Option<u64> {
+    let text = ctx.hub.env.fs().read(&dir.join(MARK)).ok()?;
+    Some(crate::base::text::parse_u64(&text).unwrap_or(0))
+}
+
+impl Stream {
+    /// Whether this replica waits for its repair.
+    pub fn is_damaged(&self) -> bool {
+        self.replica.load().as_ref().is_some_and(|replica| replica.is_damaged())
+    }
+
+    /// Starts a repair if a failed read shows damage and there are other replicas. Returns whether the
+    /// message will be readable again. May be called under the stream's lock.
+    pub fn repair_after(self: &Arc<Self>, error: &StoreError) -> bool {
+        let is_damage = match error {
+            StoreError::Io(e) => matches!(
+                e.kind(),
+                ErrorKind::UnexpectedEof | ErrorKind::InvalidData | ErrorKind::NotFound
+            ),
+            other => matches!(other, StoreError::BadMessage(_)),
+        };
+        let replica = self.replica().filter(|replica| is_damage && replica.has_peers());
+        let (Some(replica), Some(group), Some(dir)) = (replica, self.group(), self.dir()) else {
+            return false;
+        };
+        if !replica.damaged.swap(true, Ordering::AcqRel) {
+            let ctx = self.ctx.clone();
+            self.ctx.tasks.spawn_blocking(move || {
+                mark(&ctx, &dir, 0);
+                group.step_down(None);
+                group.repeat_leader();
+            });
+        }
+        true
+    }
+
+    /// Reads all messages once, slowly. A store with a sound index opens without reading any, and a
+    /// follower might never read them before the other replicas are gone.
+    pub(super) fn scrub(self: &Arc<Self>) {
+        let (ctx, weak, last) = (self.ctx.clone(), Arc::downgrade(self), self.state().last_seq);
+        self.ctx.tasks.spawn_abortable(async move {
+            let mut next = Some(1);
+            while let Some((seq, stream)) = next.filter(|seq| *seq <= last).zip(weak.upgrade()) {
+                next = ctx.tasks.blocking(move || stream.scrub_from(seq)).await.flatten();
+                ctx.hub.env.clock().sleep(SCRUB_PAUSE).await;
+            }
+        });
+    }
+
+    /// One step of the scrub. Returns where the next one begins.
+    fn scrub_from(self: &Arc<Self>, mut next: u64) -> Option<u64> {
+        let (mut state, mut message) = (self.lock(), StoredMessage::default());
+        let (mut messages, mut bytes) = (0, 0);
+        while messages < SCRUB_STEP.0 && bytes < SCRUB_STEP.1 {
+            if let Err(error) = state.store.get_mut().load_next(Filter::All, next, &mut message) {
+                self.repair_after(&error);
+                return None;
+            }
+            (next, messages, bytes) =
+                (message.seq + 1, messages + 1, bytes + message.payload().len());
+        }
+        Some(next)
+    }
+}
+
+impl Replica {
+    pub(super) fn is_damaged(&self) -> bool {
+        self.damaged.load(Ordering::Acquire)
+    }
+
+    fn has_peers(&self) -> bool {
+        self.assignment.load().group.peers.len() > 1
+    }
+
+    /// Looks for the mark before the log is replayed. Blocks.
+    pub(super) fn look_for_damage(&self, stream: &Arc<Stream>) {
+        let Some(first) = stream.dir().and_then(|dir| marked(&stream.ctx, &dir)) else { return };
+        let Some(group) = self.group().filter(|_| self.has_peers()) else {
+            return self.forget_damage(stream);
+        };
+        // After a power cut every replica may have holes in what was not synced. Their logs fill those.
+        let snapshot = group.saved_snapshot();
+        let covered = match snapshot.map(|snapshot| EncodedStreamState::decode(&snapshot.data)) {
+            Some(Ok(state)) => state.last_seq,
+            None if group.status().commit > 0 && self.assignment().group.desired.is_none() => 0,
+            _ => u64::MAX,
+        };
+        if first > covered && stream.rewind(first - 1) {
+            self.forget_damage(stream);
+        } else {
+            self.damaged.store(true, Ordering::Release);
+        }
+    }
+
+    /// Replaces all messages by the leader's. Returns whether that was done. Blocks.
+    pub(super) fn repair(self: &Arc<Self>, stream: &Arc<Stream>, group: &Arc<Group>) -> bool {
+        self.warn(&format!(
+            "the files are damaged, and all messages are fetched from the leader. To go on with \
+             what is left instead, remove {MARK} from the stream's folder and restart"
+        ));
+        self.catch_up(stream, group, stream.applied_seq(), group.status().applied)
+    }
+
+    /// Removes the mark. Blocks.
+    pub(super) fn forget_damage(&self, stream: &Stream) {
+        if let Some(dir) = stream.dir() {
+            // A mark that stays only causes another repair.
+            let _ = stream.ctx.hub.env.fs().remove_file(&dir.join(MARK));
+        }
+        self.damaged.store(false, Ordering::Release);
+    }
+}

@@ -1,0 +1,137 @@
+//! The part of `/healthz` that is about JetStream on several servers: whether this one has what is
+//! assigned to it, and everything that is in it.
+
+use super::healthz::{Asked, Finding, Problem};
+use crate::jetstream::cluster::Cluster;
+use crate::jetstream::cluster::assignment::Assigned;
+use crate::jetstream::group::Group;
+use crate::jetstream::{JetStream, JsAccount};
+use std::sync::Arc;
+
+/// What is wrong with the group of all servers, if anything is.
+fn meta(cluster: &Cluster) -> Option<&'static str> {
+    let Some(status) = cluster.group().map(|group| group.status()) else {
+        return Some("JetStream meta layer is not running");
+    };
+    if !status.is_open {
+        Some("JetStream meta layer is not running")
+    } else if !cluster.is_ready() {
+        Some("JetStream is still recovering meta layer")
+    } else if status.leader.is_none() {
+        Some("JetStream has not established contact with a meta leader")
+    } else if !status.is_current {
+        Some("JetStream is not current with the meta leader")
+    } else {
+        None
+    }
+}
+
+/// What is wrong with a group, if there should be one.
+fn group(group: Option<Arc<Group>>, is_replicated: bool) -> Option<&'static str> {
+    let status = match group {
+        _ if !is_replicated => return None,
+        Some(group) => group.status(),
+        None => return Some("group node missing"),
+    };
+    match (status.is_open, status.is_current) {
+        (false, _) => Some("node write error: log is closed"),
+        (_, false) => Some("group node unhealthy"),
+        _ => None,
+    }
+}
+
+/// Checks what is assigned to this server, or the part of it that is asked about.
+pub fn find(
+    asked: &Asked<'_>,
+    jetstream: &JetStream,
+    cluster: &Cluster,
+    only_meta: bool,
+) -> Option<Finding> {
+    if let Some(problem) = meta(cluster) {
+        return Some(Finding::unavailable(vec![Problem::new("JETSTREAM", problem.to_owned())]));
+    }
+    if only_meta {
+        return None;
+    }
+    let table = cluster.table();
+    let is_here = |one: &&Assigned| one.stream.group.has(cluster.id);
+    let assigned: Vec<_> = match asked.account {
+        "" => table.all().filter(is_here).collect(),
+        account => table.of_account(account).filter(is_here).collect(),
+    };
+    if !asked.account.is_empty() && table.of_account(asked.account).next().is_none() {
+        return Some(asked.missing_account());
+    }
+    let mut problems = Vec::new();
+    let (mut is_stream_there, mut is_consumer_there) = (false, false);
+    for one in assigned {
+        let name = &one.stream.config.name;
+        if !asked.stream.is_empty() && name != asked.stream {
+            continue;
+        }
+        is_stream_there = true;
+        is_consumer_there |= one
+            .consumers
+            .get(asked.consumer)
+            .is_some_and(|consumer| consumer.group.has(cluster.id));
+        let account = jetstream.account(one.stream.account());
+        problems.extend(account.into_iter().flat_map(|account| check(&account, one, cluster)));
+    }
+    if !asked.stream.is_empty() && !is_stream_there {
+        return Some(asked.missing_stream());
+    }
+    if !asked.consumer.is_empty() && !is_consumer_there {
+        return Some(asked.missing_consumer());
+    }
+    (!problems.is_empty()).then(|| Finding::unavailable(problems))
+}
+
+/// What is wrong with a stream, or else with its consumers.
+fn check(account: &JsAccount, one: &Assigned, cluster: &Cluster) -> Vec<Problem> {
+    let (whose, name) = (&account.account.name, &one.stream.config.name);
+    if account.offline().iter().any(|offline| offline.config.name == *name) {
+        return Vec::new();
+    }
+    let running = account.stream(name);
+    let problem = match &running {
+        Err(_) => Some("stream not found"),
+        Ok(stream) if stream.replica().is_some_and(|replica| replica.is_catching_up()) => {
+            Some("stream catching up")
+        }
+        Ok(stream) => {
+            let replica = stream.replica();
+            let has_group = one.stream.group.is_replicated();
+            group(replica.and_then(|replica| replica.group()), has_group)
+        }
+    };
+    let told = |problem: &str| Problem {
+        account: whose.clone(),
+        stream: name.clone(),
+        ..Problem::new(
+            "STREAM",
+            format!("JetStream stream '{whose} > {name}' is not current: {problem}"),
+        )
+    };
+    let Ok(stream) = running.map_err(drop) else {
+        return problem.into_iter().map(told).collect();
+    };
+    if let Some(problem) = problem {
+        return vec![told(problem)];
+    }
+    let here = one.consumers.values().filter(|consumer| consumer.group.has(cluster.id));
+    let broken = here.filter_map(|assigned| {
+        let problem = match stream.consumer(&assigned.name) {
+            Err(_) => "consumer not found",
+            Ok(consumer) => {
+                let replica = consumer.replica().and_then(|replica| replica.group());
+                group(replica, assigned.group.is_replicated())?
+            }
+        };
+        let consumer = assigned.name.clone();
+        let text =
+            format!("JetStream consumer '{whose} > {name} > {consumer}' is not current: {problem}");
+        let (account, stream) = (whose.clone(), name.clone());
+        Some(Problem { account, stream, consumer, ..Problem::new("CONSUMER", text) })
+    });
+    broken.collect()
+}

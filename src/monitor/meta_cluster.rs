@@ -1,0 +1,64 @@
+//! What `/jsz`, `/varz` and the statistics say of the servers that share JetStream.
+
+use crate::base::json::is_zero;
+use crate::jetstream::JetStream;
+use crate::jetstream::cluster::PeerInfo;
+use crate::model::Time;
+use serde::Serialize;
+
+/// The group of all servers with JetStream.
+#[derive(Debug, Serialize)]
+pub struct MetaCluster {
+    #[serde(skip_serializing_if = "is_zero")]
+    name: String,
+    #[serde(skip_serializing_if = "is_zero")]
+    leader: String,
+    #[serde(skip_serializing_if = "is_zero")]
+    peer: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    replicas: Vec<PeerInfo>,
+    cluster_size: usize,
+    quorum_needed: usize,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    rescue: bool,
+    pending: usize,
+    pending_requests: usize,
+    pending_infos: usize,
+    snapshot: Snapshot,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Snapshot {
+    pending_entries: u64,
+    pending_size: u64,
+    last_time: Time,
+}
+
+impl MetaCluster {
+    /// The group, if JetStream is in a cluster.
+    pub fn of(jetstream: &JetStream) -> Option<Self> {
+        let cluster = jetstream.context().cluster()?;
+        let status = cluster.group()?.status();
+        let others = status.peers.iter().filter(|peer| peer.id != cluster.id);
+        let replicas = others.map(|peer| cluster.peer_info(peer.id, &status)).collect();
+        let waiting = jetstream.accounts().into_iter().map(|account| account.requests.waiting());
+        let (requests, infos) = waiting.fold((0, 0), |all, one| (all.0 + one.0, all.1 + one.1));
+        Some(Self {
+            name: jetstream.context().identity.cluster.clone(),
+            leader: cluster.leader_name(&status),
+            peer: status.leader.map(|peer| peer.to_string()).unwrap_or_default(),
+            replicas,
+            cluster_size: status.size,
+            quorum_needed: status.quorum,
+            rescue: status.is_rescued,
+            pending: requests + infos,
+            pending_requests: requests,
+            pending_infos: infos,
+            snapshot: Snapshot {
+                pending_entries: status.log.messages,
+                pending_size: status.log.bytes,
+                last_time: status.snapshot_at.map(Time::from_unix_ns).unwrap_or_default(),
+            },
+        })
+    }
+}

@@ -1,0 +1,209 @@
+//! What authorities said about the certificates of clients. The file is upstream's: a JSON object of
+//! answers by the SHA-256 of their certificate, compressed with S2.
+
+use crate::base::clock::Clock;
+use crate::base::fs::reason;
+use crate::base::lock::{Mutex, Rank};
+use crate::base::{Env, json};
+use crate::config::operator::OcspCacheOptions;
+use crate::logging::Logger;
+use crate::model::Time;
+use crate::tls::ocsp::{Answer, Status};
+use crate::wire::s2;
+use data_encoding::BASE64;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+/// Longest response that is read from the file.
+const RESPONSE_MAX: usize = 1024 * 1024;
+
+/// The cache's counters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stats {
+    /// How often there was an answer that still held.
+    pub hits: u64,
+    /// How often there was none.
+    pub misses: u64,
+    /// Answers that are kept.
+    pub responses: u64,
+    /// Of those, how many revoke a certificate.
+    pub revoked: u64,
+    /// How many say that one is good.
+    pub good: u64,
+    /// How many do not know it.
+    pub unknown: u64,
+}
+
+/// An answer that is kept.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Kept {
+    subject: String,
+    cached_at: Time,
+    resp_status: String,
+    resp_expires: Time,
+    /// In the file: an S2 stream, as base64.
+    #[serde(skip)]
+    response: Vec<u8>,
+    resp: String,
+}
+
+impl Kept {
+    /// An answer about the certificate of `subject`.
+    pub fn new(subject: &str, answer: &Answer, response: Vec<u8>, clock: &Clock) -> Self {
+        let time = |unix_s: i64| Time::from_unix_ns(unix_s.saturating_mul(1_000_000_000));
+        Self {
+            subject: subject.to_owned(),
+            cached_at: time(clock.wall_ns().div_euclid(1_000_000_000)),
+            resp_status: answer.status.as_str().to_owned(),
+            resp_expires: answer.next_update.map_or(Time::ZERO, time),
+            response,
+            resp: String::new(),
+        }
+    }
+
+    fn packed(&self) -> Self {
+        let mut stream = Vec::new();
+        s2::encode(&self.response, &mut stream);
+        Self { resp: BASE64.encode(&stream), ..self.clone() }
+    }
+
+    fn unpacked(self) -> Option<Self> {
+        let stream = BASE64.decode(self.resp.as_bytes()).ok()?;
+        let mut response = Vec::new();
+        s2::decode(&stream, RESPONSE_MAX, &mut response).ok()?;
+        Some(Self { response, resp: String::new(), ..self })
+    }
+
+    fn says(&self, status: Status) -> bool {
+        self.resp_status == status.as_str()
+    }
+}
+
+/// The cache.
+#[derive(Debug)]
+pub struct Cache {
+    env: Env,
+    log: Logger,
+    options: OcspCacheOptions,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// By the SHA-256 of the certificate, as base64.
+    answers: BTreeMap<String, Kept>,
+    hits: u64,
+    misses: u64,
+    has_changed: bool,
+}
+
+impl Cache {
+    /// The cache with what is on disk.
+    pub(super) fn open(env: &Env, log: &Logger, options: OcspCacheOptions) -> Self {
+        let state = Mutex::new(Rank::Leaf, State::default());
+        let cache = Self { env: env.clone(), log: log.clone(), options, state };
+        match cache.load() {
+            Ok(answers) => cache.state.lock().answers = answers,
+            Err(e) if e.kind() == ErrorKind::NotFound => {
+                log.debug(format_args!("No OCSP peer cache found, starting with empty cache"));
+            }
+            Err(e) => log.warn(format_args!("Unable to load OCSP peer cache: {}", reason(&e))),
+        }
+        cache
+    }
+
+    pub(super) fn options(&self) -> &OcspCacheOptions {
+        &self.options
+    }
+
+    fn folder(&self) -> &Path {
+        match self.options.local_store.as_str() {
+            "" => Path::new("_rc_"),
+            folder => Path::new(folder),
+        }
+    }
+
+    fn path(&self) -> PathBuf {
+        self.folder().join("cache.json")
+    }
+
+    fn load(&self) -> io::Result<BTreeMap<String, Kept>> {
+        let file = self.env.fs().read(&self.path())?;
+        let answers: BTreeMap<String, Kept> = json::from_slice(&file).map_err(io::Error::other)?;
+        let read = answers.into_iter().filter_map(|(key, kept)| Some((key, kept.unpacked()?)));
+        Ok(read.collect())
+    }
+
+    /// Writes the answers to disk if they have changed.
+    pub(super) fn save(&self) {
+        let answers: BTreeMap<String, Kept> = {
+            let mut state = self.state.lock();
+            if !std::mem::take(&mut state.has_changed) {
+                return;
+            }
+            state.answers.clone()
+        };
+        let answers: BTreeMap<_, _> =
+            answers.iter().map(|(key, kept)| (key, kept.packed())).collect();
+        let fs = self.env.fs();
+        let saved = fs
+            .create_dir_all(self.folder())
+            .and_then(|()| fs.replace(&self.path(), &json::compact(&answers), 0o600));
+        if let Err(e) = saved {
+            self.state.lock().has_changed = true;
+            self.log.error(format_args!("Unable to save OCSP peer cache: {}", reason(&e)));
+        }
+    }
+
+    /// The last response about a certificate.
+    pub(super) fn get(&self, cert: &[u8]) -> Option<Vec<u8>> {
+        let mut state = self.state.lock();
+        let found = state.answers.get(&key(cert)).map(|kept| kept.response.clone());
+        match found {
+            Some(_) => state.hits += 1,
+            None => state.misses += 1,
+        }
+        found
+    }
+
+    pub(super) fn put(&self, cert: &[u8], kept: Kept) {
+        let mut state = self.state.lock();
+        state.answers.insert(key(cert), kept);
+        state.has_changed = true;
+    }
+
+    /// Says that the response which [`Cache::get`] gave does not hold any more. It is removed, unless
+    /// it revokes the certificate and such ones are preserved.
+    pub(super) fn outdated(&self, cert: &[u8]) {
+        let key = key(cert);
+        let mut state = self.state.lock();
+        state.hits = state.hits.saturating_sub(1);
+        state.misses += 1;
+        let revokes = state.answers.get(&key).is_some_and(|kept| kept.says(Status::Revoked));
+        if !(revokes && self.options.preserve_revoked) {
+            state.answers.remove(&key);
+            state.has_changed = true;
+        }
+    }
+
+    pub(super) fn stats(&self) -> Stats {
+        let state = self.state.lock();
+        let count = |status| state.answers.values().filter(|kept| kept.says(status)).count() as u64;
+        Stats {
+            hits: state.hits,
+            misses: state.misses,
+            responses: state.answers.len() as u64,
+            revoked: count(Status::Revoked),
+            good: count(Status::Good),
+            unknown: count(Status::Unknown),
+        }
+    }
+}
+
+fn key(cert: &[u8]) -> String {
+    BASE64.encode(&Sha256::digest(cert))
+}

@@ -1,0 +1,90 @@
+//! OCSP: certificate authorities say whether they still stand by a certificate.
+//!
+//! ```text
+//! staple.rs   what the server shows with its own certificate
+//! peers.rs    whether the certificates of clients are still good
+//! cache.rs    what authorities said about them, on disk, too
+//! servers.rs  whether the certificates of routes and gateways are still good
+//! ```
+//!
+//! Go: `ocsp.go`, `ocsp_peer.go`, `ocsp_responsecache.go`, `certidp/`.
+
+pub mod cache;
+pub mod peers;
+mod servers;
+pub mod staple;
+
+pub use cache::Stats;
+pub use peers::{Invalid, Peers};
+pub use servers::ServerStatuses;
+pub use staple::{Listener, Staple, StapleError};
+
+use crate::base::Env;
+use crate::base::fs::reason;
+use crate::config::Url;
+use crate::tls::TlsOptions;
+use crate::web::{self, Request, Response};
+use data_encoding::BASE64;
+use std::time::Duration;
+
+/// How a question is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Method {
+    Get,
+    Post,
+}
+
+/// Asks each responder in turn, with each of the methods, until one answers.
+async fn ask(
+    env: &Env,
+    responders: &[String],
+    question: &[u8],
+    methods: &[Method],
+    patience: Duration,
+) -> Result<Vec<u8>, String> {
+    let mut problems = Vec::new();
+    for responder in responders {
+        for method in methods {
+            match ask_one(env, responder, question, *method, patience).await {
+                Ok(response) if response.is_ok() => return Ok(response.body),
+                Ok(response) => problems.push(format!("{responder}: status {}", response.status)),
+                Err(problem) => problems.push(format!("{responder}: {problem}")),
+            }
+        }
+    }
+    match problems.is_empty() {
+        true => Err("no available ocsp servers".to_owned()),
+        false => Err(format!("exhausted ocsp servers: {}", problems.join("; "))),
+    }
+}
+
+async fn ask_one(
+    env: &Env,
+    responder: &str,
+    question: &[u8],
+    method: Method,
+    patience: Duration,
+) -> Result<Response, String> {
+    let url = Url::parse(responder.trim_end_matches('/'))?;
+    // The characters of base64 that have another meaning in URLs.
+    let text = BASE64.encode(question);
+    let text = text.replace('+', "%2B").replace('/', "%2F").replace('=', "%3D");
+    let path = format!("/{text}");
+    let request = match method {
+        Method::Get => {
+            Request { method: "GET", url: &url, more_path: &path, content_type: "", body: b"" }
+        }
+        Method::Post => Request {
+            method: "POST",
+            url: &url,
+            more_path: if url.rest.is_empty() { "/" } else { "" },
+            content_type: "application/ocsp-request",
+            body: question,
+        },
+    };
+    let tls = TlsOptions::default();
+    match env.clock().timeout(patience, web::send(env, &request, &tls)).await {
+        Some(response) => response.map_err(|e| reason(&e)),
+        None => Err("no answer in time".to_owned()),
+    }
+}

@@ -1,0 +1,171 @@
+//! Elections.
+//!
+//! A member campaigns if it has not heard from a leader for some time. It votes for one candidate
+//! a term, whose log must not be behind its own, and only answers once its vote is durable.
+
+use super::{Action, CAMPAIGN_TIMEOUT, Core, ELECTION_TIMEOUT, LOST_QUORUM, Position, Role};
+use crate::base::Mono;
+use crate::raft::wire::{NUMBER_MAX, PeerId, VoteRequest, VoteResponse};
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The loss of the quorum is repeated this often.
+const QUORUM_LOST_EVERY: Duration = LOST_QUORUM.saturating_mul(2);
+/// A member that may not campaign now looks again after this time.
+const RETRY: Duration = Duration::from_secs(1);
+/// The same for one that is no settled member.
+const RETRY_OUTSIDE: Duration = ELECTION_TIMEOUT.0;
+/// The first candidate of a new group asks again after this time: others may not be there yet.
+const ASK_AGAIN: Duration = Duration::from_millis(100);
+/// The chosen successor of a leader waits this long.
+const TRANSFER_DELAY: Duration = Duration::from_millis(10);
+
+impl Core {
+    /// Campaigns soon, if it does not lead already.
+    pub fn campaign_soon(&mut self, now: Mono) {
+        if !self.is_leader() {
+            self.reset_election(now, CAMPAIGN_TIMEOUT);
+        }
+    }
+
+    /// Campaigns at once, since the owner prefers this member as the first leader. It has data that
+    /// the others lack, even if its log is empty, so its vote alone must not help them.
+    pub fn campaign_first(&mut self, now: Mono) {
+        (self.preferred, self.initializing) = (true, false);
+        if !self.is_leader() {
+            self.election = now.after(CAMPAIGN_TIMEOUT.0 / 2);
+        }
+    }
+
+    /// Campaigns as the leader's successor.
+    pub(super) fn succeed(&mut self, now: Mono) {
+        self.chosen = true;
+        // A paused member campaigns once it has resumed.
+        if !self.paused {
+            self.election = now.after(TRANSFER_DELAY);
+        }
+    }
+
+    /// Asks for votes in a new term, unless this member must not lead now.
+    pub(super) fn campaign(&mut self, now: Mono) {
+        let waits = self.observer || self.paused || self.processed < self.released;
+        if waits || self.is_silent(now) {
+            // The group has no leader while a successor applies its last entries.
+            let hurries = self.chosen && !self.paused && self.processed < self.released;
+            self.election = now.after(if hurries { TRANSFER_DELAY } else { RETRY });
+            return;
+        }
+        // Without this, it could lead a group that it does not belong to. But others may be unable
+        // to win without the entries that only this log has, and one of them may be its removal.
+        let leaves = self.members.changing() == Some(self.id);
+        let outside = self.managed && !self.members.has(self.id) && !leaves;
+        if outside || (leaves && !self.ahead) {
+            self.set_leader(None);
+            self.election = now.after(RETRY_OUTSIDE);
+            return;
+        }
+        if self.is_candidate()
+            && self.has_lost_quorum(now)
+            && now.since(self.quorum_lost) > QUORUM_LOST_EVERY
+        {
+            self.quorum_lost = now;
+            self.actions.push(Action::QuorumLost);
+        }
+        self.enter_term(self.term + 1);
+        self.vote = Some(self.id);
+        (self.overrun, self.ahead) = (false, false);
+        self.set_leader(None);
+        let again = if self.had_leader { Mono(u64::MAX) } else { now.after(ASK_AGAIN) };
+        self.role = Role::Candidate { votes: BTreeSet::new(), doubtful: BTreeSet::new(), again };
+        self.reset_election(now, ELECTION_TIMEOUT);
+        self.save_vote();
+        self.request_votes();
+        let in_doubt = self.doubtful || (self.votes_in_doubt() && !self.preferred);
+        self.count_vote(now, self.id, in_doubt);
+    }
+
+    fn request_votes(&mut self) {
+        let Position { term: last_term, index: last_index } = self.last();
+        let request = VoteRequest { term: self.term, last_term, last_index, candidate: self.id };
+        self.actions.push(Action::RequestVotes(request));
+    }
+
+    /// Asks for votes in the same term once more.
+    pub(super) fn ask_again(&mut self, now: Mono) {
+        if let Role::Candidate { again, .. } = &mut self.role {
+            *again = now.after(ASK_AGAIN);
+            self.request_votes();
+        }
+    }
+
+    /// Answers a candidate.
+    pub fn vote_request(&mut self, now: Mono, request: VoteRequest, reply: Bytes) {
+        // Its own request comes back to a candidate, which must not wait longer because of that.
+        if request.term > NUMBER_MAX || request.candidate == self.id {
+            return;
+        }
+        if request.term > self.term {
+            self.follow(now, None);
+            self.end_catch_up();
+            self.enter_term(request.term);
+        }
+        let theirs = Position { term: request.last_term, index: request.last_index };
+        let free = self.vote.is_none_or(|vote| vote == request.candidate) && !self.is_silent(now);
+        let granted = request.term == self.term && free && theirs >= self.last();
+        if granted {
+            self.vote = Some(request.candidate);
+            self.reset_election(now, ELECTION_TIMEOUT);
+        } else if request.term == self.term && self.vote.is_none() && !self.is_candidate() {
+            // The candidate cannot win against this log, so this member should try.
+            self.ahead = true;
+            // Candidates repeat their requests, which must not put this off.
+            let due = self.election;
+            self.reset_election(now, CAMPAIGN_TIMEOUT);
+            self.election = self.election.min(due);
+        }
+        self.save_vote();
+        let empty = self.votes_in_doubt();
+        let response = VoteResponse { term: self.term, peer: self.id, granted, empty };
+        self.actions.push(Action::Vote { to: reply, response });
+    }
+
+    /// Counts a vote, or learns that there is a later term.
+    pub fn vote_response(&mut self, now: Mono, response: VoteResponse) {
+        if matches!(self.role, Role::Follower(_)) || response.term > NUMBER_MAX {
+            return;
+        }
+        if response.term > self.term {
+            self.follow(now, None);
+            self.enter_term(response.term);
+            self.save_vote();
+        } else if response.granted && response.term == self.term {
+            self.hear(now, response.peer);
+            self.count_vote(now, response.peer, response.empty);
+        }
+    }
+
+    fn is_silent(&self, now: Mono) -> bool {
+        self.silent_until.is_some_and(|until| now < until)
+    }
+
+    fn count_vote(&mut self, now: Mono, peer: PeerId, in_doubt: bool) {
+        // An operator who lowers the quorum accepts what is left, but not an empty log.
+        let rescued = self.members.rescued_until().is_some() && self.last().index > 0;
+        let (counts, quorum) = (self.members.may_vote(peer), self.members.quorum());
+        let size = self.members.size();
+        let Role::Candidate { votes, doubtful, .. } = &mut self.role else { return };
+        if counts {
+            if in_doubt && !rescued {
+                doubtful.insert(peer)
+            } else {
+                votes.insert(peer)
+            };
+        }
+        // With every vote, no log is ahead of this one.
+        if votes.len() >= quorum || votes.len() + doubtful.len() >= size {
+            let voters: Vec<PeerId> = votes.union(doubtful).copied().collect();
+            self.lead(now, &voters);
+        }
+    }
+}

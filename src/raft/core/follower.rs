@@ -1,0 +1,333 @@
+//! Followers: what a leader sends them.
+//!
+//! Each message names the entry before it. If the log ends with that entry, the message fits.
+//! Otherwise the follower has too much, which it cuts off if the leader cannot have it, or it lacks
+//! something and requests a catch-up. It acknowledges only live messages: an acknowledged catch-up
+//! could count for a leader that has been replaced.
+
+use super::{
+    Action, BACKLOG_LOW, BACKLOG_MAX, Change, Core, ELECTION_TIMEOUT, Inbox, Position, Role,
+    Snapshot, Source,
+};
+use crate::base::Mono;
+use crate::raft::wire::{
+    AppendEntry, AppendEntryResponse, Entry, EntryKind, Header, NUMBER_MAX, PeerId, PeerState,
+};
+use bytes::Bytes;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// A catch-up without progress for this long is requested again.
+const STALLED_AFTER: Duration = Duration::from_secs(2);
+/// In groups above this size, upstream's leaders need an answer to every message, since they count
+/// answers per index.
+const SKIPPING_SIZE_MAX: usize = 3;
+
+/// A request for missing entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CatchUp {
+    /// The subject on which the entries arrive.
+    pub inbox: Inbox,
+    /// The entry that the leader named, at which the catch-up ends.
+    pub target: Position,
+    /// The end of the log at the last look, and when that was.
+    pub progress: (Position, Mono),
+}
+
+/// The state of a follower.
+#[derive(Clone, Debug, Default)]
+pub struct Following {
+    catch_up: Option<CatchUp>,
+    /// Where to acknowledge which index once it is persisted.
+    answers: VecDeque<(u64, Bytes)>,
+}
+
+/// How a message relates to the log.
+enum Fit {
+    /// The message follows the log's last entry.
+    Next,
+    /// The message is in the log already, or too old to matter.
+    Known,
+    /// Entries after this index are not the leader's; after cutting them off, it comes next.
+    After(u64),
+    /// Entries after this index are not the leader's, and entries before the message are missing.
+    Conflict(u64),
+    /// Entries before the message are missing.
+    Gap,
+}
+
+impl Core {
+    /// Takes a message of a leader. `reply` is where its sender wants the answer.
+    pub fn append_entry(&mut self, now: Mono, source: Source, entry: AppendEntry, reply: Bytes) {
+        let header = entry.header;
+        let live = source == Source::Live;
+        if header.term.max(header.leader_term).max(header.prev_index) > NUMBER_MAX {
+            return;
+        }
+        // Servers before 2.11 do not name their term when they send old entries again. Those came
+        // for the current catch-up, so the leader is the current one.
+        let names_term = live || header.leader_term != 0;
+        if names_term && header.sender_term() < self.term {
+            if live {
+                self.refuse(self.term, reply, None);
+            }
+            return;
+        }
+        // A server that hears itself.
+        if self.is_leader() && header.leader == Some(self.id) {
+            return;
+        }
+        if !live && !self.takes_catch_up(source, &header) {
+            return;
+        }
+        if header.sender_term() > self.term {
+            self.follow(now, header.leader);
+            self.end_catch_up();
+            self.enter_term(header.sender_term());
+        } else if !matches!(self.role, Role::Follower(_)) {
+            self.follow(now, header.leader);
+        }
+        self.save_vote();
+        if !self.chosen {
+            self.reset_election(now, ELECTION_TIMEOUT);
+        }
+        if live {
+            self.hear_leader(now, header.leader);
+        }
+        if !self.keeps_up() {
+            self.end_catch_up();
+            return;
+        }
+        if live && !self.ready_for_live(now, &header, &reply) {
+            return;
+        }
+        if !live && let Some(snapshot) = snapshot_of(&entry) {
+            self.install(now, snapshot);
+            return;
+        }
+        match self.fit(&entry) {
+            Fit::Known => {}
+            Fit::Next => self.accept(now, live, entry, reply),
+            Fit::After(last) => {
+                self.truncate(last);
+                self.accept(now, live, entry, reply);
+            }
+            Fit::Conflict(last) => {
+                self.truncate(last);
+                self.end_catch_up();
+                if live {
+                    self.request_catch_up(now, &header, reply);
+                }
+            }
+            Fit::Gap if live => self.request_catch_up(now, &header, reply),
+            // The leader sent something else than was asked for. Its next message starts over.
+            Fit::Gap => self.end_catch_up(),
+        }
+    }
+
+    /// The current catch-up, if there is one.
+    pub fn catching_up(&self) -> Option<CatchUp> {
+        match &self.role {
+            Role::Follower(following) => following.catch_up,
+            _ => None,
+        }
+    }
+
+    /// Whether to look at a message from the inbox of a catch-up. Those of an earlier catch-up may
+    /// still be of use, if they name the term of the leader that sent them.
+    fn takes_catch_up(&self, source: Source, header: &Header) -> bool {
+        let current = self.catching_up().map(|catch_up| Source::CatchUp(catch_up.inbox));
+        current == Some(source)
+            || (header.leader_term != 0 && header.prev_index >= self.last().index)
+    }
+
+    /// Whether a live message can be compared with the log. During a catch-up it cannot, but it
+    /// shows whether the catch-up has ended or stalled.
+    fn ready_for_live(&mut self, now: Mono, header: &Header, reply: &Bytes) -> bool {
+        let last = self.last();
+        let Role::Follower(Following { catch_up: Some(catch_up), .. }) = &mut self.role else {
+            return true;
+        };
+        if last.term >= catch_up.target.term && last.index >= catch_up.target.index {
+            self.end_catch_up();
+            return true;
+        }
+        let (before, since) = catch_up.progress;
+        if before != last {
+            catch_up.progress = (last, now);
+        } else if now.since(since) > STALLED_AFTER {
+            self.request_catch_up(now, header, reply.clone());
+        }
+        false
+    }
+
+    fn hear_leader(&mut self, now: Mono, leader: Option<PeerId>) {
+        if self.leader != leader {
+            self.set_leader(leader);
+        }
+        if let Some(leader) = leader
+            && self.members.has(leader)
+        {
+            self.contacts.entry(leader).or_default().heard = Some(now);
+        }
+    }
+
+    /// Whether the owner applies entries fast enough to take more.
+    fn keeps_up(&mut self) -> bool {
+        let backlog = self.commit.saturating_sub(self.applied.max(self.snapshot().index));
+        self.overrun = backlog > if self.overrun { BACKLOG_LOW } else { BACKLOG_MAX };
+        !self.overrun
+    }
+
+    fn fit(&self, entry: &AppendEntry) -> Fit {
+        let Header { term, prev_term, prev_index, .. } = entry.header;
+        let (base, last) = (self.snapshot(), self.last());
+        if prev_index > last.index {
+            return Fit::Gap;
+        }
+        let Some(ours) = self.terms.at(prev_index) else { return Fit::Known };
+        if ours != prev_term {
+            return match prev_index {
+                // Upstream's leaders may name another term for the end of a snapshot. It is
+                // committed, so it is the same entry.
+                index if index == base.index && index == last.index => Fit::Next,
+                index if index <= self.commit => Fit::Known,
+                // The terms in the leader's log only grow, so nothing above this one is its own.
+                index => Fit::Conflict(self.terms.back_to(index - 1, prev_term).max(self.commit)),
+            };
+        }
+        let Some(next) = self.terms.at(prev_index + 1) else { return Fit::Next };
+        // A term has one leader, and that never has two entries at an index. A heartbeat names the
+        // end of the leader's log: what is older and comes later is not in it.
+        let known =
+            if entry.is_empty() { next >= entry.header.sender_term() } else { next == term };
+        if known || prev_index < self.commit { Fit::Known } else { Fit::After(prev_index) }
+    }
+
+    /// Stores a message that comes next and acknowledges it.
+    fn accept(&mut self, now: Mono, live: bool, entry: AppendEntry, reply: Bytes) {
+        let commit = entry.header.commit;
+        if !entry.is_empty() {
+            self.store(now, &entry);
+            if live {
+                self.look_for_transfer(now, &entry);
+            }
+            self.actions.push(Action::Append(entry));
+        }
+        if live {
+            let last = self.last().index;
+            if let Role::Follower(following) = &mut self.role {
+                following.answers.push_back((last, reply));
+            }
+            // The log ends like the leader's, so it has everything that was ever committed.
+            self.trust();
+            self.acknowledge();
+        }
+        self.commit_to(now, commit);
+    }
+
+    /// Adds an entry to what is known about the log.
+    pub(super) fn store(&mut self, now: Mono, entry: &AppendEntry) {
+        self.terms.push(entry.header.term);
+        let index = self.last().index;
+        assert_eq!(index, entry.index(), "entries are stored in order");
+        self.has_data(now);
+        let before = self.members.size();
+        for item in entry.entries() {
+            if let Some(change) = Change::of(&item) {
+                self.members.append(index, change);
+            }
+        }
+        self.note_growth(now, before);
+        self.carry(entry);
+    }
+
+    /// Whether a leader that steps down wants this member to succeed it.
+    fn look_for_transfer(&mut self, now: Mono, entry: &AppendEntry) {
+        let chosen = Entry { kind: EntryKind::LeaderTransfer, data: &self.id.0 };
+        if !self.observer && entry.entries().any(|entry| entry == chosen) {
+            self.succeed(now);
+        }
+    }
+
+    /// Acknowledges what is persisted.
+    pub(super) fn acknowledge(&mut self) {
+        let skips = self.members.size() <= SKIPPING_SIZE_MAX;
+        let Role::Follower(following) = &mut self.role else { return };
+        while let Some((index, to)) = following.answers.pop_front() {
+            if index > self.persisted {
+                following.answers.push_front((index, to));
+                return;
+            }
+            let next = following.answers.front();
+            if skips && next.is_some_and(|next| next.0 <= self.persisted && next.1 == to) {
+                continue;
+            }
+            let term = self.terms.at(index).unwrap_or_default();
+            let response = AppendEntryResponse { term, index, peer: self.id, success: true };
+            self.actions.push(Action::Answer { to, response, inbox: None });
+        }
+    }
+
+    fn refuse(&mut self, term: u64, to: Bytes, inbox: Option<Inbox>) {
+        let index = self.last().index;
+        let response = AppendEntryResponse { term, index, peer: self.id, success: false };
+        self.actions.push(Action::Answer { to, response, inbox });
+    }
+
+    fn request_catch_up(&mut self, now: Mono, header: &Header, reply: Bytes) {
+        self.end_catch_up();
+        let (inbox, last) = (Inbox(self.rng.next_u64()), self.last());
+        let target = Position { term: header.prev_term, index: header.prev_index };
+        let Role::Follower(following) = &mut self.role else { return };
+        following.catch_up = Some(CatchUp { inbox, target, progress: (last, now) });
+        self.actions.push(Action::Listen(inbox));
+        self.refuse(last.term, reply, Some(inbox));
+    }
+
+    pub(super) fn end_catch_up(&mut self) {
+        if let Role::Follower(following) = &mut self.role
+            && let Some(catch_up) = following.catch_up.take()
+        {
+            self.actions.push(Action::Unlisten(catch_up.inbox));
+        }
+    }
+
+    /// Campaigns, since no leader was heard for too long. A catch-up goes first, but not for ever.
+    pub(super) fn miss_leader(&mut self, now: Mono) {
+        let Some(catch_up) = self.catching_up() else { return self.campaign(now) };
+        if catch_up.progress.0 == self.last() {
+            self.end_catch_up();
+        }
+        self.reset_election(now, ELECTION_TIMEOUT);
+    }
+
+    fn truncate(&mut self, last: u64) {
+        assert!(last >= self.commit, "committed entries stay");
+        if last >= self.last().index {
+            return;
+        }
+        self.terms.truncate(last);
+        self.persisted = self.persisted.min(last);
+        self.members.truncate(last);
+        self.carried = self.carried.take().filter(|(index, _)| *index <= last);
+        if let Role::Follower(following) = &mut self.role {
+            following.answers.retain(|(index, _)| *index <= last);
+        }
+        self.actions.push(Action::Truncate { last });
+    }
+}
+
+/// The snapshot that a leader sends to a follower, if the message is one.
+fn snapshot_of(entry: &AppendEntry) -> Option<Snapshot> {
+    let mut entries = entry.entries();
+    let (first, second) = (entries.next()?, entries.next()?);
+    let kinds = (first.kind, second.kind) == (EntryKind::Snapshot, EntryKind::PeerState);
+    if !kinds || entries.next().is_some() {
+        return None;
+    }
+    let Header { prev_term: term, prev_index: index, .. } = entry.header;
+    let data = entry.bytes().slice_ref(first.data);
+    let peers = PeerState::decode(second.data).filter(PeerState::is_plausible)?;
+    Some(Snapshot { term, index, peers, data })
+}

@@ -1,0 +1,372 @@
+//! The leader's part: appending, committing, and catching followers up.
+//!
+//! An entry is committed once a majority has stored it, and only if it is of the leader's own term;
+//! it then commits all before it. Followers learn the commit index from the next message.
+
+use super::{Action, BACKLOG_MAX, Core, HEARTBEAT, LOST_QUORUM, Position, Role};
+use crate::base::Mono;
+use crate::raft::wire::{
+    AppendEntry, AppendEntryResponse, Batch, EntryKind, Header, NUMBER_MAX, PeerId,
+};
+use bytes::Bytes;
+use smallvec::SmallVec;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+/// While entries are under way, followers learn of a commit this much later at most: the next message
+/// tells them, too.
+const COMMIT_DELAY: Duration = Duration::from_millis(5);
+/// Time between two parts of a catch-up: a follower does not acknowledge them.
+const CATCH_UP_PACE: Duration = Duration::from_millis(50);
+/// A peer that was heard within this time can become the next leader.
+const HEALTHY: Duration = HEARTBEAT.saturating_mul(3);
+
+/// Why a member does not accept a proposal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProposeError {
+    /// This member does not lead, or not in the given term.
+    #[error("not leader")]
+    NotLeader,
+    /// The leader lost contact with a majority, and has stepped down.
+    #[error("quorum lost")]
+    QuorumLost,
+    /// Too many entries are not committed or not applied, and it has stepped down.
+    #[error("leader falls behind")]
+    Overrun,
+}
+
+/// The state of a leader.
+#[derive(Clone, Debug)]
+pub struct Leading {
+    heartbeat: Mono,
+    quorum_check: Mono,
+    /// Its first entry. Once the owner has seen it, the owner has seen all of its predecessors'.
+    first: u64,
+    catch_ups: BTreeMap<PeerId, Sending>,
+    rounds: VecDeque<Round>,
+    rounds_so_far: u64,
+}
+
+/// A follower's catch-up.
+#[derive(Clone, Debug)]
+struct Sending {
+    to: Bytes,
+    next: u64,
+    last: u64,
+    /// When to send on; `None` while the driver sends.
+    due: Option<Mono>,
+}
+
+/// Reads that wait until a majority has confirmed the leader.
+#[derive(Clone, Debug)]
+struct Round {
+    id: u64,
+    index: u64,
+    confirmed: BTreeSet<PeerId>,
+}
+
+impl Leading {
+    /// Ends what is done for a peer that is no member any more.
+    pub fn forget(&mut self, peer: PeerId) {
+        self.catch_ups.remove(&peer);
+    }
+
+    pub fn deadline(&self) -> Mono {
+        let next = self.heartbeat.min(self.quorum_check);
+        self.catch_ups.values().filter_map(|sending| sending.due).fold(next, Mono::min)
+    }
+}
+
+impl Core {
+    /// Appends entries for the owner, which must name the term in which it leads. Returns their
+    /// index.
+    ///
+    /// # Errors
+    /// If this member does not lead in that term, or steps down now.
+    pub fn propose(&mut self, now: Mono, term: u64, batch: Batch) -> Result<u64, ProposeError> {
+        if !self.is_leader() || term != self.term {
+            return Err(ProposeError::NotLeader);
+        }
+        let applied = self.applied.max(self.snapshot().index);
+        let uncommitted = self.last().index - self.commit;
+        let error =
+            if uncommitted > BACKLOG_MAX || self.commit.saturating_sub(applied) > BACKLOG_MAX {
+                ProposeError::Overrun
+            } else if self.has_lost_quorum(now) {
+                ProposeError::QuorumLost
+            } else {
+                return Ok(self.append(now, batch));
+            };
+        self.follow(now, None);
+        Err(error)
+    }
+
+    /// Appends an entry that another server forwarded. Returns whether it did: the owner must have
+    /// seen everything that earlier leaders committed.
+    pub fn forwarded(&mut self, now: Mono, data: &[u8]) -> bool {
+        let batch = Batch::of(EntryKind::Normal, data);
+        self.leads() && self.propose(now, self.term, batch).is_ok()
+    }
+
+    /// Starts a round of reads. They need no entry: [`Action::Read`] follows once a majority has
+    /// confirmed that this member still leads. If it steps down before, nothing follows.
+    ///
+    /// # Errors
+    /// If this member does not lead, or its owner has not been told so.
+    pub fn read(&mut self, now: Mono) -> Result<u64, ProposeError> {
+        let (commit, leads) = (self.commit, self.leads());
+        let Role::Leader(leading) = &mut self.role else { return Err(ProposeError::NotLeader) };
+        if !leads {
+            return Err(ProposeError::NotLeader);
+        }
+        leading.rounds_so_far += 1;
+        let id = leading.rounds_so_far;
+        leading.rounds.push_back(Round { id, index: commit, confirmed: BTreeSet::new() });
+        self.publish(now, AppendEntry::heartbeat(self.header()), Some(id));
+        self.end_rounds();
+        Ok(id)
+    }
+
+    /// Takes a follower's answer. `inbox` is where it wants the entries that it lacks; `round` is
+    /// the one whose reply subject the answer came to.
+    pub fn append_response(
+        &mut self,
+        now: Mono,
+        response: AppendEntryResponse,
+        inbox: Option<Bytes>,
+        round: Option<u64>,
+    ) {
+        self.hear(now, response.peer);
+        if !self.is_leader() || response.term > NUMBER_MAX {
+            return;
+        }
+        if response.success {
+            self.note_success(now, &response, round);
+        } else if let Some(inbox) = inbox {
+            self.catch_up(now, &response, inbox);
+        } else if response.term > self.term {
+            self.follow(now, None);
+            self.enter_term(response.term);
+            self.save_vote();
+        }
+    }
+
+    /// Notes that the driver has sent the entries from `first` to before `next` to a follower.
+    pub fn sent(&mut self, now: Mono, peer: PeerId, first: u64, next: u64) {
+        let Role::Leader(leading) = &mut self.role else { return };
+        let Some(sending) = leading.catch_ups.get_mut(&peer) else { return };
+        // A newer request may have replaced the one that this was for.
+        if sending.next != first || sending.due.is_some() {
+            return;
+        }
+        if next > sending.last || next <= first {
+            leading.catch_ups.remove(&peer);
+        } else {
+            (sending.next, sending.due) = (next, Some(now.after(CATCH_UP_PACE)));
+        }
+    }
+
+    /// Steps down, in favour of `preferred` or else of the best follower. `reachable` says which
+    /// servers are known to be up.
+    ///
+    /// # Errors
+    /// If this member does not lead.
+    pub fn step_down(
+        &mut self,
+        now: Mono,
+        preferred: Option<PeerId>,
+        reachable: impl Fn(PeerId) -> bool,
+    ) -> Result<(), ProposeError> {
+        if !self.is_leader() {
+            return Err(ProposeError::NotLeader);
+        }
+        let heard = |peer: &PeerId| self.contacts.get(peer).and_then(|contact| contact.heard);
+        let healthy = |peer: &PeerId| {
+            *peer != self.id && heard(peer).is_some_and(|at| now.since(at) < HEALTHY)
+        };
+        let successor = self
+            .members
+            .peers()
+            .iter()
+            .copied()
+            .filter(|peer| healthy(peer) && reachable(*peer))
+            .max_by_key(|peer| (Some(*peer) == preferred, self.contacts[peer].index));
+        if let Some(successor) = successor {
+            self.append(now, Batch::of(EntryKind::LeaderTransfer, &successor.0));
+        }
+        self.follow(now, None);
+        Ok(())
+    }
+
+    /// Whether this member leads and its owner has seen everything committed before.
+    pub(super) fn leads(&self) -> bool {
+        matches!(&self.role, Role::Leader(leading) if self.processed >= leading.first)
+    }
+
+    /// Begins to lead: tells the members, which also appends the first entry of the term. In a group that
+    /// does not know all its members yet, those that have voted are among them: without them, nothing
+    /// could be committed.
+    pub(super) fn lead(&mut self, now: Mono, voters: &[PeerId]) {
+        self.chosen = false;
+        self.set_leader(Some(self.id));
+        self.contacts.values_mut().for_each(|contact| contact.matched = 0);
+        self.role = Role::Leader(Leading {
+            heartbeat: now,
+            quorum_check: now.after(LOST_QUORUM),
+            first: self.last().index + 1,
+            catch_ups: BTreeMap::new(),
+            rounds: VecDeque::new(),
+            rounds_so_far: 0,
+        });
+        // Enough members have confirmed that their logs are not ahead.
+        self.trust();
+        let mut state = self.members.state().clone();
+        if state.peers.len() < self.members.size() {
+            state.peers.extend(voters);
+            state.peers.sort_unstable();
+            state.peers.dedup();
+        }
+        self.append(now, Batch::of(EntryKind::PeerState, &state.encode()));
+    }
+
+    pub(super) fn append_members(&mut self, now: Mono) -> u64 {
+        self.append(now, Batch::of(EntryKind::PeerState, &self.members.state().encode()))
+    }
+
+    /// Appends entries. The followers get them before this member stores them.
+    pub(super) fn append(&mut self, now: Mono, batch: Batch) -> u64 {
+        assert!(!batch.is_empty(), "only entries take an index");
+        let entry = batch.seal(self.header());
+        self.publish(now, entry.clone(), None);
+        self.store(now, &entry);
+        self.actions.push(Action::Append(entry));
+        self.last().index
+    }
+
+    fn header(&self) -> Header {
+        let Position { term: prev_term, index: prev_index } = self.last();
+        let (leader, term, commit) = (Some(self.id), self.term, self.commit);
+        Header { leader, term, commit, prev_term, prev_index, leader_term: 0 }
+    }
+
+    fn publish(&mut self, now: Mono, entry: AppendEntry, round: Option<u64>) {
+        if let Role::Leader(leading) = &mut self.role {
+            leading.heartbeat = now.after(HEARTBEAT);
+        }
+        self.actions.push(Action::Publish { entry, round });
+    }
+
+    /// The leader's periodic work.
+    pub(super) fn lead_on(&mut self, now: Mono) {
+        let lost = self.has_lost_quorum(now);
+        let (term, base) = (self.term, self.snapshot().index);
+        let Role::Leader(leading) = &mut self.role else { return };
+        if now >= leading.quorum_check {
+            if lost {
+                return self.follow(now, None);
+            }
+            leading.quorum_check = now.after(LOST_QUORUM);
+        }
+        // A follower whose entries a snapshot has replaced meanwhile asks again.
+        leading.catch_ups.retain(|_, sending| sending.next > base);
+        for (peer, sending) in &mut leading.catch_ups {
+            if sending.due.is_some_and(|due| now >= due) {
+                sending.due = None;
+                self.actions.push(sending.action(*peer, term));
+            }
+        }
+        if now >= leading.heartbeat {
+            self.publish(now, AppendEntry::heartbeat(self.header()), None);
+        }
+    }
+
+    fn note_success(&mut self, now: Mono, response: &AppendEntryResponse, round: Option<u64>) {
+        let AppendEntryResponse { term, index, peer, .. } = *response;
+        if index > self.last().index || !self.members.has(peer) {
+            return;
+        }
+        let contact = self.contacts.entry(peer).or_default();
+        contact.index = contact.index.max(index);
+        // Entries of this term came from this leader, so the follower cannot lose them to another.
+        if term == self.term {
+            contact.matched = contact.matched.max(index);
+            self.count_commits(now);
+        }
+        if let (Some(id), Role::Leader(leading)) = (round, &mut self.role) {
+            // Confirming a round also confirms all earlier ones.
+            for round in leading.rounds.iter_mut().filter(|round| round.id <= id) {
+                round.confirmed.insert(peer);
+            }
+            self.end_rounds();
+        }
+    }
+
+    fn end_rounds(&mut self) {
+        let needed = self.members.quorum() - usize::from(self.members.has(self.id));
+        let Role::Leader(leading) = &mut self.role else { return };
+        while let Some(round) = leading.rounds.pop_front_if(|r| r.confirmed.len() >= needed) {
+            self.actions.push(Action::Read { round: round.id, index: round.index });
+        }
+    }
+
+    /// Commits what a majority has stored.
+    pub(super) fn count_commits(&mut self, now: Mono) {
+        let stored = |peer: &PeerId| match self.contacts.get(peer) {
+            _ if *peer == self.id => self.persisted,
+            contact => contact.map_or(0, |contact| contact.matched),
+        };
+        let mut stored: SmallVec<[u64; 8]> = self.members.peers().iter().map(stored).collect();
+        stored.sort_unstable_by(|a, b| b.cmp(a));
+        let Some(&index) = stored.get(self.members.quorum() - 1) else { return };
+        if index <= self.commit || self.terms.at(index) != Some(self.term) {
+            return;
+        }
+        self.commit_to(now, index);
+        if self.members.size() == 1 || !self.is_leader() {
+            return;
+        }
+        if index == self.last().index {
+            // Clients that know of the commit may ask a follower next.
+            self.publish(now, AppendEntry::heartbeat(self.header()), None);
+        } else if let Role::Leader(leading) = &mut self.role {
+            leading.heartbeat = leading.heartbeat.min(now.after(COMMIT_DELAY));
+        }
+    }
+
+    /// Sends a follower what it lacks.
+    fn catch_up(&mut self, now: Mono, response: &AppendEntryResponse, to: Bytes) {
+        let (term, last, base) = (self.term, self.last().index, self.snapshot());
+        if response.index > last {
+            return;
+        }
+        // Its entries with a higher term than this log has there are not in this log.
+        let mut next = self.terms.back_to(response.index, response.term) + 1;
+        if response.index < base.index {
+            next = base.index + 1;
+            let (prev_term, prev_index) = (base.term, base.index);
+            let header = Header { prev_term, prev_index, ..self.header() };
+            self.actions.push(Action::SendSnapshot { to: to.clone(), header });
+        }
+        let Role::Leader(leading) = &mut self.role else { return };
+        leading.catch_ups.remove(&response.peer);
+        if next <= last {
+            let sending = Sending { to, next, last, due: None };
+            self.actions.push(sending.action(response.peer, term));
+            leading.catch_ups.insert(response.peer, sending);
+        }
+        // The follower compares itself with the next live message.
+        leading.heartbeat = leading.heartbeat.min(now.after(CATCH_UP_PACE));
+    }
+
+    /// Whether a follower is being caught up.
+    pub(super) fn catches_up_others(&self) -> bool {
+        matches!(&self.role, Role::Leader(leading) if !leading.catch_ups.is_empty())
+    }
+}
+
+impl Sending {
+    fn action(&self, peer: PeerId, term: u64) -> Action {
+        let (to, first, last) = (self.to.clone(), self.next, self.last);
+        Action::SendEntries { peer, to, first, last, term }
+    }
+}

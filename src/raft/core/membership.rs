@@ -1,0 +1,268 @@
+//! Changes of the members: one at a time, through the log. Two exceptions help groups that have
+//! lost too many members for that: eviction, and a lowered quorum.
+
+use super::{Action, CAMPAIGN_TIMEOUT, Core, LOST_QUORUM, REMOVED_FOR, Role};
+use crate::base::Mono;
+use crate::raft::wire::{Batch, EntryKind, Extension, PeerId, PeerState};
+use std::time::Duration;
+
+/// A lowered quorum ends after this time.
+const RESCUE: Duration = Duration::from_secs(5 * 60);
+/// A new group assumes at least this size until it knows its members.
+const BOOT_SIZE_MIN: u32 = 2;
+
+/// Why the members cannot be changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MembershipError {
+    /// Only a leader can do this.
+    #[error("not leader")]
+    NotLeader,
+    /// Another change is not committed yet, or the leader's first entry is not.
+    #[error("membership change in progress")]
+    InProgress,
+    /// The peer is a member already.
+    #[error("peer is a member")]
+    Member,
+    /// The peer is no member.
+    #[error("peer not found")]
+    NotFound,
+    /// A group has at least one member.
+    #[error("cannot remove the last peer")]
+    Last,
+    /// The leader decides who is a member of this group.
+    #[error("group membership is not managed")]
+    NotManaged,
+    /// There is a leader, or there was one.
+    #[error("leader is known")]
+    LeaderKnown,
+    /// The members that would be left out could go on without this one.
+    #[error("remaining peers could still reach quorum")]
+    QuorumPossible,
+    /// The quorum can only be lowered.
+    #[error("rescue quorum must be between 1 and current quorum")]
+    BadQuorum,
+    /// This member never campaigns, or is no member.
+    #[error("not a voting member")]
+    NotVoting,
+    /// This member has nothing to rescue.
+    #[error("log is empty")]
+    EmptyLog,
+}
+
+impl Core {
+    /// Adds a member.
+    ///
+    /// # Errors
+    /// If this member does not lead, another change is under way, or the peer is a member.
+    pub fn add_peer(&mut self, now: Mono, peer: PeerId) -> Result<(), MembershipError> {
+        self.may_change()?;
+        if self.members.has(peer) {
+            return Err(MembershipError::Member);
+        }
+        self.append(now, Batch::of(EntryKind::AddPeer, &peer.0));
+        Ok(())
+    }
+
+    /// Removes a member, which may be this one.
+    ///
+    /// # Errors
+    /// If this member does not lead, another change is under way, or the peer cannot be removed.
+    pub fn remove_peer(&mut self, now: Mono, peer: PeerId) -> Result<(), MembershipError> {
+        self.may_change()?;
+        if !self.members.has(peer) {
+            return Err(MembershipError::NotFound);
+        }
+        if self.members.peers().len() == 1 {
+            return Err(MembershipError::Last);
+        }
+        self.append(now, Batch::of(EntryKind::RemovePeer, &peer.0));
+        Ok(())
+    }
+
+    /// A leader that has committed nothing in its term may not know the committed members, and two
+    /// changes from different members could then lead to two majorities.
+    fn may_change(&self) -> Result<(), MembershipError> {
+        if !self.is_leader() {
+            return Err(MembershipError::NotLeader);
+        }
+        let settled = self.terms.at(self.commit) == Some(self.term);
+        if !settled || self.members.changing().is_some() {
+            return Err(MembershipError::InProgress);
+        }
+        Ok(())
+    }
+
+    /// Removes members without an entry, as the meta group has decided. This helps a group that has
+    /// lost its quorum. Returns who was removed.
+    ///
+    /// # Errors
+    /// If the group is not managed, has a leader, or could elect one without this member.
+    pub fn evict(&mut self, now: Mono, peers: &[PeerId]) -> Result<Vec<PeerId>, MembershipError> {
+        if !self.managed {
+            return Err(MembershipError::NotManaged);
+        }
+        if self.leader.is_some() {
+            return Err(MembershipError::LeaderKnown);
+        }
+        let voters = self.members.voters();
+        let others =
+            voters.iter().filter(|peer| **peer != self.id && !peers.contains(peer)).count();
+        if others > voters.len() / 2 {
+            return Err(MembershipError::QuorumPossible);
+        }
+        let evicted = self.members.evict(self.id, peers);
+        evicted.iter().for_each(|peer| self.forget_peer(now, *peer));
+        self.actions.push(Action::SavePeers(self.members.committed().clone()));
+        Ok(evicted)
+    }
+
+    /// Lowers the quorum for five minutes, so that what is left of a group can elect a leader and
+    /// remove the lost members. Entries that only those had are lost then.
+    ///
+    /// # Errors
+    /// If the group has a leader, or this member cannot become one.
+    pub fn rescue(&mut self, now: Mono, quorum: usize) -> Result<(), MembershipError> {
+        if quorum == 0 || quorum > self.members.quorum() {
+            return Err(MembershipError::BadQuorum);
+        }
+        if self.leader.is_some() {
+            return Err(MembershipError::LeaderKnown);
+        }
+        if self.observer || !self.members.has(self.id) {
+            return Err(MembershipError::NotVoting);
+        }
+        if self.last().index == 0 {
+            return Err(MembershipError::EmptyLog);
+        }
+        self.members.rescue(quorum, now.after(RESCUE));
+        self.reset_election(now, CAMPAIGN_TIMEOUT);
+        Ok(())
+    }
+
+    /// Whether the quorum is lowered.
+    pub fn in_rescue(&self) -> bool {
+        self.members.rescued_until().is_some()
+    }
+
+    /// Corrects the expected size of a new group.
+    ///
+    /// # Errors
+    /// If the group has ever had a leader.
+    pub fn set_boot_size(&mut self, size: u32) -> Result<(), MembershipError> {
+        if self.had_leader {
+            return Err(MembershipError::LeaderKnown);
+        }
+        self.members.resize(size.max(BOOT_SIZE_MIN));
+        Ok(())
+    }
+
+    /// Sets the size of the group, and tells its members.
+    ///
+    /// # Errors
+    /// If this member does not lead.
+    pub fn set_size(&mut self, now: Mono, size: u32) -> Result<(), MembershipError> {
+        if !self.is_leader() {
+            return Err(MembershipError::NotLeader);
+        }
+        self.members.resize(size.max(BOOT_SIZE_MIN));
+        self.append_members(now);
+        Ok(())
+    }
+
+    /// Whether the group extends over domains.
+    pub fn extension(&self) -> Extension {
+        self.members.committed().extension
+    }
+
+    /// Sets whether the group extends over domains.
+    pub fn set_extension(&mut self, extension: Extension) {
+        self.members.set_extension(extension);
+    }
+
+    /// The members, with an uncommitted change.
+    pub fn peers(&self) -> &[PeerId] {
+        self.members.peers()
+    }
+
+    /// The size of the group.
+    pub fn size(&self) -> usize {
+        self.members.size()
+    }
+
+    /// Whether an operator has lowered the quorum.
+    pub fn is_rescued(&self) -> bool {
+        self.members.rescued_until().is_some()
+    }
+
+    /// How many members must agree.
+    pub fn quorum(&self) -> usize {
+        self.members.quorum()
+    }
+
+    /// The peer that an uncommitted entry adds or removes.
+    pub fn changing(&self) -> Option<PeerId> {
+        self.members.changing()
+    }
+
+    /// Everyone who may still vote: the members, and a peer whose removal is not committed.
+    pub fn voters(&self) -> Vec<PeerId> {
+        self.members.voters()
+    }
+
+    /// Whether the group has removed this peer lately.
+    pub fn has_removed(&self, now: Mono, peer: PeerId) -> bool {
+        self.removed.get(&peer).is_some_and(|at| now.since(*at) < REMOVED_FOR)
+    }
+
+    /// Whether a majority was heard lately.
+    pub fn has_quorum(&self, now: Mono) -> bool {
+        let heard = |peer: &&PeerId| {
+            let contact = self.contacts.get(peer).and_then(|contact| contact.heard);
+            **peer == self.id || contact.is_some_and(|at| now.since(at) < LOST_QUORUM)
+        };
+        self.members.peers().iter().filter(heard).count() >= self.members.quorum()
+    }
+
+    /// Whether the majority is gone. A group that has just grown gets some time.
+    pub(super) fn has_lost_quorum(&self, now: Mono) -> bool {
+        let settles = self.grown.is_some_and(|at| now.since(at) < LOST_QUORUM);
+        !settles && !self.has_quorum(now)
+    }
+
+    /// Notes that a peer sent something. The leader of a group that nobody manages adds it.
+    pub(super) fn hear(&mut self, now: Mono, peer: PeerId) {
+        let removed = self.has_removed(now, peer);
+        if self.members.has(peer) || (self.managed && !removed) {
+            self.contacts.entry(peer).or_default().heard = Some(now);
+        } else if !self.managed && !removed {
+            // If this is not possible now, the peer's next message tries again.
+            let _ = self.add_peer(now, peer);
+        }
+    }
+
+    /// Takes over the changes that a commit or a snapshot made final.
+    pub(super) fn settle_members(&mut self, now: Mono, before: &PeerState) {
+        let committed = self.members.committed().clone();
+        for peer in &committed.peers {
+            self.removed.remove(peer);
+        }
+        for peer in before.peers.iter().filter(|peer| !committed.peers.contains(peer)) {
+            self.forget_peer(now, *peer);
+        }
+        self.actions.push(Action::SavePeers(committed));
+    }
+
+    fn forget_peer(&mut self, now: Mono, peer: PeerId) {
+        self.removed.insert(peer, now);
+        self.contacts.remove(&peer);
+        if let Role::Leader(leading) = &mut self.role {
+            leading.forget(peer);
+        }
+    }
+
+    pub(super) fn note_growth(&mut self, now: Mono, before: usize) {
+        if self.members.size() > before {
+            self.grown = Some(now);
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! The owner of a group: the stream, consumer or meta layer whose entries it agrees on.
+
+use super::{Action, Core, ELECTION_TIMEOUT, HEARTBEAT, Role};
+use crate::base::Mono;
+use crate::raft::wire::PeerId;
+
+/// A follower that has not heard its leader for this long is not current.
+const CURRENT: std::time::Duration = HEARTBEAT.saturating_mul(2);
+
+/// What is known about a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PeerInfo {
+    /// The member.
+    pub id: PeerId,
+    /// Whether it has all committed entries. Only the leader knows this of others; a follower says
+    /// it of a leader that it hears.
+    pub current: bool,
+    /// When it was heard last.
+    pub heard: Option<Mono>,
+    /// The last entry that it is known to have.
+    pub index: u64,
+    /// How many committed entries it lacks, if this member leads.
+    pub lag: u64,
+}
+
+impl Core {
+    /// Notes that the owner has looked at all entries up to `processed`, and that its state includes
+    /// all up to `applied`.
+    pub fn processed(&mut self, processed: u64, applied: u64) {
+        if processed > self.released {
+            return;
+        }
+        self.processed = self.processed.max(processed);
+        self.applied = self.applied.max(applied.min(processed));
+    }
+
+    /// Holds committed entries back. A leader steps down, since it must apply.
+    pub fn pause(&mut self, now: Mono) {
+        if !matches!(self.role, Role::Follower(_)) {
+            self.follow(now, None);
+        }
+        self.paused = true;
+    }
+
+    /// Hands out the entries that were held back.
+    pub fn resume(&mut self, now: Mono) {
+        if !self.paused {
+            return;
+        }
+        self.paused = false;
+        self.release();
+        if self.chosen {
+            self.succeed(now);
+        } else {
+            self.reset_election(now, ELECTION_TIMEOUT);
+        }
+    }
+
+    /// Pauses, so that the owner can start again from the saved snapshot; [`Core::resume`] then
+    /// hands out the entries after it. Returns whether there is a snapshot.
+    pub fn replay(&mut self, now: Mono) -> bool {
+        if self.snapshot().index == 0 {
+            return false;
+        }
+        self.pause(now);
+        self.end_catch_up();
+        self.released = self.snapshot().index;
+        true
+    }
+
+    /// Whether entries are held back.
+    pub fn is_paused(&self) -> bool {
+        self.paused
+    }
+
+    /// The last index that the owner was given.
+    pub fn released(&self) -> u64 {
+        self.released
+    }
+
+    /// The last index that the owner's state includes.
+    pub fn applied(&self) -> u64 {
+        self.applied
+    }
+
+    /// Sets whether this member never campaigns.
+    pub fn set_observer(&mut self, now: Mono, observer: bool) {
+        if self.observer && !observer {
+            self.reset_election(now, ELECTION_TIMEOUT);
+        }
+        self.observer = observer;
+    }
+
+    /// Whether this member never campaigns.
+    pub fn is_observer(&self) -> bool {
+        self.observer
+    }
+
+    /// The leader, if one is known.
+    pub fn leader(&self) -> Option<PeerId> {
+        self.leader
+    }
+
+    /// Whether the owner has applied everything that is committed, as far as this member knows.
+    pub fn is_current(&self, now: Mono) -> bool {
+        if self.commit == 0 {
+            return false;
+        }
+        let hears = match self.leader {
+            _ if self.is_leader() => return true,
+            Some(leader) => self.last_heard(leader).is_some_and(|at| now.since(at) <= CURRENT),
+            None => true,
+        };
+        hears && self.catching_up().is_none() && self.applied >= self.commit
+    }
+
+    /// When a peer was heard last, member or not.
+    pub fn last_heard(&self, peer: PeerId) -> Option<Mono> {
+        self.contacts.get(&peer).and_then(|contact| contact.heard)
+    }
+
+    /// What is known about each member.
+    pub fn peer_infos(&self, now: Mono) -> Vec<PeerInfo> {
+        let info = |id: &PeerId| {
+            let (id, contact) = (*id, self.contacts.get(id).copied().unwrap_or_default());
+            let lags = self.is_leader() && id != self.id;
+            let lag = if lags { self.commit.saturating_sub(contact.index) } else { 0 };
+            let heard = contact.heard.is_some_and(|at| now.since(at) <= CURRENT);
+            let current = id == self.id
+                || if self.is_leader() { lag == 0 } else { self.leader == Some(id) && heard };
+            PeerInfo { id, current, heard: contact.heard, index: contact.index, lag }
+        };
+        self.members.peers().iter().map(info).collect()
+    }
+
+    /// Takes over a commit index, as far as the log reaches.
+    pub(super) fn commit_to(&mut self, now: Mono, index: u64) {
+        let index = index.min(self.last().index);
+        if index <= self.commit {
+            return;
+        }
+        self.commit = index;
+        let changed = self.members.commit(index, self.is_leader());
+        self.release();
+        self.adopt_carried();
+        let Some((before, removed)) = changed else { return };
+        self.settle_members(now, &before);
+        // A list of members without this one may only be older than its addition.
+        if removed.contains(&self.id) && !self.members.committed().peers.contains(&self.id) {
+            // The successor's message tells the others of this commit. Followers have no successor.
+            let _ = self.step_down(now, None, |_| true);
+            self.actions.push(Action::Removed);
+        }
+    }
+
+    fn release(&mut self) {
+        if !self.paused && self.released < self.commit {
+            self.actions.push(Action::Commit { first: self.released + 1, last: self.commit });
+            self.released = self.commit;
+        }
+    }
+
+    /// Tells the owner who leads, if that has changed.
+    pub(super) fn tell_leader(&mut self) {
+        let (leader, leading) = (self.leader, self.leads());
+        // While nobody leads, new terms are no news.
+        let now = (leader, leading, if leader.is_some() { self.term } else { 0 });
+        if self.told != now {
+            self.told = now;
+            self.actions.push(Action::Leader { leader, leading, term: self.term });
+        }
+    }
+}

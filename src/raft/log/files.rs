@@ -1,0 +1,177 @@
+//! The small files beside the entries.
+
+use crate::base::codec::Cursor;
+use crate::base::fs::{Fs, OpenMode};
+use crate::raft::wire::{NUMBER_MAX, PeerId, PeerState};
+use crate::store::file::files::{FileError, read_if_there};
+use crate::store::file::hash::{HASH_LEN, KeyedHash};
+use std::path::Path;
+
+/// Term and vote.
+pub const VOTE: &str = "tav.idx";
+/// The members.
+pub const PEERS: &str = "peers.idx";
+/// A file that upstream does not have.
+pub const TRUST: &str = "trust.idx";
+/// A commit index.
+const COMMIT: &str = "commit.idx";
+/// Upstream's servers give their files these permissions.
+const MODE: u32 = 0o600;
+/// Where Linux names the current boot.
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
+/// Names the current boot of the machine, where the system does. What was written under another one
+/// may be lost if it was not synced.
+pub fn boot_id(fs: &dyn Fs) -> Option<[u8; 16]> {
+    let text = fs.read_to_string(Path::new(BOOT_ID)).ok()?;
+    let digits: String = text.chars().filter(char::is_ascii_hexdigit).collect();
+    u128::from_str_radix(&digits, 16).ok().map(u128::to_be_bytes)
+}
+
+/// Replaces files of a directory durably. After a crash, each one is the old or the new one.
+pub fn save_all(fs: &dyn Fs, dir: &Path, files: &[(&str, &[u8])]) -> Result<(), FileError> {
+    let aside = |name: &str| dir.join(format!("{name}.tmp"));
+    let mut opened = Vec::new();
+    for (name, content) in files {
+        let path = aside(name);
+        let mode = OpenMode {
+            write: true,
+            create: true,
+            truncate: true,
+            mode: MODE,
+            ..Default::default()
+        };
+        let file = fs.open(&path, mode).map_err(FileError::io(&path))?;
+        file.write_at(content, 0).map_err(FileError::io(&path))?;
+        opened.push(file);
+    }
+    fs.sync_together(&opened, &[]).map_err(FileError::io(dir))?;
+    for (name, _) in files {
+        let path = dir.join(name);
+        fs.rename(&aside(name), &path).map_err(FileError::io(&path))?;
+    }
+    fs.sync_dir(dir).map_err(FileError::io(dir))
+}
+
+/// The bytes of `tav.idx`.
+pub fn encode_vote((term, vote): (u64, Option<PeerId>)) -> Vec<u8> {
+    let mut out = term.to_le_bytes().to_vec();
+    out.extend(vote.iter().flat_map(|vote| vote.0));
+    out
+}
+
+fn decode_vote(bytes: &[u8]) -> Option<(u64, Option<PeerId>)> {
+    let (term, vote) = bytes.split_first_chunk()?;
+    let vote = match vote {
+        [] => None,
+        vote => {
+            Some(PeerId::decode(vote).filter(|vote| vote.0.iter().all(u8::is_ascii_alphanumeric))?)
+        }
+    };
+    let term = u64::from_le_bytes(*term);
+    (term <= NUMBER_MAX).then_some((term, vote))
+}
+
+/// Reads term and vote; `None` if neither file knows them.
+///
+/// `tav.idx` has no checksum, so a damaged one may say anything. A term below the one in
+/// `trust.idx` is therefore wrong. A later one comes from upstream's server, which does not write
+/// `trust.idx`; if it is damaged after all, this member has only skipped terms.
+pub fn read_vote(
+    fs: &dyn Fs,
+    dir: &Path,
+    trust: Option<&Trust>,
+) -> Result<Option<(u64, Option<PeerId>)>, FileError> {
+    let read = read_if_there(fs, &dir.join(VOTE))?.and_then(|bytes| decode_vote(&bytes));
+    let known = trust.map(|trust| trust.vote);
+    Ok(match (read, known) {
+        (Some(read), Some(known)) if known.0 > read.0 => Some(known),
+        (Some(read), Some(known)) if known.0 == read.0 => Some((read.0, known.1.or(read.1))),
+        (read, known) => read.or(known),
+    })
+}
+
+/// Reads the members; `None` if neither file knows them.
+pub fn read_peers(
+    fs: &dyn Fs,
+    dir: &Path,
+    trust: Option<&Trust>,
+) -> Result<Option<PeerState>, FileError> {
+    let read = read_if_there(fs, &dir.join(PEERS))?.and_then(|bytes| PeerState::decode(&bytes));
+    let read = read.or_else(|| trust.map(|trust| trust.peers.clone()));
+    Ok(read.filter(PeerState::is_plausible).map(|mut peers| {
+        // A group is never smaller than its members. A damaged size could let one of them decide.
+        peers.size = peers.size.max(u32::try_from(peers.peers.len()).unwrap_or(u32::MAX));
+        peers
+    }))
+}
+
+/// Reads a commit index that upstream's server has noted; 0 if there is none.
+pub fn read_commit(fs: &dyn Fs, dir: &Path, hash: &KeyedHash) -> Result<u64, FileError> {
+    let bytes = read_if_there(fs, &dir.join(COMMIT))?.unwrap_or_default();
+    Ok(verified(&bytes, hash).and_then(|mut content| content.u64()).unwrap_or(0))
+}
+
+/// The content before the hash at the end, if that is right.
+fn verified<'a>(bytes: &'a [u8], hash: &KeyedHash) -> Option<Cursor<'a>> {
+    let (content, sum) = bytes.split_last_chunk::<HASH_LEN>()?;
+    (hash.sum(&[content]) == *sum).then(|| Cursor::new(content))
+}
+
+/// The content of `trust.idx`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Trust {
+    /// Whether the server has not been stopped in order since.
+    pub running: bool,
+    /// The boot of the machine under which it runs.
+    pub boot: Option<[u8; 16]>,
+    /// Whether entries are synced before they are acknowledged.
+    pub always_synced: bool,
+    /// Whether the log may lack acknowledged entries.
+    pub doubtful: bool,
+    /// Term and vote, as in `tav.idx`.
+    pub vote: (u64, Option<PeerId>),
+    /// The last entry when the server was stopped.
+    pub last: u64,
+    /// The members, as in `peers.idx`.
+    pub peers: PeerState,
+}
+
+impl Trust {
+    /// ```text
+    /// flags u8  boot [16]  last u64  term u64  vote [8]  members  hash [8]
+    /// ```
+    pub fn encode(&self, hash: &KeyedHash) -> Vec<u8> {
+        let flags = [self.running, self.always_synced, self.doubtful];
+        let flags = flags.iter().rev().fold(0, |bits, flag| bits << 1 | u8::from(*flag));
+        let mut out = vec![flags];
+        out.extend_from_slice(&self.boot.unwrap_or_default());
+        out.extend_from_slice(&self.last.to_le_bytes());
+        out.extend_from_slice(&self.vote.0.to_le_bytes());
+        out.extend_from_slice(&self.vote.1.map_or([0; 8], |vote| vote.0));
+        out.extend_from_slice(&self.peers.encode());
+        let sum = hash.sum(&[&out]);
+        out.extend_from_slice(&sum);
+        out
+    }
+
+    /// Reads the file; `None` if it is missing or damaged.
+    pub fn read(fs: &dyn Fs, dir: &Path, hash: &KeyedHash) -> Result<Option<Self>, FileError> {
+        let bytes = read_if_there(fs, &dir.join(TRUST))?.unwrap_or_default();
+        Ok(verified(&bytes, hash).and_then(Self::decode))
+    }
+
+    fn decode(mut content: Cursor<'_>) -> Option<Self> {
+        let (flags, boot) = (content.u8()?, content.array()?);
+        let (last, term, vote) = (content.u64()?, content.u64()?, content.array()?);
+        Some(Self {
+            running: flags & 1 != 0,
+            always_synced: flags & 2 != 0,
+            doubtful: flags & 4 != 0,
+            boot: Some(boot).filter(|boot| *boot != [0; 16]),
+            vote: (term, Some(PeerId(vote)).filter(|vote| vote.0 != [0; 8])),
+            last,
+            peers: PeerState::decode(content.rest())?,
+        })
+    }
+}

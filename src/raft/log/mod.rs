@@ -1,0 +1,600 @@
+//! A group's directory, which upstream's servers can open, too.
+//!
+//! ```text
+//! <group>/
+//!     meta.inf meta.sum msgs/         the entries: a file store whose sequences are their indexes
+//!     snapshots/snap.<term>.<index>   the newest snapshot
+//!     tav.idx                         term and vote
+//!     peers.idx                       the members, as far as they are committed
+//!     commit.idx                      a commit index, by upstream's servers since 2.15.1
+//!     trust.idx                       what the other files cannot tell; only this server has it
+//! ```
+//!
+//! **What is lost.** Unless every write is synced before it is acknowledged, the end of the machine
+//! can take acknowledged entries with it. Files can also be damaged, or shortened while no server
+//! runs. [`Log::open`] notices this where it can: by checksums, by gaps, and by `trust.idx`, which
+//! says under which boot of the machine the log was written, and where it ended if the server was
+//! stopped in order. It then tells the core not to trust the log ([`Saved::doubtful`]). That stays
+//! so over restarts until [`Log::trust`].
+//!
+//! A log in memory has the same directory without entries and snapshots. Each start finds it empty.
+
+mod files;
+mod snapshots;
+
+pub use files::boot_id;
+pub use snapshots::{Writer as SnapshotWriter, decode as decode_snapshot};
+
+use crate::base::Env;
+use crate::model::{FileStreamInfo, StorageType, StreamConfig, StreamState};
+use crate::raft::core::{Position, Saved, Snapshot, Terms};
+use crate::raft::wire::{AppendEntry, DecodeError, EntryKind, PeerId, PeerState};
+use crate::store::file::crypt::KeyRing;
+use crate::store::file::files::FileError;
+use crate::store::file::hash::KeyedHash;
+use crate::store::file::layout;
+use crate::store::file::recover::Remedy;
+use crate::store::file::repair::Fix;
+use crate::store::file::store::{self, FileStore, OpenError, SyncBatch};
+use crate::store::memory::MemoryStore;
+use crate::store::stream::{NewMessage, StoreError, StoredMessage, StreamStore};
+use bytes::Bytes;
+use files::Trust;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Why a log cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum LogError {
+    /// The entries cannot be opened.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    /// An entry cannot be read or written.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// Another file cannot be read or written.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// A stored record is not a valid entry.
+    #[error(transparent)]
+    Entry(#[from] DecodeError),
+    /// Nothing says who the members are.
+    #[error("no peerstate")]
+    NoPeers,
+}
+
+/// How to open a log.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// Where the entries are.
+    pub storage: StorageType,
+    /// The keys of the group, if entries are encrypted.
+    pub keys: Option<Arc<KeyRing>>,
+    /// Length of a block of entries, bytes; `None` for the default.
+    pub block_len_max: Option<u64>,
+    /// Whether entries are synced before they are acknowledged.
+    pub always_synced: bool,
+    /// Names the current boot of the machine ([`boot_id`]).
+    pub boot: Option<[u8; 16]>,
+}
+
+/// Something that is wrong with a log.
+#[derive(Debug, thiserror::Error)]
+pub enum Finding {
+    /// A file of the entries was repaired.
+    #[error("{}: {}", .0.damage.file.display(), .0.damage.cause)]
+    Repaired(Fix),
+    /// A snapshot is unreadable. It was renamed.
+    #[error("{}: snapshot corrupt", .0.display())]
+    Snapshot(PathBuf),
+    /// Entries do not follow the snapshot. They were moved aside.
+    #[error("entries begin at {first}, but the snapshot ends at {snapshot}; see {}", kept.display())]
+    Gap {
+        /// The first entry.
+        first: u64,
+        /// The end of the snapshot.
+        snapshot: u64,
+        /// Where the entries are now.
+        kept: PathBuf,
+    },
+    /// An entry is missing, unreadable or out of order. It and all later ones were removed.
+    #[error("entry {0} is unreadable, and the log ends before it")]
+    Entry(u64),
+    /// The machine stopped before everything was synced.
+    #[error("the machine stopped before all entries were synced")]
+    Unsynced,
+    /// The log ended later when the server was stopped.
+    #[error("the log ended at {0} when the server was stopped")]
+    Shortened(u64),
+    /// The file that would tell of lost entries is damaged itself.
+    #[error("{}: corrupt", .0.display())]
+    Trust(PathBuf),
+    /// Term and vote are lost.
+    #[error("term and vote are lost")]
+    Vote,
+}
+
+/// An opened log.
+pub struct Opened {
+    /// The log.
+    pub log: Log,
+    /// The persisted state, for the core.
+    pub saved: Saved,
+    /// The snapshot that the owner starts from.
+    pub snapshot: Option<Snapshot>,
+    /// The damage that was found.
+    pub findings: Vec<Finding>,
+}
+
+enum Entries {
+    File(Box<FileStore>),
+    Memory(Box<MemoryStore>),
+}
+
+impl Entries {
+    fn store(&mut self) -> &mut dyn StreamStore {
+        match self {
+            Self::File(store) => &mut **store,
+            Self::Memory(store) => &mut **store,
+        }
+    }
+}
+
+/// The files of a group. After a failed write, the caller must close the log.
+pub struct Log {
+    env: Env,
+    dir: PathBuf,
+    hash: KeyedHash,
+    entries: Entries,
+    /// The end of the snapshot.
+    base: Position,
+    trust: Trust,
+    /// Whether `trust.idx` says that entries are being written.
+    marked: bool,
+    /// Counts the writers of snapshots.
+    writers: u64,
+    message: StoredMessage,
+}
+
+fn config(dir: &Path, storage: StorageType) -> StreamConfig {
+    let name = dir.file_name().map(|name| name.to_string_lossy().into_owned());
+    StreamConfig { name: name.unwrap_or_default(), storage, ..Default::default() }
+}
+
+impl Log {
+    /// Creates the directory of a new group, whose name is the group's. `metadata` of `info` says
+    /// what the group is for.
+    ///
+    /// # Errors
+    /// If it exists, or cannot be written.
+    pub fn create(
+        env: &Env,
+        dir: &Path,
+        mut info: FileStreamInfo,
+        peers: &PeerState,
+        options: &Options,
+        now_ns: i64,
+    ) -> Result<(), LogError> {
+        let name = config(dir, options.storage).name;
+        (info.config.name, info.config.storage) = (name, options.storage);
+        if options.storage == StorageType::File {
+            let options = store_options(options);
+            FileStore::create(env, dir, &info, options, now_ns)?.stop()?;
+        }
+        let snapshots = dir.join(snapshots::DIR);
+        env.fs().create_dir_all(&snapshots).map_err(FileError::io(&snapshots))?;
+        let trust = Trust { peers: peers.clone(), ..Default::default() };
+        let trust = trust.encode(&KeyedHash::named(&info.config.name));
+        let both = [(files::TRUST, &trust[..]), (files::PEERS, &peers.encode())];
+        Ok(files::save_all(env.fs(), dir, &both)?)
+    }
+
+    /// Opens the directory of a group. Damage is set aside and reported.
+    ///
+    /// # Errors
+    /// If files cannot be read at all, or nothing says who the members are.
+    pub fn open(env: &Env, dir: &Path, options: &Options, now_ns: i64) -> Result<Opened, LogError> {
+        let mut findings = Vec::new();
+        let fs = env.fs();
+        let hash = KeyedHash::named(&config(dir, options.storage).name);
+        let mut entries = match options.storage {
+            StorageType::File => {
+                Entries::File(open_entries(env, dir, options, now_ns, &mut findings)?)
+            }
+            StorageType::Memory => {
+                snapshots::remove_all(fs, dir)?;
+                Entries::Memory(Box::new(MemoryStore::new(env, &config(dir, options.storage))?))
+            }
+        };
+        let snapshot = snapshots::newest(fs, dir, &hash, &mut findings)?;
+        let base = snapshot.as_ref().map_or(Position::default(), |snapshot| Position {
+            term: snapshot.term,
+            index: snapshot.index,
+        });
+        let before = Trust::read(fs, dir, &hash)?;
+        let trust = dir.join(files::TRUST);
+        if before.is_none() && fs.metadata(&trust).is_ok() {
+            findings.push(Finding::Trust(trust));
+        }
+        let first = entries.store().fast_state().first_seq;
+        if entries.store().last_seq() > base.index && first > base.index + 1 {
+            entries.store().stop()?;
+            let kept = set_aside(env, dir)?;
+            findings.push(Finding::Gap { first, snapshot: base.index, kept });
+            entries = Entries::File(open_entries(env, dir, options, now_ns, &mut findings)?);
+        }
+        let mut log = Self {
+            env: env.clone(),
+            dir: dir.to_owned(),
+            hash,
+            entries,
+            base,
+            trust: Trust::default(),
+            marked: false,
+            writers: 0,
+            message: StoredMessage::default(),
+        };
+        let mut saved = log.read_entries(options, now_ns, &mut findings)?;
+        let has_data = saved.terms.last().index > 0;
+        let vote = files::read_vote(fs, dir, before.as_ref())?;
+        // A member cannot have entries of a term that it has not seen.
+        let last_term = saved.terms.last().term;
+        saved.forgot_vote = has_data && vote.is_none_or(|(term, _)| term < last_term);
+        if saved.forgot_vote {
+            findings.push(Finding::Vote);
+        }
+        // A log in memory was lost with the last process, if there was one.
+        let vote = vote.unwrap_or_default();
+        let lost = options.storage == StorageType::Memory && vote.0 > 0;
+        (saved.term, saved.vote) = vote;
+        let noted = files::read_commit(fs, dir, &log.hash)?;
+        saved.commit = saved.commit.max(noted).max(base.index);
+        saved.peers = match &snapshot {
+            Some(snapshot) => snapshot.peers.clone(),
+            None => files::read_peers(fs, dir, before.as_ref())?.unwrap_or_default(),
+        };
+        let known =
+            |entry: &AppendEntry| entry.entries().any(|entry| entry.kind == EntryKind::PeerState);
+        if saved.peers.peers.is_empty() && !saved.changes.iter().any(known) {
+            return Err(LogError::NoPeers);
+        }
+        let last = saved.terms.last().index;
+        saved.doubtful = lost || is_doubtful(before.as_ref(), options, last, &mut findings);
+        log.trust = Trust {
+            running: true,
+            boot: options.boot,
+            always_synced: options.always_synced,
+            doubtful: saved.doubtful,
+            vote,
+            last: 0,
+            peers: files::read_peers(fs, dir, before.as_ref())?.unwrap_or_default(),
+        };
+        if saved.doubtful {
+            log.mark()?;
+        }
+        Ok(Opened { log, saved, snapshot, findings })
+    }
+
+    /// Reads all entries after the snapshot, and repairs the log if one is damaged.
+    fn read_entries(
+        &mut self,
+        options: &Options,
+        now_ns: i64,
+        findings: &mut Vec<Finding>,
+    ) -> Result<Saved, LogError> {
+        let saved = self.read_sound_entries(now_ns, findings);
+        if !matches!(saved, Err(LogError::Store(StoreError::BadMessage(_)))) {
+            return saved;
+        }
+        // With a sound index, the store reads no records when it opens. Without one, it finds the
+        // damage and sets it aside.
+        let index = self.dir.join(layout::MESSAGES).join(layout::INDEX);
+        self.env.fs().remove_file(&index).map_err(FileError::io(&index))?;
+        let entries = open_entries(&self.env, &self.dir, options, now_ns, findings)?;
+        self.entries = Entries::File(entries);
+        self.read_sound_entries(now_ns, findings)
+    }
+
+    /// Reads all entries after the snapshot. Removes those before it, and those that do not follow.
+    fn read_sound_entries(
+        &mut self,
+        now_ns: i64,
+        findings: &mut Vec<Finding>,
+    ) -> Result<Saved, LogError> {
+        let mut saved = Saved { terms: Terms::new(self.base), ..Default::default() };
+        let next = self.base.index + 1;
+        let state = self.entries.store().fast_state();
+        let covered = state.messages > 0 && state.first_seq < next;
+        if covered || state.last_seq < self.base.index {
+            self.entries.store().compact(next)?;
+        }
+        for index in next..=state.last_seq {
+            let follows = |entry: &AppendEntry| {
+                let last = saved.terms.last();
+                entry.index() == index && !entry.is_empty() && entry.header.term >= last.term
+            };
+            match self.load(index) {
+                Ok(entry) if follows(&entry) => {
+                    saved.terms.push(entry.header.term);
+                    saved.commit = saved.commit.max(entry.header.commit);
+                    let changes = |kind| {
+                        use EntryKind::{AddPeer, PeerState, RemovePeer};
+                        matches!(kind, PeerState | AddPeer | RemovePeer)
+                    };
+                    if entry.entries().any(|entry| changes(entry.kind)) {
+                        saved.changes.push(entry);
+                    }
+                }
+                Err(LogError::Store(e @ (StoreError::Io(_) | StoreError::BadMessage(_)))) => {
+                    return Err(e.into());
+                }
+                _ => {
+                    findings.push(Finding::Entry(index));
+                    self.cut(index - 1, now_ns)?;
+                    break;
+                }
+            }
+        }
+        Ok(saved)
+    }
+
+    /// Saves term and vote durably.
+    ///
+    /// # Errors
+    /// If they cannot be written.
+    pub fn save_vote(&mut self, term: u64, vote: Option<PeerId>) -> Result<(), LogError> {
+        self.trust.vote = (term, vote);
+        let trust = self.trust.encode(&self.hash);
+        let vote = files::encode_vote(self.trust.vote);
+        let both = [(files::TRUST, &trust[..]), (files::VOTE, &vote[..])];
+        files::save_all(self.env.fs(), &self.dir, &both)?;
+        self.marked = true;
+        Ok(())
+    }
+
+    /// Saves the members durably.
+    ///
+    /// # Errors
+    /// If they cannot be written.
+    pub fn save_peers(&mut self, peers: &PeerState) -> Result<(), LogError> {
+        self.trust.peers.clone_from(peers);
+        let trust = self.trust.encode(&self.hash);
+        let both = [(files::TRUST, &trust[..]), (files::PEERS, &peers.encode())];
+        files::save_all(self.env.fs(), &self.dir, &both)?;
+        self.marked = true;
+        Ok(())
+    }
+
+    /// Notes durably that the log lacks nothing that was acknowledged.
+    ///
+    /// # Errors
+    /// If that cannot be written.
+    pub fn trust(&mut self) -> Result<(), LogError> {
+        self.trust.doubtful = false;
+        self.mark()
+    }
+
+    /// Writes `trust.idx`.
+    fn mark(&mut self) -> Result<(), LogError> {
+        let trust = self.trust.encode(&self.hash);
+        files::save_all(self.env.fs(), &self.dir, &[(files::TRUST, &trust)])?;
+        self.marked = true;
+        Ok(())
+    }
+
+    /// Adds an entry, which must be the next one. [`Log::flush`] writes it.
+    ///
+    /// # Errors
+    /// If it is another one, or cannot be written.
+    pub fn append(&mut self, entry: &AppendEntry, now_ns: i64) -> Result<(), LogError> {
+        if !self.marked {
+            self.mark()?;
+        }
+        let message = NewMessage { payload: entry.bytes(), ..Default::default() };
+        Ok(self.entries.store().store_raw(message, entry.index(), now_ns, false)?)
+    }
+
+    /// Writes all added entries. After this they survive the end of the process.
+    ///
+    /// # Errors
+    /// If they cannot be written.
+    pub fn flush(&mut self) -> Result<(), LogError> {
+        Ok(self.entries.store().flush()?)
+    }
+
+    /// Writes all added entries and returns what to sync, so that they survive the end of the
+    /// machine; `None` for a log in memory.
+    ///
+    /// # Errors
+    /// If they cannot be written.
+    pub fn begin_sync(&mut self) -> Result<Option<SyncBatch>, LogError> {
+        match &mut self.entries {
+            Entries::File(store) => Ok(Some(store.begin_sync()?)),
+            Entries::Memory(_) => Ok(None),
+        }
+    }
+
+    /// Reads an entry.
+    ///
+    /// # Errors
+    /// If there is none, or it is damaged.
+    pub fn load(&mut self, index: u64) -> Result<AppendEntry, LogError> {
+        self.entries.store().load(index, &mut self.message)?;
+        Ok(AppendEntry::decode(Bytes::copy_from_slice(self.message.payload()))?)
+    }
+
+    /// Removes all entries after `last`.
+    ///
+    /// # Errors
+    /// If files cannot be changed.
+    pub fn truncate(&mut self, last: u64, now_ns: i64) -> Result<(), LogError> {
+        self.cut(last, now_ns)
+    }
+
+    fn cut(&mut self, last: u64, now_ns: i64) -> Result<(), LogError> {
+        let store = self.entries.store();
+        if last > 0 && last < store.fast_state().first_seq {
+            // Nothing is left, and the next index stays.
+            store.truncate(0, now_ns)?;
+            store.compact(last + 1)?;
+            return Ok(());
+        }
+        Ok(store.truncate(last, now_ns)?)
+    }
+
+    /// Writes snapshots while the log is in use elsewhere.
+    pub fn snapshot_writer(&mut self) -> SnapshotWriter {
+        self.writers += 1;
+        let (env, dir, hash) = (self.env.clone(), self.dir.clone(), self.hash.clone());
+        SnapshotWriter { env, dir, hash, number: self.writers }
+    }
+
+    /// Makes a written snapshot the saved one, and removes the entries that it covers. The core must
+    /// still want it ([`crate::raft::core::Core::finish_snapshot`]).
+    ///
+    /// # Errors
+    /// If files cannot be changed.
+    pub fn adopt_snapshot(
+        &mut self,
+        writer: &SnapshotWriter,
+        end: Position,
+    ) -> Result<(), LogError> {
+        writer.publish(end)?;
+        self.cover(end)
+    }
+
+    /// Removes what the snapshot with this end covers.
+    fn cover(&mut self, end: Position) -> Result<(), LogError> {
+        self.entries.store().compact(end.index + 1)?;
+        self.base = end;
+        Ok(snapshots::remove_older(self.env.fs(), &self.dir, end)?)
+    }
+
+    /// Saves a snapshot durably, then removes the entries that it covers, and those after it unless
+    /// `keeps_rest`.
+    ///
+    /// # Errors
+    /// If it cannot be written.
+    pub fn save_snapshot(
+        &mut self,
+        snapshot: &Snapshot,
+        keeps_rest: bool,
+        now_ns: i64,
+    ) -> Result<(), LogError> {
+        let end = Position { term: snapshot.term, index: snapshot.index };
+        let writer = self.snapshot_writer();
+        writer.write(snapshot)?;
+        if keeps_rest {
+            return self.adopt_snapshot(&writer, end);
+        }
+        // Until the entries are gone, their lower terms tell that they do not follow the snapshot.
+        writer.publish(end)?;
+        self.entries.store().truncate(0, now_ns)?;
+        self.cover(end)
+    }
+
+    /// Reads the snapshot; `None` if there is none.
+    ///
+    /// # Errors
+    /// If it cannot be read, or is damaged.
+    pub fn load_snapshot(&self) -> Result<Option<Snapshot>, LogError> {
+        Ok(snapshots::load(self.env.fs(), &self.dir, &self.hash, self.base)?)
+    }
+
+    /// How many entries there are, and which.
+    pub fn state(&mut self) -> StreamState {
+        self.entries.store().fast_state()
+    }
+
+    /// Whether the entries are on disk.
+    pub fn is_in_files(&self) -> bool {
+        matches!(self.entries, Entries::File(_))
+    }
+
+    /// Bytes of all entries.
+    pub fn bytes(&mut self) -> u64 {
+        self.entries.store().bytes()
+    }
+
+    /// Closes the log after everything is durable.
+    ///
+    /// # Errors
+    /// If that is not possible.
+    pub fn stop(mut self) -> Result<(), LogError> {
+        if let Some(batch) = self.begin_sync()? {
+            batch.run().map_err(StoreError::Io)?;
+        }
+        self.trust.last = self.entries.store().last_seq();
+        self.trust.running = false;
+        self.entries.store().stop()?;
+        if self.marked { self.mark() } else { Ok(()) }
+    }
+
+    /// Closes the log and removes the directory.
+    ///
+    /// # Errors
+    /// If files cannot be removed.
+    pub fn delete(mut self) -> Result<(), LogError> {
+        self.entries.store().stop()?;
+        self.env.fs().remove_dir_all(&self.dir).map_err(FileError::io(&self.dir))?;
+        Ok(())
+    }
+}
+
+/// Whether a log that ends at `last` may lack acknowledged entries. `before` is what `trust.idx` said.
+fn is_doubtful(
+    before: Option<&Trust>,
+    options: &Options,
+    last: u64,
+    findings: &mut Vec<Finding>,
+) -> bool {
+    if let Some(before) = before {
+        let other_boot = options.boot.is_none() || before.boot != options.boot;
+        if before.running && !before.always_synced && other_boot {
+            findings.push(Finding::Unsynced);
+        }
+        if before.last > last {
+            findings.push(Finding::Shortened(before.last));
+        }
+    }
+    // The machine may stop while an entry is written, which then is not acknowledged yet.
+    let torn = before.is_some_and(|before| before.boot != options.boot);
+    let harmless = |finding: &Finding| match finding {
+        Finding::Repaired(fix) => match fix.damage.remedy {
+            Remedy::Rewrite => true,
+            Remedy::Cut => torn,
+            _ => false,
+        },
+        _ => false,
+    };
+    before.is_some_and(|before| before.doubtful) || !findings.iter().all(harmless)
+}
+
+fn store_options(options: &Options) -> store::Options {
+    store::Options { keys: options.keys.clone(), block_len_max: options.block_len_max }
+}
+
+fn open_entries(
+    env: &Env,
+    dir: &Path,
+    options: &Options,
+    now_ns: i64,
+    findings: &mut Vec<Finding>,
+) -> Result<Box<FileStore>, LogError> {
+    let opened = FileStore::open(env, dir, store_options(options), now_ns)?;
+    findings.extend(opened.fixes.into_iter().map(Finding::Repaired));
+    Ok(Box::new(opened.store))
+}
+
+/// Moves the entries to another folder, so that nothing that may be of use is deleted.
+fn set_aside(env: &Env, dir: &Path) -> Result<PathBuf, LogError> {
+    let (fs, messages) = (env.fs(), dir.join(layout::MESSAGES));
+    let kept = (1..)
+        .map(|n| dir.join(format!("{}.damaged.{n}", layout::MESSAGES)))
+        .find(|path| fs.metadata(path).is_err())
+        .expect("one of all numbers is free");
+    fs.rename(&messages, &kept).map_err(FileError::io(&kept))?;
+    fs.create_dir_all(&messages).map_err(FileError::io(&messages))?;
+    fs.sync_dir(dir).map_err(FileError::io(dir))?;
+    Ok(kept)
+}

@@ -1,0 +1,266 @@
+//! The message that carries entries, and at the same time one record of the log.
+//!
+//! ```text
+//! leader [8]  term u64  commit u64  previous term u64  previous index u64  count u16
+//! count times: length u32 (1 + data)  kind u8  data
+//! term of the leader, uvarint; missing in messages of servers before 2.11
+//! ```
+
+use super::PeerId;
+use crate::base::codec::{self, Cursor};
+use bytes::Bytes;
+use std::fmt;
+
+/// Length of the part before the entries.
+const HEADER_LEN: usize = 42;
+/// Most entries of one message.
+const ENTRIES_MAX: usize = u16::MAX as usize;
+/// Most bytes of one entry. Upstream's limit, so that lengths fit everywhere.
+const DATA_LEN_MAX: usize = i32::MAX as usize;
+
+/// The type of an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EntryKind {
+    /// Data of the group's owner.
+    Normal,
+    /// A snapshot, as old servers marked it.
+    OldSnapshot,
+    /// The members ([`super::PeerState`]).
+    PeerState,
+    /// A peer becomes a member.
+    AddPeer,
+    /// A peer is no longer a member.
+    RemovePeer,
+    /// The leader steps down in favour of a peer.
+    LeaderTransfer,
+    /// A snapshot of the owner's state.
+    Snapshot,
+    /// A kind that newer servers may know.
+    Unknown(u8),
+}
+
+impl EntryKind {
+    fn code(self) -> u8 {
+        match self {
+            Self::Normal => 0,
+            Self::OldSnapshot => 1,
+            Self::PeerState => 2,
+            Self::AddPeer => 3,
+            Self::RemovePeer => 4,
+            Self::LeaderTransfer => 5,
+            Self::Snapshot => 6,
+            Self::Unknown(code) => code,
+        }
+    }
+
+    fn of_code(code: u8) -> Self {
+        match code {
+            0 => Self::Normal,
+            1 => Self::OldSnapshot,
+            2 => Self::PeerState,
+            3 => Self::AddPeer,
+            4 => Self::RemovePeer,
+            5 => Self::LeaderTransfer,
+            6 => Self::Snapshot,
+            code => Self::Unknown(code),
+        }
+    }
+}
+
+/// One entry of an [`AppendEntry`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Entry<'a> {
+    /// The entry's type.
+    pub kind: EntryKind,
+    /// Its content.
+    pub data: &'a [u8],
+}
+
+/// Why bytes are no [`AppendEntry`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("append entry corrupt")]
+pub struct DecodeError;
+
+/// The fields of an [`AppendEntry`] besides its entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Header {
+    /// The leader that created it; `None` is encoded as zeros.
+    pub leader: Option<PeerId>,
+    /// The term in which it was created, which is the term of its entries.
+    pub term: u64,
+    /// The leader's commit index at that time.
+    pub commit: u64,
+    /// The term of the message before it in the log.
+    pub prev_term: u64,
+    /// The index of the message before it in the log.
+    pub prev_index: u64,
+    /// The term of the leader that sends it, if it sends an old one again; otherwise 0.
+    pub leader_term: u64,
+}
+
+impl Header {
+    /// The term of the leader that sent the message.
+    pub fn sender_term(&self) -> u64 {
+        if self.leader_term == 0 { self.term } else { self.leader_term }
+    }
+}
+
+/// A message of the leader. It has an index in the log if it has entries; otherwise it is a
+/// heartbeat.
+#[derive(Clone, PartialEq, Eq)]
+pub struct AppendEntry {
+    /// Everything but the entries.
+    pub header: Header,
+    count: u16,
+    /// Where the entries end in `bytes`.
+    end: usize,
+    bytes: Bytes,
+}
+
+impl AppendEntry {
+    /// Reads a message and keeps its bytes.
+    ///
+    /// # Errors
+    /// If the message is shorter than its lengths announce.
+    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        Self::read(bytes).ok_or(DecodeError)
+    }
+
+    fn read(bytes: Bytes) -> Option<Self> {
+        let mut cursor = Cursor::new(&bytes);
+        let leader = PeerId::optional(cursor.array()?);
+        let [term, commit, prev_term, prev_index] =
+            [cursor.u64()?, cursor.u64()?, cursor.u64()?, cursor.u64()?];
+        let count = cursor.u16()?;
+        for _ in 0..count {
+            entry(&mut cursor)?;
+        }
+        let end = bytes.len() - cursor.rest().len();
+        let leader_term = cursor.uvarint().unwrap_or(0);
+        let header = Header { leader, term, commit, prev_term, prev_index, leader_term };
+        Some(Self { header, count, end, bytes })
+    }
+
+    /// A message without entries.
+    pub fn heartbeat(header: Header) -> Self {
+        Batch::default().seal(header)
+    }
+
+    /// The message.
+    pub fn bytes(&self) -> &Bytes {
+        &self.bytes
+    }
+
+    /// Number of entries.
+    pub fn len(&self) -> usize {
+        self.count.into()
+    }
+
+    /// Whether it is a heartbeat, which is not stored.
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// Its index in the log, if it has entries.
+    pub fn index(&self) -> u64 {
+        self.header.prev_index.saturating_add(1)
+    }
+
+    /// The entries.
+    pub fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
+        let mut cursor = Cursor::new(&self.bytes[HEADER_LEN..self.end]);
+        std::iter::from_fn(move || entry(&mut cursor))
+    }
+
+    /// The same message as the leader of `term` sends it to a follower that catches up.
+    pub fn sent_again(&self, term: u64) -> Bytes {
+        let mut out = Vec::with_capacity(self.end + 10);
+        out.extend_from_slice(&self.bytes[..self.end]);
+        codec::put_uvarint(&mut out, term);
+        out.into()
+    }
+}
+
+impl fmt::Debug for AppendEntry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Header { leader, term, commit, prev_term, prev_index, leader_term } = self.header;
+        let leader = leader.map_or("nobody".to_owned(), |leader| leader.to_string());
+        write!(f, "[{} entries after {prev_index}@{prev_term}, term {term}", self.count)?;
+        write!(f, ", commit {commit}, from {leader}, again in {leader_term}]")
+    }
+}
+
+fn entry<'a>(cursor: &mut Cursor<'a>) -> Option<Entry<'a>> {
+    let len = usize::try_from(cursor.u32()?).ok()?;
+    let (kind, data) = cursor.bytes(len)?.split_first()?;
+    Some(Entry { kind: EntryKind::of_code(*kind), data })
+}
+
+/// Entries on their way into one [`AppendEntry`]. They are encoded at once, behind a header that
+/// [`Batch::seal`] fills in.
+#[derive(Clone, Debug)]
+pub struct Batch {
+    count: u16,
+    bytes: Vec<u8>,
+}
+
+impl Default for Batch {
+    fn default() -> Self {
+        Self { count: 0, bytes: vec![0; HEADER_LEN] }
+    }
+}
+
+impl Batch {
+    /// A batch with one entry.
+    pub fn of(kind: EntryKind, data: &[u8]) -> Self {
+        let mut batch = Self::default();
+        let added = batch.push(kind, &[data]);
+        debug_assert!(added, "the first entry fits");
+        batch
+    }
+
+    /// Adds an entry whose data are `parts`, one after the other. Returns whether it did: a batch
+    /// takes 65,535 entries of up to 2 GiB.
+    #[must_use]
+    pub fn push(&mut self, kind: EntryKind, parts: &[&[u8]]) -> bool {
+        let len: usize = parts.iter().map(|part| part.len()).sum();
+        if usize::from(self.count) == ENTRIES_MAX || len > DATA_LEN_MAX {
+            return false;
+        }
+        let encoded = u32::try_from(len + 1).expect("the length was checked");
+        self.bytes.extend_from_slice(&encoded.to_le_bytes());
+        self.bytes.push(kind.code());
+        parts.iter().for_each(|part| self.bytes.extend_from_slice(part));
+        self.count += 1;
+        true
+    }
+
+    /// Number of entries.
+    pub fn len(&self) -> usize {
+        self.count.into()
+    }
+
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// Bytes of the message so far.
+    pub fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// The message with these entries.
+    pub fn seal(mut self, header: Header) -> AppendEntry {
+        let leader = header.leader.map_or([0; 8], |leader| leader.0);
+        let numbers = [header.term, header.commit, header.prev_term, header.prev_index];
+        self.bytes[..8].copy_from_slice(&leader);
+        for (at, number) in numbers.iter().enumerate() {
+            self.bytes[8 * (at + 1)..][..8].copy_from_slice(&number.to_le_bytes());
+        }
+        self.bytes[HEADER_LEN - 2..HEADER_LEN].copy_from_slice(&self.count.to_le_bytes());
+        let end = self.bytes.len();
+        codec::put_uvarint(&mut self.bytes, header.leader_term);
+        AppendEntry { header, count: self.count, end, bytes: self.bytes.into() }
+    }
+}

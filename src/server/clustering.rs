@@ -1,0 +1,223 @@
+//! Connects JetStream with the other servers: whether it is clustered, and what leaf connections mean for it.
+
+use super::{Inner, JetStreamError, Server};
+use crate::auth::claims::{self, user::User};
+use crate::auth::credentials::Credentials;
+use crate::base::Mono;
+use crate::broker::Account;
+use crate::broker::account::GLOBAL_ACCOUNT;
+use crate::config::leafnode::RemoteLeaf;
+use crate::config::options::Options;
+use crate::conn::leaf::{Leaf, Watcher};
+use crate::jetstream::JetStream;
+use crate::jetstream::cluster::peers::Peer;
+use crate::jetstream::cluster::{Accounts, Cluster, HubLink, Setting};
+use crate::wire::subject;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak, mpsc};
+use std::time::Duration;
+
+/// How long JetStream waits for the resolver.
+const FETCH: Duration = Duration::from_secs(3);
+/// Time between two looks at the connections to hubs.
+const HUB_CHECK: Duration = Duration::from_millis(250);
+
+fn local_account(remote: &RemoteLeaf) -> &str {
+    if remote.local_account.is_empty() { GLOBAL_ACCOUNT } else { &remote.local_account }
+}
+
+/// Whether the system account connects to a hub, and lets Raft's messages through.
+fn can_extend(options: &Options) -> bool {
+    let blocks = |denied: &String| subject::subset_match(denied.as_bytes(), b"$NRG.>");
+    let shares = |remote: &RemoteLeaf| {
+        options.system() == Some(local_account(remote)) && !remote.deny_imports.iter().any(blocks)
+    };
+    options.leafnode.remotes.iter().any(shares)
+}
+
+/// The server as JetStream and leaf connections know it. It does not keep the server alive.
+#[derive(Debug)]
+struct Handle(Weak<Inner>);
+
+impl Accounts for Handle {
+    fn get(&self, name: &str) -> Option<Arc<Account>> {
+        self.0.upgrade()?.ctx.accounts.get(name)
+    }
+
+    fn fetch(&self, name: &str) {
+        let Some(server) = self.0.upgrade() else { return };
+        let Some(operator) = server.ctx.operator.clone() else { return };
+        let (name, (done, wait)) = (name.to_owned(), mpsc::channel());
+        server.listeners.spawn_abortable(async move {
+            _ = done.send(operator.account(&name).await.is_ok());
+        });
+        // The caller looks for the account whatever came of it.
+        let _ = wait.recv_timeout(FETCH);
+    }
+}
+
+impl Watcher for Handle {
+    fn joins(&self, leaf: &Leaf) {
+        let Some(server) = self.0.upgrade().map(Server) else { return };
+        let Some(jetstream) = server.0.jetstream.load_full() else { return };
+        let account = leaf.account();
+        for stream in jetstream.account(&account.name).iter().flat_map(|account| account.streams())
+        {
+            stream.retry_origins();
+        }
+        if account.is_system
+            && leaf.hub().is_some()
+            && can_extend(&server.options())
+            && jetstream
+                .context()
+                .cluster()
+                .is_some_and(|cluster| cluster.met_hub(leaf.extends_jetstream()))
+        {
+            server.0.listeners.clone().spawn(async move {
+                let _reloading = server.0.reloading.lock().await;
+                server.stop_jetstream().await;
+                server.adjust_jetstream(&server.options()).await;
+            });
+        }
+    }
+}
+
+impl Server {
+    /// Whether requests to JetStream go through the system account, to all servers of a cluster.
+    pub(super) fn shares_jetstream(&self, options: &Options) -> bool {
+        let (ctx, js) = (&self.0.ctx, &options.jetstream);
+        let extends = js.will_extend() || !js.enabled && !js.domain.is_empty();
+        ctx.routes.is_some() || ctx.gateways.is_some() || extends && can_extend(options)
+    }
+
+    /// Logs which remotes have restricted permissions, since those may keep JetStream's subjects out.
+    pub(super) fn describe_remotes(&self, options: &Options) {
+        for remote in &options.leafnode.remotes {
+            let (log, account, path) = (&self.0.log, local_account(remote), &remote.credentials);
+            let is_system = options.system() == Some(account);
+            for (denied, way) in
+                [(&remote.deny_exports, "export"), (&remote.deny_imports, "import")]
+            {
+                if is_system && !denied.is_empty() {
+                    log.info(format_args!(
+                        "Remote for System Account uses restricted {way} permissions"
+                    ));
+                }
+            }
+            let jwt =
+                Credentials::load(&self.0.env, path).ok().and_then(|credentials| credentials.jwt);
+            let user = jwt.and_then(|jwt| claims::decode::<User>(&jwt).ok());
+            if user.is_some_and(|user| user.body.limits.grants().to_options().is_some()) {
+                let whose = if is_system {
+                    "System Account".to_owned()
+                } else {
+                    format!("Account {account}")
+                };
+                log.info(format_args!("LeafNode Remote for {whose} uses credentials file {path:?} with restricted permissions"));
+            }
+        }
+    }
+
+    fn leafs(&self) -> Vec<Arc<Leaf>> {
+        self.0.ctx.leafs.as_ref().map(|leafs| leafs.all()).unwrap_or_default()
+    }
+
+    /// Joins the meta group, unless the server runs alone.
+    pub(super) async fn join_cluster(
+        &self,
+        jetstream: &Arc<JetStream>,
+        options: &Options,
+    ) -> Result<(), JetStreamError> {
+        let handle = || Box::new(Handle(Arc::downgrade(&self.0)));
+        if let Some(leafs) = &self.0.ctx.leafs {
+            leafs.watcher.get_or_init(|| handle());
+        }
+        if !self.shares_jetstream(options) {
+            return Ok(());
+        }
+        self.0.log.info(format_args!("Starting JetStream cluster"));
+        if options.routes.is_empty() && !can_extend(options) {
+            return Err(JetStreamError::Routes);
+        }
+        if jetstream.context().system.is_none() {
+            return Err(JetStreamError::NoSystemAccount);
+        }
+        self.0.log.info(format_args!("Creating JetStream metadata controller"));
+        let hub =
+            if self.leafs().iter().any(|leaf| leaf.hub().is_some() && leaf.extends_jetstream()) {
+                HubLink::Extended
+            } else if can_extend(options) && !options.jetstream.will_not_extend() {
+                HubLink::Possible
+            } else {
+                HubLink::None
+            };
+        let cluster = jetstream.context().identity.cluster.clone();
+        let afar = options.gateway.gateways.iter().filter(|remote| remote.name != cluster);
+        let setting = Setting {
+            expected: options.routes.len() + afar.map(|remote| remote.urls.len()).sum::<usize>(),
+            own: Peer {
+                name: self.name().to_owned(),
+                id: self.id(),
+                cluster,
+                domain: options.jetstream.domain.clone(),
+                tags: options.server_tags.clone(),
+                jetstream: true,
+                ..Peer::default()
+            },
+            hub,
+            accounts: handle(),
+            unique_tag: options.jetstream.unique_tag.clone(),
+        };
+        let jetstream = jetstream.clone();
+        Ok(self.0.tasks.blocking(move || jetstream.join(setting)).await.unwrap_or(Ok(()))?)
+    }
+
+    /// Keeps the groups of an account from being led here while its hub is out of reach
+    /// (`jetstream_cluster_migrate`), forever.
+    pub(super) async fn migrate_leaders(self, cluster: Arc<Cluster>) {
+        let clock = self.0.env.clock();
+        let (mut down_since, mut observing) = (BTreeMap::<usize, Mono>::new(), BTreeSet::new());
+        loop {
+            clock.sleep(HUB_CHECK).await;
+            let (options, now) = (self.options(), clock.now());
+            let (before, mut cut_off) = (std::mem::take(&mut down_since), Vec::new());
+            for (at, remote) in options.leafnode.remotes.iter().enumerate() {
+                let connects = |leaf: &Arc<Leaf>| leaf.hub().is_some_and(|hub| hub.is_same(remote));
+                if remote.jetstream_cluster_migrate
+                    && !remote.disabled
+                    && !self.leafs().iter().any(connects)
+                {
+                    let since = before.get(&at).copied().unwrap_or(now);
+                    down_since.insert(at, since);
+                    // The first attempt to reconnect may succeed.
+                    let patience = options
+                        .leafnode
+                        .reconnect_interval
+                        .saturating_add(remote.jetstream_cluster_migrate_delay);
+                    cut_off.extend((now.since(since) > patience).then(|| local_account(remote)));
+                }
+            }
+            if cut_off.is_empty() && observing.is_empty() {
+                continue;
+            }
+            let observed = std::mem::take(&mut observing);
+            for group in
+                cluster.groups().iter().filter(|group| options.system() != Some(&group.account))
+            {
+                if cut_off.contains(&&*group.account) {
+                    group.set_observer(true);
+                    observing.insert(group.name.clone());
+                } else if observed.contains(&group.name) {
+                    group.set_observer(false);
+                }
+            }
+        }
+    }
+
+    /// Hands over all groups that this server leads, while it can still reach the others.
+    pub(super) fn resign(&self) {
+        if let Some(jetstream) = self.0.jetstream.load_full() {
+            jetstream.context().groups.all().iter().for_each(|group| group.set_observer(true));
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! OCSP: renews the responses that are stapled to the server's certificates, and keeps the cache
+//! of responses about those of clients.
+
+use super::{Server, StartError};
+use crate::base::lock::{Mutex, Rank};
+use crate::config::Options;
+use crate::ocsp::{Listener, Staple};
+use crate::tls::{ServerTls, TlsOptions};
+use tokio::sync::oneshot;
+
+/// Ends the tasks that renew responses, when their senders are dropped.
+pub(crate) type Stapling = Mutex<Vec<oneshot::Sender<()>>>;
+
+pub(super) fn stapling() -> Stapling {
+    Mutex::new(Rank::Leaf, Vec::new())
+}
+
+impl Server {
+    /// Staples the certificates that are loaded, where that is wanted, and opens the cache.
+    ///
+    /// # Errors
+    /// If the certificate must be stapled and cannot be.
+    pub(super) async fn start_ocsp(&self) -> Result<(), StartError> {
+        let before = std::mem::take(&mut *self.0.stapling.lock());
+        drop(before);
+        let (ctx, settings) = (self.0.ctx.clone(), self.0.ctx.settings.load_full());
+        let options = settings.options.clone();
+        let all = options.clone();
+        let Options { tls, websocket, mqtt, leafnode, .. } = &*options;
+        let mut blocks = [tls, &websocket.tls, &mqtt.tls, &leafnode.tls].into_iter().flatten();
+        if blocks.any(|tls| tls.ocsp_peer.is_some() && !tls.verify) {
+            return Err(StartError::OcspPeer);
+        }
+        // It reads files.
+        let opening = self.0.tasks.blocking(move || ctx.ocsp.configure(&all));
+        opening.await;
+        // A certificate without a response must not keep the others from theirs after a reload.
+        let stapled = [
+            self.staple("Client", tls, settings.tls.as_ref()).await,
+            self.staple("Client", &websocket.tls, settings.websocket.tls.as_ref()).await,
+            self.staple("Client", &mqtt.tls, settings.mqtt.tls.as_ref()).await,
+            self.staple_routes().await,
+            self.staple_gateways().await,
+        ];
+        stapled.into_iter().collect()
+    }
+
+    /// Staples the certificate for routes, once it is loaded.
+    pub(super) async fn staple_routes(&self) -> Result<(), StartError> {
+        let tls = self.0.ctx.routes.as_ref().and_then(|routes| routes.tls());
+        self.staple("Router", &self.options().cluster.tls, tls.as_ref().map(|tls| &tls.accepts))
+            .await
+    }
+
+    /// Staples the certificate for gateways, once it is loaded.
+    pub(super) async fn staple_gateways(&self) -> Result<(), StartError> {
+        let tls = self.0.ctx.gateways.as_ref().and_then(|gateways| gateways.tls());
+        self.staple("Gateway", &self.options().gateway.tls, tls.as_ref().map(|tls| &tls.accepts))
+            .await
+    }
+
+    async fn staple(
+        &self,
+        kind: &'static str,
+        block: &Option<TlsOptions>,
+        loaded: Option<&ServerTls>,
+    ) -> Result<(), StartError> {
+        let (Some(block), Some(loaded)) = (block, loaded) else { return Ok(()) };
+        let listener = Listener { kind, block, loaded };
+        let Some(staple) = Staple::wanted(&self.0.env, &self.0.log, &self.options(), listener)?
+        else {
+            return Ok(());
+        };
+        let first = Box::pin(staple.start()).await?;
+        let (keep, replaced) = oneshot::channel();
+        self.0.stapling.lock().push(keep);
+        let server = self.clone();
+        self.0.listeners.spawn_abortable(async move {
+            tokio::select! {
+                () = staple.keep_new(first) => {
+                    let ending = server.clone();
+                    server.0.endings.spawn(async move { ending.shutdown().await });
+                }
+                _ = replaced => {}
+            }
+        });
+        Ok(())
+    }
+
+    /// [`Server::start_ocsp`] after a reload. As upstream, a certificate without a response is used,
+    /// too.
+    pub(super) async fn restart_ocsp(&self) {
+        if let Err(e) = self.start_ocsp().await {
+            self.0.log.warn(format_args!("Can't restart OCSP features: {e}"));
+        }
+    }
+
+    /// Writes the cache to disk regularly, forever.
+    pub(super) async fn save_ocsp(&self) {
+        loop {
+            self.0.env.clock().sleep(self.0.ctx.ocsp.save_interval()).await;
+            let ctx = self.0.ctx.clone();
+            self.0.tasks.blocking(move || ctx.ocsp.save()).await;
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! The server's own certificates: which one a client gets, and what is stapled to it.
+
+use super::load::{ServerTls, TlsError};
+use super::system::system_roots;
+use super::{TlsOptions, ocsp, pem};
+use crate::base::Env;
+use crate::wire::x509::PeerCert;
+use arc_swap::ArcSwapOption;
+use rustls::SignatureScheme;
+use rustls::client::verify_server_name;
+use rustls::pki_types::ServerName;
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use std::sync::Arc;
+use x509_parser::prelude::{FromDer, X509Certificate};
+
+/// A certificate with its key.
+#[derive(Debug)]
+pub(super) struct Cert {
+    pub(super) key: Arc<CertifiedKey>,
+}
+
+impl Cert {
+    pub(super) fn new(key: CertifiedKey) -> Self {
+        Self { key: Arc::new(key) }
+    }
+
+    pub(super) fn not_after(&self) -> Option<i64> {
+        let cert = PeerCert::parse(self.key.end_entity_cert().ok()?).ok()?;
+        Some(cert.not_after)
+    }
+
+    /// Whether the certificate matches `name`, and its key supports one of the client's signature
+    /// schemes.
+    fn suits(&self, name: Option<&ServerName<'_>>, schemes: &[SignatureScheme]) -> bool {
+        let named = name.is_none_or(|name| {
+            self.key
+                .end_entity_cert()
+                .and_then(ParsedCertificate::try_from)
+                .is_ok_and(|cert| verify_server_name(&cert, name).is_ok())
+        });
+        named && self.key.key.choose_scheme(schemes).is_some()
+    }
+}
+
+/// Selects the first certificate that suits the client, or otherwise the first one.
+#[derive(Debug)]
+pub(super) struct OwnCerts {
+    certs: Vec<Cert>,
+    /// The first one with an OCSP response.
+    stapled: ArcSwapOption<CertifiedKey>,
+}
+
+impl OwnCerts {
+    pub(super) fn new(certs: Vec<Cert>) -> Self {
+        Self { certs, stapled: ArcSwapOption::empty() }
+    }
+}
+
+impl ResolvesServerCert for OwnCerts {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let first = self.certs.first()?;
+        let chosen = match self.certs.as_slice() {
+            [only] => only,
+            several => {
+                let name = hello.server_name().and_then(|name| ServerName::try_from(name).ok());
+                let suits = |cert: &&Cert| cert.suits(name.as_ref(), hello.signature_schemes());
+                several.iter().find(suits).unwrap_or(first)
+            }
+        };
+        let stapled = self.stapled.load_full().filter(|_| std::ptr::eq(chosen, first));
+        stapled.or_else(|| Some(chosen.key.clone()))
+    }
+}
+
+/// As upstream, only the first certificate of a block is stapled.
+impl ServerTls {
+    /// The first certificate, and those of its authorities that the file has, in DER.
+    pub fn own_chain(&self) -> Vec<Vec<u8>> {
+        let certs = self.own.certs.first().map(|cert| cert.key.cert.iter());
+        certs.into_iter().flatten().map(|der| der.to_vec()).collect()
+    }
+
+    /// Shows clients this OCSP response with the first certificate.
+    pub fn staple(&self, response: Vec<u8>) {
+        if let Some(cert) = self.own.certs.first() {
+            let stapled = CertifiedKey { ocsp: Some(response), ..CertifiedKey::clone(&cert.key) };
+            self.own.stapled.store(Some(Arc::new(stapled)));
+        }
+    }
+}
+
+/// Whether a certificate demands OCSP stapling (RFC 7633).
+pub fn must_be_stapled(der: &[u8]) -> bool {
+    const TLS_FEATURE: &str = "1.3.6.1.5.5.7.1.24";
+    const STATUS_REQUEST: u16 = 5;
+    let Ok((_, cert)) = X509Certificate::from_der(der) else { return false };
+    cert.extensions()
+        .iter()
+        .filter(|extension| extension.oid.to_id_string() == TLS_FEATURE)
+        .filter_map(|extension| Vec::<u16>::from_der(extension.value).ok())
+        .any(|(_, features)| features.contains(&STATUS_REQUEST))
+}
+
+/// The authority that issued the first certificate of `chain`: the second one there, or one that the
+/// block trusts.
+///
+/// # Errors
+/// If a file cannot be read.
+pub fn issuer(
+    env: &Env,
+    opts: &TlsOptions,
+    chain: &[Vec<u8>],
+) -> Result<Option<Vec<u8>>, TlsError> {
+    let own = match chain {
+        [own, issuer, ..] => {
+            return Ok(Some(issuer).filter(|issuer| ocsp::has_issued(issuer, own)).cloned());
+        }
+        [own] => own,
+        [] => return Ok(None),
+    };
+    let trusted = match opts.ca_file.as_str() {
+        "" => system_roots(env),
+        file => pem::load_roots(env, file)?,
+    };
+    Ok(trusted.iter().find(|root| ocsp::has_issued(root, own)).map(|root| root.to_vec()))
+}

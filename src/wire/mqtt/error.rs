@@ -1,0 +1,81 @@
+//! Why a packet is refused.
+
+use super::Qos;
+use crate::base::text::quote;
+use thiserror::Error;
+
+/// Why a packet is refused. The client is disconnected.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs)]
+pub enum Malformed {
+    #[error("malformed variable int")]
+    Length,
+    #[error("invalid fixed header flags {flags:x} for packet type {kind:x}")]
+    Flags { flags: u8, kind: u8 },
+    #[error("invalid remaining length {len} for packet type {kind:x}")]
+    RemainingLength { len: usize, kind: u8 },
+    #[error("invalid remaining length {0} for PUBLISH packet")]
+    PublishLength(usize),
+    #[error("received unknown packet type {0}")]
+    Kind(u8),
+    #[error("MQTT clients over websocket must connect to the Websocket port, not the MQTT port")]
+    Websocket,
+    #[error("the first packet should be a CONNECT (16), got {0}")]
+    NotConnect(u8),
+    #[error("received a second CONNECT packet")]
+    SecondConnect,
+    #[error("error reading {0}: EOF")]
+    Missing(&'static str),
+    #[error("error reading {0}: unexpected EOF")]
+    Cut(&'static str),
+    #[error("invalid utf8 for {field} {}", quote(.text))]
+    Utf8 { field: &'static str, text: Vec<u8> },
+    #[error("invalid null character in {field} {}", quote(.text))]
+    Null { field: &'static str, text: Vec<u8> },
+    #[error("invalid character in {field} {}", quote(.text))]
+    Character { field: &'static str, text: Vec<u8> },
+    #[error("older protocol {:?} not supported", "MQIsdp")]
+    OldProtocol,
+    #[error("expected connect packet with protocol name \"MQTT\", got {}", quote(.0))]
+    Protocol(Vec<u8>),
+    #[error("unacceptable protocol version of {0}")]
+    Version(u8),
+    #[error("connect flags reserved bit not set to 0")]
+    ReservedFlag,
+    #[error("if Will flag is set to 0, Will QoS must be 0 too, got {0}")]
+    QosWithoutWill(Qos),
+    #[error("if Will flag is set to 0, Will Retain flag must be 0 too")]
+    RetainWithoutWill,
+    #[error("if Will flag is set to 1, Will QoS can be 0, 1 or 2, got {0}")]
+    WillQos(Qos),
+    #[error("server does not accept QoS2 for Will messages")]
+    WillQos2,
+    #[error("password flag set but username flag is not")]
+    PasswordWithoutUser,
+    #[error("when client ID is empty, clean session flag must be set to 1")]
+    NoClientId,
+    #[error("empty Will topic not allowed")]
+    NoWillTopic,
+    #[error("empty user name not allowed")]
+    NoUser,
+    #[error("topic cannot be empty")]
+    NoTopic,
+    #[error("topic filter cannot be empty")]
+    NoFilter,
+    #[error("character not supported for MQTT topics")]
+    TopicCharacter,
+    #[error("wildcards not allowed in publish's topic: {}", quote(.0))]
+    Wildcard(Vec<u8>),
+    #[error("packet identifier cannot be 0")]
+    Identifier,
+    #[error("with QoS={0}, packet identifier cannot be 0")]
+    PublishIdentifier(Qos),
+    #[error("QoS={0} is invalid in MQTT")]
+    Qos(Qos),
+    #[error("QoS=2 is disabled for PUBLISH messages")]
+    Qos2,
+    #[error("subscribe QoS value must be 0, 1 or 2, got {0}")]
+    SubscribeQos(Qos),
+    #[error("{0}subscribe protocol must contain at least 1 topic filter")]
+    NoFilters(&'static str),
+}

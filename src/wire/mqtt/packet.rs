@@ -1,0 +1,117 @@
+//! Splits packets off the input.
+
+use super::Malformed;
+
+/// The kinds of packets: the upper half of their first byte.
+#[allow(missing_docs)]
+pub mod kind {
+    pub const CONNECT: u8 = 0x10;
+    pub const CONNACK: u8 = 0x20;
+    pub const PUBLISH: u8 = 0x30;
+    pub const PUBACK: u8 = 0x40;
+    pub const PUBREC: u8 = 0x50;
+    pub const PUBREL: u8 = 0x60;
+    pub const PUBCOMP: u8 = 0x70;
+    pub const SUBSCRIBE: u8 = 0x80;
+    pub const SUBACK: u8 = 0x90;
+    pub const UNSUBSCRIBE: u8 = 0xa0;
+    pub const UNSUBACK: u8 = 0xb0;
+    pub const PINGREQ: u8 = 0xc0;
+    pub const PINGRESP: u8 = 0xd0;
+    pub const DISCONNECT: u8 = 0xe0;
+}
+
+/// Flags of PUBREL, SUBSCRIBE and UNSUBSCRIBE.
+pub(super) const RESERVED: u8 = 2;
+
+/// The first packet of the input, complete or not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Split<'a> {
+    /// A packet.
+    Packet {
+        /// See [`kind`].
+        kind: u8,
+        /// The lower half of the first byte.
+        flags: u8,
+        /// The bytes after the length.
+        body: &'a [u8],
+        /// Bytes of the whole packet.
+        len: usize,
+    },
+    /// The beginning of a packet.
+    Incomplete {
+        /// Its kind; `None` without any input.
+        kind: Option<u8>,
+        /// Bytes of the whole packet; 0 if not even its length is there.
+        need: usize,
+    },
+}
+
+/// Splits the first packet off `input`.
+///
+/// # Errors
+/// As soon as its flags or its length show that it is none.
+pub fn split(input: &[u8]) -> Result<Split<'_>, Malformed> {
+    let Some((first, rest)) = input.split_first() else {
+        return Ok(Split::Incomplete { kind: None, need: 0 });
+    };
+    let (kind, flags) = (first & 0xf0, first & 0x0f);
+    check_flags(kind, flags)?;
+    let Some((remaining, digits)) = length(rest)? else {
+        return Ok(Split::Incomplete { kind: Some(kind), need: 0 });
+    };
+    let len = 1 + digits + remaining;
+    match input.get(1 + digits..len) {
+        Some(body) => {
+            check_length(kind, remaining)?;
+            Ok(Split::Packet { kind, flags, body, len })
+        }
+        None => Ok(Split::Incomplete { kind: Some(kind), need: len }),
+    }
+}
+
+/// The remaining length, and how many bytes it takes; `None` if it is cut off.
+fn length(input: &[u8]) -> Result<Option<(usize, usize)>, Malformed> {
+    /// Seven bits each.
+    const BYTES_MAX: usize = 4;
+    let mut value = 0;
+    for (at, byte) in input.iter().take(BYTES_MAX).enumerate() {
+        value |= usize::from(byte & 0x7f) << (7 * at);
+        if byte & 0x80 == 0 {
+            return Ok(Some((value, at + 1)));
+        }
+    }
+    if input.len() >= BYTES_MAX { Err(Malformed::Length) } else { Ok(None) }
+}
+
+fn check_flags(kind: u8, flags: u8) -> Result<(), Malformed> {
+    use kind::*;
+    let expected = match kind {
+        CONNECT | PUBACK | PUBREC | PUBCOMP | PINGREQ | DISCONNECT => 0,
+        PUBREL | SUBSCRIBE | UNSUBSCRIBE => RESERVED,
+        _ => return Ok(()),
+    };
+    if flags == expected { Ok(()) } else { Err(Malformed::Flags { flags, kind }) }
+}
+
+fn check_length(kind: u8, len: usize) -> Result<(), Malformed> {
+    use kind::*;
+    let expected = match kind {
+        PUBACK | PUBREC | PUBREL | PUBCOMP => 2,
+        PINGREQ | DISCONNECT => 0,
+        _ => return Ok(()),
+    };
+    if len == expected { Ok(()) } else { Err(Malformed::RemainingLength { len, kind }) }
+}
+
+/// Appends a packet's length.
+pub(super) fn write_length(out: &mut Vec<u8>, mut len: usize) {
+    loop {
+        let byte = (len & 0x7f) as u8;
+        len >>= 7;
+        out.push(if len > 0 { byte | 0x80 } else { byte });
+        if len == 0 {
+            return;
+        }
+    }
+}
