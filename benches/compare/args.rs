@@ -8,6 +8,9 @@ use crate::Result;
 pub const USAGE: &str = "\
 usage: compare [options]             core NATS
        compare jetstream [options]   JetStream
+       compare mesh [options]        routes, leaf nodes and WebSocket
+       compare cluster [options]     JetStream on three servers
+       compare mqtt [options]        MQTT
        compare store [options]       a filled and reopened stream (compare store --help)
 
   --ours PATH        our server            (target/release/nats-server)
@@ -22,7 +25,7 @@ usage: compare [options]             core NATS
   --no-syscalls      do not count system calls with perf
   --json PATH        where the single results go, one JSON object a line
                      (target/compare/results.jsonl)
-  --write PATH       write the results as a page, such as docs/performance.md
+  --write PATH       write the results as a page of Markdown
   --list             list the scenarios
   --help             show this";
 
@@ -38,6 +41,9 @@ pub enum Command {
 pub enum Group {
     Core,
     JetStream,
+    Mesh,
+    Cluster,
+    Mqtt,
 }
 
 /// The options of a run.
@@ -95,6 +101,9 @@ pub fn parse(mut words: impl Iterator<Item = String>) -> Result<Command> {
         let mut value = || words.next().ok_or(format!("{word} needs a value"));
         match word.as_str() {
             "jetstream" => args.group = Group::JetStream,
+            "mesh" => args.group = Group::Mesh,
+            "cluster" => args.group = Group::Cluster,
+            "mqtt" => args.group = Group::Mqtt,
             "--ours" => args.ours = value()?.into(),
             "--upstream" => args.upstream = value()?.into(),
             "--scenario" => args.scenarios.push(value()?),

@@ -1,16 +1,17 @@
-//! A client's connection: plain or TLS, greeted and logged in.
+//! A client's connection: plain, TLS or WebSocket, greeted and logged in.
 
 use std::io::{self, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use crate::Result;
+use crate::websocket::Websocket;
 
 /// How long any single answer of a server may take.
 pub const PATIENCE: Duration = Duration::from_secs(10);
@@ -22,17 +23,51 @@ pub struct Target {
     /// User and password.
     pub login: Option<(String, String)>,
     pub tls: Option<Arc<ClientConfig>>,
+    pub websocket: bool,
 }
 
 impl Target {
-    /// Connects, logs in and waits until the server has taken it.
-    pub fn connect(&self) -> Result<Conn> {
+    pub fn plain(address: SocketAddr) -> Target {
+        Target { address, login: None, tls: None, websocket: false }
+    }
+
+    /// Connects and says nothing.
+    pub fn dial(&self) -> Result<TcpStream> {
         let say = |e: io::Error| format!("connecting to {}: {e}", self.address);
-        let mut socket = TcpStream::connect(self.address).map_err(say)?;
+        let socket = TcpStream::connect(self.address).map_err(say)?;
         socket.set_nodelay(true).map_err(say)?;
         socket.set_read_timeout(Some(PATIENCE)).map_err(say)?;
-        await_text(&mut socket, b"\r\n")?;
+        Ok(socket)
+    }
+
+    /// Waits until messages from here reach the subscriptions that `far` has now. Servers tell
+    /// each other of subscriptions in order, so a new one stands for all before it.
+    pub fn await_interest_of(&self, far: &Target) -> Result<()> {
+        let (mut near, mut far) = (self.connect()?, far.connect()?);
+        far.send(b"SUB load.ready 1\r\n")?;
+        let (deadline, mut piece) = (Instant::now() + PATIENCE, [0; 4096]);
+        while Instant::now() < deadline {
+            near.send(b"PUB load.ready 0\r\n\r\n")?;
+            if far.is_readable_within(Duration::from_millis(1))? {
+                let count = far.read(&mut piece).map_err(|e| e.to_string())?;
+                if memchr::memmem::find(&piece[..count], b"MSG load.ready").is_some() {
+                    return Ok(());
+                }
+            }
+        }
+        Err("a subscription does not reach the publishers' server".into())
+    }
+
+    /// Connects, logs in and waits until the server has taken it.
+    pub fn connect(&self) -> Result<Conn> {
+        let mut socket = self.dial()?;
+        if !self.websocket {
+            await_text(&mut socket, b"\r\n")?;
+        }
         let mut conn = match &self.tls {
+            None if self.websocket => {
+                Conn::Websocket(Websocket::open(socket).map_err(|e| format!("WebSocket: {e}"))?)
+            }
             None => Conn::Plain(socket),
             Some(config) => {
                 let name = self.address.ip().into();
@@ -60,6 +95,7 @@ impl Target {
 pub enum Conn {
     Plain(TcpStream),
     Tls(Box<StreamOwned<ClientConnection, Buffered>>),
+    Websocket(Websocket),
 }
 
 impl Conn {
@@ -95,6 +131,7 @@ impl Conn {
         match self {
             Conn::Plain(socket) => socket,
             Conn::Tls(tls) => tls.sock.0.get_ref(),
+            Conn::Websocket(ws) => &ws.socket,
         }
     }
 }
@@ -110,6 +147,7 @@ impl Read for Conn {
         match self {
             Conn::Plain(socket) => socket.read(into),
             Conn::Tls(tls) => tls.read(into),
+            Conn::Websocket(ws) => ws.read(into),
         }
     }
 }
@@ -119,6 +157,7 @@ impl Write for Conn {
         match self {
             Conn::Plain(socket) => socket.write(bytes),
             Conn::Tls(tls) => tls.write(bytes),
+            Conn::Websocket(ws) => ws.write(bytes),
         }
     }
 
@@ -126,6 +165,7 @@ impl Write for Conn {
         match self {
             Conn::Plain(socket) => socket.flush(),
             Conn::Tls(tls) => tls.flush(),
+            Conn::Websocket(ws) => ws.flush(),
         }
     }
 }

@@ -10,6 +10,7 @@ use crate::conn::{PATIENCE, Target};
 use crate::crowd;
 use crate::frames::{Inbox, Track};
 use crate::publish::{self, Published, visit};
+use crate::server::Server;
 use crate::subscribe::{self, Shared, Subscriber};
 
 /// Subjects in [`Topics::Million`].
@@ -133,16 +134,18 @@ pub struct Flow {
 
 impl Flow {
     /// Subscribes, then starts to publish.
-    pub fn start(target: &Target, plan: &Plan) -> Result<Flow> {
+    pub fn start(server: &Server, plan: &Plan) -> Result<Flow> {
         let shared = Shared::new(plan.publishers);
         let reader = if plan.subscribers > 0 {
-            Some(subscribe::start(subscribers(target, plan)?, shared.clone()))
+            let subscribers = subscribers(&server.far, plan)?;
+            server.target.await_interest_of(&server.far)?;
+            Some(subscribe::start(subscribers, shared.clone()))
         } else {
             None
         };
         let mut publishers = Vec::new();
         for publisher in 0..plan.publishers {
-            let conn = target.connect()?;
+            let conn = server.target.connect()?;
             publishers.push(if plan.subscribers == 0 {
                 publish::start_unheard(conn, plan.size, shared.clone())
             } else {
@@ -191,7 +194,7 @@ impl Flow {
     }
 }
 
-fn join<T>(thread: JoinHandle<Result<T>>) -> Result<T> {
+pub fn join<T>(thread: JoinHandle<Result<T>>) -> Result<T> {
     thread.join().map_err(|_| "a thread of the generator panicked".to_owned())?
 }
 

@@ -20,6 +20,7 @@ mod gauge;
 mod jetstream;
 mod markdown;
 mod measure;
+mod mqtt;
 mod publish;
 mod report;
 mod request;
@@ -29,6 +30,7 @@ mod server;
 mod settings;
 mod store;
 mod subscribe;
+mod websocket;
 
 use std::process::ExitCode;
 

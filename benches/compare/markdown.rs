@@ -11,7 +11,7 @@ use crate::sample::Lane;
 const PREFACE: &str = "\
 # Performance
 
-Written by `scripts/compare --write docs/performance.md`; do not edit. Both servers ran in turn in
+Written by `scripts/compare --write`. Both servers ran in turn in
 the same run on the same machine, a fresh process for every round. A ratio is ours to upstream's:
 the median over the rounds of the ratio within a round. Below 1 is better, except for throughput.
 CPU time is the server's, per delivered message (per published message where many reach nobody:

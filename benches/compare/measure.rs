@@ -23,22 +23,29 @@ impl Account {
         Account { user_ticks: 0, system_ticks: 0, threads: HashMap::new() }
     }
 
-    /// Reads the account of `pid`.
-    pub fn read(pid: u32) -> Result<Account> {
+    /// Reads the accounts of these processes, as one.
+    pub fn read(pids: &[u32]) -> Result<Account> {
+        let mut account = Account::zero();
+        pids.iter().try_for_each(|pid| account.add(*pid))?;
+        Ok(account)
+    }
+
+    fn add(&mut self, pid: u32) -> Result<()> {
         let stat = read(&format!("/proc/{pid}/stat"))?;
         // The command's name may hold spaces and parentheses; the fields count from its end.
         let fields: Vec<&str> =
             stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_ascii_whitespace().collect();
         let ticks = |at: usize| fields.get(at).and_then(|f| f.parse().ok()).unwrap_or(0);
-        let mut threads = HashMap::new();
         let tasks = fs::read_dir(format!("/proc/{pid}/task")).map_err(|e| e.to_string())?;
         for task in tasks.flatten() {
             let id = task.file_name().to_string_lossy().parse().unwrap_or(0);
             let spent = fs::read_to_string(task.path().join("schedstat")).unwrap_or_default();
             let spent = spent.split_ascii_whitespace().next().and_then(|n| n.parse().ok());
-            threads.insert(id, spent.unwrap_or(0));
+            self.threads.insert(id, spent.unwrap_or(0));
         }
-        Ok(Account { user_ticks: ticks(11), system_ticks: ticks(12), threads })
+        self.user_ticks += ticks(11);
+        self.system_ticks += ticks(12);
+        Ok(())
     }
 
     /// What was spent since `earlier`: the total to the nanosecond from the scheduler, split in
@@ -67,16 +74,42 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// Reads the memory of `pid`.
-    pub fn read(pid: u32) -> Result<Memory> {
-        let status = read(&format!("/proc/{pid}/status"))?;
+    /// Reads the memory of these processes together.
+    pub fn read(pids: &[u32]) -> Result<Memory> {
+        let status: String =
+            pids.iter().map(|pid| read(&format!("/proc/{pid}/status"))).collect::<Result<_>>()?;
         let kilobytes = |key: &str| -> u64 {
-            let line = status.lines().find_map(|line| line.strip_prefix(key));
-            let number = line.and_then(|l| l.trim().trim_end_matches(" kB").parse().ok());
-            number.unwrap_or(0)
+            let lines = status.lines().filter_map(|line| line.strip_prefix(key));
+            lines.filter_map(|l| l.trim().trim_end_matches(" kB").parse::<u64>().ok()).sum()
         };
         Ok(Memory { now: kilobytes("VmRSS:") * 1024, peak: kilobytes("VmHWM:") * 1024 })
     }
+}
+
+/// Measures `work`, which does `count` things once, and the memory that each of them leaves taken.
+pub fn once<T>(
+    pids: &[u32],
+    row: &'static str,
+    count: usize,
+    work: impl FnOnce() -> Result<T>,
+) -> Result<(Sample, T)> {
+    let before = Memory::read(pids)?.now;
+    let (start, account) = (Instant::now(), Account::read(pids)?);
+    let made = work()?;
+    let seconds = start.elapsed().as_secs_f64();
+    let cpu = Account::read(pids)?.since(&account);
+    std::thread::sleep(SETTLE);
+    let memory = Memory::read(pids)?;
+    let sample = Sample {
+        row,
+        messages: count as f64,
+        seconds,
+        cpu,
+        rss_peak_bytes: memory.peak,
+        bytes_each: Some(memory.now.saturating_sub(before) as f64 / count as f64),
+        ..Sample::default()
+    };
+    Ok((sample, made))
 }
 
 fn read(path: &str) -> Result<String> {
@@ -94,7 +127,7 @@ const COUNTING: &str = "0.4";
 /// the window is open; then, if asked, counts system calls for a moment more, apart, so that the
 /// counting costs the window nothing.
 pub fn window(
-    pid: u32,
+    pids: &[u32],
     row: &'static str,
     seconds: f64,
     syscalls: bool,
@@ -102,32 +135,33 @@ pub fn window(
     counter: impl Fn() -> u64,
 ) -> Result<Sample> {
     std::thread::sleep(WARM_UP);
-    let (start, account, count) = (Instant::now(), Account::read(pid)?, counter());
+    let (start, account, count) = (Instant::now(), Account::read(pids)?, counter());
     open.store(true, SeqCst);
     std::thread::sleep(Duration::from_secs_f64(seconds));
     open.store(false, SeqCst);
     let messages = (counter() - count) as f64;
-    let cpu = Account::read(pid)?.since(&account);
+    let cpu = Account::read(pids)?.since(&account);
     let seconds = start.elapsed().as_secs_f64();
     if messages == 0.0 {
         return Err(format!("no message passed in {seconds:.1} s"));
     }
-    let rate = if syscalls { syscalls_per_cpu_second(pid) } else { None };
+    let rate = if syscalls { syscalls_per_cpu_second(pids) } else { None };
     Ok(Sample {
         row,
         messages,
         seconds,
         cpu,
         syscalls: rate.map(|rate| rate * cpu.total / messages),
-        rss_peak_bytes: Memory::read(pid)?.peak,
+        rss_peak_bytes: Memory::read(pids)?.peak,
         ..Sample::default()
     })
 }
 
 /// System calls per second that the server is on a CPU, if `perf` may count them here.
-fn syscalls_per_cpu_second(pid: u32) -> Option<f64> {
+fn syscalls_per_cpu_second(pids: &[u32]) -> Option<f64> {
+    let pids: Vec<String> = pids.iter().map(u32::to_string).collect();
     let output = Command::new("perf")
-        .args(["stat", "-x,", "-e", "raw_syscalls:sys_enter", "-p", &pid.to_string()])
+        .args(["stat", "-x,", "-e", "raw_syscalls:sys_enter", "-p", &pids.join(",")])
         .args(["--", "sleep", COUNTING])
         .stdin(Stdio::null())
         .output()

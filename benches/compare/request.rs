@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use crate::Result;
 use crate::conn::{Conn, PATIENCE, Target};
 use crate::frames::{Message, Messages, TAG, push_pub};
+use crate::server::Server;
 
 /// Bytes of payload in a request and in its reply.
 const SIZE: usize = 128;
@@ -35,10 +36,10 @@ pub struct Requests {
 
 impl Requests {
     /// Starts a responder and a requester with `in_flight` requests under way at any time.
-    pub fn start(target: &Target, in_flight: usize) -> Result<Requests> {
+    pub fn start(server: &Server, in_flight: usize) -> Result<Requests> {
         let shared = Arc::new(Shared::default());
-        let mut responder = Client::new(target, "SUB work.requests 1\r\n")?;
-        let mut requester = Client::new(target, "SUB _INBOX.compare.* 1\r\n")?;
+        let mut responder = Client::new(&server.far, "SUB work.requests 1\r\n")?;
+        let mut requester = Client::new(&server.target, "SUB _INBOX.compare.* 1\r\n")?;
         let (one, other) = (shared.clone(), shared.clone());
         let responder = std::thread::spawn(move || responder.respond(&one));
         let requester = std::thread::spawn(move || requester.request(in_flight, &other));

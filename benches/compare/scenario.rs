@@ -8,6 +8,7 @@ use crate::crowd;
 use crate::flow::{Flow, Plan, Topics};
 use crate::jetstream;
 use crate::measure;
+use crate::mqtt;
 use crate::request::{Requests, percentile};
 use crate::sample::{Lane, Sample};
 use crate::server::Server;
@@ -39,13 +40,22 @@ pub enum Load {
         count: usize,
     },
     JetStream(jetstream::Load),
+    Mqtt {
+        qos: u8,
+    },
+    IdleMqtt {
+        clients: usize,
+    },
 }
 
 impl Scenario {
     /// The servers that alternate in a round.
     pub fn lanes(&self, args: &Args) -> Vec<Lane> {
         let mut lanes = vec![Lane::Ours, Lane::Upstream];
-        if matches!(self.settings, Settings::Permissions | Settings::Mappings | Settings::Users) {
+        if matches!(
+            self.settings,
+            Settings::Permissions | Settings::Mappings | Settings::Users | Settings::Imports
+        ) {
             lanes.push(Lane::OursPlain);
         }
         if args.control {
@@ -66,7 +76,7 @@ impl Scenario {
     /// Runs the load once, against a fresh server.
     pub fn run(&self, args: &Args, lane: Lane) -> Result<Vec<Sample>> {
         let settings = if lane == Lane::OursPlain { Settings::Plain } else { self.settings };
-        let mut server = Server::start(args.binary(lane), settings)?;
+        let mut server = Server::start(args.binary(lane), &args.upstream, settings)?;
         let load =
             if lane == Lane::OursPlain { self.load.unconfigured() } else { self.load.clone() };
         self.drive(args, &mut server, &load).map_err(|why| format!("{why}\n{}", server.log()))
@@ -75,15 +85,15 @@ impl Scenario {
     fn drive(&self, args: &Args, server: &mut Server, load: &Load) -> Result<Vec<Sample>> {
         match load {
             Load::Flow(plan) => {
-                let flow = Flow::start(&server.target, plan)?;
+                let flow = Flow::start(server, plan)?;
                 let sample = self.window(args, server, &AtomicBool::default(), || flow.count());
                 flow.finish()?; // Its failure tells more than the window's.
                 Ok(vec![sample?])
             }
             Load::Requests { in_flight, beside } => {
-                let flow = beside.as_ref().map(|plan| Flow::start(&server.target, plan));
+                let flow = beside.as_ref().map(|plan| Flow::start(server, plan));
                 let flow = flow.transpose()?;
-                let requests = Requests::start(&server.target, *in_flight)?;
+                let requests = Requests::start(server, *in_flight)?;
                 let count = || flow.as_ref().map_or_else(|| requests.count(), Flow::count);
                 let sample = self.window(args, server, requests.recording(), count);
                 let times = requests.finish();
@@ -96,6 +106,8 @@ impl Scenario {
             Load::Idle { connections } => crowd::idle(server, self.name, *connections),
             Load::Subscriptions { rows, count } => crowd::subscriptions(server, *rows, *count),
             Load::JetStream(load) => load.run(args, server, self.name),
+            Load::Mqtt { qos } => Ok(vec![mqtt::flow(args, server, self.name, *qos)?]),
+            Load::IdleMqtt { clients } => Ok(vec![mqtt::idle(server, self.name, *clients)?]),
         }
     }
 
@@ -106,7 +118,7 @@ impl Scenario {
         open: &AtomicBool,
         count: impl Fn() -> u64,
     ) -> Result<Sample> {
-        measure::window(server.pid(), self.name, args.seconds, args.syscalls, open, count)
+        measure::window(&server.pids(), self.name, args.seconds, args.syscalls, open, count)
     }
 }
 
@@ -140,7 +152,37 @@ pub fn all(group: Group) -> Vec<Scenario> {
     match group {
         Group::Core => core(),
         Group::JetStream => jetstream::scenarios(),
+        Group::Mesh => mesh(),
+        Group::Cluster => jetstream::cluster::scenarios(),
+        Group::Mqtt => devices(),
     }
+}
+
+/// A scenario that does not count in the geometric means.
+pub fn apart(name: &'static str, title: &'static str, settings: Settings, load: Load) -> Scenario {
+    Scenario { name, title, core: false, settings, load }
+}
+
+fn mesh() -> Vec<Scenario> {
+    let fan = |subscribers| flow(1, subscribers, 128, one());
+    let rows = ["route-subs-add", "route-subs-remove"];
+    let subscriptions = Load::Subscriptions { rows, count: 100_000 };
+    vec![
+        apart("route-1x1", "1x1 across a route, 128 B", Settings::Route, fan(1)),
+        apart("route-fan-10", "fan-out 10 across a route, 128 B", Settings::Route, fan(10)),
+        apart("leaf-1x1", "1x1 from a leaf node to its hub, 128 B", Settings::Leaf, fan(1)),
+        apart("websocket-fan-10", "fan-out 10 over WebSocket, 128 B", Settings::Websocket, fan(10)),
+        apart("route-subs", "100,000 subscriptions reach a peer", Settings::Route, subscriptions),
+    ]
+}
+
+fn devices() -> Vec<Scenario> {
+    let idle = Load::IdleMqtt { clients: 20_000 };
+    vec![
+        apart("qos-0", "1x1 at QoS 0, 128 B", Settings::Mqtt, Load::Mqtt { qos: 0 }),
+        apart("qos-1", "1x1 at QoS 1, 128 B", Settings::Mqtt, Load::Mqtt { qos: 1 }),
+        apart("idle", "20,000 idle clients with a QoS 1 subscription each", Settings::Mqtt, idle),
+    ]
 }
 
 fn core() -> Vec<Scenario> {
@@ -198,6 +240,7 @@ fn core() -> Vec<Scenario> {
         ("mappings", "1x1, 100 mappings, an unmapped subject, 128 B", Settings::Mappings, one()),
         ("mapped", "1x1, 100 mappings, a mapped subject, 128 B", Settings::Mappings, mapped),
         ("users-1000", "1x1, 1,000 users, 128 B", Settings::Users, one()),
+        ("import-stream", "1x1 over an import, 128 B", Settings::Imports, one()),
     ];
     let plain = plain.into_iter().map(|(core, name, title, load)| Scenario {
         name,
@@ -206,12 +249,10 @@ fn core() -> Vec<Scenario> {
         settings: Settings::Plain,
         load,
     });
-    let configured = configured.into_iter().map(|(name, title, settings, topics)| Scenario {
-        name,
-        title,
-        core: false,
-        settings,
-        load: flow(1, 1, 128, topics),
+    let configured = configured.map(|(name, title, settings, topics)| {
+        apart(name, title, settings, flow(1, 1, 128, topics))
     });
-    plain.chain(configured).collect()
+    let title = "request/reply over an import, 64 in flight, 128 B";
+    let service = apart("import-service", title, Settings::Imports, requests(64));
+    plain.chain(configured).chain([service]).collect()
 }

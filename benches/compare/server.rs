@@ -1,4 +1,4 @@
-//! A server process: started for one run, killed after it.
+//! Server processes: started for one run, killed after it.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -13,71 +13,96 @@ use tempfile::TempDir;
 
 use crate::Result;
 use crate::conn::Target;
-use crate::settings::Settings;
+use crate::settings::{Ports, Settings};
 
-/// A running server; dropping it kills the process.
+/// The server of a run, or several that are connected and measured together.
 pub struct Server {
-    child: Child,
-    binary: PathBuf,
-    arguments: Vec<OsString>,
+    nodes: Vec<Node>,
+    /// Where publishers connect.
     pub target: Target,
-    folder: TempDir,
+    /// Where subscribers connect: another server or another account, if the settings have one.
+    pub far: Target,
 }
 
 impl Server {
-    /// Starts `binary` on a free port of 127.0.0.1 and waits until it serves.
-    pub fn start(binary: &Path, settings: Settings) -> Result<Server> {
-        let folder = TempDir::with_prefix("compare-").map_err(|e| e.to_string())?;
-        let address = free_address()?;
-        let mut target = Target { address, login: None, tls: None };
-        let mut arguments: Vec<OsString> =
-            ["-a", "127.0.0.1", "-p", &address.port().to_string()].map(OsString::from).into();
-        if let Some(file) = settings.write(folder.path(), &mut target)? {
-            arguments.extend(["-c".into(), file.into()]);
+    /// Starts the processes on free ports of 127.0.0.1 and waits until they serve. They run
+    /// `binary`, except where the settings ask for `upstream`.
+    pub fn start(binary: &Path, upstream: &Path, settings: Settings) -> Result<Server> {
+        let ports = (0..settings.nodes())
+            .map(|_| Ok(Ports { clients: free_address()?, other: free_address()? }))
+            .collect::<Result<Vec<_>>>()?;
+        let (mut nodes, mut targets) = (Vec::new(), Vec::new());
+        for (at, Ports { clients, .. }) in ports.iter().enumerate() {
+            let folder = TempDir::with_prefix("compare-").map_err(|e| e.to_string())?;
+            let mut target = Target::plain(*clients);
+            let mut arguments: Vec<OsString> =
+                ["-a", "127.0.0.1", "-p", &clients.port().to_string()].map(OsString::from).into();
+            if let Some(file) = settings.write(folder.path(), &ports, at, &mut target)? {
+                arguments.extend(["-c".into(), file.into()]);
+            }
+            let binary = if settings.is_upstream(at) { upstream } else { binary };
+            let child = spawn(binary, &arguments, folder.path())?;
+            let mut node = Node { child, binary: binary.into(), arguments, folder };
+            node.await_ready(&target)?;
+            nodes.push(node);
+            targets.push(target);
         }
-        let child = spawn(binary, &arguments, folder.path())?;
-        let mut server = Server { child, binary: binary.into(), arguments, target, folder };
-        server.await_ready()?;
-        Ok(server)
+        let far = settings.far(&targets[targets.len() - 1], &ports[0]);
+        Ok(Server { nodes, target: targets.swap_remove(0), far })
     }
 
-    /// Ends the process by a signal, starts another one in its place, and waits until that serves;
-    /// the moment at which it was started.
+    /// Ends the first process by a signal, starts another one in its place, and waits until that
+    /// serves; the moment at which it was started.
     pub fn restart(&mut self, signal: Signal) -> Result<Instant> {
-        let pid = i32::try_from(self.pid()).ok().and_then(Pid::from_raw).ok_or("no process")?;
-        kill_process(pid, signal).map_err(|e| format!("ending the server: {e}"))?;
-        self.child.wait().map_err(|e| e.to_string())?;
+        let node = &mut self.nodes[0];
+        kill_process(Pid::from_child(&node.child), signal)
+            .map_err(|e| format!("ending the server: {e}"))?;
+        node.child.wait().map_err(|e| e.to_string())?;
         let begun = Instant::now();
-        self.child = spawn(&self.binary, &self.arguments, self.folder.path())?;
-        self.await_ready()?;
+        node.child = spawn(&node.binary, &node.arguments, node.folder.path())?;
+        node.await_ready(&self.target)?;
         Ok(begun)
     }
 
-    pub fn pid(&self) -> u32 {
-        self.child.id()
+    pub fn pids(&self) -> Vec<u32> {
+        self.nodes.iter().map(|node| node.child.id()).collect()
     }
 
-    fn await_ready(&mut self) -> Result<()> {
+    /// The end of what each process has logged.
+    pub fn log(&self) -> String {
+        self.nodes.iter().map(Node::log).collect::<Vec<_>>().join("\n\n")
+    }
+}
+
+/// A running process; dropping it kills it.
+struct Node {
+    child: Child,
+    binary: PathBuf,
+    arguments: Vec<OsString>,
+    folder: TempDir,
+}
+
+impl Node {
+    fn await_ready(&mut self, target: &Target) -> Result<()> {
         let deadline = Instant::now() + Duration::from_secs(300);
-        while TcpStream::connect(self.target.address).is_err() {
+        while TcpStream::connect(target.address).is_err() {
             let ended = self.child.try_wait().map_err(|e| e.to_string())?;
             if ended.is_some() || Instant::now() > deadline {
                 return Err(format!("the server does not start:\n{}", self.log()));
             }
             sleep(Duration::from_millis(2));
         }
-        self.target.connect().map(drop).map_err(|e| format!("{e}\n{}", self.log()))
+        target.connect().map(drop).map_err(|e| format!("{e}\n{}", self.log()))
     }
 
-    /// The end of what the server has logged.
-    pub fn log(&self) -> String {
+    fn log(&self) -> String {
         let text = std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(12)..].join("\n")
     }
 }
 
-impl Drop for Server {
+impl Drop for Node {
     fn drop(&mut self) {
         let _ = self.child.kill(); // It may have ended by itself.
         let _ = self.child.wait();

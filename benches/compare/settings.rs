@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -25,11 +26,63 @@ pub enum Settings {
     JetStream,
     /// JetStream with a sync before every acknowledgement.
     SyncAlways,
+    /// Publishers and subscribers are in two accounts, with imports between them.
+    Imports,
+    /// Two servers of a cluster.
+    Route,
+    /// A leaf node, where the publishers are, and its hub.
+    Leaf,
+    Websocket,
+    Mqtt,
+    /// Three servers with JetStream; those that `upstream` lists are upstream's in every lane.
+    Cluster {
+        sync_interval: &'static str,
+        upstream: &'static [usize],
+    },
 }
 
+/// Where a server listens.
+pub struct Ports {
+    pub clients: SocketAddr,
+    /// For routes, leaf nodes, WebSocket or MQTT.
+    pub other: SocketAddr,
+}
+
+/// The name of the first server of a cluster, to which the clients connect.
+pub const FIRST: &str = "n0";
+
 impl Settings {
-    /// Writes the file into `folder` and tells `target` how to log in.
-    pub fn write(self, folder: &Path, target: &mut Target) -> Result<Option<PathBuf>> {
+    /// How many servers run.
+    pub fn nodes(self) -> usize {
+        match self {
+            Settings::Route | Settings::Leaf => 2,
+            Settings::Cluster { .. } => 3,
+            _ => 1,
+        }
+    }
+
+    pub fn is_upstream(self, node: usize) -> bool {
+        matches!(self, Settings::Cluster { upstream, .. } if upstream.contains(&node))
+    }
+
+    /// Where subscribers connect, given the last server's target and the first one's ports.
+    pub fn far(self, last: &Target, ports: &Ports) -> Target {
+        match self {
+            Settings::Imports => Target { login: Some(login(2)), ..last.clone() },
+            Settings::Mqtt => Target::plain(ports.other),
+            _ => last.clone(),
+        }
+    }
+
+    /// Writes the file of server number `node` into `folder` and tells `target` how to log in.
+    pub fn write(
+        self,
+        folder: &Path,
+        ports: &[Ports],
+        node: usize,
+        target: &mut Target,
+    ) -> Result<Option<PathBuf>> {
+        let other = ports[node].other;
         let text = match self {
             Settings::Plain => return Ok(None),
             Settings::Tls => {
@@ -48,11 +101,51 @@ impl Settings {
             }
             Settings::JetStream => jetstream(folder, "2m"),
             Settings::SyncAlways => jetstream(folder, "always"),
+            Settings::Imports => {
+                target.login = Some(login(1));
+                IMPORTS.into()
+            }
+            Settings::Route => cluster(ports, node),
+            Settings::Leaf if node == 0 => {
+                format!("leafnodes {{ remotes: [{{ url: 'nats://{}' }}] }}\n", ports[1].other)
+            }
+            Settings::Leaf => format!("leafnodes {{ listen: '{other}' }}\n"),
+            Settings::Websocket => {
+                (target.address, target.websocket) = (other, true);
+                format!("websocket {{ listen: '{other}', no_tls: true }}\n")
+            }
+            Settings::Mqtt => {
+                format!("server_name: mqtt\nmqtt {{ listen: '{other}' }}\n")
+                    + &jetstream(folder, "2m")
+            }
+            Settings::Cluster { sync_interval, .. } => {
+                cluster(ports, node) + &jetstream(folder, sync_interval)
+            }
         };
         let path = folder.join("server.conf");
         fs::write(&path, text).map_err(|e| e.to_string())?;
         Ok(Some(path))
     }
+}
+
+const IMPORTS: &str = "accounts {
+  NEAR {
+    users: [{ user: user1, password: password-1 }]
+    exports: [{ stream: 'load.>' }]
+    imports: [{ service: { account: FAR, subject: work.requests } }]
+  }
+  FAR {
+    users: [{ user: user2, password: password-2 }]
+    exports: [{ service: work.requests }]
+    imports: [{ stream: { account: NEAR, subject: 'load.>' } }]
+  }
+}
+";
+
+fn cluster(ports: &[Ports], node: usize) -> String {
+    let routes: Vec<String> = ports.iter().map(|p| format!("'nats://{}'", p.other)).collect();
+    let (listen, routes) = (ports[node].other, routes.join(", "));
+    format!("server_name: n{node}\ncluster {{ name: C, listen: '{listen}', routes: [{routes}] }}\n")
 }
 
 fn login(user: usize) -> (String, String) {
@@ -95,7 +188,8 @@ fn users() -> String {
 
 fn jetstream(folder: &Path, sync_interval: &str) -> String {
     let store = folder.join("store");
-    format!("jetstream {{ store_dir: {store:?}, sync_interval: {sync_interval} }}\n")
+    let limits = "limits { default_max_consumers: -1 }";
+    format!("jetstream {{ store_dir: {store:?}, sync_interval: {sync_interval}, {limits} }}\n")
 }
 
 /// A certificate of our own for 127.0.0.1, the configuration that serves it and a client that

@@ -9,7 +9,7 @@ use nats_server::base::{Env, Mono};
 use nats_server::broker::account::Accounts;
 use nats_server::broker::batch::Publisher;
 use nats_server::broker::cache::Scope;
-use nats_server::broker::{Account, Endpoint, Hub, Publication, Subscription, Workspace};
+use nats_server::broker::{Account, Endpoint, Hub, Kind, Publication, Subscription, Workspace};
 use nats_server::logging::Logger;
 use nats_server::wire::parser::{Limits, Op, Step, parse};
 use std::sync::Arc;
@@ -45,7 +45,7 @@ impl World {
             let log = Logger::none(&env);
             (Arc::new(Hub::new(env, log, TaskScope::new())), streams, peers)
         });
-        let accounts = Accounts::new(hub.seed, None);
+        let accounts = Accounts::new(hub.seed, None, Default::default());
         let mut id = 0;
         let mut endpoint = |stream| {
             id += 1;
@@ -93,11 +93,17 @@ impl World {
             seed: self.hub.seed,
             account: self.account(),
             permissions: None,
+            from: Kind::Client,
             uncached: false,
             relayed: &[],
         };
-        let by =
-            Publisher { hub: &self.hub, endpoint: &self.publisher, scope, now: Mono::default() };
+        let by = Publisher {
+            hub: &self.hub,
+            endpoint: &self.publisher,
+            scope,
+            origin: &[],
+            now: Mono::default(),
+        };
         let _runtime = self.runtime.enter();
         Workspace::with(&self.hub, |_, batch| {
             let mut at = 0;

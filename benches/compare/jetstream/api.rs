@@ -1,6 +1,8 @@
 //! Requests to JetStream's API.
 
 use std::io::Read;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -14,16 +16,24 @@ const IN_FLIGHT: usize = 64;
 /// A connection that asks and waits.
 pub struct Api {
     conn: Conn,
+    inbox: String,
     /// Received bytes that no answer has been made of.
     seen: Vec<u8>,
 }
 
 impl Api {
     pub fn connect(target: &Target) -> Result<Api> {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
         let mut conn = target.connect()?;
-        conn.send(b"SUB _INBOX.api 1\r\n")?;
+        let inbox = format!("_INBOX.api{}", NEXT.fetch_add(1, Relaxed));
+        conn.send(format!("SUB {inbox} 1\r\n").as_bytes())?;
         conn.sync()?;
-        Ok(Api { conn, seen: Vec::new() })
+        Ok(Api { conn, inbox, seen: Vec::new() })
+    }
+
+    /// Gives up on an answer after this time.
+    pub fn set_patience(&self, patience: Duration) -> Result<()> {
+        self.conn.set_read_timeout(patience)
     }
 
     /// Sends a request to `$JS.API.<subject>`; an answer with an error is an error.
@@ -48,7 +58,7 @@ impl Api {
 
     fn send(&mut self, subject: &str, body: &Value) -> Result<()> {
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        let line = format!("PUB $JS.API.{subject} _INBOX.api {}\r\n{body}\r\n", body.len());
+        let line = format!("PUB $JS.API.{subject} {} {}\r\n{body}\r\n", self.inbox, body.len());
         self.conn.send(line.as_bytes())
     }
 

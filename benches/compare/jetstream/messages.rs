@@ -26,18 +26,18 @@ pub struct Run<'a> {
 impl Run<'_> {
     pub fn publish(&self, clients: usize, in_flight: usize, size: usize) -> Result<Sample> {
         let mut api = self.create(&LOAD)?;
-        self.requests(&mut api, &LOAD, (clients, in_flight), Ask::Publish(size))
+        self.requests(&mut api, &[LOAD], (clients, in_flight), Ask::Publish(size))
     }
 
     pub fn put(&self, in_flight: usize) -> Result<Sample> {
         let mut api = self.create(&BUCKET)?;
-        self.requests(&mut api, &BUCKET, (1, in_flight), Ask::Publish(SIZE))
+        self.requests(&mut api, &[BUCKET], (1, in_flight), Ask::Publish(SIZE))
     }
 
     pub fn get(&self, in_flight: usize) -> Result<Sample> {
         let mut api = self.create(&BUCKET)?;
         fill(&self.server.target, &BUCKET, BUCKET.subjects, SIZE)?;
-        self.requests(&mut api, &BUCKET, (1, in_flight), Ask::Get)
+        self.requests(&mut api, &[BUCKET], (1, in_flight), Ask::Get)
     }
 
     pub fn history(&self, readers: usize, kind: Kind) -> Result<Sample> {
@@ -63,7 +63,7 @@ impl Run<'_> {
             Some(rate) => Pace::Rate(rate.into()),
             None => Pace::Followed(readers.shared.clone(), followers),
         };
-        let requests = Requests::start(target, &LOAD, (1, 1000), Ask::Publish(SIZE), pace)?;
+        let requests = Requests::start(target, &[LOAD], (1, 1000), Ask::Publish(SIZE), pace)?;
         let sample = self.window(&readers.shared, || requests.shared.arrived());
         let published = requests.finish()?.count;
         let times = readers.finish_at(published, followers)?;
@@ -77,24 +77,26 @@ impl Run<'_> {
         Ok(api)
     }
 
-    fn requests(
+    pub fn requests(
         &self,
         api: &mut Api,
-        stream: &Stream,
+        streams: &[Stream],
         clients: (usize, usize),
         ask: Ask,
     ) -> Result<Sample> {
-        let requests = Requests::start(&self.server.target, stream, clients, ask, Pace::AtOnce)?;
+        let requests = Requests::start(&self.server.target, streams, clients, ask, Pace::AtOnce)?;
         let sample = self.window(&requests.shared, || requests.shared.arrived());
         let done = requests.finish()?; // Its failure tells more than the window's.
-        let published = if ask == Ask::Get { stream.subjects } else { done.count };
-        stream.verify(api, published)?;
+        for stream in streams {
+            let published = done.acknowledged[stream.name].count;
+            stream.verify(api, if ask == Ask::Get { stream.subjects } else { published })?;
+        }
         Ok(timed(sample?, &done.times))
     }
 
     fn window(&self, shared: &Shared, count: impl Fn() -> u64) -> Result<Sample> {
         let Args { seconds, syscalls, .. } = *self.args;
-        measure::window(self.server.pid(), self.row, seconds, syscalls, &shared.open, count)
+        measure::window(&self.server.pids(), self.row, seconds, syscalls, &shared.open, count)
     }
 }
 

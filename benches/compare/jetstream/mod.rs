@@ -1,6 +1,7 @@
-//! The loads on JetStream: one stream in files, with one replica.
+//! The loads on JetStream, with streams in files.
 
 mod api;
+pub mod cluster;
 mod consumer;
 mod idle;
 mod messages;
@@ -34,13 +35,17 @@ pub enum Load {
     Restart { rows: [&'static str; 2] },
     /// Consumers with nothing to do: what they are made for, and what they cost while they wait.
     Idle { rows: [&'static str; 2] },
+    /// Publishes to streams with three replicas.
+    Replicated(cluster::Publishers),
+    /// Streams with three replicas and nothing to do.
+    IdleGroups { rows: [&'static str; 2] },
 }
 
 impl Load {
     /// The rows it fills, if those are not its scenario's name.
     pub fn rows(&self) -> Option<[&'static str; 2]> {
         match self {
-            Load::Restart { rows } | Load::Idle { rows } => Some(*rows),
+            Load::Restart { rows } | Load::Idle { rows } | Load::IdleGroups { rows } => Some(*rows),
             _ => None,
         }
     }
@@ -56,6 +61,8 @@ impl Load {
             Load::Follow { followers, rate } => run.follow(followers, rate),
             Load::Restart { rows } => return restart::run(args, server, rows),
             Load::Idle { rows } => return idle::run(server, rows),
+            Load::Replicated(publishers) => cluster::publish(&run, publishers),
+            Load::IdleGroups { rows } => return cluster::idle(server, rows),
         };
         Ok(vec![sample?])
     }

@@ -1,6 +1,7 @@
 //! Publishes that await their acknowledgement, and gets that await their value: a fixed number of
 //! them in flight on each connection, every one with a reply subject of its own.
 
+use std::collections::HashMap;
 use std::io::Write;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, LazyLock};
@@ -232,10 +233,10 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// Starts `clients`, each with so many requests in flight.
+    /// Starts `clients`, each with so many requests in flight; they take the streams in turn.
     pub fn start(
         target: &Target,
-        stream: &Stream,
+        streams: &[Stream],
         (clients, in_flight): (usize, usize),
         ask: Ask,
         pace: Pace,
@@ -243,7 +244,7 @@ impl Requests {
         let shared = Shared::new(1);
         let mut ready = Vec::with_capacity(clients);
         let begun = Instant::now();
-        for client in 0..clients {
+        for (client, stream) in streams.iter().cycle().take(clients).enumerate() {
             let mut conn = target.connect()?;
             conn.send(format!("SUB _INBOX.{client}.* 1\r\n").as_bytes())?;
             conn.sync()?;
@@ -283,8 +284,7 @@ impl Requests {
         self.shared.done.store(true, SeqCst);
         let clients =
             self.reader.join().map_err(|_| "a thread of the generator panicked".to_owned())??;
-        let mut done = Done { count: 0, times: Vec::new() };
-        let mut given = Track::default();
+        let mut done = Done { count: 0, times: Vec::new(), acknowledged: HashMap::new() };
         for Subscriber { inbox, .. } in clients {
             let open = inbox.places.len() - inbox.free.len();
             if open > 0 {
@@ -292,13 +292,16 @@ impl Requests {
             }
             done.count += inbox.sent;
             done.times.extend_from_slice(&inbox.times);
+            let given = done.acknowledged.entry(inbox.stream.name).or_default();
             given.count += inbox.acknowledged.count;
             given.squares = given.squares.wrapping_add(inbox.acknowledged.squares);
         }
-        let mut due = Track::default();
-        (1..=given.count).for_each(|sequence| due.add(sequence));
-        if due.squares != given.squares {
-            return Err(format!("{} messages did not get a sequence number each", given.count));
+        for given in done.acknowledged.values() {
+            let mut due = Track::default();
+            (1..=given.count).for_each(|sequence| due.add(sequence));
+            if due.squares != given.squares {
+                return Err(format!("{} messages did not get a sequence number each", given.count));
+            }
         }
         done.times.sort_unstable();
         Ok(done)
@@ -308,6 +311,8 @@ impl Requests {
 /// Requests that were all answered.
 pub struct Done {
     pub count: u64,
+    /// By the name of the stream.
+    pub acknowledged: HashMap<&'static str, Track>,
     /// Sorted nanoseconds.
     pub times: Vec<u32>,
 }
@@ -315,6 +320,6 @@ pub struct Done {
 /// Publishes `count` messages of `size` bytes to a new stream.
 pub fn fill(target: &Target, stream: &Stream, count: u64, size: usize) -> Result<()> {
     let requests =
-        Requests::start(target, stream, (1, 1000), Ask::Publish(size), Pace::Count(count))?;
+        Requests::start(target, &[*stream], (1, 1000), Ask::Publish(size), Pace::Count(count))?;
     requests.complete().map(drop).map_err(|why| format!("filling the stream: {why}"))
 }

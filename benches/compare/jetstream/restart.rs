@@ -34,14 +34,14 @@ pub fn run(args: &Args, server: &mut Server, rows: [&'static str; 2]) -> Result<
             sleep(Duration::from_millis(2));
         }
         let seconds = begun.elapsed().as_secs_f64();
-        let cpu = Account::read(server.pid())?.since(&Account::zero());
+        let cpu = Account::read(&server.pids())?.since(&Account::zero());
         stream.verify(&mut api, args.messages).map_err(|why| format!("{row}: {why}"))?;
         samples.push(Sample {
             row,
             messages: args.messages as f64,
             seconds,
             cpu,
-            rss_peak_bytes: Memory::read(server.pid())?.peak,
+            rss_peak_bytes: Memory::read(&server.pids())?.peak,
             ..Sample::default()
         });
     }

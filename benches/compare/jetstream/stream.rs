@@ -11,17 +11,25 @@ pub struct Stream {
     pub name: &'static str,
     pub prefix: &'static str,
     pub subjects: u64,
+    pub replicas: usize,
 }
 
-pub const LOAD: Stream = Stream { name: "LOAD", prefix: "load.", subjects: 1 };
+pub const LOAD: Stream = Stream { name: "LOAD", prefix: "load.", subjects: 1, replicas: 1 };
 /// A key-value bucket, as clients make it.
-pub const BUCKET: Stream = Stream { name: "KV_load", prefix: "$KV.load.", subjects: 10_000 };
+pub const BUCKET: Stream =
+    Stream { name: "KV_load", prefix: "$KV.load.", subjects: 10_000, ..LOAD };
 
 impl Stream {
     pub fn create(&self, api: &mut Api) -> Result<()> {
+        let (subject, config) = self.creation();
+        api.request(&subject, &config).map(drop)
+    }
+
+    /// The subject and the body of the request that creates it.
+    pub fn creation(&self) -> (String, Value) {
         let mut config = json!({
             "name": self.name, "subjects": [format!("{}>", self.prefix)],
-            "storage": "file", "num_replicas": 1,
+            "storage": "file", "num_replicas": self.replicas,
         });
         if self.name.starts_with("KV_") {
             config["max_msgs_per_subject"] = 1.into();
@@ -30,7 +38,7 @@ impl Stream {
                 config[flag] = true.into();
             }
         }
-        api.request(&format!("STREAM.CREATE.{}", self.name), &config).map(drop)
+        (format!("STREAM.CREATE.{}", self.name), config)
     }
 
     /// The number of the subject to which the n-th message goes: every subject comes once before

@@ -90,7 +90,7 @@ struct Watch {
 impl Watch {
     /// From now on, of a process that runs.
     fn running(pid: u32) -> Result<Self> {
-        let before = Some(Account::read(pid)?);
+        let before = Some(Account::read(&[pid])?);
         Ok(Self { pid, before, begun: std::time::Instant::now() })
     }
 
@@ -101,9 +101,9 @@ impl Watch {
 
     fn read(&self, messages: u64, subjects: u64) -> Result<Cost> {
         let seconds = self.begun.elapsed().as_secs_f64();
-        let now = Account::read(self.pid)?;
+        let now = Account::read(&[self.pid])?;
         let cpu = now.since(self.before.as_ref().unwrap_or(&Account::zero()));
-        let rss_peak_bytes = Memory::read(self.pid)?.peak;
+        let rss_peak_bytes = Memory::read(&[self.pid])?.peak;
         Ok(Cost {
             messages,
             subjects,

@@ -56,7 +56,7 @@ impl Upstream {
             .stderr(log)
             .spawn()
             .map_err(|e| format!("starting {}: {e}", binary.display()))?;
-        let target = Target { address, login: None, tls: None };
+        let target = Target::plain(address);
         let watch = Watch::started(child.id(), begun);
         let mut server = Self { child, target, watch };
         // It accepts connections when its streams are recovered.
