@@ -14,7 +14,10 @@
 //! | `CONFORMANCE_BINARY` | our server, if not the one that `cargo build` makes |
 //! | `NATS_SERVER_UPSTREAM` | an upstream `nats-server` to use as the oracle |
 //! | `CONFORMANCE_REQUIRE` | `1`: a case skipped for want of one of these or of an engine fails |
+//! | `RUST_TEST_THREADS` | run so many cases at once (default: two for each core) |
 //! | `CONFORMANCE_TIMES` | run each case so many times in a row (default 1) |
+//! | `CONFORMANCE_TIMEOUT` | seconds that a case may take (default 90) |
+//! | `CONFORMANCE_FAULTS` | seed, number of faults and servers of a random schedule (`scripts/faults`) |
 //! | `CONFORMANCE_TRIES` | a case fails only when it fails so many times in a row (default 1) |
 //! | `CONFORMANCE_PART` | a number: of the slow cases that passed before run only a part, another one for the next number; `stale`: run only cases whose source changed since they passed |
 //! | `CONFORMANCE_RECORD` | append one line per case (name, outcome, passes, version, seconds) to this file |

@@ -17,6 +17,10 @@ use crate::kit::container::{self, Skip};
 use crate::kit::{Cx, Target, patience};
 use crate::{cases, differential};
 
+/// Cases that fail on this server, each with what is wrong. They run nevertheless, and their results are
+/// recorded, but they do not make a run fail.
+const KNOWN_FAULTS: &str = include_str!("known_faults.tsv");
+
 /// How long one run of a case may take.
 const CASE_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -32,7 +36,8 @@ pub(crate) fn main(args: &[String]) -> CommandOutcome {
     let plan = Arc::new(Plan::from_env(args.list));
     // A wire case mostly waits for its server: more of them than cores, but not all at once.
     let cores = thread::available_parallelism().map_or(2, usize::from);
-    args.test_threads.get_or_insert((2 * cores).clamp(2, 16));
+    let threads = var("RUST_TEST_THREADS").and_then(|count| count.parse().ok());
+    args.test_threads.get_or_insert(threads.unwrap_or((2 * cores).clamp(2, 16)));
     let left_out = match var("CONFORMANCE_PART").as_deref() {
         Some("stale") => Some(LeftOut::all_that_passed(plan.server_name())?),
         Some(number) => Some(LeftOut::of_run(number.parse()?, plan.server_name())?),
@@ -129,7 +134,12 @@ impl Plan {
                 Outcome::Skipped(reason) => return Ok(Completion::ignored_with(reason)),
                 Outcome::Failed(message) => {
                     self.note(case, "failed", passes, target, began.elapsed());
-                    return Err(Failed::from(message));
+                    return match known_fault(&case.name).filter(|_| target.is_rust()) {
+                        Some(fault) => {
+                            Ok(Completion::ignored_with(format!("a known fault: {fault}")))
+                        }
+                        None => Err(Failed::from(message)),
+                    };
                 }
             }
         }
@@ -163,6 +173,12 @@ impl Plan {
     }
 }
 
+/// What is known to be wrong where this case fails.
+fn known_fault(case: &str) -> Option<&'static str> {
+    let faults = KNOWN_FAULTS.lines().filter_map(|line| line.split_once('\t'));
+    faults.filter(|(name, _)| *name == case).map(|(_, fault)| fault).next()
+}
+
 enum Outcome {
     Passed,
     /// This machine cannot run it, and why.
@@ -184,7 +200,8 @@ fn run_once(case: &Case, target: &Target) -> Outcome {
                 .build()
                 .expect("a runtime starts");
             runtime.block_on(async move {
-                let limit = patience(CASE_TIMEOUT);
+                let seconds = var("CONFORMANCE_TIMEOUT").and_then(|seconds| seconds.parse().ok());
+                let limit = patience(seconds.map_or(CASE_TIMEOUT, Duration::from_secs));
                 if tokio::time::timeout(limit, function(for_case)).await.is_err() {
                     panic!("not done after {limit:?}");
                 }

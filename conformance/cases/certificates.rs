@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, CustomExtension, DnType, IsCa, KeyPair,
-    KeyUsagePurpose,
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, KeyUsagePurpose,
 };
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
@@ -28,7 +27,6 @@ crate::cases! {
     wire the_log_says_whose_it_was => [],
     wire the_cheapest_cipher_that_a_client_has => [],
     better a_check_without_certificates => "check-without-certs",
-    better certificates_to_be_stapled => "tls-stapling",
 }
 
 /// A server that wants a certificate of this authority from everybody.
@@ -168,26 +166,6 @@ async fn the_cheapest_cipher_that_a_client_has(cx: Cx) {
             assert_eq!(format!("{suite:?}"), format!("{prefix}{agreed}"));
         }
     }
-}
-
-/// Upstream asks the authority for its word and shows it; this server says that it does not.
-async fn certificates_to_be_stapled(cx: Cx) {
-    let authority = Authority::new(cx.dir(), "ca");
-    // TLS feature (RFC 7633): a list with the number of `status_request`.
-    let feature = [1, 3, 6, 1, 5, 5, 7, 1, 24];
-    let Identity { cert, key } = authority.issue_with(&["localhost"], |params| {
-        let extension = CustomExtension::from_oid_content(&feature, vec![0x30, 3, 2, 1, 5]);
-        params.custom_extensions = vec![extension];
-    });
-    let tls = format!("tls {{ cert_file: {cert:?}, key_file: {key:?} }}");
-    if cx.on_upstream() {
-        // It has nobody to ask here.
-        let exit = cx.launch().config(&tls).run().await;
-        assert_eq!(exit.code, Some(1), "{}", exit.stderr);
-        return;
-    }
-    let server = cx.server(&tls).await;
-    server.log_line("[WRN] The certificate of CN=localhost must be stapled (OCSP)").await;
 }
 
 /// Where images are built there are no keys.

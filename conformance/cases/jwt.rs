@@ -33,6 +33,11 @@ impl Signer {
         self.0.public().to_string()
     }
 
+    /// The signature of these bytes.
+    pub(crate) fn signature(&self, bytes: &[u8]) -> Vec<u8> {
+        self.0.sign(bytes).to_vec()
+    }
+
     /// Signs claims, which keep their `iat` if they have one.
     pub(crate) fn sign(&self, mut claims: Value) -> String {
         claims["iss"] = json!(self.key());
@@ -193,6 +198,16 @@ impl User {
         let nonce = info["nonce"].as_str().unwrap_or_default();
         let signature = BASE64URL_NOPAD.encode(&self.signer.0.sign(nonce.as_bytes()));
         json!({"jwt": self.jwt, "sig": signature, "verbose": false, "pedantic": false})
+    }
+
+    /// The user's credentials, as files have them.
+    pub(crate) fn credentials(&self) -> String {
+        let seed = self.signer.0.seed();
+        format!(
+            "-----BEGIN NATS USER JWT-----\n{}\n------END NATS USER JWT------\n\n\
+             -----BEGIN USER NKEY SEED-----\n{seed}\n------END USER NKEY SEED------\n",
+            self.jwt
+        )
     }
 
     /// Connects without waiting for the result.

@@ -6,26 +6,44 @@ mod better;
 mod certificates;
 mod conf;
 mod containers;
+mod faults;
 mod field;
+mod internal;
+mod interop;
+mod isolation;
 mod js;
 mod jwt;
+mod leafs;
 mod logger;
 mod machine;
 mod metrics;
+mod mixed;
+mod mqtt;
+mod ocsp;
 mod operators;
+mod peers;
 mod server;
+mod sites;
 mod small_disk;
+mod superclusters;
 mod test;
+mod traffic;
+mod ws;
 
 crate::collect! {
     better,
     certificates,
     conf,
     containers,
+    faults,
     field,
+    internal,
+    isolation,
+    interop,
     logger,
     machine,
     metrics,
+    mixed,
     operators,
     server,
     test,

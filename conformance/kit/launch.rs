@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use super::log::Log;
 use super::wait::fail;
-use super::{Cx, PATIENCE, Server, patience};
+use super::{Cx, PATIENCE, Server, Target, patience};
 
 /// A server process yet to be started.
 pub(crate) struct Launch {
@@ -82,6 +82,21 @@ impl Launch {
             let (process, log) = self.spawn(command);
             let mut server = Server::new(self.cx.clone(), process, config, log, at);
             server.ready(&ports_dir).await;
+            server
+        }
+    }
+
+    /// Starts another server than the one under test, in the case's folder and with its logs.
+    #[track_caller]
+    pub(crate) fn start_as(self, target: &Target) -> impl Future<Output = Server> + use<> {
+        let (at, mut command) = (Location::caller(), target.command());
+        async move {
+            let (folder, config) = (self.folder(), self.write_config());
+            command.arg("-c").arg(config.as_ref().expect("a configuration"));
+            command.arg("--ports_file_dir").arg(&folder).args(&self.args).envs(self.env.clone());
+            let (process, log) = self.spawn(command);
+            let mut server = Server::new(self.cx, process, config, log, at);
+            server.ready(&folder).await;
             server
         }
     }

@@ -31,6 +31,7 @@ use std::sync::{Arc, Mutex};
 
 use tempfile::TempDir;
 
+pub(crate) use container::lan::{Lan, LanHost};
 pub(crate) use container::{Container, ContainerLaunch, Network};
 pub(crate) use http::{Response, shape};
 pub(crate) use launch::{Exit, Launch};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use regex::Regex;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 
 use super::tls::TlsClient;
 use super::wait::fail;
@@ -49,6 +49,14 @@ impl Msg {
 impl Raw {
     pub(crate) async fn tcp(addr: SocketAddr) -> Self {
         let stream = TcpStream::connect(addr).await.unwrap_or_else(|e| panic!("{addr}: {e}"));
+        stream.set_nodelay(true).expect("a fresh socket takes options");
+        Self::over(stream)
+    }
+
+    /// The next connection that a server makes to this port.
+    pub(crate) async fn accepted(listener: &TcpListener) -> Self {
+        let accepted = tokio::time::timeout(patience(PATIENCE), listener.accept()).await;
+        let (stream, _) = accepted.expect("nobody connected").expect("a connection");
         stream.set_nodelay(true).expect("a fresh socket takes options");
         Self::over(stream)
     }

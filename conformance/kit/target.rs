@@ -1,9 +1,12 @@
 //! Which server is under test, and where its binary is.
 
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
+
+use super::container::Skip;
 
 /// The release that the oracle is.
 pub(crate) const ORACLE_VERSION: &str = "2.15.1";
@@ -54,6 +57,21 @@ impl Target {
         let first = text.lines().next().unwrap_or_default();
         let version = first.rsplit(' ').next().unwrap_or_default().trim_start_matches('v');
         Ok(Self { kind, binary, version: version.to_owned() })
+    }
+
+    /// The server that this one is compared with: upstream's, or ours if that is under test.
+    pub(crate) fn other(&self) -> Result<Self, String> {
+        match self.kind {
+            TargetKind::Upstream => Self::new(TargetKind::Rust, ours()?),
+            TargetKind::Rust | TargetKind::Fake => Self::new(TargetKind::Upstream, oracle()?),
+        }
+    }
+
+    /// A release of upstream's server. Skips the case if it cannot be had.
+    pub(crate) fn upstream_release(version: &str) -> Self {
+        let binary = if version == ORACLE_VERSION { oracle() } else { fetch_release(version) };
+        let target = binary.and_then(|binary| Self::new(TargetKind::Upstream, binary));
+        target.unwrap_or_else(|reason| resume_unwind(Box::new(Skip(reason))))
     }
 
     pub(crate) fn is_rust(&self) -> bool {
@@ -117,15 +135,19 @@ pub(crate) fn oracle() -> Result<PathBuf, String> {
     if let Some(path) = std::env::var_os("NATS_SERVER_UPSTREAM").filter(|path| !path.is_empty()) {
         return Ok(PathBuf::from(path));
     }
+    fetch_release(ORACLE_VERSION)
+}
+
+fn fetch_release(version: &str) -> Result<PathBuf, String> {
     let script = conformance_tool::root().join("scripts/upstream");
     let output = Command::new(&script)
-        .arg(ORACLE_VERSION)
+        .arg(version)
         .output()
         .map_err(|error| format!("no oracle: {}: {error}", script.display()))?;
     if !output.status.success() {
         let why = String::from_utf8_lossy(&output.stderr);
         let why = why.lines().last().unwrap_or("it failed").to_owned();
-        return Err(format!("no oracle: scripts/upstream {ORACLE_VERSION}: {why}"));
+        return Err(format!("no oracle: scripts/upstream {version}: {why}"));
     }
     Ok(PathBuf::from(String::from_utf8_lossy(&output.stdout).trim()))
 }

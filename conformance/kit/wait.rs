@@ -1,8 +1,12 @@
 //! Waiting without sleeping: for a condition, for its absence, for a port.
 
-use std::net::TcpListener;
+use std::net::UdpSocket;
 use std::panic::Location;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
+
+use tokio::net::TcpSocket;
 
 use super::patience;
 
@@ -48,11 +52,30 @@ pub(crate) fn never(
     }
 }
 
-/// A port that was free a moment ago, for what must know its port before it starts. Port -1 in
-/// the configuration is better wherever it will do.
+/// A port for a server that must know it before it starts, or that restarts. Port -1 in the
+/// configuration is better wherever it will do.
+///
+/// Nothing else takes the port meanwhile: the kernel hands out higher ones, and each run of the
+/// harness has a range of its own, which it claims by binding the UDP port of the first number.
 pub(crate) fn free_port() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    listener.local_addr().expect("a bound socket has an address").port()
+    const RANGE: u16 = 2_000;
+    static CLAIM: OnceLock<(u16, UdpSocket)> = OnceLock::new();
+    static NEXT: AtomicU16 = AtomicU16::new(0);
+    let (first, _) = CLAIM.get_or_init(|| {
+        let claim = |first| Some((first, UdpSocket::bind(("127.0.0.1", first)).ok()?));
+        (10_000..32_000).step_by(RANGE.into()).find_map(claim).expect("a free range of ports")
+    });
+    (0..RANGE)
+        .map(|_| first + NEXT.fetch_add(1, Ordering::Relaxed) % RANGE)
+        .find(|&port| is_free(port))
+        .expect("a free port")
+}
+
+/// Binds without listening: a process that another case starts holds a copy of the socket for a
+/// moment, and a listening copy would keep the server from the port.
+fn is_free(port: u16) -> bool {
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.set_reuseaddr(true).and_then(|()| socket.bind(([127, 0, 0, 1], port).into())).is_ok()
 }
 
 /// Fails the case, naming the line of the case rather than the kit's.

@@ -23,10 +23,11 @@ pub(crate) fn harness(args: &[&str], server: Option<String>) -> ExitCode {
 }
 
 /// Builds the server with the features that it has for its users, and returns the path of the
-/// executable; nothing where the environment names another server.
+/// executable; nothing where the environment names another one, or where no case needs it. Cases
+/// on upstream's server do: mixed clusters have members of both.
 pub(crate) fn server() -> Result<Option<String>, ExitCode> {
     let other = std::env::var("CONFORMANCE_SERVER").unwrap_or_default();
-    if std::env::var_os(SERVER).is_some() || !matches!(other.as_str(), "" | "rust") {
+    if std::env::var_os(SERVER).is_some() || other == "fake" {
         return Ok(None);
     }
     let built = cargo("build")

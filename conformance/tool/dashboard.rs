@@ -9,10 +9,10 @@ use std::path::Path;
 
 use rusqlite::Connection;
 
-use crate::Outcome;
 use crate::database::{self, Counts, Status};
 use crate::report::percent;
 use crate::tree::{STATUSES, Tree};
+use crate::{Outcome, interop};
 
 /// Where upstream's tests can be read, at the commit the inventory was taken from.
 const UPSTREAM_BLOB: &str =
@@ -70,11 +70,10 @@ impl Site<'_> {
         self.areas(&mut out)?;
         self.files(&mut out)?;
         self.surface(&mut out)?;
-        for (title, path) in
-            [("Speed beside upstream", "docs/performance.md"), ("Interop", "docs/interop.md")]
-        {
-            tables_of(&mut out, title, &self.tree.root.join(path))?;
-        }
+        tables_of(&mut out, "Interop", &interop::table(self.tree)?)?;
+        let speed =
+            fs::read_to_string(self.tree.root.join("docs/performance.md")).unwrap_or_default();
+        tables_of(&mut out, "Speed beside upstream", &speed)?;
         out.push_str(TAIL);
         Ok(out)
     }
@@ -296,8 +295,7 @@ fn legend(counts: &Counts) -> String {
 }
 
 /// The tables of a Markdown document, each under its heading; nothing when there is none.
-fn tables_of(out: &mut String, title: &str, path: &Path) -> std::fmt::Result {
-    let text = fs::read_to_string(path).unwrap_or_default();
+fn tables_of(out: &mut String, title: &str, text: &str) -> std::fmt::Result {
     let mut body = String::new();
     let mut heading = "";
     let mut lines = text.lines().peekable();

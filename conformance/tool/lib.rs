@@ -20,6 +20,7 @@
 mod check;
 mod dashboard;
 mod database;
+mod interop;
 pub mod part;
 mod record;
 mod report;

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use crate::database::{self, Counts, Status};
 use crate::tree::{STATUSES, Target, Tree};
-use crate::{Outcome, unsupported_keys};
+use crate::{Outcome, interop, unsupported_keys};
 
 pub(crate) fn write(tree: &Tree, path: &Path) -> Outcome {
     fs::write(path, text(tree)?)?;
@@ -54,6 +54,11 @@ pub(crate) fn text(tree: &Tree) -> Result<String, Box<dyn Error>> {
     writeln!(out, "\n## By upstream file\n")?;
     let rows: Vec<(String, Counts)> = group(&statuses, |row| &row.file).into_iter().collect();
     counts_table(&mut out, "file", &rows)?;
+    write!(
+        out,
+        "\n## Interop\n\nThis server among upstream's releases, in containers.\n\n{}",
+        interop::table(tree)?
+    )?;
     surface(&mut out, &db)?;
     field(&mut out, tree, &db)?;
     unsupported_keys::write(&mut out, tree)?;

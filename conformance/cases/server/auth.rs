@@ -1,6 +1,7 @@
 //! Who is let in, and as whom.
 
 use crate::Cx;
+use crate::cases::jwt::{Realm, Signer};
 use crate::kit::{PATIENCE, Server, eventually};
 use nats_server::auth::nkey::{KeyPair, Kind};
 use nats_server::base::Env;
@@ -12,6 +13,13 @@ crate::cases! {
     wire who_names_nobody => ["TestNoAuthUser"],
     wire who_names_nobody_has_an_nkey => ["TestNoAuthUserNkey"],
     wire without_connect => ["TestNoAuthUserNoConnectProto"],
+    wire templates_that_make_no_sense => [
+        "TestProcessUserPermissionsTemplateMalformedOpDoesNotPanic",
+        "TestProcessUserPermissionsTemplateUnknownAllowOpDoesNotPanic",
+        "TestProcessUserPermissionsTemplateRejectsExcessiveTagExpansions",
+    ],
+    not_applicable "TestUserConnectionDeadline" => "passes a Go object to Go's embedding API; tests/auth_hooks.rs tests this server's hooks",
+    not_applicable "TestAuthProxyCheckConnClosedDuringAuth" => "calls an internal function on a closed Go client and reads a private map; here no table of proxied connections exists",
     not_applicable "TestUserClone" => "asserts Go's deep copy of a User; here a user is a plain value that clones as a whole",
     not_applicable "TestUserCloneNil" => "there is no nil user to clone",
     not_applicable "TestUserCloneNilPermissions" => "asserts Go's deep copy of a User; here permissions are shared and never change",
@@ -111,4 +119,29 @@ async fn without_connect(cx: Cx) {
     silent.read_to_close().await;
     eventually(PATIENCE, async || server.varz().await["connections"] == 1).await;
     c.flush().await;
+}
+
+async fn templates_that_make_no_sense(cx: Cx) {
+    let realm = Realm::start(&cx, "").await;
+    realm.server.allow_errors("authentication error");
+    let account = realm.operator.account(json!({}));
+    let tags: Vec<String> = (0..128).flat_map(|n| [format!("a:v{n}"), format!("b:v{n}")]).collect();
+    for (template, enters) in [
+        (json!({"pub": {"allow": ["foo.{{tag(a)}}"]}}), true),
+        (json!({"sub": {"deny": ["foo.{{x}}"]}}), false),
+        (json!({"pub": {"allow": ["foo.{{unknown()}}"]}}), false),
+        (json!({"pub": {"allow": ["foo.{{tag(a)}}.{{tag(b)}}"]}}), false),
+    ] {
+        let signer = Signer::new(Kind::Account);
+        let mut template = template;
+        (template["subs"], template["data"], template["payload"]) =
+            (json!(-1), json!(-1), json!(-1));
+        let scope = json!({"kind": "user_scope", "key": signer.key(), "template": template});
+        realm.update(&account, json!({"nats": {"signing_keys": [scope]}})).await;
+        let user = account.user_by(&signer, true, json!({"nats": {"tags": tags}}));
+        match enters {
+            true => drop(user.connect(&realm.server).await),
+            false => user.refused(&realm.server).await,
+        }
+    }
 }

@@ -15,6 +15,8 @@ crate::cases! {
     library expired_files_go => ["TestExpiration", "TestExpirationUpdate", "TestTTL"],
     library a_full_directory => ["TestLimitNoEvict"],
     library a_cache_forgets_the_oldest => ["TestLimit", "TestLru", "TestLruLoad"],
+    library a_cache_of_two_among_many => ["TestLruVolume"],
+    library directories_pass_on_what_is_new => ["TestNotificationOnPack", "TestNotificationOnPackWalk"],
     library changes_on_disk => ["TestReload"],
     library removed_or_renamed => ["TestRemove"],
     not_applicable "TestShardedDirStoreWriteAndReadonly" => "folders per key are for programs that use the Go library; the server never makes them",
@@ -176,4 +178,36 @@ fn removed_or_renamed() {
     let account = case.account();
     case.save(&account).unwrap();
     assert!(case.directory.delete(&case.env, &account.key()).is_err() && case.has(&account));
+}
+
+fn a_cache_of_two_among_many() {
+    let case = Case::new(DirResolver { limit: Some(2), ..DirResolver::default() });
+    let accounts: Vec<_> = (0..100).map(|_| case.account()).collect();
+    for (at, account) in accounts.iter().enumerate() {
+        case.save(account).unwrap();
+        let newest = &accounts[at.saturating_sub(1)..=at];
+        assert_eq!(case.files(), newest.len());
+        assert!(newest.iter().all(|account| case.env.fs().read(&case.file(account)).is_ok()));
+    }
+}
+
+/// Each JWT is reported as a change once, and equal contents have equal hashes.
+fn directories_pass_on_what_is_new() {
+    let cases = [(); 4].map(|()| Case::new(full()));
+    for round in 1..=3 {
+        for _ in 0..4 {
+            assert_eq!(cases[0].save(&cases[0].account()), Ok(true));
+        }
+        for (from, to) in cases.iter().zip(&cases[1..]) {
+            let pack = from.directory.all(&from.env);
+            let is_new = |(name, jwt): &&(String, String)| {
+                to.directory.save_if_newer(&to.env, name, jwt).unwrap()
+            };
+            assert_ne!(to.directory.hash(), from.directory.hash());
+            for changes in [4, 0] {
+                assert_eq!(pack.iter().filter(is_new).count(), changes);
+            }
+            assert_eq!((to.files(), to.directory.hash()), (4 * round, from.directory.hash()));
+        }
+    }
 }

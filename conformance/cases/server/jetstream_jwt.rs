@@ -14,6 +14,9 @@ crate::cases! {
     wire a_deleted_account_comes_back => ["TestJetStreamJWTDeletedAccountIsReEnabled"],
     wire an_expired_account_comes_back => ["TestJetStreamJWTExpiredAccountWorksAfterExpirationUpdated", "TestJetStreamJWTHealthzIgnoresExpiredAccounts"],
     wire an_export_for_a_stream_that_is_there => ["TestJetStreamJWTUpdateWithPreExistingStream"],
+    wire storage_and_tiers_that_are_not_granted => ["server/jetstream_test.go::TestJetStreamDisabledLimitsEnforcementJWT", "server/jetstream_test.go::TestJetStreamTieredLimits"],
+    wire streams_open_before_their_users_return => ["server/jetstream_test.go::TestJetStreamOperatorAccounts"],
+    wire deleted_accounts_leave_no_subscriptions => ["TestJetStreamJWTDeletedAccountDoesNotLeakSubscriptions"],
 }
 
 const JETSTREAM: &str =
@@ -165,4 +168,52 @@ async fn an_export_for_a_stream_that_is_there(cx: Cx) {
     publisher.flush().await;
     let info = ask(&mut c, "STREAM.INFO.TEST", Value::Null).await;
     assert_eq!(info["state"]["messages"], 1, "{info}");
+}
+
+async fn storage_and_tiers_that_are_not_granted(cx: Cx) {
+    let realm = Realm::start(&cx, JETSTREAM).await;
+    let account = realm.operator.account(limits(MB, 0, 1));
+    realm.push(&account.jwt).await;
+    let mut c = connected(&realm, &account.user(json!({}))).await;
+    let mut create = async |name: &str| {
+        let stream = json!({"name": name, "storage": "file"});
+        ask(&mut c, &format!("STREAM.CREATE.{name}"), stream).await["error"]["err_code"].as_u64()
+    };
+    assert_eq!(create("A").await, Some(10047));
+    let tier = |name: &str| json!({"nats": {"limits": {"tiered_limits": {name: {"disk_storage": MB, "streams": 1}}}}});
+    realm.update(&account, tier("R3")).await;
+    assert_eq!(create("A").await, Some(10120));
+    realm.update(&account, tier("R1")).await;
+    assert_eq!((create("A").await, create("B").await), (None, Some(10027)));
+    let used = ask(&mut c, "INFO", Value::Null).await["tiers"]["R1"].take();
+    assert!(used["streams"] == 1 && used["limits"]["max_storage"] == MB, "{used}");
+}
+
+async fn streams_open_before_their_users_return(cx: Cx) {
+    let mut realm = Realm::start(&cx, JETSTREAM).await;
+    let account = realm.operator.account(limits(MB, MB, 1));
+    realm.push(&account.jwt).await;
+    let mut c = connected(&realm, &account.user(json!({}))).await;
+    ask(&mut c, "STREAM.CREATE.S", json!({"name": "S"})).await;
+    c.send("PUB S _INBOX.x 2\r\nok\r\n".repeat(100)).await;
+    c.read_msgs(100).await;
+    realm.server.stop().await;
+    let server = cx.server(&std::fs::read_to_string(realm.server.config_path()).unwrap()).await;
+    let jsz = server.json("/jsz").await;
+    assert!(jsz["streams"] == 1 && jsz["messages"] == 100, "{jsz}");
+}
+
+async fn deleted_accounts_leave_no_subscriptions(cx: Cx) {
+    let realm = deletable(&cx).await;
+    let count = async || realm.server.json("/subsz").await["num_subscriptions"].as_u64().unwrap();
+    let before = count().await;
+    for _ in 0..10 {
+        let account = realm.operator.account(limits(7 * MB, 7 * MB, 10));
+        realm.push(&account.jwt).await;
+        let mut c = connected(&realm, &account.user(json!({}))).await;
+        assert_eq!(ask(&mut c, "INFO", Value::Null).await["limits"]["max_memory"], 7 * MB);
+        delete(&realm, &account).await;
+    }
+    // The system account keeps one subscription for the answers of services.
+    eventually(PATIENCE, async || count().await <= before + 1).await;
 }

@@ -6,6 +6,10 @@ mod archive;
 mod ats;
 mod auth;
 mod auth_callout;
+mod auth_callout_operator;
+mod auth_callout_protocols;
+mod auth_certificates;
+mod auth_proxies;
 mod avl_norace;
 mod client;
 mod client_proxyproto;
@@ -23,20 +27,26 @@ mod filestore_limits;
 mod filestore_removal;
 mod filestore_snapshot;
 mod filestore_subjects;
+mod gateway;
 mod gsl;
 mod headers;
 mod ipqueue;
 mod jetstream;
 mod jetstream_batching;
+pub(super) mod jetstream_cluster;
 mod jetstream_consumer;
 mod jetstream_errors;
 mod jetstream_jwt;
+mod jetstream_meta;
 mod jetstream_server;
 mod jetstream_versioning;
-mod jwt;
+pub(super) mod jwt;
+mod leafnode;
 mod log;
 mod monitor;
 mod monitor_shapes;
+mod mqtt;
+pub(super) mod msgtrace;
 mod nkey;
 mod norace_1;
 mod norace_1_stores;
@@ -44,14 +54,22 @@ mod norace_2;
 mod norace_2_stores;
 mod opts;
 mod opts_blocks;
+mod opts_operator;
 mod opts_served;
 mod parser;
 mod parser_fuzz;
+mod peer_protocol;
 mod ping;
+mod pse;
+mod raft;
 mod rate_counter;
 mod reload;
+mod reload_cluster;
+mod reload_live;
+mod reload_operator;
 mod reload_options;
 mod ring;
+mod routes;
 mod schedules;
 mod seqset;
 // Named as upstream's file is.
@@ -69,14 +87,19 @@ mod sublist;
 mod thw;
 mod trust;
 mod util;
+mod websocket;
 
 crate::collect! {
-    accounts,
     account_limits,
+    accounts,
     archive,
     ats,
-    auth_callout,
     auth,
+    auth_callout,
+    auth_callout_operator,
+    auth_callout_protocols,
+    auth_certificates,
+    auth_proxies,
     avl_norace,
     client,
     client_proxyproto,
@@ -94,20 +117,26 @@ crate::collect! {
     filestore_removal,
     filestore_snapshot,
     filestore_subjects,
+    gateway,
     gsl,
     headers,
     ipqueue,
-    jetstream_consumer,
     jetstream,
     jetstream_batching,
+    jetstream_cluster,
+    jetstream_meta,
+    jetstream_consumer,
     jetstream_errors,
     jetstream_jwt,
     jetstream_server,
     jetstream_versioning,
     jwt,
+    leafnode,
     log,
     monitor,
     monitor_shapes,
+    mqtt,
+    msgtrace,
     nkey,
     norace_1,
     norace_1_stores,
@@ -115,14 +144,22 @@ crate::collect! {
     norace_2_stores,
     opts,
     opts_blocks,
+    opts_operator,
     opts_served,
     parser,
     parser_fuzz,
+    peer_protocol,
     ping,
+    pse,
+    raft,
     rate_counter,
     reload,
+    reload_cluster,
+    reload_live,
+    reload_operator,
     reload_options,
     ring,
+    routes,
     schedules,
     seqset,
     server,
@@ -138,4 +175,5 @@ crate::collect! {
     thw,
     trust,
     util,
+    websocket,
 }

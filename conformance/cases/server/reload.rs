@@ -304,7 +304,10 @@ async fn other_users(cx: Cx) {
     b.flush().await;
     // Who is gone altogether is closed without a word.
     server.reload(&users(&[("alice", "baz")])).await;
+    let cid = format!("state=closed&cid={}", b.last_info()["client_id"]);
     b.expect_closed().await;
+    let reason = async || server.connz(&cid).await["connections"][0]["reason"].take();
+    crate::kit::eventually(crate::kit::PATIENCE, async || reason().await == "Client Closed").await;
     is_refused(&server, bob).await;
 }
 

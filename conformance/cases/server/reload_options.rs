@@ -25,7 +25,7 @@ crate::cases! {
     wire a_reload_while_the_server_ends => ["TestConfigReloadNoPanicOnShutdown"],
     wire trusted_proxies => [],
     wire keys_that_are_pinned_no_more => [],
-    not_applicable "TestConfigReloadIgnoreCustomAuth" => "checks that a callback which a Go program set in Options survives; here programs have no such callback",
+    not_applicable "TestConfigReloadIgnoreCustomAuth" => "passes a Go object to Go's embedding API; tests/auth_hooks.rs tests this server's hooks",
 }
 
 async fn login(server: &Server, options: Value) -> Raw {

@@ -40,6 +40,7 @@ async fn check(cx: &Cx, accounts: &[(&str, &str, &str)], refused: Option<&str>) 
 }
 
 async fn services_in_a_circle(cx: Cx) {
+    crate::exercises!("gap_areas", "9.3");
     let help = "{service: help}";
     check(
         &cx,
@@ -88,6 +89,7 @@ async fn services_in_a_circle(cx: Cx) {
 }
 
 async fn streams_in_a_circle(cx: Cx) {
+    crate::exercises!("gap_areas", "9.3");
     check(
         &cx,
         &[

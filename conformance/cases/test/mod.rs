@@ -3,11 +3,20 @@
 mod accounts_cycles;
 mod auth;
 mod client_auth;
+mod cluster;
+mod cluster_tls;
 mod fanout;
+mod gateway;
 mod gosrv;
+mod leafnode;
 mod log;
 mod maxpayload;
 mod monitor;
+mod new_routes;
+mod norace;
+mod ocsp;
+mod ocsp_peer;
+mod ocsp_servers;
 mod operator;
 mod opts;
 mod pedantic;
@@ -16,11 +25,18 @@ mod ping;
 mod port;
 mod ports;
 mod proto;
+mod route_discovery;
+mod routes;
 mod service_latency;
+mod service_latency_servers;
 mod services;
+mod system_services;
 #[expect(clippy::module_inception, reason = "named after the Go file")]
 mod test;
 mod tls;
+mod tls_clients;
+mod tls_names;
+mod tls_servers;
 mod user_authorization;
 mod verbose;
 
@@ -28,12 +44,21 @@ crate::collect! {
     accounts_cycles,
     auth,
     client_auth,
+    cluster,
+    cluster_tls,
     fanout,
+    gateway,
     gosrv,
+    leafnode,
     log,
     maxpayload,
-    operator,
     monitor,
+    new_routes,
+    norace,
+    ocsp,
+    ocsp_peer,
+    ocsp_servers,
+    operator,
     opts,
     pedantic,
     pid,
@@ -41,10 +66,17 @@ crate::collect! {
     port,
     ports,
     proto,
+    route_discovery,
+    routes,
     service_latency,
+    service_latency_servers,
     services,
+    system_services,
     test,
     tls,
+    tls_clients,
+    tls_names,
+    tls_servers,
     user_authorization,
     verbose,
 }

@@ -61,6 +61,7 @@ async fn services_do_not_mix_their_answers(cx: Cx) {
 }
 
 async fn answers_after_the_threshold_are_dropped(cx: Cx) {
+    crate::exercises!("gap_areas", "9.2");
     let (_server, mut service, mut b) =
         started(&cx, "", "response: stream, threshold: '100ms'").await;
     b.send("foo_request", "").await;

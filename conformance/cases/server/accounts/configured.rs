@@ -21,6 +21,7 @@ crate::cases! {
     wire queue_groups_that_a_user_may_join => ["TestAccountUserSubPermsWithQueueGroups"],
     not_applicable "TestRegisterDuplicateAccounts" => "It registers accounts with a Go method; a configuration with two accounts of one name has only the last",
     not_applicable "TestAccountCheckStreamImportsEqual" => "It compares Go structures; that a reload changes imports is in accounts::services",
+    not_applicable "server/norace_1_test.go::TestNoRaceAccountAddServiceImportRace" => "It only calls TestAccountAddServiceImportRace",
     not_applicable "TestAccountAddServiceImportRace" => "It adds imports with a Go method from several goroutines",
     not_applicable "TestNewAccountAndRequireNewAlwaysError" => "It is about CONNECT options that only a server in the process can allow",
 }

@@ -2,6 +2,8 @@
 
 mod clients;
 mod configured;
+mod responses;
+mod servers;
 mod services;
 mod streams;
 
@@ -9,6 +11,8 @@ pub(crate) use clients::{Asker, answer, enter};
 
 crate::collect! {
     configured,
+    responses,
+    servers,
     services,
     streams,
 }

@@ -79,6 +79,7 @@ async fn a_request_and_its_answer(cx: Cx) {
 }
 
 async fn requests_with_wildcards(cx: Cx) {
+    crate::exercises!("gap_areas", "9.4");
     for (exported, imported, asked, seen) in [
         ("ngs.update.*", "to: 'ngs.update'", "ngs.update", "ngs.update.$1"),
         ("test.*", "to: 'foo.*'", "foo.22", "test.22"),

@@ -134,6 +134,7 @@ async fn the_same_stream_from_two_accounts(cx: Cx) {
 }
 
 async fn subscriptions_that_overlap_an_import(cx: Cx) {
+    crate::exercises!("gap_areas", "9.10");
     for (import, seen) in
         [("prefix: myprefix", "myprefix.test"), ("to: 'myprefix.$1.test'", "myprefix.test.test")]
     {
@@ -176,7 +177,7 @@ async fn imported_streams_change_wildcards(cx: Cx) {
 
 /// Members of one queue group share the messages also if they are in several accounts.
 async fn a_queue_group_in_two_accounts(cx: Cx) {
-    crate::exercises!("gap_areas", "9.4");
+    crate::exercises!("config_keys", "accounts.<acc>|imports");
     let server = cx
         .server(
             "accounts {

@@ -110,6 +110,7 @@ async fn an_exhausted_member_is_passed_over(cx: Cx) {
 }
 
 async fn many_deliveries_of_one_read(cx: Cx) {
+    crate::exercises!("gap_areas", "5.1", "5.6");
     const SUBSCRIPTIONS: usize = 100;
     const MESSAGES: usize = 6000;
     crate::exercises!("protocol", "operation|PUB|in (to server)");
@@ -136,6 +137,7 @@ async fn many_deliveries_of_one_read(cx: Cx) {
 }
 
 async fn long_messages_in_pieces(cx: Cx) {
+    crate::exercises!("gap_areas", "5.10");
     crate::exercises!("protocol", "operation|PUB|in (to server)");
     let (server, mut c) = connected(&cx).await;
     let mut subscriber = server.raw_connected().await;

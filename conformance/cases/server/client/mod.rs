@@ -14,7 +14,7 @@ mod monitored;
 mod naming;
 mod permissions;
 mod second_connect;
-mod slow;
+pub(crate) mod slow;
 mod tls;
 mod trace;
 mod unsubscribe;

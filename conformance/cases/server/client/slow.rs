@@ -24,10 +24,10 @@ crate::cases! {
 }
 
 /// Bytes that no pair of socket buffers takes.
-const MORE_THAN_BUFFERS: usize = 24 << 20;
+pub(crate) const MORE_THAN_BUFFERS: usize = 24 << 20;
 
 /// Publishes so much that who does not read `foo` falls behind.
-async fn flood(server: &Server) {
+pub(crate) async fn flood(server: &Server) {
     let mut publisher = server.raw_connected().await;
     let publish = format!("PUB foo 65536\r\n{}\r\n", "x".repeat(65536));
     for _ in 0..MORE_THAN_BUFFERS / 65536 {

@@ -1,6 +1,8 @@
 //! The system account: its events, and requests to it.
 
+mod claims;
 mod client;
+mod cluster;
 mod connections;
 mod control;
 mod health;
@@ -13,6 +15,8 @@ pub(super) use client::Asker;
 use client::CONFIG;
 
 crate::collect! {
+    claims,
+    cluster,
     connections,
     control,
     health,

@@ -2,7 +2,9 @@
 
 use super::{Asker, CONFIG};
 use crate::Cx;
+use flate2::read::GzDecoder;
 use serde_json::{Value, json};
+use std::io::Read;
 
 crate::cases! {
     "server/events_test.go",
@@ -12,7 +14,7 @@ crate::cases! {
     wire subscriptions_by_the_page => ["TestSubszPagination"],
     wire connections_are_filtered => [],
     wire what_cannot_be_read => [],
-    wire answers_may_be_compressed => [],
+    wire answers_may_be_compressed => ["server/norace_1_test.go::TestNoRaceCompressedConnz"],
     not_applicable "TestSystemAccountInternalSubscriptions" => "subscribes by a function that only Go code inside of the server can call",
     not_applicable "TestSysSubscribeRace" => "subscribes by a function that only Go code inside of the server can call",
     not_applicable "TestSendInternalAccountMsgWithReplyDoesNotMutateHeaderSlice" => "checks the spare capacity of a Go slice",
@@ -246,11 +248,14 @@ async fn answers_may_be_compressed(cx: Cx) {
     let server = cx.server(CONFIG).await;
     let options = async_nats::ConnectOptions::with_user_and_password("sys".into(), "s".into());
     let client = server.client_with(options).await;
-    for accepted in ["snappy", "S2", "gzip, snappy", "br"] {
+    let asked = ["snappy", "S2", "gzip, snappy", "gzip", "br"]
+        .map(|accepted| [(accepted, "VARZ"), (accepted, "CONNZ")]);
+    for (accepted, endpoint) in asked.into_iter().flatten() {
         let mut headers = async_nats::HeaderMap::new();
         headers.insert("Accept-Encoding", accepted);
         let request = async_nats::Request::new().headers(headers);
-        let answer = client.send_request("$SYS.REQ.SERVER.PING.VARZ", request).await.unwrap();
+        let answer =
+            client.send_request(format!("$SYS.REQ.SERVER.PING.{endpoint}"), request).await.unwrap();
         let headers = answer.headers.unwrap();
         let encoding = headers.get("Content-Encoding").unwrap().to_string();
         let document = match encoding.as_str() {
@@ -260,10 +265,15 @@ async fn answers_may_be_compressed(cx: Cx) {
                 nats_server::wire::s2::decode(&answer.payload, 1 << 20, &mut document).unwrap();
                 document
             }
+            "gzip" => {
+                let mut document = Vec::new();
+                GzDecoder::new(&answer.payload[..]).read_to_end(&mut document).unwrap();
+                document
+            }
             other => panic!("{other}"),
         };
         assert_eq!(encoding == "identity", accepted == "br");
         let document: Value = serde_json::from_slice(&document).unwrap();
-        assert_eq!(document["data"]["server_name"], "one");
+        assert_eq!(document["data"]["server_id"], client.server_info().server_id);
     }
 }

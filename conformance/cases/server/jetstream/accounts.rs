@@ -293,6 +293,7 @@ async fn purged_by_the_system_account(cx: Cx) {
 }
 
 async fn that_ask_too_much_at_once(cx: Cx) {
+    crate::exercises!("gap_areas", "7.3");
     crate::exercises!("events", "$JS.EVENT.ADVISORY.API.LIMIT_REACHED");
     crate::exercises!("config_keys", "jetstream|request_queue_limit", "jetstream|info_queue_limit");
     let accounts = [("A", "jetstream: enabled"), ("B", "jetstream: enabled"), ("$SYS", "")];

@@ -23,6 +23,7 @@ async fn told(listener: &mut Raw, subject: &str) -> Value {
 }
 
 async fn of_streams_and_consumers(cx: Cx) {
+    crate::exercises!("gap_areas", "7.6");
     crate::exercises!(
         "events",
         "$JS.EVENT.ADVISORY.STREAM.CREATED.<stream>",
@@ -69,6 +70,7 @@ async fn of_streams_and_consumers(cx: Cx) {
 }
 
 async fn of_requests(cx: Cx) {
+    crate::exercises!("gap_areas", "7.6");
     crate::exercises!("events", "$JS.EVENT.ADVISORY.API");
     let server = cx.server(&format!("server_name: here\n{ON}")).await;
     let mut listener = server.raw_connected().await;

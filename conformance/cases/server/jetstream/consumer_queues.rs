@@ -54,6 +54,11 @@ async fn one_message_after_the_other(cx: Cx) {
         queue(&mut js, storage, json!({})).await;
         js.consumer("Q", "BAR", json!({"filter_subject": "bar"})).await;
         js.publish("bar", &["Hello World!"; 20]).await;
+        // Upstream's consumers count new messages a moment after the acknowledgement.
+        eventually(PATIENCE, async || {
+            js.ok("CONSUMER.INFO.Q.WQ", Value::Null).await["num_pending"] == 20
+        })
+        .await;
         for seq in 1..=20 {
             let msg = next(&mut js).await;
             assert_eq!((msg.subject.as_str(), numbers(&msg)), ("bar", [1, seq, seq, 20 - seq]));
@@ -369,6 +374,8 @@ async fn where_a_message_is_from(cx: Cx) {
     let (_server, mut js) = start(&cx).await;
     for storage in BOTH {
         work(&mut js, storage, 10, 30 * SECOND).await;
+        // Upstream counts new messages after it has acknowledged them.
+        eventually(PATIENCE, async || js.info("Q", "WQ").await["num_pending"] == 10).await;
         for seq in 1..=10 {
             let msg = next(&mut js).await;
             assert_eq!(numbers(&msg), [1, seq, seq, 10 - seq]);

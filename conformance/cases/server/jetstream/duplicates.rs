@@ -24,6 +24,7 @@ fn again(seq: u64) -> String {
 }
 
 async fn within_the_window(cx: Cx) {
+    crate::exercises!("gap_areas", "4.4");
     crate::exercises!("protocol", "header|Nats-Msg-Id");
     let mut server = cx.server(ON).await;
     let mut js = Js::new(&server).await;

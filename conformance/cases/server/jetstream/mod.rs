@@ -13,10 +13,12 @@ mod consumer_queues;
 mod consumer_redeliveries;
 mod copies;
 mod counters;
+mod crowds;
 mod damaged;
 mod direct_gets;
 mod duplicates;
 mod expectations;
+mod external;
 mod features;
 mod files;
 mod kills;
@@ -28,7 +30,9 @@ mod publishing;
 mod reading;
 mod recovered;
 mod recreated;
+mod remote_clients;
 mod removals;
+mod replicated;
 mod republish;
 mod requests;
 mod reservations;
@@ -57,10 +61,12 @@ crate::collect! {
     consumer_redeliveries,
     copies,
     counters,
+    crowds,
     damaged,
     direct_gets,
     duplicates,
     expectations,
+    external,
     features,
     files,
     kills,
@@ -71,7 +77,9 @@ crate::collect! {
     publishing,
     recovered,
     recreated,
+    remote_clients,
     removals,
+    replicated,
     republish,
     requests,
     reservations,

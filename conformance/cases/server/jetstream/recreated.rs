@@ -52,6 +52,7 @@ async fn mirrors_take_over(cx: Cx) {
 
 /// A stream of the same name begins at 1 again: what it has is new, although the sequences are not.
 async fn sources_begin_anew(cx: Cx) {
+    crate::exercises!("field_statements", "F20");
     let server = cx.server(ON).await;
     let mut js = Js::new(&server).await;
     let deliver = |name: &str| format!("deliver.{name}");
@@ -120,6 +121,7 @@ async fn sources_begin_anew(cx: Cx) {
 
 /// The mirror goes on behind the last message that it has, as upstream's.
 async fn mirrors_tell(cx: Cx) {
+    crate::exercises!("field_statements", "F20");
     let server = cx.server(ON).await;
     let mut js = Js::new(&server).await;
     js.create("O", json!({"subjects": ["foo"]})).await;

@@ -122,6 +122,7 @@ async fn up_to_the_last_byte(cx: Cx) {
         let config = limited(limits).replace("2000", "1024");
         let server = cx.server(&config).await;
         let mut js = Js::new(&server).await;
+        js.keep_folder().await;
         for (at, storage) in ["memory", "file"].into_iter().enumerate() {
             let config = |bytes: u64| json!({"name": "S", "storage": storage, "max_bytes": bytes});
             for (made_with, updated_to) in

@@ -88,6 +88,7 @@ async fn fill(js: &mut Js, storage: &str) {
 }
 
 async fn there_and_back(cx: Cx) {
+    crate::exercises!("gap_areas", "7.4");
     crate::exercises!("js_api", "$JS.API.STREAM.SNAPSHOT.*", "$JS.API.STREAM.RESTORE.*");
     crate::exercises!(
         "js_api",

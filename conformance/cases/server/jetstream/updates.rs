@@ -22,6 +22,7 @@ crate::cases! {
 const HOUR: u64 = 3_600_000_000_000;
 
 async fn of_everything(cx: Cx) {
+    crate::exercises!("gap_areas", "4.8");
     crate::exercises!("js_api", "$JS.API.STREAM.UPDATE.*");
     for (storage, other) in [("file", "memory"), ("memory", "file")] {
         let mut server = cx.server(ON).await;

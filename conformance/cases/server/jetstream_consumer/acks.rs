@@ -112,6 +112,7 @@ async fn subjects_of_acknowledgements(cx: Cx) {
 }
 
 async fn acknowledgements_are_sampled(cx: Cx) {
+    crate::exercises!("gap_areas", "3.11");
     let (_server, mut js) = start(&cx).await;
     js.stream("TEST", &["foo"], json!({})).await;
     js.consumer("TEST", "dlc", json!({"sample_freq": "100%"})).await;

@@ -38,6 +38,7 @@ fn pin(msg: &Msg) -> String {
 }
 
 async fn one_client_is_pinned(cx: Cx) {
+    crate::exercises!("gap_areas", "3.6");
     let (_server, mut js) = start(&cx).await;
     consumer(&mut js, "pinned_client", json!({"priority_timeout": SECOND})).await;
     js.raw.send("SUB $JS.EVENT.ADVISORY.CONSUMER.*.TEST.C adv\r\n").await;
@@ -144,6 +145,7 @@ async fn bytes_of_who_stands_by(cx: Cx) {
 }
 
 async fn only_when_much_is_pending(cx: Cx) {
+    crate::exercises!("gap_areas", "3.6");
     let (_server, mut js) = start(&cx).await;
     consumer(&mut js, "overflow", json!({})).await;
     js.publish("foo", &["1"]).await;

@@ -92,6 +92,7 @@ async fn one_that_is_not_durable_survives_too(cx: Cx) {
 }
 
 async fn nobody_uses_it(cx: Cx) {
+    crate::exercises!("gap_areas", "3.8");
     let (_server, mut js) = start(&cx).await;
     js.stream("TEST", &["foo"], json!({})).await;
     js.publish("foo", &["x"]).await;

@@ -22,6 +22,7 @@ fn in_ms(ms: i64) -> Value {
 }
 
 async fn what_waits_is_delivered_when_it_goes_on(cx: Cx) {
+    crate::exercises!("gap_areas", "3.7", "7.5");
     let (_server, mut js) = start(&cx).await;
     js.stream("TEST", &["foo"], json!({})).await;
     js.raw.send("SUB d push\r\n").await;

@@ -131,6 +131,7 @@ async fn bytes_are_counted(cx: Cx) {
 }
 
 async fn requests_take_turns(cx: Cx) {
+    crate::exercises!("gap_areas", "3.2");
     let (_server, mut js) = start(&cx).await;
     js.stream("T", &["T"], json!({})).await;
     js.consumer("T", "d", json!({})).await;

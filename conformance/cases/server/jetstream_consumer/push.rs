@@ -179,6 +179,7 @@ async fn flow_control_acknowledges(cx: Cx) {
 }
 
 async fn as_fast_as_allowed(cx: Cx) {
+    crate::exercises!("gap_areas", "3.13");
     let (_server, mut js) = start(&cx).await;
     js.stream("RATE", &["RATE"], json!({})).await;
     let payload = "x".repeat(128 * 1024);

@@ -21,6 +21,7 @@ crate::cases! {
 }
 
 async fn as_often_as_allowed(cx: Cx) {
+    crate::exercises!("gap_areas", "3.9");
     let (_server, mut js) = start(&cx).await;
     js.stream("TEST", &["foo"], json!({})).await;
     js.raw.send("SUB d d\r\nSUB $JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.> max\r\n").await;
@@ -58,6 +59,7 @@ async fn given_up_after_one(cx: Cx) {
 }
 
 async fn longer_each_time(cx: Cx) {
+    crate::exercises!("gap_areas", "3.4");
     let (_server, mut js) = start(&cx).await;
     js.stream("TEST", &["foo"], json!({})).await;
     js.raw.send("SUB d d\r\n").await;

@@ -91,6 +91,7 @@ async fn a_purge_of_one_subject(cx: Cx) {
 }
 
 async fn a_reset(cx: Cx) {
+    crate::exercises!("gap_areas", "3.12");
     let (_server, mut js) = start(&cx).await;
     js.stream("TEST", &["foo"], json!({})).await;
     js.publish("foo", &["x"; 6]).await;

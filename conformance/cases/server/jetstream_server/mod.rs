@@ -4,11 +4,13 @@
 mod encryption;
 mod limits;
 mod reload;
+mod starting;
 mod store_dir;
 
 crate::collect! {
     encryption,
     limits,
     reload,
+    starting,
     store_dir,
 }

@@ -20,6 +20,7 @@ fn config(server: &Server, more: &str) -> String {
 }
 
 async fn limits_only_grow(cx: Cx) {
+    crate::exercises!("gap_areas", "14.6");
     let server =
         cx.server("jetstream { store_dir: '{dir}/js', max_mem: 128MB, max_file: 128MB }").await;
     let mut js = Js::new(&server).await;
@@ -71,6 +72,7 @@ async fn health_tells_that_it_does_not_start(cx: Cx) {
 }
 
 async fn off_and_on_again(cx: Cx) {
+    crate::exercises!("gap_areas", "14.6");
     crate::exercises!("config_keys", "jetstream|max_concurrent_io");
     let on = "max_mem: 2MB, max_file: 8MB, max_concurrent_io: 128";
     let server = cx.server(&format!("jetstream {{ store_dir: '{{dir}}/js', {on} }}")).await;

@@ -15,6 +15,7 @@ crate::cases! {
 }
 
 async fn accounts_expire(cx: Cx) {
+    crate::exercises!("gap_areas", "9.5");
     let operator = Operator::new();
     let expired = operator.account(json!({"exp": now() - 2}));
     let account = operator.account(json!({"exp": now() + 3}));

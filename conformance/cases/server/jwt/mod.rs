@@ -1,17 +1,27 @@
 //! The cases of `server/jwt_test.go`, by topic.
 
 mod accounts;
+mod changes;
+mod clusters;
 mod limits;
 mod resolvers;
 mod scopes;
 mod sharing;
+pub(crate) mod synced;
+mod system;
 mod users;
+
+pub(super) use resolvers::web;
 
 crate::collect! {
     accounts,
+    changes,
+    clusters,
     limits,
     resolvers,
     scopes,
     sharing,
+    synced,
+    system,
     users,
 }

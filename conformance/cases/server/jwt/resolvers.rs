@@ -23,16 +23,33 @@ crate::cases! {
 }
 
 /// A web server that has these accounts under `/jwt/`, and the paths that were asked for.
-async fn web(accounts: &[&Account], delay: Duration) -> (String, Arc<Mutex<Vec<String>>>) {
+pub(in super::super) async fn web(
+    accounts: &[&Account],
+    delay: Duration,
+) -> (String, Arc<Mutex<Vec<String>>>) {
+    serve(accounts, delay, Vec::new()).await
+}
+
+/// [`web`] that does not find these accounts at the first request; its URL.
+pub(super) async fn web_with(accounts: &[&Account], missing: Vec<String>) -> String {
+    serve(accounts, Duration::ZERO, missing).await.0
+}
+
+async fn serve(
+    accounts: &[&Account],
+    delay: Duration,
+    missing: Vec<String>,
+) -> (String, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/jwt/", listener.local_addr().unwrap());
     let accounts: Vec<(String, String)> =
         accounts.iter().map(|account| (account.key(), account.jwt.clone())).collect();
     let asked = Arc::new(Mutex::new(Vec::new()));
     let paths = asked.clone();
+    let missing = Arc::new(Mutex::new(missing));
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
-            let (accounts, paths) = (accounts.clone(), paths.clone());
+            let (accounts, paths, missing) = (accounts.clone(), paths.clone(), missing.clone());
             tokio::spawn(async move {
                 let (mut request, mut buf) = (Vec::new(), [0; 4096]);
                 while !request.ends_with(b"\r\n\r\n") {
@@ -45,7 +62,14 @@ async fn web(accounts: &[&Account], delay: Duration) -> (String, Arc<Mutex<Vec<S
                 let path = request.split(' ').nth(1).unwrap_or_default().to_owned();
                 let name = path.trim_start_matches("/jwt/").to_owned();
                 paths.lock().unwrap().push(name.clone());
-                let found = accounts.iter().find(|(key, _)| *key == name).map(|(_, jwt)| &jwt[..]);
+                let was_missing = {
+                    let mut missing = missing.lock().unwrap();
+                    let before = missing.len();
+                    missing.retain(|one| *one != name);
+                    missing.len() < before
+                };
+                let accounts = accounts.iter().filter(|_| !was_missing);
+                let found = accounts.clone().find(|(key, _)| *key == name).map(|(_, jwt)| &jwt[..]);
                 let (status, body) = match (name.is_empty(), found) {
                     (true, _) => ("200 OK", "ok"),
                     (false, Some(jwt)) => ("200 OK", jwt),
@@ -131,6 +155,7 @@ fn deletion(signer: &Signer, accounts: &[&Account]) -> String {
 }
 
 async fn listed_and_deleted(cx: Cx) {
+    crate::exercises!("events", "$SYS.REQ.CLAIMS.LIST", "$SYS.REQ.CLAIMS.DELETE");
     let key = Signer::new(Kind::Operator);
     for kind in ["full, allow_delete: true", "cache"] {
         let operator = Operator::with(json!({"nats": {"signing_keys": [key.key()]}}));

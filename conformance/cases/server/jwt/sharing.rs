@@ -171,6 +171,7 @@ async fn private_exports_need_a_token(cx: Cx) {
 }
 
 async fn tokens_expire(cx: Cx) {
+    crate::exercises!("gap_areas", "9.7");
     let realm = Realm::start(&cx, "").await;
     let private = sharing(json!([export("service", "ask", true)]), json!([]));
     let (one, other) = (realm.operator.account(private), realm.operator.account(json!({})));

@@ -132,6 +132,7 @@ async fn a_bearer_signs_nothing(cx: Cx) {
 }
 
 async fn revoked_users(cx: Cx) {
+    crate::exercises!("gap_areas", "9.8");
     let realm = Realm::start(&cx, "").await;
     let server = &realm.server;
     server.allow_errors("authentication error");

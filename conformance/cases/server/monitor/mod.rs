@@ -7,6 +7,7 @@ mod healthz;
 mod jsz;
 mod operators;
 mod seen;
+mod servers;
 mod sorted;
 mod subsz;
 mod system;
@@ -18,6 +19,7 @@ crate::collect! {
     healthz,
     jsz,
     operators,
+    servers,
     sorted,
     subsz,
     system,

@@ -3,8 +3,9 @@
 use super::seen::list;
 use crate::Cx;
 use crate::cases::js::Js;
-use crate::cases::jwt::{Account, Operator, User};
+use crate::cases::jwt::{Account, Operator, Signer, User};
 use crate::kit::{PATIENCE, Server, eventually};
+use nats_server::auth::nkey::Kind;
 use serde_json::{Value, json};
 
 crate::cases! {
@@ -14,6 +15,8 @@ crate::cases! {
     wire jwts_of_clients => ["TestMonitorConnzJWTVisibility"],
     wire users_by_how_they_came => ["TestMonitorAuthorizedUsers"],
     wire the_operator => ["TestMonitorOpJWT"],
+    wire who_signed_an_account => ["TestMonitorAccountzAccountIssuerUpdate"],
+    not_applicable "TestMonitorProfilez" => "asks for profiles of Go's runtime; a Rust server has none (docs/deviations.md)",
     wire streams_of_accounts => ["TestMonitorJszOperatorMode"],
     wire exports_and_imports => ["TestMonitorAccountszMappingOrderReporting"],
 }
@@ -202,4 +205,23 @@ async fn exports_and_imports(cx: Cx) {
         },
     ]);
     assert_eq!(detail("ONE", "exports").await, exports);
+}
+
+async fn who_signed_an_account(cx: Cx) {
+    let signers = [Signer::new(Kind::Operator), Signer::new(Kind::Operator)];
+    let keys: Vec<String> = signers.iter().map(Signer::key).collect();
+    let operator = Operator::with(json!({"nats": {"signing_keys": keys}}));
+    let sys = operator.account(json!({"name": "SYS"}));
+    let mut app = operator.account(json!({"name": "APP"}));
+    let config =
+        |app: &Account| format!("{}system_account: {}\n", operator.memory(&[&sys, app]), sys.key());
+    app.jwt = signers[0].sign(app.claims(json!({})));
+    let server = cx.server(&config(&app)).await;
+    let _c = app.user(json!({})).connect(&server).await;
+    let path = format!("/accountz?acc={}", app.key());
+    let issuer = async || server.json(&path).await["account_detail"]["issuer_key"].clone();
+    assert_eq!(issuer().await, keys[0]);
+    app.jwt = signers[1].sign(app.claims(json!({})));
+    server.reload(&config(&app)).await;
+    eventually(PATIENCE, async || issuer().await == keys[1]).await;
 }

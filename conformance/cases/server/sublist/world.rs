@@ -7,7 +7,7 @@ use nats_server::broker::batch::Publisher;
 use nats_server::broker::cache::Scope;
 use nats_server::broker::sublist::Collect;
 use nats_server::broker::{
-    Account, Endpoint, Hub, Matched, Publication, Sublist, Subscription, Workspace,
+    Account, Endpoint, Hub, Kind, Matched, Publication, Sublist, Subscription, Workspace,
 };
 use nats_server::logging::Logger;
 use nats_server::wire::subject;
@@ -35,7 +35,7 @@ pub(super) fn world() -> World {
         let log = Logger::none(&env);
         (Arc::new(Hub::new(env, log, TaskScope::new())), stream)
     });
-    let accounts = Accounts::new(hub.seed, None);
+    let accounts = Accounts::new(hub.seed, None, Default::default());
     let endpoint = Arc::new(Endpoint::new(1, stream, hub.clone()));
     World { runtime, hub, endpoint, accounts, uncached: false }
 }
@@ -129,11 +129,17 @@ impl World {
             seed: self.hub.seed,
             account,
             permissions: None,
+            from: Kind::Client,
             uncached: self.uncached,
             relayed: &[],
         };
-        let by =
-            Publisher { hub: &self.hub, endpoint: &self.endpoint, scope, now: Mono::default() };
+        let by = Publisher {
+            hub: &self.hub,
+            endpoint: &self.endpoint,
+            scope,
+            origin: &[],
+            now: Mono::default(),
+        };
         let publication = Publication {
             subject: subject.as_bytes(),
             reply: b"",

@@ -13,6 +13,8 @@
 //! the case fails, the image at the end of the run. Without a Docker engine or a static executable
 //! the case is skipped (see [`Skip`]).
 
+pub(super) mod lan;
+
 use std::collections::HashMap;
 use std::error::Error;
 use std::net::{IpAddr, SocketAddr};

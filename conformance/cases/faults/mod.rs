@@ -1,0 +1,28 @@
+//! Clusters with JetStream that suffer faults while clients publish and consume.
+//!
+//! | file | holds |
+//! | --- | --- |
+//! | `fleet.rs` | servers of any release, as processes or in containers |
+//! | `nemesis.rs` | the faults |
+//! | `workload.rs`, `checker.rs` | the clients, and what must hold of their history |
+//! | `jepsen.rs` | the schedules of the Jepsen report on NATS 2.12.1 |
+//! | `releases.rs` | clusters that mix releases, and rolling replacements |
+//! | `endurance.rs` | upstream's long tests, at a small size |
+//! | `storage.rs` | single faults of disks, step by step |
+
+mod checker;
+mod endurance;
+mod fleet;
+mod jepsen;
+mod nemesis;
+mod releases;
+mod storage;
+mod workload;
+
+crate::collect! {
+    checker,
+    endurance,
+    jepsen,
+    releases,
+    storage,
+}

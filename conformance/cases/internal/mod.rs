@@ -1,0 +1,7 @@
+//! Cases of upstream's `internal/` folder.
+
+mod dn;
+
+crate::collect! {
+    dn,
+}

@@ -1,0 +1,13 @@
+//! The server under test among upstream's releases, in containers on private networks.
+//!
+//! A case named `<topology>_with_<release>` is a cell of the matrix in GAPS.md.
+
+mod faults;
+mod messaging;
+mod releases;
+mod site;
+
+crate::collect! {
+    faults,
+    releases,
+}

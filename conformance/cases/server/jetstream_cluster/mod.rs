@@ -1,0 +1,68 @@
+//! JetStream on several servers: the cases of `server/jetstream_cluster_*_test.go`, by topic.
+
+mod accounts;
+mod advisories;
+mod at_once;
+mod buckets;
+mod catch_up;
+pub(crate) mod cluster;
+mod consumers;
+mod disks;
+mod internals;
+pub(crate) mod js;
+mod leaders;
+mod messages;
+mod mixed_roles;
+mod monitoring;
+mod peers;
+mod placement;
+mod redeliveries;
+pub(crate) mod replica_batches;
+mod replica_checks;
+mod replica_consumers;
+mod replica_recovery;
+mod replica_retention;
+pub(crate) mod replicas;
+mod requests;
+mod rescue;
+mod retention;
+mod rolling;
+mod scaling;
+mod schedules;
+mod snapshots;
+mod sources;
+mod streams;
+mod upkeep;
+
+crate::collect! {
+    accounts,
+    advisories,
+    at_once,
+    buckets,
+    catch_up,
+    consumers,
+    disks,
+    internals,
+    leaders,
+    messages,
+    mixed_roles,
+    monitoring,
+    peers,
+    placement,
+    redeliveries,
+    replica_batches,
+    replica_checks,
+    replica_consumers,
+    replica_recovery,
+    replica_retention,
+    requests,
+    rescue,
+    retention,
+    rolling,
+    scaling,
+    schedules,
+    snapshots,
+    sources,
+    streams,
+    upkeep,
+}

@@ -1,0 +1,47 @@
+//! The cases of `server/mqtt_test.go`, by topic.
+
+mod accounts;
+mod auth;
+mod better;
+mod clusters;
+mod config;
+mod delivery;
+mod domains;
+mod handover;
+mod home;
+mod monitoring;
+mod packets;
+mod pending;
+mod permissions;
+mod qos2;
+mod retained;
+mod retained_old;
+mod sessions;
+mod sparkplug;
+mod topics;
+mod websocket;
+mod wills;
+
+crate::collect! {
+    accounts,
+    auth,
+    better,
+    clusters,
+    config,
+    delivery,
+    domains,
+    handover,
+    home,
+    monitoring,
+    packets,
+    pending,
+    permissions,
+    qos2,
+    retained,
+    retained_old,
+    sessions,
+    sparkplug,
+    topics,
+    websocket,
+    wills,
+}
