@@ -50,7 +50,7 @@ impl Entry {
 /// What can go wrong with an archive.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// The bytes are no archive, or are cut off.
+    /// The input is not an archive, or is truncated.
     #[error("archive: invalid archive stream")]
     Invalid,
     /// The next entry or the archive's end came before all bytes of this entry.
@@ -107,7 +107,8 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
-    /// Writes the next bytes of the current entry. If there are too many, writes none of them.
+    /// Writes the next bytes of the current entry. If there are too many, writes those that fit and
+    /// fails.
     ///
     /// # Errors
     /// If there is no entry, it would become too long, or writing fails.
@@ -170,11 +171,11 @@ impl<R: BufRead> Reader<R> {
         Self { from, state: State::Start, unread: 0 }
     }
 
-    /// Skips the rest of the current entry and returns the next one; `None` at the end. An archive
-    /// that is shorter than its first eight bytes has no entries.
+    /// Skips the rest of the current entry and returns the next one; `None` at the end. Input
+    /// shorter than [`MAGIC`] counts as an empty archive.
     ///
     /// # Errors
-    /// If the bytes are no archive or reading fails. The archive cannot be read further then.
+    /// If the input is not an archive or reading fails. The reader is unusable afterwards.
     pub fn next_entry(&mut self) -> Result<Option<Entry>, ArchiveError> {
         // Assume a failure until the next entry was read.
         let before = std::mem::replace(&mut self.state, State::Broken);
@@ -224,7 +225,7 @@ impl<R: BufRead> Reader<R> {
         if complete { Ok(()) } else { Err(ArchiveError::Invalid) }
     }
 
-    /// Reads the archive's first bytes; returns false if there are fewer.
+    /// Reads and checks [`MAGIC`]; returns false if the input is too short for it.
     fn magic(&mut self) -> Result<bool, ArchiveError> {
         let mut magic = [0; MAGIC.len()];
         match self.from.read_exact(&mut magic) {

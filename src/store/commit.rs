@@ -24,11 +24,11 @@ pub trait Syncable: Send + Sync {
     ///
     /// # Errors
     ///
-    /// The system's error. The pool does not call it again afterwards.
+    /// The underlying I/O error. The pool does not call it again afterwards.
     fn sync(&self) -> io::Result<u64>;
 
-    /// Receives the result of a sync, on the same thread and before the next sync. The store now
-    /// sends the acknowledgements that waited, or gives them up.
+    /// Receives the result of a sync, on the same thread and before the next sync. The store sends
+    /// its pending acks now, or drops them on failure.
     fn committed(&self, outcome: Result<u64, &CommitError>) {
         let _ = outcome;
     }
@@ -40,7 +40,7 @@ pub trait Syncable: Send + Sync {
 pub struct CommitError(Arc<io::Error>);
 
 impl CommitError {
-    /// The system's error.
+    /// The underlying I/O error.
     pub fn source(&self) -> &io::Error {
         &self.0
     }
@@ -63,7 +63,7 @@ struct Queue {
     active: usize,
 }
 
-/// How often a thread yields to others that are about to request a sync, before it syncs.
+/// Maximum number of times a thread yields before a sync, to let more requests join it.
 const GATHER_MAX: usize = 64;
 
 /// A store and its requests.
@@ -77,7 +77,7 @@ struct Member {
 struct Asked {
     /// The highest requested sequence.
     seq: u64,
-    /// Whether it is queued or being synced.
+    /// Whether the store is queued or being synced.
     is_scheduled: bool,
 }
 
@@ -128,8 +128,8 @@ impl CommitPool {
             let member = {
                 let mut queue = self.0.queue.lock();
                 let Some(member) = queue.waiting.pop_front() else {
-                    // Count the thread out under the same lock under which it saw the empty queue.
-                    // A store that is queued later then starts a new one.
+                    // Decrement while still holding the lock, so that a store queued later starts a
+                    // new thread.
                     queue.active -= 1;
                     return;
                 };
@@ -143,7 +143,7 @@ impl CommitPool {
     }
 }
 
-/// If a store panics, counts the thread out and starts another one.
+/// Guard that replaces the pool thread if a store panics.
 struct Active<'a>(&'a CommitPool);
 
 impl Drop for Active<'_> {
@@ -177,9 +177,9 @@ impl Member {
         asked.is_scheduled
     }
 
-    /// Yields to those that are about to request a sync, and returns the highest sequence requested
-    /// by then. A sync releases many writers at once; without yielding, the next sync would serve
-    /// almost only the first of them.
+    /// Yields to writers that are about to request a sync, and returns the highest sequence
+    /// requested by then. A sync releases many writers at once; without yielding, the next sync
+    /// would cover little more than the first of them.
     fn gather(&self) -> u64 {
         let mut target = self.asked.lock().seq;
         for _ in 0..GATHER_MAX {
@@ -241,7 +241,7 @@ impl CommitHandle {
     pub async fn durable(&self, seq: u64) -> Result<(), CommitError> {
         let mut progress = self.member.progress.subscribe();
         let done = progress.wait_for(|now| now.durable >= seq || now.failed.is_some()).await;
-        // The handle holds the other end, so this cannot happen.
+        // Cannot fail: this handle keeps the sender alive.
         let now = done.map_err(|_| CommitError(Arc::new(ErrorKind::BrokenPipe.into())))?;
         match &now.failed {
             Some(e) if now.durable < seq => Err(e.clone()),

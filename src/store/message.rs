@@ -13,7 +13,7 @@ use memchr::memchr;
 
 const SECOND_NS: i64 = 1_000_000_000;
 
-/// Why clients cannot read a message. Many close their connection over it, reconnect and get it
+/// Why clients cannot parse a message. Many disconnect on such a message, reconnect and receive it
 /// again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
@@ -26,7 +26,7 @@ pub enum Malformed {
     /// A header has no name.
     #[error("a header without a name and a colon")]
     Header,
-    /// The headers have no end.
+    /// The header block lacks its terminating blank line.
     #[error("headers that do not end with an empty line")]
     End,
 }
@@ -81,7 +81,8 @@ pub fn parse_ttl_s(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// Whether the message is a marker for the end of its subject. It gets no marker itself.
+/// Whether the message is a subject delete marker or a KV purge. Its expiry creates no further
+/// marker.
 pub fn is_delete_marker(block: &[u8]) -> bool {
     headers::value(block, b"Nats-Marker-Reason").is_some_and(|reason| !reason.is_empty())
         || headers::value(block, b"KV-Operation") == Some(b"PURGE")
@@ -153,7 +154,7 @@ pub fn source(block: &[u8]) -> Option<(Vec<u8>, SourceState)> {
 }
 
 /// Like [`source`], for a message that a server before 2.10 stored: the source's stream and the
-/// sequence. The header is `stream seq`, or the subject for acknowledgements.
+/// sequence. The header is `stream seq`, or a `$JS.ACK` reply subject.
 pub fn source_stream(block: &[u8]) -> Option<(&[u8], u64)> {
     let text = headers::value(block, b"Nats-Stream-Source")?;
     let is_ack = text.starts_with(b"$JS.ACK.");
@@ -162,7 +163,7 @@ pub fn source_stream(block: &[u8]) -> Option<(&[u8], u64)> {
     let (stream, seq) = match (is_ack, &fields[..]) {
         (false, [stream, seq]) => (stream, seq),
         (true, [_, _, stream, _, _, seq, _, _, _]) => (stream, seq),
-        // The subject has domain and account.
+        // The longer ack subject, with domain and account.
         (true, [_, _, _, _, stream, _, _, seq, _, _, _, ..]) => (stream, seq),
         _ => return None,
     };

@@ -30,7 +30,7 @@ pub(crate) trait Harness {
     /// Stops the store and opens it again with this configuration. Returns false and does nothing
     /// if the store does not survive that.
     fn reopen(&mut self, config: &StreamConfig) -> bool;
-    /// The size that a message counts with, from the lengths of subject, headers and payload.
+    /// Computes a message's accounted size from the lengths of subject, headers and payload.
     fn size(&self) -> fn(usize, usize, usize) -> u64;
 }
 
@@ -378,7 +378,8 @@ impl Run {
     fn expire(&mut self, store: &mut dyn StreamStore) {
         let again = store.expire(self.now_ns).unwrap();
         let expected = self.list.expire(self.now_ns);
-        // Asking again earlier would find nothing, and asking again at once would never end.
+        // The next expiry check may be early but never late, and must be in the future, or the
+        // caller would spin.
         assert_eq!(again.is_some(), expected.is_some(), "{again:?} {expected:?}");
         assert!(again <= expected && again.is_none_or(|at_ns| at_ns > self.now_ns));
     }

@@ -1,4 +1,5 @@
-//! Messages that the stream's owner must remove. Go: `server/sdm.go`.
+//! Proposed removals. With subject delete markers on, a store does not remove expired messages
+//! itself, but asks its owner, the stream, to do so. Go: `server/sdm.go`.
 
 use crate::ds::expiries::Expiries;
 use hashbrown::HashMap;
@@ -23,8 +24,9 @@ struct Proposal {
 }
 
 impl Proposals {
-    /// Whether to ask for the removal of message `seq` now. If so, returns whether it is the last
-    /// of its subject, which has `messages`, so that no other remains after it.
+    /// Proposes removing message `seq`, whose subject has `messages` messages. Returns `None` if it
+    /// was proposed too recently; otherwise whether its removal, with the other proposed ones,
+    /// empties the subject.
     pub(super) fn propose(
         &mut self,
         seq: u64,
@@ -47,7 +49,7 @@ impl Proposals {
                 0
             }
         };
-        // Once another message was named as the last one, this does not change.
+        // A retry never promotes a message to last: another one may already carry the marker.
         let last = messages == others + 1 && before.is_none_or(|before| before.last);
         if let Some(before) = before {
             self.again.remove(seq, before.again_ns);

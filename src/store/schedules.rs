@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 const SECOND_NS: i64 = 1_000_000_000;
-/// Schedules interrupt storing no more often than this, however soon they are due.
+/// Minimum delay of the schedule timer, so that due schedules cannot starve writes.
 const PAUSE_NS: i64 = 250_000_000;
 
 /// When a schedule publishes its message.
@@ -22,7 +22,7 @@ pub enum Schedule {
     At(i64),
     /// Repeatedly, after this many nanoseconds: `@every 1m30s`.
     Every(i64),
-    /// Whenever the clocks of a time zone match six fields, or `@daily` and the like.
+    /// By a six-field cron pattern, or an alias such as `@daily`, in a time zone.
     Cron(Cron, Zone),
 }
 
@@ -88,7 +88,7 @@ pub struct Schedules {
 struct Entry {
     seq: u64,
     at_ns: i64,
-    /// Its message was handed out and is not stored yet.
+    /// The scheduled message was produced, but is not stored yet.
     inflight: bool,
 }
 
@@ -172,7 +172,7 @@ impl Schedules {
         self.by_subject.get(subject).is_some_and(|entry| entry.inflight)
     }
 
-    /// Forgets messages in flight. Another server leads now, so they will not be stored.
+    /// Clears the in-flight marks after a leader change, since those messages will not be stored.
     pub fn clear_inflight(&mut self) {
         self.by_subject.values_mut().for_each(|entry| entry.inflight = false);
     }

@@ -1,5 +1,6 @@
-//! How far a stream has read its sources, as `sources.db` and replicas store it. The messages
-//! cannot tell, because they may be deleted. Go: `server/filestore.go` `writeSourcesState`.
+//! A stream's position in each of its sources, as `sources.db` and replicas store it. Message
+//! headers are not enough, because the messages may be deleted. Go: `server/filestore.go`
+//! `writeSourcesState`.
 
 use crate::base::codec::{Cursor, put_bytes, put_uvarint};
 use crate::ds::state_file::{self, DecodeError};
@@ -48,7 +49,7 @@ impl Sources {
         }
     }
 
-    /// Decodes one of these entries and adds it; `None` if there is none.
+    /// Decodes and adds one entry of [`Sources::encode_entries`]; `None` if it is malformed.
     pub fn decode_entry(&mut self, cursor: &mut Cursor<'_>) -> Option<()> {
         let name = cursor.prefixed()?.to_vec();
         let (seq, ident) = (cursor.uvarint()?, cursor.prefixed()?.to_vec());

@@ -2,7 +2,8 @@
 //! `StreamStore`.
 //!
 //! Stores have no clock and no callbacks; callers pass the time in. A write records its removals as
-//! [`Effects`], which the owner collects. Times are nanoseconds since the Unix epoch.
+//! [`Effects`], which the store's owner (the stream) collects. Times are nanoseconds since the Unix
+//! epoch.
 
 use super::file::record::SEQ_MAX;
 use super::schedules::Schedules;
@@ -48,7 +49,7 @@ pub enum StoreError {
     /// The configuration asks for another type of storage.
     #[error("wrong storage type")]
     WrongType,
-    /// The consumer has no acknowledgements.
+    /// The consumer's ack policy is `none`.
     #[error("ack policy is none")]
     NoAckPolicy,
     /// The sequence is not the next one.
@@ -171,8 +172,8 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// An expired message in a stream that marks the end of subjects. The owner must remove it: after
-/// storing a marker, or after agreeing with the other replicas.
+/// An expired message in a stream with subject delete markers. The store's owner must remove it,
+/// after storing a marker or replicating the removal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expired {
     /// Its sequence.
@@ -183,8 +184,8 @@ pub struct Expired {
     pub marker: bool,
 }
 
-/// How the stream changed since the owner last asked. Reuse it, since it keeps its buffers:
-/// replacing a message then allocates nothing.
+/// The changes since the last [`StreamStore::take_effects`]. Reuse the value, since it keeps its
+/// buffers: replacing a message then allocates nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effects {
     /// Change in the number of messages.
@@ -230,7 +231,7 @@ impl Effects {
 pub fn seq_max(storage: StorageType) -> u64 {
     match storage {
         StorageType::File => SEQ_MAX,
-        // There must always be another sequence after the last.
+        // Reserve `u64::MAX`, so that `last_seq + 1` cannot overflow.
         StorageType::Memory => u64::MAX - 1,
     }
 }
@@ -242,26 +243,27 @@ pub trait StreamStore: Send {
     /// Replaces the content of `out` by the changes since the last call.
     fn take_effects(&mut self, out: &mut Effects);
 
-    /// Announces the subjects of up to 64 messages that are stored next. With many subjects, the
-    /// processor then loads their data in parallel. This only saves time.
+    /// Prefetch hint: the subjects of up to 64 messages that are stored next. Speeds up streams
+    /// with many subjects, and has no other effect.
     fn look_ahead(&self, subjects: &[&[u8]]) {
         let _ = subjects;
     }
-    /// The size that a message counts with.
+    /// The bytes that a message counts against the stream's limits.
     fn size_of(&self, message: &NewMessage<'_>) -> u64;
     /// The last used sequence.
     fn last_seq(&self) -> u64;
     /// Bytes of all messages.
     fn bytes(&self) -> u64;
-    /// Whether limits that refuse new messages allow this one.
+    /// Checks a message against the `DiscardPolicy::New` limits without storing it.
     ///
     /// # Errors
     /// If a limit refuses the message.
     fn admit(&mut self, message: &NewMessage<'_>) -> Result<(), StoreError>;
     /// Stores a message with the next sequence, unless a limit refuses it; returns the sequence.
     fn store(&mut self, message: NewMessage<'_>, now_ns: i64) -> Result<u64, StoreError>;
-    /// Stores a message as `seq`, which must be the next sequence, or 0 for it. `check` applies the
-    /// limits that refuse new messages; replicas check them before they agree on a message.
+    /// Stores a message as `seq`, which must be the next sequence or 0 (meaning the next). `check`
+    /// applies the `DiscardPolicy::New` limits; a replicated stream checks them before it proposes
+    /// the message.
     fn store_raw(
         &mut self,
         message: NewMessage<'_>,
@@ -269,10 +271,11 @@ pub trait StreamStore: Send {
         time_ns: i64,
         check: bool,
     ) -> Result<(), StoreError>;
-    /// Uses up the next sequence without a message; `seq` must be that sequence or 0. With
-    /// `no_interest`, the reason is that no consumer wanted the message, which counts as activity.
+    /// Skips the next sequence; `seq` must be that sequence or 0. `no_interest` means that a
+    /// message was dropped for lack of consumer interest, which updates the last timestamp.
     fn skip(&mut self, seq: u64, now_ns: i64, no_interest: bool) -> Result<u64, StoreError>;
-    /// Uses up `count` sequences from `seq` on, which must be the next one, or 0 for it.
+    /// Skips `count` sequences starting at `seq`, which must be the next one or 0 (meaning the
+    /// next).
     fn skip_many(&mut self, seq: u64, count: u64, now_ns: i64) -> Result<(), StoreError>;
     /// Writes all buffered data.
     fn flush(&mut self) -> Result<(), StoreError>;
@@ -349,7 +352,8 @@ pub trait StreamStore: Send {
     /// messages there are, including those before `min_seq`, and how many were not visited.
     ///
     /// # Errors
-    /// The same as there; `visit` is not called then.
+    /// If [`StreamStore::multi_last_seqs`] fails (before any call to `visit`), or a message cannot
+    /// be read.
     fn multi_last_msgs(
         &mut self,
         filter: Filter<'_>,
@@ -399,7 +403,7 @@ pub trait StreamStore: Send {
     fn apply_sources_state(&mut self, sources: &Sources);
     /// The schedules, if the stream allows them.
     fn schedules(&mut self) -> Option<&mut Schedules>;
-    /// Forgets scheduled messages in flight, because another server leads now.
+    /// Forgets in-flight scheduled messages after a leader change.
     fn reset_state(&mut self);
     /// Closes the store; durable data stays.
     fn stop(&mut self) -> Result<(), StoreError>;

@@ -169,7 +169,7 @@ impl EncodedStreamState {
     /// Decodes a state in any format that servers have used.
     ///
     /// # Errors
-    /// If the bytes are none.
+    /// If the bytes are not a valid state in any of these formats.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         if !Self::is_encoded(bytes) {
             return Ok(json::from_slice::<Legacy>(bytes)?.into());
@@ -271,7 +271,7 @@ mod tests {
         assert!(EncodedStreamState::decode(&bytes).is_ok());
         *bytes.last_mut().unwrap() = 2;
         assert!(matches!(EncodedStreamState::decode(&bytes), Err(DecodeError::Corrupt)));
-        // An empty run is no damage.
+        // An empty run is valid.
         *bytes.last_mut().unwrap() = 0;
         let state = EncodedStreamState::decode(&bytes).unwrap();
         assert_eq!((state.num_deleted(), state.deleted[0].bounds()), (0, None));

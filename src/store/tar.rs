@@ -1,5 +1,5 @@
-//! Reads the tar archives in snapshots of servers before 2.15: plain files with short names, and
-//! extended headers (PAX) that may name and measure the next file. Refuses everything else.
+//! Reads the tar archives in snapshots of servers before 2.15: regular files with short names, and
+//! PAX extended headers that override the next file's path and size. Refuses everything else.
 //!
 //! ```text
 //! per entry: a header of 512 bytes, the content, zeros up to a multiple of 512
@@ -12,16 +12,16 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
 
 const BLOCK: u64 = 512;
-/// Length of the longest extended header that it reads, bytes.
+/// Maximum size of an extended header, bytes.
 const EXTENDED_MAX: u64 = 1 << 20;
 
-/// Why bytes are not such an archive.
+/// Why a tar archive cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum TarError {
-    /// The bytes are no tar archive, or damaged.
+    /// A header is invalid: the input is damaged or not a tar archive.
     #[error("tar: invalid header")]
     Header,
-    /// An entry that is no plain file.
+    /// The entry is not a regular file.
     #[error("tar: unexpected content {0:?}")]
     Kind(String),
     /// The archive ends too early, or cannot be read.
@@ -58,7 +58,7 @@ impl<R: Read> Reader<R> {
     ///
     /// # Errors
     ///
-    /// If the next entry is no plain file, or the archive is damaged or cut off.
+    /// If the next entry is not a regular file, or the archive is damaged or truncated.
     pub fn next_entry(&mut self) -> Result<Option<Entry>, TarError> {
         let mut extended = BTreeMap::new();
         loop {

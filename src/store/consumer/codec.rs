@@ -62,7 +62,7 @@ pub fn encode(state: &ConsumerState, now_ns: i64) -> Vec<u8> {
 /// Decodes a state of any version.
 ///
 /// # Errors
-/// If the bytes are none.
+/// If the bytes are corrupt or have an unknown version.
 pub fn decode(bytes: &[u8]) -> Result<ConsumerState, DecodeError> {
     match bytes {
         [MAGIC, version @ (1 | VERSION), rest @ ..] => {
@@ -73,12 +73,12 @@ pub fn decode(bytes: &[u8]) -> Result<ConsumerState, DecodeError> {
     }
 }
 
-/// Like [`decode`], for a file; refuses bytes that no server writes as damage. Every server writes
-/// the length of each list, even if it is 0, so a file of version 2 without one was cut off. No
-/// server writes a sequence twice, or anything after the end.
+/// A stricter [`decode`] for files: treats anything that no server writes as corruption. Every
+/// server writes the length of each list, even if it is 0, so a version 2 file without one is
+/// truncated. No server writes a sequence twice, or trailing bytes.
 ///
 /// # Errors
-/// If the bytes are no state, or only part of one.
+/// If the bytes are not a complete, valid state.
 pub fn decode_file(bytes: &[u8]) -> Result<ConsumerState, DecodeError> {
     let state = decode(bytes)?;
     let whole = bytes[1] != VERSION || is_whole(&bytes[2..], &state) == Some(true);
@@ -96,7 +96,7 @@ fn is_whole(body: &[u8], state: &ConsumerState) -> Option<bool> {
     }
     let redelivered = cursor.uvarint()?;
     skip(&mut cursor, redelivered.checked_mul(2)?)?;
-    // Leave out redelivered entries that have no meaning.
+    // Decoding drops redelivery entries with a zero offset or count, so the state may have fewer.
     let entries =
         pending == state.pending.len() as u64 && redelivered >= state.redelivered.len() as u64;
     Some(entries && cursor.is_empty())
@@ -120,7 +120,7 @@ fn body(version: u8, cursor: &mut Cursor<'_>) -> Option<ConsumerState> {
             *next = next.checked_add(floor.saturating_sub(1))?;
         }
     }
-    // The highest bit shows that a sequence once went below zero.
+    // A set top bit means that a sequence underflowed.
     if (ack_floor.stream_seq | delivered.stream_seq) >> 63 != 0 {
         return None;
     }
@@ -161,7 +161,7 @@ fn read_pending(version: u8, cursor: &mut Cursor<'_>, state: &mut ConsumerState)
 fn read_redelivered(cursor: &mut Cursor<'_>, state: &mut ConsumerState) -> Option<()> {
     for _ in 0..count(cursor)? {
         let (seq, deliveries) = (cursor.uvarint()?, cursor.uvarint()?);
-        // Old servers wrote entries that have no meaning.
+        // Old servers wrote meaningless entries with a zero offset or count.
         if seq > 0 && deliveries > 0 {
             state.redelivered.insert(seq.wrapping_add(state.ack_floor.stream_seq), deliveries);
         }
@@ -267,7 +267,7 @@ mod tests {
         let redelivered = prop::collection::btree_map(seq(), 1..9u64, 0..6);
         (pair(), pair(), pending, redelivered).prop_map(
             |(delivered, ack_floor, pending, mut redelivered)| {
-                // An entry at the floor has no meaning.
+                // Decoding drops an entry at the ack floor.
                 redelivered.remove(&ack_floor.stream_seq);
                 ConsumerState { delivered, ack_floor, pending, redelivered }
             },

@@ -7,9 +7,9 @@ use crate::store::stream::StoreError;
 /// The part of a consumer's configuration that decides how its state changes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AckConfig {
-    /// What an acknowledgement means.
+    /// Which messages an ack covers.
     pub ack_policy: AckPolicy,
-    /// Most deliveries of one message; unlimited unless positive.
+    /// Maximum deliveries of one message; unlimited unless positive.
     pub max_deliver: i64,
 }
 
@@ -22,7 +22,7 @@ impl From<&ConsumerConfig> for AckConfig {
 /// A consumer's state.
 #[derive(Clone, Debug, Default)]
 pub struct ConsumerCore {
-    /// Decides about acknowledgements and redelivery.
+    /// The ack policy and the redelivery limit.
     pub config: AckConfig,
     state: ConsumerState,
 }

@@ -9,7 +9,7 @@ use crate::store::stream::StoreError;
 pub trait ConsumerStore: Send {
     /// The state, with the configuration that interprets it.
     fn core(&self) -> Result<&ConsumerCore, StoreError>;
-    /// Changes the state, and keeps the result if `change` succeeds.
+    /// Applies `transition` to the state, and keeps the result if it succeeds.
     fn change(
         &mut self,
         transition: &mut dyn FnMut(&mut ConsumerCore) -> Result<(), StoreError>,

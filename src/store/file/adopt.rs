@@ -1,7 +1,7 @@
-//! Gives a stream's directory a configuration after it has lost its own.
+//! Adopts a stream directory that has lost its configuration.
 //!
-//! A machine that loses power may leave `meta.inf` empty. The stream's configuration is lost then, but
-//! its messages are there. When a client creates a stream of that name, it gets them back.
+//! A power loss may leave `meta.inf` empty while the messages survive. A client that creates a
+//! stream of the same name gets those messages back.
 
 use super::build::{Place, sealed};
 use super::files::{self, FileError};
@@ -10,8 +10,8 @@ use super::layout;
 use crate::model::FileStreamInfo;
 use std::io::ErrorKind;
 
-/// Writes `info` into a directory that has messages, but no configuration or an empty one. Returns
-/// whether it is one.
+/// Writes `info` into a directory that has messages but a missing or empty `meta.inf`. Returns
+/// false, and changes nothing, for any other directory.
 ///
 /// # Errors
 ///
@@ -33,7 +33,7 @@ pub fn adopt(place: &mut Place<'_>, info: &FileStreamInfo) -> Result<bool, FileE
     let name = &info.config.name;
     let key = files::asset_key(*fs, &dir.join(layout::META_KEY), name, *keys)?;
     let content = sealed(key.as_ref(), info.encode(), *entropy);
-    // The configuration decides: until it is there, another attempt does the same.
+    // Write `meta.inf` last: until it exists, a retry after a crash repeats the adoption.
     let sum = (dir.join(layout::META_SUM), KeyedHash::named(name).hex(&content).into_bytes());
     for (path, content) in [sum, (meta, content)] {
         fs.replace(&path, &content, 0).map_err(FileError::io(&path))?;

@@ -1,9 +1,9 @@
 //! Builds a stream's directory from its messages in order.
 //!
-//! The builder writes the directory beside its place, under a name that begins with a dot, and
-//! renames it when everything is on disk. After a crash there is either no such stream or all of
-//! it. Servers do not take a directory with such a name for a stream, and upstream's removes it at
-//! start. The builder only needs memory for one block and the index.
+//! The builder writes to a sibling staging directory whose name begins with a dot, and renames it
+//! when everything is on disk. After a crash the stream is either absent or complete. Servers do
+//! not load a directory with such a name as a stream, and upstream removes it at startup. The
+//! builder only needs memory for one block and the index.
 //!
 //! Missing sequences need no records: between two records of a block, upstream takes them for
 //! deleted. It counts them one by one, so a long gap begins a new block. If the last sequence has
@@ -30,9 +30,9 @@ use crate::wire::{headers, subject};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-/// Files that wait to be made durable together.
+/// Maximum number of files and directories to sync in one batch.
 const UNSYNCED_MAX: usize = 16;
-/// Most sequences that may be missing in one block.
+/// Maximum sequences that may be missing in one block.
 pub(super) const DELETED_MAX: u64 = 64 * 1024;
 const BLOCK_MIN: u64 = 32_000;
 const BLOCK_MEDIUM: u64 = 4 << 20;
@@ -47,7 +47,7 @@ pub enum BuildError {
     Io {
         /// The file it concerns.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// A sequence is 0, too large, or not above the previous one.
@@ -91,7 +91,7 @@ pub struct Place<'a> {
     pub dir: &'a Path,
     /// The store's keys; `None` if it is not encrypted.
     pub keys: Option<&'a KeyRing>,
-    /// Provides bytes that are good enough for secrets.
+    /// Source of cryptographically secure random bytes.
     pub entropy: &'a mut dyn FnMut(&mut [u8]),
 }
 
@@ -111,7 +111,7 @@ pub struct Builder<'a> {
     schedules: Option<Schedules>,
     sources: Sources,
     unsynced: Vec<Box<dyn File>>,
-    /// Directories whose names are not durable yet, below `aside`.
+    /// Directories under the staging directory `aside` that still need a sync.
     unsynced_dirs: Vec<PathBuf>,
 }
 
@@ -226,12 +226,12 @@ impl<'a> Builder<'a> {
         self.schedules = Some(schedules);
     }
 
-    /// Moves the stream to its place. It is durable once this returns.
+    /// Renames the staging directory to its final path. The stream is durable once this returns.
     ///
     /// # Errors
     ///
-    /// The system's error. The directory is removed then, unless only the last step failed, which
-    /// makes the name durable.
+    /// The underlying I/O error. The directory is removed then, unless only the last step failed,
+    /// which makes the name durable.
     pub fn finish(mut self) -> Result<(), BuildError> {
         if !self.records.is_empty() {
             let last_hash: [u8; HASH_LEN] = self.records.last_chunk().copied().unwrap_or_default();
@@ -299,12 +299,12 @@ impl<'a> Builder<'a> {
         self.write(layout::META_SUM.as_ref(), sum.as_bytes())
     }
 
-    /// The directory before it moves to its place.
+    /// The staging directory.
     pub(super) fn aside(&self) -> &Path {
         &self.aside
     }
 
-    /// Like [`Builder::finish`], after everything was written.
+    /// The last step of [`Builder::finish`]: syncs the staging directory and renames it.
     pub(super) fn take_place(mut self) -> Result<(), BuildError> {
         let (fs, dir) = (self.place.fs, self.place.dir);
         let consumers = self.aside.join(layout::CONSUMERS);
@@ -375,8 +375,8 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    /// Writes the files that a server leaves when it stops, so that the next one need not search
-    /// the messages.
+    /// Writes the expiry, schedule and source files, as a clean shutdown does, so that the server
+    /// need not rebuild them from the messages.
     fn write_derived(&mut self) -> Result<(), BuildError> {
         // These files cover the messages below the next sequence.
         let (config, next_seq) = (&self.info.config, self.index.totals.last_seq + 1);
@@ -433,7 +433,7 @@ impl<'a> Builder<'a> {
 
 impl Drop for Builder<'_> {
     fn drop(&mut self) {
-        // After the rename there is nothing to remove. Return the first error, not this one.
+        // After the rename there is nothing to remove. Otherwise, cleanup is best effort.
         let _ = self.place.fs.remove_dir_all(&self.aside);
     }
 }

@@ -222,7 +222,7 @@ fn a_crash_at_any_operation_leaves_no_stream_or_all_of_it() {
                 let after = fs.crash(seed);
                 if !is_whole(&after, keys, &wanted) {
                     assert!(!done, "operation {n}");
-                    // What the crash left aside does not disturb the next attempt.
+                    // A leftover staging directory must not break the retry.
                     run(&after).unwrap();
                     assert!(is_whole(&after.crash(seed), keys, &wanted), "operation {n}");
                 }

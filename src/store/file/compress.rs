@@ -17,8 +17,8 @@ use super::record::{RECORD_LEN_MAX, Record};
 use crate::base::codec::{Cursor, put_uvarint};
 use crate::wire::s2;
 
-/// Most decompressed bytes in a block: 8 MiB and the record that exceeds them, with a reserve for
-/// what other settings allow.
+/// Maximum decompressed bytes in a block: 8 MiB and the record that exceeds them, with a reserve
+/// for what other settings allow.
 pub const BLOCK_LEN_MAX: usize = 2 * RECORD_LEN_MAX;
 
 const MAGIC: &[u8] = b"cmp";

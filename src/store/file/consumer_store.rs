@@ -1,17 +1,16 @@
 //! The directory of a running consumer, `obs/<consumer>/`, with its configuration and state.
 //!
-//! The store waits for nothing and writes nothing by itself. The owner's
-//! [`FileConsumerStore::flush`] writes a changed state, as one file, however much has changed.
-//! Upstream writes the first change at once, and then at most every 100 ms while there are changes.
-//! It writes a new starting point (`set_starting`, `reset`) and a state forced by recovery
-//! (`force_update`) before it continues. An owner must do the same: flush after those, and
+//! The store has no background writer. Its owner calls [`FileConsumerStore::flush`], which rewrites
+//! the whole state file if anything changed. Upstream writes the first change at once, and then at
+//! most every 100 ms. It writes a new starting point (`set_starting`, `reset`) and a state forced
+//! by recovery (`force_update`) synchronously. The owner must do the same: flush after those, and
 //! otherwise from a timer that runs while [`FileConsumerStore::is_dirty`].
 //!
 //! To delete a consumer, the store renames its folder out of `obs/` in one step. No part of it can
 //! then be found under its old name.
 //!
-//! A state that is damaged, cut off or empty is an error, and does not make the consumer start
-//! anew. A caller that wants this uses [`set_state_aside`].
+//! A damaged, truncated or empty state file is an error; it does not reset the consumer. To reset
+//! it, call [`set_state_aside`].
 //!
 //! Go: server/filestore.go consumerFileStore.
 
@@ -36,7 +35,7 @@ const DAMAGED_STATE: &str = "damaged.o.dat";
 /// Prefix of a consumer's folder while it is being deleted; it is in the stream's folder then.
 const DELETED: &str = ".deleted.";
 
-/// Provides bytes that are good enough for secrets.
+/// Source of cryptographically secure random bytes.
 pub type Entropy = Box<dyn FnMut(&mut [u8]) + Send>;
 
 /// Where a consumer is stored.
@@ -47,7 +46,7 @@ pub struct Place<'a> {
     pub stream_dir: &'a Path,
     /// The store's keys; `None` if it is not encrypted.
     pub keys: Option<&'a KeyRing>,
-    /// Provides bytes that are good enough for secrets, as long as the consumer is open.
+    /// Source of cryptographically secure random bytes, used as long as the consumer is open.
     pub entropy: Entropy,
     /// Whether data is on disk before a call returns, as `sync_interval: always` requires. Without
     /// it, a power loss may damage the state, but never the configuration.
@@ -82,7 +81,7 @@ pub struct FileConsumerStore {
     /// `<stream>/<consumer>`, which keys the hash in `meta.sum`.
     hashed: Box<str>,
     key: Option<AssetKey>,
-    /// With the configuration, which the owner holds, these are the content of `meta.inf`.
+    /// `name`, `created` and the configuration (held by the owner) make up `meta.inf`.
     name: String,
     created: Time,
     /// `None` after the store was stopped.
@@ -131,7 +130,7 @@ impl FileConsumerStore {
         let is_new = store.make_folder()?;
         let opened = store.load(&stream, info, place.keys);
         if opened.is_err() && is_new {
-            // Return the first error, not this one.
+            // Best-effort cleanup; report the original error.
             let _ = store.fs.remove_dir_all(&store.dir);
         }
         opened.map(|()| store)
@@ -236,8 +235,8 @@ impl FileConsumerStore {
         self.load_state(state, &info.config)
     }
 
-    /// Makes folder and key ready for a missing configuration. An existing state belongs to this consumer,
-    /// because the writes of a crashed process reach the disk in any order.
+    /// Prepares the folder and key of a consumer that has no `meta.inf`. Keeps an existing state
+    /// file: before a crash, it may have reached the disk ahead of the configuration.
     fn prepare(
         &mut self,
         stream: &str,
@@ -355,7 +354,7 @@ impl ConsumerStore for FileConsumerStore {
 ///
 /// # Errors
 ///
-/// The system's error.
+/// The underlying I/O error.
 pub fn remove_deleted(fs: &dyn Fs, stream_dir: &Path) -> io::Result<()> {
     for path in fs.read_dir(stream_dir)? {
         let name = path.file_name().and_then(|name| name.to_str());
@@ -371,7 +370,7 @@ pub fn remove_deleted(fs: &dyn Fs, stream_dir: &Path) -> io::Result<()> {
 ///
 /// # Errors
 ///
-/// The system's error.
+/// The underlying I/O error.
 pub fn set_state_aside(fs: &dyn Fs, stream_dir: &Path, consumer: &str) -> io::Result<PathBuf> {
     let dir = layout::consumer(stream_dir, consumer);
     let aside = dir.join(DAMAGED_STATE);

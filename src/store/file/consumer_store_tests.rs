@@ -75,7 +75,7 @@ fn made(fs: &CrashFs, keys: Option<&KeyRing>, n: u64) -> FileConsumerStore {
     store
 }
 
-/// How many messages it had delivered when it was last written.
+/// How many messages the consumer had delivered at its last flush.
 fn delivered(store: &FileConsumerStore) -> u64 {
     let state = store.core().unwrap().state();
     let pending: Vec<u64> = state.pending.keys().copied().collect();
@@ -85,7 +85,7 @@ fn delivered(store: &FileConsumerStore) -> u64 {
     n
 }
 
-/// Runs `work` with a crash at each of its operations, and checks what the next process finds.
+/// Runs `act` with a crash at each of its operations, and checks the disk after a restart.
 fn at_every_crash(
     before: &dyn Fn() -> CrashFs,
     act: &dyn Fn(&CrashFs) -> bool,
@@ -288,7 +288,7 @@ fn a_crash_while_the_configuration_changes_leaves_the_old_or_the_new() {
             assert_eq!(delivered(&found), 2);
             let text = description(fs, keys);
             assert!(text == "new" || (text == "old" && !done), "{text} {done}");
-            // The wrong checksum is reported once, and then right.
+            // The wrong checksum is reported once and repaired.
             assert!(!open(fs, keys).unwrap().sum_was_wrong());
         });
     }
@@ -327,7 +327,7 @@ fn what_is_deleted_does_not_come_back() {
             let there = fs.metadata(Path::new("/js/S/obs/C")).is_ok();
             assert!(!there || !done);
             let mut found = open(fs, keys).unwrap();
-            // The state is complete or new.
+            // The consumer either survived intact or starts from scratch.
             assert_eq!(delivered(&found), if there { 2 } else { 0 });
             assert_eq!(found.has_state(), there);
             remove_deleted(fs, Path::new(STREAM)).unwrap();

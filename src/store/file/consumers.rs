@@ -10,7 +10,7 @@ use crate::store::consumer::codec::{self, DecodeError};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// A consumer as its directory holds it.
+/// A consumer as read from its directory.
 #[derive(Debug)]
 pub struct Consumer {
     /// The name of its directory.
@@ -29,7 +29,7 @@ pub enum ConsumerError {
     /// The file cannot be read.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The file is no consumer configuration.
+    /// The file is not a valid consumer configuration.
     #[error("{}: {source}", path.display())]
     Meta {
         /// The file.
@@ -37,7 +37,7 @@ pub enum ConsumerError {
         /// The reason.
         source: serde_json::Error,
     },
-    /// The file is no consumer state.
+    /// The file is not a valid consumer state.
     #[error("{}: {source}", path.display())]
     State {
         /// The file.
@@ -100,7 +100,8 @@ pub fn consumer(
     let info = meta.map_err(ConsumerError::from).and_then(|meta| {
         let decoded = FileConsumerInfo::decode(&meta.content);
         let mut info = decoded.map_err(|source| ConsumerError::Meta { path, source })?;
-        // Upstream drops the name when it rewrites the file of an ephemeral consumer after a restart.
+        // Upstream drops the name when it rewrites the file of an ephemeral consumer after a
+        // restart.
         if info.name.is_empty() {
             name.clone_into(&mut info.name);
         }

@@ -1,10 +1,10 @@
 //! Converts a stream's directory to the configured key and cipher. It may be unencrypted, or use
 //! the previous key or the other cipher. This happens before a stream or consumer is opened.
 //!
-//! Every asset gets a new seed. Its files and its key file are replaced together
-//! ([`super::replace::together`]), asset by asset. After a crash each asset is either old or
-//! converted, and the next call continues. Encryption is never removed: like upstream, this refuses
-//! an encrypted directory if no key is configured.
+//! Every asset (stream, block or consumer) gets a new seed. Its files and its key file are replaced
+//! atomically ([`super::replace::together`]), asset by asset. After a crash each asset is either
+//! old or converted, and the next call continues. Encryption is never removed: like upstream, the
+//! converter refuses an encrypted directory if no key is configured.
 //!
 //! Go: server/filestore.go convertCipher, convertToEncrypted, recoverAEK, setupAEK;
 //! server/jetstream.go decryptMeta.
@@ -28,7 +28,7 @@ pub enum ConvertError {
     /// A file cannot be read, decrypted or written.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The file has no key file, but is not readable without one either.
+    /// There is no key file, yet the file is not valid plaintext.
     #[error("{}: no key file, and not in the clear", .0.display())]
     NotPlain(PathBuf),
 }
@@ -50,7 +50,7 @@ pub struct Converter<'a> {
     pub fs: &'a dyn Fs,
     /// The store's keys; `None` if it must not be encrypted.
     pub keys: Option<&'a KeyRing>,
-    /// Provides bytes that are good enough for secrets.
+    /// Source of cryptographically secure random bytes.
     pub entropy: &'a mut dyn FnMut(&mut [u8]),
 }
 
@@ -86,7 +86,7 @@ impl Converter<'_> {
         let name = dir.file_name().map(|name| name.to_string_lossy().into_owned());
         let name = name.unwrap_or_default();
         let mut done = Converted::default();
-        // Report a key that does not fit before anything changes.
+        // Fail on a wrong key before changing anything.
         files::asset_key(self.fs, &dir.join(layout::META_KEY), &name, self.keys)?;
         for folder in [layout::MESSAGES, layout::NEW_MESSAGES] {
             self.blocks(&dir.join(folder), &name, &mut done)?;
@@ -257,7 +257,7 @@ impl Converted {
     }
 }
 
-/// Whether a block without a key file is unencrypted: otherwise it would have no readable records.
+/// Whether a block without a key file is really plaintext: it is empty or has a readable record.
 fn is_plain(content: &[u8], stream: &str, index: u32) -> bool {
     let mut unpacked = Vec::new();
     let records = match compress::decompress(content, &mut unpacked) {

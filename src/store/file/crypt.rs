@@ -109,8 +109,7 @@ impl KeyRing {
         Err(CryptError::WrongKey)
     }
 
-    /// Creates a key for an asset, and its key file. `entropy` must provide bytes that are good
-    /// enough for secrets.
+    /// Creates a key for an asset, and its key file. `entropy` must be cryptographically secure.
     pub fn create(&self, asset: &str, entropy: &mut dyn FnMut(&mut [u8])) -> (AssetKey, Vec<u8>) {
         let mut seed = Zeroizing::new([0; SEED_LEN]);
         entropy(&mut seed[..]);

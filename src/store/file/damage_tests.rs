@@ -263,7 +263,7 @@ fn an_index_that_does_not_fit_is_not_believed() {
     assert_eq!(found.deleted().ranges().last(), Some(&(26, 30)));
 }
 
-/// The offsets at which the records of a block end, from the last but one down to 0.
+/// The start offsets of a block's records, last first.
 fn ends(fs: &CrashFs, index: u32) -> Vec<u64> {
     let records = fs.read(&layout::block(&path("msgs"), index)).unwrap();
     let mut ends = Vec::new();
@@ -357,7 +357,7 @@ fn a_block_that_was_written_to_after_the_index_has_lost_nothing() {
         assert!(found.damage.is_empty(), "{:?}", found.damage);
         assert!(!found.holds(gone) && found.holds(15));
     }
-    // All messages became too old, and upstream's server began again with a lower block number.
+    // All messages expired, and upstream restarted at a lower block number.
     let fs = store();
     let index = index_file(&fs);
     (1..=3).for_each(|n| fs.remove_file(&layout::block(&path("msgs"), n)).unwrap());
@@ -366,7 +366,7 @@ fn a_block_that_was_written_to_after_the_index_has_lost_nothing() {
     let found = open(&fs);
     assert!(found.damage.is_empty(), "{:?}", found.damage);
     assert_eq!((found.totals.messages, found.totals.last_seq), (0, 40));
-    // Messages removed by limits have no tombstones, and without the time recovery cannot tell.
+    // Limits write no tombstones, so their removals must not be reported as damage.
     let fs = store_with(StreamConfig { max_msgs: 20, ..config() });
     put(&fs, "msgs/index.db", &index_file(&fs));
     assert!(open(&fs).damage.is_empty());

@@ -17,7 +17,7 @@ pub enum FileError {
     Io {
         /// The file.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The file is encrypted, but no key is configured.
@@ -90,7 +90,7 @@ pub struct Meta {
 ///
 /// # Errors
 ///
-/// If a file cannot be read or opened. A wrong `meta.sum` is no error.
+/// If a file cannot be read or decrypted. A wrong `meta.sum` is not an error.
 pub fn meta(
     fs: &dyn Fs,
     dir: &Path,
@@ -158,7 +158,7 @@ impl<'a> BlockReader<'a> {
     ///
     /// # Errors
     ///
-    /// The system's error. Problems with the content are part of the block.
+    /// On an I/O error. Damaged content is reported in [`Block::error`] instead.
     pub fn read(&mut self, index: u32) -> Result<Block<'_>, FileError> {
         let path = layout::block(self.dir, index);
         let file = self.open(&path)?;
@@ -190,7 +190,7 @@ impl<'a> BlockReader<'a> {
     ///
     /// # Errors
     ///
-    /// The system's error.
+    /// The underlying I/O error.
     pub fn last_hash(&mut self, index: u32) -> Result<(Option<[u8; HASH_LEN]>, u64), FileError> {
         let path = layout::block(self.dir, index);
         let file = self.open(&path)?;

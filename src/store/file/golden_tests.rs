@@ -1,5 +1,5 @@
-//! Compares directories that upstream's server wrote with what that server says about them
-//! (`scripts/golden-stores`).
+//! Recovers directories written by upstream's server and compares the result with the state that
+//! server reported (`scripts/golden-stores`).
 
 use super::consumers::consumers;
 use super::crypt::KeyRing;
@@ -35,7 +35,7 @@ fn keys(set: &str) -> Option<KeyRing> {
     KeyRing::new("$G", &"golden stores, not a secret".into(), &"".into(), cipher)
 }
 
-/// Upstream's statements about the streams of a set, by name.
+/// What upstream reported for each stream of a set, by name.
 fn expected(set: &str) -> Vec<(String, Value)> {
     let text = OsFs.read_to_string(&root(set).join("expected.json")).unwrap();
     let Value::Object(streams) = serde_json::from_str(&text).unwrap() else { panic!("{set}") };
@@ -44,7 +44,7 @@ fn expected(set: &str) -> Vec<(String, Value)> {
 
 fn open(set: &str, name: &str, verify: bool) -> Recovered {
     let keys = keys(set);
-    // This is after the short times to live in these stores end, and long before the long ones do.
+    // The short TTLs in these stores have expired by this time; the long ones have not.
     let now_ns = Some(1_800_000_000_000_000_000);
     let options = Options { keys: keys.as_ref(), verify, now_ns };
     stream(&OsFs, &stream_dir(set, name), options).unwrap()
@@ -144,7 +144,7 @@ fn consumers_are_upstreams() {
                 assert_eq!(config["filter_subject"], told["config"]["filter_subject"], "{at}");
                 let state = ours.state.unwrap();
                 if set == "stale" && name == "WORK" {
-                    // The purge after the last write of the state changed it.
+                    // A purge changed the consumer's state after it was last written.
                     continue;
                 }
                 let of = |pair: SequencePair| [pair.consumer_seq, pair.stream_seq].map(Some);
@@ -212,7 +212,7 @@ fn records_are_written_as_upstream_writes_them() {
                     append_message(&mut ours, &hash, seq, time, r.subject, r.headers, r.payload)
                 }
                 Kind::Tombstone => append_tombstone(&mut ours, &hash, seq, time),
-                // An erased message is noise under a subject.
+                // An erased record holds random bytes, so copy it instead of re-encoding it.
                 Kind::Erased => {
                     ours.extend_from_slice(&block[at..at + r.len]);
                     Ok(r.hash)

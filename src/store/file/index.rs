@@ -59,7 +59,7 @@ pub enum IndexError {
     /// The file cannot be decrypted.
     #[error(transparent)]
     Crypt(#[from] CryptError),
-    /// The file is no index, or has an unknown version.
+    /// The magic byte is wrong, or the version is unknown.
     #[error("unknown format {0}, version {1}")]
     Version(u8, u8),
     /// The file ends too early, or holds impossible values.
@@ -76,7 +76,7 @@ impl Index {
     ///
     /// # Errors
     ///
-    /// If the file is no index. Counts are checked against the available bytes.
+    /// If the file is not a valid index. Counts are checked against the available bytes.
     pub fn decode(
         file: &[u8],
         hash: &KeyedHash,

@@ -87,7 +87,8 @@ pub fn is_set_aside(path: &Path) -> bool {
         .is_some_and(|(block, _)| block_index(Path::new(block)).is_some())
 }
 
-/// A folder beside that of a stream, for what is done to it. There is one for the longest name too.
+/// The sibling staging folder `.<stream>.<what>` for an operation on a stream. Uses a hash of the
+/// stream's name if the result would be too long for a file name.
 pub fn beside(dir: &Path, what: &str) -> PathBuf {
     const NAME_LEN_MAX: usize = 255;
     let name = dir.file_name().unwrap_or_default().to_string_lossy();

@@ -1,4 +1,4 @@
-//! Upstream's store directory, from the lowest layer up:
+//! The file store, in upstream's directory format. Modules from the lowest layer up:
 //!
 //! | module | owns |
 //! | --- | --- |
@@ -16,7 +16,7 @@
 //! | [`repair`] | repairs the damage that recovery found |
 //! | [`consumers`] | reads the consumers of a stream from its directory |
 //! | [`build`] | builds a directory from messages |
-//! | [`adopt`] | gives a directory a configuration that has lost its own |
+//! | [`adopt`] | adopts a directory that has lost its configuration |
 //! | [`snapshot`] | creates an archive of a stream and its consumers |
 //! | [`restore`] | builds a directory from an archive |
 //! | [`replace`] | replaces files so that a crash leaves old or new ones |

@@ -32,8 +32,8 @@ pub const RECORD_LEN_MAX: usize = 32 << 20;
 /// Largest sequence that a record can hold.
 pub const SEQ_MAX: u64 = TOMBSTONE - 1;
 
-/// The time of a tombstone that stands for all messages up to its sequence, which a full stream
-/// removed to make room. No message is that old.
+/// Sentinel timestamp of a range tombstone: the stream's limits evicted all messages up to its
+/// sequence. No real message is that old.
 pub const EVICTED_NS: i64 = 1;
 
 const HAS_HEADERS: u32 = 1 << 31;
@@ -47,7 +47,7 @@ pub enum Kind {
     Message,
     /// The earlier message with this sequence is deleted.
     Tombstone,
-    /// No message has this sequence, or not any more. The sequence is 0 if it is unknown.
+    /// A skipped sequence or an erased message. The sequence is 0 if it is unknown.
     Erased,
 }
 
@@ -60,7 +60,7 @@ pub struct Record<'a> {
     pub seq: u64,
     /// Nanoseconds since the Unix epoch.
     pub time_ns: i64,
-    /// Empty for records that are no messages, and in the logs of Raft groups.
+    /// Empty for non-message records and in Raft logs.
     pub subject: &'a [u8],
     /// The header block, or empty.
     pub headers: &'a [u8],

@@ -1,14 +1,15 @@
 //! Reads the state of a stream from its directory without changing it.
 //!
-//! Recovery trusts a sound `index.db`. Its hash must match, no block may be missing, and its last
-//! block must be the last one on disk and end with the record that the index names. Otherwise, or
-//! if the caller asks for it, recovery verifies every record of every block and builds the state
-//! from them. Messages that the index knows to be removed then stay removed if nothing was written
-//! after the index, or if the records that would say so are missing.
+//! Recovery trusts `index.db` if it is sound: its hash matches, no block is missing, and its last
+//! block is the last one on disk and ends with the record that the index names. Otherwise, or on
+//! request, recovery verifies every record of every block and rebuilds the state. Messages that the
+//! index lists as removed then stay removed if nothing was written after the index, or if their
+//! tombstones were lost.
 //!
-//! Recovery never gives up data silently. It reports whatever is unreadable as [`Damage`], with the
-//! remedy. Only the end of the last block may be cut, if no readable record follows, since a crash
-//! tore that write. Every other damaged block must be set aside, and its readable records stay.
+//! Recovery never drops data silently. It reports anything unreadable as [`Damage`], with a remedy.
+//! Only a torn write may be truncated: damage at the end of the last block with no readable record
+//! after it. Any other damaged block must be quarantined (set aside), and its readable records are
+//! kept.
 //!
 //! Go: server/filestore.go recoverFullState, recoverPartialPurge.
 
@@ -80,7 +81,7 @@ pub enum Cause {
     /// The block has sequences that a later block has, too.
     #[error("sequences that a later block has too")]
     Overlap,
-    /// The index knows later messages than the blocks hold.
+    /// The index has a higher last sequence than the blocks.
     #[error("the index knows of later messages")]
     Behind,
     /// The last block lacks records at its end, among them tombstones.
@@ -90,10 +91,10 @@ pub enum Cause {
     /// later one.
     #[error("records are missing at the end")]
     Tail,
-    /// The system does not allow reading the file. Only [`salvage`] continues then.
+    /// Reading the file fails with an I/O error. Only [`salvage`] continues after that.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The file of expiries, schedules or sources is unreadable. The messages hold the same facts.
+    /// The expiry, schedule or source file is unreadable. It can be rebuilt from the messages.
     #[error("not readable; it is made again from the messages")]
     Derived,
     /// `meta.sum` is missing or wrong.
@@ -104,13 +105,13 @@ pub enum Cause {
 /// How to repair damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remedy {
-    /// Cut the file at this offset: a crash tore the last write.
+    /// Truncate the file at this offset: a crash tore the last write.
     Cut,
     /// Set the block aside unchanged, and write a new one with its readable records.
     Quarantine,
-    /// Rewrite the file from what is known.
+    /// Rebuild the file from the recovered state.
     Rewrite,
-    /// Remove the messages again.
+    /// Rewrite the lost tombstones.
     Remove,
     /// Nothing can be repaired.
     Lost,
@@ -129,7 +130,7 @@ pub enum IndexUse {
     Damaged,
 }
 
-/// A stream as its directory holds it.
+/// A stream as recovered from its directory.
 #[derive(Debug)]
 pub struct Recovered {
     /// Its `meta.inf`.
@@ -144,17 +145,17 @@ pub struct Recovered {
     pub index: IndexUse,
     /// All damage, in no particular order.
     pub damage: Vec<Damage>,
-    /// Sequences and times of messages that are still in the blocks, although the index knows that
-    /// they were removed and no record says so. They do not count.
+    /// Sequences and times of messages that the index lists as removed, but that are still in the
+    /// blocks without a tombstone. The state excludes them.
     pub removed: Vec<(u64, i64)>,
-    /// Messages that clients cannot read, by ascending sequence. Only verifying every record finds
-    /// them. They are no damage, since the files are as they were written.
+    /// Messages that clients cannot parse, by ascending sequence; found only with `verify`. They do
+    /// not count as damage, since the files are intact.
     pub malformed: Vec<(u64, Malformed)>,
     /// Damaged blocks that an earlier repair set aside.
     pub set_aside: Vec<PathBuf>,
     /// The folder with its blocks.
     pub messages_dir: PathBuf,
-    /// The key of its small files.
+    /// The stream's key, which seals `meta.inf` and `index.db`.
     pub key: Option<AssetKey>,
 }
 
@@ -164,7 +165,7 @@ pub enum RecoverError {
     /// A file cannot be read.
     #[error(transparent)]
     File(#[from] FileError),
-    /// `meta.inf` is no stream configuration.
+    /// `meta.inf` is not a valid stream configuration.
     #[error("{}: {source}", path.display())]
     Meta {
         /// The file.
@@ -237,9 +238,9 @@ pub fn stream_named(
     Ok(recovered)
 }
 
-/// Reads the messages of a directory that [`stream`] refuses. Works without a configuration, so
-/// without the stream's limits, and leaves out blocks that the system does not allow reading.
-/// `name` must be the stream's, because its records match their hashes only under that name.
+/// Reads the messages of a directory that [`stream`] refuses. Needs no configuration, so applies no
+/// limits, and skips blocks that fail with an I/O error. `name` must be the stream's, because it
+/// keys the record hashes.
 ///
 /// # Errors
 ///
@@ -390,7 +391,7 @@ impl Recovered {
         self.damage.push(Damage { file, offset, len, seqs, cause, remedy });
     }
 
-    /// Checks the files whose facts the messages hold, too.
+    /// Checks the expiry, schedule and source files, which are derived from the messages.
     fn check_derived(&mut self, fs: &dyn Fs, dir: &Path) -> Result<(), FileError> {
         type Readable = fn(&[u8]) -> bool;
         let files: [(PathBuf, Readable); 3] = [
@@ -436,8 +437,8 @@ impl Recovered {
             hash == Some(index.last_hash)
                 && (len == 0 || !is_empty)
                 && index.blocks.last().is_some_and(|block| block.bytes <= len)
-                // Some servers wrote corrupted subjects from their memory into the index. A message
-                // may really have such a subject, so this is no damage.
+                // Some servers wrote subjects into the index that were corrupted in memory. A
+                // message may really have such a subject, so rescan without reporting damage.
                 && index.subjects.iter().all(|(name, _)| subject::is_valid_stored_subject(name))
         };
         self.index = if matches { IndexUse::Sound } else { IndexUse::Outdated };

@@ -3,8 +3,8 @@
 //! | remedy | repair |
 //! | --- | --- |
 //! | [`Remedy::Cut`] | cuts off the torn end of the last block |
-//! | [`Remedy::Quarantine`] | sets the block aside, and replaces it by one with its readable records |
-//! | [`Remedy::Rewrite`] | rewrites `meta.sum`; removes other files, which the server writes when it stops |
+//! | [`Remedy::Quarantine`] | sets the block aside and keeps its readable records |
+//! | [`Remedy::Rewrite`] | rewrites `meta.sum`; removes other files, which shutdown rewrites |
 //! | [`Remedy::Remove`] | writes tombstones for removed messages that only the index knows |
 //!
 //! First it completes or undoes an interrupted purge, by upstream's rule.
@@ -43,7 +43,7 @@ use std::path::{Path, PathBuf};
 /// A repaired stream.
 #[derive(Debug)]
 pub struct Repaired {
-    /// The stream as its directory holds it now. Its remaining damage cannot be repaired.
+    /// The stream after the repair. Any remaining damage cannot be repaired.
     pub stream: Recovered,
     /// What happened to an interrupted purge, if there was one.
     pub purge: Option<Purge>,
@@ -51,7 +51,7 @@ pub struct Repaired {
     pub fixes: Vec<Fix>,
 }
 
-/// A repaired damage.
+/// One instance of damage and its repair.
 #[derive(Debug)]
 pub struct Fix {
     /// The damage that recovery found.
@@ -79,8 +79,8 @@ pub enum Done {
     Rewritten,
     /// The file was removed.
     Removed,
-    /// A record now holds what only the index knew: the last sequence, so that it is not used
-    /// again, or that messages were removed.
+    /// New records persist what only the index held: the last sequence, so that it is not reused,
+    /// or the removal of messages.
     Remembered,
     /// Nothing could be repaired.
     Nothing,
@@ -311,7 +311,7 @@ impl Repair<'_, '_> {
         Ok(Done::SetAside { kept, records })
     }
 
-    /// Copies a block beside its place and returns the copy's path. Reuses the copy of an earlier
+    /// Makes the quarantine copy of a block and returns its path. Reuses the copy of an earlier
     /// attempt.
     fn keep(&mut self, index: u32, content: &Content) -> Result<PathBuf, FileError> {
         let (fs, dir) = (self.place.fs, &self.found.messages_dir);
@@ -364,7 +364,7 @@ impl Repair<'_, '_> {
         Ok(Content { bytes, key })
     }
 
-    /// A block with the records that recovery counts, and their number.
+    /// Builds a block from the records that recovery accepts; also returns their number.
     fn readable(&self, index: u32, content: &[u8], below: Option<u64>) -> (Vec<u8>, u64) {
         let mut unpacked = Vec::new();
         let records = match compress::decompress(content, &mut unpacked) {

@@ -95,7 +95,7 @@ fn cut(fs: &CrashFs, name: &str, bytes: u64) {
     fs.truncate(&path(name), len - bytes).unwrap();
 }
 
-/// Damages that may happen to a store, with the expected repairs.
+/// Ways to damage a store, with the expected repairs.
 fn cases() -> Vec<(&'static str, Damaging, &'static [&'static str])> {
     vec![
         ("a record within", |fs| flip(fs, "msgs/2.blk", 200), &["2: 10"]),

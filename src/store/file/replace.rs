@@ -4,8 +4,8 @@ use crate::base::fs::{Fs, OpenMode};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-/// Prefix of new files until all that belong together are complete. It must differ from a block's
-/// name, because upstream takes every file that begins like `7.blk` for that block.
+/// Prefix of staged files until the whole set is written. A suffix alone would not do: upstream
+/// treats every file whose name begins with `7.blk` as block 7.
 const PREFIX: &str = "new.";
 /// Suffix of such files. Without it, upstream would remove every `.key` file that has no block.
 const SUFFIX: &str = ".part";
@@ -16,7 +16,7 @@ const SUFFIX: &str = ".part";
 ///
 /// # Errors
 ///
-/// The system's error. The file then has its old or its new content.
+/// The underlying I/O error. The file then has its old or its new content.
 pub fn file(fs: &dyn Fs, path: &Path, content: &[u8], durable: bool) -> io::Result<()> {
     if durable {
         return fs.replace(path, content, 0);
@@ -24,7 +24,7 @@ pub fn file(fs: &dyn Fs, path: &Path, content: &[u8], durable: bool) -> io::Resu
     let aside = path.with_added_extension("tmp");
     let written = fs.write(&aside, content, 0).and_then(|()| fs.rename(&aside, path));
     if written.is_err() {
-        // Return the first error, not this one.
+        // Best-effort cleanup; report the original error.
         let _ = fs.remove_file(&aside);
     }
     written
@@ -35,7 +35,7 @@ pub fn file(fs: &dyn Fs, path: &Path, content: &[u8], durable: bool) -> io::Resu
 ///
 /// # Errors
 ///
-/// The system's error. The file then has its old or its new content.
+/// The underlying I/O error. The file then has its old or its new content.
 pub fn whole(fs: &dyn Fs, path: &Path, content: &[u8], durable: bool) -> io::Result<()> {
     if durable {
         return fs.replace(path, content, 0);
@@ -48,19 +48,19 @@ pub fn whole(fs: &dyn Fs, path: &Path, content: &[u8], durable: bool) -> io::Res
         fs.rename(&aside, path)
     });
     if written.is_err() {
-        // Return the first error, not this one.
+        // Best-effort cleanup; report the original error.
         let _ = fs.remove_file(&aside);
     }
     written
 }
 
-/// Replaces several files at once, durably. After a crash, [`resume`] leaves either all old or all
-/// new ones. The content of `last` decides: it is written after all others are on disk, and takes
-/// its place after them.
+/// Replaces several files atomically and durably. After a crash, [`resume`] leaves either all old
+/// or all new ones. `last` is the commit point: it is staged after all others are on disk, and
+/// renamed after them.
 ///
 /// # Errors
 ///
-/// The system's error. Call [`resume`] before using the files then.
+/// The underlying I/O error. Call [`resume`] before using the files then.
 pub fn together(fs: &dyn Fs, files: &[(PathBuf, Vec<u8>)], last: (&Path, &[u8])) -> io::Result<()> {
     let mode = OpenMode { write: true, create: true, truncate: true, ..OpenMode::default() };
     for (path, content) in files {
@@ -74,8 +74,8 @@ pub fn together(fs: &dyn Fs, files: &[(PathBuf, Vec<u8>)], last: (&Path, &[u8]))
     finish(fs, &paths, last.0)
 }
 
-/// Completes a replacement that a crash interrupted. If the last of the new files exists, all take
-/// their places; otherwise they are removed.
+/// Recovers from an interrupted [`together`]: renames all staged files if `last` was staged, and
+/// removes them otherwise.
 ///
 /// # Errors
 ///
@@ -91,7 +91,7 @@ pub fn resume(fs: &dyn Fs, paths: &[&Path], last: &Path) -> io::Result<()> {
     remove_if_there(fs, &decides.with_added_extension("tmp"))
 }
 
-/// The temporary name of a file before it takes its place.
+/// The path under which a file is staged.
 pub fn aside(path: &Path) -> PathBuf {
     let mut name = std::ffi::OsString::from(PREFIX);
     name.push(path.file_name().unwrap_or_default());
@@ -108,7 +108,7 @@ pub fn place_of(path: &Path) -> Option<PathBuf> {
 fn finish(fs: &dyn Fs, paths: &[&Path], last: &Path) -> io::Result<()> {
     for path in paths {
         match fs.rename(&aside(path), path) {
-            // The file took its place before the crash, or did not change.
+            // The file was renamed before the crash, or did not change.
             Err(e) if e.kind() == ErrorKind::NotFound => {}
             renamed => renamed?,
         }
@@ -118,7 +118,7 @@ fn finish(fs: &dyn Fs, paths: &[&Path], last: &Path) -> io::Result<()> {
     fs.sync_dir(last.parent().unwrap_or(last))
 }
 
-/// Makes the names of files durable in all of their folders that exist.
+/// Syncs the parent folders of `paths`, skipping missing ones.
 fn sync_folders(fs: &dyn Fs, paths: &[&Path]) -> io::Result<()> {
     let mut folders: Vec<&Path> = paths.iter().filter_map(|path| path.parent()).collect();
     folders.dedup();

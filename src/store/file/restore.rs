@@ -1,11 +1,10 @@
 //! Restores a stream's directory from an archive. It reads upstream 2.15's format
 //! ([`super::snapshot`]) and the tar files of earlier servers, both compressed with S2.
 //!
-//! Like [`super::build`], it writes the directory beside its place, encrypted with the configured
-//! keys from the first byte, and renames it when everything is verified and on disk. It does not
-//! trust the archive: it compares names with known ones instead of joining them to paths, and it
-//! enforces the sizes that the archive announces. Anything damaged, cut off, out of order or
-//! repeated makes it refuse the whole archive.
+//! Like [`super::build`], a restore writes to a staging directory, encrypted with the configured
+//! keys from the first byte, and renames it when everything is verified and on disk. The archive is
+//! untrusted: names are matched against known ones instead of being joined to paths, and declared
+//! sizes are enforced. Any damaged, truncated, out-of-order or duplicate entry fails the restore.
 //!
 //! The caller provides the configuration. Opening the stream enforces its limits, as after any
 //! change of the configuration.
@@ -31,10 +30,10 @@ use crate::store::tar::{self, TarError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, Read};
 
-/// Largest state or configuration that it reads, bytes. The pending messages of a consumer can take
-/// that much.
+/// Maximum size of a state or configuration, bytes. A consumer's pending messages can take that
+/// much.
 const DOCUMENT_MAX: u64 = 64 << 20;
-/// Largest `index.db` that it reads from an archive, bytes.
+/// Maximum size of an archived `index.db`, bytes.
 const INDEX_MAX: u64 = 1 << 30;
 const SECOND_NS: i64 = 1_000_000_000;
 
@@ -81,7 +80,7 @@ pub enum RestoreError {
     /// The state of a consumer contradicts itself.
     #[error("error in {0}: {1}")]
     Consumer(String, StoreError),
-    /// Another entry belongs at this place.
+    /// A different entry was expected at this position.
     #[error("expected {expected}, found {found:?}")]
     Unexpected {
         /// The expected entry.
@@ -163,7 +162,7 @@ fn unexpected(expected: &'static str, found: &str) -> RestoreError {
     RestoreError::Unexpected { expected, found: found.to_owned() }
 }
 
-/// Reads the content of an entry that is no message.
+/// Reads the content of a state or consumer entry.
 fn document<R: BufRead>(
     archive: &mut archive::Reader<R>,
     entry: &Entry,
@@ -300,7 +299,7 @@ enum FileName<'a> {
     Block(u32),
     Index,
     Consumer(&'a str, &'a str),
-    /// A file with facts that the messages hold, too; the server rebuilds it.
+    /// A file that the server can rebuild from the messages.
     Derived,
     /// The reason why the server could not complete the archive.
     Errors,

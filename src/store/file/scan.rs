@@ -1,11 +1,11 @@
-//! Builds the state of a stream from its blocks and verifies every record. It reads the newest
-//! block first. All tombstones are then known before the messages that they delete, and the
-//! stream's limits keep the messages that come first.
+//! Rebuilds the state of a stream from its blocks and verifies every record. The scan runs newest
+//! block first, so it sees tombstones before the messages they delete, and can apply the stream's
+//! limits by keeping messages until a limit is reached.
 //!
-//! A block that lost its end between two records looks sound, and messages whose tombstones were
-//! lost look undeleted. Only the index can tell, by the hash of the last record that it knows. If
-//! that record is gone and nothing in the blocks is newer than the index, the end is missing.
-//! Messages that the index knows to be removed then stay removed.
+//! A block truncated at a record boundary looks intact, and messages whose tombstones were lost
+//! look live. Only the index reveals this, because it stores the hash of the last record. If that
+//! record is gone and nothing in the blocks is newer than the index, the tail was lost. Messages
+//! that the index lists as removed then stay removed.
 //!
 //! Go: server/filestore.go rebuildStateFromBufLocked, recoverMsgs, enforceMsgLimit,
 //! enforceBytesLimit, enforceMsgPerSubjectLimit, expireMsgsOnRecover.
@@ -37,7 +37,7 @@ pub(super) struct Scan<'r> {
     /// Also look for messages that clients cannot read.
     verify: bool,
     tombstones: SeqSet,
-    /// A full stream removed the messages up to this sequence.
+    /// The stream's limits evicted all messages up to this sequence.
     evicted: u64,
     /// The highest tombstone with its time.
     newest_tombstone: (u64, i64),
@@ -47,7 +47,7 @@ pub(super) struct Scan<'r> {
     entries: Vec<Entry>,
 }
 
-/// Whether the last record that the index knows still exists.
+/// Whether the record that was last when the index was written still exists.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
     /// The blocks that may hold it were not scanned yet.
@@ -56,12 +56,11 @@ enum End {
     Sound,
     /// There are newer records, or no index.
     Outdated,
-    /// The record is gone, and nothing is newer. The block with this number lost its end, which
-    /// came after this many bytes.
+    /// The record is gone, and nothing is newer. Holds the truncated block's number and length.
     Missing(u32, u64),
 }
 
-/// A record that uses up its sequence.
+/// A record that occupies a sequence: any kind but a tombstone.
 #[derive(Clone, Copy)]
 struct Entry {
     seq: u64,
@@ -142,7 +141,7 @@ impl Limits {
     }
 }
 
-/// The message's own time to live in seconds, if it has one that ends.
+/// The per-message TTL in seconds, if the headers set a finite one.
 fn ttl_s(block: &[u8]) -> Option<i64> {
     let value = headers::value(block, b"Nats-TTL")?;
     let text = std::str::from_utf8(value).ok()?;
@@ -247,7 +246,7 @@ impl<'r> Scan<'r> {
         self.out.report(file, end..end, seqs, Cause::Tail, Remedy::Lost);
     }
 
-    /// Whether the index knows that a message was removed, although no record says so.
+    /// Whether the index lists a message without a tombstone as removed.
     fn is_removed(&mut self, record: &Record<'_>) -> bool {
         let counts = matches!(self.end, End::Sound | End::Missing(..));
         let Some(index) = self.index.filter(|_| counts) else { return false };
@@ -433,7 +432,7 @@ impl<'r> Scan<'r> {
     }
 }
 
-/// Whether the index does not know this record yet.
+/// Whether this record was written after the index.
 fn is_newer(record: &Record<'_>, index: &Index) -> bool {
     record.seq > index.totals.last_seq || record.kind != Kind::Message && index.holds(record.seq)
 }

@@ -1,13 +1,12 @@
 //! Creates an archive of a stream and its consumers in the format of upstream 2.15: state,
 //! consumers and messages in order ([`crate::store::archive`]), compressed with S2.
 //!
-//! The archive contains what is on disk. The stream's owner first writes what it still buffers, and
-//! passes the state and the list of blocks to define the end. Later messages are left out. Until
-//! the snapshot ends, nothing may be removed. The archive's content is not encrypted, even if the
-//! store is.
+//! The archive contains what is on disk. The stream's owner flushes first, and passes the state and
+//! the list of blocks to define the end. Later messages are left out. Nothing may be removed until
+//! the snapshot ends. The archive is not encrypted, even if the store is.
 //!
-//! It verifies every record. An unreadable one aborts the snapshot, so an archive is either
-//! complete or has no end.
+//! Every record is verified. An unreadable one aborts the snapshot, so only a complete archive has
+//! an end marker.
 //!
 //! Go: server/stream_backup.go streamSnapshotV2.
 
@@ -47,7 +46,7 @@ pub struct Source<'a> {
     pub blocks: &'a [BlockState],
 }
 
-/// A consumer for an archive. If its state is later than the stream's, the snapshot cuts it back.
+/// A consumer to archive. The snapshot clamps its state to the stream's last sequence.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Consumer {
@@ -106,15 +105,15 @@ impl From<ArchiveError> for SnapshotError {
     }
 }
 
-/// An archive that is being made.
+/// An archive writer whose output is compressed and split into chunks.
 pub type Archive<'a> = Writer<Packer<Chunks<'a>>>;
 
-/// Makes an archive, and hands it to `sink` in chunks of `chunk_len` bytes. `consumers` is empty
-/// when none are asked for; `now_ns` is the time of making, nanoseconds since the Unix epoch.
+/// Writes an archive to `sink` in chunks of `chunk_len` bytes. `consumers` is empty if the request
+/// excludes them; `now_ns` is the snapshot's time, nanoseconds since the Unix epoch.
 ///
 /// # Errors
 ///
-/// If something is unreadable, or `sink` fails. The chunks are no complete archive then.
+/// If a block is unreadable or `sink` fails. The archive is incomplete then.
 pub fn snapshot(
     source: Source<'_>,
     state: &StreamState,
@@ -136,7 +135,7 @@ pub fn snapshot(
     })
 }
 
-/// As [`snapshot`], of messages that `fill` adds, in order.
+/// Like [`snapshot`], but `fill` supplies the messages, in sequence order.
 pub(in crate::store) fn archive(
     state: &StreamState,
     consumers: &[Consumer],
@@ -162,7 +161,7 @@ pub(in crate::store) fn archive(
     Ok(())
 }
 
-/// The consumer without anything it knows after `last_seq`.
+/// A copy of the consumer with its state clamped to `last_seq`.
 fn bounded(consumer: &Consumer, last_seq: u64) -> Consumer {
     let mut consumer = consumer.clone();
     let state = &mut consumer.state;
@@ -209,7 +208,7 @@ pub(super) fn write_block<W: io::Write>(
     });
     written?;
     if found == state.messages {
-        // A later message that is being written may be there only in part.
+        // Ignore unreadable parts: a later message may be only partly written.
         return Ok(());
     }
     match unreadable.first() {

@@ -25,7 +25,7 @@ impl Gaps {
         &self.0
     }
 
-    /// Number of missing sequences, or the largest 64-bit number if there are more.
+    /// Number of missing sequences, saturating at `u64::MAX`.
     pub fn len(&self) -> u64 {
         let sizes = self.0.iter().map(|(first, last)| (last - first).saturating_add(1));
         sizes.fold(0, u64::saturating_add)
@@ -61,7 +61,7 @@ pub struct BlockState {
     pub first_seq: u64,
     /// Time of that message.
     pub first_ns: i64,
-    /// The last sequence in the block, of a message or not.
+    /// The last sequence in the block, even if it was deleted or skipped.
     pub last_seq: u64,
     /// Time of that sequence.
     pub last_ns: i64,

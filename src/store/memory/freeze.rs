@@ -36,15 +36,15 @@ impl MemoryStore {
 }
 
 impl Frozen {
-    /// The stream's state then.
+    /// The stream's state when it was captured.
     pub fn state(&self) -> &StreamState {
         &self.state
     }
 
-    /// Makes an archive of them, as [`snapshot::snapshot`] does.
+    /// Archives the captured messages, like [`snapshot::snapshot`].
     ///
     /// # Errors
-    /// When what `chunks` are given to fails.
+    /// If the sink of `chunks` fails.
     pub fn archive(
         &self,
         consumers: &[Consumer],

@@ -14,7 +14,7 @@ fn limit(value: i64) -> Option<u64> {
 }
 
 impl MemoryStore {
-    /// Checks the limits that refuse new messages.
+    /// Checks the limits that reject a message under `DiscardPolicy::New`.
     pub(super) fn check(&self, new: &NewMessage<'_>) -> Result<(), StoreError> {
         if self.config.discard != DiscardPolicy::New {
             return Ok(());
@@ -110,7 +110,7 @@ impl MemoryStore {
         self.config.subject_delete_marker_ttl.0 >= SECOND_NS
     }
 
-    /// The messages that have become too old for the stream's limit.
+    /// The messages that have exceeded `max_age` since the last call.
     fn take_old(&mut self, now_ns: i64) -> Vec<u64> {
         let mut old = Vec::new();
         let Some(oldest_ns) = self.oldest_ns(now_ns) else { return old };
@@ -141,8 +141,8 @@ impl MemoryStore {
         })
     }
 
-    /// Reviews the messages that the owner was asked to remove after a change of the configuration.
-    /// Those that no longer need the owner either stay or expire without it.
+    /// Re-evaluates proposed removals after a configuration change. Withdraws a proposal if the
+    /// message is no longer due, or if delete markers are off and the store can expire it itself.
     pub(super) fn reconsider(&mut self, now_ns: i64) {
         // The new limit on age may differ, so check all messages again.
         self.aged_seq = 0;

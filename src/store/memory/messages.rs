@@ -46,7 +46,7 @@ impl Message {
         &self.bytes[self.subject_len..][..self.headers_len]
     }
 
-    /// The size that the message counts with.
+    /// The bytes that the message counts against the stream's limits.
     pub fn size(&self) -> u64 {
         self.bytes.len() as u64 + OVERHEAD
     }
@@ -67,7 +67,7 @@ impl Message {
     }
 }
 
-/// The size with which a new message will count.
+/// The bytes that a new message will count against the stream's limits.
 pub fn size_of(message: &NewMessage<'_>) -> u64 {
     (message.subject.len() + message.headers.len() + message.payload.len()) as u64 + OVERHEAD
 }

@@ -37,7 +37,8 @@ pub struct MemoryStore {
     last_time: Time,
     /// The messages with a time to live that has not ended.
     expiries: Expiries,
-    /// Messages below this sequence are removed, left to the owner, or never too old.
+    /// Where the `max_age` check resumes. Earlier messages are removed, proposed for removal, or
+    /// exempt.
     aged_seq: u64,
     /// Messages that the owner must remove.
     proposals: Proposals,
@@ -81,7 +82,7 @@ impl MemoryStore {
 
     /// The next sequence, if `seq` is that sequence or 0.
     fn next_seq(&self, seq: u64) -> Result<u64, StoreError> {
-        // There must always be another sequence after the last.
+        // Reserve `u64::MAX`, so that `last_seq + 1` cannot overflow.
         let next = self.last_seq.checked_add(1).filter(|next| *next < u64::MAX);
         let next = next.ok_or(StoreError::SequenceMismatch)?;
         if seq == 0 || seq == next { Ok(next) } else { Err(StoreError::SequenceMismatch) }
@@ -134,7 +135,8 @@ impl MemoryStore {
         }
     }
 
-    /// Removes a message from everything but the first sequence and the effects.
+    /// Removes a message and updates the totals. The caller updates the first sequence and reports
+    /// the individual removal.
     fn unlink(&mut self, seq: u64) -> Option<Message> {
         let message = self.messages.remove(seq)?;
         self.bytes -= message.size();

@@ -9,7 +9,7 @@ use crate::store::stream_state::DeleteBlock;
 use std::iter;
 use std::ops::ControlFlow;
 
-/// Number of nearby messages to check before asking the subjects.
+/// Number of nearby messages to check before consulting the subject index.
 const NEAR: usize = 256;
 /// Gaps of at least this length are encoded as runs, shorter ones as members of a set.
 const LONG_GAP: u64 = 2048;
@@ -82,9 +82,9 @@ impl MemoryStore {
         self.messages.range(from..=to).rev().find(meant)
     }
 
-    /// Finds the first message of a subject `along` all messages, or the last one in its `own`
-    /// list, which comes from the other end. Both walks run side by side, so the shorter one
-    /// decides.
+    /// Searches for a subject's message from both ends in lockstep, so that the shorter walk
+    /// determines the cost. `along` scans all messages from the starting point; `own` follows the
+    /// subject's linked list from the far end, and its last item is the target.
     fn meet<'a>(
         &'a self,
         own: impl Iterator<Item = u64>,

@@ -28,7 +28,8 @@ impl Subjects {
             state.messages += 1;
             return std::mem::replace(&mut state.last_seq, seq);
         }
-        // These subjects have no state, because replicas must agree on which subjects are indexed.
+        // Empty subjects and those with 0x7f are not indexed, as upstream: replicas must agree on
+        // which subjects are.
         if !subject.is_empty() && !subject.contains(&0x7f) {
             self.names.insert(subject, ());
             let state = SimpleState { messages: 1, first_seq: seq, last_seq: seq };

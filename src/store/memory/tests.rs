@@ -73,7 +73,7 @@ fn the_owner_is_asked_again_after_a_while() {
     store.remove(1).unwrap();
     assert_eq!(store.expire(3 * SECOND_NS).unwrap(), Some(5 * SECOND_NS));
     assert_eq!(effects(&mut store).expired, all[1..]);
-    // If ends of subjects are no longer marked, the owner need not remove these messages.
+    // With delete markers off, the store removes the proposed messages itself.
     let config = StreamConfig { subject_delete_marker_ttl: GoDuration(0), ..config };
     store.update_config(&config, 3 * SECOND_NS).unwrap();
     assert_eq!(store.fast_state().messages, 0);

@@ -23,7 +23,7 @@ pub(super) struct Entry {
 /// The stream.
 pub(super) struct List {
     pub config: StreamConfig,
-    /// The size that a message counts with, from the lengths of subject, headers and payload.
+    /// Computes a message's accounted size from the lengths of subject, headers and payload.
     size: fn(usize, usize, usize) -> u64,
     pub messages: BTreeMap<u64, Entry>,
     pub first_seq: u64,
@@ -311,7 +311,7 @@ impl List {
         self.expire(now_ns)
     }
 
-    /// Stopping and opening the store forgets what the owner was asked.
+    /// Reopening the store drops its proposed removals.
     pub fn reopen(&mut self) {
         self.asked.clear();
     }

@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The store writes by itself once this many bytes are buffered. The last message may exceed it.
+/// The store flushes on its own once this many bytes are buffered. The last message may exceed it.
 const PENDING_MAX: u64 = 512 * 1024;
 
 /// The files that must be synced to make all stored messages durable. Syncing them does not need
@@ -33,7 +33,7 @@ impl SyncBatch {
     /// Syncs the files; returns the last durable sequence.
     ///
     /// # Errors
-    /// The system's error. The caller must then call [`FileStore::fail`].
+    /// The underlying I/O error. The caller must then call [`FileStore::fail`].
     pub fn run(self) -> io::Result<u64> {
         for file in &self.files {
             file.sync_data()?;
@@ -129,8 +129,8 @@ impl FileStore {
         self.blocks.get(at).is_some_and(|block| block.holds(seq)).then_some(at)
     }
 
-    /// Uses up `count` sequences without messages, from the next one, `seq`, on. With `touch`, this
-    /// counts as activity at `now_ns`.
+    /// Skips `count` sequences starting at `seq`, which must be the next one. With `touch`, sets
+    /// the stream's last timestamp to `now_ns`.
     pub(super) fn skip_messages(
         &mut self,
         seq: u64,
@@ -234,7 +234,7 @@ impl FileStore {
     /// durable.
     ///
     /// # Errors
-    /// The system's error. The store accepts no more messages then.
+    /// The underlying I/O error. The store accepts no more messages then.
     pub fn begin_sync(&mut self) -> Result<SyncBatch, StoreError> {
         self.writing(Self::sync_batch)
     }
@@ -254,7 +254,7 @@ impl FileStore {
     /// Makes all stored messages durable; returns the last sequence.
     ///
     /// # Errors
-    /// The system's error. The store accepts no more messages then.
+    /// The underlying I/O error. The store accepts no more messages then.
     pub fn sync(&mut self) -> Result<u64, StoreError> {
         self.writing(Self::sync_now)
     }
@@ -263,7 +263,7 @@ impl FileStore {
         Ok(self.sync_batch()?.run()?)
     }
 
-    /// Makes the names in the folder of blocks durable.
+    /// Syncs the folder of blocks if its entries changed.
     pub(super) fn sync_dir(&mut self) -> Result<(), StoreError> {
         if self.dir_unsynced {
             self.disk.env.fs().sync_dir(&self.disk.dir)?;

@@ -67,7 +67,7 @@ impl Body {
         self.tail.truncate((self.written - self.tail_at) as usize);
     }
 
-    /// Frees the memory for appending.
+    /// Frees the write buffer if it is fully flushed.
     pub fn close(&mut self) {
         if self.len() == self.written {
             self.tail_at = self.written;
@@ -75,7 +75,7 @@ impl Body {
         }
     }
 
-    /// Frees the memory for reading.
+    /// Frees the decompressed records and closes the file.
     pub fn release(&mut self) {
         (self.unpacked, self.file) = (None, None);
     }
@@ -135,7 +135,7 @@ impl Body {
         }
         let written = content.len() as u64;
         disk.replace_block(self.index, key.as_ref(), content)?;
-        // The open file is the replaced one, so start anew.
+        // The open handle still refers to the old file, so reset the state.
         *self = Self::new(self.index, written, packed);
         Ok(())
     }

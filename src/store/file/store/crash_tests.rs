@@ -205,7 +205,7 @@ impl Run {
         }
         let least = self.seen.iter().map(|seen| seen.last_seq).min().unwrap_or(0);
         assert!(found.last_seq >= least, "{what}: {} after {least}", found.last_seq);
-        // The stream continues, and the next process finds it so.
+        // The stream must accept new messages, and they must survive another restart.
         let new = NewMessage { subject: b"new", ..NewMessage::default() };
         assert_eq!(store.store(new, NOW_NS).unwrap(), found.last_seq + 1, "{what}");
         store.sync().unwrap();

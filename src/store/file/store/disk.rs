@@ -18,7 +18,7 @@ const WINDOW_MAX: usize = 256 * 1024;
 /// Permissions of files.
 pub(super) const FILE_MODE: u32 = 0o640;
 
-/// The location of a stream's blocks, and a window on one of them.
+/// The location of a stream's blocks, and a read-ahead buffer for one of them.
 pub(super) struct Disk {
     pub env: Env,
     /// The folder of blocks.
@@ -110,8 +110,8 @@ impl Disk {
         Ok(BlockFile { file, key })
     }
 
-    /// Durably replaces the content of a block's file by `records`, which the caller has compressed
-    /// if necessary.
+    /// Durably replaces a block's file with `content`, which the caller has compressed if
+    /// necessary.
     pub fn replace_block(
         &mut self,
         index: u32,

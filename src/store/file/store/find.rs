@@ -1,15 +1,15 @@
 //! Finds the next and the last message that match a filter.
 //!
-//! The search first checks nearby messages. Then it asks the subjects whether there is anything to
-//! find, and in which blocks. In these blocks it finds messages of a few subjects by the block's
-//! [`super::postings`], and those of many subjects by checking one message after the other.
+//! The search first checks nearby messages. Then it consults the subject index for the blocks that
+//! may hold a match. Within those it uses the block's [`super::postings`] if only a few subjects
+//! match, and a linear scan otherwise.
 
 use super::FileStore;
 use crate::store::file::subjects::{SubjectId, SubjectState};
 use crate::store::stream::{Filter, StoreError};
 use std::ops::{ControlFlow, RangeInclusive};
 
-/// Number of nearby messages to check before asking the subjects.
+/// Number of nearby messages to check before consulting the subject index.
 const NEAR: usize = 64;
 /// Up to this many subjects are searched for individually.
 const FEW: usize = 32;
@@ -257,8 +257,7 @@ impl FileStore {
             if few.len() <= FEW {
                 few.push(id);
             }
-            // Stop when there are more than a few and they are everywhere: further subjects change
-            // nothing.
+            // Once over `FEW` subjects span all blocks, further subjects cannot change the result.
             match few.len() > FEW && from == all.0 && to == all.1 {
                 true => ControlFlow::Break(()),
                 false => ControlFlow::Continue(()),

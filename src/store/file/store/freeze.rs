@@ -1,7 +1,7 @@
 //! A point-in-time view of the messages, so that a slow snapshot does not block writers.
 //!
-//! Block files only grow or are replaced by other files. An open file can therefore be read as it was,
-//! whatever is removed meanwhile.
+//! Block files only grow or are replaced by other files. An open file can therefore be read as it
+//! was, whatever is removed meanwhile.
 
 use super::super::compress::{self, Unpacked};
 use super::super::files::{Block, BlockError};
@@ -23,10 +23,10 @@ pub struct Frozen {
 }
 
 impl FileStore {
-    /// Captures the current messages. Blocks.
+    /// Captures the current messages. Does blocking I/O.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// If flushing or opening a block fails.
     pub fn freeze(&mut self) -> Result<Frozen, StoreError> {
         self.flush()?;
         let disk =
@@ -43,15 +43,15 @@ impl FileStore {
 }
 
 impl Frozen {
-    /// The stream's state then.
+    /// The stream's state when it was captured.
     pub fn state(&self) -> &StreamState {
         &self.state
     }
 
-    /// Makes an archive of them, as [`super::super::snapshot::snapshot`] does.
+    /// Archives the captured messages, like [`super::super::snapshot::snapshot`].
     ///
     /// # Errors
-    /// As there.
+    /// If a block is unreadable or the sink fails.
     pub fn archive(
         &self,
         consumers: &[Consumer],

@@ -39,7 +39,7 @@ pub(super) fn removes(
 }
 
 impl FileStore {
-    /// Checks the limits that refuse new messages.
+    /// Checks the limits that reject a message under `DiscardPolicy::New`.
     pub(super) fn check_limits(&mut self, new: &NewMessage<'_>) -> Result<(), StoreError> {
         if self.config.discard != DiscardPolicy::New {
             return Ok(());
@@ -144,7 +144,7 @@ impl FileStore {
         self.next_due()
     }
 
-    /// Whether the owner must mark the end of subjects.
+    /// Whether subject delete markers are on. If so, the store's owner removes expired messages.
     pub(super) fn marks_ends(&self) -> bool {
         self.config.subject_delete_marker_ttl.0 >= SECOND_NS
     }
@@ -154,7 +154,7 @@ impl FileStore {
         limit(self.config.max_age.0).map(|max_age| now_ns.saturating_sub_unsigned(max_age))
     }
 
-    /// The messages that have become too old for the stream's limit.
+    /// The messages that have exceeded `max_age` since the last call.
     fn take_old(&mut self, now_ns: i64) -> Result<Vec<u64>, StoreError> {
         let mut old = Vec::new();
         let Some(oldest_ns) = self.oldest_ns(now_ns) else { return Ok(old) };
@@ -192,8 +192,8 @@ impl FileStore {
         Ok((self.config.allow_msg_ttl && ended) || (old && ttl_s >= 0))
     }
 
-    /// Reviews the messages that the owner was asked to remove after a change of the configuration.
-    /// Those that no longer need the owner either stay or expire without it.
+    /// Re-evaluates proposed removals after a configuration change. Withdraws a proposal if the
+    /// message is no longer due, or if delete markers are off and the store can expire it itself.
     pub(super) fn reconsider(&mut self, now_ns: i64) -> Result<(), StoreError> {
         // The new limit on age may differ, so check all messages again.
         self.aged_seq = 0;

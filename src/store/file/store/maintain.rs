@@ -13,7 +13,7 @@ use crate::store::stream::StoreError;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The state of a store at some moment. Writing it does not need the store.
+/// A point-in-time copy of a store's state, which can be written without borrowing the store.
 #[must_use]
 pub struct Checkpoint {
     env: Env,
@@ -22,7 +22,7 @@ pub struct Checkpoint {
     epoch: u64,
 }
 
-/// A state in temporary files beside the current ones.
+/// A checkpoint staged in temporary files, ready for [`FileStore::finish_checkpoint`].
 #[must_use]
 pub struct Written {
     files: Vec<(PathBuf, bool)>,
@@ -30,10 +30,11 @@ pub struct Written {
 }
 
 impl Checkpoint {
-    /// Writes the state to temporary files, after syncing the messages that it covers. Blocks.
+    /// Syncs the messages that the checkpoint covers, then writes it to temporary files. Does
+    /// blocking I/O.
     ///
     /// # Errors
-    /// The system's error. The caller must then call [`FileStore::fail`].
+    /// The underlying I/O error. The caller must then call [`FileStore::fail`].
     pub fn write(self) -> io::Result<Written> {
         self.sync.run()?;
         let (fs, mode) = (self.env.fs(), FILE_MODE);
@@ -62,10 +63,10 @@ fn aside(path: &Path) -> PathBuf {
     path.with_added_extension("next.tmp")
 }
 
-/// Most blocks that are loaded for reading.
+/// Maximum number of blocks kept loaded for reading.
 const LOADED_MAX: usize = 16;
 
-/// A file of the state, and its new content; without one it is removed.
+/// The path of a state file and its new content; `None` removes the file.
 type StateFile = (PathBuf, Option<Vec<u8>>);
 
 impl FileStore {
@@ -74,8 +75,8 @@ impl FileStore {
         self.spent
     }
 
-    /// From now on, blocks that a limit empties stay until [`FileStore::maintain`] is called.
-    /// Storing a message then need not wait for their removal.
+    /// Defers removing blocks that a limit empties to [`FileStore::maintain`], so that storing a
+    /// message need not wait for it.
     pub fn leave_spent_blocks(&mut self) {
         self.leaves_spent = true;
     }
@@ -84,12 +85,12 @@ impl FileStore {
     /// last call. Upstream does this with every periodic sync, by default every two minutes.
     ///
     /// # Errors
-    /// The system's error. The store accepts no more messages then.
+    /// The underlying I/O error. The store accepts no more messages then.
     pub fn maintain(&mut self) -> Result<(), StoreError> {
         self.writing(|store| {
             store.spent = false;
             store.compact_blocks()?;
-            // This may change ids, which the postings hold.
+            // Compacting the subjects renumbers their ids, which invalidates the postings.
             if store.subjects.maintain() {
                 store.blocks.iter_mut().for_each(|block| block.postings = None);
             }
@@ -124,7 +125,7 @@ impl FileStore {
         Ok(())
     }
 
-    /// Call before reading a block: it then stays loaded until enough others were read.
+    /// Marks a block as recently used for LRU eviction. Call it before reading the block.
     pub(super) fn touch(&mut self, at: usize) {
         if self.blocks.get(at).is_some_and(|block| !block.is_loaded()) {
             self.trim(at);
@@ -156,7 +157,8 @@ impl FileStore {
         }
     }
 
-    /// Durably removes the index before a change that its own check would not notice.
+    /// Durably removes `index.db`. Call it before a change after which recovery could not detect
+    /// that the index is stale.
     pub(super) fn drop_index(&mut self) -> Result<(), StoreError> {
         self.epoch += 1;
         if self.indexed {
@@ -168,8 +170,8 @@ impl FileStore {
         Ok(())
     }
 
-    /// Durably removes the files that name the last sequence they cover, because sequences will be
-    /// used again.
+    /// Durably removes the expiry and schedule files, which become invalid when sequences are
+    /// reused.
     pub(super) fn drop_derived(&mut self) -> Result<(), StoreError> {
         self.epoch += 1;
         let fs = self.disk.env.fs();
@@ -183,13 +185,13 @@ impl FileStore {
     /// messages durable.
     ///
     /// # Errors
-    /// The system's error. The store accepts no more messages then.
+    /// The underlying I/O error. The store accepts no more messages then.
     pub fn checkpoint(&mut self) -> Result<(), StoreError> {
         self.writing(Self::write_state)
     }
 
     pub(super) fn write_state(&mut self) -> Result<(), StoreError> {
-        // The index must not know more messages than the disk holds.
+        // Sync first: the index must not list messages that are not durable.
         self.sync_now()?;
         if !self.dirty {
             return Ok(());
@@ -225,7 +227,7 @@ impl FileStore {
             files.push((self.disk.dir.join(layout::SCHEDULES), Some(content)));
         }
         let sources = self.known_sources();
-        // An empty file would also count for sources that are configured later.
+        // Write no empty file: its high sequence would also apply to sources configured later.
         let content = (!sources.0.is_empty()).then(|| sources.encode(next_seq));
         files.push((self.dir.join(layout::SOURCES), content));
         if let Some(index) = self.encoded_index()? {
@@ -247,11 +249,11 @@ impl FileStore {
         Ok(Some(file))
     }
 
-    /// As [`FileStore::checkpoint`], in three steps, of which only the second waits for the disk. It
-    /// does not need the store.
+    /// Starts a three-step [`FileStore::checkpoint`]. Only the second step, [`Checkpoint::write`],
+    /// waits for the disk, and it does not borrow the store.
     ///
     /// # Errors
-    /// The system's error. The store accepts no more messages then.
+    /// The underlying I/O error. The store accepts no more messages then.
     pub fn begin_checkpoint(&mut self) -> Result<Checkpoint, StoreError> {
         self.writing(|store| {
             let sync = store.sync_batch()?;
@@ -262,11 +264,11 @@ impl FileStore {
         })
     }
 
-    /// The last step: moves the temporary files to their places, unless a change since then makes
-    /// them invalid.
+    /// The last step of a checkpoint: renames the temporary files, unless a change in the meantime
+    /// invalidated them.
     ///
     /// # Errors
-    /// The system's error. The store accepts no more messages then.
+    /// The underlying I/O error. The store accepts no more messages then.
     pub fn finish_checkpoint(&mut self, written: Written) -> Result<(), StoreError> {
         if written.files.is_empty() {
             return Ok(());

@@ -1,5 +1,4 @@
-//! A block of a running store: its counts, its buffered records, and the places of the written
-//! ones.
+//! A block of a running store: its counts, its buffered records, and the record offsets.
 
 use super::super::hash::{HASH_LEN, KeyedHash};
 use super::super::record::{
@@ -32,7 +31,7 @@ pub(super) struct MessageBlock {
     pub deleted: SeqSet,
     pub ttls: u64,
     pub schedules: u64,
-    /// Whether a power loss may damage the file.
+    /// Whether the file has writes that are not synced yet.
     pub unsynced: bool,
     /// Whether rewriting the block would not make it smaller.
     pub compact: bool,
@@ -170,7 +169,7 @@ impl MessageBlock {
             self.first = (seq, time_ns);
             self.deleted.clear();
         } else {
-            // Sequences between that were used without a record.
+            // Mark the gap as deleted: its sequences were used up without a record.
             (self.last.0 + 1..seq).for_each(|seq| _ = self.deleted.insert(seq));
         }
         let len = self.len() - at;
@@ -213,7 +212,7 @@ impl MessageBlock {
         self.end_at(self.flushed);
     }
 
-    /// Ends appending and frees the memory for it. All records must be written.
+    /// Closes the block for appending and frees the write buffer. Flush first.
     pub fn close(&mut self) {
         self.open = false;
         self.body.close();
@@ -236,7 +235,7 @@ impl MessageBlock {
         Ok(())
     }
 
-    /// Frees the memory for reading.
+    /// Frees the read caches and closes the file.
     pub fn release(&mut self) {
         (self.places, self.postings) = (None, None);
         self.body.release();
@@ -333,7 +332,7 @@ impl MessageBlock {
         Ok(())
     }
 
-    /// Overwrites the record of message `seq` by noise, also in the file.
+    /// Overwrites the record of message `seq` with random bytes and rewrites the file.
     pub fn erase(&mut self, disk: &mut Disk, seq: u64) -> Result<(), StoreError> {
         let at = self.load_place(disk, seq)?.ok_or(StoreError::BadMessage(seq))?;
         let mut records = self.records(disk)?;
@@ -347,7 +346,7 @@ impl MessageBlock {
         self.replace(disk, records, self.body.packed)
     }
 
-    /// Compresses the file. All records must be written, and none can be appended afterwards.
+    /// Compresses the file. No records can be appended afterwards.
     pub fn pack(&mut self, disk: &mut Disk) -> Result<(), StoreError> {
         if self.body.packed {
             return Ok(());
@@ -357,8 +356,8 @@ impl MessageBlock {
     }
 
     /// Rewrites the file with the remaining messages, the tombstones that `keeps` selects, and the
-    /// tombstones in `more`. The block then ends with `last`, as a skipped record if that is no
-    /// message, or otherwise with its last message.
+    /// tombstones in `more`. The block then ends at `last` (with a skipped record if that sequence
+    /// has no message) or, without `last`, at its last message.
     pub fn rewrite(
         &mut self,
         disk: &mut Disk,
@@ -403,7 +402,7 @@ impl MessageBlock {
         Ok(())
     }
 
-    /// Sets the block's last sequence, after everything behind it was removed.
+    /// Sets the block's last sequence, once all later messages are removed.
     pub fn end_at(&mut self, last: Stamp) {
         if self.messages == 0 {
             self.first = (last.0.saturating_add(1), 0);

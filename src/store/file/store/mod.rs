@@ -16,24 +16,24 @@
 //! | [`body`], [`places`], [`disk`] | a block's bytes, where its records are, its file |
 //! | [`postings`] | the messages of a block by subject |
 //!
-//! The store does nothing by itself. Its owner calls `flush` after a batch and before it
-//! acknowledges, [`FileStore::begin_sync`] to make a batch durable, `expire` at the time that the
-//! last call returned, and [`FileStore::maintain`] periodically.
+//! The store has no background tasks. Its owner, the stream, calls `flush` after a batch and before
+//! it acks, [`FileStore::begin_sync`] to make a batch durable, `expire` at the time that the last
+//! call returned, and [`FileStore::maintain`] periodically.
 //!
 //! **Durability.** A message, removal or purge is durable once a sync that began after it has
-//! ended. A crash before that may lose it, but never what was durable before. The store forgets
-//! data that it could not write at once, because nobody may see a message that disappears with the
-//! process.
+//! ended. A crash before that may lose it, but never what was durable before. When a write fails,
+//! the store drops its buffered messages at once, so that readers do not see messages that a
+//! restart would lose.
 //!
 //! These rules ensure it:
 //!
 //! - The store only appends to the last block's file. Every other change writes a new file, makes
 //!   it durable, and then replaces the old one.
-//! - `index.db` is valid until a change happens that its own check cannot notice. The store
-//!   therefore durably removes it before it removes or replaces a file.
-//! - A message that newer ones of its subject replaced gets a tombstone, because those may be
-//!   removed before its record is. For all messages that a full stream removed, a single tombstone
-//!   is written when anything else is removed.
+//! - Recovery cannot detect every change that makes `index.db` stale, so the store durably removes
+//!   the index before it removes or replaces a file.
+//! - A message evicted by the per-subject limit gets a tombstone, because the newer messages may be
+//!   removed before its record is. Messages evicted by `max_msgs` or `max_bytes` share a single
+//!   tombstone, written when anything else is removed.
 //! - A tombstone is dropped only after the record that it deletes is durably gone.
 //! - A block is removed only after a later sequence is durable in another block.
 
@@ -96,10 +96,11 @@ pub struct FileStore {
     subjects: Subjects,
     totals: Totals,
     expiries: Expiries,
-    /// Messages below this sequence are removed, left to the owner, or never too old.
+    /// Where the `max_age` check resumes. Earlier messages are removed, proposed for removal, or
+    /// exempt.
     aged_seq: u64,
-    /// Whether files still hold messages before the first one, which only the stream's limits
-    /// exclude: limits on size, and on age.
+    /// Whether the files may hold messages that were removed without a tombstone: by `max_msgs` or
+    /// `max_bytes` (`evicted`), or by expiry (`aged`).
     evicted: bool,
     aged: bool,
     /// Messages that the owner must remove.
@@ -109,23 +110,23 @@ pub struct FileStore {
     effects: Effects,
     /// Whether the directory may have an index.
     indexed: bool,
-    /// Counts the changes that an index written earlier would not notice.
+    /// Incremented by every change that invalidates a checkpoint in progress.
     epoch: u64,
     /// Whether empty blocks are left to [`FileStore::maintain`], and whether there are any.
     leaves_spent: bool,
     spent: bool,
     /// Whether the state differs from the index.
     dirty: bool,
-    /// Whether a power loss may lose names in the directory.
+    /// Whether the folder of blocks has entries that are not synced yet.
     dir_unsynced: bool,
     /// A record with this sequence or a later one is durable.
     durable: Arc<AtomicU64>,
-    /// Counts reads; `idle` is the count at the last search for unused memory.
+    /// The LRU clock: counts block reads. `idle` is its value at the last maintenance.
     reads: u64,
     idle: u64,
     failed: Option<(io::ErrorKind, String)>,
     closed: bool,
-    /// The subject of the current message.
+    /// Scratch buffer for the subject of the message being read or removed.
     subject: Vec<u8>,
 }
 
@@ -169,7 +170,7 @@ impl FileStore {
 
     /// The index in `blocks` of the first block whose last sequence is `seq` or later.
     fn block_of(&self, seq: u64) -> usize {
-        // Mostly it is the same block as before.
+        // Fast path: lookups usually hit the same block as last time.
         let recent = self.recent.get();
         let knows = |at: usize| self.blocks.get(at).is_some_and(|block| block.last.0 >= seq);
         if knows(recent) && (recent == 0 || !knows(recent - 1)) {

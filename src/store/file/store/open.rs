@@ -67,7 +67,7 @@ pub enum OpenError {
     /// The configuration does not match its checksum, and would remove messages.
     #[error("{}: does not match meta.sum, and its limits would remove messages", .0.display())]
     Limits(PathBuf),
-    /// No server writes a block like this.
+    /// The block has more deleted sequences than any server would write.
     #[error("block {0} spans too many sequences")]
     Implausible(u32),
 }
@@ -134,8 +134,8 @@ impl FileStore {
         Ok(Self::open(env, dir, options, now_ns)?.store)
     }
 
-    /// Opens a stream's directory that has messages but has lost its configuration, and gives it this
-    /// one. Returns `None` if there is no such directory.
+    /// Opens a stream's directory that has messages but has lost its configuration, and gives it
+    /// this one. Returns `None` if there is no such directory.
     ///
     /// # Errors
     /// The same as for [`FileStore::open`].
@@ -162,9 +162,9 @@ impl FileStore {
     /// aside, and reports it. Removes messages that the limits exclude at `now_ns`.
     ///
     /// # Errors
-    /// If the directory is no stream's, belongs to another stream, or cannot be read with the
-    /// configured keys, or if its configuration may be damaged so that messages would be lost.
-    /// Nothing changes then.
+    /// If the directory is not a stream directory, belongs to another stream, or cannot be read
+    /// with the configured keys, or if its configuration may be damaged so that messages would be
+    /// lost. Nothing changes then.
     pub fn open(env: &Env, dir: &Path, options: Options, now_ns: i64) -> Result<Opened, OpenError> {
         let mut entropy = |buf: &mut [u8]| env.entropy(buf);
         let mut converted = Converted::default();
@@ -225,7 +225,7 @@ impl FileStore {
         store.recover_derived(now_ns)?;
         store.enforce_totals()?;
         store.enforce_subjects()?;
-        // If the owner must mark the end of subjects, expire later, when the owner exists.
+        // Subject delete markers need the running stream, so defer expiry if they are on.
         if !store.marks_ends() {
             store.expire_at(now_ns)?;
         }
@@ -278,9 +278,8 @@ impl FileStore {
         let schedules = read(&self.disk.dir.join(layout::SCHEDULES))?;
         let sources = read(&self.dir.join(layout::SOURCES))?;
         let (mut from_ttl, mut from_schedule, mut from_source) = (0, 0, 0);
-        // Unreadable files were already reported, and are rebuilt from the messages. The same
-        // applies to files that know later messages than there are. The high sequence in a file is
-        // the first message that it does not cover.
+        // Rebuild from the messages if a file is unreadable (already reported) or ahead of the
+        // stream. A file's high sequence is the first one that it does not cover.
         let last_seq = self.totals.last_seq;
         if let Some((found, next)) = expiries.and_then(|file| Expiries::decode(&file).ok())
             && next.saturating_sub(1) <= last_seq
@@ -293,7 +292,7 @@ impl FileStore {
             (self.schedules, from_schedule) = (Some(found), next.saturating_sub(1));
         }
         if let Some((found, next)) = sources.and_then(|file| Sources::decode(&file).ok()) {
-            // Sources cannot be rebuilt from deleted messages.
+            // Keep this file even if it is ahead: deleted messages cannot restore its content.
             (self.sources, from_source) = (found, next.saturating_sub(1).min(last_seq));
         }
         if !self.config.allow_msg_ttl {
@@ -344,7 +343,7 @@ impl FileStore {
         read
     }
 
-    /// Reads how far sources were read from the messages after `high`.
+    /// Recovers the position in each source from the messages after `high`.
     fn read_sources(&mut self, high: u64) -> Result<(), StoreError> {
         let mut sources = std::mem::take(&mut self.sources);
         let configured = self.config.sources.clone();
@@ -369,7 +368,7 @@ impl FileStore {
     }
 
     /// Passes sequence, time, subject and headers of messages after `high` to `visit`, in the
-    /// blocks that `wanted` selects. Skips unreadable messages.
+    /// blocks that `wants` selects. Skips unreadable messages.
     fn visit_headers(
         &mut self,
         high: u64,
@@ -398,7 +397,7 @@ impl FileStore {
         Ok(())
     }
 
-    /// Applies another configuration.
+    /// Applies a new configuration.
     pub(super) fn take_over(
         &mut self,
         config: &StreamConfig,

@@ -1,4 +1,4 @@
-//! Knows at which offsets of a block the records of its messages begin.
+//! Maps the sequences of a block's messages to the offsets of their records.
 
 /// Offsets by sequence. Takes four bytes for each sequence between the first and the last.
 #[derive(Debug, Default)]
@@ -7,9 +7,10 @@ pub(super) struct Places {
     at: Vec<u32>,
 }
 
-/// Most sequences that a block can span. No server writes more, so sequences beyond it are damage.
+/// Maximum number of sequences in a block. No server writes more, so a larger span means
+/// corruption.
 pub(super) const SPAN_MAX: usize = 16 << 20;
-/// There is no record with this sequence.
+/// Marks a sequence without a record.
 const NOWHERE: u32 = u32::MAX;
 
 impl Places {

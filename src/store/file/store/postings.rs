@@ -1,8 +1,8 @@
-//! Knows which messages of a block each subject has.
+//! Posting lists: a per-block index from subject to sequences.
 
 use crate::store::file::subjects::SubjectId;
 
-/// Messages are sorted in once there are this many new ones.
+/// New entries are merged into the sorted list once there are this many.
 const FRESH_MAX: usize = 1024;
 
 /// The messages of a block by subject, including deleted ones. Takes sixteen bytes a message, and

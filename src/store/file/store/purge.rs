@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-/// A block's file above this length is compacted at once.
+/// `compact` rewrites a mostly dead block at once if its file is larger than this.
 const COMPACT_LEN: u64 = 2 << 20;
 
 impl FileStore {
@@ -165,7 +165,7 @@ impl FileStore {
         block.rewrite(&mut self.disk, last, mark.as_slice(), packed, |seq| needed.contains(seq))?;
         block.compact = block.len() >= before;
         if block.messages == 0 && mark.is_none() {
-            // The block holds no sequence any more.
+            // The block no longer holds a sequence, so it ends where its predecessor does.
             let before = at.checked_sub(1).and_then(|at| self.blocks.get(at));
             let before = before.map_or((0, 0), |block| block.last);
             self.blocks.get_mut(at).into_iter().for_each(|block| block.end_at(before));
@@ -230,8 +230,8 @@ impl FileStore {
         self.drop_index()?;
         self.flush_last()?;
         let at = self.block_of(seq).min(self.blocks.len().saturating_sub(1));
-        // Rewrite blocks without messages first. They may still hold records of removed messages,
-        // but would no longer know that after a restart.
+        // Rewrite empty blocks first. They may still hold records of removed messages, but their
+        // sequence range is lost on restart.
         for before in 0..at {
             if self.blocks.get(before).is_some_and(|block| block.messages == 0) {
                 self.rewrite_block(before)?;
@@ -249,7 +249,7 @@ impl FileStore {
         let own = self.needed_tombstones(at)?;
         let last = self.last_stamp(at, seq)?;
         if concerned && let Some(block) = self.blocks.get_mut(at) {
-            // This leaves out the messages that the tombstones delete in this block.
+            // The rewrite drops this block's deleted records, whose tombstones are about to go.
             let whole = Some(block.last);
             block.rewrite(&mut self.disk, whole, &carried, false, |seq| own.contains(seq))?;
         }
@@ -264,7 +264,7 @@ impl FileStore {
         self.cut(at, last, &carried, &own)?;
         (self.totals.last_seq, self.totals.last_ns) = last;
         self.aged_seq = self.aged_seq.min(seq);
-        // A sync in progress would report sequences that no longer exist.
+        // Use a new counter: a sync in progress would report sequences that no longer exist.
         self.durable = Arc::new(AtomicU64::new(seq));
         self.settle_first();
         Ok(())

@@ -19,11 +19,12 @@ const SPENT_LEN: u64 = 64 * 1024;
 pub(super) enum Why {
     /// A client or the owner removed it, so it must not come back.
     Asked,
-    /// Newer messages of its subject replaced it. They may be removed before its record is.
+    /// The per-subject limit evicted it. Needs a tombstone, because the newer messages may be
+    /// removed before its record is.
     Replaced,
-    /// The message expired, which recovery would notice again.
+    /// The message expired. Needs no tombstone, because recovery expires it again.
     Age,
-    /// The message was the oldest of a full stream.
+    /// `max_msgs` or `max_bytes` evicted it.
     Full,
 }
 
@@ -38,8 +39,8 @@ pub(super) struct Gone {
 }
 
 impl Gone {
-    /// Reads the facts about a message that is being removed, and its subject. A damaged message
-    /// can be removed as well, but then its facts are unknown.
+    /// Reads length, time, TTL and subject of a message that is being removed. For a damaged
+    /// message they stay zero or empty, so that it can still be removed.
     pub fn read(
         block: &mut MessageBlock,
         disk: &mut Disk,
@@ -99,8 +100,9 @@ impl FileStore {
         Ok(true)
     }
 
-    /// Writes a tombstone for the messages that a full stream removed. This is necessary before any
-    /// other message is removed, because the limits would then have room for their records again.
+    /// Writes one tombstone for all messages evicted by `max_msgs` or `max_bytes`. Call it before
+    /// any other removal: that frees room under the limits, and recovery would resurrect the
+    /// evicted messages.
     pub(super) fn bury_evicted(&mut self) -> Result<(), StoreError> {
         let before = self.totals.first_seq.saturating_sub(1);
         if std::mem::take(&mut self.evicted) && before > 0 {
@@ -155,8 +157,8 @@ impl FileStore {
         (self.totals.first_seq, self.totals.first_ns) = first.unwrap_or((next, 0));
     }
 
-    /// Removes the messages of a block before sequence `end` from all counts, and returns their
-    /// stamps. They are only reported in the totals.
+    /// Removes a block's messages below `end` from the in-memory state, and returns their stamps.
+    /// The effects report only the totals.
     pub(super) fn forget_messages(
         &mut self,
         at: usize,
@@ -176,7 +178,8 @@ impl FileStore {
         Ok(gone)
     }
 
-    /// After messages of a block were removed, removes the block or writes tombstones for them.
+    /// Persists the removal of `gone` from a block: deletes the block if possible, and writes
+    /// tombstones otherwise.
     pub(super) fn bury(&mut self, index: u32, gone: Vec<Stamp>) -> Result<(), StoreError> {
         let spent = self.blocks.iter().position(|b| b.index == index && b.messages == 0);
         if let Some(at) = spent
@@ -191,7 +194,7 @@ impl FileStore {
     /// Returns whether it was removed.
     pub(super) fn remove_spent(&mut self, at: usize) -> Result<bool, StoreError> {
         let Some(block) = self.blocks.get_mut(at) else { return Ok(false) };
-        // The bytes of removed messages that were damaged.
+        // Any bytes still counted belong to damaged messages of unknown length.
         let lost = std::mem::take(&mut block.bytes);
         self.totals.bytes = self.totals.bytes.saturating_sub(lost);
         self.effects.bytes -= lost as i64;
@@ -255,14 +258,13 @@ impl FileStore {
         }
         for (seq, time_ns) in tombstones {
             if time_ns == EVICTED_NS {
-                // The removed messages that it stands for are in the first block.
+                // Keep a range tombstone while any earlier block may hold evicted messages.
                 _ = at > 0 && needed.insert(seq);
                 continue;
             }
             let holder = self.block_of(seq);
             let (disk, before) = (&mut self.disk, self.blocks.iter_mut().take(at).enumerate());
-            // A block without messages no longer knows its sequences after a restart, so search all
-            // of them.
+            // An empty block loses its sequence range on restart, so search all empty blocks too.
             let mut holders = before.filter(|(at, block)| *at == holder || block.messages == 0);
             let found = holders.try_fold(false, |found, (_, block)| {
                 Ok::<_, StoreError>(found || block.has_record(disk, seq)?)

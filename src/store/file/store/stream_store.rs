@@ -36,7 +36,7 @@ impl FileStore {
         Ok(true)
     }
 
-    /// The sources from which something was read.
+    /// The sources that have delivered at least one message.
     pub(super) fn known_sources(&self) -> Sources {
         let mut sources = self.sources.clone();
         sources.0.retain(|_, source| source.seq > 0);

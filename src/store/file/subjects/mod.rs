@@ -89,8 +89,7 @@ impl Entries {
         &self.arena[start..self.list[at].end]
     }
 
-    /// Loads entries and names into the caches, all entries before all names. Only handles the
-    /// first 64.
+    /// Prefetches entries, then names, into the CPU cache. Handles only the first 64 ids.
     fn look_ahead(&self, ids: &[SubjectId]) {
         let mut ends = [0; 64];
         for (end, id) in ends.iter_mut().zip(ids) {
@@ -236,8 +235,8 @@ impl Subjects {
         state.messages - 1
     }
 
-    /// Counts one message less; returns how many are left. The caller updates where the first and
-    /// the last are.
+    /// Decrements a subject's message count and returns the new count. The caller updates the first
+    /// and last position.
     pub fn remove(&mut self, id: SubjectId) -> u64 {
         let state = &mut self.entries.list[id as usize].state;
         if state.messages == 1 {
@@ -263,8 +262,8 @@ impl Subjects {
         worth
     }
 
-    /// Loads the data that [`Subjects::add`] and similar functions need for these subjects, so that
-    /// the processor fetches it in parallel. Useful in a large table, for batches of up to 64.
+    /// Prefetches the data that [`Subjects::add`] and similar functions need for these subjects, so
+    /// that the cache misses overlap. Useful in a large table, for batches of up to 64.
     pub fn look_ahead<'n>(&self, names: impl IntoIterator<Item = &'n [u8]>) {
         // Do one kind of work at a time: the shorter each step, the more memory accesses run in
         // parallel.
@@ -368,7 +367,7 @@ impl Subjects {
         f: &mut impl FnMut(SubjectId, &[u8], &SubjectState) -> ControlFlow<B>,
     ) -> ControlFlow<B> {
         if let Ok(mut order) = self.order.try_borrow_mut() {
-            // If this fails, `f` is calling this function. Use the present order then.
+            // The borrow fails in a nested walk from `f`, which then uses the order as it is.
             order.prepare(&self.entries);
         }
         let mut f = |id: SubjectId, name: &[u8]| match self.state(id) {

@@ -18,15 +18,15 @@ const UNSORTED_MAX: usize = 256;
 /// The cost of sorting a subject, in checks whether a subject matches.
 const SORTING_COST: usize = 8;
 
-/// Number of names that are loaded together.
+/// Number of names to prefetch at a time.
 const AHEAD: usize = 16;
 
 /// Ids in the order of their names.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Order {
-    /// All ids below the list's length, sorted.
+    /// The ids `0..sorted.len()`, sorted by name.
     sorted: Vec<SubjectId>,
-    /// How often an unsorted subject was checked.
+    /// Number of linear checks of unsorted subjects since the last sort.
     asked: usize,
 }
 
@@ -40,7 +40,7 @@ impl Order {
         self.asked = self.asked.saturating_add(entries.len() - self.sorted.len());
     }
 
-    /// Sorts in all new subjects.
+    /// Merges all new subjects into the sorted list.
     pub(super) fn sort(&mut self, entries: &Entries) {
         let new = sorted(entries, self.unsorted(entries));
         let mut old = self.sorted.len();
@@ -69,7 +69,7 @@ impl Order {
     /// Applies new ids and drops those without one. The order of ids must stay the same.
     pub(super) fn renumber(&mut self, new: &[Option<SubjectId>]) {
         let ids = self.sorted.iter().filter_map(|id| new[*id as usize]);
-        // Use a new list, because the old one has the size of the previous table.
+        // Collect into a new list to release the old capacity.
         self.sorted = ids.collect();
     }
 
@@ -118,16 +118,15 @@ impl Order {
     }
 }
 
-/// Where the next match can be, according to a subject.
+/// How a walk proceeds after comparing a subject with the pattern.
 enum Step<'p> {
     /// This subject matches.
     Match,
     /// This subject does not match, but the next one may.
     Next,
-    /// No subject matches that begins with this many bytes of this one.
+    /// Skip all subjects that share this subject's prefix of the given length.
     Past(usize),
-    /// No subject matches that begins with this many bytes of this one and continues with less than
-    /// this token.
+    /// Among the subjects that share the prefix of the given length, skip to this token.
     To(usize, &'p [u8]),
 }
 
@@ -158,8 +157,7 @@ fn step<'p>(name: &[u8], pattern: &'p [u8]) -> Step<'p> {
     if have.rest().is_some() { Step::Past(at) } else { Step::Match }
 }
 
-/// The number of leading ids for which `is_before` holds; it must hold for none after them. Fast if
-/// the result is small.
+/// Like `partition_point`, but by exponential search, which is fast if the result is small.
 fn leading(ids: &[SubjectId], is_before: impl Fn(SubjectId) -> bool) -> usize {
     let mut end = 1;
     while end < ids.len() && is_before(ids[end]) {
