@@ -78,8 +78,8 @@ impl Connect {
     /// case, unknown fields are skipped, and a repeated field applies each time.
     ///
     /// # Errors
-    /// If the text is no JSON object, or a field has the wrong type; the other fields are merged
-    /// nevertheless. The text is meant for the log.
+    /// If the text is not a JSON object, or a field has the wrong type; the other fields are still
+    /// merged. The error message is meant for the log.
     pub fn merge(&mut self, json: &[u8]) -> Result<(), String> {
         json::check(json).map_err(|e| e.to_string())?;
         let Some(fields) = json::members(json) else {

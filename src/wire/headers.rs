@@ -179,7 +179,7 @@ pub enum TraceRequest {
     External,
 }
 
-/// Whether a block may ask for tracing: cheap, for every message with headers.
+/// A cheap pre-check for [`trace_request`], run on every message with headers.
 pub fn may_ask_for_trace(block: &[u8]) -> bool {
     memchr::memchr_iter(b'\n', block).any(|end| {
         let line = &block[end + 1..];

@@ -1,15 +1,16 @@
 //! Parses the protocol between servers: routes, gateways and leaf nodes.
 //!
 //! [`parse`] takes one operation off the front of a buffer, as [`super::parser::parse`] does for
-//! clients. What a line's names mean depends on the connection, so it leaves most of them to the caller:
+//! clients. The arguments before the subject depend on the kind of connection, so the caller
+//! interprets them:
 //!
 //! ```text
 //! RMSG [account] subject [reply | + reply queue.. | "|" queue..] size
 //! HMSG [account] subject [...] header-size size
-//! LMSG origin [account] subject [...] header-size size      on routes: from the leaf nodes of a cluster
+//! LMSG origin [account] subject [...] header-size size      on routes, for leaf node traffic
 //! LMSG subject [...] size                                   on leaf nodes
 //! RS+ [account] subject [queue weight]                      RS- without the weight
-//! LS+, LS-, A+, A-                                          see the rooms of the connections
+//! LS+, LS-, A+, A-                                          see the connection modules
 //! ```
 
 use super::parser::parse_size;
@@ -23,13 +24,13 @@ pub const LINE_MAX: usize = 4 * 1024 * 1024;
 /// A message between servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Message<'a> {
-    /// The names before the subject, separated by spaces.
+    /// The arguments before the subject (origin cluster, account), separated by spaces.
     pub names: &'a [u8],
-    /// The subject that decides who gets it.
+    /// The subject to route by.
     pub subject: &'a [u8],
     /// The reply subject; empty if there is none.
     pub reply: &'a [u8],
-    /// The queue groups that get it, separated by spaces; empty if there are none.
+    /// The queue groups to deliver to, separated by spaces; empty if there are none.
     pub queues: &'a [u8],
     /// The header size as written; empty without headers.
     pub header_size: &'a [u8],
@@ -39,7 +40,7 @@ pub struct Message<'a> {
     pub payload: &'a [u8],
     /// Offset of the subject in the buffer.
     pub subject_at: usize,
-    /// Whether everything from the subject on has exactly the form of a `MSG`'s end.
+    /// Whether the bytes after the subject can be reused verbatim as the tail of a `MSG`.
     pub canonical: bool,
 }
 
@@ -48,7 +49,7 @@ pub struct Message<'a> {
 pub enum Op<'a> {
     /// `RMSG`, `HMSG` and `LMSG`.
     Message(Message<'a>),
-    /// `RS+` and, if it is the subscription of a leaf node, `LS+`.
+    /// `RS+`, or `LS+` for a leaf node's subscription.
     Sub {
         /// Whether it is `LS+`.
         leaf: bool,
@@ -66,7 +67,7 @@ pub enum Op<'a> {
     Account {
         /// Whether it is `A+`.
         wanted: bool,
-        /// Its name.
+        /// The account's name.
         name: &'a [u8],
     },
     /// `CONNECT`, with its JSON.
@@ -93,11 +94,11 @@ pub enum Step<'a> {
         /// Length of the whole operation; 0 if unknown.
         need: usize,
     },
-    /// The bytes are no valid operation; the text is for the log.
+    /// The bytes are not a valid operation; the text is for the log.
     Fail(String),
 }
 
-/// How many names stand before the subject of a message.
+/// How many arguments (origin cluster, account) precede a message's subject on a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Names {
     /// In `RMSG` and `HMSG`.
@@ -174,7 +175,7 @@ fn message<'a>(
     let (front, rest) = parts.split_at(names);
     let (between, sizes) = rest[1..].split_at(rest.len() - 1 - sizes);
     let subject = rest[0];
-    // The bytes from the first to the last of some arguments.
+    // The slice of `buf` that spans consecutive arguments.
     let span = |parts: &[&'a [u8]]| -> &'a [u8] {
         match parts {
             [] => &[],

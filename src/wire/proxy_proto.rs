@@ -2,8 +2,8 @@
 //! the client's first byte.
 //!
 //! [`decode`] looks at all bytes received so far. It returns the header and its length, asks for
-//! more bytes, or says what is wrong. It consumes nothing, so the caller keeps bytes that follow
-//! the header or are none. Go: `server/client_proxyproto.go`.
+//! more bytes, or fails. It consumes nothing, so the caller keeps the bytes after the header, or
+//! all of them if there is no header. Go: `server/client_proxyproto.go`.
 
 use memchr::memmem;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -39,7 +39,7 @@ pub struct Addresses {
     pub destination: SocketAddr,
 }
 
-/// Why the bytes are no valid header. The texts are upstream's.
+/// Why a header is invalid. The messages match upstream's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProxyError {
     /// The bytes begin like neither version, and may be another protocol.
@@ -74,8 +74,7 @@ pub fn decode(input: &[u8]) -> Result<Option<Header>, ProxyError> {
     }
 }
 
-/// What the server was reading when an incomplete header ended. The log names it when the
-/// connection closes or times out there.
+/// The log message for a connection that closes or times out after this incomplete header.
 pub fn incomplete(input: &[u8]) -> &'static str {
     if input.len() < DETECT_LEN {
         "failed to read protocol version"

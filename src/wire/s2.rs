@@ -8,14 +8,15 @@
 //!         of all types from 80 up: skipped
 //! ```
 //!
-//! A crate decodes the blocks. This module reads the frames itself, because data from disks and
-//! peers must cause neither recursion nor allocations of the size that it claims.
+//! The `minlz` crate decodes the blocks. This module parses the frames itself, so that untrusted
+//! data from disks and peers can cause neither recursion nor allocations of a size it merely
+//! declares.
 
-/// Most decoded bytes in a block.
+/// Maximum decoded bytes in a block.
 pub const BLOCK_MAX: usize = 4 << 20;
 /// Decoded bytes in each block that this module writes.
 pub const BLOCK_WRITTEN: usize = 1 << 20;
-/// Most decoded bytes in a block of a Snappy stream.
+/// Maximum decoded bytes in a block of a Snappy stream.
 const SNAPPY_BLOCK_MAX: usize = 64 << 10;
 /// Length of a chunk's header, bytes: type and length.
 pub const CHUNK_HEADER_LEN: usize = 4;
@@ -28,7 +29,7 @@ const IDENTIFIER: u8 = 0xff;
 const MAGIC: &[u8] = b"S2sTwO";
 const MAGIC_SNAPPY: &[u8] = b"sNaPpY";
 
-/// How much effort goes into making blocks small. Every reader understands all of them.
+/// The compression level. Every decoder reads all levels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 #[allow(missing_docs)]
@@ -189,7 +190,7 @@ pub fn encode_block(block: &[u8], out: &mut Vec<u8>) {
     encode_block_at(Level::Fast, block, out);
 }
 
-/// Like [`encode_block`], with another effort.
+/// Like [`encode_block`], at the given compression level.
 pub fn encode_block_at(level: Level, block: &[u8], out: &mut Vec<u8>) {
     let packed = match level {
         Level::Uncompressed => {

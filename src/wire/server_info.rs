@@ -30,7 +30,7 @@ pub struct ServerInfo {
     /// The URL by which others reach the server, if it announces one.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub ip: String,
-    /// The connection's id on that server.
+    /// The connection's id on the sending server.
     #[serde(skip_serializing_if = "is_default")]
     pub client_id: u64,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -42,7 +42,7 @@ pub struct ServerInfo {
     pub cluster_dynamic: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub domain: String,
-    /// Where clients reach the server.
+    /// The server's URLs for clients.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub connect_urls: Vec<String>,
     /// The server's WebSocket URLs for clients.
@@ -51,28 +51,28 @@ pub struct ServerInfo {
     /// Whether the server is in lame duck mode.
     #[serde(skip_serializing_if = "is_default")]
     pub ldm: bool,
-    /// The compression mode that it wants.
+    /// The compression mode that the sender requests.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub compression: String,
     /// Whether this answers a `CONNECT`.
     #[serde(skip_serializing_if = "is_default")]
     pub connect_info: bool,
-    /// The account on that server that the other one is in.
+    /// The sender's account that this connection is bound to.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub remote_account: String,
-    /// Whether that is the system account.
+    /// Whether `remote_account` is the system account.
     #[serde(skip_serializing_if = "is_default")]
     pub acc_is_sys: bool,
-    /// Subjects that the server accepts.
+    /// The sender's import permissions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub import: Option<Subjects>,
-    /// Subjects that the server offers.
+    /// The sender's export permissions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub export: Option<Subjects>,
     /// Whether the server supports origin clusters in the messages of leaf nodes.
     #[serde(skip_serializing_if = "is_default")]
     pub lnoc: bool,
-    /// The same for the ends of their subscriptions.
+    /// Whether the server also supports origin clusters in `LS-`.
     #[serde(skip_serializing_if = "is_default")]
     pub lnocu: bool,
     /// Whether the server answers a `CONNECT` with another `INFO`.
@@ -81,13 +81,13 @@ pub struct ServerInfo {
     /// The size of the route pool; 0 without one.
     #[serde(skip_serializing_if = "is_default")]
     pub route_pool_size: i64,
-    /// Which connection of the pool this is.
+    /// This connection's index in the route pool.
     #[serde(skip_serializing_if = "is_default")]
     pub route_pool_idx: i64,
-    /// The only account that this connection is for.
+    /// The account that this route is pinned to.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub route_account: String,
-    /// Marks the request to give an account its own connection, and the answer.
+    /// Correlates a request for an account's dedicated route with its response.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub route_acc_add_reqid: String,
     /// Whether the receiver passes this INFO on to other servers.
@@ -159,10 +159,10 @@ pub struct ServerConnect {
     pub lnoc: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub lnocu: bool,
-    /// The cluster of a gateway.
+    /// The gateway name; set only by gateways.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub gateway: String,
-    /// Only clients name their language.
+    /// The client language; set only by clients.
     #[serde(skip_serializing)]
     pub lang: String,
 }
@@ -188,7 +188,7 @@ pub struct LeafConnect {
     pub auth_token: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub server_id: String,
-    /// The domain of its JetStream.
+    /// The leaf node's JetStream domain.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub domain: String,
     /// The server's name.
@@ -206,7 +206,7 @@ pub struct LeafConnect {
     pub headers: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub jetstream: bool,
-    /// Subjects that the leaf node does not want.
+    /// Subjects that must not be sent to the leaf node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub deny_pub: Vec<String>,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -217,10 +217,10 @@ pub struct LeafConnect {
     /// Level of the protocol between servers.
     #[serde(skip_serializing_if = "is_default")]
     pub protocol: i64,
-    /// The cluster of a gateway.
+    /// The gateway name; set only by gateways.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub gateway: String,
-    /// Only clients name their language.
+    /// The client language; set only by clients.
     #[serde(skip_serializing)]
     pub lang: String,
 }

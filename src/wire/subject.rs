@@ -184,8 +184,7 @@ pub fn matches(literal: &[u8], pattern: &[u8]) -> bool {
 /// Whether `pattern` matches everything that `subject` matches; both may have wildcards. For
 /// example, `foo.*` is a subset of `>`, `*.*` and `foo.*`, but not of `foo.bar`.
 ///
-/// As upstream, a pattern token that begins with `*` (`*foo`) matches any token that is no
-/// wildcard.
+/// As upstream, a pattern token that begins with `*` (`*foo`) matches any literal token.
 pub fn subset_match(subject: &[u8], pattern: &[u8]) -> bool {
     let mut have = tokens(subject);
     for token in tokens(pattern) {
@@ -210,22 +209,23 @@ pub fn subset_match(subject: &[u8], pattern: &[u8]) -> bool {
     have.rest.is_none()
 }
 
-/// Whether a gateway rewrote a reply to this subject, in the current or the old format.
+/// Whether this is a gateway-mapped reply subject, in the current or the old format.
 #[inline]
 pub fn is_gateway_reply(subject: &[u8]) -> bool {
     [&b"_GR_."[..], b"$GR."].into_iter().any(|p| subject.len() > p.len() && subject.starts_with(p))
 }
 
-/// Whether servers choose the subject, so that the permissions of leaf nodes do not apply to it.
+/// Whether the subject is server-generated, and so exempt from leaf node permissions.
 pub fn is_internal(subject: &[u8]) -> bool {
     let prefixes = ["$LDS.", "_R_.", "$JS.ACK.", "_GR_.", "$GR."];
     prefixes.iter().any(|prefix| subject.starts_with(prefix.as_bytes()))
 }
 
-/// Length of the prefix of a reply subject that leads back to another cluster, `_GR_.AAAAAA.BBBBBB.`.
+/// Length of the gateway reply prefix `_GR_.AAAAAA.BBBBBB.`, which routes a reply back to its
+/// origin.
 pub const RETURN_PATH_LEN: usize = 19;
 
-/// Splits that prefix off; `None` if the subject has none.
+/// Splits a subject into its gateway reply prefix and the rest; `None` if it has no such prefix.
 #[inline]
 pub fn split_return_path(subject: &[u8]) -> Option<(&[u8], &[u8])> {
     let is_there = subject.len() > RETURN_PATH_LEN && subject.starts_with(b"_GR_.");
@@ -235,7 +235,7 @@ pub fn split_return_path(subject: &[u8]) -> Option<(&[u8], &[u8])> {
 /// Whether any literal subject matches both `a` and `b`.
 ///
 /// As upstream, if both have wildcards, a token that begins with a wildcard character counts as a
-/// wildcard. The function therefore returns true too often rather than too rarely.
+/// wildcard, so false positives are possible.
 pub fn collide(a: &[u8], b: &[u8]) -> bool {
     if a == b {
         return true;

@@ -1,4 +1,4 @@
-//! JSON as Go's decoder accepts it. Errors use Go's words, which operators know from the log.
+//! JSON as Go's decoder accepts it. Error messages match Go's, which operators know from the log.
 
 mod typed;
 
@@ -14,9 +14,9 @@ pub enum SyntaxError {
     /// A character that is not allowed at its place.
     #[error("invalid character {} {context}", quoted(.character))]
     Character {
-        /// The character's bytes; a single byte if they are no UTF-8.
+        /// The character's bytes; a single byte if they are not valid UTF-8.
         character: Vec<u8>,
-        /// The place, in Go's words.
+        /// Go's description of the position, such as "after array element".
         context: String,
     },
     /// An unknown escape.
@@ -83,8 +83,8 @@ pub fn split_document(bytes: &[u8]) -> Result<Option<Split<'_>>, (SyntaxError, u
     }
 }
 
-/// The members of an object in order, each value as it was written; `None` if it is no object.
-/// `bytes` must have passed [`check`].
+/// The members of an object in order, with raw values; `None` if `bytes` is not an object. `bytes`
+/// must have passed [`check`].
 pub fn members(bytes: &[u8]) -> Option<Vec<(String, &[u8])>> {
     let mut scanner = Scanner::new(bytes);
     let mut members = Vec::new();
@@ -110,8 +110,8 @@ pub fn members(bytes: &[u8]) -> Option<Vec<(String, &[u8])>> {
     Some(members)
 }
 
-/// The elements of an array, each as it was written; `None` if it is no array. `bytes` must have
-/// passed [`check`].
+/// The raw elements of an array; `None` if `bytes` is not an array. `bytes` must have passed
+/// [`check`].
 pub fn elements(bytes: &[u8]) -> Option<Vec<&[u8]>> {
     let mut scanner = Scanner::new(bytes);
     let mut elements = Vec::new();
@@ -130,8 +130,8 @@ pub fn elements(bytes: &[u8]) -> Option<Vec<&[u8]>> {
     Some(elements)
 }
 
-/// Decodes a string with its quotes; it must have passed [`check`]. Bytes that are no UTF-8 and
-/// halves of surrogate pairs become replacement characters.
+/// Decodes a quoted string that has passed [`check`]. Invalid UTF-8 and unpaired surrogates become
+/// replacement characters.
 pub fn text(string: &[u8]) -> String {
     let inside = string.strip_prefix(b"\"").and_then(|s| s.strip_suffix(b"\""));
     let mut rest = inside.unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Reads JSON documents into types as Go does. For values that do not fit, errors use Go's words,
-//! because clients and tools show them to people.
+//! Deserializes JSON as Go does. Type errors match Go's wording, because clients and tools show
+//! them to users.
 
 use super::{SyntaxError, elements, members, split_document, text};
 use crate::base::text::quote;
@@ -26,9 +26,10 @@ pub struct Decoder {
     pub name: &'static str,
     /// Refuse fields that the type does not have.
     pub strict: bool,
-    /// Unknown fields that are accepted even then.
+    /// Unknown fields that are accepted even in strict mode.
     pub also: &'static [&'static str],
-    /// Go's types of fields where they cannot be guessed, by the end of the field's path.
+    /// Go type names for error messages where they cannot be inferred, by suffix of the field's
+    /// path.
     pub types: &'static [(&'static str, &'static str)],
 }
 
@@ -37,7 +38,7 @@ impl Decoder {
     /// document the result is the default; with several, the last one counts.
     ///
     /// # Errors
-    /// If the text is no JSON, or a value has the wrong type for its field.
+    /// If the text is not valid JSON, or a value has the wrong type for its field.
     pub fn decode<T: DeserializeOwned + Default>(&self, bytes: &[u8]) -> Result<T, DecodeError> {
         let mut value = T::default();
         let mut rest = bytes;
@@ -95,7 +96,7 @@ impl<'a> Reader<'a> {
         self.json == b"null"
     }
 
-    /// The error for a value that is no `go_type`.
+    /// The error for a value that is not a `go_type`.
     fn mismatch(&self, go_type: impl Display) -> DecodeError {
         let value = match self.json.first() {
             Some(b'{') => "object",

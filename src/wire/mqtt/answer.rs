@@ -1,9 +1,9 @@
-//! The short packets that a server sends.
+//! The MQTT acks and PINGRESP that a server sends.
 
 use super::packet::{RESERVED, write_length};
 use super::{Qos, kind};
 
-/// Codes of a CONNACK.
+/// CONNACK return codes.
 #[allow(missing_docs)]
 pub mod code {
     pub const ACCEPTED: u8 = 0;
@@ -11,29 +11,29 @@ pub mod code {
     pub const CLIENT_ID: u8 = 2;
     pub const CREDENTIALS: u8 = 4;
     pub const NOT_AUTHORIZED: u8 = 5;
-    /// Upstream's own.
+    /// The will has QoS 2, which the server rejects. An upstream extension to MQTT 3.1.1.
     pub const WILL_QOS2: u8 = 0x10;
 }
 
 /// The SUBACK code of a refused subscription.
 pub const SUBACK_FAILURE: Qos = 0x80;
 
-/// PINGRESP.
+/// The encoded reply to a PINGREQ.
 pub const PINGRESP: [u8; 2] = [kind::PINGRESP, 0];
 
-/// CONNACK; `present` tells that the server has kept the client's session.
+/// Encodes a CONNACK; `present` is the session-present flag.
 pub fn connack(code: u8, present: bool) -> [u8; 4] {
     [kind::CONNACK, 2, u8::from(present && code == code::ACCEPTED), code]
 }
 
-/// PUBACK, PUBREC, PUBREL or PUBCOMP.
+/// Encodes a packet that holds only a packet identifier, such as PUBACK or PUBREL.
 pub fn about(kind: u8, identifier: u16) -> [u8; 4] {
     let [high, low] = identifier.to_be_bytes();
     let flags = if kind == kind::PUBREL { RESERVED } else { 0 };
     [kind | flags, 2, high, low]
 }
 
-/// SUBACK with the QoS that each subscription got, or [`SUBACK_FAILURE`].
+/// Encodes a SUBACK with each subscription's granted QoS, or [`SUBACK_FAILURE`].
 pub fn suback(identifier: u16, granted: &[Qos]) -> Vec<u8> {
     let mut packet = vec![kind::SUBACK];
     write_length(&mut packet, 2 + granted.len());
@@ -42,12 +42,12 @@ pub fn suback(identifier: u16, granted: &[Qos]) -> Vec<u8> {
     packet
 }
 
-/// UNSUBACK.
+/// Encodes an UNSUBACK.
 pub fn unsuback(identifier: u16) -> [u8; 4] {
     about(kind::UNSUBACK, identifier)
 }
 
-/// The name of a kind of packets in trace lines.
+/// The name of a packet type in the trace log.
 pub fn name(kind: u8) -> &'static str {
     match kind {
         kind::PUBACK => "PUBACK",

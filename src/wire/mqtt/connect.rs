@@ -1,4 +1,4 @@
-//! CONNECT.
+//! Decodes and encodes the MQTT CONNECT packet.
 
 use super::answer::code;
 use super::fields::text;
@@ -8,11 +8,11 @@ use crate::base::secret::Secret;
 /// A CONNECT packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Connect {
-    /// Empty if the server shall choose it.
+    /// Empty if the server is to assign the id.
     pub client_id: String,
     /// The session ends with the connection.
     pub clean: bool,
-    /// The client sends something at least every so many seconds; 0 is no promise.
+    /// Keep-alive interval in seconds; 0 disables it.
     pub keep_alive_s: u16,
     /// The message to publish if the connection breaks.
     pub will: Option<Will>,
@@ -37,7 +37,7 @@ pub struct Will {
 pub struct Refused {
     /// The code for the CONNACK; `None` if the client gets none.
     pub code: Option<u8>,
-    /// The client's id, as far as the packet was read.
+    /// The client id; empty if parsing failed before it.
     pub client_id: String,
     /// The cause.
     pub problem: Malformed,
@@ -60,7 +60,7 @@ impl Connect {
         read.map_err(|problem| Refused { code, client_id, problem })
     }
 
-    /// `code` is what the CONNACK says if this fails.
+    /// On failure, sets `code` if the client should get a CONNACK.
     fn read_fields(
         body: &[u8],
         refuses_qos2: bool,
@@ -173,7 +173,7 @@ fn will_options(flags: u8) -> Result<(Qos, bool), Malformed> {
     }
 }
 
-/// The id becomes a token of subjects.
+/// Checks that the client id is a valid subject token, since it is used in subjects.
 fn check_client_id(id: &[u8]) -> Result<(), Malformed> {
     let field = "client ID";
     text(id, field)?;

@@ -31,7 +31,7 @@ impl<'a> Fields<'a> {
         Ok(u16::from_be_bytes(*number))
     }
 
-    /// A string or binary data, with its length before it.
+    /// Reads a length-prefixed string or binary field.
     pub(super) fn bytes(&mut self, field: &'static str) -> Result<&'a [u8], Malformed> {
         let len = usize::from(self.number(field)?);
         let (bytes, rest) = self.0.split_at_checked(len).ok_or(Malformed::Cut(field))?;
@@ -39,7 +39,7 @@ impl<'a> Fields<'a> {
         Ok(bytes)
     }
 
-    /// The identifier of a packet that needs one.
+    /// Reads a packet identifier, which must not be 0.
     pub(super) fn identifier(&mut self) -> Result<u16, Malformed> {
         match self.number("packet identifier")? {
             0 => Err(Malformed::Identifier),
@@ -48,7 +48,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// `bytes` as text, which may not have the character 0.
+/// Validates an MQTT string: UTF-8 without NUL.
 pub(super) fn text<'a>(bytes: &'a [u8], field: &'static str) -> Result<&'a str, Malformed> {
     let text =
         std::str::from_utf8(bytes).map_err(|_| Malformed::Utf8 { field, text: bytes.to_vec() })?;
@@ -58,8 +58,8 @@ pub(super) fn text<'a>(bytes: &'a [u8], field: &'static str) -> Result<&'a str, 
     }
 }
 
-/// Appends a string with its length. It is never longer than the length can say, because it comes
-/// from another packet or is a subject.
+/// Appends a length-prefixed string. Callers pass a subject or a field of another packet, so the
+/// length fits in 16 bits.
 pub(super) fn write_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     let len = u16::try_from(bytes.len()).unwrap_or(u16::MAX);
     out.extend_from_slice(&len.to_be_bytes());

@@ -1,17 +1,17 @@
 //! The packets of MQTT 3.1.1.
 //!
 //! ```text
-//! packet.rs      splits the first packet off the input; what may stand in its first byte
+//! packet.rs      splits the first packet off the input; validates the fixed header
 //! fields.rs      the fields that packets consist of
 //! connect.rs     CONNECT
 //! publish.rs     PUBLISH, in both directions
 //! subscribe.rs   SUBSCRIBE and UNSUBSCRIBE
-//! answer.rs      the short packets that a server sends
-//! topic.rs       topics as subjects, and back
-//! sparkplug.rs   what Sparkplug B asks of a server
+//! answer.rs      the acks and PINGRESP that a server sends
+//! topic.rs       conversion between topics and subjects
+//! sparkplug.rs   Sparkplug B birth and death messages
 //! ```
 //!
-//! The texts of errors are upstream's, for the log.
+//! Error messages are for the log and match upstream's.
 
 pub mod answer;
 pub mod connect;
@@ -33,13 +33,13 @@ pub use subscribe::Filter;
 
 use fields::Fields;
 
-/// How surely a message arrives: at most once, at least once, exactly once.
+/// Quality of service: at most once (0), at least once (1), or exactly once (2).
 pub type Qos = u8;
 
 /// The packet identifier of a PUBACK, PUBREC, PUBREL or PUBCOMP.
 ///
 /// # Errors
-/// If there is none.
+/// If the identifier is missing or 0.
 pub fn identifier(body: &[u8]) -> Result<u16, Malformed> {
     Fields::new(body).identifier()
 }

@@ -2,7 +2,7 @@
 
 use super::Malformed;
 
-/// The kinds of packets: the upper half of their first byte.
+/// Packet types: the high nibble of the first byte.
 #[allow(missing_docs)]
 pub mod kind {
     pub const CONNECT: u8 = 0x10;
@@ -31,7 +31,7 @@ pub enum Split<'a> {
     Packet {
         /// See [`kind`].
         kind: u8,
-        /// The lower half of the first byte.
+        /// The low nibble of the first byte.
         flags: u8,
         /// The bytes after the length.
         body: &'a [u8],
@@ -42,7 +42,7 @@ pub enum Split<'a> {
     Incomplete {
         /// Its kind; `None` without any input.
         kind: Option<u8>,
-        /// Bytes of the whole packet; 0 if not even its length is there.
+        /// Length of the whole packet; 0 if the length field is still incomplete.
         need: usize,
     },
 }
@@ -50,7 +50,7 @@ pub enum Split<'a> {
 /// Splits the first packet off `input`.
 ///
 /// # Errors
-/// As soon as its flags or its length show that it is none.
+/// If the fixed header's flags or remaining length are invalid.
 pub fn split(input: &[u8]) -> Result<Split<'_>, Malformed> {
     let Some((first, rest)) = input.split_first() else {
         return Ok(Split::Incomplete { kind: None, need: 0 });
@@ -72,7 +72,7 @@ pub fn split(input: &[u8]) -> Result<Split<'_>, Malformed> {
 
 /// The remaining length, and how many bytes it takes; `None` if it is cut off.
 fn length(input: &[u8]) -> Result<Option<(usize, usize)>, Malformed> {
-    /// Seven bits each.
+    /// Maximum size of the length field; each byte carries seven bits.
     const BYTES_MAX: usize = 4;
     let mut value = 0;
     for (at, byte) in input.iter().take(BYTES_MAX).enumerate() {

@@ -1,4 +1,4 @@
-//! PUBLISH.
+//! Decodes and encodes the MQTT PUBLISH packet.
 
 use super::fields::{text, write_bytes};
 use super::packet::write_length;
@@ -7,18 +7,18 @@ use super::{Fields, Malformed, Qos, kind};
 const RETAIN: u8 = 1;
 const DUP: u8 = 8;
 
-/// A message.
+/// A PUBLISH packet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Publish<'a> {
     /// Its topic.
     pub topic: &'a [u8],
-    /// 0 with QoS 0.
+    /// The packet identifier; 0 with QoS 0.
     pub identifier: u16,
     /// The quality of service.
     pub qos: Qos,
     /// The packet is a retransmission.
     pub dup: bool,
-    /// To the server: it keeps the message for later subscribers. From the server: it had kept it.
+    /// Inbound: retain the message for later subscribers. Outbound: this is a retained message.
     pub retain: bool,
     /// Its payload.
     pub payload: &'a [u8],
@@ -55,7 +55,7 @@ impl<'a> Publish<'a> {
         Ok(Self { topic, identifier, qos, dup, retain, payload: fields.rest() })
     }
 
-    /// The lower half of the first byte.
+    /// The fixed header's flags: DUP, QoS and RETAIN.
     pub fn flags(&self) -> u8 {
         self.qos << 1 | if self.dup { DUP } else { 0 } | if self.retain { RETAIN } else { 0 }
     }
@@ -77,7 +77,7 @@ impl<'a> Publish<'a> {
     }
 }
 
-/// As trace lines show it, without the payload.
+/// The trace log format, without the payload.
 impl std::fmt::Display for Publish<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { topic, identifier, qos, dup, retain, payload } = self;

@@ -1,7 +1,7 @@
 //! Sparkplug B: the server retains the birth certificates of devices, and timestamps their death
 //! messages.
 
-/// Topics of the specification.
+/// The topic prefix of Sparkplug B.
 const NAMESPACE: &[u8] = b"spBv1.0/";
 /// The topic prefix of birth certificates.
 pub const CERTIFICATES: &[u8] = b"$sparkplug/certificates/";
@@ -11,12 +11,12 @@ pub const CERTIFICATES: &[u8] = b"$sparkplug/certificates/";
 pub enum Event {
     /// A device or node has come online.
     Birth {
-        /// The topic is the server's copy.
+        /// The topic is under the `$sparkplug/certificates/` prefix.
         certificate: bool,
     },
     /// A device or node has gone offline.
     Death {
-        /// The topic is the server's copy.
+        /// The topic is under the `$sparkplug/certificates/` prefix.
         certificate: bool,
     },
 }
@@ -43,8 +43,8 @@ pub fn event(topic: &[u8]) -> Option<Event> {
     }
 }
 
-/// The payload of a death with another timestamp. It is a message of Protocol Buffers, and the time is
-/// its first field. Returns any other payload unchanged.
+/// Sets the timestamp (field 1) in the protobuf payload of a death message. Returns a payload that
+/// cannot be parsed unchanged.
 pub fn with_time(payload: &[u8], unix_ms: u64) -> Vec<u8> {
     const TIMESTAMP: u8 = 1 << 3;
     let mut changed = Vec::with_capacity(payload.len() + 11);
@@ -64,7 +64,7 @@ pub fn with_time(payload: &[u8], unix_ms: u64) -> Vec<u8> {
     changed
 }
 
-/// Number and type of the first field, and its length.
+/// The tag (field number and wire type) and the total length of the first protobuf field.
 fn field(message: &[u8]) -> Option<(u64, usize)> {
     let (tag, tag_len) = varint(message)?;
     let number = tag >> 3;

@@ -1,13 +1,13 @@
-//! SUBSCRIBE and UNSUBSCRIBE.
+//! Decodes and encodes the MQTT SUBSCRIBE and UNSUBSCRIBE packets.
 
 use super::fields::{text, write_bytes};
 use super::packet::{RESERVED, write_length};
 use super::{Fields, Malformed, Qos, kind};
 
-/// A subscription that a client asks for, or that it ends.
+/// One entry of a SUBSCRIBE or UNSUBSCRIBE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Filter<'a> {
-    /// The topics, with MQTT's wildcards.
+    /// The topic filter, which may have MQTT wildcards.
     pub topic: &'a [u8],
     /// The highest QoS of messages; 0 in an UNSUBSCRIBE.
     pub qos: Qos,

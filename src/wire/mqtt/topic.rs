@@ -1,7 +1,7 @@
-//! Topics as subjects, and back.
+//! Converts between MQTT topics and NATS subjects.
 //!
-//! A level of a topic becomes a token of the subject. What a token cannot hold, the character `/`
-//! stands for, which no level has: `/` alone is an empty level, and `//` is a dot.
+//! Each topic level becomes a subject token. A level never contains `/`, so it serves as the escape
+//! character: `/` alone is an empty level, and `//` is a dot.
 //!
 //! | topic | subject |
 //! | --- | --- |
@@ -19,7 +19,7 @@ use std::borrow::Cow;
 /// If the topic has wildcards, or characters that subjects cannot have.
 pub fn to_subject(topic: &[u8]) -> Result<Cow<'_, [u8]>, Malformed> {
     if topic.iter().any(|b| matches!(b, b'+' | b'#')) {
-        // The first character that is not allowed decides about the error.
+        // Report the first invalid character.
         let first = topic.iter().find(|b| is_unsupported(**b) || matches!(b, b'+' | b'#'));
         return match first {
             Some(b'+' | b'#') => Err(Malformed::Wildcard(topic.to_vec())),
@@ -37,7 +37,7 @@ pub fn to_pattern(filter: &[u8]) -> Result<Cow<'_, [u8]>, Malformed> {
     convert(filter)
 }
 
-/// White space would end a subject, and the index of retained messages uses DEL itself.
+/// White space would end a subject, and the index of retained messages reserves DEL.
 fn is_unsupported(b: u8) -> bool {
     matches!(b, b' ' | b'\t' | b'\n' | b'\r' | 0x0c | 0x7f)
 }
@@ -69,7 +69,7 @@ fn convert(topic: &[u8]) -> Result<Cow<'_, [u8]>, Malformed> {
     Ok(Cow::Owned(subject))
 }
 
-/// Appends the topic of a subject. A `/` that stands for nothing is left out.
+/// Appends the topic of a subject. Drops a `/` that is not part of an escape.
 pub fn write(subject: &[u8], out: &mut Vec<u8>) {
     let mut rest = subject;
     while let Some((byte, after)) = rest.split_first() {
@@ -93,8 +93,8 @@ pub fn from_subject(subject: &[u8]) -> Vec<u8> {
     topic
 }
 
-/// Whether messages on this subject may only reach subscriptions that name its first level: those
-/// that begin with a wildcard do not mean the server's own topics.
+/// Whether `subject` is hidden from a subscription to `pattern`: in MQTT, a filter that begins with
+/// a wildcard does not match `$` topics.
 pub fn is_hidden(pattern: &[u8], subject: &[u8]) -> bool {
     subject.first() == Some(&b'$') && begins_with_wildcard(pattern)
 }
@@ -104,7 +104,7 @@ pub fn begins_with_wildcard(pattern: &[u8]) -> bool {
     matches!(pattern, [b'>' | b'*'] | [b'*', b'.', ..])
 }
 
-/// For a subscription to `a.>`, the subject `a`: `a/#` also means the level above.
+/// For a subscription to `a.>`, the subject `a`: in MQTT, `a/#` also matches its parent level.
 pub fn level_above(pattern: &[u8]) -> Option<&[u8]> {
     pattern.strip_suffix(b".>").filter(|above| !above.is_empty())
 }

@@ -29,8 +29,8 @@ pub struct Limits {
 
 /// A published message, as offsets into the buffer it was parsed from.
 ///
-/// If the line is canonical (single spaces, CRLF), the bytes after `subject` and its space up to
-/// `end` are also the end of the `MSG` that delivers it. Deliveries then format nothing.
+/// If the line is canonical (single spaces, CRLF), everything after the subject and its space is
+/// identical to the tail of the `MSG` that delivers it, so delivery needs no formatting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pub<'a> {
     /// The subject it is published to.
@@ -84,7 +84,7 @@ pub enum Step<'a> {
         /// Length of the whole operation; 0 if unknown.
         need: usize,
     },
-    /// The bytes are no valid operation.
+    /// The bytes are not a valid operation.
     Fail(ParseError),
 }
 

@@ -138,7 +138,7 @@ impl Transform {
     }
 
     /// Like [`Transform::new`], but for imports, whose transforms must be reversible: only wildcard
-    /// place holders are allowed, and every wildcard of the source must be used.
+    /// placeholders are allowed, and every wildcard of the source must be used.
     pub fn new_strict(source: &str, destination: &str) -> Result<Option<Self>, TransformError> {
         Self::compile(source, destination, true)
     }
@@ -240,9 +240,9 @@ impl Transform {
         }
     }
 
-    /// The reverse transform, if this one has only place holders and literals.
+    /// The reverse transform, if this one has only placeholders and literals.
     ///
-    /// As upstream, the n-th place holder of the destination replaces the n-th wildcard of the
+    /// As upstream, the n-th placeholder of the destination replaces the n-th wildcard of the
     /// source. This reverses swaps, but not rotations of three or more tokens (`$2.$3.$1`). Service
     /// imports are built by reversing, and operators rely on the outcome.
     pub fn reverse(&self) -> Option<Self> {
@@ -284,7 +284,7 @@ impl Shape {
         Some(shape)
     }
 
-    /// The source token that a place holder's one-based wildcard number refers to. As upstream,
+    /// The source token that a placeholder's one-based wildcard number refers to. As upstream,
     /// numbers below one mean the first token, whatever it is (`partition(10,0)`).
     fn source_token(&self, number: i64, token: &str) -> Result<usize, TransformError> {
         let Ok(number) = usize::try_from(number) else { return Ok(0) };

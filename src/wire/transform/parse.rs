@@ -1,4 +1,4 @@
-//! Parses the place holders of a destination: `$1` and `{{function(args)}}`.
+//! Parses the placeholders of a destination: `$1` and `{{function(args)}}`.
 
 use super::{Cut, DestinationError, Transform, TransformError};
 
@@ -53,7 +53,7 @@ impl PlaceHolder {
     /// Reads one destination token.
     pub(super) fn parse(token: &str) -> Result<Self, TransformError> {
         if let Some(number) = token.strip_prefix('$') {
-            // A token that begins with `$` but is no number is literal, such as $JS and $SYS.
+            // `$` followed by anything but a number is literal, such as $JS and $SYS.
             return Ok(number.parse().map_or(Self::None, Self::Wildcard));
         }
         if !is_call(token) {
@@ -146,7 +146,7 @@ fn arguments<'a>(token: &'a str, name: &[&str]) -> Option<&'a str> {
 
 fn strip_name<'a>(text: &'a str, words: &[&str]) -> Option<&'a str> {
     words.iter().try_fold(text, |text, word| {
-        // The text may begin with any character, but only a letter in either case is one byte long.
+        // Use checked slicing: the text may hold multi-byte characters.
         let (head, tail) = text.split_at_checked(word.len())?;
         let same = head.get(1..)? == &word[1..] && head[..1].eq_ignore_ascii_case(&word[..1]);
         same.then_some(tail)
@@ -164,7 +164,7 @@ fn is_space(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\n' | '\r' | '\x0c')
 }
 
-/// Replaces the wildcards of `subject` by place holders: `foo.*.*` -> `foo.$1.$2`.
+/// Replaces the wildcards of `subject` by placeholders: `foo.*.*` -> `foo.$1.$2`.
 pub fn tokenize(subject: &str) -> String {
     let mut number = 0;
     let tokens = subject.split('.').map(|token| {
@@ -178,7 +178,7 @@ pub fn tokenize(subject: &str) -> String {
     tokens.collect::<Vec<_>>().join(".")
 }
 
-/// Replaces the place holders of a destination by wildcards, and returns the place holders in
+/// Replaces the placeholders of a destination by wildcards, and returns the placeholders in
 /// order: `foo.$2.{{wildcard(1)}}` -> `foo.*.*` and `["$2", "{{wildcard(1)}}"]`.
 pub fn untokenize(destination: &str) -> (String, Vec<&str>) {
     let mut place_holders = Vec::new();
@@ -194,7 +194,7 @@ pub fn untokenize(destination: &str) -> (String, Vec<&str>) {
     (subject, place_holders)
 }
 
-/// Whether a token looks like a wildcard place holder, valid or not.
+/// Whether a token looks like a wildcard placeholder, valid or not.
 fn is_place_holder(token: &str) -> bool {
     match token.as_bytes() {
         [b'$', b'1'..=b'9', ..] => true,

@@ -1,5 +1,5 @@
-//! Compressed messages (`permessage-deflate`). Each is compressed on its own: both sides agreed to
-//! forget earlier messages.
+//! WebSocket compression (`permessage-deflate`). Each message is compressed independently: the
+//! handshake disables context takeover on both sides.
 
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, Status};
 
@@ -7,9 +7,9 @@ use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, 
 const FLUSHED: [u8; 4] = [0, 0, 0xff, 0xff];
 /// An empty last block, after which the library knows that the stream is complete.
 const LAST_BLOCK: [u8; 5] = [1, 0, 0, 0xff, 0xff];
-/// The compressed form of a message may be longer than the message itself, but only so many times.
+/// Maximum compressed size of a message, as a multiple of the uncompressed limit.
 const PACKED_FACTOR: usize = 8;
-/// The compressed form is never longer than this, bytes.
+/// Absolute cap on a message's compressed size, bytes.
 const PACKED_MAX: usize = 64 * 1024 * 1024;
 
 /// Why a compressed message is refused.
@@ -30,16 +30,16 @@ pub(super) struct Inflater {
     /// Compressed bytes. Those before `read` were decompressed.
     input: Vec<u8>,
     read: usize,
-    /// Length of the message so far, compressed and not.
+    /// Compressed (`packed`) and decompressed (`clear`) length of the message so far.
     packed: usize,
     clear: usize,
     /// Whether the whole message was pushed.
     complete: bool,
-    /// Whether the stream ended. A message may go on, without effect.
+    /// Whether the deflate stream ended. The rest of the message is ignored.
     ended: bool,
-    /// Whether reading may give something.
+    /// Whether `read` may yield more output or an error.
     pending: bool,
-    /// The error to report after the bytes that were read.
+    /// A deferred error, reported after the output that precedes it.
     wrong: Option<InflateError>,
 }
 
@@ -58,7 +58,7 @@ impl Inflater {
         }
     }
 
-    /// Whether to read before more is pushed.
+    /// Whether the caller must call `read` before pushing more input.
     pub(super) fn is_pending(&self) -> bool {
         self.pending
     }
@@ -80,19 +80,19 @@ impl Inflater {
         Ok(())
     }
 
-    /// Decompresses into `out`, which has room; returns the number of bytes.
+    /// Decompresses into `out`, which must not be empty; returns the number of bytes.
     pub(super) fn read(&mut self, out: &mut [u8], max: usize) -> Result<usize, InflateError> {
         if let Some(wrong) = self.wrong {
             return Err(wrong);
         }
-        // One byte more than allowed shows that a message is too long.
+        // Allow one extra byte to detect a message that exceeds the limit.
         let room = out.len().min(max.saturating_add(1).saturating_sub(self.clear));
         let mut n = 0;
         while !self.ended && self.wrong.is_none() && n < room {
             let (taken, given) = (self.state.total_in(), self.state.total_out());
             let input = &self.input[self.read..];
             let status = self.state.decompress(input, &mut out[n..room], FlushDecompress::None);
-            // Both are at most the length of a slice.
+            // The casts are lossless: both differences are bounded by slice lengths.
             let taken = (self.state.total_in() - taken) as usize;
             let given = (self.state.total_out() - given) as usize;
             self.read += taken;
@@ -134,9 +134,9 @@ impl Default for Deflater {
 }
 
 impl Deflater {
-    /// The compressed form of a message in parts; `None` if the library fails.
+    /// Compresses the concatenated `parts` as one message; `None` if the compressor fails.
     pub fn compress<'a>(&mut self, parts: impl Iterator<Item = &'a [u8]>) -> Option<Vec<u8>> {
-        /// A flush needs little room, and the library no more calls than needed.
+        /// Minimum spare output capacity per compressor call, bytes.
         const ROOM: usize = 512;
         self.0.reset();
         let mut out = Vec::new();

@@ -1,8 +1,8 @@
-//! Frames: their heads, their masks, and what a close frame says.
+//! WebSocket frames: headers, masking, and close payloads.
 
 use std::str::from_utf8;
 
-/// Longest head of a frame, bytes.
+/// Maximum length of a frame header, bytes.
 pub const HEAD_MAX: usize = 14;
 /// Longest payload of a control frame, bytes.
 pub const CONTROL_MAX: usize = 125;
@@ -11,9 +11,9 @@ const FIN: u8 = 0x80;
 const COMPRESSED: u8 = 0x40;
 const RESERVED: u8 = 0x30;
 const MASKED: u8 = 0x80;
-/// In place of the length: it follows in two bytes.
+/// Length marker: a 16-bit extended length follows.
 const LEN_16: u8 = 126;
-/// In place of the length: it follows in eight bytes.
+/// Length marker: a 64-bit extended length follows.
 const LEN_64: u8 = 127;
 
 /// Status codes of close frames.
@@ -33,15 +33,15 @@ pub mod status {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Opcode {
-    /// The next part of a message.
+    /// A further fragment of a message.
     Continuation = 0,
-    /// A message of text, or its first part.
+    /// A text message, or its first fragment.
     Text = 1,
-    /// A message of bytes, or its first part.
+    /// A binary message, or its first fragment.
     Binary = 2,
     /// The end of the connection.
     Close = 8,
-    /// A question that a pong answers.
+    /// Requests a pong.
     Ping = 9,
     /// The answer to a ping.
     Pong = 10,
@@ -54,7 +54,7 @@ impl Opcode {
         all.into_iter().find(|opcode| *opcode as u8 == bits)
     }
 
-    /// Whether this is no part of a message.
+    /// Whether this is a control frame: close, ping or pong.
     pub fn is_control(self) -> bool {
         self as u8 >= Self::Close as u8
     }
@@ -90,14 +90,14 @@ pub enum BadFrame {
     Status(u16),
 }
 
-/// The head of a frame.
+/// A frame header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
     /// The frame's type.
     pub opcode: Opcode,
-    /// Whether its message ends with it.
+    /// The FIN bit: this is the message's last frame.
     pub last: bool,
-    /// Whether its message is compressed; only the first frame says so.
+    /// The RSV1 bit: the message is compressed. Set only on its first frame.
     pub compressed: bool,
     /// The masking key.
     pub mask: Option<[u8; 4]>,
@@ -106,10 +106,11 @@ pub struct Head {
 }
 
 impl Head {
-    /// The head at the front of `input` and its length; `None` if there are too few bytes yet.
+    /// Decodes the header at the front of `input` and returns it with its length; `None` if it is
+    /// incomplete.
     ///
     /// # Errors
-    /// If no sound frame begins so.
+    /// If the header violates RFC 6455.
     pub fn decode(input: &[u8]) -> Result<Option<(Self, usize)>, BadFrame> {
         let Some(&first) = input.first() else { return Ok(None) };
         if first & RESERVED != 0 {
@@ -149,7 +150,7 @@ impl Head {
         Ok(mask.map(|mask| (Self { mask: Some(mask), ..head }, at + 4)))
     }
 
-    /// Appends the head to `out`.
+    /// Appends the header to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let bit = |set: bool, bit: u8| if set { bit } else { 0 };
         let first = self.opcode as u8 | bit(self.last, FIN) | bit(self.compressed, COMPRESSED);
@@ -183,7 +184,7 @@ pub fn mask(payload: &mut [u8], mut mask: [u8; 4]) -> [u8; 4] {
     mask
 }
 
-/// An unmasked control frame. Longer payloads than [`CONTROL_MAX`] are cut.
+/// Encodes an unmasked control frame, truncating the payload to [`CONTROL_MAX`].
 pub fn control(opcode: Opcode, payload: &[u8]) -> Vec<u8> {
     let payload = &payload[..payload.len().min(CONTROL_MAX)];
     let mut frame = Vec::with_capacity(2 + payload.len());
@@ -196,9 +197,9 @@ pub fn control(opcode: Opcode, payload: &[u8]) -> Vec<u8> {
 /// The content of a close frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Close {
-    /// Nothing.
+    /// An empty payload.
     Silent,
-    /// A status and a text.
+    /// A status code and a reason.
     Status(u16, String),
 }
 
@@ -206,13 +207,13 @@ impl Close {
     /// Reads the payload of a close frame.
     ///
     /// # Errors
-    /// If the status is none that a peer may send.
+    /// If the status code is truncated, or not one that a peer may send.
     pub fn decode(payload: &[u8]) -> Result<Self, BadFrame> {
         let Some((code, text)) = payload.split_first_chunk() else {
             return if payload.is_empty() { Ok(Self::Silent) } else { Err(BadFrame::ShortClose) };
         };
         let code = u16::from_be_bytes(*code);
-        // The others below 3000 are reserved, or mean that there was no close frame.
+        // Other codes below 3000 are reserved, or for local use only.
         if !matches!(code, 1000..=1003 | 1007..=1014 | 3000..=4999) {
             return Err(BadFrame::Status(code));
         }
@@ -226,7 +227,7 @@ impl Close {
     }
 }
 
-/// The payload of a close frame. A text that is too long ends with dots.
+/// Encodes the payload of a close frame. Truncates a long reason with `...`.
 pub fn close_payload(status: u16, text: &str) -> Vec<u8> {
     const TEXT_MAX: usize = CONTROL_MAX - 2;
     let mut payload = status.to_be_bytes().to_vec();

@@ -1,4 +1,4 @@
-//! The HTTP request that asks for WebSocket, and its answer.
+//! The WebSocket opening handshake: the HTTP upgrade request and its response.
 
 use data_encoding::BASE64;
 use memchr::memmem;
@@ -6,23 +6,23 @@ use sha1::{Digest, Sha1};
 
 /// The longest request head in bytes, as upstream.
 pub const REQUEST_MAX: usize = (1 << 20) + 4096;
-/// The answer to a key is the digest of the key and this text.
+/// RFC 6455's GUID, hashed with the key to compute `Sec-WebSocket-Accept`.
 const GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-/// Length of a key and of a digest in base64.
+/// Length of a `Sec-WebSocket-Key`: 16 bytes in base64.
 const KEY_LEN: usize = 24;
 const COMPRESSION: &str = "permessage-deflate";
-/// Each message is compressed on its own.
+/// Extension parameters that make both sides compress each message independently.
 const NO_TAKEOVER: &str = "server_no_context_takeover; client_no_context_takeover";
-/// A client that may leave out masks says so by this header.
+/// The header that negotiates unmasked client frames.
 const NO_MASKING: &str = "Nats-No-Masking";
 
 /// A request that is refused. The texts are upstream's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct Refused {
-    /// Status of the answer.
+    /// The HTTP status of the response.
     pub status: u16,
-    /// Why, for the log.
+    /// The reason, for the log.
     pub reason: String,
 }
 
@@ -33,7 +33,7 @@ impl Refused {
     }
 }
 
-/// The head of a request.
+/// The request line and headers of an HTTP request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     method: String,
@@ -42,7 +42,8 @@ pub struct Request {
     headers: Vec<(String, String)>,
 }
 
-/// Length of the head that ends in `input`, if one does. `seen` bytes were looked at before.
+/// Length of the HTTP head up to and including its blank line; `None` if it is incomplete. An
+/// earlier call has searched the first `seen` bytes.
 pub fn head_len(input: &[u8], seen: usize) -> Option<usize> {
     let from = seen.saturating_sub(3);
     let end = |mark: &[u8]| memmem::find(&input[from..], mark).map(|at| from + at + mark.len());
@@ -82,13 +83,13 @@ impl Request {
         self.values(name).next().unwrap_or_default()
     }
 
-    /// Whether a header lists this word.
+    /// Whether the comma-separated header `name` contains `word`, ignoring case.
     fn lists(&self, name: &str, word: &str) -> bool {
         let mut words = self.values(name).flat_map(|value| value.split(','));
         words.any(|listed| listed.trim().eq_ignore_ascii_case(word))
     }
 
-    /// The key of a request that follows RFC 6455.
+    /// Validates the upgrade request (RFC 6455) and returns its `Sec-WebSocket-Key`.
     ///
     /// # Errors
     /// If the request is not a valid upgrade.
@@ -144,7 +145,7 @@ impl Request {
     }
 }
 
-/// The request of a server that wants to be a leaf node.
+/// The upgrade request that a soliciting leaf node sends.
 #[derive(Clone, Copy, Debug)]
 pub struct Opening<'a> {
     /// `host:port` of the hub.
@@ -153,9 +154,9 @@ pub struct Opening<'a> {
     pub path: &'a str,
     /// 16 random bytes.
     pub key: [u8; 16],
-    /// Whether messages may be compressed.
+    /// Whether to offer compression.
     pub compressed: bool,
-    /// Whether frames are to have no masks.
+    /// Whether to ask for unmasked frames.
     pub unmasked: bool,
 }
 
@@ -189,7 +190,7 @@ impl Opening<'_> {
         request
     }
 
-    /// Reads the head of the answer.
+    /// Validates the hub's response and returns the negotiated extensions.
     ///
     /// # Errors
     /// If the hub refuses, or does not speak WebSocket.
@@ -213,12 +214,12 @@ impl Opening<'_> {
     }
 }
 
-/// The head of an answer.
+/// The status line and headers of an HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
-    /// Its status.
+    /// The status code.
     pub status: u16,
-    /// The words after the status.
+    /// The reason phrase.
     pub reason: String,
     headers: Vec<(String, String)>,
 }
@@ -261,7 +262,7 @@ pub struct Accepted<'a> {
 }
 
 impl Accepted<'_> {
-    /// The answer, with further headers.
+    /// Encodes the 101 response with additional `headers`.
     pub fn encode<'a>(&self, headers: impl Iterator<Item = (&'a str, &'a str)>) -> String {
         let mut answer = format!(
             "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
@@ -280,12 +281,12 @@ impl Accepted<'_> {
     }
 }
 
-/// The digest by which the server shows that it understood the key.
+/// The `Sec-WebSocket-Accept` value for a request's key.
 fn accept_key(key: &str) -> String {
     BASE64.encode(&Sha1::new().chain_update(key).chain_update(GUID).finalize())
 }
 
-/// The answer to a refused request. The client has to connect anew.
+/// The HTTP error response to a refused upgrade, with `Connection: close`.
 pub fn refusal(status: u16) -> String {
     let text = match status {
         400 => "Bad Request",

@@ -1,14 +1,15 @@
-//! WebSocket (RFC 6455) with compressed messages (RFC 7692), on the side of the server.
+//! WebSocket (RFC 6455) with compression (RFC 7692), for accepted connections and solicited leaf
+//! nodes.
 //!
 //! ```text
-//! handshake.rs  the HTTP request that asks for WebSocket, and its answer
-//! frame.rs      heads of frames, masks, the contents of close frames
+//! handshake.rs  the HTTP upgrade request and its response
+//! frame.rs      frame headers, masking, close payloads
 //! deflate.rs    compression of messages
-//! receive.rs    from received frames to the bytes in their messages
-//! send.rs       from bytes to frames
+//! receive.rs    decodes incoming frames into a byte stream
+//! send.rs       encodes outgoing bytes as frames
 //! ```
 //!
-//! NATS uses messages as a stream of bytes: operations may begin and end anywhere in them.
+//! NATS treats WebSocket messages as a byte stream: protocol operations need not align with them.
 
 mod deflate;
 mod frame;

@@ -1,12 +1,12 @@
-//! From received frames to the bytes in their messages.
+//! Decodes incoming WebSocket frames into a byte stream.
 
 use super::deflate::{InflateError, Inflater};
 use super::frame::{BadFrame, Close, Head, Opcode, close_payload, control, mask, status};
 
-/// Unsent answers to pings take at most so many bytes; then only the newest is kept.
+/// Limit on queued pongs, bytes. Beyond it only the newest pong is kept.
 const PONGS_MAX: usize = 16 * 1024;
 
-/// Takes frames apart. It holds no received bytes but those of a compressed message.
+/// An incremental frame decoder. It buffers input only for compressed messages.
 #[derive(Debug)]
 pub struct Receiver {
     /// Whether the peer must mask its frames.
@@ -39,29 +39,29 @@ struct Payload {
 /// How far [`Receiver::read`] got.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Received {
-    /// Bytes of the input that are done with. The others must come again, with more.
+    /// Input bytes consumed. The caller must pass the rest again on the next call.
     pub used: usize,
     /// Bytes written to the output.
     pub written: usize,
 }
 
-/// Frames that the peer's frames ask for.
+/// Control frames to send in response to the peer's frames.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Answers {
-    /// Whole pong frames.
+    /// Encoded pong frames.
     pub pongs: Vec<u8>,
     /// The payload of a close frame, which comes after all other output.
     pub close: Option<Vec<u8>>,
 }
 
-/// Why nothing more is received.
+/// Why the receiver stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// The peer closed.
+    /// The peer sent a close frame.
     Closed,
-    /// A frame was wrong.
+    /// A frame violated the protocol.
     Frame(BadFrame),
-    /// A compressed message was wrong.
+    /// A compressed message was corrupt or too long.
     Message(InflateError),
 }
 
@@ -79,9 +79,9 @@ impl Receiver {
         }
     }
 
-    /// Writes the bytes in the messages of `input` to `out`; unmasks them in place. Compressed
-    /// messages may be `max` bytes long. With nothing written there is a need for more input, or an
-    /// end.
+    /// Decodes the frames in `input`, unmasking in place, and writes their payloads to `out`. A
+    /// compressed message may inflate to at most `max` bytes. If nothing is written, the receiver
+    /// needs more input or has ended.
     pub fn read(&mut self, input: &mut [u8], out: &mut [u8], max: usize) -> Received {
         let mut done = Received::default();
         while self.ended.is_none() {
@@ -97,7 +97,7 @@ impl Receiver {
         done
     }
 
-    /// Why nothing more is received, if so.
+    /// Why the receiver stopped, if it has.
     pub fn ended(&self) -> Option<Ended> {
         self.ended
     }
@@ -107,7 +107,7 @@ impl Receiver {
         std::mem::take(&mut self.answers)
     }
 
-    /// Frees what is only needed while messages come.
+    /// Frees the inflater unless a message is in progress.
     pub fn rest(&mut self) {
         let is_pending = self.inflater.as_ref().is_some_and(|inflater| inflater.is_pending());
         if self.message.is_none() && self.payload.is_none() && !is_pending {
@@ -118,7 +118,7 @@ impl Receiver {
     fn end(&mut self, end: Ended) {
         self.ended = Some(end);
         let payload = match end {
-            // The peer's own status is in the answer already.
+            // The queued close frame already echoes the peer's status.
             Ended::Closed => return,
             Ended::Frame(bad) => close_payload(status::PROTOCOL_ERROR, &bad.to_string()),
             Ended::Message(e @ InflateError::TooLong) => {
@@ -181,7 +181,7 @@ impl Receiver {
             return Err(Ended::Frame(BadFrame::Unmasked));
         }
         if head.opcode.is_control() {
-            // At most `CONTROL_MAX`.
+            // The cast is lossless: a control frame has at most `CONTROL_MAX` bytes.
             let end = at + head.len as usize;
             let Some(payload) = input.get_mut(at..end) else { return Ok(None) };
             if let Some(key) = head.mask {

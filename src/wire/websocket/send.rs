@@ -1,4 +1,4 @@
-//! From bytes to frames.
+//! Encodes outgoing bytes as WebSocket frames.
 
 use super::deflate::Deflater;
 use super::frame::{Head, Opcode, mask};
@@ -16,13 +16,14 @@ pub struct Framing {
     pub frame_max: Option<usize>,
     /// Whether a compressed message must be one frame, however long.
     pub unsplit: bool,
-    /// Whether frames are masked, as all those of clients are unless the server allows otherwise.
+    /// Whether to mask frames. The client side must, unless the server agreed otherwise.
     pub masked: bool,
 }
 
 impl Framing {
-    /// Appends `parts` to `out` as frames. A compressed message is split into frames, others into
-    /// messages of one frame each. The first compressed message creates `deflater`; `masks` are random.
+    /// Appends `parts` to `out` as frames. Compressed output is one message, fragmented if
+    /// necessary; uncompressed output is a series of single-frame messages. Creates `deflater` on
+    /// first use; `masks` supplies the masking keys.
     pub fn encode<'a>(
         &self,
         parts: impl Iterator<Item = &'a [u8]> + Clone,
@@ -67,7 +68,8 @@ impl Framing {
         }
     }
 
-    /// Appends unmasked control frames, with masks if all frames have them.
+    /// Appends already encoded, unmasked control frames, masking them if the connection requires
+    /// it.
     pub fn controls(&self, mut frames: &[u8], masks: &mut Rng, out: &mut Vec<u8>) {
         if !self.masked {
             return out.extend_from_slice(frames);
@@ -88,7 +90,7 @@ fn mask_key(masks: &mut Rng) -> [u8; 4] {
     key
 }
 
-/// Appends a part of a payload; `key` is ready for the next one then.
+/// Appends part of a payload, masked with `key`, and rotates the key for the next part.
 fn append(part: &[u8], key: &mut Option<[u8; 4]>, out: &mut Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(part);

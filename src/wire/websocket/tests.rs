@@ -1,4 +1,4 @@
-//! Frames there and back, however the bytes come, and what wrong ones cause.
+//! Tests frame round trips with arbitrarily split input, and the errors for invalid frames.
 
 use super::*;
 use crate::base::Rng;
@@ -7,8 +7,8 @@ use proptest::prelude::*;
 
 const MAX: usize = 1 << 20;
 
-/// Everything that a receiver makes of `input`, which comes in pieces of `step` bytes and is read by
-/// `room` bytes at a time.
+/// Feeds `input` to the receiver `step` bytes at a time, reads `room` bytes at a time, and collects
+/// all output.
 fn receive(receiver: &mut Receiver, input: &[u8], step: usize, room: usize) -> (Vec<u8>, Answers) {
     let (mut got, mut answers) = (Vec::new(), Answers::default());
     let mut kept: Vec<u8> = Vec::new();
