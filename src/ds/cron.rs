@@ -90,7 +90,7 @@ impl Cron {
         let mut from_s = after_ns.div_euclid(SECOND_NS) + 1;
         let mut last_year = None;
         loop {
-            // Until the next change of the clocks, local time advances steadily.
+            // The UTC offset is constant until the zone's next transition.
             let steady = zone.steady(from_s);
             let offset_s = i64::from(steady.offset_s);
             let start = Timestamp::from_second(from_s + offset_s).ok()?;
@@ -157,7 +157,7 @@ fn has(bits: u64, number: i8) -> bool {
     bits >> number & 1 == 1
 }
 
-/// The numbers of the set bits, from `from` on.
+/// The positions of the set bits, starting at `from`.
 fn ones(bits: u64, from: i64) -> impl Iterator<Item = i64> {
     (from..64).filter(move |number| bits >> number & 1 == 1)
 }
@@ -269,7 +269,7 @@ mod tests {
             "2026-03-30T13:00:00Z",
             &["2027-01-04T12:00:00Z", "2027-01-06T12:00:00Z"],
         );
-        // Friday or the 13th, but with a star in one of them both.
+        // Either day or weekday must match (the 13th or a Friday), unless one is a star.
         check(
             "0 0 0 13 * 5",
             "2026-11-08T00:00:00Z",
@@ -285,7 +285,7 @@ mod tests {
             "2026-11-08T00:00:00Z",
             &["2026-11-13T00:00:00Z", "2026-12-13T00:00:00Z"],
         );
-        // A star with a step is no plain star.
+        // A star with a step does not count as a plain star.
         check(
             "0 0 0 */10 * 0",
             "2026-11-23T00:00:00Z",

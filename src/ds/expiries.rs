@@ -1,9 +1,8 @@
-//! [`Expiries`] knows when messages with a time to live expire. It reads and writes the file of
-//! Go's `server/thw`.
+//! [`Expiries`] tracks when messages with a TTL expire. It uses the file format of Go's
+//! `server/thw`.
 //!
-//! Upstream spreads the messages over a wheel of 4096 slots of a second, and searches all of them
-//! when one is due. This set is sorted by time, so it knows the next expiry and finds due messages
-//! without looking at others.
+//! Upstream uses a timing wheel of 4096 one-second slots, and searches all of them when one is due.
+//! This set is sorted by time, so it finds the next expiry and the due messages without scanning.
 
 use super::state_file::{self, DecodeError};
 use crate::base::codec::{put_uvarint, put_varint};

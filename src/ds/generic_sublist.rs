@@ -1,8 +1,8 @@
 //! A trie of subjects with wildcards that finds their values by literal subject.
 //!
-//! It holds interest that is no client's subscription: consumer filters and restricted subjects.
-//! Its owner locks it if necessary. Values of a subject are sorted, so that calls come in the same
-//! order in every run. Nothing recurses, because users choose how many tokens subjects have. Go:
+//! It holds interest other than client subscriptions: consumer filters and restricted subjects. Its
+//! owner locks it if necessary. A subject's values are sorted, so that callbacks run in a
+//! deterministic order. Nothing recurses, because users control the number of tokens. Go:
 //! `server/gsl`.
 
 use crate::wire::subject::{FULL_WILDCARD, SEPARATOR, Tokens, WILDCARD, tokens};
@@ -233,9 +233,8 @@ impl<T: Ord> GenericSublist<T> {
         count
     }
 
-    /// Whether any value's subject matches a subject that begins with the tokens of `prefix`. Also
-    /// returns true if a value's subject only matches `prefix` itself, so the answer may be true
-    /// too often.
+    /// Whether any stored pattern matches a subject that begins with the tokens of `prefix`. Gives
+    /// a false positive if a pattern matches only `prefix` itself.
     pub fn has_interest_starting_in(&self, prefix: &[u8]) -> bool {
         let mut left: Pending<'_, '_, T> = smallvec![(&self.root, tokens(prefix))];
         while let Some((level, mut rest)) = left.pop() {

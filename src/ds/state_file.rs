@@ -1,4 +1,4 @@
-//! The common format of the files in which a stream keeps facts about its messages (`thw.db`,
+//! The common format of the state files that a stream derives from its messages (`thw.db`,
 //! `sched.db`, `sources.db`):
 //!
 //! ```text
@@ -14,7 +14,7 @@ const VERSION: u8 = 1;
 /// Length of the header, bytes.
 pub const HEADER_LEN: usize = 1 + 8 + 8;
 
-/// Why bytes are not such a file.
+/// Why a state file cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The file is shorter than a header.

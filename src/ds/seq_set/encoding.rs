@@ -68,12 +68,12 @@ impl SeqSet {
     /// Decodes the set at the start of `bytes`; also returns its length.
     ///
     /// # Errors
-    /// If there is no set. Counts are checked against the available bytes before anything is
-    /// allocated.
+    /// If the bytes do not start with a valid set. Counts are checked against the available bytes
+    /// before anything is allocated.
     pub fn decode(bytes: &[u8]) -> Result<(SeqSet, usize), DecodeError> {
         let mut cursor = Cursor::new(bytes);
         let set = match (cursor.u8(), cursor.u8()) {
-            // Bytes shorter than a header are no set of any version.
+            // Input shorter than a header is invalid in every version.
             _ if bytes.len() < HEADER_LEN => None,
             (Some(MAGIC), Some(1)) => decode_nodes::<WORDS_V1>(&mut cursor)
                 .filter(|(set, size)| set.len == u64::from(*size)),

@@ -202,7 +202,7 @@ impl SeqSet {
     }
 }
 
-/// The numbers of the set bits.
+/// The positions of the set bits.
 fn ones(mut word: u64) -> impl Iterator<Item = u64> {
     std::iter::from_fn(move || {
         let bit = (word != 0).then(|| u64::from(word.trailing_zeros()))?;

@@ -19,8 +19,8 @@ use std::fmt;
 use std::ops::ControlFlow;
 use walk::{Filter, Next, walk};
 
-/// The tree ignores subjects with this byte (DEL). Upstream cannot store them, and the replicas of
-/// a stream must agree on what limits per subject count.
+/// The tree ignores subjects with this byte (DEL). Upstream cannot store them, and a stream's
+/// replicas must agree on which messages count against per-subject limits.
 const UNINDEXED: u8 = 0x7f;
 
 /// Values by literal subject.
@@ -190,7 +190,7 @@ impl<T> Drop for SubjectTree<T> {
     }
 }
 
-/// A filter that follows a sublist. It leaves a branch as soon as nothing below it can match.
+/// A filter that matches against a sublist. It prunes a branch as soon as nothing below can match.
 struct Interest<'a, I>(&'a GenericSublist<I>);
 
 impl<I: Ord> Filter for Interest<'_, I> {

@@ -1,4 +1,4 @@
-//! The nodes of a tree, and the changes that keep it in shape.
+//! The nodes of the radix tree: lookup, insertion, removal, splitting and merging.
 
 use super::fragment::Fragment;
 use std::mem;

@@ -12,7 +12,7 @@ pub(super) trait Filter {
     /// The state for the empty path.
     fn start(&self) -> Self::State;
 
-    /// The state for `path`, whose first `from` bytes led to `state`; `None` to leave the branch.
+    /// The state for `path`, whose first `from` bytes led to `state`; `None` prunes the branch.
     fn advance(&mut self, state: Self::State, path: &[u8], from: usize) -> Option<Self::State>;
 
     /// The bytes that may follow.
