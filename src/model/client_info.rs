@@ -1,20 +1,20 @@
-//! A connection, as events name it. Go: `ClientInfo` in `server/events.go`.
+//! The description of a connection in system events. Go: `ClientInfo` in `server/events.go`.
 
 use super::time::Time;
 use crate::base::duration::GoDuration;
 use crate::base::json::is_zero;
 use serde::Serialize;
 
-/// A connection, as events name it. Nothing in it is secret.
+/// Describes a connection in system events. Holds no secrets.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct ClientInfo {
     /// When the client connected.
     #[serde(skip_serializing_if = "is_zero")]
     pub start: Option<Time>,
-    /// Its address.
+    /// The client's address.
     #[serde(skip_serializing_if = "is_zero")]
     pub host: String,
-    /// Its id.
+    /// The connection id (CID).
     #[serde(skip_serializing_if = "is_zero")]
     pub id: u64,
     /// Its account.
@@ -26,13 +26,13 @@ pub struct ClientInfo {
     /// The client's name.
     #[serde(skip_serializing_if = "is_zero")]
     pub name: String,
-    /// Language of its library.
+    /// Language of the client library.
     #[serde(skip_serializing_if = "is_zero")]
     pub lang: String,
-    /// Version of its library.
+    /// Version of the client library.
     #[serde(rename = "ver", skip_serializing_if = "is_zero")]
     pub version: String,
-    /// How long an answer of it takes.
+    /// Round-trip time to the client.
     #[serde(skip_serializing_if = "is_zero")]
     pub rtt: GoDuration,
     /// The client's server.
@@ -41,7 +41,7 @@ pub struct ClientInfo {
     /// The cluster of that server.
     #[serde(skip_serializing_if = "is_zero")]
     pub cluster: String,
-    /// The clusters that this one is connected to, the nearest first.
+    /// Other clusters reachable from the client's cluster, nearest first.
     #[serde(rename = "alts", skip_serializing_if = "is_zero")]
     pub alternates: Vec<String>,
     /// When the client disconnected.
@@ -50,10 +50,10 @@ pub struct ClientInfo {
     /// Its user's JWT, unless that is a bearer token.
     #[serde(skip_serializing_if = "is_zero")]
     pub jwt: String,
-    /// The key that signed its user.
+    /// The key that signed the user's JWT.
     #[serde(skip_serializing_if = "is_zero")]
     pub issuer_key: String,
-    /// The name of its account in events about connections, elsewhere that of its user.
+    /// The account's name tag in connection events; the user's elsewhere.
     #[serde(skip_serializing_if = "is_zero")]
     pub name_tag: String,
     /// The tags of its user.

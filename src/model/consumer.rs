@@ -14,7 +14,7 @@ pub struct ConsumerConfig {
     /// Name of a durable consumer.
     #[serde(skip_serializing_if = "is_zero")]
     pub durable_name: String,
-    /// Name of any consumer.
+    /// The consumer's name, whether durable or ephemeral.
     #[serde(skip_serializing_if = "is_zero")]
     pub name: String,
     /// Free text.
@@ -33,51 +33,51 @@ pub struct ConsumerConfig {
     /// How long a delivery may stay unacknowledged.
     #[serde(skip_serializing_if = "is_zero")]
     pub ack_wait: GoDuration,
-    /// The most deliveries of one message; -1 means no limit.
+    /// Maximum deliveries of one message; -1 means no limit.
     #[serde(skip_serializing_if = "is_zero")]
     pub max_deliver: i64,
     /// The wait before each redelivery; replaces `ack_wait`.
     #[serde(skip_serializing_if = "is_zero")]
     pub backoff: Vec<GoDuration>,
-    /// Only messages of these subjects.
+    /// Deliver only messages that match this subject.
     #[serde(skip_serializing_if = "is_zero")]
     pub filter_subject: String,
     /// Several filters, instead of `filter_subject`.
     #[serde(skip_serializing_if = "is_zero")]
     pub filter_subjects: Vec<String>,
-    /// How fast stored messages come.
+    /// The pace at which stored messages are delivered.
     pub replay_policy: ReplayPolicy,
-    /// Most bits a second.
+    /// Delivery rate limit, bits per second.
     #[serde(skip_serializing_if = "is_zero")]
     pub rate_limit_bps: u64,
-    /// How many acknowledgements are reported, in percent.
+    /// Percentage of acks to sample for metrics.
     #[serde(skip_serializing_if = "is_zero")]
     pub sample_freq: String,
-    /// Most pull requests that wait.
+    /// Maximum number of waiting pull requests.
     #[serde(skip_serializing_if = "is_zero")]
     pub max_waiting: i64,
-    /// The most unacknowledged messages; -1 means no limit.
+    /// Maximum number of unacknowledged messages; -1 means no limit.
     #[serde(skip_serializing_if = "is_zero")]
     pub max_ack_pending: i64,
-    /// Delivery waits for answers to flow control.
+    /// Pace push delivery by flow control replies.
     #[serde(skip_serializing_if = "is_zero")]
     pub flow_control: bool,
-    /// Without payloads.
+    /// Deliver headers without payloads.
     #[serde(skip_serializing_if = "is_zero")]
     pub headers_only: bool,
-    /// Most messages of a pull request.
+    /// Maximum batch size of a pull request.
     #[serde(skip_serializing_if = "is_zero")]
     pub max_batch: i64,
     /// Longest time a pull request may wait.
     #[serde(skip_serializing_if = "is_zero")]
     pub max_expires: GoDuration,
-    /// Most bytes of a pull request.
+    /// Maximum `max_bytes` of a pull request.
     #[serde(skip_serializing_if = "is_zero")]
     pub max_bytes: i64,
-    /// Where messages are pushed to.
+    /// The subject that a push consumer delivers to.
     #[serde(skip_serializing_if = "is_zero")]
     pub deliver_subject: String,
-    /// The queue group there.
+    /// The queue group on `deliver_subject`.
     #[serde(skip_serializing_if = "is_zero")]
     pub deliver_group: String,
     /// The interval of idle heartbeats.
@@ -86,9 +86,9 @@ pub struct ConsumerConfig {
     /// How long an unused consumer is kept.
     #[serde(skip_serializing_if = "is_zero")]
     pub inactive_threshold: GoDuration,
-    /// Servers that hold the state; 0 is as many as the stream has.
+    /// Number of replicas; 0 inherits the stream's.
     pub num_replicas: i64,
-    /// State in memory whatever the stream does.
+    /// Keep the state in memory, regardless of the stream's storage.
     #[serde(skip_serializing_if = "is_zero")]
     pub mem_storage: bool,
     /// The consumer belongs to a mirror or source.
@@ -103,13 +103,13 @@ pub struct ConsumerConfig {
     /// Delivery is paused until this time.
     #[serde(skip_serializing_if = "is_zero")]
     pub pause_until: Option<Time>,
-    /// Groups that pull requests name.
+    /// The priority groups that pull requests can join.
     #[serde(skip_serializing_if = "is_zero")]
     pub priority_groups: Vec<String>,
     /// Which clients of a group get messages.
     #[serde(skip_serializing_if = "is_zero")]
     pub priority_policy: PriorityPolicy,
-    /// How long a pinned client stays so without pulling.
+    /// How long a client stays pinned without pulling.
     #[serde(skip_serializing_if = "is_zero")]
     pub priority_timeout: GoDuration,
 }

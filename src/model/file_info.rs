@@ -10,7 +10,7 @@ use serde_json::{Error, Map, Value};
 /// `meta.inf` of a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct FileStreamInfo {
-    /// When the stream was made.
+    /// When the stream was created.
     #[serde(rename = "Created")]
     pub created: Time,
     /// Its configuration.
@@ -21,10 +21,10 @@ pub struct FileStreamInfo {
 /// `meta.inf` of a consumer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct FileConsumerInfo {
-    /// When the consumer was made.
+    /// When the consumer was created.
     #[serde(rename = "Created")]
     pub created: Time,
-    /// Its name, which the configuration need not have.
+    /// The consumer's name, which the configuration may omit.
     #[serde(rename = "Name")]
     pub name: String,
     /// Its configuration.
@@ -41,12 +41,12 @@ struct Head {
 }
 
 impl FileStreamInfo {
-    /// The bytes of the file.
+    /// Encodes the content of `meta.inf`.
     pub fn encode(&self) -> Vec<u8> {
         json::compact(self)
     }
 
-    /// Reads the bytes of the file.
+    /// Decodes the content of `meta.inf`.
     ///
     /// # Errors
     /// If the bytes are not JSON, or a field has the wrong type.
@@ -57,12 +57,12 @@ impl FileStreamInfo {
 }
 
 impl FileConsumerInfo {
-    /// The bytes of the file.
+    /// Encodes the content of `meta.inf`.
     pub fn encode(&self) -> Vec<u8> {
         json::compact(self)
     }
 
-    /// Reads the bytes of the file.
+    /// Decodes the content of `meta.inf`.
     ///
     /// # Errors
     /// If the bytes are not JSON, or a field has the wrong type.
@@ -72,8 +72,8 @@ impl FileConsumerInfo {
     }
 }
 
-/// Takes the fields of the head out of the document and reads both. A configuration has a `name`
-/// of its own, so case matters here.
+/// Decodes the fields listed in `head` as [`Head`] and the rest as the configuration. The split is
+/// case-sensitive, to tell `Name` from the configuration's `name`.
 fn split<T: DeserializeOwned>(bytes: &[u8], head: &[&str]) -> Result<(Head, T), Error> {
     let mut document: Map<String, Value> = json::from_slice(bytes)?;
     let head: Map<_, _> = head.iter().filter_map(|key| document.remove_entry(*key)).collect();

@@ -1,8 +1,8 @@
-//! Streams and consumers as plain data: their configurations and states, and the JSON that
-//! upstream's files and API hold of them, field for field and byte for byte.
+//! Configurations and states of streams and consumers as plain data. Their JSON matches upstream's
+//! files and API byte for byte.
 //!
-//! Fields have the names they have in JSON. Missing fields are read as their zero value, as in Go. These
-//! types do not check whether values make sense; the code that gets them from clients does.
+//! Fields have the names they have in JSON. Missing fields are read as their zero value, as in Go.
+//! These types do not check whether values make sense; the code that gets them from clients does.
 
 mod client_info;
 mod consumer;

@@ -55,7 +55,7 @@ macro_rules! choice {
     (@any_case $text:ident) => { $text.to_ascii_lowercase() };
 }
 
-/// Upstream quotes the JSON, which is a quoted string itself.
+/// Upstream's error for an unknown policy. It quotes the raw JSON, so a string is quoted twice.
 fn not_unmarshalled(value: &Value) -> String {
     format!("can not unmarshal {}", quote(value.to_string().as_bytes()))
 }
@@ -77,9 +77,9 @@ choice! {
         /// Only when a limit is reached.
         #[default]
         Limits = "limits",
-        /// Every consumer has acknowledged them.
+        /// Once every consumer has acknowledged them.
         Interest = "interest",
-        /// A consumer has acknowledged them.
+        /// Once one consumer has acknowledged them.
         WorkQueue = "workqueue",
     }
 }
@@ -87,7 +87,7 @@ choice! {
 choice! {
     /// What happens when a limit is reached.
     DiscardPolicy, refused not_unmarshalled, any_case; {
-        /// Old messages go.
+        /// The oldest messages are removed.
         #[default]
         Old = "old",
         /// New messages are refused.
@@ -109,7 +109,7 @@ choice! {
 choice! {
     /// How blocks are compressed.
     StoreCompression, refused unknown_compression; {
-        /// Not at all.
+        /// No compression.
         #[default]
         None = "none",
         /// S2.
@@ -131,12 +131,12 @@ choice! {
 choice! {
     /// Which messages have to be acknowledged.
     AckPolicy, refused not_unmarshalled; {
-        /// None.
+        /// No acks are required.
         #[default]
         None = "none",
         /// An acknowledgement also covers all earlier messages.
         All = "all",
-        /// Each.
+        /// Every message needs its own ack.
         Explicit = "explicit",
         /// Flow control replies acknowledge all earlier messages.
         FlowControl = "flow_control",
@@ -157,18 +157,18 @@ choice! {
 choice! {
     /// Where a consumer begins.
     DeliverPolicy, refused not_unmarshalled; {
-        /// The first message.
+        /// At the first message.
         #[default]
         All = "all" | "undefined",
-        /// The last one.
+        /// At the last message.
         Last = "last",
-        /// After the last one.
+        /// After the last message.
         New = "new",
-        /// A sequence.
+        /// At `opt_start_seq`.
         ByStartSequence = "by_start_sequence",
-        /// A time.
+        /// At `opt_start_time`.
         ByStartTime = "by_start_time",
-        /// The last one of each subject.
+        /// With the last message of each subject.
         LastPerSubject = "last_per_subject",
     }
 }
@@ -176,7 +176,7 @@ choice! {
 choice! {
     /// Whether a request may create a consumer, update one, or both.
     ConsumerAction, refused |value| format!("unknown consumer action: {value}"); {
-        /// Either.
+        /// Create the consumer, or update it if it exists.
         #[default]
         CreateOrUpdate = "",
         /// Create a consumer; an existing one must have the same configuration.
@@ -187,16 +187,16 @@ choice! {
 }
 
 choice! {
-    /// Which of the clients that pull get messages.
+    /// How a pull consumer chooses among waiting clients.
     PriorityPolicy, refused |value| format!("unknown priority policy: {value}"); {
-        /// Anyone.
+        /// No client is preferred.
         #[default]
         None = "none",
         /// Requests with thresholds are served only while the backlog exceeds them.
         Overflow = "overflow",
         /// One client gets the messages while the others stand by.
         PinnedClient = "pinned_client",
-        /// The ones with the lowest priority number first.
+        /// Requests with the lowest priority number are served first.
         Prioritized = "prioritized",
     }
 }

@@ -10,34 +10,34 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StreamState {
-    /// Messages.
+    /// Number of messages.
     pub messages: u64,
-    /// Their bytes.
+    /// Total size of the messages.
     pub bytes: u64,
     /// Sequence of the first message; of the next one when there is none.
     pub first_seq: u64,
     /// When the first message was stored.
     pub first_ts: Time,
-    /// Sequence of the last message that there ever was.
+    /// The last assigned sequence, even if its message was deleted.
     pub last_seq: u64,
     /// The time of the last message.
     pub last_ts: Time,
-    /// Different subjects.
+    /// Number of distinct subjects.
     #[serde(skip_serializing_if = "is_zero")]
     pub num_subjects: u64,
-    /// Messages of each, if asked for.
+    /// Message count per subject, if requested.
     #[serde(skip_serializing_if = "is_zero")]
     pub subjects: BTreeMap<String, u64>,
-    /// Sequences between first and last that are gone.
+    /// Number of interior deletes: missing sequences between first and last.
     #[serde(skip_serializing_if = "is_zero")]
     pub num_deleted: u64,
-    /// Which, if asked for.
+    /// The deleted sequences, if requested.
     #[serde(skip_serializing_if = "is_zero")]
     pub deleted: Vec<u64>,
     /// Messages lost to damaged files.
     #[serde(skip_serializing_if = "is_zero")]
     pub lost: Option<LostStreamData>,
-    /// Consumers.
+    /// Number of consumers.
     pub consumer_count: u64,
 }
 
@@ -45,22 +45,22 @@ pub struct StreamState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LostStreamData {
-    /// Their sequences; `null` in JSON if not one is known.
+    /// The lost sequences; `null` in JSON if none is known.
     #[serde(serialize_with = "null_if_empty")]
     pub msgs: Vec<u64>,
-    /// Their bytes.
+    /// Number of bytes lost.
     pub bytes: u64,
 }
 
-/// The messages of a subject.
+/// Count and sequence range of the messages of a subject or filter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SimpleState {
-    /// How many.
+    /// Number of messages.
     pub messages: u64,
-    /// Sequence of the first.
+    /// Sequence of the first message.
     pub first_seq: u64,
-    /// Sequence of the last.
+    /// Sequence of the last message.
     pub last_seq: u64,
 }
 
@@ -68,24 +68,24 @@ pub struct SimpleState {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SequencePair {
-    /// Counted by delivery.
+    /// The consumer sequence, which increases with every delivery.
     pub consumer_seq: u64,
-    /// In the stream.
+    /// The message's sequence in the stream.
     pub stream_seq: u64,
 }
 
-/// How far a consumer has got.
+/// A consumer's delivery and ack state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ConsumerState {
     /// The last message that was delivered.
     pub delivered: SequencePair,
-    /// Up to here everything is acknowledged.
+    /// All messages up to and including this one are acknowledged.
     pub ack_floor: SequencePair,
     /// Messages that wait for an acknowledgement, by stream sequence.
     #[serde(skip_serializing_if = "is_zero", serialize_with = "by_text")]
     pub pending: BTreeMap<u64, Pending>,
-    /// How often messages were delivered again, by stream sequence.
+    /// Redelivery counts by stream sequence.
     #[serde(skip_serializing_if = "is_zero", serialize_with = "by_text")]
     pub redelivered: BTreeMap<u64, u64>,
 }
@@ -104,7 +104,7 @@ fn null_if_empty<S: Serializer>(seqs: &[u64], serializer: S) -> Result<S::Ok, S:
     if seqs.is_empty() { serializer.serialize_none() } else { seqs.serialize(serializer) }
 }
 
-/// Go sorts the keys of a map as text, numbers too.
+/// Serializes a map with its numeric keys sorted as strings, as Go does.
 fn by_text<S: Serializer, T: Serialize>(
     map: &BTreeMap<u64, T>,
     serializer: S,

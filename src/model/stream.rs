@@ -22,38 +22,38 @@ pub struct StreamConfig {
     pub subjects: Vec<String>,
     /// When messages are removed.
     pub retention: RetentionPolicy,
-    /// Most consumers.
+    /// Maximum number of consumers.
     pub max_consumers: i64,
-    /// Most messages.
+    /// Maximum number of messages.
     pub max_msgs: i64,
-    /// Most bytes.
+    /// Maximum total size of the messages.
     pub max_bytes: i64,
-    /// Longest time a message stays.
+    /// Maximum age of a message.
     pub max_age: GoDuration,
-    /// Most messages of one subject.
+    /// Maximum number of messages per subject.
     pub max_msgs_per_subject: i64,
-    /// Bytes of the largest message.
+    /// Maximum size of one message, bytes.
     #[serde(skip_serializing_if = "is_zero")]
     pub max_msg_size: i32,
     /// Whether old or new messages are dropped at a limit.
     pub discard: DiscardPolicy,
-    /// Where messages are.
+    /// File or memory storage.
     pub storage: StorageType,
-    /// Servers that hold the stream.
+    /// Number of replicas.
     pub num_replicas: i64,
     /// Publishes are not acknowledged.
     #[serde(skip_serializing_if = "is_zero")]
     pub no_ack: bool,
-    /// How long a message id is remembered.
+    /// How long a `Nats-Msg-Id` is remembered for deduplication.
     #[serde(skip_serializing_if = "is_zero")]
     pub duplicate_window: GoDuration,
     /// Which servers may hold the stream.
     #[serde(skip_serializing_if = "is_zero")]
     pub placement: Option<Placement>,
-    /// The stream that this is a copy of.
+    /// The stream to mirror.
     #[serde(skip_serializing_if = "is_zero")]
     pub mirror: Option<StreamSource>,
-    /// Streams whose messages are taken in.
+    /// The streams to source messages from.
     #[serde(skip_serializing_if = "is_zero")]
     pub sources: Vec<StreamSource>,
     /// How blocks are compressed.
@@ -64,14 +64,14 @@ pub struct StreamConfig {
     /// Rewrites the subjects of incoming messages.
     #[serde(skip_serializing_if = "is_zero")]
     pub subject_transform: Option<SubjectTransformConfig>,
-    /// Where stored messages are published again.
+    /// Where stored messages are republished.
     #[serde(skip_serializing_if = "is_zero")]
     pub republish: Option<RePublish>,
     /// Every replica answers direct gets.
     pub allow_direct: bool,
     /// A mirror answers direct gets of its origin.
     pub mirror_direct: bool,
-    /// With [`DiscardPolicy::New`], the limit of a subject refuses too.
+    /// Apply [`DiscardPolicy::New`] to the per-subject limit as well.
     #[serde(skip_serializing_if = "is_zero")]
     pub discard_new_per_subject: bool,
     /// No message can be added or removed any more.
@@ -80,28 +80,28 @@ pub struct StreamConfig {
     pub deny_delete: bool,
     /// Messages cannot be purged.
     pub deny_purge: bool,
-    /// A message may replace all before it.
+    /// Allow `Nats-Rollup`, with which a message replaces earlier ones.
     pub allow_rollup_hdrs: bool,
     /// Limits and defaults for consumers.
     pub consumer_limits: StreamConsumerLimits,
     /// Messages may have their own TTL.
     pub allow_msg_ttl: bool,
-    /// How long the marker of a deleted subject stays; without it there is none.
+    /// TTL of subject delete markers; 0 disables them.
     #[serde(skip_serializing_if = "is_zero")]
     pub subject_delete_marker_ttl: GoDuration,
     /// Messages are counters.
     #[serde(skip_serializing_if = "is_zero")]
     pub allow_msg_counter: bool,
-    /// Batches are stored whole or not at all.
+    /// Allow atomic batch publishing.
     #[serde(skip_serializing_if = "is_zero")]
     pub allow_atomic: bool,
-    /// Messages may be schedules.
+    /// Allow message schedules (`Nats-Schedule`).
     #[serde(skip_serializing_if = "is_zero")]
     pub allow_msg_schedules: bool,
     /// When a publish is acknowledged.
     #[serde(skip_serializing_if = "is_zero")]
     pub persist_mode: PersistMode,
-    /// Fast batches.
+    /// Allow fast batch publishing.
     #[serde(skip_serializing_if = "is_zero")]
     pub allow_batched: bool,
     /// Application metadata.
@@ -124,7 +124,7 @@ pub struct Placement {
     pub preferred: String,
 }
 
-/// A stream whose messages are taken in.
+/// The origin stream of a mirror or source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StreamSource {
@@ -136,7 +136,7 @@ pub struct StreamSource {
     /// Time to begin at.
     #[serde(skip_serializing_if = "is_zero")]
     pub opt_start_time: Option<Time>,
-    /// Only messages of these subjects.
+    /// Copy only messages that match this subject.
     #[serde(skip_serializing_if = "is_zero")]
     pub filter_subject: String,
     /// Filters, each with a transform of the matching subjects.
@@ -172,7 +172,7 @@ impl StreamSource {
         format!("{name} {} {}", all(|transform| &transform.src), all(|transform| &transform.dest))
     }
 
-    /// Whether `stream` is the one that is read, as servers before 2.10 wrote it.
+    /// Whether `stream`, from a pre-2.10 source header, names this source's stream.
     pub fn reads(&self, stream: &[u8]) -> bool {
         [&self.name, &self.stream_name()].iter().any(|name| name.as_bytes() == stream)
     }
@@ -186,14 +186,14 @@ impl StreamSource {
     }
 }
 
-/// Eight letters and digits instead of a long name.
+/// Hashes a name to eight base-62 characters.
 pub fn short_hash(name: &str) -> String {
     const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     let hash = Sha256::digest(name);
     hash.iter().take(8).map(|byte| char::from(DIGITS[usize::from(byte % 62)])).collect()
 }
 
-/// A durable consumer that a source is read by.
+/// An existing durable consumer through which a source is read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StreamConsumerSource {
@@ -209,32 +209,32 @@ pub struct StreamConsumerSource {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ExternalStream {
-    /// Prefix of its API.
+    /// The prefix of the remote JetStream API.
     pub api: String,
-    /// Prefix of the subjects it delivers to.
+    /// The prefix of the deliver subjects.
     pub deliver: String,
 }
 
-/// How subjects change.
+/// A subject transform.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SubjectTransformConfig {
-    /// Subjects that are concerned.
+    /// The source pattern.
     pub src: String,
     /// The destination pattern.
     pub dest: String,
 }
 
-/// Where stored messages are published again.
+/// Where stored messages are republished.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RePublish {
-    /// Subjects that are concerned; all if empty.
+    /// Republish only messages that match this subject; all if empty.
     #[serde(skip_serializing_if = "is_zero")]
     pub src: String,
     /// The pattern of the subjects to publish to.
     pub dest: String,
-    /// Without the payload.
+    /// Republish headers without the payload.
     #[serde(skip_serializing_if = "is_zero")]
     pub headers_only: bool,
 }
@@ -243,10 +243,10 @@ pub struct RePublish {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StreamConsumerLimits {
-    /// How long a consumer stays without interest.
+    /// How long an inactive consumer is kept.
     #[serde(skip_serializing_if = "is_zero")]
     pub inactive_threshold: GoDuration,
-    /// Most messages that wait for an acknowledgement.
+    /// Maximum number of unacknowledged messages.
     #[serde(skip_serializing_if = "is_zero")]
     pub max_ack_pending: i64,
 }

@@ -1,4 +1,4 @@
-//! Points of time as Go's `time.Time` is in JSON.
+//! Timestamps with the JSON format of Go's `time.Time`.
 
 use super::time_error::TimeError;
 use serde::de::{Error, Visitor};
@@ -10,20 +10,20 @@ const DAY_S: i64 = 86_400;
 /// 0001-01-01T00:00:00Z, Go's zero time.
 const ZERO_S: i64 = -62_135_596_800;
 
-/// A point of time in the years 0 to 9999, with the offset from UTC it was written with: JSON
-/// repeats it. Times are equal when both are.
+/// An instant in the years 0 to 9999. Keeps the UTC offset it was parsed with, so that JSON
+/// round-trips. Equality compares both instant and offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Time {
     /// Seconds since the Unix epoch.
     unix_s: i64,
     /// Nanoseconds into the second.
     nanos: u32,
-    /// Minutes east of UTC, less than a day of them.
+    /// Minutes east of UTC; less than 24 hours.
     offset_min: i16,
 }
 
 impl Time {
-    /// The zero time, year 1: what has not been set.
+    /// Go's zero time (year 1), which means "not set".
     pub const ZERO: Self = Self { unix_s: ZERO_S, nanos: 0, offset_min: 0 };
 
     /// A time in UTC from nanoseconds since the Unix epoch.
@@ -32,8 +32,7 @@ impl Time {
         Self { unix_s: ns.div_euclid(SECOND_NS), nanos, offset_min: 0 }
     }
 
-    /// Nanoseconds since the Unix epoch. 64 bits hold the years 1678 to 2261; what is outside is
-    /// at the end it is nearer to.
+    /// Nanoseconds since the Unix epoch. Saturates outside the years 1678 to 2261.
     pub fn unix_ns(self) -> i64 {
         let ns = i128::from(self.unix_s) * i128::from(SECOND_NS) + i128::from(self.nanos);
         ns.clamp(i128::from(i64::MIN), i128::from(i64::MAX)) as i64
@@ -67,7 +66,7 @@ impl Default for Time {
     }
 }
 
-/// Takes text apart from the front.
+/// A cursor over the unparsed text.
 struct Scanner<'a>(&'a [u8]);
 
 impl Scanner<'_> {
@@ -85,7 +84,7 @@ impl Scanner<'_> {
         Some(())
     }
 
-    /// The digits at hand, as nanoseconds after the point: beyond nine they count for nothing.
+    /// Parses fractional seconds as nanoseconds, ignoring digits beyond the ninth.
     fn fraction(&mut self) -> Option<u32> {
         let len = self.0.iter().take_while(|digit| digit.is_ascii_digit()).count();
         let (digits, rest) = self.0.split_at(len);
@@ -154,8 +153,8 @@ fn days_in(year: i64, month: i64) -> i64 {
     }
 }
 
-/// Days from the Unix epoch to a date of the Gregorian calendar. Years begin in March here, so
-/// that leap days are at their ends and all months before them have fixed places.
+/// Days from the Unix epoch to a Gregorian date. Counts years from March, so that the leap day
+/// comes last and every month has a fixed offset.
 fn days_before(year: i64, month: i64, day: i64) -> i64 {
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let (era, of_era) = (year.div_euclid(400), year.rem_euclid(400));
@@ -175,7 +174,7 @@ fn date(days: i64) -> (i64, i64, i64) {
     if month > 12 { (year + 1, month - 12, day) } else { (year, month, day) }
 }
 
-/// `2006-01-02T15:04:05.999999999Z07:00`: a fraction without zeros at its end, `Z` for UTC.
+/// `2006-01-02T15:04:05.999999999Z07:00`: no trailing zeros in the fraction, `Z` for UTC.
 impl fmt::Display for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let local_s = self.unix_s + i64::from(self.offset_min) * 60;
@@ -225,7 +224,7 @@ impl<'de> Visitor<'de> for TimeVisitor {
         Time::parse_lenient(text).map_err(E::custom)
     }
 
-    /// `null` leaves a time as it was: not set.
+    /// `null` decodes as the zero time.
     fn visit_unit<E: Error>(self) -> Result<Time, E> {
         Ok(Time::ZERO)
     }

@@ -4,7 +4,7 @@ use crate::base::text::quote;
 
 const LAYOUT: &str = "2006-01-02T15:04:05Z07:00";
 
-/// Parts of a time as the layout names them: how many digits, and what a value out of range is called.
+/// The elements of Go's layout, each with its number of digits and its name in range errors.
 const PARTS: [(&str, usize, &str); 11] = [
     ("2006", 4, ""),
     ("-", 0, ""),
@@ -19,7 +19,7 @@ const PARTS: [(&str, usize, &str); 11] = [
     ("05", 2, "second"),
 ];
 
-/// Text that is no time.
+/// The text is not a valid RFC 3339 time.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("parsing time {}{}", quote(.0.as_bytes()), problem(.0))]
 pub struct TimeError(pub(super) String);
@@ -64,7 +64,7 @@ fn problem(text: &str) -> String {
         _ => return unlike(rest, "Z07:00"),
     };
     match &rest[zone..] {
-        // All that is left: a day that its month does not have.
+        // Everything else is valid, so the day must be beyond the end of its month.
         [] => ": day out of range".to_owned(),
         extra => format!(": extra text: {}", quote(extra)),
     }
