@@ -62,7 +62,7 @@ pub enum Target {
         path: PathBuf,
         /// Rotate the file above this size, bytes; 0 means never.
         size_limit: u64,
-        /// Most files, including the current one; 0 keeps all.
+        /// Maximum number of files, including the current one; 0 keeps all.
         max_files: usize,
     },
     /// The machine's syslog daemon.
@@ -132,7 +132,7 @@ pub enum LogError {
     Open {
         /// The file.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The syslog daemon cannot be reached.
@@ -274,8 +274,8 @@ impl Logger {
         }
     }
 
-    /// Closes the log file and opens its path again, to release a file that was moved. Logs that,
-    /// even if there is no file. Earlier lines are all in the old file.
+    /// Reopens the log file, to release one that was moved. Earlier lines all go to the old file.
+    /// Logs a notice, even if the target is not a file.
     pub fn reopen(&self) {
         match &**self.0.route.load() {
             Route::Writer { writer, is_file: true } => writer.reopen(),
@@ -361,7 +361,7 @@ impl Logger {
 
     fn write(&self, level: Level, text: Arguments<'_>) {
         let mut taken = false;
-        // A writer takes no line after it was replaced, so try again with the new one.
+        // A replaced writer rejects the line, so retry with the new one.
         while !taken {
             taken = match &**self.0.route.load() {
                 Route::Writer { writer, .. } => writer.push(level, text),
@@ -380,8 +380,8 @@ impl Logger {
     }
 }
 
-/// The local time as `2006/01/02 15:04:05`, with which upstream begins messages before it has a
-/// log.
+/// The local time as `2006/01/02 15:04:05`, upstream's prefix for messages printed before the
+/// logger exists.
 pub fn date_and_time(env: &Env) -> String {
     let t = Zone::local(env).civil(env.clock().wall_ns());
     format!(

@@ -21,9 +21,9 @@ const LOCAL: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
 const DAEMON: u8 = 3 << 3;
 /// The facility of remote lines; like upstream's, it is zero.
 const REMOTE: u8 = 0;
-/// A failed attempt to send that took no longer than this needs no pause.
+/// A send that fails within this time causes no backoff.
 const QUICK: Duration = Duration::from_millis(100);
-/// Pause after an attempt that failed slowly.
+/// Backoff after a slow failure.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 const MONTHS: [&str; 12] =
@@ -140,7 +140,7 @@ pub fn parse_url(url: &str) -> Result<Collector, LogError> {
         Some(at) => rest.split_at(at),
         None => (rest, ""),
     };
-    // Ignore user information, which is no part of the address.
+    // Strip the URL's user info.
     let address = authority.rsplit('@').next().unwrap_or(authority).to_owned();
     match scheme.to_ascii_lowercase().as_str() {
         "udp" => Ok(Collector::Udp(address)),

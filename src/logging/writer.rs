@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Most bytes in the queue. The thread may hold the same amount.
+/// Maximum bytes in the queue. The thread may hold the same amount.
 const QUEUE_LIMIT: usize = 4 << 20;
 /// Buffers up to this capacity are reused, bytes.
 const KEPT: usize = 64 << 10;
@@ -83,7 +83,8 @@ struct Queue {
     spare: Lines,
     /// Lines that did not fit since the thread last emptied the queue.
     refused: u64,
-    /// How often the thread has emptied the queue, and how often it has finished that work.
+    /// Batches taken from the queue (`taken`) and fully written (`finished`); `flush` compares
+    /// them.
     taken: u64,
     finished: u64,
     closed: bool,
@@ -126,7 +127,7 @@ impl Writer {
         Self { shared, is_file, inline: AtomicBool::new(false) }
     }
 
-    /// Begins to write, after `before` has written all its lines or is found to be blocked.
+    /// Starts writing once the previous writer, `before`, has flushed or timed out.
     pub(super) fn begin(&self, before: Option<Arc<Writer>>) {
         let (own, last) = (self.shared.clone(), before.clone());
         let end = |before: Option<Arc<Writer>>| before.iter().for_each(|before| before.close());
