@@ -1,25 +1,26 @@
-//! `nats-server`: see the library.
+//! The `nats-server` executable, a thin wrapper around the library.
 
 use std::process::ExitCode;
 
-/// glibc's allocator keeps all that lies below anything still in use: after a burst of output that had
-/// to wait, that is gigabytes. This one gives them back within seconds.
+/// glibc's allocator cannot release heap memory below a live allocation, which holds on to
+/// gigabytes after a burst of buffered output. jemalloc releases it within seconds.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Has host names looked up in the hosts file and by DNS, as upstream's server does, whatever
-/// `/etc/nsswitch.conf` says. For anything else glibc loads modules of the system, which a static
-/// executable can only use if they are of the very release it was built with: others crash it.
+/// Restricts host lookups to the hosts file and DNS, as upstream does, regardless of
+/// `/etc/nsswitch.conf`. Other sources make glibc load NSS modules, which crash a static executable
+/// unless they come from the glibc release it was built with.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[allow(unsafe_code)]
 fn look_up_names_without_modules() {
     use std::ffi::{c_char, c_int};
-    // As <nss.h> declares it.
+    // The declaration from <nss.h>.
     unsafe extern "C" {
         fn __nss_configure_lookup(database: *const c_char, services: *const c_char) -> c_int;
     }
-    // SAFETY: both are strings with a NUL at their end, which it copies; no other thread runs yet.
+    // SAFETY: both arguments are NUL-terminated strings, which glibc copies; no other thread runs
+    // yet.
     unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) };
 }
 

@@ -1,32 +1,32 @@
-//! Requests to web servers: those of resolvers, and those of certificate authorities (OCSP).
+//! A minimal HTTP client for account resolvers and OCSP.
 
 use crate::base::Env;
 use crate::config::Url;
 use crate::tls::{self, TlsOptions};
 use std::io::{self, ErrorKind};
 
-/// Longest response.
+/// Maximum size of a response, bytes.
 const RESPONSE_MAX: usize = 2 * 1024 * 1024;
 
-/// A request.
+/// An HTTP request.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
     /// `GET` or `POST`.
     pub method: &'a str,
-    /// Where to.
+    /// The target; `http` or `https`.
     pub url: &'a Url,
-    /// What follows the URL's own path.
+    /// A suffix to append to the URL's path.
     pub more_path: &'a str,
-    /// The type of the body; empty if there is none.
+    /// The body's `Content-Type`; empty if there is no body.
     pub content_type: &'a str,
     /// The body.
     pub body: &'a [u8],
 }
 
-/// A response.
+/// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
-    /// The status with its text, as `200 OK`.
+    /// Status code and reason phrase, such as `200 OK`.
     pub status: String,
     /// The body.
     pub body: Vec<u8>,
@@ -47,10 +47,10 @@ impl Response {
     }
 }
 
-/// Sends a request and reads the whole response. The caller limits the time.
+/// Sends a request and reads the whole response. The caller must apply a timeout.
 ///
 /// # Errors
-/// If the server cannot be reached, or does not answer as a web server.
+/// If the server cannot be reached, or its response is not HTTP.
 pub async fn send(env: &Env, request: &Request<'_>, tls: &TlsOptions) -> io::Result<Response> {
     let Request { method, url, more_path, content_type, body } = *request;
     let secure = match url.scheme.as_str() {
@@ -67,7 +67,7 @@ pub async fn send(env: &Env, request: &Request<'_>, tls: &TlsOptions) -> io::Res
         None => (url.host.as_str(), if secure { 443 } else { 80 }),
     };
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    // With HTTP/1.0 the response's body has no chunks.
+    // Use HTTP/1.0 to rule out a chunked response.
     let mut text = format!(
         "{method} {}{more_path} HTTP/1.0\r\nHost: {}\r\n{}Connection: close\r\n",
         url.rest,
@@ -101,7 +101,7 @@ pub async fn send(env: &Env, request: &Request<'_>, tls: &TlsOptions) -> io::Res
     Response::parse(&response).ok_or_else(|| io::Error::other("malformed HTTP response"))
 }
 
-/// The header for the user in the URL, if it names one.
+/// The Basic `Authorization` header for the URL's credentials; empty if it has none.
 fn authorization(url: &Url) -> String {
     let Some(user) = &url.username else { return String::new() };
     let password = url.password.as_deref().unwrap_or_default();
