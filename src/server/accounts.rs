@@ -12,7 +12,7 @@ use crate::wire::transform::{Transform, TransformError};
 use hashbrown::HashMap;
 use std::sync::Arc;
 
-/// Accounts that can be applied, because nothing about them is wrong.
+/// Validated accounts: applying them cannot fail.
 #[derive(Debug)]
 pub(super) struct CompiledAccounts {
     /// The mappings by account name.
@@ -23,7 +23,7 @@ pub(super) struct CompiledAccounts {
 ///
 /// # Errors
 /// When subjects do not fit together, or an import is not allowed. The configuration file reports
-/// the same with its place.
+/// the same errors with their positions.
 pub(super) fn compile(options: &Options) -> Result<CompiledAccounts, StartError> {
     let mut approvals = Approvals::new(&options.accounts);
     for account in &options.accounts {
@@ -51,7 +51,7 @@ fn limits(configured: &accounts::AccountLimits) -> AccountLimits {
 }
 
 impl Server {
-    /// Applies what [`compile`] made of these options.
+    /// Applies the accounts that [`compile`] built from `options`.
     pub(super) fn apply_accounts(&self, options: &Options, compiled: CompiledAccounts) {
         for (account, mappings) in compiled.mappings {
             self.0.ctx.accounts.get_or_create(&account).set_mappings(mappings);
@@ -59,8 +59,8 @@ impl Server {
         self.configure_accounts(&options.accounts, |_| true);
     }
 
-    /// What every account imports from the system account if there are other servers: requests to JetStream's API. A
-    /// server that has JetStream itself takes some of them in the account where they are made.
+    /// The JetStream API imports that every account gets from the system account in a cluster. A
+    /// server with JetStream enabled handles message requests in the requesting account instead.
     fn jetstream_api(&self) -> Option<(Vec<Import>, Arc<Account>)> {
         let ctx = &self.0.ctx;
         let others = self.shares_jetstream(&ctx.settings.load().options);
@@ -77,7 +77,7 @@ impl Server {
         Some((subjects.iter().map(import).collect(), system.clone()))
     }
 
-    /// Applies the limits, exports and imports of those accounts that are `concerned`. Leaves out
+    /// Applies the limits, exports and imports of the accounts that `concerned` selects. Skips
     /// imports that no export allows.
     pub(super) fn configure_accounts(
         &self,
@@ -94,12 +94,12 @@ impl Server {
             account.set_limits(options.map(|options| limits(&options.limits)).unwrap_or_default());
             account.set_trace(options.map(|options| &options.trace));
             if options.is_none() {
-                // Without imports of its own nothing can be wrong.
+                // Cannot fail: the account has only the built-in imports.
                 let _ = account.set_imports(hub, &api_for(api.as_ref(), &account.name));
             }
         }
         let mut approvals = Approvals::new(configured);
-        // Imports take over the terms of the exports, so these had to be set before.
+        // Imports copy settings from their exports, so all exports must be set first.
         for AccountOptions { name, imports, .. } in configured {
             let uses_other = |import: &Import| {
                 let here = if import.to.is_empty() { &import.subject } else { &import.to };
@@ -129,7 +129,7 @@ impl Server {
     }
 }
 
-/// Requests that all servers of a cluster see, after `$JS.API.`: all but those for messages.
+/// API subjects (after `$JS.API.`) that reach the whole cluster: all except message requests.
 const CLUSTER_API: [&str; 16] = [
     "INFO",
     "STREAM.>",
@@ -149,7 +149,7 @@ const CLUSTER_API: [&str; 16] = [
     "SERVER.>",
 ];
 
-/// The imports of JetStream's API for an account, unless that exports it.
+/// The JetStream API imports for `account`; none for the system account, which exports the API.
 fn api_for<'a>(api: Option<&'a (Vec<Import>, Arc<Account>)>, account: &str) -> Vec<Linked<'a>> {
     let api = api.filter(|(_, system)| system.name != account);
     let linked = |(imports, system): &'a (Vec<Import>, Arc<Account>)| {
@@ -192,8 +192,8 @@ const DOMAIN_SUBJECTS: [(&str, &str); 9] = [
     ("$OBJ.>", "$OBJ.>"),
 ];
 
-/// What the server's JetStream is asked by the name of its domain comes to it, too. An account without
-/// JetStream whose default is another domain asks that one.
+/// Maps this server's domain-prefixed API subjects to the plain ones. For an account without
+/// JetStream that has another default domain, maps the plain subjects to that domain.
 fn map_domains(
     account: &str,
     options: &Options,
@@ -221,8 +221,8 @@ fn map_domains(
     }
 }
 
-/// Compiles configured mappings for a server in `cluster`: where destinations are meant for it, they
-/// take the place of those for any cluster.
+/// Compiles mappings for a server in `cluster`. Destinations scoped to that cluster replace the
+/// unscoped ones.
 fn mappings(configured: &[Mapping], cluster: &str) -> Result<Mappings, TransformError> {
     let mut mappings = Mappings::default();
     for mapping in configured {

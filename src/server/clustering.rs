@@ -1,4 +1,4 @@
-//! Connects JetStream with the other servers: whether it is clustered, and what leaf connections mean for it.
+//! JetStream clustering: whether to join a meta group, and how leaf connections affect it.
 
 use super::{Inner, JetStreamError, Server};
 use crate::auth::claims::{self, user::User};
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// How long JetStream waits for the resolver.
 const FETCH: Duration = Duration::from_secs(3);
-/// Time between two looks at the connections to hubs.
+/// Interval between checks of the hub connections.
 const HUB_CHECK: Duration = Duration::from_millis(250);
 
 fn local_account(remote: &RemoteLeaf) -> &str {
@@ -35,7 +35,7 @@ fn can_extend(options: &Options) -> bool {
     options.leafnode.remotes.iter().any(shares)
 }
 
-/// The server as JetStream and leaf connections know it. It does not keep the server alive.
+/// A weak reference to the server, for callbacks from JetStream and leaf connections.
 #[derive(Debug)]
 struct Handle(Weak<Inner>);
 
@@ -51,7 +51,7 @@ impl Accounts for Handle {
         server.listeners.spawn_abortable(async move {
             _ = done.send(operator.account(&name).await.is_ok());
         });
-        // The caller looks for the account whatever came of it.
+        // Ignore the result: the caller looks the account up again either way.
         let _ = wait.recv_timeout(FETCH);
     }
 }
@@ -172,8 +172,8 @@ impl Server {
         Ok(self.0.tasks.blocking(move || jetstream.join(setting)).await.unwrap_or(Ok(()))?)
     }
 
-    /// Keeps the groups of an account from being led here while its hub is out of reach
-    /// (`jetstream_cluster_migrate`), forever.
+    /// Implements `jetstream_cluster_migrate`: keeps this server from leading an account's Raft
+    /// groups while the account's hub is unreachable. Never returns.
     pub(super) async fn migrate_leaders(self, cluster: Arc<Cluster>) {
         let clock = self.0.env.clock();
         let (mut down_since, mut observing) = (BTreeMap::<usize, Mono>::new(), BTreeSet::new());
@@ -214,7 +214,7 @@ impl Server {
         }
     }
 
-    /// Hands over all groups that this server leads, while it can still reach the others.
+    /// Transfers leadership of all Raft groups while the peers are still reachable.
     pub(super) fn resign(&self) {
         if let Some(jetstream) = self.0.jetstream.load_full() {
             jetstream.context().groups.all().iter().for_each(|group| group.set_observer(true));

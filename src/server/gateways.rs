@@ -1,4 +1,4 @@
-//! The port for other clusters.
+//! The gateway listener and outbound gateways.
 
 use super::listeners::host_port;
 use super::{Server, StartError};
@@ -17,7 +17,7 @@ pub(super) fn gateways(options: &Options) -> Option<Arc<Gateways>> {
 }
 
 impl Server {
-    /// Opens the port for other clusters, and connects to those that are configured.
+    /// Opens the gateway listener and connects to the configured gateways.
     pub(super) async fn start_gateways(&self) -> Result<(), StartError> {
         let Some(gateways) = &self.0.ctx.gateways else { return Ok(()) };
         let (options, log) = (self.options(), &self.0.log);
@@ -40,7 +40,7 @@ impl Server {
             ),
         };
         log.info(format_args!("{told}"));
-        // It is set only here.
+        // Cannot fail: only this line sets it.
         let _ = self.0.ctx.hub.return_path.set(ReturnPath::new(&gateway.name, &info.server_id));
         gateways.introduce(info, addr.port());
         let blocks = gateway.gateways.iter().filter_map(|remote| remote.tls.as_ref());

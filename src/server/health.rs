@@ -34,7 +34,7 @@ struct Question {
     port: u16,
     /// Path and parameters.
     target: String,
-    /// The header with the credentials of the URL, or nothing.
+    /// The `Authorization` header for the URL's credentials; empty without credentials.
     authorization: Secret,
 }
 

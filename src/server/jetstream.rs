@@ -1,4 +1,4 @@
-//! JetStream of this server: switched on at start, off at the end, and both by reloads.
+//! Starts and stops JetStream: at startup, at shutdown and on reload.
 
 use super::Server;
 use super::store_dir::{self, StoreDirError};
@@ -34,7 +34,7 @@ const BANNER: [&str; 8] = [
 /// Why JetStream does not start.
 #[derive(Debug, Error)]
 pub enum JetStreamError {
-    /// Its folder is not fit.
+    /// The store directory is unusable.
     #[error("Can't start JetStream: {0}")]
     StoreDir(#[from] StoreDirError),
     /// The key is to come from a TPM, which upstream supports on Windows only.
@@ -43,30 +43,30 @@ pub enum JetStreamError {
     /// Both a key and a TPM are configured.
     #[error("Can't start JetStream: JetStream encryption key may not be used with TPM options")]
     KeyAndTpm,
-    /// Accounts are promised more than the server has.
+    /// Account limits exceed the server's resources.
     #[error("Can't start JetStream: Error enabling jetstream on configured accounts: {0}")]
     Accounts(ApiError),
-    /// The other servers of the cluster would not be found.
+    /// Clustering needs routes or a system account leaf remote, and neither is configured.
     #[error(
         "Can't start JetStream: JetStream cluster requires configured routes or solicited leafnode for the system account"
     )]
     Routes,
-    /// There is no account in which servers could talk.
+    /// Clustering needs a system account.
     #[error("Can't start JetStream: JetStream cluster requires a system account")]
     NoSystemAccount,
-    /// The log of the cluster cannot be used.
+    /// The meta group's Raft log is unusable.
     #[error("Can't start JetStream: {0}")]
     Cluster(#[from] LogError),
-    /// It is configured for the system account.
+    /// JetStream is configured for the system account.
     #[error("Not allowed to enable JetStream on the system account")]
     SystemAccount,
 }
 
 impl Server {
-    /// Opens what is in the store directory and serves it, if the configuration wants that.
+    /// Recovers the store directory and starts serving, if JetStream is enabled.
     ///
     /// # Errors
-    /// When the store directory or the configuration is not fit for it.
+    /// If the store directory or the configuration is unusable.
     pub(super) async fn start_jetstream(&self, options: &Options) -> Result<(), JetStreamError> {
         if !options.jetstream.enabled {
             return Ok(());
@@ -126,7 +126,7 @@ impl Server {
             self.0.tasks.blocking(move || jetstream.stop()).await;
             return Err(JetStreamError::Accounts(refusal));
         }
-        // Streams ask their origins as soon as timers run, so all accounts must answer by then.
+        // Mirrors and sources contact their origins once timers run, so enable all accounts first.
         let timers = jetstream.clone();
         tasks.spawn_abortable(async move { timers.run_deadlines().await });
         self.0.jetstream.store(Some(jetstream));
@@ -145,7 +145,7 @@ impl Server {
         Ok(())
     }
 
-    /// Says in the log what starts.
+    /// Logs the JetStream banner and configuration.
     fn describe_jetstream(&self, options: &JetStreamOptions, dir: &Path) {
         let log = &self.0.log;
         BANNER.iter().for_each(|line| log.info(format_args!("{line}")));
@@ -220,7 +220,7 @@ impl Server {
         with.collect()
     }
 
-    /// Takes over what a reload has changed.
+    /// Applies reloaded options, starting or stopping JetStream as needed.
     pub(super) async fn adjust_jetstream(&self, options: &Options) {
         let log = &self.0.log;
         if !options.jetstream.enabled {
@@ -235,7 +235,7 @@ impl Server {
         };
         let ctx = jetstream.context();
         let before = ctx.options.load_full();
-        // What was found out at the start stays.
+        // Unconfigured limits keep their current values, such as those detected at startup.
         let or = |max: i64, before: i64| if max < 0 { before } else { max };
         ctx.options.store(Arc::new(JetStreamOptions {
             max_memory: or(options.jetstream.max_memory, before.max_memory),
@@ -250,14 +250,14 @@ impl Server {
         }
     }
 
-    /// Has the INFO for new clients say whether there is JetStream.
+    /// Updates the `jetstream` flag in the INFO for new clients.
     fn tell_clients(&self) {
         let info = Info::clone(&self.0.ctx.info.load());
         let jetstream = self.0.jetstream.load().is_some();
         self.0.ctx.info.store(Arc::new(Info { jetstream, ..info }));
     }
 
-    /// Writes what the next start needs.
+    /// Stops JetStream and persists its state for the next start.
     pub(super) async fn stop_jetstream(&self) {
         let Some(jetstream) = self.0.jetstream.swap(None) else { return };
         let log = &self.0.log;
@@ -278,7 +278,7 @@ fn with_room(env: &Env, dir: &Path, mut options: JetStreamOptions) -> JetStreamO
     const MEMORY: i64 = 256 << 20;
     let most = |has: Option<u64>| has.and_then(|bytes| i64::try_from(bytes / 4 * 3).ok());
     if options.max_store < 0 {
-        // There is no telling of a folder that is not there.
+        // The directory must exist before its free space can be measured.
         let made = env.fs().create_dir_all(dir).is_ok();
         options.max_store = most(env.fs().available(dir).filter(|_| made)).unwrap_or(DISK);
     }

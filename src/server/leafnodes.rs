@@ -1,4 +1,4 @@
-//! The port for leaf nodes, and the hubs that this server is a leaf node of.
+//! The leaf node listener and outbound connections to hubs.
 
 use super::listeners::host_port;
 use super::{Server, StartError};
@@ -16,7 +16,7 @@ use crate::wire::server_info::ServerInfo;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Checks leaf nodes, if they have users of their own.
+/// Builds the authenticator for leaf nodes, if their block has its own users.
 pub(super) fn authenticator(
     options: &Options,
     ids: &CheckerIds,
@@ -89,8 +89,8 @@ impl Server {
         }
     }
 
-    /// Connects to hubs that a reload added. Connections to those that it removed end. New leaf nodes
-    /// get new certificates.
+    /// Applies a reload: connects to added remotes, disconnects from removed ones, and loads the
+    /// certificates for new connections.
     pub(super) fn follow_leafnodes(&self, before: &Options, options: &Options) {
         if let Some((leafs, tls)) = self.0.ctx.leafs.as_ref().zip(options.leafnode.tls.as_ref()) {
             match load_server_config(&self.0.env, tls) {

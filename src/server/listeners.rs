@@ -75,7 +75,7 @@ impl Server {
         } else {
             vec![at]
         };
-        // A server opens it once.
+        // Cannot fail: the listener is opened only once.
         let _ = self.0.ctx.websocket.set(told);
         self.0.addresses.lock().websocket = Some(addr);
         self.accept_on(listener, "websocket", websocket::serve);

@@ -9,13 +9,13 @@
 //! reload.rs     applying a changed configuration
 //! ending.rs     lame duck mode and shutdown
 //! signals.rs    handling and sending signals
-//! ocsp.rs       what authorities say about certificates
-//! gateways.rs   the port for other clusters
+//! ocsp.rs       OCSP stapling and the peer response cache
+//! gateways.rs   the gateway listener
 //! files.rs      pid file and ports file
 //! jetstream.rs  switching JetStream on and off
 //! operator.rs   accounts of operator mode
-//! store_dir.rs  the folder of JetStream
-//! routes.rs     the port for the other servers of the cluster
+//! store_dir.rs  the JetStream store directory
+//! routes.rs     the route listener
 //! health.rs     `nats-server healthz`
 //! system.rs     the system account
 //! in_process.rs clients within the server's own process
@@ -82,7 +82,7 @@ pub(crate) struct Inner {
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) start_wall_ns: i64,
     pub(crate) start: crate::base::Mono,
-    /// Tasks that accept clients; they end in lame duck mode already.
+    /// Accept loops. They stop as soon as lame duck mode begins.
     pub(crate) accepting: TaskScope,
     /// Tasks for monitoring and timers.
     pub(crate) listeners: TaskScope,
@@ -97,9 +97,9 @@ pub(crate) struct Inner {
     pub(crate) has_ended: std::sync::atomic::AtomicBool,
     /// JetStream, while it is on.
     pub(crate) jetstream: Arc<ArcSwapOption<JetStream>>,
-    /// The system account, unless there is none.
+    /// The system account's services, if the server has a system account.
     pub(crate) system: OnceLock<Arc<System>>,
-    /// Keeps the OCSP response of the server's certificate new.
+    /// Tasks that renew the stapled OCSP responses.
     pub(crate) stapling: ocsp::Stapling,
     /// Lets one reload run at a time.
     pub(crate) reloading: tokio::sync::Mutex<()>,
@@ -137,12 +137,12 @@ impl Server {
         self.0.ctx.settings.load().options.clone()
     }
 
-    /// Its id, a server nkey.
+    /// The server ID, a public server nkey.
     pub fn id(&self) -> String {
         self.0.id.to_string()
     }
 
-    /// Its name.
+    /// The server name.
     pub fn name(&self) -> &str {
         &self.0.name
     }
@@ -167,12 +167,12 @@ impl Server {
         self.0.addresses.lock().monitor
     }
 
-    /// How long it has been running.
+    /// Time since the server started.
     pub fn uptime(&self) -> std::time::Duration {
         self.0.env.clock().now().since(self.0.start)
     }
 
-    /// When it started, nanoseconds since the Unix epoch.
+    /// The start time, in nanoseconds since the Unix epoch.
     pub fn started_at(&self) -> i64 {
         self.0.start_wall_ns
     }

@@ -1,5 +1,4 @@
-//! OCSP: renews the responses that are stapled to the server's certificates, and keeps the cache
-//! of responses about those of clients.
+//! OCSP: renews the server's staples and maintains the response cache for peer certificates.
 
 use super::{Server, StartError};
 use crate::base::lock::{Mutex, Rank};
@@ -8,7 +7,7 @@ use crate::ocsp::{Listener, Staple};
 use crate::tls::{ServerTls, TlsOptions};
 use tokio::sync::oneshot;
 
-/// Ends the tasks that renew responses, when their senders are dropped.
+/// One sender per staple renewal task; dropping the sender ends the task.
 pub(crate) type Stapling = Mutex<Vec<oneshot::Sender<()>>>;
 
 pub(super) fn stapling() -> Stapling {
@@ -16,7 +15,7 @@ pub(super) fn stapling() -> Stapling {
 }
 
 impl Server {
-    /// Staples the certificates that are loaded, where that is wanted, and opens the cache.
+    /// Staples the loaded certificates as configured, and opens the peer response cache.
     ///
     /// # Errors
     /// If the certificate must be stapled and cannot be.
@@ -31,10 +30,10 @@ impl Server {
         if blocks.any(|tls| tls.ocsp_peer.is_some() && !tls.verify) {
             return Err(StartError::OcspPeer);
         }
-        // It reads files.
+        // `configure` reads files, so run it on a blocking thread.
         let opening = self.0.tasks.blocking(move || ctx.ocsp.configure(&all));
         opening.await;
-        // A certificate without a response must not keep the others from theirs after a reload.
+        // Try every certificate, so that one failure on reload does not leave the rest unstapled.
         let stapled = [
             self.staple("Client", tls, settings.tls.as_ref()).await,
             self.staple("Client", &websocket.tls, settings.websocket.tls.as_ref()).await,
@@ -87,8 +86,8 @@ impl Server {
         Ok(())
     }
 
-    /// [`Server::start_ocsp`] after a reload. As upstream, a certificate without a response is used,
-    /// too.
+    /// Runs [`Server::start_ocsp`] after a reload. As upstream, a certificate stays in use even if
+    /// stapling fails.
     pub(super) async fn restart_ocsp(&self) {
         if let Err(e) = self.start_ocsp().await {
             self.0.log.warn(format_args!("Can't restart OCSP features: {e}"));

@@ -1,4 +1,4 @@
-//! Accounts in operator mode: the server learns of them while it runs.
+//! Accounts in operator mode, which the server resolves at run time.
 
 use super::accounts::account_mappings;
 use super::{Inner, Server, StartError, store_dir};
@@ -32,7 +32,7 @@ impl Server {
         Ok(())
     }
 
-    /// Says in the log whom the server trusts.
+    /// Logs the trusted operators.
     pub(super) fn describe_operators(&self, options: &Options) {
         let (log, operators) = (&self.0.log, &options.operator.operators);
         if operators.is_empty() {
@@ -128,7 +128,7 @@ impl Host for Inner {
     }
 
     fn server_info(&self) -> String {
-        // Only clients of the system account ask.
+        // Only requests in the system account reach this, so `system` is normally set.
         let info = self.system.get().map(|system| system.server_info()).unwrap_or_default();
         String::from_utf8_lossy(&info).into_owned()
     }

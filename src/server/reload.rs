@@ -1,4 +1,4 @@
-//! Taking over a changed configuration while clients stay connected.
+//! Configuration reload, with clients staying connected.
 
 use super::start::ListenersTls;
 use super::{Server, StartError, accounts, start};
@@ -14,19 +14,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
 
-/// Why the running configuration stays.
+/// Why a reload failed. The running configuration stays in effect.
 #[derive(Debug, Error)]
 pub enum ReloadError {
     /// The server was started without a file.
     #[error("can only reload config when a file is provided using -c or --config")]
     NoFile,
-    /// The file is wrong.
+    /// The configuration file is invalid.
     #[error("{0}")]
     Config(#[from] ConfigErrors),
     /// A change that only a restart can make.
     #[error("{0}")]
     Refused(#[from] DiffError),
-    /// Something the file names cannot be used.
+    /// The new options, or files that they refer to, are unusable.
     #[error("{0}")]
     Unusable(#[from] StartError),
 }
@@ -36,8 +36,7 @@ pub enum ReloadError {
 const JUDGED_WITHIN: Duration = Duration::from_secs(2);
 
 impl Server {
-    /// Reads the configuration file again and takes over what changed. After an error everything
-    /// is as before.
+    /// Rereads the configuration file and applies the changes. A failed reload changes nothing.
     ///
     /// # Errors
     /// See [`ReloadError`].
@@ -57,7 +56,7 @@ impl Server {
         Ok(())
     }
 
-    /// As [`Server::reload`], with options of the caller's.
+    /// Like [`Server::reload`], with the given options instead of the file.
     ///
     /// # Errors
     /// See [`ReloadError`].
@@ -66,13 +65,13 @@ impl Server {
         Box::pin(self.take_over(options)).await
     }
 
-    /// Takes over these options; the caller has locked `reloading`.
+    /// Applies `options`. The caller must hold `reloading`.
     async fn take_over(&self, mut options: Options) -> Result<(), ReloadError> {
         options.fill_defaults();
         options.validate().map_err(StartError::from)?;
         let (ctx, log) = (&self.0.ctx, &self.0.log);
         let running = ctx.settings.load_full();
-        // A port the system chose stays, also if it is named now.
+        // Compare with the bound port, so that configuring a randomly chosen port is not a change.
         let mut before = Options::clone(&running.options);
         if let Some(addr) = self.client_addr() {
             before.port = i64::from(addr.port());
@@ -108,9 +107,9 @@ impl Server {
             // This limit is fixed for the life of the process, even if JetStream is enabled again.
             options.jetstream.concurrent_ios = before.jetstream.concurrent_ios;
         }
-        // It may have gone off by itself.
+        // JetStream may have disabled itself since the last load.
         before.jetstream.enabled = self.0.jetstream.load().is_some();
-        // The user made up for guests keeps its name: connections of a user that is gone are closed.
+        // Keep the generated guest user's name; a new name would disconnect its clients.
         options.admit_guests(|| match before.guest_user.as_str() {
             "" => start::guest_name(&self.0.env),
             name => name.to_owned(),
@@ -145,7 +144,7 @@ impl Server {
         self.adjust_jetstream(&options).await;
         ctx.mqtt.reload(ctx).await;
         self.warn(&tls_warnings);
-        // The line below says that the reload is done, so connections have to follow it first.
+        // Wait for connections to apply the new settings before logging the reload as done.
         self.0.env.clock().timeout(JUDGED_WITHIN, running.followers.closed()).await;
         for caution in options.new_cautions(&running.options) {
             log.warn(format_args!("{caution}"));
@@ -155,7 +154,7 @@ impl Server {
         Ok(())
     }
 
-    /// Loads certificates where reading files holds up no connection.
+    /// Loads certificates on a blocking thread, so that file I/O stalls no connection.
     async fn load_tls(&self, options: &Arc<Options>) -> Result<ListenersTls, StartError> {
         let blocks = [&options.tls, &options.websocket.tls, &options.mqtt.tls];
         if blocks.iter().all(|tls| tls.is_none()) {
@@ -167,8 +166,8 @@ impl Server {
         Ok(loading.await.unwrap_or_else(|| Err(panicked()))?)
     }
 
-    /// Opens the log anew, if its target or its form changed, where connecting to a collector holds
-    /// up no connection.
+    /// Reopens the log if its target or format changed. Uses a blocking thread, since connecting to
+    /// a remote syslog can be slow.
     async fn prepare_log(
         &self,
         before: &Options,
@@ -202,8 +201,8 @@ impl Server {
         Ok(info)
     }
 
-    /// Does what the new options need beside being published, and logs `changes`; then connections
-    /// apply them.
+    /// Performs the side effects of the new options, logs `changes`, then has connections apply the
+    /// new settings.
     fn follow(&self, running: &Settings, changes: &[String], new_log: Option<Prepared>) {
         let before = &*running.options;
         let (ctx, log, options) = (&self.0.ctx, &self.0.log, self.options());

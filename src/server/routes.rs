@@ -1,4 +1,4 @@
-//! The port for the other servers of the cluster.
+//! The route listener and outbound routes.
 
 use super::listeners::host_port;
 use super::{Server, StartError};
@@ -27,7 +27,7 @@ pub(super) fn routes(options: &Options) -> Option<Arc<Routes>> {
 }
 
 impl Server {
-    /// Opens the port for other servers, and connects to those that are configured.
+    /// Opens the route listener and connects to the configured routes.
     pub(super) async fn start_routes(&self) -> Result<(), StartError> {
         let Some(routes) = &self.0.ctx.routes else { return Ok(()) };
         let (options, log) = (self.options(), &self.0.log);

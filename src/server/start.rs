@@ -51,14 +51,14 @@ pub enum StartError {
     /// The log cannot be opened.
     #[error("{0}")]
     Log(#[from] LogError),
-    /// An account may not import what it wants to.
+    /// An account's import is not allowed.
     #[error("account {account:?} can not import {subject:?}: {source}")]
     Import {
         /// The importing account.
         account: String,
         /// The subject in the exporting account.
         subject: String,
-        /// Why not.
+        /// Why the import was rejected.
         source: Box<ImportError>,
     },
     /// The users or their permissions are invalid.
@@ -83,7 +83,7 @@ pub enum StartError {
     Cluster {
         /// The configured port.
         port: i64,
-        /// Why not.
+        /// Why listening failed.
         problem: String,
     },
     /// The port for other clusters cannot be opened.
@@ -91,10 +91,10 @@ pub enum StartError {
     Gateway {
         /// The configured port.
         port: i64,
-        /// Why not.
+        /// Why listening failed.
         problem: String,
     },
-    /// `advertise` of the gateway is no valid address.
+    /// `gateway.advertise` is not a valid address.
     #[error("Error setting gateway INFO with Gateway.Advertise value of {text}, err={problem}")]
     GatewayAdvertise {
         /// The configured text.
@@ -107,10 +107,10 @@ pub enum StartError {
     Leafnode {
         /// The configured port.
         port: i64,
-        /// Why not.
+        /// Why listening failed.
         problem: String,
     },
-    /// `advertise` of leaf nodes is no valid address.
+    /// `leafnodes.advertise` is not a valid address.
     #[error("Error setting leafnode INFO with LeafNode.Advertise value of {text}, err={problem}")]
     LeafnodeAdvertise {
         /// The configured text.
@@ -121,13 +121,13 @@ pub enum StartError {
     /// The port for WebSocket cannot be opened.
     #[error("Unable to listen for websocket connections: {0}")]
     ListenWebsocket(String),
-    /// `websocket.advertise` is no valid address.
+    /// `websocket.advertise` is not a valid address.
     #[error("Unable to get websocket connect URLs: {0}")]
     AdvertiseWebsocket(String),
     /// The port for MQTT cannot be opened.
     #[error("Unable to listen for MQTT connections: {0}")]
     ListenMqtt(String),
-    /// `client_advertise` is no valid address.
+    /// `client_advertise` is not a valid address.
     #[error("Error setting server INFO with ClientAdvertise value of {text}, err={problem}")]
     Advertise {
         /// The configured text.
@@ -135,7 +135,7 @@ pub enum StartError {
         /// What is wrong with it.
         problem: String,
     },
-    /// `advertise` of the cluster is no valid address.
+    /// `cluster.advertise` is not a valid address.
     #[error("Error setting route INFO with Cluster.Advertise value of {text}, err={problem}")]
     ClusterAdvertise {
         /// The configured text.
@@ -146,12 +146,12 @@ pub enum StartError {
     /// The server's certificate cannot be stapled.
     #[error(transparent)]
     Staple(#[from] StapleError),
-    /// Only clients with a certificate can be asked about.
+    /// `ocsp_peer` is set without `verify`, so clients present no certificate to check.
     #[error(
         "OCSP peer verification for client connections requires TLS verify (mTLS) to be enabled"
     )]
     OcspPeer,
-    /// Account JWTs cannot be had.
+    /// The account resolver is unusable.
     #[error("{0}")]
     Resolver(#[from] FetchError),
     /// The system account's JWT cannot be used.
@@ -217,7 +217,7 @@ impl Server {
             leafs: Some(Arc::default()),
         };
         let accounts = Accounts::new(hub.seed, options.system(), servers.tellers(env.clock()));
-        // Nobody else has the hub yet.
+        // Cannot fail: the hub is not shared yet.
         let _ = hub.server_name.set(name.clone());
         let checker_ids = CheckerIds::default();
         let options = Arc::new(options);
@@ -240,7 +240,7 @@ impl Server {
         });
         if configured.is_some() || !is_configured {
             let callout = Callout::new(&ctx.hub, configured, key, curve_key, &checker_ids);
-            // It is set only here.
+            // Cannot fail: only this line sets it.
             let _ = ctx.callout.set(Arc::new(callout));
         }
         let jetstream = Arc::default();
@@ -334,7 +334,7 @@ impl Server {
         self.find_accounts_on_disk().await;
         self.start_system();
         let options = self.options();
-        // Servers of connected clusters decide together where streams are.
+        // With gateways, JetStream joins a supercluster-wide meta group, which requires routes.
         if self.0.ctx.gateways.is_some() && options.jetstream.enabled && options.routes.is_empty() {
             return Err(JetStreamError::Routes.into());
         }
@@ -464,8 +464,8 @@ fn mqtt_policy(options: &Options, general: &Policy) -> Policy {
     policy_of_block(general, block.tls.as_ref(), block.has_own_users().then_some(own))
 }
 
-/// The policy for a listener whose block may have users of its own: name, password, token and default
-/// user. The block alone decides whether certificates name users.
+/// The auth policy for a listener. `own` holds its block's user name, password, token and
+/// `no_auth_user`, if any. Only the listener's own `tls` block enables certificate mapping.
 fn policy_of_block(
     general: &Policy,
     tls: Option<&TlsOptions>,
@@ -488,7 +488,7 @@ fn mapped_types(options: &Options) -> Vec<ConnectionType> {
     let maps = |tls: &Option<TlsOptions>| tls.as_ref().is_some_and(|tls| tls.map);
     let Options { websocket, mqtt, leafnode: leaf, .. } = options;
     let websocket_on = websocket.port != 0;
-    // Others over WebSocket have the certificates that its port asks for.
+    // MQTT and leaf nodes over WebSocket have a certificate only if that listener verifies clients.
     let asks = websocket_on && websocket.tls.as_ref().is_some_and(|tls| tls.verify);
     let by_mqtt = maps(&mqtt.tls) && mqtt.port != 0;
     let own_leafs = !(leaf.username.is_empty() && leaf.nkey.is_empty() && leaf.users.is_empty());
@@ -504,8 +504,8 @@ fn mapped_types(options: &Options) -> Vec<ConnectionType> {
     types.into_iter().filter_map(|(maps, connection)| maps.then_some(connection)).collect()
 }
 
-/// The configured users. Those in the account of the auth callout may not ask its service; only the
-/// server may.
+/// The configured users, with the auth callout subject denied to those in the callout account: only
+/// the server may send callout requests.
 fn without_callout(options: &Options) -> (Vec<User>, Vec<NkeyUser>) {
     let (mut users, mut nkeys) = (options.users.clone(), options.nkeys.clone());
     if let Some(callout) = &options.auth_callout {
@@ -599,7 +599,7 @@ pub(super) fn info(options: &Options, settings: &Settings, id: &str, name: &str)
             // Streams are placed by cluster, so a server that extends its hub is a cluster of its own.
             ("", 0) if options.jetstream.will_extend() => options.server_name.clone(),
             ("", 0) => String::new(),
-            // A server without a configured name takes over that of another server, or this one.
+            // An unnamed cluster uses this server's ID until it adopts a peer's cluster name.
             ("", _) => id.to_owned(),
             (name, _) => name.to_owned(),
         },

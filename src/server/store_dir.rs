@@ -1,4 +1,4 @@
-//! The folder that JetStream keeps everything in: where it is, and whether it is fit for that.
+//! Locates, creates and checks the JetStream store directory.
 
 use crate::base::Env;
 use crate::base::fs::reason;
@@ -6,34 +6,35 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 
-/// Below the configured folder.
+/// JetStream's subdirectory of the configured `store_dir`.
 const JETSTREAM: &str = "jetstream";
-/// Written and removed, to see whether that is possible.
+/// A file that is written and removed to test for write access.
 const PROBE: &str = "_test_";
 
-/// Why a folder is not fit.
+/// Why the store directory is unusable.
 #[derive(Debug, Error)]
 pub enum StoreDirError {
-    /// It is not there, and cannot be made.
+    /// The directory does not exist and cannot be created.
     #[error("could not create storage directory - mkdir {}: {}", path.display(), reason(source))]
     Create {
         /// The folder.
         path: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// Something else has its name.
+    /// The path is not a directory.
     #[error("storage directory is not a directory")]
     NoDirectory,
     /// The directory's content cannot be read or moved.
     #[error("{}", reason(.0))]
     Unusable(#[from] io::Error),
-    /// Nothing can be written there.
+    /// The directory is not writable.
     #[error("storage directory is not writable")]
     ReadOnly,
 }
 
-/// Where everything is kept if `configured` is; and whether that is gone when the system starts anew.
+/// Returns the JetStream directory for the configured `store_dir`, and whether it is a temporary
+/// one that may not survive a reboot.
 pub(super) fn locate(env: &Env, configured: &str) -> (PathBuf, bool) {
     match configured {
         "" => {
@@ -45,7 +46,7 @@ pub(super) fn locate(env: &Env, configured: &str) -> (PathBuf, bool) {
     }
 }
 
-/// Makes the folder, or sees whether the one that is there can be written to.
+/// Creates the directory, or checks that the existing one is writable.
 pub(super) fn prepare(env: &Env, dir: &Path) -> Result<(), StoreDirError> {
     let fs = env.fs();
     match fs.metadata(dir) {
@@ -61,8 +62,8 @@ pub(super) fn prepare(env: &Env, dir: &Path) -> Result<(), StoreDirError> {
     }
 }
 
-/// Moves accounts that are beside `dir`, where they were kept before there was a folder for JetStream,
-/// into it; not if something is there. Returns what was moved, from where to where.
+/// Migrates the legacy layout, where account directories are siblings of `dir`, by moving them into
+/// `dir` if it is empty. Returns the moves as `(from, to)`.
 pub(super) fn relocate(
     env: &Env,
     dir: &Path,

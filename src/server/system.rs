@@ -1,4 +1,4 @@
-//! The system account of this server, and what it may have the server do.
+//! Starts the system account's services and lets them reload the server.
 
 use super::{Inner, Server};
 use crate::system::{Control, Reloaded, System};
@@ -29,7 +29,7 @@ impl Server {
         let (accounts, statistics) = (system.clone(), system.clone());
         inner.listeners.spawn_abortable(async move { accounts.repeat_connections().await });
         inner.listeners.spawn_abortable(async move { statistics.repeat_statsz().await });
-        // A server starts once.
+        // Cannot fail: a server starts only once.
         let _ = inner.system.set(system);
     }
 }

@@ -97,7 +97,7 @@ async fn of_two_reloads_the_later_file_stays() {
     server.shutdown().await;
 }
 
-/// As upstream, where the reload itself checks the connections.
+/// Matches upstream, where the reload rechecks all connections before it returns.
 #[tokio::test(start_paused = true)]
 async fn a_reload_is_told_once_connections_have_followed_it() {
     let env = Env::simulated(7);
@@ -164,7 +164,7 @@ async fn guests_of_a_server_with_only_a_system_account_stay_over_reloads() {
     server.shutdown().await;
 }
 
-/// The thread that reloads also serves connections.
+/// A reload must not block its thread, which also serves connections.
 #[tokio::test]
 async fn a_collector_that_does_not_answer_holds_up_nobody() {
     let env = Env::os();
@@ -174,7 +174,7 @@ async fn a_collector_that_does_not_answer_holds_up_nobody() {
     collector.bind(&any.into()).unwrap();
     collector.listen(0).unwrap();
     let addr = collector.local_addr().unwrap();
-    // Open connections that nobody accepts, until further ones get no answer.
+    // Fill the listen backlog, so that further connection attempts hang.
     let mut waiting = Vec::new();
     loop {
         let socket = socket2::Socket::new(tcp.0, tcp.1, None).unwrap();
@@ -257,7 +257,7 @@ async fn a_subscription_leaves_the_account_it_is_in() {
 
 #[tokio::test(start_paused = true)]
 async fn many_clients_make_lame_duck_mode_no_longer() {
-    // More clients than a timer could distinguish in that time.
+    // Enough clients that the pause between closes is below the timer resolution.
     const CLIENTS: usize = 4000;
     let env = Env::simulated(7);
     let seconds = Duration::from_secs;
@@ -313,7 +313,7 @@ async fn another_server_cannot_exhaust_this_one() {
 
     let stranger = env.net().connect("127.0.0.1", 2000).await.unwrap();
     stranger.write_all(b"RMSG $G foo 900000000\r\n").await.unwrap();
-    // It is closed at once, and not asked whether it is still there.
+    // The server closes the connection at once, without sending a PING.
     let seen = read_to(&stranger, "PING\r\n").await;
     assert!(seen.starts_with("INFO ") && !seen.contains("PING"), "{seen}");
     server.shutdown().await;

@@ -150,7 +150,7 @@ fn last_change_ns(fs: &dyn Fs, path: &Path) -> i64 {
     inside.fold(metadata.modified_ns, i64::max)
 }
 
-/// Reads a stream as a server would that starts now.
+/// Reads a stream the way a server starting now would.
 fn look_at(env: &Env, keys: &Keys, place: Place) -> Checked {
     let (fs, ring) = (env.fs(), keys.ring(&place.account));
     let now_ns = Some(env.clock().wall_ns());

@@ -41,7 +41,7 @@ pub(super) fn run(env: &Env, args: &Args, out: &mut dyn Write) -> Result<u8, Str
     };
     let ring = keys.ring(&place.account);
     let salvage = args.is_set("salvage");
-    // Without a time, messages count even if a server would no longer serve them.
+    // Salvage passes no current time, so that expired messages are included.
     let now_ns = (!salvage).then(|| env.clock().wall_ns());
     let options = Options { keys: ring.as_ref(), verify: true, now_ns };
     let (found, mut damaged) = match recover::stream(env.fs(), &dir, options) {

@@ -39,7 +39,7 @@ pub(super) struct Found {
 ///
 /// # Errors
 ///
-/// If it is no part of a store, or unreadable.
+/// If it is not part of a store, or unreadable.
 pub(super) fn streams(fs: &dyn Fs, dir: &Path) -> Result<Found, String> {
     let is_dir = |path: &Path| is_dir(fs, path).map_err(|e| problem(path, &e));
     let is_named = |path: &Path, wanted: &str| name(path) == wanted;

@@ -52,8 +52,7 @@ impl<'de> Deserialize<'de> for Seq {
             }
 
             fn visit_f64<E: Error>(self, seq: f64) -> Result<Seq, E> {
-                // Above this value, several sequences could be written as the same number with a
-                // fraction.
+                // Above 2^53, an `f64` cannot represent every sequence exactly.
                 let is_exact = seq.fract() == 0.0 && (0.0..=9_007_199_254_740_992.0).contains(&seq);
                 let wrong = || E::invalid_value(Unexpected::Float(seq), &self);
                 is_exact.then_some(Seq(seq as u64)).ok_or_else(wrong)

@@ -1,4 +1,4 @@
-//! Writes the results of a check for people and for programs.
+//! Writes the results of a check as text or JSON.
 
 use super::DAMAGED;
 use super::check::{Checked, consumer_status, file_status, stream_status};
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-/// Most ranges of deleted sequences, and most unreadable messages, that are listed for people.
+/// Maximum number of deleted ranges, and of unreadable messages, in the text report.
 const RANGES_SHOWN: usize = 10;
 
 /// Folders that cannot be read, with the reason.

@@ -16,7 +16,7 @@ fn in_streams(path: &str) -> PathBuf {
     Path::new(STREAMS).join(path)
 }
 
-/// A disk with a folder without permission, or with a server at work.
+/// A disk that simulates a permission error on one folder, or a running server's writes.
 #[derive(Debug)]
 struct Troubled {
     disk: Env,
@@ -156,7 +156,7 @@ fn what_a_server_has_not_written_yet_is_no_damage() {
     disk.late = (in_streams("ORDERS/meta.inf"), AtomicU32::new(3));
     let (status, streams) = check_json(&disk.env(), "/data");
     assert_eq!((status, streams.len()), (SOUND, 9));
-    // On a disk at rest, the same is damage.
+    // On an idle disk, the same missing file counts as damage.
     let mut disk = Troubled::new(machine("stopped", &[]));
     disk.late = (in_streams("ORDERS/meta.inf"), AtomicU32::new(1));
     assert_eq!(check_json(&disk.env(), "/data").0, DAMAGED);
