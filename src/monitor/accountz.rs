@@ -53,7 +53,7 @@ struct Detail {
     responses: BTreeMap<String, Imported>,
 }
 
-/// What only accounts with a JWT have.
+/// Fields shown only for accounts with a JWT.
 #[derive(Debug, Serialize)]
 struct Claims {
     jwt: String,
@@ -144,8 +144,7 @@ fn detail(monitor: &Monitor, name: &str) -> Result<Detail, Refusal> {
     })
 }
 
-/// Where a mapping leads: those for any cluster first, light ones before heavy ones, each with
-/// the sum of the weights up to it.
+/// A mapping's destinations with cumulative weights: unscoped ones first, by ascending weight.
 fn destinations(mapping: &Mapping) -> Vec<Destination> {
     let mut by_cluster: BTreeMap<&str, Vec<(u8, &str)>> = BTreeMap::from([("", Vec::new())]);
     for dest in &mapping.dests {
@@ -173,7 +172,7 @@ fn destinations(mapping: &Mapping) -> Vec<Destination> {
     all
 }
 
-/// The destination that leaves a subject of this pattern as it is: `a.*` becomes `a.$1`.
+/// The identity destination for a source pattern: `a.*` gives `a.$1`.
 fn unchanged(source: &str) -> String {
     let mut wildcards = 0;
     let token = |token| match token {

@@ -1,4 +1,4 @@
-//! `/accstatz`: traffic by account; also what events tell of it.
+//! `/accstatz`: traffic by account. System events report the same statistics.
 
 use super::Monitor;
 use super::json::Time;
@@ -31,7 +31,7 @@ pub struct Stat {
     slow_consumers: u64,
 }
 
-/// Traffic in one direction, in all and by kind of peer.
+/// Traffic in one direction, in total and by connection kind.
 #[derive(Debug, Serialize)]
 struct Traffic {
     #[serde(flatten)]
@@ -72,7 +72,7 @@ impl Counts {
 }
 
 impl Stat {
-    /// As it is now.
+    /// Snapshots the account's counters.
     pub fn of(account: &Account) -> Self {
         let stats = &account.stats;
         let load = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
@@ -101,8 +101,8 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     Ok(Reply::json(&accstatz(monitor, &monitor.ctx.accounts.all(), unused)))
 }
 
-/// For a request to the system account, which may name accounts (`acc`). Without anything to tell,
-/// there is no answer.
+/// Handles the system account request, optionally filtered by `acc`. Returns `None` (no reply) if
+/// the list is empty and `unused` is not set.
 pub fn ask(monitor: &Monitor, query: &Query) -> Result<Option<Reply>, Refusal> {
     let unused = query.bool("unused")?;
     let named = query.texts("acc").filter_map(|name| monitor.ctx.accounts.get(name));

@@ -1,4 +1,4 @@
-//! What `/varz` shows of the blocks of subsystems, on or off: how they are configured.
+//! The subsystem configuration blocks in `/varz`, shown even for disabled subsystems.
 
 use super::jetstream::{Config, Limits, Stats};
 use super::json::{Seconds, float};
@@ -15,7 +15,7 @@ use crate::tls::TlsOptions;
 use serde::Serialize;
 use std::time::Duration;
 
-/// All of them, in upstream's order.
+/// The subsystem blocks, in upstream's order.
 #[derive(Debug, Serialize)]
 pub struct Blocks {
     cluster: Cluster,
@@ -26,7 +26,7 @@ pub struct Blocks {
     jetstream: Shown,
 }
 
-/// JetStream, which shows nothing while it is off.
+/// The JetStream block; empty while JetStream is disabled.
 #[derive(Debug, Default, Serialize)]
 struct Shown {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -49,7 +49,7 @@ struct Cluster {
     cluster_port: i64,
     #[serde(skip_serializing_if = "is_zero", serialize_with = "float")]
     auth_timeout: f64,
-    /// Where the configured servers are.
+    /// Addresses of the configured routes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     urls: Vec<String>,
     #[serde(skip_serializing_if = "is_zero", serialize_with = "float")]
@@ -96,7 +96,7 @@ struct Gateway {
     tls_cert_not_after: Option<Seconds>,
 }
 
-/// Another cluster, as it is configured and as it says.
+/// A remote gateway, with its configured and advertised URLs.
 #[derive(Debug, Serialize)]
 struct OtherCluster {
     name: String,
@@ -130,7 +130,7 @@ struct Leaf {
     tls_cert_not_after: Option<Seconds>,
 }
 
-/// A hub of this server.
+/// A leaf node remote.
 #[derive(Debug, Serialize)]
 struct Remote {
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -145,7 +145,7 @@ struct Remote {
     tls_ocsp_peer_verify: bool,
 }
 
-/// The subjects that do not cross to a hub, or from there.
+/// A remote's denied exports and imports.
 #[derive(Debug, Serialize)]
 struct Deny {
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -231,7 +231,7 @@ struct Websocket {
     tls_cert_not_after: Option<Seconds>,
 }
 
-/// How long writes may take, and what happens to a connection then.
+/// The write deadline and the policy for connections that miss it.
 #[derive(Clone, Debug, Serialize)]
 struct Writes {
     #[serde(skip_serializing_if = "is_zero")]
@@ -241,13 +241,13 @@ struct Writes {
 }
 
 impl Blocks {
-    /// Random ports are shown as the system chose them.
+    /// Builds the blocks. A random port is shown as the port actually bound.
     pub fn of(ctx: &Context, options: &Options, jetstream: Option<&JetStream>) -> Self {
         let cluster_info = ctx.routes.as_ref().map(|routes| routes.info()).unwrap_or_default();
         let leaf_port = ctx.leafs.as_ref().and_then(|leafs| leafs.port.get().copied());
         let not_after = |connection| ctx.listener_tls(connection)?.not_after().map(Seconds);
         let Options { cluster, gateway, leafnode, mqtt, websocket, .. } = options;
-        // As upstream: gateways and leaf nodes show those of routes.
+        // As upstream, the gateway and leaf blocks show the cluster's write settings.
         let writes = Writes {
             write_deadline: nanos(cluster.write_deadline),
             write_timeout: write_timeout(cluster.write_timeout),

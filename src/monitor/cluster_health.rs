@@ -1,5 +1,5 @@
-//! The part of `/healthz` that is about JetStream on several servers: whether this one has what is
-//! assigned to it, and everything that is in it.
+//! `/healthz` for clustered JetStream: whether the streams and consumers assigned to this server
+//! are running and caught up.
 
 use super::healthz::{Asked, Finding, Problem};
 use crate::jetstream::cluster::Cluster;
@@ -8,7 +8,7 @@ use crate::jetstream::group::Group;
 use crate::jetstream::{JetStream, JsAccount};
 use std::sync::Arc;
 
-/// What is wrong with the group of all servers, if anything is.
+/// Why the meta group is unhealthy, if it is.
 fn meta(cluster: &Cluster) -> Option<&'static str> {
     let Some(status) = cluster.group().map(|group| group.status()) else {
         return Some("JetStream meta layer is not running");
@@ -26,7 +26,7 @@ fn meta(cluster: &Cluster) -> Option<&'static str> {
     }
 }
 
-/// What is wrong with a group, if there should be one.
+/// Why an asset's Raft group is unhealthy, if it is. Unreplicated assets need no group.
 fn group(group: Option<Arc<Group>>, is_replicated: bool) -> Option<&'static str> {
     let status = match group {
         _ if !is_replicated => return None,
@@ -40,7 +40,7 @@ fn group(group: Option<Arc<Group>>, is_replicated: bool) -> Option<&'static str>
     }
 }
 
-/// Checks what is assigned to this server, or the part of it that is asked about.
+/// Checks the meta group, then the assets assigned to this server that match `asked`.
 pub fn find(
     asked: &Asked<'_>,
     jetstream: &JetStream,
@@ -86,7 +86,7 @@ pub fn find(
     (!problems.is_empty()).then(|| Finding::unavailable(problems))
 }
 
-/// What is wrong with a stream, or else with its consumers.
+/// Checks a stream and, if it is healthy, its consumers.
 fn check(account: &JsAccount, one: &Assigned, cluster: &Cluster) -> Vec<Problem> {
     let (whose, name) = (&account.account.name, &one.stream.config.name);
     if account.offline().iter().any(|offline| offline.config.name == *name) {

@@ -1,4 +1,4 @@
-//! The documents of the endpoints for requests to the system account.
+//! Serves the monitoring documents to system account requests.
 
 use super::raftz;
 use super::{
@@ -10,7 +10,7 @@ pub use query::Query;
 use reply::{Refusal, Reply};
 use serde::Serialize;
 
-/// What can be asked for.
+/// A document that can be requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Document {
@@ -34,15 +34,15 @@ pub enum Document {
 }
 
 impl Monitor {
-    /// This monitor for requests that do not come over HTTP.
+    /// Returns a clone for requests that arrive over NATS rather than HTTP.
     pub fn beside_http(&self) -> Self {
         Self { over_http: false, ..self.clone() }
     }
 
-    /// A document on one line; `None` if this server has nothing to say.
+    /// Renders a document as single-line JSON; `None` if this server should not reply.
     ///
     /// # Errors
-    /// Why there is none, in upstream's words.
+    /// If the request is refused; the text is upstream's.
     pub fn document(&self, which: Document, query: &Query) -> Result<Option<Vec<u8>>, String> {
         let found = match which {
             Document::Varz => varz::handle(self, query),

@@ -60,7 +60,7 @@ struct Connection {
     tls_cipher_suite: String,
 }
 
-/// What the other side of a connection wants of an account.
+/// The remote side's interest in one account.
 #[derive(Debug, Serialize)]
 struct Account {
     name: String,
@@ -78,7 +78,7 @@ struct Account {
     subscriptions_list_detail: Vec<SubDetail>,
 }
 
-/// What to show.
+/// The request's filters and detail options.
 struct Shown<'a> {
     cluster: &'a str,
     accounts: bool,
@@ -179,7 +179,7 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
         name: info.gateway,
         host: info.host,
         port: info.port,
-        // As upstream: a cluster that is not connected is none, not an empty list.
+        // As upstream, filtering by an unconnected cluster gives `null`, not an empty map.
         outbound_gateways: Some(outbound).filter(|all| !all.is_empty() || shown.cluster.is_empty()),
         inbound_gateways: inbound,
     }))

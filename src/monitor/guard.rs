@@ -1,4 +1,4 @@
-//! Lets in whom `http_authorization` allows. Certificates are the TLS handshake's business.
+//! Enforces `http_authorization`. Client certificates are checked in the TLS handshake instead.
 
 use super::Monitor;
 use crate::auth::password::{needs_hashing, verify};
@@ -9,10 +9,10 @@ use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
-/// Why a request gets no answer.
+/// Why a request is unauthorized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// It has no credentials, as the first request of a browser.
+    /// The request has no credentials, like a browser's first request.
     Nameless,
     /// Its credentials are wrong.
     Wrong,
@@ -37,7 +37,7 @@ impl Given {
         Some(Self::Basic { user: user.to_owned().into(), password: password.to_owned().into() })
     }
 
-    /// The stored secret that these credentials must match, and what they say it is.
+    /// Returns the configured secret and the presented one, for comparison.
     fn claim(self, auth: &HttpAuthorization) -> Option<(Secret, Zeroizing<String>)> {
         let (stored, given) = match self {
             Self::Basic { user, password } => {

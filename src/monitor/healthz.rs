@@ -1,4 +1,4 @@
-//! `/healthz`: whether the server does what it is there for.
+//! `/healthz`: health checks of the server and JetStream.
 
 use super::query::Query;
 use super::reply::{Refusal, Reply};
@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 #[derive(Debug, Serialize)]
 struct Health {
     status: &'static str,
-    /// Only where HTTP does not say it.
+    /// Set only for non-HTTP requests, which have no status line.
     #[serde(skip_serializing_if = "is_zero")]
     status_code: u16,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -23,7 +23,7 @@ struct Health {
     errors: Vec<Problem>,
 }
 
-/// Something that is wrong, and with what.
+/// An error and the asset that it affects.
 #[derive(Debug, Default, Serialize)]
 pub struct Problem {
     pub r#type: &'static str,
@@ -42,21 +42,21 @@ impl Problem {
     }
 }
 
-/// What a check has found.
+/// The result of a failed check.
 pub struct Finding {
     code: StatusCode,
-    /// The status where no details are asked for.
+    /// The `status` to report when details are not requested.
     status: &'static str,
     problems: Vec<Problem>,
 }
 
 impl Finding {
-    /// The server has nothing of that name.
+    /// 404: the requested account, stream or consumer does not exist.
     fn missing(problem: Problem) -> Self {
         Self { code: StatusCode::NOT_FOUND, status: UNAVAILABLE, problems: vec![problem] }
     }
 
-    /// Some of what the server keeps is not there for clients.
+    /// 503: JetStream or some of its assets are unavailable.
     pub fn unavailable(problems: Vec<Problem>) -> Self {
         Self { code: StatusCode::SERVICE_UNAVAILABLE, status: UNAVAILABLE, problems }
     }
@@ -104,16 +104,16 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
 enum Depth {
     /// Whether clients can connect.
     Server,
-    /// Whether JetStream is on, too.
+    /// Also whether JetStream is enabled.
     Enabled,
-    /// Whether it is in touch with the other servers of its cluster, too.
+    /// Also whether the meta group is healthy.
     Meta,
-    /// Whether all streams are there, too.
+    /// Also whether all streams are available.
     Streams,
 }
 
-/// What is wrong, if anything is. The parameters are checked first: they are wrong whether or not there
-/// is JetStream to ask about.
+/// Runs the checks; `None` means healthy. Validates the parameters first, so that bad ones are
+/// rejected even with JetStream disabled.
 fn find(monitor: &Monitor, query: &Query, depth: Depth) -> Option<Finding> {
     let missing = |name: &str, what: &str| {
         let text = format!("\"{name}\" must not be empty when checking {what} health");
@@ -158,7 +158,7 @@ fn find(monitor: &Monitor, query: &Query, depth: Depth) -> Option<Finding> {
     }
 }
 
-/// What is asked about; empty is everything.
+/// The assets to check. An empty name selects all.
 pub struct Asked<'a> {
     pub account: &'a str,
     pub stream: &'a str,
@@ -166,14 +166,12 @@ pub struct Asked<'a> {
 }
 
 impl Asked<'_> {
-    /// The account is not there.
     pub fn missing_account(&self) -> Finding {
         let account = self.account.to_owned();
         let error = format!("JetStream account {account:?} not found");
         Finding::missing(Problem { account, ..Problem::new("ACCOUNT", error) })
     }
 
-    /// The stream is not there.
     pub fn missing_stream(&self) -> Finding {
         let Self { account, stream, .. } = self;
         let error = format!("JetStream stream {stream:?} not found on account {account:?}");
@@ -184,7 +182,6 @@ impl Asked<'_> {
         })
     }
 
-    /// The consumer is not there.
     pub fn missing_consumer(&self) -> Finding {
         let Self { account, stream, consumer } = self;
         let error = format!(
@@ -239,17 +236,17 @@ impl Asked<'_> {
     }
 }
 
-/// Whether a stream runs, or is left as it is for a later server.
+/// Whether a stream is running, or kept offline because it needs a newer server.
 fn is_known(account: &JsAccount, name: &str) -> bool {
     account.stream(name).is_ok()
         || account.offline().iter().any(|stream| stream.config.name == name)
 }
 
-/// What is in a folder, or the one thing of that name.
+/// The entry names in `dir`, restricted to `wanted` unless that is empty.
 fn names(monitor: &Monitor, dir: &Path, wanted: &str) -> Vec<String> {
     let found = monitor.ctx.hub.env.fs().read_dir(dir).unwrap_or_default();
     let names = found.iter().filter_map(|path| Some(path.file_name()?.to_str()?.to_owned()));
-    // Names with a dot at their start are of streams that are being made or removed.
+    // A leading dot marks a stream that is being created or deleted.
     let names = names.filter(|name| !name.starts_with('.'));
     names.filter(|name| wanted.is_empty() || name == wanted).collect()
 }

@@ -16,7 +16,7 @@ impl Monitor {
     }
 }
 
-/// How it is configured.
+/// The JetStream configuration.
 #[derive(Debug, Default, Serialize)]
 pub struct Config {
     max_memory: i64,
@@ -54,7 +54,7 @@ impl Config {
         }
     }
 
-    /// Without its folder, which other servers have no use for.
+    /// Omits the store directory, which other servers do not need.
     pub fn without_dir(self) -> Self {
         Self { store_dir: String::new(), ..self }
     }
@@ -111,7 +111,7 @@ pub struct Stats {
     pub api: Api,
 }
 
-/// Requests to it.
+/// JetStream API request counters.
 #[derive(Debug, Default, Serialize)]
 pub struct Api {
     pub level: u32,
@@ -137,14 +137,14 @@ impl Stats {
         stats
     }
 
-    /// Takes over what an account uses on all servers, and its requests there.
+    /// Sets usage and API counters to the account's cluster-wide totals.
     pub fn set_to(&mut self, account: &JsAccount) {
         self.memory = account.used(0, StorageType::Memory);
         self.storage = account.used(0, StorageType::File);
         (self.api.total, self.api.errors) = account.all_requests();
     }
 
-    /// Counts in what an account uses on this server, and its requests here.
+    /// Adds the account's usage and API counters on this server.
     fn add(&mut self, account: &JsAccount) {
         self.memory += account.usage.get(StorageType::Memory);
         self.storage += account.usage.get(StorageType::File);

@@ -1,17 +1,17 @@
-//! What answers hold, the way upstream's encoder writes it: whole numbers without a fraction, times
-//! and durations in Go's words.
+//! JSON encoding that matches upstream: integral floats without a fraction, times and durations in
+//! Go's formats.
 
 use crate::base::json::{Replacement, encode};
 use jiff::Timestamp;
 use serde::{Serialize, Serializer};
 use serde_json::ser::{CompactFormatter, PrettyFormatter};
 
-/// `value` as an answer of several lines.
+/// Encodes `value` as indented JSON.
 pub fn pretty(value: &impl Serialize) -> Vec<u8> {
     encode(value, PrettyFormatter::with_indent(b"  "), Replacement::InvalidBytes)
 }
 
-/// `value` on one line.
+/// Encodes `value` as single-line JSON.
 pub fn compact(value: &impl Serialize) -> Vec<u8> {
     encode(value, CompactFormatter, Replacement::InvalidBytes)
 }
@@ -39,9 +39,9 @@ impl Serialize for Seconds {
     }
 }
 
-/// A fraction: without one, it is written as a whole number.
+/// Serializes a float, as an integer if it has no fractional part.
 pub fn float<S: Serializer>(value: &f64, serializer: S) -> Result<S::Ok, S::Error> {
-    /// Up to here every whole number has a double.
+    /// 2^53: an `f64` represents every integer up to this exactly.
     const EXACT: f64 = 9_007_199_254_740_992.0;
     if value.fract() == 0.0 && value.abs() < EXACT {
         serializer.serialize_i64(*value as i64)

@@ -16,7 +16,7 @@ use crate::model::{StreamConfig, StreamState, Time as Created};
 use serde::Serialize;
 use std::sync::Arc;
 
-/// Accounts in one answer, if it is not said how many.
+/// Default number of accounts per page.
 const PAGE: i64 = 1024;
 
 #[derive(Debug, Default, Serialize)]
@@ -83,7 +83,7 @@ struct ConsumerGroup {
     raft_group: String,
 }
 
-/// What is asked for.
+/// The request's options.
 struct Wanted<'a> {
     account: &'a str,
     accounts: bool,
@@ -96,7 +96,7 @@ struct Wanted<'a> {
     leader_only: bool,
     /// Only streams that this server leads.
     stream_leader_only: bool,
-    /// The names of groups, and how much this server leads.
+    /// Include Raft group names and this server's leader counts.
     raft: bool,
 }
 
@@ -118,7 +118,7 @@ impl<'a> Wanted<'a> {
         Ok(wanted)
     }
 
-    /// Leaves the accounts that are to be told of in detail.
+    /// Selects the accounts to report in detail.
     fn select(&self, mut accounts: Vec<Arc<JsAccount>>) -> Vec<Arc<JsAccount>> {
         let name = |account: &Arc<JsAccount>| account.account.name == self.account;
         if let Some(at) = accounts.iter().position(name) {
@@ -129,7 +129,7 @@ impl<'a> Wanted<'a> {
             return Vec::new();
         }
         let limit = if self.limit == 0 { PAGE } else { self.limit };
-        // A limit below 0 is none, and then there are no pages.
+        // A negative limit disables paging.
         let Ok(limit) = usize::try_from(limit) else { return accounts };
         let offset = usize::try_from(self.offset).unwrap_or(0);
         accounts.into_iter().skip(offset).take(limit).collect()
@@ -170,7 +170,7 @@ pub fn ask(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     }
 }
 
-/// Fills in `head` what is to be told of JetStream.
+/// Completes `head` with JetStream's statistics and the requested details.
 fn describe(monitor: &Monitor, jetstream: &JetStream, wanted: &Wanted<'_>, head: Jsz) -> Jsz {
     let accounts = jetstream.accounts();
     let ctx = jetstream.context();
@@ -202,8 +202,7 @@ fn describe(monitor: &Monitor, jetstream: &JetStream, wanted: &Wanted<'_>, head:
 fn detail(monitor: &Monitor, account: &JsAccount, wanted: &Wanted<'_>) -> AccountDetail {
     let (name, limits) = (&account.account.name, account.limits.load());
     let streams = account.streams();
-    // As upstream: what the account may have stands for what it has reserved, and no limit is -1 where
-    // that cannot be.
+    // As upstream, report the account's limits as reserved; unlimited (-1) wraps to `u64::MAX`.
     let mut stats = Stats {
         reserved_memory: limits.max_memory as u64,
         reserved_storage: limits.max_store as u64,
@@ -224,12 +223,12 @@ fn detail(monitor: &Monitor, account: &JsAccount, wanted: &Wanted<'_>) -> Accoun
 fn stream_detail(stream: &Stream, wanted: &Wanted<'_>) -> StreamDetail {
     let StreamInfo { config, created, state, mirror, sources, cluster, .. } = stream.info();
     let (mut direct, mut others) = (Vec::new(), Vec::new());
-    // A server alone leads all its streams.
+    // A standalone server leads all its streams.
     let leader =
         || ClusterInfo { leader: stream.ctx.identity.name.clone(), ..ClusterInfo::default() };
     let mut groups = Vec::new();
     for consumer in stream.consumers().into_iter().filter(|_| wanted.consumers) {
-        // The configuration of an answer to clients says which server answers; this one does not.
+        // Unlike an API response, this config has no metadata about the responding server.
         let config = consumer.config();
         if let Some(replica) = consumer.replica().filter(|_| wanted.raft && !config.direct) {
             let raft_group = replica.assignment().group.name.clone();

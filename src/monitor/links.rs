@@ -11,8 +11,8 @@ use crate::config::accounts::{ServiceLatency, ServiceResponse, covering_export};
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 
-/// Services of the system account that every account has: the subject there, and what it stands for in
-/// the system account. The account's name comes between the two parts.
+/// System services that every account imports: the local subject, then the prefix and suffix that
+/// surround the account name in the system account's subject.
 pub const SYSTEM_SERVICES: [(&str, [&str; 2]); 4] = [
     ("$SYS.REQ.ACCOUNT.PING.CONNZ", ["$SYS.REQ.ACCOUNT", "CONNZ"]),
     ("$SYS.REQ.SERVER.PING.CONNZ", ["$SYS.REQ.ACCOUNT", "CONNZ"]),
@@ -20,7 +20,7 @@ pub const SYSTEM_SERVICES: [(&str, [&str; 2]); 4] = [
     (USER_INFO, ["$SYS.REQ.USER", "INFO"]),
 ];
 
-/// This service learns who asks.
+/// The one system service import that shares the requester's identity.
 const USER_INFO: &str = "$SYS.REQ.USER.INFO";
 
 /// An export.
@@ -45,20 +45,20 @@ pub struct Exported {
 pub struct Imported {
     subject: String,
     account: String,
-    /// Only services have it.
+    /// Set only for service imports.
     #[serde(skip_serializing_if = "Option::is_none")]
     to: Option<String>,
     local_subject: String,
     r#type: &'static str,
     invalid: bool,
     share: bool,
-    /// Whether this is the answer to a measured request.
+    /// Whether this is the response to a latency-tracked request.
     tracking: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     latency: Option<Latency>,
 }
 
-/// How a service's time is measured.
+/// A service's latency tracking settings.
 #[derive(Debug, Serialize)]
 struct Latency {
     #[serde(serialize_with = "sampling")]
@@ -66,7 +66,7 @@ struct Latency {
     results: String,
 }
 
-/// A percentage, or what upstream calls it if the headers of requests decide.
+/// Serializes the sampling percentage, or `headers` for header-triggered sampling (0).
 fn sampling<S: Serializer>(percent: &i32, serializer: S) -> Result<S::Ok, S::Error> {
     match percent {
         0 => serializer.serialize_str("headers"),
@@ -74,7 +74,7 @@ fn sampling<S: Serializer>(percent: &i32, serializer: S) -> Result<S::Ok, S::Err
     }
 }
 
-/// Revoked keys, and up to when.
+/// Revoked keys with their revocation times.
 pub fn revoked(revocations: &Revocations) -> BTreeMap<String, Seconds> {
     revocations.iter().map(|(key, unix_s)| (key.clone(), Seconds(*unix_s))).collect()
 }
@@ -84,7 +84,7 @@ impl Latency {
         Self { sampling: latency.sampling, results: latency.subject.clone() }
     }
 
-    /// Of the service that `import` names.
+    /// The latency settings of the service export that `import` refers to.
     fn of_service(exporter: &Account, import: &Import) -> Option<Self> {
         let exports = exporter.exports();
         let services = exports.iter().filter(|export| export.is_service());
@@ -125,7 +125,7 @@ impl Exported {
             r#type,
             response_type,
             service_latency: latency.map(Latency::of),
-            // In operator mode tokens approve accounts, not a list.
+            // In operator mode, activation tokens replace the list of approved accounts.
             approved_accounts: export
                 .accounts
                 .clone()
@@ -138,12 +138,12 @@ impl Exported {
 }
 
 impl Imported {
-    /// The imports of an account, streams first, and what it has of the system account. Imports that
-    /// no export allows are not among them.
+    /// An account's imports, streams first, plus its system service imports. Omits imports that no
+    /// export allows.
     pub fn all(account: &Account, accounts: &Accounts) -> Vec<Self> {
         let imports = account.imports();
         let one = |import: &Import| {
-            // What does not fit together was refused before.
+            // Imports with incompatible subjects were already rejected.
             let subjects = ImportedSubjects::new(import).ok()?;
             let (r#type, share, to) = match import.kind {
                 ImportKind::Stream { .. } => ("stream", false, None),
@@ -171,7 +171,7 @@ impl Imported {
         all
     }
 
-    /// The answers that an account's services still owe, by the reply subject that they see.
+    /// Pending responses of the account's services, by the reply subject that the responder sees.
     pub fn responses(account: &Account) -> BTreeMap<String, Self> {
         let one = |PendingResponse { local_subject, account, subject, latency }| Self {
             subject,

@@ -1,4 +1,4 @@
-//! What `/jsz`, `/varz` and the statistics say of the servers that share JetStream.
+//! The JetStream meta group, as shown in `/jsz`, `/varz` and `STATSZ`.
 
 use crate::base::json::is_zero;
 use crate::jetstream::JetStream;
@@ -6,7 +6,7 @@ use crate::jetstream::cluster::PeerInfo;
 use crate::model::Time;
 use serde::Serialize;
 
-/// The group of all servers with JetStream.
+/// The meta group's status.
 #[derive(Debug, Serialize)]
 pub struct MetaCluster {
     #[serde(skip_serializing_if = "is_zero")]

@@ -2,16 +2,16 @@
 //!
 //! ```text
 //! serve.rs      accepting HTTP clients
-//! transport.rs  their connections, as hyper wants them; request_line.rs: and their requests
-//! guard.rs      who may ask
+//! transport.rs  adapts connections for hyper; request_line.rs rewrites their requests
+//! guard.rs      authentication
 //! router.rs     from a path to an endpoint
 //! query.rs      parameters
-//! reply.rs      answers
+//! reply.rs      responses
 //! json.rs       documents as upstream's encoder writes them
 //! process.rs    memory, CPU and cores of this process
 //! blocks.rs     what /varz shows of subsystems
 //! links.rs      what /accountz shows of exports and imports
-//! documents.rs  the same for requests to the system account
+//! documents.rs  the endpoints' documents for system account requests
 //! jetstream.rs  what /jsz and /varz show of JetStream
 //! ```
 //!
@@ -62,29 +62,29 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// What monitoring knows of a server beside its connections. Clones share everything, but for the
-/// way in which they are asked.
+/// The server state that the monitoring endpoints read. Clones share everything but `over_http`.
 #[derive(Clone, Debug)]
 pub struct Monitor {
     ctx: Arc<Context>,
     start: Mono,
     start_wall_ns: i64,
-    /// Clients can connect.
+    /// Whether the server accepts clients.
     accepting: Arc<AtomicBool>,
     /// JetStream, while it is on.
     jetstream: Arc<ArcSwapOption<JetStream>>,
-    /// What JetStream does on disk passes it.
+    /// The concurrency limiter for JetStream's disk I/O.
     disk: Gate,
     base_path: String,
     usage: Arc<Usage>,
-    /// Requests by endpoint.
+    /// HTTP request counts by endpoint.
     requests: Arc<Mutex<BTreeMap<&'static str, u64>>>,
-    /// Requests come over HTTP, where they are counted.
+    /// Whether this clone serves HTTP. Only HTTP requests are counted.
     over_http: bool,
 }
 
 impl Monitor {
-    /// Monitoring of a server that started at `start`, which is `start_wall_ns` of the Unix epoch.
+    /// Creates the monitor. `start` and `start_wall_ns` are the server's start time on the
+    /// monotonic and wall clocks.
     pub fn new(
         ctx: Arc<Context>,
         jetstream: Arc<ArcSwapOption<JetStream>>,
@@ -107,7 +107,7 @@ impl Monitor {
         }
     }
 
-    /// Whether clients can connect: health depends on it.
+    /// Records whether the server accepts clients, for `/healthz`.
     pub fn set_accepting(&self, accepting: bool) {
         self.accepting.store(accepting, Ordering::Release);
     }
@@ -124,20 +124,20 @@ impl Monitor {
         self.ctx.info.load().server_id.clone()
     }
 
-    /// One more request of `endpoint`.
+    /// Counts an HTTP request to `endpoint`.
     fn count(&self, endpoint: &'static str) {
         if self.over_http {
             *self.requests.lock().entry(endpoint).or_default() += 1;
         }
     }
 
-    /// What people call an account. In operator mode its name is a key, and its claims have another.
+    /// An account's display name: the name in its JWT in operator mode, where `account` is a key.
     fn name_tag(&self, account: &str) -> String {
         let known = self.ctx.operator.as_ref().and_then(|operator| operator.known(account));
         known.map_or_else(|| account.to_owned(), |known| known.claims.name.clone())
     }
 
-    /// The accounts that a filter leaves: the one of that name, or all if it is empty.
+    /// The account named `filter`, or all accounts if `filter` is empty.
     fn accounts(&self, filter: &str) -> Vec<Arc<Account>> {
         match filter {
             "" => self.ctx.accounts.all(),

@@ -1,16 +1,16 @@
-//! Memory, CPU and cores of this process, as the kernel tells them.
+//! Memory, CPU usage and core count of this process, read from `/proc`.
 
 use crate::base::{Env, Mono};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How often CPU time is looked at.
+/// CPU time sampling interval.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The kernel's unit of CPU time, per second.
+/// Kernel clock ticks per second.
 const TICKS: u64 = 100;
 
-/// The share of a core that was used lately.
+/// Recent CPU usage.
 #[derive(Debug, Default)]
 pub struct Usage {
     /// In tenths of a percent.
@@ -23,7 +23,7 @@ impl Usage {
         self.cpu.load(Ordering::Relaxed) as f64 / 10.0
     }
 
-    /// Keeps the figure current; ends where the system does not tell.
+    /// Samples CPU usage periodically. Returns if CPU time is unavailable.
     pub async fn watch(&self, env: &Env) {
         let clock = env.clock();
         let mut last = (Mono::default(), 0);
@@ -40,21 +40,21 @@ impl Usage {
     }
 }
 
-/// Processor time that the process has used, if the system tells.
+/// CPU time used by the process, if available.
 pub fn cpu_seconds(env: &Env) -> Option<f64> {
     cpu_ticks(env).map(|ticks| ticks as f64 / TICKS as f64)
 }
 
 fn cpu_ticks(env: &Env) -> Option<u64> {
     let stat = env.fs().read_to_string(Path::new("/proc/self/stat")).ok()?;
-    // The name in the second field may hold anything, also spaces.
+    // The second field, the command name, may contain spaces and parentheses.
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_whitespace().skip(11);
     let (user, system): (u64, u64) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
     Some(user + system)
 }
 
-/// Memory in use and cores this process may run on; zero where the system does not tell.
+/// Resident memory and the number of usable cores; zero if unavailable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Resources {
     /// Bytes.
@@ -63,7 +63,7 @@ pub struct Resources {
 }
 
 impl Resources {
-    /// As they are now.
+    /// Reads the current values.
     pub fn of(env: &Env) -> Self {
         let status = env.fs().read_to_string(Path::new("/proc/self/status"));
         status.map(|status| Self::parse(&status)).unwrap_or_default()

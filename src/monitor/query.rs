@@ -1,14 +1,14 @@
-//! The parameters of a request, with upstream's words for what is wrong with them.
+//! Query parameters, with upstream's error messages.
 
 use super::reply::Refusal;
 use crate::base::text::quote;
 
-/// The parameters behind the `?` of a request.
+/// A parsed query string.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Takes `a=1&b=2` apart. What is not encoded properly, or has a semicolon, is left out.
+    /// Parses `a=1&b=2`. Skips pairs that are badly encoded or contain a semicolon.
     pub fn parse(text: &str) -> Self {
         let pair = |part: &str| {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
@@ -18,12 +18,12 @@ impl Query {
         Self(parts.filter_map(pair).collect())
     }
 
-    /// Parameters by name.
+    /// Builds a query from name-value pairs.
     pub fn of(parameters: Vec<(String, String)>) -> Self {
         Self(parameters)
     }
 
-    /// These parameters and one more.
+    /// Appends a parameter.
     pub fn with(mut self, name: &str, value: &str) -> Self {
         self.0.push((name.to_owned(), value.to_owned()));
         self
@@ -39,7 +39,7 @@ impl Query {
         self.0.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
     }
 
-    /// A switch; off if it is not given.
+    /// A boolean parameter; false if absent.
     pub fn bool(&self, name: &str) -> Result<bool, Refusal> {
         match self.text(name) {
             "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
@@ -48,7 +48,7 @@ impl Query {
         }
     }
 
-    /// A whole number; 0 if it is not given.
+    /// An integer parameter; 0 if absent.
     pub fn int(&self, name: &str) -> Result<i64, Refusal> {
         let text = self.text(name);
         let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
@@ -59,7 +59,7 @@ impl Query {
         }
     }
 
-    /// A whole number that is not negative; 0 if it is not given.
+    /// An unsigned integer parameter; 0 if absent.
     pub fn uint(&self, name: &str) -> Result<u64, Refusal> {
         let text = self.text(name);
         match text.parse() {
@@ -69,7 +69,7 @@ impl Query {
         }
     }
 
-    /// `subs`: a switch, or `detail`. Gives both.
+    /// Parses `subs`, a boolean or `detail`, into `(subs, detail)`.
     pub fn subs(&self) -> Result<(bool, bool), Refusal> {
         if self.text("subs").eq_ignore_ascii_case("detail") {
             return Ok((false, true));

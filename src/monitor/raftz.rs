@@ -1,4 +1,4 @@
-//! `/raftz`: the groups of servers that agree on streams, consumers and the cluster itself.
+//! `/raftz`: the Raft groups of streams and consumers, and the meta group.
 
 use super::Monitor;
 use super::query::Query;
@@ -37,7 +37,7 @@ struct Raftz {
     pindex: u64,
     system_account: bool,
     traffic_account: String,
-    /// Nothing waits in queues here; the fields are for upstream's tools.
+    /// The `ipq_*` fields are always 0; they exist for tools written against upstream.
     ipq_proposal_len: usize,
     ipq_entry_len: usize,
     ipq_resp_len: usize,

@@ -1,4 +1,4 @@
-//! What a request is answered with.
+//! HTTP responses.
 
 use super::json;
 use bytes::Bytes;
@@ -7,11 +7,11 @@ use hyper::header::HeaderValue;
 use hyper::{Response, StatusCode, header};
 use serde::Serialize;
 
-/// A request that cannot be answered, and why: status 400.
+/// The error message for a bad request (status 400).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal(pub String);
 
-/// An answer.
+/// An endpoint's response.
 #[derive(Clone, Debug)]
 pub struct Reply {
     status: StatusCode,
@@ -26,10 +26,10 @@ type Headers = &'static [(&'static str, &'static str)];
 const PLAIN: &str = "text/plain; charset=utf-8";
 const JSON: Headers = &[("access-control-allow-origin", "*"), ("content-type", "application/json")];
 const HTML: Headers = &[("content-type", "text/html; charset=utf-8")];
-/// Prometheus chooses its parser by this.
+/// Prometheus selects its parser by this content type.
 const METRICS: Headers = &[("content-type", "text/plain; version=0.0.4; charset=utf-8")];
 const TEXT: Headers = &[("content-type", PLAIN)];
-/// Browsers ask for a password then.
+/// Makes browsers prompt for a password.
 const CHALLENGE: Headers = &[
     ("content-type", PLAIN),
     ("www-authenticate", "Basic realm=\"monitoring\", charset=\"UTF-8\""),
@@ -41,53 +41,53 @@ impl Reply {
         Self { status, headers, location: None, body }
     }
 
-    /// A document of several lines.
+    /// 200 with indented JSON.
     pub fn json(value: &impl Serialize) -> Self {
         Self::new(StatusCode::OK, JSON, json::pretty(value))
     }
 
-    /// A document on one line, with a status of its own.
+    /// Single-line JSON with the given status.
     pub fn json_line(status: StatusCode, value: &impl Serialize) -> Self {
         Self::new(status, JSON, json::compact(value))
     }
 
-    /// A page.
+    /// 200 with an HTML page.
     pub fn html(page: String) -> Self {
         Self::new(StatusCode::OK, HTML, page.into_bytes())
     }
 
-    /// Figures for Prometheus.
+    /// 200 in the Prometheus text format.
     pub fn metrics(text: Vec<u8>) -> Self {
         Self::new(StatusCode::OK, METRICS, text)
     }
 
-    /// A sentence.
+    /// Plain text with the given status.
     pub fn text(status: StatusCode, text: impl Into<Vec<u8>>) -> Self {
         Self::new(status, TEXT, text.into())
     }
 
-    /// A request that no endpoint should see.
+    /// 400: the request is malformed.
     pub fn bad_request(text: &str) -> Self {
         Self::text(StatusCode::BAD_REQUEST, text)
     }
 
-    /// A request without the credentials that `http_authorization` asks for.
+    /// 401: the request does not satisfy `http_authorization`.
     pub fn unauthorized() -> Self {
         Self::new(StatusCode::UNAUTHORIZED, CHALLENGE, b"401 Unauthorized\n".to_vec())
     }
 
-    /// A request with more headers than any client has a reason for.
+    /// 431: the request's headers exceed the size limit.
     pub fn too_large() -> Self {
         let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
         Self::text(status, status.to_string())
     }
 
-    /// No endpoint has that path.
+    /// 404: no endpoint has the requested path.
     pub fn not_found() -> Self {
         Self::new(StatusCode::NOT_FOUND, NOT_FOUND, b"404 page not found\n".to_vec())
     }
 
-    /// The same is at `location`; with a `page` for people.
+    /// 307 to `location`, with an HTML body if `page` is set.
     pub fn redirect(location: &str, page: bool) -> Self {
         let status = StatusCode::TEMPORARY_REDIRECT;
         let mut reply = match page {
@@ -102,12 +102,11 @@ impl Reply {
         reply
     }
 
-    /// The document that it holds.
     pub fn into_body(self) -> Vec<u8> {
         self.body
     }
 
-    /// As it is sent; `date` is the header of that name.
+    /// Builds the HTTP response, with `date` as its `Date` header.
     pub fn into_response(self, date: &str) -> Response<Full<Bytes>> {
         let mut response = Response::new(Full::new(Bytes::from(self.body)));
         *response.status_mut() = self.status;

@@ -1,11 +1,11 @@
-//! Requests as people and proxies send them, on their way to hyper, which is stricter than Go.
+//! Rewrites incoming requests for hyper, whose parser is stricter than Go's.
 //!
-//! `curl 'http://host:8222/connz?filter_subject=orders.>'` sends the `>` as it is: characters that a URI
-//! may not hold are encoded. Proxies add headers without end, browsers cookies of any size: of the
-//! headers only those are passed on that mean anything here, as one line each. The others are only
-//! checked.
+//! `curl 'http://host:8222/connz?filter_subject=orders.>'` sends the `>` unescaped, so characters
+//! that are illegal in a URI are percent-encoded. Proxies and browsers can add many or large
+//! headers, so only the headers in use are forwarded, each unfolded to one line. The rest are
+//! validated and dropped.
 
-/// A request's head may have so many bytes, as upstream's.
+/// Maximum size of a request head in bytes, as upstream.
 const HEAD_MAX: usize = (1 << 20) + 4096;
 
 /// The headers that hyper or an endpoint looks at.
@@ -19,8 +19,8 @@ const KNOWN: [&str; 7] = [
     "upgrade",
 ];
 
-/// The header that stands for all others when they are more than [`HEAD_MAX`]. A client's own of that
-/// name is not passed on.
+/// Marker header that replaces the headers of a head larger than [`HEAD_MAX`]. A client's header of
+/// this name is dropped.
 pub const TOO_LARGE: &str = "too-large";
 
 /// Which part of a request the next byte belongs to.
@@ -28,42 +28,41 @@ pub const TOO_LARGE: &str = "too-large";
 enum Part {
     /// The request line.
     Line,
-    /// The first byte of a line of headers. A blank there goes on with the header before.
+    /// The first byte of a header line. Whitespace here continues the previous header.
     Start,
     /// The name of a header.
     Name,
-    /// The value of a header, which is passed on or not.
+    /// A header value, forwarded only if `known`.
     Value { known: bool },
-    /// Behind a carriage return in the headers: only the end of the line may follow.
+    /// After a CR in the headers: only LF may follow.
     Return { in_value: Option<bool> },
-    /// A body, whose length must stay: nothing is changed from here on.
+    /// A body. Everything from here on passes unchanged, to preserve its length.
     Body,
-    /// Behind what is no request: nothing is looked at any more.
+    /// After a malformed request: further input is ignored.
     Refused,
 }
 
-/// The requests of a connection.
+/// The rewriting state of one connection.
 #[derive(Debug)]
 pub struct RequestLines {
     part: Part,
-    /// The line so far, as far as it tells the method.
+    /// The start of the request line, enough to identify the method.
     method: Vec<u8>,
-    /// The header so far, if it is known, or as long as it may be.
+    /// The current header, buffered while it is or may turn out to be in [`KNOWN`].
     header: Vec<u8>,
-    /// The header before the next line was known, if there was one.
+    /// Whether the previous header was in [`KNOWN`]; `None` before the first header.
     last: Option<bool>,
     /// Bytes of the head so far.
     size: usize,
 }
 
 impl RequestLines {
-    /// Of a new connection.
     pub fn new() -> Self {
         let (method, header) = (Vec::new(), Vec::new());
         Self { part: Part::Line, method, header, last: None, size: 0 }
     }
 
-    /// The next bytes of the connection, as hyper shall see them. May be nothing yet.
+    /// Rewrites the connection's next bytes for hyper. The output may be empty.
     pub fn encode(&mut self, input: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(input.len());
         for &byte in input {
@@ -143,7 +142,7 @@ impl RequestLines {
         };
     }
 
-    /// The header before this line is complete.
+    /// Finishes the previous header and forwards it if it is known.
     fn end_header(&mut self, out: &mut Vec<u8>) {
         if self.last == Some(true) {
             out.extend(&self.header);
@@ -152,7 +151,7 @@ impl RequestLines {
         self.header.clear();
     }
 
-    /// What follows is another request, unless this one may have a body.
+    /// Finishes the head. Expects another request after GET or HEAD, otherwise a body.
     fn end_head(&mut self, out: &mut Vec<u8>) {
         self.end_header(out);
         out.extend(b"\r\n");
@@ -163,7 +162,7 @@ impl RequestLines {
     }
 }
 
-/// Whether a header's name may have it.
+/// Whether `byte` is valid in a header name.
 fn is_name(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte)
 }
@@ -172,7 +171,7 @@ fn is_name(byte: u8) -> bool {
 mod tests {
     use super::*;
 
-    /// What becomes of a request, however its bytes come.
+    /// Asserts that `sent` is rewritten to `want`, whether fed whole or byte by byte.
     #[track_caller]
     fn check(sent: &str, want: &str) {
         let mut lines = RequestLines::new();

@@ -1,4 +1,4 @@
-//! From a path to an endpoint.
+//! Routes request paths to endpoints.
 
 use super::query::{Query, unescape};
 use super::reply::{Refusal, Reply};
@@ -28,7 +28,7 @@ const ENDPOINTS: &[(&str, Endpoint)] = &[
     ("/metrics", metrics::handle),
 ];
 
-/// Answers a request. Paths with empty or dotted parts are redirected to what they mean.
+/// Handles a request. Redirects a path with empty, `.` or `..` segments to its normalized form.
 pub fn route(monitor: &Monitor, method: &Method, path: &str, query: &str) -> Reply {
     let mut clean = normalize(path);
     if path.ends_with('/') && clean.len() > 1 {
@@ -46,7 +46,7 @@ pub fn route(monitor: &Monitor, method: &Method, path: &str, query: &str) -> Rep
     handle(monitor, &Query::parse(query)).unwrap_or_else(Reply::from)
 }
 
-/// A path without empty and dotted parts, as `http_base_path` begins paths: `/` or `/a/b`.
+/// Resolves empty, `.` and `..` segments in a request path or `http_base_path`: `/` or `/a/b`.
 pub fn normalize(configured: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in configured.split('/') {

@@ -27,7 +27,7 @@ use std::time::Duration;
 const ACCEPT_WAIT: Duration = Duration::from_millis(100);
 
 impl Monitor {
-    /// Keeps the figure for CPU time current, until the system does not tell it any more.
+    /// Samples CPU usage periodically. Returns if CPU time is unavailable.
     pub async fn watch_usage(&self) {
         self.usage.watch(&self.ctx.hub.env).await;
     }
@@ -52,8 +52,8 @@ impl Monitor {
     }
 
     async fn connection(self: Arc<Self>, stream: Stream, peer: SocketAddr, secure: bool) {
-        // Between requests nobody else would notice that a client is gone. One for which this cannot
-        // be set is gone already.
+        // Only TCP keepalive detects a dead client between requests. If enabling it fails, the
+        // client has already disconnected.
         if stream.keep_alive().is_err() {
             return;
         }
@@ -75,15 +75,15 @@ impl Monitor {
                     monitor.report(refused, peer);
                 }
                 let tasks = monitor.ctx.tasks.clone();
-                // A document about many connections is long work; messages shall not wait for it.
+                // Listing many connections is slow; keep it off the threads that deliver messages.
                 let answer = tasks.blocking(move || monitor.answer(&head, admitted.is_ok())).await;
                 answer.ok_or(io::Error::other("it panicked"))
             }
         });
-        // A client that goes away or talks nonsense is no event; hyper has told it.
+        // Disconnects and malformed requests are not logged; hyper sends the error response.
         let _ = http1::Builder::new()
             .auto_date_header(false)
-            // As Go writes them; there are tools that look for them by hand.
+            // Match Go's header case, since some tools compare names literally.
             .title_case_headers(true)
             .header_read_timeout(None)
             .serve_connection(TokioIo::new(transport), service)

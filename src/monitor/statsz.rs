@@ -1,5 +1,4 @@
-//! `STATSZ`: the server's statistics, which requests to the system account and its events have.
-//! There is no such endpoint over HTTP.
+//! `STATSZ`: server statistics for system account requests and events. It has no HTTP endpoint.
 
 use super::Monitor;
 use super::jetstream::{Config, Limits, Stats};
@@ -79,7 +78,7 @@ impl Route {
     }
 }
 
-/// A connection to another cluster, and those from there.
+/// The outbound and inbound gateway connections for one remote cluster.
 #[derive(Debug, Serialize)]
 struct Gateway {
     gwid: u64,
@@ -121,7 +120,7 @@ impl Gateway {
 }
 
 impl Statsz {
-    /// As they are now.
+    /// Snapshots the server's statistics.
     pub fn of(monitor: &Monitor, other_servers: usize) -> Self {
         let ctx = &monitor.ctx;
         let (stats, accounts) = (&ctx.hub.stats, ctx.accounts.all());

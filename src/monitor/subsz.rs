@@ -1,4 +1,4 @@
-//! `/subsz` (also `/subscriptionsz`): subscriptions and how they are found.
+//! `/subsz` (also `/subscriptionsz`): subscriptions and sublist statistics.
 
 use super::Monitor;
 use super::connz::SubDetail;
@@ -9,7 +9,7 @@ use crate::broker::sublist;
 use crate::wire::subject;
 use serde::Serialize;
 
-/// Entries listed where no limit is given.
+/// Default page size.
 const LIMIT: usize = 1024;
 
 #[derive(Debug, Serialize)]
@@ -25,8 +25,8 @@ struct Subsz {
     subscriptions_list: Vec<SubDetail>,
 }
 
-/// How subscriptions are found. Match caches belong to the network threads, which do not list
-/// them: what upstream counts in its cache is zero here.
+/// Sublist statistics. Match caches are private to the network threads, so the figures that
+/// upstream derives from its cache's contents are zero here.
 #[derive(Debug, Default, Serialize)]
 pub struct Stats {
     num_subscriptions: usize,
@@ -44,7 +44,7 @@ pub struct Stats {
 }
 
 impl Stats {
-    /// Adds the figures of one more list.
+    /// Adds one sublist's statistics.
     pub fn add(&mut self, stats: &sublist::SublistStats) {
         self.num_subscriptions += stats.count;
         self.num_inserts += stats.inserts;

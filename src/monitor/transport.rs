@@ -1,5 +1,4 @@
-//! A connection as hyper wants it: asynchronous reads and writes over a stream of ours, with or
-//! without TLS, that end when a request's head takes too long.
+//! Adapts a plain or TLS stream to the async I/O traits for hyper, with a timeout on request heads.
 
 use super::request_line::RequestLines;
 use crate::base::Clock;
@@ -28,14 +27,14 @@ pub struct Transport {
     /// Read and encoded, not yet taken by hyper.
     read: Bytes,
     clock: Clock,
-    /// Requests whose head is complete, as the service counts them.
+    /// The number of complete request heads, incremented by the service.
     heads: Arc<AtomicU64>,
     heads_seen: u64,
     deadline: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
 impl Transport {
-    /// Over `stream`, after the TLS handshake if there is one. `heads` grows with every request.
+    /// Wraps `stream`, after its TLS handshake if any. The caller increments `heads` per request.
     pub fn new(
         stream: Stream,
         tls: Option<TlsSession>,
@@ -81,7 +80,7 @@ impl AsyncRead for Transport {
             this.heads_seen = heads;
             this.deadline = None;
         }
-        // Some of what comes is not passed on.
+        // Loop, because rewriting may drop or buffer all the bytes of a read.
         while this.read.is_empty()
             && let Poll::Ready(read) = this.poll_clear(cx, buf.initialize_unfilled())
         {

@@ -1,4 +1,4 @@
-//! `/varz`: the server in general.
+//! `/varz`: general server configuration and statistics.
 
 use super::Monitor;
 use super::blocks::{Blocks, nanos, write_timeout};
@@ -54,7 +54,7 @@ struct Varz {
     tls_cert_not_after: Option<Seconds>,
 }
 
-/// What certificate authorities said about clients.
+/// Statistics of the OCSP peer response cache.
 #[derive(Debug, Serialize)]
 struct OcspCache {
     cache_type: &'static str,
@@ -350,7 +350,7 @@ impl Traffic {
     fn of(monitor: &Monitor) -> Self {
         let (registry, stats) = (&monitor.ctx.registry, &monitor.ctx.hub.stats);
         let of_servers = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        // The parts may be counted a little later than the whole.
+        // The counters are not read atomically, so subtotals may be slightly newer than totals.
         let (in_msgs, in_bytes) =
             (stats.in_msgs.load(Ordering::Relaxed), stats.in_bytes.load(Ordering::Relaxed));
         let (out_msgs, out_bytes) =

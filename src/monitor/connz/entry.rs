@@ -11,14 +11,14 @@ use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What is shown beside the plain facts.
+/// The optional fields to include.
 #[derive(Clone, Copy, Debug)]
 pub struct Shown {
     /// Users, accounts, certificates.
     pub auth: bool,
     /// Subjects of subscriptions.
     pub subs: bool,
-    /// Subscriptions with all there is to say about them.
+    /// Full subscription details.
     pub subs_detail: bool,
 }
 
@@ -114,11 +114,11 @@ pub struct SubDetail {
     cid: u64,
 }
 
-/// What is too large to ask every connection for.
+/// Data that is expensive to collect, and so is fetched only for the requested page.
 #[derive(Debug, Default)]
 pub struct Details {
     pub subs: Vec<Arc<Subscription>>,
-    /// DER.
+    /// The peer's certificates, DER-encoded.
     pub peer_certs: Vec<Vec<u8>>,
 }
 
@@ -127,7 +127,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 impl SubDetail {
-    /// A subscription under its connection, which is `cid`.
+    /// A subscription listed under connection `cid`, without its account.
     pub fn new(sub: &Subscription, cid: u64) -> Self {
         Self {
             account: String::new(),
@@ -141,19 +141,19 @@ impl SubDetail {
         }
     }
 
-    /// A subscription on its own.
+    /// Like `new`, but includes the account.
     pub fn with_account(sub: &Subscription, account: &str, tag: String, cid: u64) -> Self {
         Self { account: account.to_owned(), account_tag: tag, ..Self::new(sub, cid) }
     }
 }
 
 impl Entry {
-    /// `tag` is what people call the account.
+    /// Builds an entry. `tag` is the account's display name.
     pub fn new(s: &Snapshot, details: &Details, shown: Shown, tag: String, now: Time) -> Self {
         let end = s.stop_ns.unwrap_or(now.0);
         let closed = s.stop_ns.is_some();
         let global = s.account == GLOBAL_ACCOUNT;
-        // As upstream: a closed connection of the global account does not tell its name.
+        // As upstream, closed connections omit the global account's name.
         let tagged = shown.auth && !(closed && global);
         let (mut subscriptions_list, mut subscriptions_list_detail) = (Vec::new(), Vec::new());
         if shown.subs_detail {
@@ -165,7 +165,7 @@ impl Entry {
         } else if shown.subs {
             subscriptions_list = details.subs.iter().map(|sub| text(sub.subject())).collect();
         }
-        // As upstream: closed connections always tell what is in their JWT.
+        // As upstream, closed connections show their JWT claims even without `auth`.
         let claims =
             s.profile.as_deref().filter(|_| shown.auth || closed).cloned().unwrap_or_default();
         let name_tag = match (tagged, closed) {
@@ -223,7 +223,7 @@ impl Cert {
     }
 }
 
-/// Below a millisecond, nanoseconds are noise.
+/// Truncates an RTT between 1 µs and 1 ms to whole microseconds.
 pub fn rounded(rtt: Duration) -> Duration {
     if rtt > Duration::from_micros(1) && rtt < Duration::from_millis(1) {
         Duration::from_micros(u64::try_from(rtt.as_micros()).unwrap_or(0))

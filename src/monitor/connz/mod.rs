@@ -1,4 +1,4 @@
-//! `/connz`: connections, open and lately closed.
+//! `/connz`: open and recently closed connections.
 
 mod entry;
 mod sort;
@@ -18,7 +18,7 @@ use serde::Serialize;
 use sort::SortBy;
 use std::sync::Arc;
 
-/// Entries listed where no limit is given.
+/// Default page size.
 const LIMIT: usize = 1024;
 
 #[derive(Debug, Serialize)]
@@ -63,7 +63,7 @@ struct Wanted<'a> {
     user: &'a str,
     account: &'a str,
     mqtt_client: &'a str,
-    /// Clients with a subscription that may get messages to this subject.
+    /// Selects clients with a subscription that matches this subject.
     subject: &'a str,
 }
 
@@ -130,7 +130,7 @@ fn connz(monitor: &Monitor, wanted: &Wanted<'_>) -> Connz {
 }
 
 impl Shown {
-    /// What an entry of the page needs beside the snapshot.
+    /// Collects the subscriptions and certificates for an entry of the page.
     fn details(self, monitor: &Monitor, s: &Snapshot) -> Details {
         let with_subs = self.subs || self.subs_detail;
         // The snapshots of closed clients and of leaf nodes hold their subscriptions.
@@ -151,10 +151,10 @@ impl Wanted<'_> {
         subject.is_empty() || subs().iter().any(|s| subject::collide(subject, s.subject()))
     }
 
-    /// How many there are before the finer filters, and what those leave.
+    /// Returns the connection count before the finer filters, and the matching connections.
     fn find(&self, monitor: &Monitor) -> (usize, Vec<Arc<Snapshot>>) {
         let registry = &monitor.ctx.registry;
-        // As upstream: a closed connection of the global account does not tell its name.
+        // As upstream, closed connections never match the global account's name.
         let in_account = |s: &Snapshot| {
             self.account.is_empty() || s.account == self.account && s.account != GLOBAL_ACCOUNT
         };
@@ -184,7 +184,7 @@ impl Wanted<'_> {
             total += closed.len();
             match self.cid {
                 0 => found.extend(closed),
-                // The one that is open hides one that is closed.
+                // Search closed connections only if no open one has this ID.
                 cid if found.is_empty() => found.extend(closed.into_iter().find(|s| s.cid == cid)),
                 _ => {}
             }

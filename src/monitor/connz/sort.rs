@@ -6,7 +6,7 @@ use crate::monitor::reply::Refusal;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-/// What connections are sorted by. Only ids (and so starts), uptimes and reasons ascend.
+/// The sort key. ID (and so start time), uptime and reason sort ascending, the rest descending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SortBy {
     Cid,
@@ -44,7 +44,7 @@ impl SortBy {
         })
     }
 
-    /// Refuses what makes no sense among open connections.
+    /// Rejects sort keys that apply only to closed connections.
     pub fn check_open(self) -> Result<(), Refusal> {
         let name = match self {
             Self::Stop => "stop",

@@ -58,7 +58,7 @@ const CONSUMERS: [Family<ConsumerInfo>; 4] = [
     }),
 ];
 
-/// Writes all that there is to say; where JetStream is off, only that.
+/// Writes the JetStream metrics; only `nats_jetstream_enabled` if JetStream is disabled.
 pub fn write(jetstream: Option<&JetStream>, consumers: bool, text: &mut Text) {
     let help = "1 if JetStream is on.";
     text.one("nats_jetstream_enabled", Gauge, help, u8::from(jetstream.is_some()));

@@ -91,7 +91,7 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     Ok(Reply::metrics(text.into_bytes()))
 }
 
-/// What Prometheus wants to know of every process, by the names that it has for that.
+/// Writes the standard Prometheus `process_*` metrics.
 fn process(monitor: &Monitor, text: &mut Text) {
     let env = &monitor.ctx.hub.env;
     let started = seconds(monitor.start_wall_ns);
@@ -132,7 +132,7 @@ fn server(monitor: &Monitor, text: &mut Text) {
     text.one("nats_server_subscriptions", Gauge, "Subscriptions.", subscriptions);
 }
 
-/// Nanoseconds in Prometheus' unit of time.
+/// Converts nanoseconds to seconds, Prometheus' unit of time.
 fn seconds(nanos: i64) -> f64 {
     nanos as f64 / 1e9
 }

@@ -2,10 +2,10 @@
 
 use std::fmt::{Display, Write};
 
-/// How a figure changes.
+/// The metric type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// It only grows, and starts at 0 with the server.
+    /// Only increases, from 0 at server start.
     Counter,
     /// It goes up and down.
     Gauge,
