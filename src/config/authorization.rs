@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How many answers a responder may send if no limit is configured.
+/// The default limits of `allow_responses`.
 const RESPONSES: ResponsePermission =
     ResponsePermission { max_msgs: 1, expires: Some(Duration::from_secs(2 * 60)) };
 
@@ -535,8 +535,7 @@ fn subjects_or(
     Ok(subjects)
 }
 
-/// Refuses the first entry that is no subject or, with `queues`, no subject with an optional queue
-/// group.
+/// Rejects the first invalid subject. With `queues`, an entry may also name a queue group.
 pub(super) fn check_subjects(subjects: &[String], queues: bool) -> Result<(), String> {
     let queues = if queues { Queues::Allowed } else { Queues::Refused };
     subjects.iter().try_for_each(|entry| split_entry(entry, queues).map(drop))

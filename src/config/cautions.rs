@@ -33,8 +33,7 @@ impl Options {
         tls || named && self.guest_user.is_empty()
     }
 
-    /// The sign that authentication was intended, if the configuration admits everybody
-    /// nevertheless.
+    /// Returns a warning if authentication seems intended but the configuration admits everybody.
     fn open_by_mistake(&self) -> Option<String> {
         let problem = match self.empty_files.first() {
             _ if self.authenticates() => return None,

@@ -39,7 +39,7 @@ pub enum ReloadError {
     Unsupported(Unsupported),
 }
 
-/// The text of a start or reload that fails for want of a subsystem.
+/// The error message for a start or reload that uses an unsupported option.
 pub fn not_supported(unsupported: &Unsupported) -> String {
     match &unsupported.pos {
         Some(pos) => format!("{pos}: {:?} is not supported yet", unsupported.key),
@@ -50,8 +50,8 @@ pub fn not_supported(unsupported: &Unsupported) -> String {
 /// The log lines for a changed option; none if it is unchanged.
 type Compared = Result<Vec<String>, ReloadError>;
 
-/// Compares every option. It names them all, so that a new option does not compile until a line says
-/// what its change means.
+/// Compares every option. The destructuring is exhaustive, so a new option does not compile until
+/// its reload behavior is declared.
 macro_rules! compare {
     ($old:ident, $new:ident: $($option:ident: $compare:expr,)*) => {{
         let Options { $($option: _),* } = $new;
@@ -59,8 +59,8 @@ macro_rules! compare {
     }};
 }
 
-/// Compares validated options. Returns lines for the log, one for each change, in upstream's order.
-/// `same_tls_files`: the certificates and keys that they name are those that are loaded.
+/// Compares validated options and returns one log line per change, in upstream's order.
+/// `same_tls_files` is whether the certificates and keys are identical to the loaded ones.
 ///
 /// # Errors
 /// If an option changed that can only be set at start.
@@ -69,7 +69,7 @@ pub fn reload_diff(old: &Options, new: &Options, same_tls_files: bool) -> Compar
         return Err(ReloadError::Unsupported(unsupported.clone()));
     }
     let compared = compare! { old, new:
-        // Where the options come from.
+        // Bookkeeping about how the options were loaded.
         config_file: ignored,
         config_digest: ignored,
         check_config: ignored,
@@ -102,7 +102,7 @@ pub fn reload_diff(old: &Options, new: &Options, same_tls_files: bool) -> Compar
         max_subs: fixed("MaxSubs"),
         max_sub_tokens: fixed("MaxSubTokens"),
         nkeys: |old, new| Ok(noted(!same_set(old, new, |user| &user.nkey), "authorization nkey users")),
-        // Every reload judges all users and accounts anew, and says so.
+        // Every reload rechecks all users and accounts, so these are always logged.
         users: |_, _| Ok(noted(true, "authorization users")),
         accounts: |_, _| Ok(noted(true, "accounts")),
         mappings: ignored,
@@ -188,12 +188,12 @@ fn noted(changed: bool, what: &str) -> Vec<String> {
     if changed { vec![format!("Reloaded: {what}")] } else { Vec::new() }
 }
 
-/// A change means nothing, or is found out with another option.
+/// For options whose changes need no log line, or are detected through another option.
 fn ignored<T>(_: &T, _: &T) -> Compared {
     Ok(Vec::new())
 }
 
-/// Can only be set at start.
+/// For options that can only be set at startup: rejects any change.
 fn fixed<T: PartialEq + Show>(field: &'static str) -> impl Fn(&T, &T) -> Compared {
     move |old, new| match old == new {
         true => Ok(Vec::new()),
@@ -201,7 +201,7 @@ fn fixed<T: PartialEq + Show>(field: &'static str) -> impl Fn(&T, &T) -> Compare
     }
 }
 
-/// The log shows the new value.
+/// Logs a change with the new value.
 fn told<T: PartialEq + Show>(name: &'static str) -> impl Fn(&T, &T) -> Compared {
     move |old, new| Ok(noted(old != new, &format!("{name} = {}", new.show())))
 }
@@ -211,12 +211,12 @@ fn seconds(name: &'static str) -> impl Fn(&Duration, &Duration) -> Compared {
     move |old, new| Ok(noted(old != new, &format!("{name} = {}", new.as_secs_f64())))
 }
 
-/// The log says only that there is a new value.
+/// Logs a change without the value.
 fn changed<T: PartialEq>(what: &'static str) -> impl Fn(&T, &T) -> Compared {
     move |old, new| Ok(noted(old != new, what))
 }
 
-/// `host[:port]`.
+/// Validates a changed `client_advertise` as `host[:port]`.
 fn client_advertise(old: &String, new: &String) -> Compared {
     if old == new {
         return Ok(Vec::new());
@@ -229,7 +229,7 @@ fn client_advertise(old: &String, new: &String) -> Compared {
 
 /// `no_auth_user` may only be removed, and only together with its user.
 fn no_auth_user(old: &Options, new: &Options) -> Compared {
-    // The user that the server made up for guests comes and goes with the accounts.
+    // Ignore the generated guest user, which is derived from the accounts.
     let configured = |options: &Options| match &options.no_auth_user {
         name if *name == options.guest_user => String::new(),
         name => name.clone(),
@@ -262,7 +262,7 @@ fn cluster(old: &ClusterOptions, new: &ClusterOptions) -> Compared {
     Ok(lines)
 }
 
-/// Only TLS may have other settings. As long as nobody listens, nothing matters.
+/// Only TLS settings may change. Without a gateway listener, anything may.
 fn gateway(old: &GatewayOptions, new: &GatewayOptions) -> Compared {
     let rest = |options: &GatewayOptions| GatewayOptions {
         tls: None,
@@ -341,7 +341,7 @@ fn mqtt(old: &MqttOptions, new: &MqttOptions) -> Compared {
     .into())
 }
 
-/// The keys of trusted proxies.
+/// Log lines for removed and added trusted proxy keys.
 fn proxies(old: Option<&[String]>, new: Option<&[String]>) -> Vec<String> {
     let (old, new) = (old.unwrap_or_default(), new.unwrap_or_default());
     let lacking = |keys: &[String], others: &[String], what: &str| {
@@ -351,7 +351,7 @@ fn proxies(old: Option<&[String]>, new: Option<&[String]>) -> Vec<String> {
     [lacking(old, new, "removed"), lacking(new, old, "added")].concat()
 }
 
-/// Whether two lists hold the same, in whatever order.
+/// Whether two lists are equal, ignoring order.
 fn same_set<T: PartialEq>(a: &[T], b: &[T], key: impl Fn(&T) -> &String) -> bool {
     let sorted = |list| {
         let mut list: Vec<&T> = <[T]>::iter(list).collect();
@@ -371,7 +371,7 @@ mod tests {
         load_str(&Env::simulated(1), text).unwrap().0
     }
 
-    /// Notices beside the two that come with every reload, or the error.
+    /// The reload's log lines, without the two that every reload has, or its error.
     fn diff(old: &str, new: &str) -> Result<Vec<String>, String> {
         let lines = reload_diff(&options(old), &options(new), true).map_err(|e| e.to_string())?;
         Ok(lines

@@ -22,13 +22,13 @@ pub fn merged(configured: &BTreeMap<String, bool>) -> BTreeMap<String, bool> {
 /// The flags as JetStream reads them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Features {
-    /// Subjects of acknowledgements and flow control name the domain and the account.
+    /// Ack and flow control subjects include the domain and the account.
     pub ack_fc_v2: bool,
     /// Reply subjects of mirrors and sources name domain, account, stream and consumer.
     pub api_reply_v2: bool,
     /// A replicated mirror skips a gap with one entry, which servers before 2.14 cannot read.
     pub raft_delete_range: bool,
-    /// The snapshot of a replicated stream says how far its sources were read.
+    /// A replicated stream's snapshot includes the progress of its sources.
     pub snapshot_sources: bool,
 }
 

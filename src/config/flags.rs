@@ -55,7 +55,7 @@ pub struct CliError {
 }
 
 impl CliError {
-    /// The error for everything except invalid flags.
+    /// An error with exit code 1, for everything except invalid flags.
     fn fatal(message: impl std::fmt::Display) -> Self {
         let stderr = format!("nats-server: {message}\n");
         Self { stderr, stdout: String::new(), code: 1 }
@@ -376,7 +376,7 @@ impl Flags {
         }
     }
 
-    /// Applies flags that set several options, or one option together, in upstream's order by name.
+    /// Applies flags that do not map one-to-one to options, in upstream's order (by name).
     fn special(&self, env: &Env, options: &mut Options) -> Result<(), CliError> {
         if self.last(Flag::Cluster).is_some() {
             override_cluster(options).map_err(CliError::fatal)?;

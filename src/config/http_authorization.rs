@@ -5,7 +5,7 @@ use super::options::Options;
 use super::read::{ConfigError, Cx, Item};
 use crate::base::secret::Secret;
 
-/// The `http_authorization {}` block. Without it, everybody may ask.
+/// The `http_authorization {}` block. Without it, monitoring needs no authentication.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HttpAuthorization {
     /// Name for `Authorization: Basic`.
@@ -19,12 +19,12 @@ pub struct HttpAuthorization {
 }
 
 impl HttpAuthorization {
-    /// Whether requests must name a user or a token. Either will do if both are configured.
+    /// Whether requests need a password or token. Either suffices if both are configured.
     pub fn wants_credentials(&self) -> bool {
         !self.username.is_empty() || !self.token.is_empty()
     }
 
-    /// Refuses `verify` where nobody could have a certificate.
+    /// Rejects `verify` without HTTPS or without a `ca_file` for client certificates.
     pub(super) fn check(&self, options: &Options) -> Result<(), ConfigError> {
         let by_tls = options.https_port != 0 || options.http_port == 0;
         let has_authorities = options.tls.as_ref().is_some_and(|tls| !tls.ca_file.is_empty());

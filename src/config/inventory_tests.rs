@@ -1,4 +1,4 @@
-//! The parser knows every key of upstream's.
+//! Tests that the parser accepts every upstream configuration key.
 
 use crate::base::Env;
 use crate::config::{ConfigErrors, load_str};

@@ -120,7 +120,7 @@ pub struct TpmOptions {
 }
 
 impl JetStreamOptions {
-    /// Whether a server without a cluster of its own is to join that of its hub.
+    /// Whether a standalone server should join its hub's meta group.
     pub fn will_extend(&self) -> bool {
         self.ext_hint.eq_ignore_ascii_case("will_extend")
     }

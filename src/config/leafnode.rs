@@ -40,7 +40,7 @@ pub struct LeafNodeOptions {
     pub tls: Option<TlsOptions>,
     /// Time for a TLS handshake.
     pub tls_timeout: Duration,
-    /// Leaf node URLs of the cluster are not announced to leaf nodes.
+    /// `host:port` announced to leaf nodes.
     pub advertise: String,
     /// Leaf node URLs of the cluster are not announced.
     pub no_advertise: bool,
@@ -237,7 +237,7 @@ impl LeafNodeOptions {
     }
 }
 
-/// Refuses a text that is no semantic version, and versions older than 2.8.0.
+/// Rejects invalid semantic versions and versions older than 2.8.0.
 fn check_version(version: &str) -> Result<(), String> {
     let invalid = || "invalid leafnode's minimum version: invalid semver".to_owned();
     let (core, tail) = version.split_at(version.find(['-', '+']).unwrap_or(version.len()));
@@ -432,7 +432,7 @@ impl RemoteLeaf {
         self.describe(false) == other.describe(false)
     }
 
-    /// Whether hubs are reached over WebSocket; that is all of them, or none.
+    /// Whether the remote uses WebSocket. Its URLs cannot mix WebSocket with other schemes.
     pub fn is_websocket(&self) -> bool {
         self.urls.first().is_some_and(Url::is_websocket)
     }

@@ -14,11 +14,11 @@ pub struct MqttOptions {
     pub port: i64,
     /// User of connections without credentials.
     pub no_auth_user: String,
-    /// User name that replaces the clients' own.
+    /// User name for MQTT clients; overrides the top-level `authorization`.
     pub username: String,
-    /// Password that replaces the clients' own.
+    /// Password for MQTT clients; overrides the top-level `authorization`.
     pub password: Secret,
-    /// Token that replaces the clients' own.
+    /// Token for MQTT clients; overrides the top-level `authorization`.
     pub token: Secret,
     /// JetStream domain of sessions.
     pub js_domain: String,
@@ -51,7 +51,7 @@ pub struct MqttOptions {
 }
 
 impl MqttOptions {
-    /// Whether the block has a user, a token or a default user. Then those outside of it do not count.
+    /// Whether the block overrides top-level authentication with a user, token or `no_auth_user`.
     pub fn has_own_users(&self) -> bool {
         !self.username.is_empty() || !self.token.is_empty() || !self.no_auth_user.is_empty()
     }

@@ -112,7 +112,7 @@ pub struct Options {
     pub no_auth_user: String,
     /// The user that [`Options::admit_guests`] created; empty if there is none.
     pub(crate) guest_user: String,
-    /// JWT of connections without one.
+    /// User JWT for connections that present none.
     pub default_sentinel: Secret,
     /// Name of the system account; empty means `$SYS`.
     pub system_account: String,
@@ -175,7 +175,7 @@ pub struct Options {
     pub mqtt: MqttOptions,
     /// Profiling port; 0 is off.
     pub prof_port: i64,
-    /// Rate for the profile of blocking.
+    /// Sampling rate of Go's block profiler.
     pub prof_block_rate: i64,
     /// File for the process id.
     pub pid_file: String,

@@ -80,8 +80,8 @@ impl<'e> Cx<'e> {
         self.check(result)
     }
 
-    /// Reads each field of the map `item` and records its errors. If `item` is no map, the error
-    /// says that `expected` was expected.
+    /// Reads each field of the map `item` and records its errors. `expected` describes the block in
+    /// the error for a value that is not a map.
     pub(super) fn block<'i>(
         &mut self,
         item: Item<'i>,
@@ -271,7 +271,7 @@ impl<'a> Item<'a> {
         self.string().map(str::to_owned)
     }
 
-    /// Reads the name of the server, or of the thing that `whose` names.
+    /// Reads a name, which may not contain spaces. `whose` (such as `server`) labels the error.
     pub(super) fn name_of(self, whose: &str) -> Result<String, ConfigError> {
         match self.text()? {
             name if name.contains(' ') => {
@@ -314,7 +314,7 @@ impl<'a> Item<'a> {
         value.ok_or_else(|| self.mismatch("int64"))
     }
 
-    /// Reads a number that is at least `least`, the lowest useful one.
+    /// Reads an integer that is at least `least`.
     pub(super) fn at_least(self, least: i64) -> Result<i64, ConfigError> {
         match self.integer()? {
             value if value < least => {
@@ -392,7 +392,7 @@ impl<'a> Item<'a> {
     }
 }
 
-/// Converts seconds, in which upstream holds timeouts.
+/// Converts floating-point seconds, upstream's type for timeouts.
 pub(super) fn secs(seconds: f64) -> Duration {
     GoDuration::from_secs_f64(seconds).to_std()
 }

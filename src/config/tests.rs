@@ -167,7 +167,7 @@ fn who_may_connect_by_mistake() {
         (load(&format!("authorization {{ {users} }}")).unwrap(), load("port: 1").unwrap());
     assert_eq!(none.new_cautions(&some).len(), 1);
     assert_eq!(some.new_cautions(&none), [""; 0]);
-    // Nobody would have to give the single user's password, but other users are configured.
+    // A password without a user is accepted here, because other users enforce authentication.
     cautions(&format!("authorization {{ password: a }}, accounts {{ A {{ {users} }} }}"));
 }
 

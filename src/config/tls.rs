@@ -1,4 +1,4 @@
-//! `tls {}` blocks, wherever they stand. Go: parseTLS, GenTLSConfig.
+//! Parses `tls {}` blocks, top-level and nested. Go: parseTLS, GenTLSConfig.
 
 use super::go::{quote, type_name};
 use super::read::{ConfigError, Cx, Item, entries, secs};
@@ -63,8 +63,8 @@ pub(super) fn timed_block(
     Ok((Some(tls), timeout))
 }
 
-/// Refuses what a server could not load, with upstream's text. Does not check who verifies whom,
-/// because without a `ca_file` that depends on the machine's own authorities.
+/// Checks that the block's files load, with upstream's error text. Skips peer verification
+/// settings, which without a `ca_file` depend on the machine's root CAs.
 pub(super) fn check_loadable(env: &Env, options: &TlsOptions) -> Result<(), String> {
     let files =
         TlsOptions { verify: false, map: false, check_known_urls: false, ..options.clone() };

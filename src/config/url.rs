@@ -43,7 +43,7 @@ impl Url {
         })
     }
 
-    /// Like [`Url::parse`], but refuses what has no scheme and is no path, as HTTP does.
+    /// Parses an HTTP request target: like [`Url::parse`], but needs a scheme or a leading `/`.
     pub fn parse_target(text: &str) -> Result<Self, String> {
         match text.starts_with('/') || !matches!(scheme(text), Ok(None)) {
             true => Self::parse(text),
@@ -63,7 +63,7 @@ impl Url {
         Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))
     }
 
-    /// Whether a server is reached there over WebSocket.
+    /// Whether the scheme is `ws` or `wss`.
     pub fn is_websocket(&self) -> bool {
         matches!(self.scheme.as_str(), "ws" | "wss")
     }
@@ -109,7 +109,7 @@ impl Url {
     }
 }
 
-/// An invalid URL for an error, with `xxxxx` instead of everything that may be user and password.
+/// Redacts a possibly invalid URL for errors: anything that may be userinfo becomes `xxxxx`.
 pub(super) fn without_user(text: &str) -> String {
     let start = text.find("//").map_or(0, |at| at + 2);
     match text[start..].rfind('@') {

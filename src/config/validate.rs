@@ -116,8 +116,8 @@ impl Options {
         }
     }
 
-    /// Checks the JWT of users without their own: it must need no signature. That of a scoped
-    /// signing key may only say so in the account.
+    /// Checks that `default_sentinel` is a bearer token. A scoped user also passes, since its
+    /// bearer flag is in the account's signing key scope.
     fn check_sentinel(&self) -> Result<(), String> {
         if self.default_sentinel.is_empty() {
             return Ok(());
@@ -273,7 +273,7 @@ impl Options {
         Ok(())
     }
 
-    /// Refuses accounts that no operator could know, and users without claims.
+    /// In operator mode, rejects configured leaf users and leaf accounts that are not nkeys.
     fn check_leafs_of_operators(&self) -> Result<(), String> {
         let leaf = &self.leafnode;
         let is_key = |name: &str| keys::is_public(Role::Account, name);
@@ -389,7 +389,7 @@ impl Options {
         }
     }
 
-    /// The domain becomes one token of subjects.
+    /// Checks that the JetStream domain is valid as a single subject token.
     fn check_domain(&self) -> Result<(), String> {
         let domain = &self.jetstream.domain;
         let api = format!("$JS.{domain}.API.>");

@@ -27,11 +27,11 @@ pub struct WebsocketOptions {
     pub password_cookie: String,
     /// Cookie that carries a token.
     pub token_cookie: String,
-    /// User name that replaces the clients' own.
+    /// User name for WebSocket clients; overrides the top-level `authorization`.
     pub username: String,
-    /// Password that replaces the clients' own.
+    /// Password for WebSocket clients; overrides the top-level `authorization`.
     pub password: Secret,
-    /// Token that replaces the clients' own.
+    /// Token for WebSocket clients; overrides the top-level `authorization`.
     pub token: Secret,
     /// Time a client has to authenticate; zero means the server's.
     pub auth_timeout: Duration,

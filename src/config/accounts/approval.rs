@@ -1,5 +1,5 @@
-//! Whether an export allows an import, and whether imports form a cycle. Accounts from the
-//! configuration and accounts from claims are judged by the same rules.
+//! Checks that exports allow imports and that imports form no cycle. The same rules apply to
+//! configured accounts and JWT accounts.
 
 use super::{AccountOptions, Export, ExportKind, Import, ImportKind, ImportedSubjects};
 use crate::wire::subject;
@@ -22,7 +22,7 @@ pub enum ImportError {
     /// The account imports the same stream already.
     #[error("stream import already exists")]
     Duplicate,
-    /// The subjects of both accounts do not fit together.
+    /// The exporter's and importer's subjects have incompatible wildcards.
     #[error(
         "failed to create mapping transform for {kind} import subject from {from:?} to {to:?}: \
          {source}"
@@ -30,14 +30,14 @@ pub enum ImportError {
     Transform {
         /// `stream` or `service`.
         kind: &'static str,
-        /// Where messages come from.
+        /// The source subject.
         from: String,
-        /// The subject that they are mapped to.
+        /// The destination subject.
         to: String,
         /// The cause.
         source: TransformError,
     },
-    /// Messages would come back to where they were.
+    /// The import would form a cycle.
     #[error("import forms a cycle")]
     Cycle,
     /// The chain of accounts is too long to follow.
@@ -106,12 +106,12 @@ struct Approved<'a> {
 /// The imports that were approved so far.
 pub struct Approvals<'a> {
     accounts: HashMap<&'a str, &'a AccountOptions>,
-    /// By the importing account.
+    /// Keyed by importing account.
     approved: HashMap<&'a str, Vec<Approved<'a>>>,
 }
 
 impl<'a> Approvals<'a> {
-    /// Judges imports between these accounts.
+    /// Creates a checker for imports between these accounts.
     pub fn new(accounts: &'a [AccountOptions]) -> Self {
         let accounts = accounts.iter().map(|account| (account.name.as_str(), account)).collect();
         Self { accounts, approved: HashMap::new() }

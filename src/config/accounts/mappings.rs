@@ -89,7 +89,7 @@ fn weight(item: Item<'_>) -> Result<u8, ConfigError> {
     }
 }
 
-/// Checks whether the destinations fit together.
+/// Rejects duplicate or invalid destinations, and weights above 100 in total per cluster.
 fn check(source: &str, dests: &[MapDest]) -> Result<(), String> {
     let mut seen = BTreeSet::new();
     let mut totals: BTreeMap<&str, u32> = BTreeMap::new();
@@ -102,7 +102,7 @@ fn check(source: &str, dests: &[MapDest]) -> Result<(), String> {
         if *total > 100 {
             return Err("total weight needs to be <= 100".to_owned());
         }
-        // Without its closing braces it is no function, and messages would go to that literal text.
+        // An unclosed `{{` would be taken as literal subject text instead of a mapping function.
         if dest.subject.matches("{{").count() != dest.subject.matches("}}").count() {
             return Err(format!("mapping function without its end in {}", quote(&dest.subject)));
         }

@@ -71,13 +71,13 @@ pub struct AccountJetStream {
     pub max_bytes_required: bool,
     /// Replication traffic uses this account instead of the system account.
     pub traffic_in_account: bool,
-    /// Limits by the number of replicas, as `R3`; empty means that those here hold for all streams.
-    /// Otherwise they are those of `R1`.
+    /// Limits by replication tier, such as `R3`. If empty, the fields above apply to all streams;
+    /// otherwise they hold the `R1` limits.
     pub tiers: BTreeMap<String, AccountJetStream>,
 }
 
 impl AccountJetStream {
-    /// The limits for streams and consumers with so many replicas, if there may be any.
+    /// The limits for assets with this replica count; `None` if the account has no such tier.
     pub fn tier(&self, replicas: i64) -> Option<&Self> {
         if self.tiers.is_empty() {
             return Some(self);
@@ -177,7 +177,7 @@ pub enum ImportKind {
         /// Message traces cross the import.
         allow_trace: bool,
     },
-    /// Requests and answers.
+    /// Requests and their responses.
     Service {
         /// The service learns the requester's identity.
         share: bool,

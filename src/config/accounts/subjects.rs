@@ -12,8 +12,8 @@ pub struct ImportedSubjects {
     pub there: String,
     /// In the importing account.
     pub here: String,
-    /// Takes a subject to where the message goes: into the importing account for streams, into the
-    /// exporting one for services. `None` if there is only one subject to go to, or the same.
+    /// Maps a subject in the direction of the message: to the importer for streams, to the exporter
+    /// for services. `None` if the destination is literal or the same as the source.
     transform: Option<Transform>,
     /// Whether message traces continue into the account that imports the stream.
     pub allow_trace: bool,
@@ -40,8 +40,8 @@ impl ImportedSubjects {
         }
         let transform = match import.kind {
             ImportKind::Stream { .. } => Transform::new_strict(&there, &tokenize(&here))?,
-            // Here the place holders stand in the importing account's subject, and a transform has
-            // them in its destination. So build the way back and reverse it.
+            // The placeholders are in the importer's subject, but a transform takes them only in
+            // its destination. So build the exporter-to-importer transform and reverse it.
             ImportKind::Service { .. } => {
                 let back = Transform::new_strict(&untokenize(&there).0, &tokenize(&here))?;
                 let way = back.as_ref().and_then(Transform::reverse);
@@ -52,8 +52,7 @@ impl ImportedSubjects {
         Ok(Self { there, here, transform, allow_trace })
     }
 
-    /// The subject in the importing account of a stream's message on `published`. `None` if it is
-    /// not imported.
+    /// Maps the exporter's subject `published` to the importer's; `None` if it is not imported.
     pub fn seen(&self, published: &[u8]) -> Option<Vec<u8>> {
         let imported = subject::matches(published, self.there.as_bytes());
         imported.then(|| self.take(published, &self.here))
@@ -75,14 +74,14 @@ impl ImportedSubjects {
         })
     }
 
-    /// The subject in the exporting account of a request to `asked`.
+    /// Maps the importer's request subject `asked` to the exporter's.
     pub fn target(&self, asked: &[u8]) -> Vec<u8> {
         self.take(asked, &self.there)
     }
 
     fn take(&self, subject: &[u8], to: &str) -> Vec<u8> {
         match &self.transform {
-            // Strict transforms draw no numbers.
+            // Strict transforms never use the RNG.
             Some(transform) => transform.apply(subject, &mut Rng::from_seed(0)),
             None if self.there == self.here => subject.to_vec(),
             None => to.as_bytes().to_vec(),

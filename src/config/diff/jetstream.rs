@@ -5,7 +5,7 @@ use crate::base::text::friendly_bytes;
 use crate::config::jetstream::JetStreamOptions;
 use crate::config::options::Options;
 
-/// Compares the options of JetStream; it runs before if `old` has it enabled.
+/// Compares the JetStream options. `old.jetstream.enabled` means that it is currently running.
 pub(super) fn compare(old: &Options, new: &Options) -> Compared {
     let refused =
         |what: &str| Err(ReloadError::Invalid(format!("config reload not supported for {what}")));
@@ -88,7 +88,7 @@ pub(super) fn compare(old: &Options, new: &Options) -> Compared {
     fixed("SyncInterval")(&old.sync_interval, sync_interval)?;
     fixed("SyncAlways")(&old.sync_always, sync_always)?;
     fixed("JsAccDefaultDomain")(&old.account_default_domain, account_default_domain)?;
-    // Without a block JetStream goes off, and what was in it does not matter.
+    // These changes matter only if JetStream stays enabled; removing the block disables it.
     match stays {
         true if unset => refused("jetstream max memory and max store"),
         true if old_dir != new_dir => refused("jetstream storage dir"),

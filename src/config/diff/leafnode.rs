@@ -1,4 +1,4 @@
-//! What a reload may change in the `leafnodes` block: TLS, compression, and which remotes there are.
+//! Reload rules for the `leafnodes` block: TLS, compression and the set of remotes may change.
 
 use super::{Compared, ReloadError, Show, noted, same_set};
 use crate::config::leafnode::{LeafNodeOptions, RemoteLeaf};
@@ -35,7 +35,7 @@ fn check_block(old: &LeafNodeOptions, new: &LeafNodeOptions) -> Result<(), Strin
     if !same_set(&old.users, &new.users, |user| &user.username) {
         return Err("field \"Users\"".to_owned());
     }
-    // A port that the system chose stays.
+    // A random port (-1) keeps the port that is already bound.
     if new.port != -1 || old.port == 0 {
         unchanged!(old, new: port "Port");
     }

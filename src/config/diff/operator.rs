@@ -1,10 +1,10 @@
-//! Whether the settings of operator mode may change.
+//! Reload rules for operator mode.
 
 use super::{Compared, ReloadError};
 use crate::config::operator::{OperatorOptions, Resolver};
 
-/// Whom the server trusts, and the kind of its resolver, can only be set at start. The preloaded
-/// accounts and the URL may change.
+/// Trusted operators, trusted keys and the resolver type are fixed at startup. Preloaded accounts
+/// and the resolver URL may change.
 pub(super) fn compare(old: &OperatorOptions, new: &OperatorOptions) -> Compared {
     if old.operators != new.operators {
         let names = |options: &OperatorOptions| {

@@ -49,7 +49,7 @@ impl Show for WriteTimeoutPolicy {
     }
 }
 
-/// Never shows its text.
+/// Redacts the secret.
 impl Show for Secret {
     fn show(&self) -> String {
         if self.is_empty() { String::new() } else { format!("{self:?}") }

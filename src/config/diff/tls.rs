@@ -18,7 +18,7 @@ pub(super) fn compare(
     fixed("TLSRateLimit")(&a.rate_limit, &b.rate_limit)?;
     let mut lines = match (old, new) {
         (None, None) => return Ok(Vec::new()),
-        // Upstream finds a block with authorities to be different every time.
+        // Upstream always reports a block with a `ca_file` as changed.
         (Some(old), Some(new)) if same_files && new.ca_file.is_empty() && same(old, new) => {
             Vec::new()
         }
@@ -39,9 +39,9 @@ pub(super) fn compare(
     Ok(lines)
 }
 
-/// Whether two blocks ask for the same handshakes, if their files are the same.
+/// Whether two blocks have the same handshake settings, apart from their files.
 fn same(old: &TlsOptions, new: &TlsOptions) -> bool {
-    // Files are compared by content, and the others have lines of their own.
+    // Files are compared by content, and the other cleared fields have their own log lines.
     let essence = |tls: &TlsOptions| TlsOptions {
         cert_file: String::new(),
         key_file: String::new(),

@@ -41,7 +41,7 @@ pub struct DirResolver {
     pub dir: String,
     /// `FULL`: all JWTs, synchronised with peers; else `CACHE`.
     pub full: bool,
-    /// Longest look-up; `None` means the default.
+    /// Lookup timeout; `None` means the default.
     pub timeout: Option<Duration>,
     /// Most stored JWTs; `None` means the default, 0 no limit.
     pub limit: Option<i64>,

@@ -65,8 +65,7 @@ fn operator_jwt(name: &str, cx: &Cx<'_>) -> Result<TrustedOperator, String> {
     Ok(TrustedOperator { jwt, claims })
 }
 
-/// Takes from the only operator what the configuration leaves out: the system account, and where to
-/// fetch account JWTs.
+/// With exactly one operator, defaults the system account and resolver URL from its claims.
 pub(in crate::config) fn complete(operator: &mut OperatorOptions, system_account: &mut String) {
     let [only] = &operator.operators[..] else { return };
     let claims = &only.claims.body;
