@@ -40,13 +40,13 @@ pub struct Policy {
     /// Connection types for which a listener determines users by certificate. A user without a
     /// password who may use one of them can only authenticate by certificate.
     pub mapped_types: Vec<ConnectionType>,
-    /// Clients sign a nonce with the key that their JWT names.
+    /// Operator mode: clients present a JWT and sign the nonce with its key.
     pub by_jwt: bool,
-    /// Decides in place of everything else.
+    /// Custom authentication that replaces all other checks.
     pub hook: Option<AuthHook<Option<Admission>>>,
 }
 
-/// The credentials that a client sends and shows. Empty strings mean missing fields of CONNECT.
+/// The credentials that a client presents. Fields missing from CONNECT are empty.
 #[derive(Clone, Copy)]
 pub struct Attempt<'a> {
     /// `user`
@@ -65,7 +65,7 @@ pub struct Attempt<'a> {
     pub nonce: &'a [u8],
     /// The [`Identity::proof`] from an earlier success with the same credentials.
     pub proof: Option<&'a str>,
-    /// The client's certificate, if it showed one.
+    /// The client's certificate, if it presented one.
     pub peer: Option<&'a PeerCert>,
     /// The type of the connection.
     pub connection: ConnectionType,
@@ -102,7 +102,7 @@ impl Attempt<'_> {
 /// How a client is identified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Who {
-    /// Not at all, because authentication is not required.
+    /// Unidentified, because authentication is not required.
     Anonymous,
     /// By the token.
     Token,
@@ -128,7 +128,7 @@ pub struct Identity {
     pub proof: Option<Secret>,
     /// Public key of the trusted proxy that it connected through.
     pub proxy: Option<String>,
-    /// Its own limits.
+    /// The user's own limits.
     pub limits: UserLimits,
 }
 
@@ -175,7 +175,7 @@ pub enum Refusal {
         /// The exact reason, only for the debug log.
         detail: String,
     },
-    /// The client's JWT does not allow it to connect from here or now.
+    /// The client's JWT does not allow its source address or the current time of day.
     #[error("authentication error")]
     Place {
         /// The exact reason, for the log.
@@ -308,7 +308,7 @@ impl Authenticator {
         }
     }
 
-    /// The embedding program's function, if that decides.
+    /// The embedding program's authentication hook, if set.
     pub fn hook(&self) -> Option<&AuthHook<Option<Admission>>> {
         self.policy.hook.as_ref()
     }
@@ -513,7 +513,7 @@ fn verify_nonce(nkey: &str, attempt: &Attempt<'_>) -> Result<(), Refusal> {
     }
     let signature = decode_signature(attempt.sig).ok_or(refused("Signature not valid base64"))?;
     let key = PublicKey::parse(nkey).map_err(|_| refused("User nkey not valid"))?;
-    // The client got no nonce. A signature over an empty text could be used again and again.
+    // The client got no nonce, and a signature over an empty one could be replayed.
     if attempt.nonce.is_empty() {
         return Err(refused("Signature not verified"));
     }

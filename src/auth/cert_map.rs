@@ -71,8 +71,8 @@ fn by_distinguished_name<'a>(
         .filter(|user| user.allows(connection))
         .filter_map(|user| Some((user, Dn::parse(&user.name)?)))
         .collect();
-    // Two users may differ only in the order of their names. Sort them, so that the choice does not
-    // depend on a hash seed.
+    // Two users' DNs may differ only in RDN order. Sort, so that the choice does not depend on a
+    // hash seed.
     candidates.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
     let find = |same: fn(&Dn, &Dn) -> bool| {
         candidates.iter().find(|(_, dn)| same(dn, subject)).map(|(user, _)| *user)

@@ -1,4 +1,4 @@
-//! Credentials of a user in a file: a JWT and the seed that signs for it.
+//! User credentials files (`.creds`): a JWT and its nkey seed.
 
 use super::nkey::KeyPair;
 use crate::base::Env;
@@ -17,10 +17,10 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Credentials of an nkey's seed.
+    /// Builds credentials from a bare nkey seed.
     ///
     /// # Errors
-    /// If it is no seed; the text is meant for the log.
+    /// If the seed is invalid; the text is meant for the log.
     pub fn of_seed(seed: &str) -> Result<Self, String> {
         let pair = KeyPair::from_seed(seed).map_err(|e| e.to_string())?;
         Ok(Self { jwt: None, public: pair.public().to_string(), pair })
@@ -39,7 +39,7 @@ impl Credentials {
         Ok(Self { jwt: Some(jwt.into()), ..known })
     }
 
-    /// The signature of a server's nonce, as CONNECT has it.
+    /// Signs a server's nonce, encoded for CONNECT's `sig`.
     pub fn sign(&self, nonce: &[u8]) -> String {
         BASE64URL_NOPAD.encode(&self.pair.sign(nonce))
     }

@@ -3,10 +3,10 @@
 
 use crate::wire::x509::Attribute;
 
-/// One set of `type=value` pairs; their order has no meaning.
+/// A relative distinguished name (RDN): an unordered set of `type=value` pairs.
 type Rdn = Vec<(String, String)>;
 
-/// A distinguished name, most specific set first.
+/// A distinguished name, most specific RDN first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dn(Vec<Rdn>);
 
@@ -30,7 +30,7 @@ impl Dn {
         Parser::default().run(text.as_bytes()).map(Self)
     }
 
-    /// The sets of types and values, in the order of the text.
+    /// The RDNs, in the order of the text.
     pub fn rdns(&self) -> &[Vec<(String, String)>] {
         &self.0
     }
@@ -47,12 +47,12 @@ impl Dn {
             .map(Self)
     }
 
-    /// Whether both have the same sets in the same order.
+    /// Whether both have the same RDNs in the same order.
     pub fn equals(&self, other: &Self) -> bool {
         self.0.len() == other.0.len() && self.0.iter().zip(&other.0).all(|(a, b)| same_set(a, b))
     }
 
-    /// Whether both have the same sets in any order.
+    /// Whether both have the same RDNs in any order.
     pub fn equals_reordered(&self, other: &Self) -> bool {
         let mut left: Vec<&Rdn> = other.0.iter().collect();
         self.0.len() == other.0.len()
@@ -101,7 +101,7 @@ impl Parser {
                 }
                 b'=' => {
                     self.kind = self.take_token()?;
-                    // A value in BER, which nobody writes.
+                    // BER-encoded values (`#...`) are unsupported; they do not occur in practice.
                     if bytes.peek() == Some(&b'#') {
                         return None;
                     }

@@ -9,13 +9,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a connection shows to an [`AuthHook`]. Fields that it did not send are empty.
+/// A connection's credentials, as passed to an [`AuthHook`]. Fields it did not send are empty.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Login {
     /// The connection's id, as in `/connz` and `/routez`.
     pub id: u64,
-    /// Its address; `None` within the process.
+    /// The remote address; `None` for an in-process connection.
     pub address: Option<SocketAddr>,
     /// `user` of CONNECT.
     pub user: String,
@@ -31,7 +31,7 @@ pub struct Login {
     pub signature: Secret,
     /// The nonce that the server sent to this client.
     pub nonce: String,
-    /// Its TLS certificates in DER, its own first.
+    /// The peer's TLS certificate chain in DER, leaf first.
     pub certificates: Vec<Vec<u8>>,
 }
 
@@ -44,7 +44,7 @@ pub struct Admission {
     pub account: Option<String>,
     /// The client's permissions.
     pub permissions: Option<Permissions>,
-    /// How long it may stay.
+    /// How long the client may stay connected.
     pub valid_for: Option<Duration>,
 }
 
@@ -97,8 +97,8 @@ impl<T> fmt::Debug for AuthHook<T> {
 /// The hooks of a server. No configuration file sets them, and reloading one keeps them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AuthHooks {
-    /// Decides about clients of every protocol, and about leaf nodes unless `leafnodes {}` has
-    /// users of its own. `None` refuses.
+    /// Authenticates clients of every protocol, and leaf nodes unless `leafnodes {}` has its own
+    /// users. The hook returns `None` to reject a connection.
     pub clients: Option<AuthHook<Option<Admission>>>,
     /// Decides whether another server may join the cluster.
     pub routes: Option<AuthHook<bool>>,

@@ -33,7 +33,7 @@ pub enum Kind {
     Curve,
 }
 
-/// Why a text is no valid key, or a signature is wrong.
+/// Why a key or signature is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NkeyError {
     /// The text is not base32, or has the wrong length.
@@ -45,7 +45,7 @@ pub enum NkeyError {
     /// The first characters name no role, or the wrong one.
     #[error("nkeys: invalid prefix byte")]
     Prefix,
-    /// The bytes are no point on the curve, or the key cannot sign.
+    /// The bytes are not a point on the curve, or the key cannot sign.
     #[error("nkeys: invalid public key")]
     Key,
     /// The signature does not match the key and the message.

@@ -18,7 +18,7 @@ const RESPONSES_MAX_DEFAULT: i32 = 1;
 /// Default time for a response.
 const RESPONSES_EXPIRE_DEFAULT: Duration = Duration::from_secs(2 * 60);
 
-/// Numbers all compiled permissions of a server, so that caches can use the number as a key.
+/// Allocates server-unique IDs for compiled permissions, for use as cache keys.
 #[derive(Clone, Debug, Default)]
 pub struct CheckerIds(Arc<AtomicU64>);
 
@@ -48,7 +48,7 @@ pub struct Checker {
     /// filtered.
     subscribe_denied: Vec<Box<[u8]>>,
     responses: Option<ResponsePermission>,
-    /// As they were configured.
+    /// The permissions as configured.
     listed: Permissions,
 }
 
@@ -104,7 +104,7 @@ impl Checker {
         &self.listed
     }
 
-    /// The number of these permissions, unique in the server.
+    /// The server-unique ID of these permissions.
     pub fn id(&self) -> u64 {
         self.id
     }

@@ -10,8 +10,8 @@ const GENERATION_MAX: usize = if cfg!(test) { 1 << 12 } else { 1 << 20 };
 /// The reply subjects of the requests that one connection received. Its owner must serialize the
 /// connection's deliveries and publishes. It has no clock and no lock.
 ///
-/// It does not search for expired subjects. Once the recent ones are old enough to expire, or too
-/// many, it forgets all earlier ones together.
+/// Expiry works by generation rather than by scanning: once `recent` is old enough or full, it
+/// replaces `older`, whose subjects are all dropped.
 #[derive(Debug)]
 pub struct ReplyTracker {
     permission: ResponsePermission,

@@ -25,7 +25,7 @@ pub enum ConnectionType {
 }
 
 impl ConnectionType {
-    /// All of them.
+    /// All connection types.
     pub const ALL: [Self; 7] = [
         Self::Standard,
         Self::Websocket,
@@ -49,7 +49,7 @@ impl ConnectionType {
         }
     }
 
-    /// What monitoring and events call a client of this type.
+    /// The client type shown in monitoring and events.
     pub fn client_type(self) -> &'static str {
         match self {
             Self::Websocket => "websocket",
@@ -104,11 +104,11 @@ pub struct Permissions {
     pub response: Option<ResponsePermission>,
 }
 
-/// Where servers ask a service whether a client may connect (auth callout).
+/// The subject of auth callout requests.
 pub const CALLOUT_SUBJECT: &str = "$SYS.REQ.USER.AUTH";
 
 impl Permissions {
-    /// These without the right to ask the callout's service, which only servers may do.
+    /// Denies publishing to the auth callout subject, which is reserved for servers.
     pub fn without_callout(mut self) -> Self {
         self.publish.get_or_insert_default().deny.push(CALLOUT_SUBJECT.to_owned());
         self

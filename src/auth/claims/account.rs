@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde::de::{Deserializer, Error};
 use std::collections::BTreeMap;
 
-/// Public keys, or `*` for all, with the Unix second up to which what was issued for them is void.
+/// Maps a public key (`*` for all) to a Unix second; JWTs issued for it until then are revoked.
 pub type Revocations = BTreeMap<String, i64>;
 
 /// Whether something issued for `subject` at the Unix second `issued_at` is revoked.
@@ -19,15 +19,15 @@ pub fn is_revoked(revocations: &Revocations, subject: &str, issued_at: i64) -> b
     revoked(subject) || revoked("*")
 }
 
-/// What accounts share with each other.
+/// The type of an import or export.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Sharing {
-    /// Nothing that is known.
+    /// Not specified.
     #[default]
     Unknown,
     /// Messages.
     Stream,
-    /// Requests and answers.
+    /// Requests and their responses.
     Service,
 }
 
@@ -60,16 +60,16 @@ pub struct Import {
     pub subject: String,
     /// Exporting account.
     pub account: String,
-    /// Activation, if the export demands one.
+    /// Activation token, if the export requires one.
     pub token: String,
     /// Older form of `local_subject`.
     pub to: String,
     /// Subject in this account; empty means the same. `$1` is what the first `*` matched.
     pub local_subject: String,
-    /// What is imported.
+    /// Stream or service.
     #[serde(rename = "type")]
     pub kind: Sharing,
-    /// The service learns who asks.
+    /// Share the requester's identity with the service.
     pub share: bool,
     /// Message traces cross the import.
     pub allow_trace: bool,
@@ -106,7 +106,7 @@ fn sampling<'de, D: Deserializer<'de>>(reader: D) -> Result<i64, D::Error> {
 pub struct Export {
     /// Subject offered.
     pub subject: String,
-    /// What is exported.
+    /// Stream or service.
     #[serde(rename = "type")]
     pub kind: Sharing,
     /// Importers need an activation.
@@ -115,7 +115,7 @@ pub struct Export {
     pub revocations: Revocations,
     /// `Singleton`, `Stream` or `Chunked`.
     pub response_type: String,
-    /// Nanoseconds for a response.
+    /// Time allowed for a response, in nanoseconds.
     pub response_threshold: i64,
     /// Latency measurements.
     pub service_latency: Option<Latency>,
@@ -190,7 +190,7 @@ pub struct Limits {
 pub struct Destination {
     /// Subject.
     pub subject: String,
-    /// Share in percent; 0 means all.
+    /// Weight in percent; 0 means 100.
     pub weight: u8,
     /// The cluster that this is for.
     pub cluster: String,
@@ -203,19 +203,19 @@ impl Destination {
     }
 }
 
-/// Who authenticates the users of an account instead of the server.
+/// The account's auth callout settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Authorization {
-    /// Users that the server authenticates itself.
+    /// Users that bypass the callout.
     pub auth_users: Vec<String>,
     /// Accounts that users may be placed in.
     pub allowed_accounts: Vec<String>,
-    /// Key for encryption.
+    /// Public curve key for encrypting callout requests.
     pub xkey: String,
 }
 
-/// Where traces of messages go.
+/// Message tracing settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Trace {
@@ -230,7 +230,7 @@ pub struct Trace {
 pub struct SigningKey {
     /// The public key.
     pub key: String,
-    /// What all its users may do. Without it, each user's claims say that.
+    /// A scoped key's permissions and limits for all its users. If `None`, their own claims apply.
     pub template: Option<Box<UserLimits>>,
 }
 
@@ -264,7 +264,7 @@ impl<'de> Deserialize<'de> for SigningKey {
     }
 }
 
-/// What an account claims.
+/// The body of an account JWT.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Account {
@@ -285,11 +285,11 @@ pub struct Account {
     pub default_permissions: Grants,
     /// Subject mappings.
     pub mappings: BTreeMap<String, Vec<Destination>>,
-    /// Authentication by a service.
+    /// Auth callout.
     pub authorization: Authorization,
     /// Message tracing.
     pub trace: Option<Trace>,
-    /// `owner` if the account's own subjects carry its replication.
+    /// `owner` to send the account's Raft traffic in this account instead of the system account.
     pub cluster_traffic: String,
     /// Description.
     pub description: String,

@@ -6,10 +6,10 @@ use super::{Issues, subjects};
 use crate::auth::nkey::{Kind, PublicKey};
 use serde::Deserialize;
 
-/// What an activation allows.
+/// The body of an activation token.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Activation {
-    /// What may be imported.
+    /// The subject that may be imported.
     pub subject: String,
     /// Whether that is a stream or a service.
     pub kind: Sharing,
@@ -70,7 +70,7 @@ impl Claims<Activation> {
         }
     }
 
-    /// What is wrong with the claims at the Unix second `now_s`.
+    /// Validates the claims as of Unix second `now_s`.
     pub fn validate(&self, now_s: i64) -> Issues {
         let mut issues = Issues::default();
         issues.check_time(self, now_s);

@@ -1,4 +1,4 @@
-//! The question whether a client may connect, and its answer (auth callout).
+//! Auth callout request and response claims.
 
 use super::token::{Body, ClaimsError, Document, read};
 use crate::auth::nkey::{KeyPair, Kind};
@@ -6,7 +6,7 @@ use data_encoding::{BASE32_NOPAD, BASE64, BASE64URL_NOPAD};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha512_256};
 
-/// The server that asks.
+/// The server that sends the request.
 #[derive(Debug, Serialize)]
 #[allow(missing_docs)]
 pub struct Server<'a> {
@@ -18,12 +18,12 @@ pub struct Server<'a> {
     pub cluster: &'a str,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub tags: &'a [String],
-    /// The server's key for encryption, if the question is encrypted.
+    /// The server's public curve key, if the request is encrypted.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub xkey: &'a str,
 }
 
-/// The connection that the question is about.
+/// The connection to authorize.
 #[derive(Debug, Serialize)]
 #[allow(missing_docs)]
 pub struct Client<'a> {
@@ -34,7 +34,7 @@ pub struct Client<'a> {
     pub user: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     pub name: &'a str,
-    /// The tags and the name in the claims of a client that shows a JWT.
+    /// `tags` and `name_tag` come from the client's JWT, if it presented one.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub tags: &'a [String],
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -48,7 +48,7 @@ pub struct Client<'a> {
     pub nonce: &'a str,
 }
 
-/// What its CONNECT says, secrets included: the service needs them to decide.
+/// The client's CONNECT options, including the secrets that the callout service has to check.
 #[derive(Serialize)]
 #[allow(missing_docs)]
 pub struct Options<'a> {
@@ -83,12 +83,12 @@ pub struct Tls {
     /// The client's certificates in PEM, if the server does not verify them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub certs: Vec<String>,
-    /// The same if it does.
+    /// The client's certificate chains in PEM, if the server verifies them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub verified_chains: Vec<Vec<String>>,
 }
 
-/// A certificate in PEM.
+/// Encodes a DER certificate as PEM.
 pub fn to_pem(der: &[u8]) -> String {
     let text = BASE64.encode(der);
     let mut pem = "-----BEGIN CERTIFICATE-----\n".to_owned();
@@ -102,12 +102,12 @@ pub fn to_pem(der: &[u8]) -> String {
     pem
 }
 
-/// The contents of the question.
+/// The body of an authorization request.
 #[derive(Serialize)]
 #[allow(missing_docs)]
 pub struct Request<'a> {
     pub server_id: Server<'a>,
-    /// The answer must be about this key, so that it answers no other question.
+    /// The response's subject must be this key, which prevents replaying it for another request.
     pub user_nkey: &'a str,
     pub client_info: Client<'a>,
     pub connect_opts: Options<'a>,
@@ -116,7 +116,7 @@ pub struct Request<'a> {
 }
 
 impl Request<'_> {
-    /// The question as a JWT for the `issuer` of answers, which `server` signs.
+    /// Encodes the request as a JWT signed by `server`, addressed to the callout's `issuer`.
     pub fn encode(&self, server: &KeyPair, issuer: &str, now_s: i64, expires_s: i64) -> String {
         #[derive(Serialize)]
         struct Contents<'a> {
@@ -154,15 +154,15 @@ impl Request<'_> {
     }
 }
 
-/// The contents of the answer.
+/// The body of an authorization response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Response {
-    /// The user's claims, if it may connect.
+    /// The user JWT, if the client is authorized.
     pub jwt: String,
-    /// Why it may not.
+    /// Why the client was rejected.
     pub error: String,
-    /// The service's account, if a signing key of it signed the answer.
+    /// The callout service's account, if one of its signing keys signed the response.
     pub issuer_account: String,
 }
 

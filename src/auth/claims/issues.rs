@@ -1,16 +1,16 @@
-//! What is wrong with the contents of claims.
+//! Results of validating claims.
 
 use super::Claims;
 use serde::{Serialize, Serializer};
 
-/// How much a problem matters.
+/// The severity of an issue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Level {
-    /// Nothing is refused because of it.
+    /// The claims are still valid.
     Warning,
-    /// The claims are void at this time.
+    /// The claims have expired or are not valid yet.
     Time,
-    /// The claims are void.
+    /// The claims are invalid at any time.
     Error,
 }
 
@@ -18,7 +18,7 @@ enum Level {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Issues(Vec<(Level, String)>);
 
-/// As `/accountz` lists them.
+/// Serializes in the format of `/accountz`.
 impl Serialize for Issues {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         #[derive(Serialize)]
@@ -36,12 +36,12 @@ impl Serialize for Issues {
 }
 
 impl Issues {
-    /// Adds a problem that makes the claims void.
+    /// Adds an issue that invalidates the claims.
     pub(super) fn error(&mut self, text: impl Into<String>) {
         self.0.push((Level::Error, text.into()));
     }
 
-    /// Adds a problem that does not matter for the claims.
+    /// Adds an issue that leaves the claims valid.
     pub(super) fn warning(&mut self, text: impl Into<String>) {
         self.0.push((Level::Warning, text.into()));
     }
@@ -56,12 +56,12 @@ impl Issues {
         }
     }
 
-    /// Whether the claims are void, now or at any time.
+    /// Whether the claims are currently invalid, through an error or a failed time check.
     pub fn void_now(&self) -> bool {
         self.0.iter().any(|(level, _)| *level != Level::Warning)
     }
 
-    /// Why the claims are void at any time.
+    /// The errors, without warnings and failed time checks.
     pub fn errors(&self) -> impl Iterator<Item = &str> {
         self.0.iter().filter(|(level, _)| *level == Level::Error).map(|(_, text)| text.as_str())
     }

@@ -1,10 +1,10 @@
-//! Claims of an operator: whom a server trusts.
+//! Operator claims: the root of trust in operator mode.
 
 use super::token::{Body, Claims, ClaimsError, Document, read};
 use crate::auth::nkey::Kind;
 use serde::Deserialize;
 
-/// What an operator claims.
+/// The body of an operator JWT.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Operator {
@@ -36,10 +36,10 @@ impl Claims<Operator> {
         own.into_iter().chain(&self.body.signing_keys)
     }
 
-    /// Whether a server of this version may serve the operator.
+    /// Checks the server's version against `assert_server_version`.
     ///
     /// # Errors
-    /// Says why not, in upstream's words.
+    /// If the server is too old or the asserted version is malformed; the text is upstream's.
     pub fn check_version(&self, server: (u64, u64, u64)) -> Result<(), String> {
         let text = self.body.assert_server_version.as_str();
         if text.is_empty() {

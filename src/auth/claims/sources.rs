@@ -1,4 +1,4 @@
-//! From where and when a user may connect.
+//! Source network and time-of-day restrictions in user claims.
 
 use super::user::Limits;
 use crate::base::Env;
@@ -6,7 +6,7 @@ use crate::base::zone::{Civil, Zone};
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-/// A network, as `10.0.0.0/8`.
+/// A CIDR network, such as `10.0.0.0/8`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Network {
     address: IpAddr,
@@ -34,7 +34,7 @@ impl Network {
             IpAddr::V4(v4) => u128::from(v4.to_bits()) << 96,
             IpAddr::V6(v6) => Ipv6Addr::to_bits(v6),
         };
-        // An IPv4 address written as IPv6 has 96 leading bits more.
+        // An IPv4-mapped IPv6 prefix is 96 bits longer than its IPv4 form.
         let bits = match self.address.is_ipv6() && own.is_ipv4() {
             true => self.bits.saturating_sub(96),
             false => self.bits,
@@ -50,16 +50,16 @@ pub enum TimesError {
     /// The claims name a time zone that this machine does not know.
     #[error("unknown time zone {0}")]
     Zone(String),
-    /// It is too early or too late.
+    /// The current time is outside all allowed ranges.
     #[error("Outside connect times")]
     Outside,
 }
 
 impl Limits {
-    /// How long the user may stay because of the time of day; `None` means that this does not matter.
+    /// Time left until the user's allowed time range ends; `None` if `times` is empty.
     ///
     /// # Errors
-    /// If it may not be connected now.
+    /// If the current time is outside all ranges, or the time zone is unknown.
     pub fn left_of_times(&self, env: &Env) -> Result<Option<Duration>, TimesError> {
         let zone = match self.times_location.as_str() {
             "" if self.times.is_empty() => return Ok(None),
@@ -93,8 +93,8 @@ pub fn time_of_day(text: &str) -> Option<i64> {
     Some(number(hour, 1, 24)? * 3600 + number(minute, 2, 60)? * 60 + number(second, 2, 60)?)
 }
 
-/// How many nanoseconds a range of the day lasts from `now` on; `None` if `now` is outside. A range
-/// whose end is before its start passes midnight.
+/// Nanoseconds from `now` to the end of a daily range; `None` if `now` is outside it. A range whose
+/// end is before its start spans midnight.
 pub fn left_of_range(start_s: i64, end_s: i64, now: &Civil) -> Option<i64> {
     const NS: i64 = 1_000_000_000;
     let seconds = i64::from(now.hour) * 3600 + i64::from(now.minute) * 60 + i64::from(now.second);

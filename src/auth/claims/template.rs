@@ -29,15 +29,15 @@ pub enum TemplateError {
         /// The tag.
         tag: String,
     },
-    /// The result is no subject, and ignoring the entry would allow more.
+    /// The expansion is not a valid subject, and dropping the entry would allow more.
     #[error("generated invalid subject")]
     Subject,
-    /// The tags stand for too many subjects.
+    /// The tags expand to too many subjects.
     #[error("template expansion exceeds limit: {EXPANSIONS_MAX}")]
     TooMany,
 }
 
-/// The limits of `user`, who was signed by a key of `account` with this template.
+/// Expands the `template` of a scoped signing key of `account` into the limits of `user`.
 ///
 /// # Errors
 /// If the template does not fit the user.

@@ -13,7 +13,7 @@ fn pair(kind: Kind) -> KeyPair {
     KeyPair::create(&Env::simulated(7), kind)
 }
 
-/// A token of the second version.
+/// Signs a version 2 JWT.
 fn sign(signer: &KeyPair, mut claims: Value) -> String {
     claims["iss"] = json!(signer.public().to_string());
     let part = |value: &Value| BASE64URL_NOPAD.encode(value.to_string().as_bytes());
@@ -23,7 +23,7 @@ fn sign(signer: &KeyPair, mut claims: Value) -> String {
     format!("{signed}.{signature}")
 }
 
-/// A token of the first version, whose signature does not cover the header.
+/// Signs a version 1 JWT, whose signature does not cover the header.
 fn sign_first(signer: &KeyPair, mut claims: Value) -> String {
     claims["iss"] = json!(signer.public().to_string());
     let part = |value: &Value| BASE64URL_NOPAD.encode(value.to_string().as_bytes());
@@ -100,7 +100,7 @@ async fn templates() {
     assert_eq!(allowed("plain.>"), ["plain.>"]);
     assert_eq!(allowed("{{name()}}.{{ SUBJECT() }}.{{account-name()}}"), ["joe.U.Acme"]);
     assert_eq!(allowed("{{tag(team)}}.{{account-tag(region)}}"), ["a.eu", "a.us", "b.eu", "b.us"]);
-    // Nothing is left of the list, which would otherwise allow everything.
+    // The allow list expands to nothing, which would allow everything, so `>` is denied.
     assert_eq!(expand(&["{{tag(none)}}"], &["x"]).unwrap(), (vec![], vec!["x".into(), ">".into()]));
     assert_eq!(expand(&["{{tag(none)}}", "y"], &[]).unwrap(), (vec!["y".into()], vec![]));
     assert!(expand(&[], &["{{tag(none)}}"]).is_err(), "a denial that would get lost");

@@ -19,19 +19,19 @@ pub enum ClaimsError {
     /// The token is longer than 1 MiB.
     #[error("token size {0} exceeds maximum of 1048576 bytes: token too large")]
     TooLarge(usize),
-    /// The text has not three parts.
+    /// The token does not have three parts.
     #[error("expected 3 chunks")]
     Chunks,
-    /// A part is no base64.
+    /// A part is not valid base64.
     #[error("illegal base64 data")]
     Base64,
-    /// The header names another kind of token.
+    /// The header's `typ` is unsupported.
     #[error("not supported type {0:?}")]
     Type(String),
-    /// The header names another kind of signature.
+    /// The header's `alg` is unsupported.
     #[error("unexpected {0:?} algorithm")]
     Algorithm(String),
-    /// A part is no JSON, or a value has the wrong type.
+    /// A part is not valid JSON, or a value has the wrong type.
     #[error(transparent)]
     Json(#[from] DecodeError),
     /// The claims have a version that is not known.
@@ -51,7 +51,7 @@ pub enum ClaimsError {
     Signer(String),
 }
 
-/// What all claims have, with the contents of one kind.
+/// The standard JWT fields, plus the type-specific body `T`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Claims<T> {
     /// `sub`: the public key that the claims are about.
@@ -66,11 +66,11 @@ pub struct Claims<T> {
     pub id: String,
     /// `iat`: Unix second of the signature.
     pub issued_at: i64,
-    /// `exp`: Unix second from which the claims are void; 0 means never.
+    /// `exp`: expiry in Unix seconds; 0 means never.
     pub expires: i64,
     /// `nbf`: Unix second from which the claims are valid.
     pub not_before: i64,
-    /// The contents.
+    /// The type-specific fields.
     pub body: T,
 }
 
@@ -82,7 +82,7 @@ impl<T> Claims<T> {
     }
 }
 
-/// The contents of one kind of claims.
+/// The type-specific body of a JWT.
 pub trait Body: Sized {
     /// The `type` in the claims.
     const TYPE: &'static str;
@@ -96,7 +96,7 @@ pub trait Body: Sized {
     fn read(document: &[u8], first_version: bool) -> Result<Self, ClaimsError>;
 }
 
-/// The document, with the fields of `T` where the claims of one kind are.
+/// The JSON layout of a JWT payload, with the body `T` under `nats`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Document<T> {
@@ -164,8 +164,7 @@ pub fn decode<T: Body>(token: &str) -> Result<Claims<T>, ClaimsError> {
     Ok(claims(head, body))
 }
 
-/// Decodes a request to delete accounts, which are named in its claims. `None` instead of the names
-/// means that it has no such list.
+/// Decodes a request to delete accounts. The body is the list of accounts, or `None` if missing.
 ///
 /// # Errors
 /// If the token is malformed or not signed by its issuer.
@@ -226,7 +225,7 @@ impl<'a> Parts<'a> {
         })
     }
 
-    /// The key that signed the token, which must be the `issuer`.
+    /// Verifies the signature against `issuer` and returns that key.
     fn signer(&self, issuer: &str, version: i64) -> Result<PublicKey, ClaimsError> {
         let signed = if version == 1 { self.claims_text } else { self.header_and_claims };
         PublicKey::parse(issuer)
@@ -247,7 +246,7 @@ fn role(kind: Kind) -> &'static str {
     }
 }
 
-/// The claims of a token as they are written in it, in JSON.
+/// A token's raw JSON payload, unverified.
 pub fn document(token: &str) -> Option<String> {
     String::from_utf8(decode_base64url(token.split('.').nth(1)?)?).ok()
 }

@@ -56,7 +56,7 @@ impl Subjects {
 pub struct Responses {
     /// Responses per request.
     pub max: i64,
-    /// Nanoseconds for a response.
+    /// Time allowed for a response, in nanoseconds.
     pub ttl: i64,
 }
 
@@ -95,17 +95,17 @@ impl Grants {
     }
 }
 
-/// A part of the day.
+/// A daily time range.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct TimeRange {
-    /// First time, as `08:00:00`.
+    /// Start time, such as `08:00:00`.
     pub start: String,
-    /// Last time.
+    /// End time.
     pub end: String,
 }
 
-/// What a user may do, and within which limits. A scoped signing key has a template of this.
+/// A user's permissions and limits; also the template of a scoped signing key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Limits {
@@ -138,7 +138,7 @@ pub struct Limits {
     pub allowed_connection_types: Vec<String>,
 }
 
-/// Networks are a list, or a text with commas.
+/// Deserializes `src` from a list or a comma-separated string.
 fn networks<'de, D: serde::Deserializer<'de>>(reader: D) -> Result<Vec<String>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
@@ -165,8 +165,8 @@ impl Limits {
         }
     }
 
-    /// Takes limits of 0 for none. That is what a service means that leaves them out when it admits
-    /// a client.
+    /// Treats limits of 0 as unlimited, which is what an auth callout service means by omitting
+    /// them.
     pub fn without_zeros(mut self) -> Self {
         for limit in [&mut self.subs, &mut self.payload] {
             *limit = limit.filter(|most| *most != 0).or(Some(NO_LIMIT));
@@ -179,7 +179,7 @@ impl Limits {
         Grants { publish: self.publish.clone(), subscribe: self.subscribe.clone(), resp: self.resp }
     }
 
-    /// Whether nothing is set, as scoped signing keys demand it of their users.
+    /// Whether no field is set, as required of users issued by a scoped signing key.
     pub fn is_empty(&self) -> bool {
         let mut nothing = Self::default();
         nothing.fill(0);
@@ -206,7 +206,7 @@ impl Limits {
     }
 }
 
-/// What a user claims.
+/// The body of a user JWT.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct User {
     /// Permissions and limits.
@@ -248,7 +248,7 @@ impl Claims<User> {
         }
     }
 
-    /// What is wrong with the claims at the Unix second `now_s`.
+    /// Validates the claims as of Unix second `now_s`.
     pub fn validate(&self, now_s: i64) -> Issues {
         let mut issues = Issues::default();
         issues.check_time(self, now_s);

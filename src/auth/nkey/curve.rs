@@ -1,4 +1,4 @@
-//! Messages that only one key can read, and that only one other key can have written.
+//! Authenticated public-key encryption with curve nkeys (xkeys).
 //!
 //! ```text
 //! sealed   "xkv1" nonce(24) tag(16) ciphertext
@@ -25,10 +25,10 @@ const TAG: usize = 16;
 /// Why a message cannot be sealed or opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
-    /// The other key is not one for encryption.
+    /// The peer's key is not a valid curve key.
     #[error("nkeys: invalid public key")]
     Key,
-    /// The message does not begin as sealed ones do, or is too short.
+    /// The message lacks the `xkv1` prefix or is too short.
     #[error("nkeys: invalid encrypted payload")]
     Format,
     /// The message was changed, or sealed with other keys.
@@ -57,7 +57,7 @@ impl CurveKeyPair {
     /// Encrypts a message for the owner of the key `to`.
     ///
     /// # Errors
-    /// If the key is not one for encryption.
+    /// If `to` is not a valid curve key.
     pub fn seal(&self, env: &Env, message: &[u8], to: &PublicKey) -> Result<Vec<u8>, SealError> {
         let mut nonce = [0; NONCE];
         env.entropy(&mut nonce);
@@ -77,10 +77,10 @@ impl CurveKeyPair {
         Ok([&VERSION[..], &nonce, &tag, &text].concat())
     }
 
-    /// Decrypts a message of the owner of the key `from`.
+    /// Authenticates and decrypts a message sealed by the key `from`.
     ///
     /// # Errors
-    /// If it is not a message from there to here.
+    /// If the message is malformed, was altered, or was not sealed by `from` for this key.
     pub fn open(&self, sealed: &[u8], from: &PublicKey) -> Result<Vec<u8>, SealError> {
         let rest = sealed.strip_prefix(VERSION).ok_or(SealError::Format)?;
         let (nonce, rest) = rest.split_first_chunk::<NONCE>().ok_or(SealError::Format)?;
@@ -94,7 +94,7 @@ impl CurveKeyPair {
         Ok(message)
     }
 
-    /// The cipher and the authenticator of one message between this key and `other`.
+    /// Derives the cipher and MAC for one message between this key and `other`.
     fn start(
         &self,
         nonce: &[u8; NONCE],
@@ -105,12 +105,12 @@ impl CurveKeyPair {
         }
         let shared = Zeroizing::new(MontgomeryPoint(other.bytes).mul_clamped(*self.0).to_bytes());
         if bool::from(shared[..].ct_eq(&[0; 32])) {
-            // A point of small order: everybody would know the key.
+            // A small-order point gives an all-zero shared secret, which anyone can guess.
             return Err(SealError::Key);
         }
         let key = hsalsa::<U10>((&*shared).into(), &Default::default());
         let mut cipher = XSalsa20::new(&key, nonce.into());
-        // The first 32 bytes of the stream are the authenticator's key.
+        // The first 32 bytes of the keystream are the Poly1305 key.
         let mut first = Zeroizing::new([0; 32]);
         cipher.apply_keystream(&mut *first);
         Ok((cipher, Poly1305::new((&*first).into())))

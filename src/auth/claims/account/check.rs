@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 const INFO_MAX: usize = 8 * 1024;
 
 impl Claims<Account> {
-    /// What is wrong with the claims at the Unix second `now_s`.
+    /// Validates the claims as of Unix second `now_s`.
     pub fn validate(&self, now_s: i64) -> Issues {
         let mut issues = Issues::default();
         issues.check_time(self, now_s);
@@ -173,7 +173,7 @@ fn import(import: &Import, importer: &str, issues: &mut Issues) {
     }
 }
 
-/// Checks whether the activation of an import is for that import.
+/// Checks that an activation token matches the import and the importer.
 pub(super) fn activation(
     token: &Claims<Activation>,
     import: &Import,
