@@ -1,5 +1,5 @@
-//! Parses the blocks of PEM files as people have them: with a byte-order mark, header lines or text
-//! in between, or without line breaks, which environment variables and folded YAML lose.
+//! A lenient PEM parser. It accepts a byte-order mark, header lines, text between blocks, and
+//! missing line breaks, which environment variables and folded YAML lose.
 
 use crate::base::text::decode_file;
 use data_encoding::{BASE64, Encoding};
@@ -41,7 +41,7 @@ pub(super) fn blocks(file: Vec<u8>) -> Vec<Block> {
     while let Some((_, begun)) = rest.split_once("-----BEGIN ") {
         rest = begun;
         let Some((label, body)) = begun.split_once("-----") else { continue };
-        // This block has no end, because the next one begins before it.
+        // Skip a block that has no END line before the next BEGIN.
         let Some((body, after)) = body.split_once(&format!("-----END {label}-----")) else {
             continue;
         };

@@ -4,8 +4,8 @@ use super::verify::take_refused;
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
 
-/// The text of Go's library for an error, and, as upstream, whose certificate was refused. Uses
-/// rustls's words where Go has no common error. Call it right after the error, on the same thread.
+/// Formats an error with Go's text, or rustls's where Go has no equivalent. As upstream, names the
+/// rejected certificate; that is thread-local, so call this right after the error, on its thread.
 pub(super) fn text(error: &Error) -> String {
     match error {
         Error::NoCertificatesPresented => "tls: client didn't provide a certificate".to_owned(),

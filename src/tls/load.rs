@@ -45,7 +45,7 @@ pub enum TlsError {
     /// The file cannot be read.
     #[error("{0}")]
     File(String),
-    /// The bundle of authorities holds no certificate.
+    /// The CA bundle holds no certificate.
     #[error("failed to parse root ca certificate")]
     BadCa,
     /// The cipher suite is unknown.
@@ -84,7 +84,7 @@ pub struct ServerTls {
     /// Follows the client's preference.
     pub(super) as_clients_wish: Arc<ServerConfig>,
     pub(super) own: Arc<OwnCerts>,
-    /// Verifies clients, if they must show a certificate.
+    /// The client certificate verifier, if client certificates are required.
     clients: Option<Arc<ClientCerts>>,
     not_after: Option<i64>,
 }
@@ -95,8 +95,7 @@ impl ServerTls {
         self.not_after
     }
 
-    /// The certificates from a verified client's own, which comes first, up to a trusted one; `certs`
-    /// are those that the client has shown.
+    /// Builds a verified client's chain, from leaf to trusted root, from the `certs` it presented.
     pub fn client_chain(&self, certs: &[Vec<u8>]) -> Vec<Vec<u8>> {
         let chain = self.clients.as_ref().map(|clients| clients.chain(certs)).unwrap_or_default();
         chain.into_iter().map(<[u8]>::to_vec).collect()
@@ -117,8 +116,8 @@ pub struct LoadedTls {
 }
 
 impl LoadedTls {
-    /// Loads the files of a block. With `verify_monitoring`, also whoever asks the monitoring port
-    /// needs a certificate from `ca_file`.
+    /// Loads the files of a block. With `verify_monitoring`, monitoring clients also need a
+    /// certificate issued by a CA in `ca_file`.
     ///
     /// # Errors
     /// If a file cannot be read or used, or the settings leave nothing to negotiate.
@@ -132,7 +131,7 @@ impl LoadedTls {
             file => Some(pem::load_roots(env, file)?),
         };
         let verifies = opts.verify || opts.map || opts.check_known_urls;
-        // Without `ca_file` nobody is let in, rather than everybody with a public certificate.
+        // Without `ca_file`, trust no CA: the system roots would admit any public certificate.
         let monitoring_roots = verify_monitoring.then(|| ca.clone().unwrap_or_default());
         let roots = verifies.then(|| ca.unwrap_or_else(|| system_roots(env)));
         let not_after = certs.first().and_then(Cert::not_after);
@@ -185,8 +184,7 @@ impl ClientTls {
     }
 }
 
-/// The certificates from a verified server's own, which comes first, up to a trusted one; `certs` are
-/// those that the server has shown.
+/// Builds a verified server's chain, from leaf to trusted root, from the `certs` it presented.
 ///
 /// # Errors
 /// If the block's files cannot be read.
@@ -206,9 +204,9 @@ pub fn server_chain(
 /// The TLS configuration of connections between servers, whichever side connects.
 #[derive(Clone, Debug)]
 pub struct PeerTls {
-    /// For connections that come.
+    /// For inbound connections.
     pub accepts: ServerTls,
-    /// For connections that this server makes.
+    /// For outbound connections.
     pub connects: ClientTls,
 }
 
@@ -312,8 +310,8 @@ fn provider(opts: &TlsOptions) -> Result<CryptoProvider, TlsError> {
             suite.tls13().is_some() || named.iter().any(|s| s.implementation() == Some(*suite))
         });
     }
-    // Cheapest first. Without support by the processor the order would be the reverse, and clients
-    // without it say so (`session.rs`).
+    // Cheapest first, assuming AES hardware. Clients without it list ChaCha20 first, and
+    // `session.rs` then follows their order.
     provider.cipher_suites.sort_by_key(|suite| {
         let name = cipher_name(suite.suite());
         ["_AES_128_", "_AES_256_"].iter().position(|kind| name.contains(kind)).unwrap_or(2)

@@ -1,4 +1,4 @@
-//! OCSP messages (RFC 6960): whether an authority still stands by a certificate that it issued.
+//! OCSP (RFC 6960): builds certificate status requests and verifies the responses.
 
 use super::verify::{Cert, algorithms_of, element, signed};
 use rustls::crypto::aws_lc_rs;
@@ -8,19 +8,19 @@ use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::{FromDer, X509Certificate};
 use x509_parser::time::ASN1Time;
 
-/// What an authority says of a certificate.
+/// A certificate's revocation status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
     /// The certificate is valid.
     Good,
-    /// It does not any more.
+    /// The certificate was revoked.
     Revoked,
-    /// It does not know the certificate.
+    /// The responder does not know the certificate.
     Unknown,
 }
 
 impl Status {
-    /// As logs, events and files name it.
+    /// The name used in logs, events and files.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Good => "good",
@@ -30,33 +30,33 @@ impl Status {
     }
 }
 
-/// An authority's answer about one certificate. Times are Unix seconds.
+/// The OCSP response for one certificate. Times are Unix seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// The certificate's status.
     pub status: Status,
-    /// From when on it is true.
+    /// When the status was known to be correct.
     pub this_update: i64,
-    /// When there will be a newer answer; `None` if the authority does not say.
+    /// When a newer response will be available; `None` if unspecified.
     pub next_update: Option<i64>,
 }
 
 /// Why a response cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OcspError {
-    /// It is no OCSP response.
+    /// The data is not a valid OCSP response.
     #[error("malformed OCSP response")]
     Malformed,
-    /// The responder gives no answer, for the reason with this number.
+    /// The responder returned this non-success `responseStatus`.
     #[error("error from OCSP server: {}", reason(*.0))]
     Refused(u8),
-    /// It is about other certificates.
+    /// The response does not cover the certificate.
     #[error("no response matching the supplied certificate")]
     OtherCertificate,
-    /// Neither the authority nor anybody in its name signed it.
+    /// Neither the issuer nor a delegated responder signed the response.
     #[error("bad OCSP signature")]
     Signature,
-    /// The authority did not allow the one who signed it to do so.
+    /// The issuer did not authorize the signer to sign OCSP responses.
     #[error("the signer is not authorized by the certificate's issuer")]
     Delegation,
 }
@@ -72,7 +72,7 @@ fn reason(status: u8) -> &'static str {
     }
 }
 
-/// Where to ask about a certificate, as it says itself.
+/// The OCSP responder URLs in a certificate's Authority Information Access extension.
 pub fn responders(cert: &[u8]) -> Vec<String> {
     const OCSP: &str = "1.3.6.1.5.5.7.48.1";
     let Ok((_, cert)) = X509Certificate::from_der(cert) else { return Vec::new() };
@@ -100,9 +100,9 @@ fn has_signed(issuer: &Cert<'_>, cert: &Cert<'_>) -> bool {
     signed(algorithms_of(&provider, cert.algorithm), issuer.key, cert.signed, cert.signature)
 }
 
-/// The question about `cert`, which `issuer` signed. `None` if they are no certificates.
+/// Builds the OCSP request for `cert`, issued by `issuer`; `None` if either fails to parse.
 pub fn request(cert: &[u8], issuer: &[u8]) -> Option<Vec<u8>> {
-    /// The algorithm SHA-1. Responders know no other for sure.
+    /// The AlgorithmIdentifier of SHA-1, the only hash that all responders support.
     const SHA1: &[u8] = &[0x30, 9, 6, 5, 0x2b, 0x0e, 3, 2, 0x1a, 5, 0];
     let (_, cert) = X509Certificate::from_der(cert).ok()?;
     let (_, issuer) = X509Certificate::from_der(issuer).ok()?;
@@ -113,11 +113,11 @@ pub fn request(cert: &[u8], issuer: &[u8]) -> Option<Vec<u8>> {
         &encode(octets, &Sha1::digest(&issuer.public_key().subject_public_key.data)),
         &encode(integer, cert.raw_serial()),
     ];
-    // Request, list of requests, the part that could be signed, and all.
+    // Five nested sequences: CertID, Request, requestList, TBSRequest, OCSPRequest.
     Some((0..5).fold(id.concat(), |content, _| encode(sequence, &content)))
 }
 
-/// A DER element.
+/// Encodes a DER element.
 fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
     let length = content.len().to_be_bytes();
     let length = &length[length.iter().take_while(|byte| **byte == 0).count()..];
@@ -133,7 +133,8 @@ fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
     element
 }
 
-/// The answer about `cert` in a response, if its `issuer` or somebody in its name signed it.
+/// Verifies that `issuer` or its delegated responder signed `response`, and returns the status of
+/// `cert`.
 ///
 /// # Errors
 /// If the response cannot be used.
@@ -163,7 +164,7 @@ pub fn read(response: &[u8], cert: &[u8], issuer: &[u8]) -> Result<Answer, OcspE
     answer(parts.data, cert.raw_serial())
 }
 
-/// The signed part of a response, if the responder gives an answer.
+/// Extracts the BasicOCSPResponse from a successful response.
 fn basic(response: &[u8]) -> Result<&[u8], OcspError> {
     let parts = || {
         let (mut parts, _) = element(response)?;
@@ -176,7 +177,7 @@ fn basic(response: &[u8]) -> Result<&[u8], OcspError> {
         return Err(OcspError::Refused(status));
     }
     let basic = || {
-        // In `[0]` there is a sequence of its type and the response as a string of bytes.
+        // `[0]` holds ResponseBytes: the response type, then the response as an OCTET STRING.
         let (mut typed, _) = element(element(rest)?.0)?;
         next(&mut typed)?;
         Some(next(&mut typed).filter(|any| any.tag() == Tag::OctetString)?.data)
@@ -184,13 +185,13 @@ fn basic(response: &[u8]) -> Result<&[u8], OcspError> {
     basic().ok_or(OcspError::Malformed)
 }
 
-/// A signed response.
+/// A BasicOCSPResponse.
 struct Basic<'a> {
-    /// What is signed, with its tag and length.
+    /// The signed `tbsResponseData`, with its tag and length.
     data: &'a [u8],
     algorithm: &'a [u8],
     signature: &'a [u8],
-    /// The certificate of the one who signed it, if it is there.
+    /// The signer's certificate, if included.
     signer: Option<&'a [u8]>,
 }
 
@@ -214,13 +215,13 @@ impl<'a> Basic<'a> {
     }
 }
 
-/// What the signed `data` says of the certificate with this number.
+/// Finds the response for certificate `serial` in the signed `data`.
 fn answer(data: &[u8], serial: &[u8]) -> Result<Answer, OcspError> {
     let all = || {
         let (mut parts, _) = element(data)?;
         let mut part = next(&mut parts)?;
         if is_context(&part, 0) {
-            // The version; without it this was the responder's name.
+            // Skip the optional version, which precedes the responder ID.
             part = next(&mut parts)?;
         }
         let _produced_at = next(&mut parts).filter(|_| part.class() == Class::ContextSpecific)?;
@@ -239,7 +240,7 @@ fn answer(data: &[u8], serial: &[u8]) -> Result<Answer, OcspError> {
     Err(OcspError::OtherCertificate)
 }
 
-/// The number of the certificate that a single answer is about, and the answer.
+/// Parses a SingleResponse into the certificate's serial number and its status.
 fn single(one: &[u8]) -> Option<(&[u8], Answer)> {
     let (mut parts, _) = element(one)?;
     let mut id = next(&mut parts)?.data;

@@ -15,20 +15,20 @@ pub struct CertPair {
     pub key_file: String,
 }
 
-/// `ocsp_peer`: how the authorities of peers are asked whether their certificates are still good.
+/// `ocsp_peer`: OCSP revocation checks of peer certificates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OcspPeer {
-    /// Longest wait for an authority.
+    /// Timeout for the OCSP responder.
     pub ca_timeout: Duration,
-    /// How much the clocks of server and authority may differ.
+    /// Allowed clock skew between the server and the responder.
     pub allowed_clockskew: Duration,
-    /// How long an answer holds that does not say so.
+    /// Lifetime of a response without `nextUpdate`.
     pub ttl: Duration,
-    /// Let everybody in, and only warn.
+    /// Log failed checks, but accept the peer.
     pub warn_only: bool,
-    /// Let in those whose certificate the authority does not know.
+    /// Accept certificates with status `unknown`.
     pub unknown_is_good: bool,
-    /// Let in those whose authority does not answer, unless it has revoked the certificate before.
+    /// Accept a peer whose responder is unreachable, unless its certificate is known to be revoked.
     pub allow_when_ca_unreachable: bool,
 }
 
@@ -70,7 +70,7 @@ pub struct TlsOptions {
     pub cipher_suites: Vec<String>,
     /// Curves in the configured order; empty means the default ones.
     pub curve_preferences: Vec<String>,
-    /// SHA-256 fingerprints (lower-case hex) of accepted peer certificates.
+    /// SHA-256 fingerprints (lower-case hex) of the accepted peer certificates' public keys.
     pub pinned_certs: BTreeSet<String>,
     /// Most new TLS connections per second; 0 means no limit.
     pub rate_limit: i64,
@@ -82,7 +82,7 @@ pub struct TlsOptions {
     pub min_version: String,
     /// Allow cipher suites that upstream calls insecure. This server does not implement them.
     pub allow_insecure_ciphers: bool,
-    /// Ask the authorities of peers about their certificates.
+    /// OCSP checks of peer certificates.
     pub ocsp_peer: Option<OcspPeer>,
     /// Full paths of other configured keys that are not supported yet (`cert_match`, ...).
     pub unsupported: Vec<String>,

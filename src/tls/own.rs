@@ -1,4 +1,4 @@
-//! The server's own certificates: which one a client gets, and what is stapled to it.
+//! The server's own certificates: selection per client, and OCSP stapling.
 
 use super::load::{ServerTls, TlsError};
 use super::system::system_roots;
@@ -47,7 +47,7 @@ impl Cert {
 #[derive(Debug)]
 pub(super) struct OwnCerts {
     certs: Vec<Cert>,
-    /// The first one with an OCSP response.
+    /// A copy of the first certificate with its OCSP response stapled.
     stapled: ArcSwapOption<CertifiedKey>,
 }
 
@@ -75,13 +75,13 @@ impl ResolvesServerCert for OwnCerts {
 
 /// As upstream, only the first certificate of a block is stapled.
 impl ServerTls {
-    /// The first certificate, and those of its authorities that the file has, in DER.
+    /// The first certificate's chain as found in its file, in DER.
     pub fn own_chain(&self) -> Vec<Vec<u8>> {
         let certs = self.own.certs.first().map(|cert| cert.key.cert.iter());
         certs.into_iter().flatten().map(|der| der.to_vec()).collect()
     }
 
-    /// Shows clients this OCSP response with the first certificate.
+    /// Staples this OCSP response to the first certificate.
     pub fn staple(&self, response: Vec<u8>) {
         if let Some(cert) = self.own.certs.first() {
             let stapled = CertifiedKey { ocsp: Some(response), ..CertifiedKey::clone(&cert.key) };
@@ -102,8 +102,8 @@ pub fn must_be_stapled(der: &[u8]) -> bool {
         .any(|(_, features)| features.contains(&STATUS_REQUEST))
 }
 
-/// The authority that issued the first certificate of `chain`: the second one there, or one that the
-/// block trusts.
+/// Finds the issuer of `chain`'s leaf: the next certificate in the chain, or a CA that the block
+/// trusts.
 ///
 /// # Errors
 /// If a file cannot be read.

@@ -54,7 +54,7 @@ pub struct SessionInfo {
 /// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub enum HandshakeError {
-    /// The first bytes are no TLS: the client does not use it, or somebody scans the port.
+    /// The first bytes are not TLS: a plaintext client or a port scan.
     #[error("tls: first record does not look like a TLS handshake")]
     NotTls,
     /// The client closed the connection.
@@ -213,7 +213,7 @@ impl TlsSession {
         }
     }
 
-    /// Changes the state; afterwards rustls may have something to send.
+    /// Runs `step` under the lock, then records whether rustls has output pending.
     fn take<T>(&self, step: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
         let mut state = self.state.lock();
         let taken = step(&mut state)?;
@@ -307,7 +307,7 @@ impl State {
         Ok(())
     }
 
-    /// Passes the kept bytes to rustls.
+    /// Passes the buffered input to rustls.
     fn process_kept(&mut self) -> io::Result<()> {
         let kept = std::mem::take(&mut self.incoming);
         let mut rest = &kept[std::mem::take(&mut self.read)..];
@@ -329,14 +329,14 @@ impl State {
         Ok(())
     }
 
-    /// Keeps the part of `bytes` after `read`.
+    /// Buffers the part of `bytes` after `read`.
     fn keep_from(&mut self, read: usize, bytes: Vec<u8>) {
         if read < bytes.len() {
             (self.incoming, self.read) = (bytes, read);
         }
     }
 
-    /// Decrypts kept bytes into `buf`; see [`State::take_clear`].
+    /// Decrypts buffered input into `buf`; see [`State::take_clear`].
     fn take_kept(&mut self, buf: &mut [u8]) -> io::Result<(usize, bool)> {
         let kept = std::mem::take(&mut self.incoming);
         let mut rest = &kept[std::mem::take(&mut self.read)..];
@@ -396,8 +396,8 @@ impl State {
         Ok(taken)
     }
 
-    /// Writes what rustls has to send. Kept bytes go first. The thread's buffer takes the new ones,
-    /// and those that the socket does not accept are kept.
+    /// Writes rustls's pending records through a thread-local buffer. Queues them in `outgoing` if
+    /// older bytes are still waiting there or the socket would block.
     fn send(&mut self, stream: &Stream) -> io::Result<()> {
         OUT.with_borrow_mut(|out| {
             out.clear();
@@ -410,7 +410,7 @@ impl State {
         })
     }
 
-    /// Writes kept encrypted bytes; returns false if the socket accepts no more.
+    /// Flushes `outgoing`; returns false if the socket would block.
     fn push(&mut self, stream: &Stream) -> io::Result<bool> {
         self.sent += write_some(stream, &self.outgoing[self.sent..])?;
         if self.sent < self.outgoing.len() {

@@ -6,7 +6,7 @@ use rustls::pki_types::CertificateDer;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Bundles, of which the first existing one counts. `SSL_CERT_FILE` names another one.
+/// CA bundles; the first existing one is used. `SSL_CERT_FILE` overrides the list.
 const BUNDLES: [&str; 6] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -16,7 +16,7 @@ const BUNDLES: [&str; 6] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// Folders of certificates, which all count. `SSL_CERT_DIR` names others, separated by colons.
+/// CA directories, all of which are read. `SSL_CERT_DIR` (colon-separated) overrides them.
 const FOLDERS: &str = "/etc/ssl/certs:/etc/pki/tls/certs";
 
 /// The machine's trusted certificate authorities; may be empty.

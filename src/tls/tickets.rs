@@ -1,8 +1,8 @@
 //! Session tickets for clients that authenticated with a certificate.
 //!
-//! A client that resumes a session by a ticket shows no certificate again. rustls uses the one in
-//! the ticket, however old it is. This module checks that certificate again each time. If it is no
-//! longer valid, the ticket is ignored, and the client must show its present certificate.
+//! A client that resumes a session presents no certificate, and rustls trusts the one in the
+//! ticket, however old. This module reverifies that certificate on every resumption. If it is no
+//! longer valid, the ticket is ignored, which forces a full handshake.
 
 use super::verify::ClientCerts;
 use rustls::pki_types::CertificateDer;
@@ -41,8 +41,8 @@ impl ProducesTickets for JudgedTickets {
     }
 }
 
-/// The certificates that a session's client has shown, its own first. Also `None` if the session
-/// does not have the layout of rustls 0.23:
+/// Extracts the client's chain, leaf first, from a serialized session. Returns `None` if it has
+/// none, or if the session does not have the layout of rustls 0.23:
 ///
 /// ```text
 /// 0 | 1, server name     version   cipher suite   secret      1   0 | 1, certificates   ...

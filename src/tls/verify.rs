@@ -1,15 +1,14 @@
 //! Verifies the certificates of clients.
 //!
-//! webpki checks them first. It refuses two common kinds that upstream accepts: X.509 v1, which
-//! `openssl x509 -req` creates unless extensions are named, and certificates that are authorities
-//! themselves, such as self-signed ones. This module therefore checks refused certificates again,
-//! with the same rules except for these two.
+//! webpki checks them first. It rejects two common kinds that upstream accepts: X.509 v1, which
+//! `openssl x509 -req` creates unless given extensions, and CA certificates used as leaves, such as
+//! self-signed ones. This module therefore rechecks rejected certificates, with the same rules
+//! except for these two.
 //!
-//! webpki trusts any certificate that claims to be an authority, and any root. However, a
-//! certificate may also say that its key signs no others, a client's own certificate may be among
-//! the trusted ones, and a root may have expired, be valid for servers only, or allow fewer
-//! authorities below it. webpki therefore only gets those roots that may issue client certificates
-//! without such limits.
+//! webpki accepts any certificate marked as a CA, and any root, as an issuer. But a CA's key usage
+//! may exclude certificate signing, a trusted certificate may be a client's leaf, and a root may be
+//! expired, valid only for servers, or limited in path length. webpki therefore gets only the roots
+//! that may issue client certificates without such constraints.
 
 use super::ocsp::has_issued;
 use crate::base::lock::{Mutex, Rank};
@@ -31,8 +30,8 @@ use x509_parser::asn1_rs::Any;
 use x509_parser::extensions::{GeneralName, NameConstraints, ParsedExtension};
 use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
-/// Most signatures to check for one client, the same as in Go. A client that sends many authorities
-/// with the same name must not keep the server busy.
+/// Maximum signature checks per client, as in Go. Bounds the work that a client can cause by
+/// sending many intermediates with the same name.
 const SIGNATURES_MAX: usize = 100;
 
 thread_local! {
@@ -46,30 +45,30 @@ pub(super) fn take_refused() -> String {
     REFUSED.take()
 }
 
-/// Verifies the certificates of clients, which must all show one.
+/// Requires and verifies client certificates.
 #[derive(Debug)]
 pub(super) struct ClientCerts {
     provider: Arc<CryptoProvider>,
     roots: Vec<Root>,
     subjects: Vec<DistinguishedName>,
-    /// webpki knows no limits of roots, so it gets only those that have none at present.
+    /// webpki ignores constraints on roots, so it gets only valid, unconstrained ones.
     webpki: Mutex<Webpki>,
 }
 
-/// A trusted certificate. A client that shows it is accepted, and mostly also one whose certificate
-/// it issued.
+/// A trusted certificate. A client may present it directly or, if it may act as a CA, present a
+/// certificate that it issued.
 #[derive(Debug)]
 struct Root {
     der: CertificateDer<'static>,
     subject: Box<[u8]>,
     valid: RangeInclusive<UnixTime>,
-    /// Whether it may issue client certificates, with any number of authorities in between.
+    /// Whether it may issue client certificates through any number of intermediates.
     is_unlimited: bool,
 }
 
 #[derive(Debug, Default)]
 struct Webpki {
-    /// The indices of its roots.
+    /// Indices of the roots that `verifier` was built with.
     roots: Vec<usize>,
     verifier: Option<Arc<dyn ClientCertVerifier>>,
 }
@@ -102,9 +101,9 @@ impl ClientCerts {
         webpki.verifier.clone()
     }
 
-    /// The certificates from a verified client's own, which comes first, up to a trusted one.
+    /// Builds a verified client's chain, from leaf to trusted root.
     pub(super) fn chain<'a>(&'a self, certs: &'a [Vec<u8>]) -> Vec<&'a [u8]> {
-        /// A client could send very many.
+        /// Bounds the work for a client that sends very many certificates.
         const CERTS_MAX: usize = 16;
         let certs = &certs[..certs.len().min(CERTS_MAX)];
         let mut chain: Vec<&[u8]> = certs.first().map(Vec::as_slice).into_iter().collect();
@@ -121,7 +120,7 @@ impl ClientCerts {
         chain
     }
 
-    /// Verifies a client's certificate at the present time; `others` may lead from it to a root.
+    /// Verifies the client certificate `own` at `now`, with `issuers` as candidate intermediates.
     pub(super) fn judge(
         &self,
         own: &CertificateDer<'_>,
@@ -151,19 +150,18 @@ impl ClientCerts {
     }
 }
 
-/// Searches for a path from a client's certificate to a root. The authorities may come in any
-/// order.
+/// Searches for a path from a client's certificate to a root. Intermediates may be in any order.
 struct Search<'a> {
     certs: &'a ClientCerts,
     authorities: &'a [Cert<'a>],
     now: UnixTime,
     signatures_left: usize,
-    /// What is wrong with the path that led furthest.
+    /// The error from the path that got furthest.
     problem: CertificateError,
 }
 
 impl<'a> Search<'a> {
-    /// `path` holds the client's certificate, then its issuer, and so on.
+    /// Whether `path` (the client's certificate, its issuer, and so on) extends to a trusted root.
     fn reaches_a_root(&mut self, path: &mut Vec<&'a Cert<'a>>) -> bool {
         let Some(last) = path.last().copied() else { return false };
         for root in &self.certs.roots {
@@ -358,13 +356,13 @@ impl<'a> Cert<'a> {
         }
     }
 
-    /// Like [`Cert::may_issue`], for a root. X.509 v1 cannot mark an authority, but the operator
-    /// has configured it as one.
+    /// Like [`Cert::may_issue`], for a root. X.509 v1 has no CA flag, so being configured as a root
+    /// is enough.
     fn may_be_root(&self, below: usize) -> bool {
         self.parsed.version() == X509Version::V1 || self.may_issue(below)
     }
 
-    /// Whether it is an authority that allows `below` further ones between itself and the client.
+    /// Whether this is a CA that allows `below` intermediates between itself and the leaf.
     fn may_issue(&self, below: usize) -> bool {
         let authority = self.parsed.basic_constraints().ok().flatten().is_some_and(|basic| {
             let longest = basic.value.path_len_constraint;
@@ -379,7 +377,7 @@ impl<'a> Cert<'a> {
     }
 }
 
-/// Whether these constraints do not concern certificates without alternative names.
+/// Whether the name constraints restrict only SANs, so a certificate without any satisfies them.
 fn hold_without_names(constraints: &NameConstraints<'_>) -> bool {
     let permitted = constraints.permitted_subtrees.iter().flatten();
     let mut all = permitted.chain(constraints.excluded_subtrees.iter().flatten());
@@ -398,7 +396,7 @@ fn time(at: &x509_parser::time::ASN1Time) -> UnixTime {
     UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(at.timestamp()).unwrap_or(0)))
 }
 
-/// The algorithms for signatures that name this one.
+/// The provider's verification algorithms for this signature algorithm identifier.
 pub(super) fn algorithms_of<'a>(
     provider: &CryptoProvider,
     algorithm: &'a [u8],
@@ -570,7 +568,7 @@ mod tests {
         };
         assert!(judged("", IsCa::NoCa) && judged("", authority()), "nothing to be constrained");
         assert!(judged("a.nats.io", IsCa::NoCa) && !judged("a.io", IsCa::NoCa));
-        // Names are not compared where webpki cannot be used.
+        // The fallback verifier does not evaluate name constraints, so it rejects both.
         assert!(!judged("a.nats.io", authority()) && !judged("a.io", authority()));
     }
 
