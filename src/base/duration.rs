@@ -20,7 +20,7 @@ use std::time::Duration;
 pub struct GoDuration(pub i64);
 
 impl GoDuration {
-    /// Converts seconds, in which upstream holds timeouts.
+    /// Converts floating-point seconds, upstream's type for timeouts.
     pub fn from_secs_f64(seconds: f64) -> Self {
         Self((seconds * 1e9) as i64)
     }
@@ -30,7 +30,7 @@ impl GoDuration {
         self.0 as f64 / 1e9
     }
 
-    /// The duration as a [`Duration`]; negative ones become zero.
+    /// Converts to a [`Duration`]. Negative values become 1 ns, which expires at once.
     pub fn to_std(self) -> Duration {
         match u64::try_from(self.0) {
             Ok(ns) => Duration::from_nanos(ns),
@@ -94,7 +94,7 @@ fn number(text: &str) -> Option<(u128, u128, &str)> {
                     return None;
                 }
             }
-            // Ignore further digits, which are less than a nanosecond even of an hour.
+            // Fraction digits past the 18th are ignored: even for hours they are below 1 ns.
             b'0'..=b'9' => {
                 digits += 1;
                 if scale < 1_000_000_000_000_000_000 {

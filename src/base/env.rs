@@ -68,7 +68,7 @@ impl Env {
         Self { inner: Arc::new(inner), fs }
     }
 
-    /// The same machine, where every operation on files passes `gate`.
+    /// The same environment, with all file operations limited by `gate`.
     pub fn gated(&self, gate: &Gate) -> Self {
         let fs = Arc::new(GatedFs::new(self.fs.clone(), gate.clone()));
         Self { inner: self.inner.clone(), fs }
@@ -108,7 +108,7 @@ impl Env {
         }
     }
 
-    /// Bytes of memory that the machine has, where that is known.
+    /// Total RAM in bytes, if known.
     pub fn memory(&self) -> Option<u64> {
         #[cfg(target_os = "linux")]
         if self.inner.simulated.is_none() {
@@ -238,9 +238,8 @@ impl Env {
             && std::thread::Builder::new().name(name.to_owned()).spawn(work).is_ok()
     }
 
-    /// Raises the limit of open files, and so of connections, to the maximum that the system
-    /// allows. Shells and service managers start programs with a lower limit (`ulimit -Sn`) for the
-    /// sake of old ones.
+    /// Raises the soft limit on open files, and so on connections, to the hard limit. Shells and
+    /// service managers keep the soft limit (`ulimit -Sn`) low for compatibility with old programs.
     pub fn raise_open_files_limit(&self) {
         use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
         if self.inner.simulated.is_some() {

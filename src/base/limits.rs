@@ -38,9 +38,9 @@ pub const LAME_DUCK_DURATION: Duration = Duration::from_secs(2 * 60);
 /// Wait before the first connection is closed in lame duck mode.
 pub const LAME_DUCK_GRACE: Duration = Duration::from_secs(10);
 
-/// Most bytes that another server may send in one piece before it is known.
+/// Maximum bytes that a peer server may send in one piece before it has identified itself.
 pub const GREETING_MAX: usize = 1024 * 1024;
-/// Most connections of a pool that another server of the cluster may ask for.
+/// Largest route pool size that a peer may request.
 pub const ROUTE_POOL_MAX: usize = 1000;
 
 /// Size of each worker thread's input buffer, bytes.
@@ -67,14 +67,14 @@ pub const DELIVERIES_PER_FLUSH: usize = 256 * 1024;
 pub const MESSAGES_PER_FLUSH: usize = 256;
 /// Most subscriptions in all match results of one thread's cache.
 pub const CACHED_SUBSCRIPTIONS: usize = 256 * 1024;
-/// A payload that misses at least this many bytes is read alone, up to its end.
+/// A payload with at least this many bytes still to arrive is read on its own, up to its end.
 pub const LARGE_REST: usize = 32 * 1024;
 /// Most tokens of a subscription with wildcards. This bounds the depth of the trie, and so the
 /// stack.
 pub const MAX_PATTERN_TOKENS: usize = 4096;
 /// Slots of a worker thread's match cache (a power of two).
 pub const MATCH_CACHE_SLOTS: usize = 8192;
-/// Ends of messages with at least this many bytes are written directly from the input, not copied.
+/// Message tails of at least this many bytes are written directly from the input, not copied.
 pub const BORROW_THRESHOLD: usize = 4096;
 /// How often a publisher's thread writes for one subscriber while others keep appending output.
 pub const WRITE_ROUNDS: usize = 8;

@@ -15,9 +15,10 @@ pub enum Rank {
     ServerRegistry,
     /// The table of accounts.
     AccountRegistry,
-    /// Held while streams and consumers are opened and removed as the cluster has assigned them.
+    /// Held while applying the cluster's assignments, which opens and removes streams and
+    /// consumers.
     Assigned,
-    /// Held while a server begins to lead a stream or consumer, or ceases to.
+    /// Held while this server gains or loses leadership of a stream or consumer.
     Leading,
     /// The accounts with JetStream.
     JetStream,
@@ -33,7 +34,7 @@ pub enum Rank {
     Stream,
     /// The cluster's table of stream and consumer assignments.
     Cluster,
-    /// A member of a Raft group, with its log.
+    /// A Raft node and its log.
     Group,
     /// An MQTT session.
     Session,

@@ -10,22 +10,21 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use tokio::sync::Notify;
 
-/// A worker looks for new input on other sockets after this many task turns.
+/// A worker checks for I/O events after this many task polls.
 const EVENT_INTERVAL: u32 = 8;
 
 /// Creates the runtime of the server program.
 ///
-/// It has more workers than the machine has cores. While some handle connections with very much
-/// input, another one sleeps on the sockets, and the kernel runs it at once when a quiet connection
-/// sends something. With one worker per core, such a connection waited a millisecond and more.
+/// It has more workers than cores. While some serve busy connections, a spare one waits for I/O
+/// events, and the kernel schedules it as soon as a quiet connection sends something. With one
+/// worker per core, such a connection waited a millisecond or more.
 pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2 * cores + 4)
         .enable_all()
         .thread_name("net")
-        // Turns of connections with very much input are long, so look for other sockets after a few
-        // of them.
+        // Polls of busy connections are long, so check for I/O events after only a few.
         .event_interval(EVENT_INTERVAL)
         .build()
 }

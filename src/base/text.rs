@@ -236,7 +236,7 @@ fn is_printable(c: char) -> bool {
     std::str::from_utf8(&text[..=len]).is_ok_and(|text| text.escape_debug().count() == 2)
 }
 
-/// Bytes as people read them: `61.04 MB`. Go: friendlyBytes.
+/// Formats a byte count, such as `61.04 MB`. Go: friendlyBytes.
 pub fn friendly_bytes(bytes: i64) -> String {
     const UNITS: [&str; 6] = ["KB", "MB", "GB", "TB", "PB", "EB"];
     let (mut size, mut unit) = (bytes as f64, "B");

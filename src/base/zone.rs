@@ -17,7 +17,7 @@ const ZONE_DIRS: [&str; 4] =
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Zone(TimeZone);
 
-/// A period in which the clocks of a zone do not change.
+/// A period in which a zone's UTC offset is constant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Steady {
     /// Seconds east of UTC.
@@ -86,7 +86,7 @@ impl Zone {
         });
         let offset_s = self.0.to_offset(at).seconds();
         let mut changes = self.0.following(at).map(|change| change.timestamp().as_second());
-        // Some changes affect only the name of the time.
+        // Skip transitions that change only the abbreviation, not the offset.
         let until_s = changes.find(|&second| {
             let at = Timestamp::from_second(second).unwrap_or(Timestamp::MAX);
             self.0.to_offset(at).seconds() != offset_s
@@ -113,7 +113,7 @@ impl Zone {
 }
 
 fn find(env: &Env, name: &str) -> Option<Zone> {
-    // A name must not lead out of the folders.
+    // Prevent path traversal out of the zone directories.
     if name.contains("..") || name.starts_with(['/', '\\']) {
         return None;
     }
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn clocks_are_set_when_the_rules_say() {
-        // Two changes a year, by rule alone.
+        // A POSIX rule with two DST transitions a year and no transition table.
         let rule = "CET-1CEST,M3.5.0,M10.5.0/3";
         let zone = Zone(TimeZone::posix(rule).expect("a rule"));
         // 2026-03-29 and 2026-10-25, 01:00 UTC.

@@ -22,7 +22,7 @@ pub const OPERATIONS_MIN: usize = 4;
 /// Highest limit that can be configured.
 pub const OPERATIONS_MAX: usize = 8192;
 
-/// Limits how many threads may be inside at once; others wait in order. Clones are the same gate.
+/// A blocking FIFO semaphore. Clones share the permits.
 #[derive(Clone, Debug)]
 pub struct Gate(Arc<Shared>);
 
@@ -59,12 +59,12 @@ pub struct GateStats {
     pub longest: Duration,
 }
 
-/// A thread's place inside the gate, until dropped.
+/// A permit, released on drop.
 #[derive(Debug)]
 pub struct Pass<'a>(&'a Shared);
 
 impl Gate {
-    /// A gate for `size` threads; a size out of range becomes the nearest allowed one.
+    /// A gate with `size` permits, clamped to the allowed range.
     pub fn new(size: usize, clock: &Clock) -> Self {
         let size = size.clamp(OPERATIONS_MIN, OPERATIONS_MAX);
         let state = State { free: size, waiting: VecDeque::new(), stats: GateStats::default() };
@@ -72,7 +72,7 @@ impl Gate {
         Self(Arc::new(Shared { clock: clock.clone(), size, state }))
     }
 
-    /// How many threads may be inside.
+    /// The total number of permits.
     pub fn size(&self) -> usize {
         self.0.size
     }
@@ -83,11 +83,11 @@ impl Gate {
         GateStats { waiting: state.waiting.len(), ..state.stats }
     }
 
-    /// Enters the gate. Blocks until a place is free and those who came earlier have entered.
+    /// Acquires a permit, blocking behind earlier waiters if none is free.
     pub fn enter(&self) -> Pass<'_> {
         let mut state = self.0.state.lock();
         if state.free > 0 {
-            // No thread can be waiting while a place is free.
+            // No thread can be waiting while a permit is free.
             state.free -= 1;
             return Pass(&self.0);
         }
@@ -122,7 +122,7 @@ impl Drop for Pass<'_> {
     }
 }
 
-/// A file system whose operations all pass a gate.
+/// A file system that holds a permit during each operation.
 #[derive(Clone, Debug)]
 pub struct GatedFs {
     fs: Arc<dyn Fs>,
@@ -172,8 +172,8 @@ impl Fs for GatedFs {
     }
 
     fn sync_together(&self, files: &[Box<dyn File>], dirs: &[PathBuf]) -> io::Result<()> {
-        // Each file enters the gate itself. The few directories do not: entering here for them would
-        // take the places that the files wait for.
+        // Each file acquires its own permit. The few directories go without: holding a permit here
+        // could starve the files.
         self.fs.sync_together(files, dirs)
     }
 
@@ -235,7 +235,7 @@ mod tests {
                 });
                 await_waiting(gate, n + 1);
             }
-            // With one place, each thread lets the next one in.
+            // With one free permit, each thread hands it to the next.
             let mut passes = passes;
             drop(passes.pop());
             let found: Vec<usize> = order.iter().take(20).collect();
@@ -245,7 +245,7 @@ mod tests {
         let stats = gate.stats();
         assert_eq!((stats.waits, stats.waiting), (20, 0));
         assert!(stats.longest <= stats.waited && stats.waited <= stats.longest * 20);
-        // Check that all places are free again.
+        // Check that all permits are free again.
         drop((0..OPERATIONS_MIN).map(|_| gate.enter()).collect::<Vec<_>>());
         assert_eq!(gate.stats().waits, 20);
     }

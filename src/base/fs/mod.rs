@@ -39,7 +39,7 @@ pub struct OpenMode {
     pub mode: u32,
 }
 
-/// Facts about a path.
+/// Metadata of a file or directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Metadata {
     /// Length in bytes.
@@ -82,7 +82,7 @@ pub trait File: Send + Sync + Debug {
 pub trait Fs: Send + Sync + Debug {
     /// Opens a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>>;
-    /// Reads the facts about a path.
+    /// Reads a path's metadata.
     fn metadata(&self, path: &Path) -> io::Result<Metadata>;
     /// The paths of all files and directories in a directory, sorted by name.
     fn read_dir(&self, path: &Path) -> io::Result<Vec<PathBuf>>;
@@ -98,13 +98,13 @@ pub trait Fs: Send + Sync + Debug {
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Makes the names in a directory durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// Makes files and the names in directories durable, in any order. On a disk that takes hardly
-    /// longer than one of them.
+    /// Syncs files and directories in any order. A real disk syncs them concurrently, which takes
+    /// hardly longer than one sync.
     fn sync_together(&self, files: &[Box<dyn File>], dirs: &[PathBuf]) -> io::Result<()> {
         files.iter().try_for_each(|file| file.sync_all())?;
         dirs.iter().try_for_each(|dir| self.sync_dir(dir))
     }
-    /// Bytes that can be written below a directory yet, where that is known.
+    /// Free bytes on the file system that holds the path, if known.
     fn available(&self, _path: &Path) -> Option<u64> {
         None
     }
@@ -164,8 +164,8 @@ pub trait Fs: Send + Sync + Debug {
 /// Files whose length is unknown are read in steps of at least this many bytes.
 const READ_STEP: usize = 64 * 1024;
 
-/// The reason for an error in the words of C (`no such file or directory`). Upstream's messages use
-/// them, and tools search for them.
+/// An error's `strerror` text (`no such file or directory`). Upstream's messages use these texts,
+/// and tools search for them.
 pub fn reason(error: &io::Error) -> String {
     let known = match error.kind() {
         io::ErrorKind::NotFound => "no such file or directory",

@@ -93,7 +93,7 @@ impl File for OsFile {
     }
 }
 
-/// The scope of a sync.
+/// A file or directory to sync.
 enum Sync<'a> {
     File(&'a dyn File),
     Dir(&'a Path),
@@ -187,7 +187,7 @@ impl Fs for OsFs {
     }
 
     fn sync_together(&self, files: &[Box<dyn File>], dirs: &[PathBuf]) -> io::Result<()> {
-        // The disk's journal writes once for all that wait for it at the same time.
+        // Sync concurrently, so that the file system covers all with one journal commit.
         let files = files.iter().map(|file| Sync::File(&**file));
         let all: Vec<Sync<'_>> = files.chain(dirs.iter().map(|dir| Sync::Dir(dir))).collect();
         std::thread::scope(|scope| {
@@ -198,7 +198,7 @@ impl Fs for OsFs {
             let started: Vec<_> = started.collect();
             started.into_iter().try_for_each(|(one, thread)| match thread {
                 Ok(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
-                // The system allows no more threads.
+                // Spawning failed, so sync on this thread.
                 Err(_) => one.run(),
             })
         })

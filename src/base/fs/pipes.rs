@@ -1,9 +1,9 @@
 //! The machine's file system, for reading configurations.
 //!
-//! The server reads a configuration and its files several times, but a pipe (`-c <(decrypt
-//! nats.conf)`) or a terminal gives its content only once. This module keeps the content of
-//! everything that is no regular file. Reading it again returns what was written to it since or, if
-//! there is nothing new, the kept content.
+//! The server reads a configuration and its files several times, but a pipe
+//! (`-c <(decrypt nats.conf)`) or a terminal yields its content only once. This module caches the
+//! content of non-regular files. A later read returns newly written data if there is any, and the
+//! cached content otherwise.
 
 use super::{File, Fs, Metadata, OpenMode, OsFs};
 use crate::base::lock::{Mutex, Rank};

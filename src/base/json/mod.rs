@@ -1,5 +1,5 @@
-//! JSON exactly as Go's `encoding/json` writes and reads it, including its quirks. Upstream's
-//! files, answers and requests consist of it.
+//! JSON exactly as Go's `encoding/json` writes and reads it, quirks included, for compatibility
+//! with upstream's files, requests and responses.
 
 mod read;
 mod write;

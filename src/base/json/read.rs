@@ -9,9 +9,9 @@ use serde_json::{Error, Map, Value};
 /// Reads one document. Types need `#[serde(default)]`, because no field is required.
 ///
 /// # Errors
-/// If the text is no JSON, or a value has the wrong type for its field.
+/// If the text is not JSON, or a value has the wrong type for its field.
 pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    // Like Go, replace bytes that are no UTF-8 by U+FFFD. Only strings may contain them.
+    // Like Go, replace invalid UTF-8 with U+FFFD. Only strings may contain it.
     from_value(serde_json::from_str(&String::from_utf8_lossy(bytes))?)
 }
 

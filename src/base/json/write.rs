@@ -9,11 +9,11 @@ use std::io::{self, Write};
 pub enum Replacement {
     /// The character itself. It is written unchanged.
     Itself,
-    /// Bytes that were no UTF-8. Go writes an escape for them.
+    /// A stand-in for invalid UTF-8, which Go writes as an escape.
     InvalidBytes,
 }
 
-/// Writes `value` on one line. U+FFFD in its strings means itself.
+/// Writes `value` on one line, leaving U+FFFD unescaped.
 pub fn compact(value: &impl Serialize) -> Vec<u8> {
     encode(value, CompactFormatter, Replacement::Itself)
 }

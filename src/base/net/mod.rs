@@ -1,8 +1,8 @@
 //! The network: streams and listeners over TCP, or in memory with the same behaviour.
 //!
-//! [`Stream`] is an enum and no trait object, so that the path of messages has no dynamic calls.
-//! Writing takes `&self`, because publishers write to other connections' sockets from their own
-//! tasks.
+//! [`Stream`] is an enum rather than a trait object, so that the message path has no dynamic
+//! dispatch. Writing takes `&self`, because publishers write to other connections' sockets from
+//! their own tasks.
 
 mod mem;
 mod outlet;
@@ -31,7 +31,7 @@ pub enum Stream {
     Tcp(tcp::TcpStream),
     /// In memory.
     Mem(mem::MemStream),
-    /// No stream. Parts of the server that subscribe like a client get their messages directly.
+    /// No stream: internal clients receive their messages directly.
     None,
 }
 
@@ -191,13 +191,12 @@ impl Stream {
         Ok(())
     }
 
-    /// Makes the system check whether a silent peer is still there. If it is gone, the connection
-    /// ends after two and a half minutes. Otherwise a connection to which nothing is sent would
-    /// stay forever.
+    /// Enables TCP keepalive, which detects a dead peer after two and a half minutes. Without it,
+    /// an idle connection to a dead peer would stay open forever.
     pub fn keep_alive(&self) -> io::Result<()> {
         match self {
             Self::Tcp(s) => s.keep_alive(),
-            // A peer within the process that is gone has dropped its end.
+            // An in-process peer cannot vanish without closing its end.
             Self::Mem(_) | Self::None => Ok(()),
         }
     }

@@ -5,10 +5,9 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-/// After this much silence the system asks whether the peer is still there, and then again after
-/// the same time.
+/// Idle time before the first keepalive probe, and the interval between probes.
 const KEEP_ALIVE_STEP: Duration = Duration::from_secs(15);
-/// After this many unanswered requests the connection is broken.
+/// Unanswered keepalive probes after which the connection is dropped.
 const KEEP_ALIVE_PROBES: u32 = 9;
 
 /// A TCP connection without Nagle's delay.
@@ -68,9 +67,8 @@ pub(super) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>
     Ok(tokio::net::lookup_host((host, port)).await?.collect())
 }
 
-/// The address on which a server with this name listens. Like Go, this is the first IPv4 address,
-/// if there is one. The others are not tried: a server that cannot use its address must say so, not
-/// listen where nobody expects it.
+/// Picks the resolved address to bind: like Go, the first IPv4 one, if any. The others are not
+/// tried, since a failed bind must be reported rather than move the listener somewhere unexpected.
 fn to_listen_on(addrs: &[SocketAddr]) -> Option<SocketAddr> {
     addrs.iter().find(|addr| addr.is_ipv4()).or(addrs.first()).copied()
 }

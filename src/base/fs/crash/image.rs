@@ -30,7 +30,7 @@ fn put(image: &mut Vec<u8>, offset: usize, data: &[u8]) {
     image[offset..end].copy_from_slice(data);
 }
 
-/// A file's two images.
+/// A file's live and durable contents.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct FileImage {
     live: Vec<u8>,
@@ -72,7 +72,7 @@ impl FileImage {
         self.given_up.append(&mut self.pending);
     }
 
-    /// Changes the medium itself, in both contents. Returns false if `offset` is past the end.
+    /// XORs the byte at `offset` with `mask` in both images. Returns false if it is past the end.
     pub(super) fn damage(&mut self, offset: usize, mask: u8) -> bool {
         for image in [&mut self.live, &mut self.durable] {
             if let Some(byte) = image.get_mut(offset) {
@@ -82,7 +82,7 @@ impl FileImage {
         offset < self.live.len()
     }
 
-    /// Shortens both contents.
+    /// Syncs, then truncates both images.
     pub(super) fn cut(&mut self, len: usize) {
         self.sync();
         for image in [&mut self.live, &mut self.durable] {

@@ -14,7 +14,7 @@
 //! - **A failed operation** ([`CrashFs::fail_at`]). The n-th operation from now reports an I/O
 //!   error or a full disk, or reads too little. Writing to a full disk leaves the first half. A
 //!   failed sync loses what it should have written; as on Linux, later syncs succeed without it.
-//! - **The end at the n-th operation** ([`Fault::Freeze`]). This operation and all later ones fail
+//! - **A freeze at the n-th operation** ([`Fault::Freeze`]). This operation and all later ones fail
 //!   and change nothing, so a test can crash at every operation in a loop.
 //! - **A damaged medium** ([`CrashFs::flip_bit`], [`CrashFs::truncate`]). The stored content of a
 //!   file changes.
@@ -178,7 +178,7 @@ impl Disk {
         Self { nodes, names, operations: 0, faults: BTreeMap::new(), frozen: false }
     }
 
-    /// Counts an operation. Returns the fault that it meets, or an error if it fails at once.
+    /// Counts an operation. Returns the fault injected for it, or an error if the disk is frozen.
     fn begin(&mut self) -> io::Result<Option<Fault>> {
         self.operations += 1;
         let fault = self.faults.remove(&self.operations);

@@ -1,20 +1,19 @@
-//! The names of a [`super::CrashFs`]: the directories that a program sees, those on the medium, and
-//! the changes between them.
+//! The directory entries of a [`super::CrashFs`]: live, durable, and the pending changes between.
 
 use crate::base::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 
-/// The number of a file or directory, independent of its name.
+/// An inode number.
 pub(super) type Ino = usize;
 
 /// A name in a directory.
 type Slot = (Ino, OsString);
 
-/// A change of names that no sync of a directory has made durable yet.
+/// A change of directory entries that no directory sync has made durable yet.
 #[derive(Clone, Debug, PartialEq)]
 struct Change {
-    /// The names that disappear, and the one that appears, if any.
+    /// The entry that the change removes; `new` is the one that it adds.
     gone: Option<Slot>,
     new: Option<(Slot, Ino)>,
 }
