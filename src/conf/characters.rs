@@ -3,10 +3,10 @@
 
 use super::cursor::{END, decode};
 
-/// How many blanks in a row are looked through for the end of a value: more are part of it.
+/// Lookahead limit for trailing non-ASCII blanks. A longer run counts as part of the value.
 const BLANKS: usize = 16;
 
-/// A blank within a line.
+/// Whether `c` is a space, a tab or non-ASCII whitespace.
 pub(super) fn is_blank(c: char) -> bool {
     matches!(c, ' ' | '\t') || !c.is_ascii() && c.is_whitespace()
 }
@@ -16,7 +16,7 @@ pub(super) fn ends_value(c: char) -> bool {
     matches!(c, '\n' | '\r' | END | ';' | ',' | ']' | '}' | ' ' | '\t')
 }
 
-/// Whether nothing but blanks that are not ASCII's comes before a value has to end, or a comment.
+/// Whether `rest` has only non-ASCII blanks before a value terminator or a comment.
 pub(super) fn value_ends_at(mut rest: &[u8]) -> bool {
     for _ in 0..BLANKS {
         let Some((c, width)) = (!rest.is_empty()).then(|| decode(rest)) else { return true };
@@ -38,7 +38,7 @@ pub(super) fn function_length(rest: &[u8]) -> usize {
     if is_call && rest[length..].starts_with(b"}}") { length + 2 } else { 0 }
 }
 
-/// The length of `{NAME}` at the start of `rest`, if the value ends behind it; else 0.
+/// The length of `{NAME}` at the start of `rest`, if the value ends after it; otherwise 0.
 pub(super) fn braced_name_length(rest: &[u8]) -> usize {
     let Some(inside) = rest.strip_prefix(b"{") else { return 0 };
     let name = inside.iter().take_while(|b| b.is_ascii_alphanumeric() || **b == b'_').count();

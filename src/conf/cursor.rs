@@ -3,16 +3,16 @@
 /// Marks the end of the text. The language treats a NUL the same way.
 pub(super) const END: char = '\0';
 
-/// A place in a text, and the start of the token being read.
+/// A position in the input, and the start of the current token.
 ///
-/// Columns count bytes. The line start is the newline before the line, so that the first column is
-/// 0 on the first line and 1 on all others; every error and position of the language has it so.
+/// Columns count bytes from the preceding newline, so the first column is 0 on the first line and 1
+/// on all others. All reported positions follow this convention.
 #[derive(Debug)]
 pub(super) struct Cursor<'a> {
     input: &'a [u8],
     start: usize,
     pos: usize,
-    /// Bytes of the last character read: what [`Cursor::back`] goes back by.
+    /// Width in bytes of the last character read, for [`Cursor::back`].
     width: usize,
     line: u32,
     line_start: usize,
@@ -49,20 +49,20 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// The next character, unread.
+    /// Returns the next character without consuming it.
     pub(super) fn peek(&mut self) -> char {
         let c = self.next();
         self.back();
         c
     }
 
-    /// Forgets what was read: a token would begin here.
+    /// Discards the pending text and starts a new token here.
     pub(super) fn skip(&mut self) {
         self.start = self.pos;
         self.token_line_start = self.line_start;
     }
 
-    /// Leaves the first byte of the token out of it.
+    /// Drops the token's first byte.
     pub(super) fn skip_first_byte(&mut self) {
         self.start = (self.start + 1).min(self.pos);
     }
@@ -82,8 +82,8 @@ impl<'a> Cursor<'a> {
         &self.input[self.start.min(self.pos)..self.pos]
     }
 
-    /// The token so far, short of its last `without` bytes; what is read next is a token's start as
-    /// far as its text goes, not its line.
+    /// Takes the token so far, minus its last `without` bytes. The token's text restarts here, but
+    /// its line start stays unchanged.
     pub(super) fn cut_token(&mut self, without: usize) -> &'a [u8] {
         let cut = &self.input[self.start..self.pos - without];
         self.start = self.pos;
@@ -95,7 +95,7 @@ impl<'a> Cursor<'a> {
         &self.input[self.pos..]
     }
 
-    /// Reads `bytes` more, which are on this line and end with an ASCII character.
+    /// Advances by `bytes` bytes, which must be on this line and end with an ASCII character.
     pub(super) fn take(&mut self, bytes: usize) {
         self.pos = (self.pos + bytes).min(self.input.len());
         self.width = 1;
@@ -106,17 +106,17 @@ impl<'a> Cursor<'a> {
         &self.input[self.pos.saturating_sub(2)..self.pos]
     }
 
-    /// The column at which a token of this text began that ends here.
+    /// The start column of a token with this text that ends at the cursor.
     pub(super) fn column_of(&self, text: &[u8]) -> i64 {
         self.pos as i64 - self.token_line_start as i64 - text.len() as i64
     }
 
-    /// The column here.
+    /// The current column.
     pub(super) fn column(&self) -> i64 {
         self.pos as i64 - self.line_start as i64
     }
 
-    /// The line here, from 1.
+    /// The current line, from 1.
     pub(super) fn line(&self) -> u32 {
         self.line
     }
@@ -138,7 +138,7 @@ pub(super) fn decode(bytes: &[u8]) -> (char, usize) {
     }
 }
 
-/// Text of bytes, each byte that is not UTF-8 replaced by U+FFFD.
+/// Decodes UTF-8, replacing each invalid byte with U+FFFD.
 pub(super) fn text(bytes: &[u8]) -> String {
     if let Ok(s) = std::str::from_utf8(bytes) {
         return s.to_owned();
@@ -153,8 +153,8 @@ pub(super) fn text(bytes: &[u8]) -> String {
     out
 }
 
-/// A decimal digit of any script (Unicode category Nd): the language calls them all digits where it
-/// decides what a value is, though only ASCII ones make a number.
+/// Whether `c` is a decimal digit of any script (Unicode category Nd). The lexer classifies values
+/// by all of them, though only ASCII digits parse as numbers.
 pub(super) fn is_digit(c: char) -> bool {
     if c.is_ascii() {
         return c.is_ascii_digit();

@@ -1,6 +1,6 @@
-//! The digest of a configuration: SHA-256 over its JSON, so that comments, order and spelling do
-//! not matter, while every value does. `-t` and /varz show it; it must equal upstream's, byte for
-//! byte of the JSON.
+//! The digest of a configuration: SHA-256 over its JSON form, so that only values matter, not
+//! comments, order or spelling. `-t` and /varz show it. It must equal upstream's, so the JSON must
+//! match byte for byte.
 
 use super::value::{Map, Value, ValueKind};
 use data_encoding::HEXLOWER;
@@ -52,7 +52,7 @@ fn write_map(out: &mut String, map: &Map) {
     out.push('}');
 }
 
-/// The shortest digits that read back the same; an exponent outside of 1e-6 to 1e21.
+/// Writes the shortest digits that round-trip, with an exponent outside 1e-6 to 1e21.
 fn write_float(out: &mut String, x: f64) {
     let size = x.abs();
     if size != 0.0 && !(1e-6..1e21).contains(&size) {
@@ -74,7 +74,7 @@ fn write_string(out: &mut String, text: &str) {
             '\n' => out.push_str("\\n"),
             '\r' => out.push_str("\\r"),
             '\t' => out.push_str("\\t"),
-            // Also safe inside of HTML and JavaScript.
+            // Like Go, also escape characters that are unsafe in HTML and JavaScript.
             '\0'..='\x1f' | '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => {
                 push(out, format_args!("\\u{:04x}", c as u32));
             }
@@ -92,11 +92,11 @@ fn write_date_time(out: &mut String, seconds: i64) {
 }
 
 fn push(out: &mut String, text: std::fmt::Arguments<'_>) {
-    // A `String` takes everything.
+    // Writing to a `String` cannot fail.
     let _ = out.write_fmt(text);
 }
 
-/// Days since 1970-01-01 of a date of the Gregorian calendar (also before its time).
+/// Days since 1970-01-01 of a date in the proleptic Gregorian calendar.
 pub(super) fn days(year: i64, month: i64, day: i64) -> i64 {
     // Years begin in March here, so that the leap day is a year's last.
     let year = if month <= 2 { year - 1 } else { year };
@@ -105,7 +105,7 @@ pub(super) fn days(year: i64, month: i64, day: i64) -> i64 {
     era * 146_097 + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year - 719_468
 }
 
-/// Year, month and day of [`days`].
+/// The inverse of [`days`]: year, month and day.
 fn civil(days: i64) -> (i64, i64, i64) {
     let days = days + 719_468;
     let (era, day_of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));

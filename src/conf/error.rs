@@ -1,11 +1,11 @@
-//! Why a text is not a configuration. The texts are upstream's, which operators and tools know.
+//! Configuration parse errors. The texts are upstream's, which operators and tools know.
 
 use super::value::Pos;
 
-/// Why a text is not a configuration.
+/// Why parsing a configuration failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfError {
-    /// The text breaks the language's rules.
+    /// A syntax error.
     #[error("Parse error on line {line}: '{reason}'")]
     Syntax {
         /// Line, from 1.
@@ -16,25 +16,25 @@ pub enum ConfError {
     /// The text ends after a key.
     #[error("config is invalid ({0})")]
     Incomplete(Pos),
-    /// A whole number does not fit 64 bits.
+    /// An integer does not fit in 64 bits.
     #[error("integer '{0}' is out of the range")]
     IntegerRange(String),
-    /// Digits, but none that make a number.
+    /// A token looks like an integer but does not parse as one.
     #[error("expected integer, but got '{0}'")]
     Integer(String),
-    /// A fractional number is too large.
+    /// A float is out of range.
     #[error("float '{0}' is out of the range")]
     FloatRange(String),
-    /// Digits, but none that make a number.
+    /// A token looks like a float but does not parse as one.
     #[error("expected float, but got '{0}'")]
     Float(String),
-    /// The form of a date, but no such day or time.
+    /// A well-formed date with a day or time that does not exist.
     #[error("expected Zulu formatted DateTime, but got '{0}'")]
     DateTime(String),
     /// Neither an enclosing map nor the environment has the variable.
     #[error("variable reference for '{name}' on line {line} can not be found")]
     VariableNotFound {
-        /// Without the `$`.
+        /// The variable's name, without the `$`.
         name: String,
         /// Line of the reference, from 1.
         line: u32,
@@ -42,22 +42,22 @@ pub enum ConfError {
     /// The environment variable's content is not a value.
     #[error("variable reference for '{name}' on line {line} could not be parsed: {source}")]
     Variable {
-        /// Without the `$`.
+        /// The variable's name, without the `$`.
         name: String,
         /// Line of the reference, from 1.
         line: u32,
-        /// Why not.
+        /// The parse error.
         source: Box<ConfError>,
     },
-    /// Environment variables refer to each other in a circle.
+    /// Environment variables refer to each other in a cycle.
     #[error("variable reference cycle for '{0}'")]
     VariableCycle(String),
-    /// An included file cannot be read or is no configuration.
+    /// An included file cannot be read or parsed.
     #[error("error parsing include file '{name}', {source}")]
     Include {
-        /// As written after `include`.
+        /// The path as written after `include`.
         name: String,
-        /// Why not.
+        /// The read or parse error.
         source: Box<ConfError>,
     },
     /// A file cannot be read.
@@ -67,7 +67,7 @@ pub enum ConfError {
         operation: &'static str,
         /// The file.
         path: String,
-        /// The operating system's words.
+        /// The OS error text.
         reason: String,
     },
     /// Values, files or environment variables are nested deeper than any configuration needs.
@@ -75,7 +75,7 @@ pub enum ConfError {
     TooDeep {
         /// The construct that is nested too deeply.
         what: &'static str,
-        /// The most there may be.
+        /// The maximum depth.
         limit: usize,
         /// Line, from 1.
         line: u32,
@@ -83,7 +83,7 @@ pub enum ConfError {
     /// Variables copied more values than any configuration needs.
     #[error("variables expand to more than {limit} values on line {line}")]
     TooLarge {
-        /// The most there may be.
+        /// The maximum number of copied values.
         limit: usize,
         /// Line, from 1.
         line: u32,
@@ -91,7 +91,7 @@ pub enum ConfError {
 }
 
 impl ConfError {
-    /// Whether variables, files or values go on without an end.
+    /// Whether the root cause is a variable cycle or an exceeded depth or size limit.
     pub(super) fn is_endless(&self) -> bool {
         match self {
             Self::VariableCycle(_) | Self::TooDeep { .. } | Self::TooLarge { .. } => true,

@@ -1,8 +1,8 @@
 //! Tokens of the configuration language (Go: conf/lex.go).
 //!
-//! The lexer never recurses: what comes after a nested value is kept on a stack of [`State`]s. It
-//! reads every byte a bounded number of times and gives an [`TokenKind::Error`] or
-//! [`TokenKind::End`] as its last token, whatever the bytes.
+//! The lexer never recurses: it keeps a stack of the [`State`]s to resume after nested values. On
+//! any input, it reads each byte a bounded number of times and finishes with [`TokenKind::Error`]
+//! or [`TokenKind::End`].
 
 mod values;
 
@@ -13,9 +13,9 @@ use std::borrow::Cow;
 /// The kind of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenKind {
-    /// The text is no configuration; the token's text says why. Nothing follows.
+    /// A syntax error, with the message as its text. Always the last token.
     Error,
-    /// The text is over. Nothing follows.
+    /// End of input. Always the last token.
     End,
     /// A key, without quotes.
     Key,
@@ -49,7 +49,7 @@ pub enum TokenKind {
     IncludeIfThere,
 }
 
-/// A token and where it stands.
+/// A token and its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token<'a> {
     /// The kind.
@@ -66,17 +66,17 @@ pub struct Token<'a> {
 /// The lexer's state: the construct that it expects next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Outside of everything: a key, a `{` around the whole file, or the end.
+    /// Top level: expects a key, a `{` around the whole file, or the end.
     Top,
     TopValueEnd,
     /// Inside braces around the whole file.
     Block,
     BlockValueEnd,
     BlockEnd,
-    /// The key of an entry outside of maps, and what follows it.
+    /// A top-level key; `KeyEnd` reads the separator after it.
     Key,
     KeyEnd,
-    /// The same in a map.
+    /// Like `Key` and `KeyEnd`, inside a map.
     MapKey,
     MapKeyEnd,
     MapValue,
@@ -90,7 +90,7 @@ enum State {
     Done,
 }
 
-/// Where a key stands: maps have other error texts and go on differently.
+/// A key's context, which determines its error texts and the next state.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
     Top,
@@ -104,7 +104,7 @@ pub struct Lexer<'a> {
     state: State,
     /// The states to return to after the current value, map, array or comment.
     after: Vec<State>,
-    /// The string read so far, once it had an escape; else it is a slice of the input.
+    /// The current string, once it has an escape. Until then it is borrowed from the input.
     unescaped: Option<Vec<u8>>,
     /// The kind of the current include: [`TokenKind::Include`] or [`TokenKind::IncludeIfThere`].
     include: TokenKind,
@@ -124,11 +124,11 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// The next token; after an error or the end, the end again.
+    /// Returns the next token. After an error or the end of input, keeps returning `End`.
     pub fn next_token(&mut self) -> Token<'a> {
         loop {
             let Some(token) = self.step() else { continue };
-            // Where there were escapes, the character may have been written as one.
+            // Skip strings with escapes: an escaped invisible character is deliberate.
             let problem = match (token.kind, &token.text) {
                 (TokenKind::Error | TokenKind::Comment, _) | (_, Cow::Owned(_)) => None,
                 (_, Cow::Borrowed(text)) => invisible(text),
@@ -200,7 +200,7 @@ impl<'a> Lexer<'a> {
         Token { kind, text, line: self.at.line(), col }
     }
 
-    /// A token after which whatever waits on the stack is read.
+    /// Emits a token and resumes the state on top of the stack.
     fn emit_and_return(&mut self, kind: TokenKind) -> Step<'a> {
         let token = self.emit(kind);
         self.resume();
@@ -218,7 +218,7 @@ impl<'a> Lexer<'a> {
     }
 
     fn resume(&mut self) {
-        // A file that closes more than it opened cannot be: `}` at the top is a key.
+        // Unbalanced braces cannot empty the stack: a top-level `}` lexes as a key.
         self.state = self.after.pop().unwrap_or(State::Done);
     }
 
@@ -238,12 +238,12 @@ impl<'a> Lexer<'a> {
         })
     }
 
-    /// The text ended where it must not, unless nothing was begun.
+    /// Handles end of input: an error within a token, otherwise a normal end.
     fn unexpected_end(&mut self) -> Step<'a> {
         if self.at.has_token() { self.error("Unexpected EOF.") } else { self.end() }
     }
 
-    /// After a `/`: whether another one makes it a comment. If not, the cursor is behind the first.
+    /// After a `/`, consumes a second one if present; returns whether a comment starts.
     fn second_slash(&mut self) -> bool {
         if self.at.next() == '/' {
             return true;
@@ -510,7 +510,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// The bracket just read closes a map or an array.
+    /// Emits the end of a map or array, whose closing bracket was just read.
     fn close(&mut self, kind: TokenKind) -> Step<'a> {
         self.at.skip();
         self.emit_and_return(kind)
@@ -614,7 +614,7 @@ impl Token<'_> {
     }
 }
 
-/// A character as error texts show it.
+/// Formats a character for error messages.
 fn shown(c: char) -> String {
     if c == '\n' { "\\n".to_owned() } else { c.to_string() }
 }

@@ -13,13 +13,13 @@ use std::num::IntErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Levels of maps and arrays, variables' contents included: what walks a value may recurse.
+/// Maximum nesting of maps and arrays after variable expansion, so recursing over values is safe.
 pub(super) const MAX_DEPTH: usize = 256;
-/// Levels of included files and of environment variables that refer to others.
+/// Maximum nesting of includes and of environment variables that refer to others.
 pub(super) const MAX_NESTED_SOURCES: usize = 64;
-/// Values that variables may copy in all.
+/// Maximum total number of values that variable expansion may copy.
 const MAX_COPIED: usize = 4 * 1024 * 1024;
-/// Bytes of a string that weigh as much as a value when copied.
+/// This many bytes of a string count as one value towards [`MAX_COPIED`].
 const COPIED_BYTES_PER_VALUE: usize = 128;
 
 /// Parses a text; files it includes are relative to the working directory.
@@ -32,13 +32,13 @@ pub fn parse_bytes(env: &Env, input: &[u8]) -> Result<Map, ConfError> {
     Parser::new(&mut Shared::new(env), "", 0).parse(input)
 }
 
-/// Parses a file; files it includes are relative to it. All of them count towards positions by the
-/// names they are opened with.
+/// Parses a file. Includes are relative to it. Positions name each file by the path it was opened
+/// with.
 pub fn parse_file(env: &Env, path: &Path) -> Result<Map, ConfError> {
     read_file(env, path).map(|(map, _)| map)
 }
 
-/// As [`parse_file`], with the names of those included files that hold nothing.
+/// Like [`parse_file`], but also returns the names of empty included files.
 pub fn read_file(env: &Env, path: &Path) -> Result<(Map, Vec<String>), ConfError> {
     let path = path.to_string_lossy();
     let input = read(env, &path)?;
@@ -52,11 +52,11 @@ struct Shared<'e> {
     env: &'e Env,
     /// Environment variables being parsed, outermost first.
     resolving: Vec<String>,
-    /// Included files and environment variables under way.
+    /// Current nesting depth of includes and environment variables.
     nested_sources: usize,
     /// The remaining budget of [`MAX_COPIED`].
     copies_left: usize,
-    /// Included files that hold nothing.
+    /// Included files without any entries.
     empty_includes: Vec<String>,
 }
 
@@ -72,7 +72,7 @@ impl<'e> Shared<'e> {
     }
 }
 
-/// A map or an array whose end has not come yet.
+/// A map or array that is not closed yet.
 enum Open {
     Map(Map),
     Array(Vec<Value>),
@@ -81,12 +81,12 @@ enum Open {
 struct Parser<'s, 'e> {
     shared: &'s mut Shared<'e>,
     file: Arc<str>,
-    /// Levels around this source's outermost map.
+    /// Nesting depth of this source's outermost map.
     depth: usize,
     /// The open maps and arrays, outermost first.
     open: Vec<Open>,
-    /// Keys whose values have not come yet. A key that never gets one stays, and the next value at
-    /// hand takes it (`a { b }` is `b {}`): upstream's files may depend on it.
+    /// Keys waiting for their values. A key without a value stays on the stack and takes the next
+    /// completed one (`a { b }` is `b {}`); files written for upstream may depend on this.
     keys: Vec<Key>,
 }
 
@@ -111,7 +111,7 @@ impl<'s, 'e> Parser<'s, 'e> {
             after_key = token.kind == TokenKind::Key && *token.text != *b"}";
             self.take(&token)?;
         }
-        // Whatever is still open was cut off by the end; upstream lets it go.
+        // As upstream, silently drop maps and arrays that are still open at end of input.
         match self.open.into_iter().next() {
             Some(Open::Map(root)) => Ok(root),
             Some(Open::Array(_)) | None => Ok(Map::default()),
@@ -139,7 +139,7 @@ impl<'s, 'e> Parser<'s, 'e> {
             TokenKind::String => ValueKind::String(token.to_text()),
             TokenKind::Integer => match integer(&token.to_text()) {
                 Ok(Some(n)) => ValueKind::Integer(n),
-                // No such suffix (`1kbb`): there is no value, and its key waits for the next.
+                // An unknown suffix (`1kbb`) yields no value; the key stays pending.
                 Ok(None) => return Ok(()),
                 Err(_) if self.is_secret() => return Err(self.secret_number(token)),
                 Err(e) => return Err(e),
@@ -161,7 +161,7 @@ impl<'s, 'e> Parser<'s, 'e> {
         self.put(Value::new(kind, self.pos_of(token)), token)
     }
 
-    /// Whether the value at hand is one that errors must not repeat.
+    /// Whether the current value is a password or token, which errors must not quote.
     fn is_secret(&self) -> bool {
         let name = self.keys.last().map_or("", |key| &key.name);
         ["pass", "password", "token"].iter().any(|secret| name.eq_ignore_ascii_case(secret))
@@ -184,7 +184,7 @@ impl<'s, 'e> Parser<'s, 'e> {
         Ok(())
     }
 
-    /// Whether `levels` more fit below what is open.
+    /// Fails if `levels` more levels of nesting would exceed [`MAX_DEPTH`].
     fn check_depth(&self, levels: usize, token: &Token<'_>) -> Result<(), ConfError> {
         if self.depth + self.open.len() + levels <= MAX_DEPTH {
             return Ok(());
@@ -192,7 +192,7 @@ impl<'s, 'e> Parser<'s, 'e> {
         Err(ConfError::TooDeep { what: "values", limit: MAX_DEPTH, line: token.line })
     }
 
-    /// Puts a value where it belongs. In a map it is known by its key's place from then on.
+    /// Adds a value to the innermost open array or map. In a map, it takes its key's position.
     fn put(&mut self, mut value: Value, token: &Token<'_>) -> Result<(), ConfError> {
         match self.open.last_mut() {
             Some(Open::Array(items)) => items.push(value),
@@ -251,8 +251,8 @@ impl<'s, 'e> Parser<'s, 'e> {
         }
     }
 
-    /// The content of an environment variable: the value that it would be in a file, or else, as
-    /// secrets may hold anything, its text.
+    /// Parses an environment variable as a configuration value. Falls back to its raw text, since
+    /// secrets may contain anything.
     fn environment_value(
         &mut self,
         name: &str,
@@ -274,7 +274,7 @@ impl<'s, 'e> Parser<'s, 'e> {
         };
         let variable = |text| Some(Arc::new(Variable { name: name.to_owned(), text, problem }));
         let mut value = match parsed {
-            // Quotes around the whole say that it is text, and a variable may name another.
+            // Use the parsed value if it is fully quoted or refers to another variable.
             Some(value) if is_quoted(&text) || value.from_variable => value,
             Some(Value { kind: ValueKind::String(_), .. }) | None => {
                 let line = text.trim_end_matches(['\n', '\r']).to_owned();
@@ -283,7 +283,7 @@ impl<'s, 'e> Parser<'s, 'e> {
             }
             Some(value) => Value { environment: variable(text), ..value },
         };
-        // Only the reference has a place in a file.
+        // The variable's content has no file position, so use that of the reference.
         set_pos(&mut value, pos);
         Ok(Some(value))
     }
@@ -293,7 +293,7 @@ impl<'s, 'e> Parser<'s, 'e> {
         let fs = self.shared.env.fs();
         let exists = |path: &str| fs.metadata(Path::new(path)).is_ok();
         let mut path = path::join(&path::dir(&self.file), &name);
-        // Upstream looks for `/x` below the folder of this file, on which older files may rely.
+        // Upstream resolves `/x` relative to this file's directory; older files may rely on that.
         if name.starts_with('/') && (exists(&name) || !exists(&path)) {
             path.clone_from(&name);
         }
@@ -319,7 +319,7 @@ impl<'s, 'e> Parser<'s, 'e> {
         Ok(())
     }
 
-    /// Parses what stands in for `token`, whose outermost map is at the level that is open here.
+    /// Parses the include or environment variable that `token` refers to, at the current depth.
     fn nested(&mut self, file: &str, input: &[u8], token: &Token<'_>) -> Result<Map, ConfError> {
         if self.shared.nested_sources == MAX_NESTED_SOURCES {
             let what = if file.is_empty() { "environment variables" } else { "included files" };
@@ -338,7 +338,7 @@ fn misplaced(token: &Token<'_>) -> ConfError {
     ConfError::Syntax { line: token.line, reason: "Misplaced value.".to_owned() }
 }
 
-/// Whether quotes are around the whole of a text, which ends with the line.
+/// Whether the whole text is one quoted string, ignoring trailing line breaks.
 fn is_quoted(text: &str) -> bool {
     let text = text.trim_end_matches(['\n', '\r']);
     let inside = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
@@ -355,7 +355,7 @@ fn read(env: &Env, path: &str) -> Result<Vec<u8>, ConfError> {
     })
 }
 
-/// How much a copy of a value takes (see [`MAX_COPIED`]), and its levels.
+/// A value's cost towards [`MAX_COPIED`], and its nesting depth.
 fn extent(value: &Value) -> (usize, usize) {
     fn sum<'v>(values: impl Iterator<Item = &'v Value>) -> (usize, usize) {
         values.map(extent).fold((1, 1), |(size, levels), (s, l)| (size + s, levels.max(l + 1)))
@@ -377,12 +377,13 @@ fn set_pos(value: &mut Value, pos: &Pos) {
     }
 }
 
-/// The whole number that a text is, its size suffix multiplied in, as it would be without quotes.
+/// Parses `text` like an unquoted integer, with an optional size suffix.
 pub fn whole_number(text: &str) -> Option<i64> {
     integer(text).ok().flatten()
 }
 
-/// A whole number and its suffix; `None` for a suffix that is none. Products wrap around.
+/// Parses an integer and applies its size suffix, wrapping on overflow. Returns `None` for an
+/// unknown suffix.
 fn integer(text: &str) -> Result<Option<i64>, ConfError> {
     let end = text.find(|c| !is_digit(c) && c != '-').unwrap_or(text.len());
     let (digits, suffix) = text.split_at(end);

@@ -1,5 +1,5 @@
-//! Paths of included files and errors of the file system, in the forms the configuration language
-//! has given them since its Go days: they show in error texts and in positions.
+//! Include paths and file system errors in Go's formats, since they appear in error messages and
+//! positions.
 
 use std::io;
 
@@ -8,12 +8,12 @@ pub(super) fn dir(file: &str) -> String {
     clean(&file[..file.rfind('/').map_or(0, |i| i + 1)])
 }
 
-/// `name` below `dir`. A leading slash of `name` does not make it absolute.
+/// Joins `name` to `dir`. A leading slash does not make `name` absolute.
 pub(super) fn join(dir: &str, name: &str) -> String {
     if name.is_empty() { clean(dir) } else { clean(&format!("{dir}/{name}")) }
 }
 
-/// Without empty, `.` and avoidable `..` elements.
+/// Removes empty and `.` elements, and resolves `..` where possible.
 fn clean(path: &str) -> String {
     let rooted = path.starts_with('/');
     let mut kept: Vec<&str> = Vec::new();

@@ -1,5 +1,4 @@
-//! What the language means beyond the ported tests, limits, equality with the upstream binary, and
-//! that no bytes do harm.
+//! Tests beyond the ported ones: semantics, limits, parity with the upstream binary, and fuzzing.
 
 use super::parser::{MAX_DEPTH, MAX_NESTED_SOURCES};
 use super::*;
@@ -131,7 +130,7 @@ fn environment_variables_that_cannot_be() {
     }
 }
 
-/// What a variable holds, and what is made of it.
+/// Checks which string each variable's content yields.
 #[test]
 fn environment_variables_that_are_text() {
     let check = |content: &str, want: &str| {
@@ -216,7 +215,7 @@ fn variables_leave_their_marks() {
     let ValueKind::Array(items) = &map.get("b").unwrap().kind else { panic!() };
     assert!(items[0].from_variable && !items[0].used_as_variable);
     assert_eq!(items[0].pos.to_string(), ":2:7");
-    // The `a` that was used is gone.
+    // The later `a` replaced the one that was used as a variable.
     assert_eq!(map.get("a").unwrap().kind, ValueKind::Integer(2));
     assert!(!map.get("a").unwrap().used_as_variable);
 }
@@ -230,9 +229,9 @@ fn nesting_has_a_limit() {
     let want = format!("values nested deeper than {MAX_DEPTH} levels on line 1");
     check_error(&nested("[", "]", MAX_DEPTH), &want);
     check_error(&nested("{a ", "}", 100_000), &want);
-    // Braces around the whole file are no nesting.
+    // Braces around the whole file do not count as nesting.
     assert_eq!(parse(&"{".repeat(100_000)), Ok(Map::default()));
-    // Nor does a variable get around it.
+    // Variable expansion cannot bypass the depth limit.
     let half = MAX_DEPTH / 2;
     let twice =
         format!("{}\nb = {}$a{}", nested("[", "]", half), "[".repeat(half), " ]".repeat(half));
@@ -272,7 +271,7 @@ fn many_keys_take_linear_time() {
     assert_eq!(map.get("key99999").unwrap().kind, ValueKind::Integer(99_999));
 }
 
-/// No bytes may panic, hang or overflow the stack. `CONF_FUZZ_ROUNDS` makes it longer.
+/// No input may cause a panic, hang or stack overflow. `CONF_FUZZ_ROUNDS` sets the run length.
 #[test]
 fn damaged_files_do_no_harm() {
     let rounds = Env::os().var("CONF_FUZZ_ROUNDS").and_then(|n| n.parse().ok()).unwrap_or(4_000);
@@ -288,7 +287,7 @@ fn damaged_files_do_no_harm() {
     let mut rng = Rng::from_seed(seed);
     for round in 0..rounds {
         let input = damaged(&mut rng);
-        // What went in, should the parser not come back.
+        // Describes the input, so that a failure can be reproduced.
         let shown = || format!("seed {seed} round {round}: {}", input.escape_ascii());
         let result = std::panic::catch_unwind(AssertUnwindSafe(|| parse_bytes(&env, &input)));
         match result {
@@ -356,7 +355,7 @@ const FRAGMENTS: &[&str] = &[
     "(\n text\n)\n",
 ];
 
-/// Fragments of the language in disorder, or bytes in disorder, with bytes changed.
+/// Generates fuzz input: random language fragments or random bytes, with some bytes mutated.
 fn damaged(rng: &mut Rng) -> Vec<u8> {
     let mut bytes = Vec::new();
     if rng.below(8) == 0 {

@@ -5,7 +5,7 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
-/// Where something stands in a configuration file.
+/// A position in a configuration file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pos {
     /// The file as named by the user or by `include`; empty for text without a file.
@@ -22,7 +22,7 @@ impl std::fmt::Display for Pos {
     }
 }
 
-/// A value and where it stands.
+/// A value and its position.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Value {
     /// The value itself.
@@ -31,7 +31,7 @@ pub struct Value {
     pub pos: Pos,
     /// The value was written as a `$variable`.
     pub from_variable: bool,
-    /// Some `$variable` in the reach of its key named it, so that its key need not be known.
+    /// Whether a `$variable` refers to this entry, so that its key is not reported as unknown.
     pub used_as_variable: bool,
     /// The environment variable that it came from.
     pub environment: Option<Arc<Variable>>,
@@ -40,9 +40,9 @@ pub struct Value {
 /// An environment variable that stands for a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Variable {
-    /// Without the `$`.
+    /// The name, without the `$`.
     pub name: String,
-    /// Its content: what a secret is, whatever the language makes of it.
+    /// The raw content. Secrets use this instead of the parsed value.
     pub text: String,
     /// The parse error, if the content can only be used as text.
     pub problem: Option<ConfError>,
@@ -60,7 +60,7 @@ impl Value {
 pub enum ValueKind {
     /// `true`, `yes`, `on`, ...
     Bool(bool),
-    /// A whole number, its size suffix (`k`, `mb`, `gib`, ...) multiplied in.
+    /// An integer, with its size suffix (`k`, `mb`, `gib`, ...) applied.
     Integer(i64),
     /// A number with a fraction.
     Float(f64),
@@ -74,7 +74,7 @@ pub enum ValueKind {
     Map(Map),
 }
 
-/// A key and where it stands.
+/// A key and its position.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Key {
     /// As written, without quotes; U+FFFD for each byte that is not UTF-8.
@@ -87,7 +87,7 @@ pub struct Key {
 #[derive(Clone, Debug, Default)]
 pub struct Map {
     entries: Vec<(Key, Value)>,
-    /// Places in `entries` by name.
+    /// Indices into `entries`, by name.
     index: HashTable<usize>,
     hasher: DefaultHashBuilder,
 }
@@ -98,7 +98,7 @@ impl Map {
         self.find(name).map(|i| &self.entries[i].1)
     }
 
-    /// The value of `name`, to be changed.
+    /// The value of `name`, mutably.
     pub fn get_mut(&mut self, name: &str) -> Option<&mut Value> {
         self.find(name).map(|i| &mut self.entries[i].1)
     }
@@ -126,7 +126,7 @@ impl Map {
         self.entries.iter().map(|(k, v)| (k, v))
     }
 
-    /// Values in order, to be changed.
+    /// Mutable values in order.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Value> {
         self.entries.iter_mut().map(|(_, v)| v)
     }

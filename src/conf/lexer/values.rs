@@ -54,8 +54,8 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// The next character of a value without quotes. A no-break space at its end, which cannot be
-    /// seen there, is a blank.
+    /// Reads the next character of an unquoted value. A trailing non-ASCII blank, such as a
+    /// no-break space, is invisible to the user and so is read as a space.
     fn next_bare(&mut self) -> char {
         match self.at.next() {
             c if !c.is_ascii() && is_blank(c) && value_ends_at(self.at.rest()) => ' ',
@@ -88,8 +88,8 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// A string without quotes; unless an escape or a closing quote says that it is one, it may
-    /// also be a boolean or a variable. The braces and commas of a mapping function are part of it.
+    /// Lexes an unquoted string. Without an escape or a closing quote, it may turn out to be a
+    /// boolean or a variable. The braces and commas of a mapping function do not end it.
     fn bare_string(&mut self) -> Step<'a> {
         loop {
             match self.next_bare() {
@@ -166,13 +166,13 @@ impl<'a> Lexer<'a> {
         Ok(())
     }
 
-    /// Everything up to a `)` that stands alone on a line.
+    /// Lexes a block string: everything up to a `)` alone on a line.
     fn raw_block(&mut self) -> Step<'a> {
         loop {
             match self.at.next() {
                 END => return self.error("Unexpected EOF processing block."),
                 ')' => {
-                    // Look at the byte before it, and come back.
+                    // Check whether a newline precedes the `)`.
                     self.at.back();
                     self.at.back();
                     let first_of_line = self.at.next() == '\n';
@@ -181,8 +181,8 @@ impl<'a> Lexer<'a> {
                         continue;
                     }
                     if matches!(self.at.next(), '\n' | END) {
-                        // At the very end of the text these go back by nothing, so that the
-                        // parenthesis becomes part of the string: upstream's way too.
+                        // At end of input `back` does nothing, so the parenthesis becomes part of
+                        // the string, as upstream.
                         self.at.back();
                         self.at.back();
                         let token = self.emit(TokenKind::String);
