@@ -18,7 +18,7 @@ struct AccountInfo<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
     domain: &'a str,
     api: ApiStats,
-    /// By the number of replicas, as `R3`.
+    /// Keyed by tier name, such as `R3`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     tiers: BTreeMap<String, Tier>,
 }

@@ -11,7 +11,7 @@ use crate::model::{AckPolicy, ConsumerAction, ConsumerConfig, RetentionPolicy, T
 use crate::wire::headers;
 use serde::{Deserialize, Serialize};
 
-/// A request to make or to change a consumer.
+/// A request to create or update a consumer.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(in crate::jetstream) struct CreateConsumerRequest {
@@ -80,7 +80,8 @@ impl CreateConsumerRequest {
         Ok(request)
     }
 
-    /// Whether a stream asks for it that reads this one as long as it is connected.
+    /// Whether the request is for a mirror's or source's ephemeral consumer, which lasts only while
+    /// that stream is connected.
     pub fn is_passing(&self, retention: RetentionPolicy) -> bool {
         self.config.direct && (!self.config.sourcing || retention == RetentionPolicy::Limits)
     }
@@ -91,7 +92,8 @@ pub(in crate::jetstream) fn create(call: &Call<'_>) -> Answer {
     finish(call, CreateConsumerRequest::read(call)?)
 }
 
-/// The stream's name stands in the subject at `at`, and has to be that of the request.
+/// Checks that subject token `at` matches the request's stream name, and that the consumer name has
+/// no path separator.
 fn check_names(
     call: &Call<'_>,
     at: usize,
@@ -107,7 +109,7 @@ fn check_names(
     }
 }
 
-/// Makes or changes a consumer that is on this server alone.
+/// Creates or updates a consumer that exists only on this server.
 fn finish(call: &Call<'_>, request: CreateConsumerRequest) -> Answer {
     let CreateConsumerRequest { stream_name, mut config, action, pedantic } = request;
     if config.num_replicas > 1 {
@@ -115,7 +117,7 @@ fn finish(call: &Call<'_>, request: CreateConsumerRequest) -> Answer {
     }
     let stream = call.account.stream(&stream_name)?;
     if config.direct && config.sourcing && !config.name.is_empty() {
-        // Mirrors and sources ask by the same name again and again.
+        // Mirrors and sources reuse the same consumer name on every retry.
         match stream.config().retention {
             RetentionPolicy::Limits => {
                 config.name = format!("{}-{}", config.name, stream.free_name());
@@ -137,7 +139,8 @@ fn finish(call: &Call<'_>, request: CreateConsumerRequest) -> Answer {
     Ok(described(&consumer))
 }
 
-/// Mirrors and sources say which stream they expect, and learn which one it is.
+/// Checks the stream identity that a mirror or source expects, and returns the actual one in a
+/// response header.
 ///
 /// # Errors
 /// If the stream was recreated under the same name.
@@ -156,13 +159,13 @@ pub(in crate::jetstream) fn check_identity(
     Ok(())
 }
 
-/// A consumer as the answer to its creation has it.
+/// The body of a consumer create response.
 pub(in crate::jetstream) fn described(consumer: &Consumer) -> Vec<u8> {
     json::compact(&consumer.info())
 }
 
-/// Makes the consumer of a source durable, with acknowledgements by flow control. A stream that removes
-/// acknowledged messages needs that.
+/// Makes the consumer of a source durable, with acknowledgements by flow control. A stream that
+/// removes acknowledged messages needs that.
 pub(in crate::jetstream) fn make_lasting(config: &mut ConsumerConfig) {
     config.direct = false;
     config.durable_name.clone_from(&config.name);
@@ -191,7 +194,7 @@ pub(super) fn delete(call: &Call<'_>) -> Answer {
     success()
 }
 
-/// Until when a consumer pauses.
+/// The body of a pause request.
 #[derive(Default, Deserialize)]
 #[serde(default, rename = "JSApiConsumerPauseRequest")]
 pub(in crate::jetstream) struct PauseRequest {
@@ -207,7 +210,7 @@ struct Paused {
 }
 
 impl PauseRequest {
-    /// The configuration of a consumer that pauses so.
+    /// A copy of `config` with this pause deadline.
     pub fn apply(&self, config: &ConsumerConfig) -> ConsumerConfig {
         let pause_until = Some(self.pause_until).filter(|until| !until.is_zero());
         let mut config = ConsumerConfig { pause_until, ..config.clone() };

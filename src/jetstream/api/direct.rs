@@ -1,4 +1,4 @@
-//! `DIRECT.GET.<stream>[.<subject>]`: messages as they are, answered on the thread that brings the
+//! `DIRECT.GET.<stream>[.<subject>]`: returns raw messages, on the thread that received the
 //! request.
 //!
 //! A batch is sent in parts, so that it does not hold up its connection or others.
@@ -20,15 +20,15 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-/// Subjects that one request may get the last messages of.
+/// The maximum number of subjects that a `multi_last` request may match.
 const MULTI_MAX: usize = 1024;
-/// Bytes of a batch if nothing is said, and the most that is read of one at a time.
+/// The default and maximum size of a batch, in bytes.
 const BATCH_BYTES: u64 = 64 << 20;
 /// Bytes and messages that are sent in one turn.
 const TURN_BYTES: usize = 256 << 10;
 const TURN_MESSAGES: usize = 256;
 
-/// Answers a request, whose subject goes on with `names`: the stream, and maybe a subject.
+/// Handles a direct get. `names` is the rest of its subject: `<stream>[.<subject>]`.
 pub(super) fn get(account: &Arc<JsAccount>, names: &[u8], request: &Request, posts: &mut Posts) {
     let (name, subject) = match memchr::memchr(b'.', names) {
         Some(dot) => (&names[..dot], Some(&names[dot + 1..])),
@@ -51,7 +51,7 @@ pub(super) fn get(account: &Arc<JsAccount>, names: &[u8], request: &Request, pos
     }
 }
 
-/// The stream that answers for `name`: itself, or a mirror of it that may.
+/// The stream `name` if it allows direct gets, or else a mirror of it with `mirror_direct`.
 fn find(account: &JsAccount, name: &[u8]) -> Option<Arc<Stream>> {
     let name = std::str::from_utf8(name).ok()?;
     let own = account.stream(name).ok().filter(|stream| stream.config().allow_direct);
@@ -105,12 +105,13 @@ impl To {
         posts.post(&Post { account, to, subject: to, reply: b"", headers, payload });
     }
 
-    /// A status, with headers after it that end their lines.
+    /// Sends a status message. `text` is the status, optionally followed by header lines.
     fn status(&self, posts: &mut Posts, text: &str) {
         self.send(posts, format!("NATS/1.0 {text}\r\n\r\n").as_bytes(), b"");
     }
 
-    /// A message with where it was; `batch` is how many come after it, and which came before.
+    /// Sends a message with its stream, subject, sequence and time as headers. `batch` holds the
+    /// pending count and the previous sequence.
     fn message(
         &self,
         posts: &mut Posts,
@@ -138,7 +139,7 @@ fn size(message: &StoredMessage) -> u64 {
     (message.subject().len() + message.headers().len() + message.payload().len()) as u64
 }
 
-/// The most bytes that a request wants.
+/// The request's effective byte limit.
 fn bytes_max(request: &GetRequest) -> u64 {
     match u64::try_from(request.max_bytes) {
         Ok(0) => BATCH_BYTES,
@@ -148,7 +149,7 @@ fn bytes_max(request: &GetRequest) -> u64 {
     }
 }
 
-/// One message, or the first ones of a batch.
+/// Sends a single message, or starts a batch.
 fn one_or_more(stream: &Arc<Stream>, request: GetRequest, to: To, posts: &mut Posts) {
     let next = {
         let mut state = stream.lock();
@@ -181,7 +182,7 @@ fn one_or_more(stream: &Arc<Stream>, request: GetRequest, to: To, posts: &mut Po
     Arc::new(batch).run(posts);
 }
 
-/// Messages one after the other, from some sequence on.
+/// A batched direct get in progress.
 #[derive(Debug)]
 struct Batch {
     stream: Arc<Stream>,
@@ -196,9 +197,9 @@ struct Next {
     seq: u64,
     /// Messages after the last one that was sent.
     pending: u64,
-    /// Up to which sequence that was counted.
+    /// The last sequence that `pending` covers.
     valid_through: u64,
-    /// The last one that was sent.
+    /// The last sequence sent.
     last: u64,
     sent: u64,
     bytes: u64,
@@ -253,7 +254,7 @@ impl Work for Batch {
     }
 }
 
-/// The last messages of several subjects, all as they were at one moment.
+/// Sends the last message of several subjects, from one consistent view of the stream.
 fn multi(stream: &Arc<Stream>, request: &GetRequest, to: To, posts: &mut Posts) {
     const NONE: &str = "404 No Results";
     let mut subjects = SimpleSublist::default();
@@ -311,7 +312,7 @@ struct Multi {
 
 #[derive(Debug)]
 struct Rest {
-    /// Each with how many come after it.
+    /// Each message with its pending count.
     messages: VecDeque<(StoredMessage, u64)>,
     last: u64,
     pending: u64,

@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Names on a page.
+/// The page size of name lists.
 const NAMES: usize = 1024;
-/// Descriptions on a page.
+/// The page size of info lists.
 const DESCRIPTIONS: usize = 256;
-/// Subjects on a page.
+/// The page size of a stream's subject details.
 const SUBJECTS: usize = 100_000;
 
 #[derive(Default, Deserialize)]
@@ -41,7 +41,7 @@ struct StreamInfoRequest {
     subjects_filter: String,
 }
 
-/// Which part of all there is.
+/// The paging fields of a response.
 #[derive(Default, Serialize)]
 struct Page {
     total: usize,
@@ -50,7 +50,7 @@ struct Page {
 }
 
 impl Page {
-    /// The part of `all` that begins at `offset`, and which it is.
+    /// The paging fields and the items of the page that starts at `offset`.
     fn of<T>(mut all: Vec<T>, offset: i64, limit: usize) -> (Self, Vec<T>) {
         let total = all.len();
         let offset = usize::try_from(offset).unwrap_or(0).min(total);
@@ -118,7 +118,7 @@ fn streams(call: &Call<'_>) -> Vec<Arc<StreamConfig>> {
     streams
 }
 
-/// A page of those streams that take messages of subjects that the request's filter matches.
+/// A page of the streams whose subjects overlap the request's filter.
 fn page_of_streams(
     call: &Call<'_>,
     mut streams: Vec<Arc<StreamConfig>>,
@@ -144,7 +144,7 @@ pub(in crate::jetstream) fn name_streams(
     Ok(json::compact(&StreamNames { page, streams }))
 }
 
-/// The answer with what `describe` says of these streams.
+/// Builds a stream list response; `describe` supplies the infos for the page.
 pub(in crate::jetstream) fn list_streams<T: Serialize>(
     call: &Call<'_>,
     streams: Vec<Arc<StreamConfig>>,
@@ -168,7 +168,7 @@ pub(super) fn stream_list(call: &Call<'_>) -> Answer {
             if let Some(offline) = call.account.offline_stream(&config.name) {
                 missing.add(&config.name, offline.reason);
             } else if let Ok(stream) = call.account.stream(&config.name) {
-                // Lists do not say which server answers.
+                // Lists omit the server version and API level from the metadata.
                 streams.push(StreamInfo { config: StreamConfig::clone(&config), ..stream.info() });
             }
         }
@@ -176,7 +176,7 @@ pub(super) fn stream_list(call: &Call<'_>) -> Answer {
     })
 }
 
-/// A stream, with the part of its subjects that was asked for.
+/// A stream info response, with the requested page of subjects.
 #[derive(Serialize)]
 struct StreamDetails {
     #[serde(flatten)]
@@ -238,7 +238,7 @@ pub(in crate::jetstream) fn name_consumers(call: &Call<'_>, names: Vec<String>) 
     Ok(json::compact(&ConsumerNames { page, consumers }))
 }
 
-/// The answer with what `describe` says of these consumers.
+/// Builds a consumer list response; `describe` supplies the infos for the page.
 pub(in crate::jetstream) fn list_consumers<C, T: Serialize>(
     call: &Call<'_>,
     consumers: Vec<C>,

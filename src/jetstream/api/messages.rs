@@ -84,7 +84,7 @@ pub(super) fn delete(call: &Call<'_>) -> Answer {
         };
         return call.answer_later(stream.propose(&delete.encode()));
     }
-    // As upstream, what goes wrong from here on is not counted as an error.
+    // As upstream, failures after this point do not count as API errors.
     call.is_forgiven.set(true);
     match stream.delete_message(request.seq, !request.no_erase) {
         Ok(true) => success(),
@@ -93,7 +93,7 @@ pub(super) fn delete(call: &Call<'_>) -> Answer {
     }
 }
 
-/// Which message is meant, or which messages.
+/// Selects one or more messages of a stream.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename = "JSApiMsgGetRequest")]
 pub(super) struct GetRequest {

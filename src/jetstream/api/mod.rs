@@ -50,27 +50,27 @@ pub struct Call<'a> {
     headers: RefCell<Vec<u8>>,
     /// Work to run after the response is sent.
     after: RefCell<Option<After>>,
-    /// An error is not counted as one.
+    /// Excludes an error response from the API error count.
     is_forgiven: Cell<bool>,
-    /// The answer comes when the cluster has agreed.
+    /// The response is deferred until a proposal commits.
     is_late: Cell<bool>,
 }
 
-/// Something that takes longer.
+/// Slow work that runs after the response is sent.
 type After = Box<dyn FnOnce() + Send>;
 
-/// The fields of an answer as a JSON object, or what was wrong.
+/// The response's fields as a JSON object, or an error.
 pub type Answer = Result<Vec<u8>, ApiError>;
 
 /// The result of a request in a cluster.
 pub enum Outcome {
     /// This server answers.
     Answer(Answer),
-    /// Another one does, or this one later.
+    /// Another server responds, or this one responds later.
     Silence,
-    /// This one answers with an error, unless another one has an answer within a moment.
+    /// This server sends an error after a delay, so that another server's response arrives first.
     Late(ApiError),
-    /// Nobody can say yet who answers, because a leader is being elected.
+    /// An election is in progress; handle the request again shortly.
     Again,
 }
 
@@ -87,9 +87,9 @@ pub type Handler = fn(&Call<'_>) -> Answer;
 struct Route {
     /// The subject, after `$JS.API.`.
     subject: &'static [u8],
-    /// The type that the answer names, without what all have in common.
+    /// The response type, without the common prefix and suffix.
     kind: &'static str,
-    /// Without one, it takes several servers.
+    /// `None` for a request that only the meta leader handles.
     handler: Option<Handler>,
     /// The server that answers in a cluster.
     place: Place,
@@ -193,7 +193,7 @@ const CONSUMER_PEER: Place = Place::Meta(requests::replace_consumer_peer);
 const CREATE: &str = "consumer_create";
 const CREATES: Place = Place::Depends(requests::create_consumer);
 
-/// Go's types of fields in requests, which errors name.
+/// The Go types of request fields, for JSON error messages that match upstream's.
 const GO_TYPES: &[(&str, &str)] = &[
     ("offset", "int"),
     ("batch", "int"),
@@ -212,11 +212,11 @@ const GO_TYPES: &[(&str, &str)] = &[
     ("subject_transforms", "[]server.SubjectTransformConfig"),
 ];
 
-/// The answers to this request are messages: there is no advisory, and it does not count as a request.
+/// A successful message get publishes no audit advisory and is not counted as an API request.
 const MSG_GET: &str = "stream_msg_get";
 const RESET: &str = "consumer_reset";
 
-/// Fields that the answer of a type has besides the error, as upstream's.
+/// The extra fields that upstream includes in error responses, by response type.
 const WITH_ERRORS: &[(&str, &str)] = &[
     ("stream_info", r#","total":0,"offset":0,"limit":0"#),
     ("stream_names", r#","total":0,"offset":0,"limit":0,"streams":null"#),
@@ -229,11 +229,11 @@ const WITH_ERRORS: &[(&str, &str)] = &[
     (RESET, r#","reset_seq":0"#),
 ];
 
-/// How long a server waits that answers only if no other one does.
+/// The delay before an [`Outcome::Late`] error is sent.
 const LATE: Duration = Duration::from_millis(500);
 
-/// How often and how many times a server looks whether there is a leader: a little less than clients wait
-/// for an answer.
+/// The retry interval and count while waiting for a leader. The total is just under the clients'
+/// request timeout.
 const AGAIN: (Duration, u8) = (Duration::from_millis(50), 90);
 
 /// The prefix of the API's subjects.
@@ -242,7 +242,8 @@ pub(in crate::jetstream) const PREFIX: &[u8] = b"$JS.API.";
 /// Takes a request, answers it or queues it.
 pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, posts: &mut Posts) {
     let Some(subject) = request.subject.strip_prefix(PREFIX) else { return };
-    // Otherwise a client that may only ask could have the answer delete a stream.
+    // Otherwise a read-only client could delete a stream by choosing an API subject as its reply
+    // subject.
     if request.is_answer || request.reply.starts_with(PREFIX) {
         let subject = String::from_utf8_lossy(&request.subject);
         let log = &account.ctx.hub.log;
@@ -278,7 +279,7 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
     }
 }
 
-/// Answers what is queued, until nothing is.
+/// Handles a lane's requests until the lane is empty.
 fn work_off(account: &Arc<JsAccount>, lane: Lane) {
     while let Some(request) = account.requests.pop(lane) {
         let answered = catch_unwind(AssertUnwindSafe(|| respond(account, &request)));
@@ -289,7 +290,7 @@ fn work_off(account: &Arc<JsAccount>, lane: Lane) {
     }
 }
 
-/// A request that was answered, for its client and for observers.
+/// The parts of a request that its response and audit advisory need.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked<'a> {
     subject: &'a [u8],
@@ -301,7 +302,7 @@ pub struct Asked<'a> {
     headers: &'a [u8],
 }
 
-/// A request that is answered when the cluster has done what it asks for.
+/// A request whose response is deferred until the cluster has applied the change.
 #[derive(Clone, Debug)]
 pub struct Later {
     subject: String,
@@ -310,7 +311,7 @@ pub struct Later {
 }
 
 impl Later {
-    /// What the cluster kept of the request.
+    /// Rebuilds the request from the fields kept in an assignment or log entry.
     pub fn new(subject: &str, reply: &str, client: Option<&Requester>) -> Self {
         let client = client.map(|client| Asker::Elsewhere(client.for_advisory()));
         Self { subject: subject.to_owned(), reply: reply.to_owned(), client }
@@ -340,7 +341,7 @@ impl Later {
         self.pass_on(account, &envelope(kind, answer), failed);
     }
 
-    /// Sends an answer that is whole already. Not to be called from within a delivery.
+    /// Sends an already encoded response. Do not call it from within a delivery.
     pub fn pass_on(&self, account: &Arc<JsAccount>, text: &[u8], failed: bool) {
         if !self.reply.is_empty() {
             account.requests.count(failed);
@@ -351,7 +352,7 @@ impl Later {
     }
 }
 
-/// Adds an answer to `posts`, and tells the account of it.
+/// Adds a response and its audit advisory to `posts`.
 fn post(account: &Arc<JsAccount>, asked: &Asked<'_>, text: &[u8], posts: &mut Posts) {
     answer(account, asked, text, posts);
     audit(account, asked, text, posts);
@@ -415,7 +416,7 @@ fn respond(account: &Arc<JsAccount>, request: &Request) {
 /// Sends an answer.
 fn deliver(call: &Call<'_>, kind: &str, answer: Answer) {
     let Call { account, request, .. } = call;
-    // As upstream, these are not told, and counted neither as requests nor as errors.
+    // As upstream, these get no audit advisory and count neither as requests nor as errors.
     let is_quiet = kind == MSG_GET && answer.is_ok() || kind == RESET;
     let headers = if answer.is_ok() { call.headers.take() } else { Vec::new() };
     if !is_quiet {
@@ -448,20 +449,21 @@ fn audit(account: &Arc<JsAccount>, asked: &Asked<'_>, answer: &[u8], posts: &mut
     events::publish(&account.ctx, &account.account, posts, &event);
 }
 
-/// The whole answer of a type, as JSON.
+/// The complete JSON response of type `kind`.
 pub(in crate::jetstream) fn response(kind: &str, answer: Answer) -> Box<RawValue> {
     let text = String::from_utf8_lossy(&envelope(kind, answer)).into_owned();
     RawValue::from_string(text).expect("answers are JSON")
 }
 
-/// Says that an account does not have JetStream. `subject` stands after [`PREFIX`].
+/// The "not enabled" response for an account without JetStream, or `None` to stay silent. `subject`
+/// excludes [`PREFIX`].
 pub(in crate::jetstream) fn not_enabled(account: &Account, subject: &[u8]) -> Option<Vec<u8>> {
     if account.is_system && subject != b"INFO" {
         let to_leader = [&b"ACCOUNT."[..], b"META.", b"SERVER."];
         let is_ignored = to_leader.iter().any(|begin| subject.starts_with(begin));
         return (!is_ignored).then(|| envelope("system", Err(errors::NOT_ENABLED_FOR_ACCOUNT)));
     }
-    // JetStream beyond a leaf connection may answer, and a refusal would be faster.
+    // JetStream behind a leaf node may respond, and our error would arrive first.
     let leafs =
         account.stats.leaf_connections.load(Ordering::Relaxed) + account.elsewhere.total().leafs;
     if leafs > 0 && !account.is_system {
@@ -471,7 +473,7 @@ pub(in crate::jetstream) fn not_enabled(account: &Account, subject: &[u8]) -> Op
     Some(envelope(route.kind, Err(errors::NOT_ENABLED_FOR_ACCOUNT)))
 }
 
-/// An answer with its type in front.
+/// Encodes a response with its `type` field first.
 fn envelope(kind: &str, answer: Answer) -> Vec<u8> {
     #[derive(Serialize)]
     struct Refusal {
@@ -514,7 +516,7 @@ impl Call<'_> {
         String::from_utf8_lossy(token).into_owned()
     }
 
-    /// The payload as what the handler expects; an empty one has nothing but defaults.
+    /// Decodes the payload; an empty one gives the defaults.
     ///
     /// # Errors
     /// If the body is not JSON of the expected form.
@@ -532,7 +534,7 @@ impl Call<'_> {
         Some(Asker::Here(Box::new(ClientInfo { server, jwt: String::new(), ..info })))
     }
 
-    /// The client of a request that came by the cluster.
+    /// The requesting client, in the form that assignments and proposals use.
     pub fn requester(&self) -> Requester {
         let cluster = &self.account.ctx.identity.cluster;
         match &self.request.relayed {
@@ -553,7 +555,7 @@ impl Call<'_> {
         Ok(b"{}".to_vec())
     }
 
-    /// Whether somebody else answers.
+    /// Whether [`Call::answer_later`] deferred the response.
     pub fn is_late(&self) -> bool {
         self.is_late.get()
     }
@@ -589,10 +591,10 @@ impl Call<'_> {
         decoder.decode(&self.request.payload).map_err(errors::invalid_json)
     }
 
-    /// As [`Call::body`], where a payload that is no object counts for nothing.
+    /// Like [`Call::body`], but ignores a payload that is not a JSON object or array.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Call::body`].
     pub fn optional_body<T: DeserializeOwned + Default>(&self) -> Result<T, ApiError> {
         match self.request.payload.trim_ascii_start() {
             [b'{' | b'[', ..] => self.body(),
@@ -600,19 +602,19 @@ impl Call<'_> {
         }
     }
 
-    /// As [`Call::body`], where something has to be said.
+    /// Like [`Call::body`], but requires a non-empty payload.
     ///
     /// # Errors
-    /// As there, and when nothing is.
+    /// If the payload is empty or malformed.
     pub fn required_body<T: DeserializeOwned + Default>(&self) -> Result<T, ApiError> {
         self.says_something()?;
         self.body()
     }
 
-    /// Refuses a payload without anything to say.
+    /// Requires a non-empty payload.
     ///
     /// # Errors
-    /// When it is such.
+    /// If the payload is empty or `{}`.
     pub fn says_something(&self) -> Result<(), ApiError> {
         if self.says_nothing() { Err(errors::BAD_REQUEST) } else { Ok(()) }
     }
@@ -625,10 +627,10 @@ impl Call<'_> {
                 .is_ok_and(|value| value.as_object().is_some_and(serde_json::Map::is_empty))
     }
 
-    /// Refuses a payload where there is nothing to say.
+    /// Requires an empty payload.
     ///
     /// # Errors
-    /// When there is one.
+    /// If the payload is neither empty nor `{}`.
     pub fn no_body(&self) -> Result<(), ApiError> {
         match self.says_nothing() {
             true => Ok(()),

@@ -1,5 +1,5 @@
-//! Accounts without JetStream: their requests are answered all the same, by saying so. Those of the
-//! system account may be about other accounts.
+//! Responds "not enabled" to API requests from accounts without JetStream. The system account can
+//! also purge other accounts here.
 
 use super::{PREFIX, envelope, not_enabled};
 use crate::broker::batch::Publisher;
@@ -9,7 +9,7 @@ use crate::jetstream::errors;
 use crate::jetstream::{Context, JetStream};
 use std::sync::{Arc, OnceLock, Weak};
 
-/// An account that has no JetStream on a server that has.
+/// An account without JetStream on a JetStream-enabled server.
 #[derive(Debug)]
 pub struct Other {
     ctx: Arc<Context>,
@@ -20,7 +20,7 @@ pub struct Other {
 }
 
 impl Other {
-    /// Answers for an account from now on, until it is dropped.
+    /// Responds to the account's API requests until the result is dropped.
     pub fn new(jetstream: &Arc<JetStream>, account: &Arc<Account>) -> Arc<Self> {
         let new = Arc::new(Self {
             ctx: jetstream.context().clone(),
@@ -45,7 +45,7 @@ impl Other {
         }
     }
 
-    /// Removes all that an account has.
+    /// Starts deleting all of an account's JetStream data.
     fn purge(&self, name: &str) -> Vec<u8> {
         let kind = "account_purge";
         if name.contains(['/', '\\']) {

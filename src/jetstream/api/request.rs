@@ -1,4 +1,4 @@
-//! A request, kept until it is its turn.
+//! API requests and the queue they wait in.
 
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
@@ -13,17 +13,17 @@ use std::sync::{Arc, Weak};
 pub struct Request {
     /// Its subject.
     pub subject: Vec<u8>,
-    /// Where the answer goes.
+    /// The reply subject.
     pub reply: Vec<u8>,
     /// Its header block.
     pub headers: Vec<u8>,
-    /// The rest.
+    /// The body.
     pub payload: Vec<u8>,
     /// The client that sent it.
     pub from: Weak<Endpoint>,
     /// The message is the server's own answer to a client's reply subject, not a request.
     pub is_answer: bool,
-    /// In a cluster, requests come by the system account: the client, as its server describes it.
+    /// The original client of a request relayed through the system account, as in a cluster.
     pub relayed: Option<Requester>,
     /// How often the request found no leader.
     pub tries: u8,
@@ -45,7 +45,7 @@ impl Request {
     }
 }
 
-/// Requests that are worked off one after the other.
+/// A queue whose requests are handled in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
     /// Requests that may change something.
@@ -55,7 +55,7 @@ pub enum Lane {
 }
 
 impl Lane {
-    /// Where a request to this subject waits, which stands after `$JS.API.`.
+    /// The lane for a subject, given without `$JS.API.`.
     pub fn of(subject: &[u8]) -> Self {
         let asks: [&[u8]; 7] = [
             b"INFO",
@@ -92,7 +92,7 @@ pub enum Pushed {
     Dropped(usize),
 }
 
-/// Requests that wait, first come first served, and how many were answered.
+/// An account's FIFO request lanes and API counters.
 #[derive(Debug)]
 pub struct Queue {
     change: Mutex<Waiting>,
@@ -101,7 +101,7 @@ pub struct Queue {
     errors: AtomicU64,
 }
 
-/// Bytes of payloads that wait in one lane at most.
+/// The maximum payload bytes queued in one lane.
 const BYTES_MAX: usize = 64 << 20;
 
 #[derive(Debug, Default)]
@@ -127,7 +127,7 @@ impl Queue {
         }
     }
 
-    /// Adds a request, where less than `limit` may wait.
+    /// Queues a request. A lane that reaches `limit` requests is dropped entirely.
     pub fn push(&self, lane: Lane, request: Request, limit: usize) -> Pushed {
         let mut waiting = self.lane(lane).lock();
         waiting.bytes += request.payload.len();

@@ -23,9 +23,9 @@ use std::io::{self, ErrorKind};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// How long the next chunk is waited for.
+/// The timeout for the next chunk.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Bytes that may wait to be read.
+/// The maximum bytes buffered but not yet read.
 const WAITING_MAX: usize = 64 << 20;
 
 #[derive(Default, Deserialize)]
@@ -45,7 +45,7 @@ struct Begun<'a> {
 /// The configuration of the stream that a request wants restored.
 ///
 /// # Errors
-/// When the request names two streams.
+/// If the body is invalid, or names a different stream than the subject.
 pub(in crate::jetstream) fn requested(call: &Call<'_>) -> Result<StreamConfig, ApiError> {
     let mut request: RestoreRequest = call.required_body()?;
     let name = call.name(2);
@@ -58,7 +58,7 @@ pub(in crate::jetstream) fn requested(call: &Call<'_>) -> Result<StreamConfig, A
     }
 }
 
-/// `STREAM.RESTORE.<stream>`: answers where the chunks go.
+/// `STREAM.RESTORE.<stream>`: responds with the subject to send the chunks to.
 pub(super) fn restore(call: &Call<'_>) -> Answer {
     let account = call.account;
     let config = account.check_restore(requested(call)?)?;
@@ -68,7 +68,8 @@ pub(super) fn restore(call: &Call<'_>) -> Answer {
     Ok(answer)
 }
 
-/// Listens for the chunks of an archive; the answer that says where.
+/// Subscribes for an archive's chunks. Returns the response naming that subject, and the restore to
+/// run.
 pub(in crate::jetstream) fn begin(
     account: &Arc<JsAccount>,
     config: StreamConfig,
@@ -100,7 +101,7 @@ pub(in crate::jetstream) fn begin(
     (json::compact(&Begun { deliver_subject: &deliver_subject }), restore)
 }
 
-/// Why a stream is not restored, as a client is told.
+/// Maps a restore failure to its API error.
 fn refusal(failure: &Failure, storage: StorageType) -> ApiError {
     match (failure, storage) {
         (Failure::Restore(RestoreError::StreamTooLarge), StorageType::File) => {
@@ -114,7 +115,7 @@ fn refusal(failure: &Failure, storage: StorageType) -> ApiError {
     }
 }
 
-/// Chunks that came and were not read.
+/// Chunks received but not yet read.
 #[derive(Debug)]
 struct Inbox {
     state: Mutex<State>,
@@ -123,7 +124,7 @@ struct Inbox {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Each with where its answer goes.
+    /// Each chunk with its reply subject.
     chunks: VecDeque<(Vec<u8>, Vec<u8>)>,
     bytes: usize,
     /// A chunk without a reply subject came, or too many at once.
@@ -160,17 +161,18 @@ pub(in crate::jetstream) struct Restore {
 }
 
 impl Restore {
-    /// Takes the chunks, and answers the last one; the stream, if there is one in the end. Blocks.
+    /// Restores the stream from the chunks and responds to the last one. Returns the stream on
+    /// success. Blocks.
     pub fn run(self) -> Option<Arc<Stream>> {
         let (account, stream, client) = (&self.account, &*self.config.name, &self.client);
         let ctx = &account.ctx;
         let clock = ctx.hub.env.clock();
         let (start, begun) = (Time::from_unix_ns(ctx.now_ns()), clock.now());
         let name = format!("{} > {stream}", account.account.name);
-        // Where the answer to the last chunk goes, once that has come.
+        // `last` is the final chunk's reply subject, once it has arrived.
         let (mut last, mut unread, mut bytes) = (None, Vec::new(), 0);
         let mut next = || -> io::Result<Option<Vec<u8>>> {
-            // A chunk is read when the next one is asked for.
+            // Ack the previous chunk: the reader has consumed it.
             let read = std::mem::take(&mut unread);
             if !read.is_empty() {
                 self.reply(&read, b"");
@@ -214,7 +216,7 @@ impl Restore {
         restored.ok()
     }
 
-    /// The next chunk and where its answer goes. Blocks.
+    /// The next chunk and its reply subject. Blocks.
     fn next(&self, name: &str) -> io::Result<(Vec<u8>, Vec<u8>)> {
         let clock = self.account.ctx.hub.env.clock();
         let begun = clock.now();

@@ -1,7 +1,7 @@
 //! `STREAM.SNAPSHOT.<stream>`: a stream as an archive, sent in chunks.
 //!
-//! Each chunk but the last has a reply subject, which its receiver answers to. There are never more
-//! without an answer than a window holds; a receiver that is silent for a while gets the end of it.
+//! The receiver acks every chunk but the last on its reply subject. A window limits the unacked
+//! chunks, and the transfer aborts if the acks stop.
 
 use super::{Answer, Call};
 use crate::base::json;
@@ -20,12 +20,12 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// Bytes of a chunk, and of all that are not answered, if nothing is said.
+/// The default chunk and window sizes, in bytes.
 const CHUNK: i64 = 128 << 10;
 const WINDOW: i64 = 8 << 20;
-/// How long an answer is waited for.
+/// The ack timeout.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long a first subscriber is waited for, and how often it is looked for.
+/// How long to wait for interest in the deliver subject, and the polling interval.
 const INTEREST: Duration = Duration::from_secs(2);
 const LOOK: Duration = Duration::from_millis(20);
 
@@ -46,7 +46,7 @@ struct Begun {
     state: StreamState,
 }
 
-/// Answers what the snapshot will hold; chunks follow.
+/// Responds with the stream's configuration and state, then sends the chunks.
 pub(super) fn snapshot(call: &Call<'_>) -> Answer {
     let account = call.account;
     call.says_something()?;
@@ -77,7 +77,7 @@ pub(super) fn snapshot(call: &Call<'_>) -> Answer {
     Ok(json::compact(&begun))
 }
 
-/// Counts the answers of a receiver.
+/// Counts the receiver's acks.
 #[derive(Debug)]
 struct Answers {
     count: Mutex<u64>,
@@ -91,7 +91,7 @@ impl Service for Answers {
     }
 }
 
-/// A snapshot on its way.
+/// A snapshot transfer in progress.
 struct Transfer {
     account: Arc<JsAccount>,
     stream: String,
@@ -145,7 +145,7 @@ impl Transfer {
         });
     }
 
-    /// Sends all chunks; and whether there was one that had to be answered.
+    /// Sends all chunks. Also returns whether any of them required an ack.
     fn send(&self) -> (Result<(), Failure>, bool) {
         let ctx = &self.account.ctx;
         let answers =
@@ -161,7 +161,7 @@ impl Transfer {
                 failure = Some(e);
                 return Err(io::Error::other("given up"));
             }
-            // Only the last one is shorter.
+            // Only the last chunk is short, and it needs no ack.
             if chunk.len() < self.chunk_len {
                 self.post(b"", b"", chunk);
             } else {
@@ -179,7 +179,7 @@ impl Transfer {
         (done, sent > 0)
     }
 
-    /// Waits until another chunk may be sent, after `sent` that want an answer.
+    /// Waits until the window allows another chunk. `sent` counts the chunks that required an ack.
     fn wait(&self, answers: &Answers, sent: u64) -> Result<(), Failure> {
         let clock = self.account.ctx.hub.env.clock();
         let begun = clock.now();
@@ -214,7 +214,7 @@ enum Failure {
     Other(String),
 }
 
-/// A subscription of the server's own; it ends when this is dropped.
+/// An internal subscription that is removed on drop.
 pub(super) struct Listening {
     account: Arc<JsAccount>,
     sub: Arc<Subscription>,
@@ -224,7 +224,7 @@ impl Listening {
     pub(super) fn new(account: &Arc<JsAccount>, endpoint: &Arc<Endpoint>, subject: &str) -> Self {
         let sub = Subscription::new(Arc::downgrade(endpoint), subject.as_bytes(), b"", b"1");
         let sub = Arc::new(sub);
-        // A stream's name is a token, and so is an id.
+        // Cannot fail: stream names and ids are valid subject tokens.
         let _ = account.account.sublist.insert(sub.clone());
         Self { account: account.clone(), sub }
     }

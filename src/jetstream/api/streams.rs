@@ -8,7 +8,7 @@ use crate::model::StreamConfig;
 use crate::wire::json::Decoder;
 use serde::{Deserialize, Serialize};
 
-/// A stream that a request has made.
+/// The body of a stream create response.
 #[derive(Serialize)]
 struct Created {
     #[serde(flatten)]
@@ -16,14 +16,14 @@ struct Created {
     did_create: bool,
 }
 
-/// The part of a request with a configuration that is not the configuration.
+/// The fields of a create or update request besides the configuration.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Manner {
     pedantic: bool,
 }
 
-/// A configuration, and whether its client is pedantic.
+/// Decodes the request's configuration and `pedantic` flag.
 pub(in crate::jetstream) fn config(call: &Call<'_>) -> Result<(StreamConfig, bool), ApiError> {
     let request = call.decoder("StreamConfigRequest");
     let config = call.read(&Decoder { also: &["pedantic"], ..request })?;
@@ -41,7 +41,7 @@ pub(super) fn create(call: &Call<'_>) -> Answer {
     Ok(created(&stream))
 }
 
-/// A stream as the answer to its creation has it.
+/// Encodes the create response for a stream.
 pub(in crate::jetstream) fn created(stream: &Stream) -> Vec<u8> {
     json::compact(&Created { info: stream.info(), did_create: true })
 }
