@@ -1,4 +1,4 @@
-//! Questions to other servers, and the threads that wait for the answers.
+//! Blocking requests to other servers.
 
 use super::{ANSWER, Cluster};
 use crate::base::lock::{Mutex, Rank};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-/// How long answers are waited for.
+/// The timeout for each response.
 const PATIENCE: Duration = Duration::from_secs(4);
 
 /// A message that a thread waits for.
@@ -16,13 +16,13 @@ const PATIENCE: Duration = Duration::from_secs(4);
 pub struct Heard {
     /// The subject of the answer.
     pub to: Vec<u8>,
-    /// Where its sender wants an answer.
+    /// The reply subject.
     pub reply: Vec<u8>,
     /// The body.
     pub payload: Vec<u8>,
 }
 
-/// Threads that wait, by the subject that they listen to.
+/// Channels to the waiting threads, by subscribed subject.
 #[derive(Debug)]
 pub struct Questions(Mutex<HashMap<Vec<u8>, Sender<Heard>>>);
 
@@ -33,11 +33,11 @@ impl Default for Questions {
 }
 
 impl Questions {
-    /// An answer has come.
+    /// Passes a response to the thread that waits for it.
     pub fn answered(&self, arrival: &Arrival<'_>) {
         if let Some(sender) = self.0.lock().get(arrival.sub.subject()) {
             let (to, reply) = (arrival.to.to_vec(), arrival.reply.to_vec());
-            // Nobody waits any more if this fails.
+            // Fails only if the thread has stopped waiting.
             let _ = sender.send(Heard { to, reply, payload: arrival.payload.to_vec() });
         }
     }
@@ -59,13 +59,13 @@ impl Cluster {
         Ears { cluster: self, sub: self.subscribe(subject, ANSWER), heard }
     }
 
-    /// A subject that nobody else uses.
+    /// A unique inbox subject.
     pub fn inbox(&self, kind: &str) -> String {
         format!("$JSC.{kind}.{}", self.ctx.hub.rng().letters(8))
     }
 
-    /// Asks at each of these subjects, and hands each answer to `take` until that says that there are
-    /// enough, or time is over. Blocks.
+    /// Sends a request to each subject and passes the responses to `take`, until it returns true or
+    /// the wait times out. Blocks.
     pub fn ask(&self, subjects: &[String], question: &[u8], mut take: impl FnMut(&[u8]) -> bool) {
         let inbox = self.inbox("R").into_bytes();
         let ears = self.listen(&inbox);

@@ -34,7 +34,7 @@ struct Failure<'a> {
 }
 
 impl StreamAssignment {
-    /// Answers the request that has made the assignment. Returns what was asked for.
+    /// Responds to the request behind this assignment. Returns the action for the advisory.
     pub fn answer(&self, account: &Arc<JsAccount>, stream: &Arc<Stream>) -> Action {
         let asks = |what: &str| self.subject.starts_with(what);
         if asks("$JS.API.STREAM.CREATE.") {
@@ -59,8 +59,8 @@ impl ConsumerAssignment {
     }
 }
 
-/// Leaves the group of a consumer that lives on elsewhere. A leader hands over, which spares the others an
-/// election timeout, and does not announce a deletion. Blocks.
+/// Leaves the group of a consumer that lives on elsewhere. A leader hands over, which spares the
+/// others an election timeout, and does not announce a deletion. Blocks.
 fn give_up_consumer(consumer: &Consumer) {
     let Some(replica) = consumer.replica() else { return };
     if let Some(group) = replica.group() {
@@ -69,7 +69,7 @@ fn give_up_consumer(consumer: &Consumer) {
     replica.leave(true);
 }
 
-/// The same for a stream and its consumers.
+/// Like [`give_up_consumer`], for a stream and its consumers.
 fn give_up_stream(stream: &Stream) {
     stream.consumers().iter().for_each(|consumer| give_up_consumer(consumer));
     let Some(replica) = stream.replica() else { return };
@@ -99,14 +99,15 @@ fn close(account: &JsAccount, name: &str) {
 }
 
 impl Cluster {
-    /// Sees to all accounts that have JetStream. Blocks.
+    /// Reconciles every JetStream account with the table. Blocks.
     pub(super) fn settle_all(self: &Arc<Self>) {
         for account in self.accounts() {
             self.settle_account(&account.account.name);
         }
     }
 
-    /// Sees to the streams of an account, once it is known which there are. Blocks.
+    /// Reconciles an account's streams with the table, unless the meta log is still replaying.
+    /// Blocks.
     pub fn settle_account(self: &Arc<Self>, name: &str) {
         if !self.is_ready() {
             return;
@@ -126,7 +127,7 @@ impl Cluster {
         table.of_account(name).for_each(|assigned| self.settle_whole(&account, assigned));
     }
 
-    /// Sees to a stream and all its consumers, without a request to answer.
+    /// Reconciles a stream and all its consumers, without responding to any request.
     fn settle_whole(self: &Arc<Self>, account: &Arc<JsAccount>, assigned: &Assigned) {
         let name = &assigned.stream.config.name;
         let check = |result: Result<(), ApiError>| {
@@ -153,7 +154,7 @@ impl Cluster {
         log.warn(format_args!("JetStream cluster can not settle '{account} > {stream}': {error}"));
     }
 
-    /// Does what a change asks for, and answers its request. Blocks.
+    /// Applies a committed change locally and responds to its request. Blocks.
     pub(super) fn settle(self: &Arc<Self>, change: &Change, before: &Before) {
         let (name, stream) = change.place();
         let Some(account) = self.account(name) else { return };
@@ -176,10 +177,11 @@ impl Cluster {
                         self.tell_failure(change, before.consumer.is_some(), e);
                     }
                 }
-                // A consumer that cannot run here stops its stream, which would not know what to keep for it.
+                // An unsupported consumer takes its stream offline, because the stream cannot tell
+                // which messages to retain for it.
                 _ => self.settle_whole(&account, assigned),
             },
-            // Another one of its name may have come meanwhile.
+            // The consumer has been recreated under the same name.
             (Change::ConsumerGone(gone), Some(assigned))
                 if assigned.consumers.contains_key(&gone.name) => {}
             (Change::ConsumerGone(gone), Some(assigned)) => {
@@ -218,7 +220,8 @@ impl Cluster {
         );
     }
 
-    /// Opens, changes or removes a stream. Without `before`, the assignment is not new and has no request.
+    /// Opens, changes or removes a stream. Without `before`, the assignment is not new and has no
+    /// request.
     fn settle_stream(
         self: &Arc<Self>,
         account: &Arc<JsAccount>,
@@ -249,7 +252,7 @@ impl Cluster {
             Err(_) if assignment.restore.is_some() && before.is_some() => {
                 self.restore(account, assigned)
             }
-            // Without a client that sends an archive, only a finished restore has something to open.
+            // No client is sending an archive, and no finished restore is on disk to open.
             Err(_)
                 if assignment.restore.is_some()
                     && self.ctx.hub.env.fs().metadata(&account.dir().join(name)).is_err() => {}
@@ -294,13 +297,14 @@ impl Cluster {
             // A snapshot has skipped its deletion.
             return account.delete_stream(name);
         }
-        // Nobody has deleted it: two servers have each brought a stream of this name.
+        // The stream was never deleted: two servers each brought a stream of this name.
         close(account, name);
         self.set_aside(&account.account.name, &account.dir().join(name))
             .map_err(errors::stream_create)
     }
 
-    /// Whether this server's own limits allow a stream. The meta leader may have other limits, or old numbers.
+    /// Whether this server's own limits allow a stream. The meta leader may have other limits, or
+    /// old numbers.
     fn check_capacity(
         &self,
         assignment: &StreamAssignment,
@@ -352,7 +356,8 @@ impl Cluster {
         let StreamAssignment { config, created, group, .. } = assignment;
         let (whose, dir) = (&account.account.name, account.dir().join(&config.name));
         if self.ctx.hub.env.fs().metadata(&dir).is_ok() {
-            // The time alone proves nothing: upstream's files need not have that of the assignment.
+            // Creation time alone is not enough: in upstream's files it may differ from the
+            // assignment's.
             let may_be_stale = is_new || self.meta.lock().may_be_stale(whose, &config.name);
             let is_stale = |stream: &Stream| {
                 config.storage == StorageType::Memory
@@ -375,14 +380,15 @@ impl Cluster {
         Stream::create(account, assignment.running_config(), *created)
     }
 
-    /// Whether this member answers for the deletion of a group: as its leader, or because there is none.
+    /// Whether this member answers for the deletion of a group: as its leader, or because there is
+    /// none.
     fn answers_deletion(&self, group: Option<Arc<Group>>) -> bool {
         let leader = group.and_then(|group| group.leader());
         leader
             .is_none_or(|leader| leader == self.id || self.peers.all_offline([&leader.to_string()]))
     }
 
-    /// The same for an asset that does not run on this server.
+    /// Whether this server responds to the deletion of an asset that does not run here.
     fn stands_in_for(&self, group: &RaftGroup) -> bool {
         group.has(self.id) || self.is_leader() && self.peers.all_offline(&group.peers)
     }
@@ -453,8 +459,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// A consumer that only this server knows delivers from now on: one that a stream has made for itself
-    /// and that ends with it. Blocks.
+    /// Starts a consumer that is not in the table: the ephemeral consumer of a mirror or source.
+    /// Blocks.
     pub fn host(
         self: &Arc<Self>,
         stream: &Arc<Stream>,

@@ -99,22 +99,22 @@ impl Requester {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RaftGroup {
-    /// Names the group; also where there is only one server, and nothing is replicated.
+    /// The group's name, set even for a single unreplicated peer.
     pub name: String,
     /// The servers.
     pub peers: Vec<String>,
-    /// Where the group's log is.
+    /// The storage type of the group's log.
     pub store: StorageType,
     /// The cluster of the servers.
     #[serde(skip_serializing_if = "is_zero")]
     pub cluster: String,
-    /// The first leader.
+    /// The preferred first leader.
     #[serde(skip_serializing_if = "is_zero")]
     pub preferred: String,
     /// The group grows: servers that join have no data yet.
     #[serde(skip_serializing_if = "is_zero")]
     pub scale_up: bool,
-    /// Servers that were evacuated and shall not come back.
+    /// Evacuated servers, which placement must not pick again.
     #[serde(skip_serializing_if = "is_zero")]
     pub excluded: Vec<String>,
     /// The target of a move or a change of replicas.
@@ -123,7 +123,7 @@ pub struct RaftGroup {
 }
 
 impl RaftGroup {
-    /// Whether this server is in the group.
+    /// Whether `peer` is in the group.
     pub fn has(&self, peer: PeerId) -> bool {
         self.peers.iter().any(|one| one.as_bytes() == peer.0)
     }
@@ -138,7 +138,8 @@ impl RaftGroup {
         self.peers.iter().filter_map(|peer| PeerId::decode(peer.as_bytes())).collect()
     }
 
-    /// How this server takes part. `brings_state` says that it has data which the others lack.
+    /// The settings for starting this server's member. `brings_state` means it has data that the
+    /// others lack.
     pub fn plan(
         &self,
         storage: StorageType,
@@ -169,12 +170,12 @@ impl RaftGroup {
     }
 }
 
-/// Text without meaning for this server is kept as it came.
+/// Encodes a configuration as raw JSON, the form that preserves unknown fields.
 fn raw(value: &impl Serialize) -> Box<RawValue> {
     to_raw_value(value).expect("configurations can be written")
 }
 
-/// Reads a value whose text is kept.
+/// Deserializes a value as raw JSON.
 pub(super) fn read_raw<'de, D: Deserializer<'de>>(from: D) -> Result<Box<RawValue>, D::Error> {
     to_raw_value(&Value::deserialize(from)?).map_err(D::Error::custom)
 }
@@ -194,19 +195,19 @@ pub struct StreamAssignment {
     /// The servers.
     #[serde(default)]
     pub group: RaftGroup,
-    /// Where replicas ask for messages that the log does not have any more.
+    /// The subject on which replicas request messages that were compacted out of the log.
     #[serde(default)]
     pub sync: String,
-    /// The request, for the answer and its advisory.
+    /// The request's subject, for the response and its advisory.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub subject: String,
-    /// Where the answer goes.
+    /// The request's reply subject.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub reply: String,
-    /// The stream is made from an archive with this state.
+    /// The archive's state, if the stream is being restored.
     #[serde(rename = "restore_state", default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<StreamState>,
-    /// The configuration as this server reads it.
+    /// The parsed configuration.
     #[serde(skip)]
     pub config: Arc<StreamConfig>,
 }
@@ -231,22 +232,22 @@ pub struct ConsumerAssignment {
     /// The servers.
     #[serde(default)]
     pub group: RaftGroup,
-    /// The request, for the answer and its advisory.
+    /// The request's subject, for the response and its advisory.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub subject: String,
-    /// Where the answer goes.
+    /// The request's reply subject.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub reply: String,
     /// The initial state of a restored consumer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<ConsumerState>,
-    /// The configuration as this server reads it.
+    /// The parsed configuration.
     #[serde(skip)]
     pub config: Arc<ConsumerConfig>,
 }
 
 impl StreamAssignment {
-    /// The same without its request, for a change that no client waits for.
+    /// A copy without the request, for a change that no client waits for.
     #[must_use]
     pub fn unasked(&self) -> Self {
         Self { subject: String::new(), reply: String::new(), ..self.clone() }
@@ -272,7 +273,7 @@ impl StreamAssignment {
         }
     }
 
-    /// The same with another configuration.
+    /// Replaces the configuration.
     #[must_use]
     pub fn with_config(mut self, config: StreamConfig) -> Self {
         self.written = raw(&config);
@@ -286,7 +287,7 @@ impl StreamAssignment {
         Some(read.understood())
     }
 
-    /// Reads the configuration.
+    /// Parses the raw configuration into `config`.
     pub(super) fn understood(mut self) -> Self {
         self.config = Arc::new(json::from_slice(self.written.get().as_bytes()).unwrap_or_default());
         self
@@ -298,8 +299,8 @@ impl StreamAssignment {
     }
 }
 
-/// How many peers a consumer is to have. An ephemeral one has one, unless every replica of its stream has
-/// to know what was acknowledged.
+/// How many peers a consumer is to have. An ephemeral one has one, unless every replica of its
+/// stream has to know what was acknowledged.
 pub fn consumer_replicas(config: &ConsumerConfig, stream: &StreamConfig) -> usize {
     let replicas = match config.num_replicas {
         _ if stream.retention != RetentionPolicy::Limits => stream.num_replicas,
@@ -311,7 +312,7 @@ pub fn consumer_replicas(config: &ConsumerConfig, stream: &StreamConfig) -> usiz
 }
 
 impl ConsumerAssignment {
-    /// The same without its request and initial state, for a change that no client waits for.
+    /// A copy without the request and initial state, for a change that no client waits for.
     #[must_use]
     pub fn unasked(&self) -> Self {
         Self { subject: String::new(), reply: String::new(), state: None, ..self.clone() }
@@ -339,7 +340,7 @@ impl ConsumerAssignment {
         }
     }
 
-    /// The same with another configuration.
+    /// Replaces the configuration.
     #[must_use]
     pub fn with_config(mut self, config: ConsumerConfig) -> Self {
         self.written = raw(&config);
@@ -353,7 +354,7 @@ impl ConsumerAssignment {
         Some(read.understood())
     }
 
-    /// Reads the configuration.
+    /// Parses the raw configuration into `config`.
     pub(super) fn understood(mut self) -> Self {
         self.config = Arc::new(json::from_slice(self.written.get().as_bytes()).unwrap_or_default());
         self

@@ -1,8 +1,8 @@
 //! The desired state of a group: where a move or a change of size leads.
 //!
-//! The meta leader records the target beside the group's present peers. The group's leader takes one safe
-//! step at a time (`migration`) and reports it. Each accepted report gives the desired state a new id, so
-//! that repeated reports and those of a former leader change nothing.
+//! The meta leader records the target beside the group's present peers. The group's leader takes
+//! one safe step at a time (`migration`) and reports it. Each accepted report gives the desired
+//! state a new id, so that repeated reports and those of a former leader change nothing.
 
 use super::assignment::{RaftGroup, StreamAssignment};
 use super::placement::group_name;
@@ -46,7 +46,7 @@ pub struct Desired {
     /// Peers that are known to have the data.
     #[serde(skip_serializing_if = "is_zero")]
     pub members: Vec<String>,
-    /// What a cancellation returns to.
+    /// The state that a cancellation restores.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<Origin>,
 }
@@ -161,13 +161,15 @@ impl RaftGroup {
         desired
     }
 
-    /// A single peer keeps no log. A new name keeps old logs on other servers out of its next group.
+    /// A single peer keeps no log. A new name keeps old logs on other servers out of its next
+    /// group.
     fn rename(&mut self, size: usize, stamp: &mut Stamp) {
         let kind = if self.name.starts_with('C') { 'C' } else { 'S' };
         self.name = group_name(kind, size, self.store, &mut stamp.rng);
     }
 
-    /// Takes peers out of a changing group at once. If none is left, the target begins without data.
+    /// Takes peers out of a changing group at once. If none is left, the target begins without
+    /// data.
     pub(super) fn remove(&mut self, peers: &[String]) {
         let Some(desired) = &mut self.desired else { return };
         self.peers = without(&self.peers, peers);
@@ -187,8 +189,8 @@ impl RaftGroup {
         }
     }
 
-    /// The group after its leader's report, unless that changes nothing. A stream `may_finish` once its
-    /// consumers have.
+    /// The group after its leader's report, unless that changes nothing. A stream `may_finish` once
+    /// its consumers have.
     pub(super) fn reconciled(
         &self,
         report: &Report,
@@ -260,7 +262,7 @@ impl StreamAssignment {
         self.is_legacy_move() || self.group.desired.as_ref().is_some_and(|desired| desired.moves)
     }
 
-    /// What a cancellation would return to.
+    /// The state that a cancellation would restore.
     pub(super) fn origin(&self) -> Option<Origin> {
         match &self.group.desired {
             Some(desired) => desired.origin.clone(),

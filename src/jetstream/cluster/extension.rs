@@ -1,5 +1,5 @@
-//! A leaf node that shares the system account and the domain of its hub joins the hub's meta group. It
-//! only observes there, so that the hub keeps its leader when the link fails.
+//! A leaf node that shares the system account and the domain of its hub joins the hub's meta group.
+//! It only observes there, so that the hub keeps its leader when the link fails.
 
 use super::{Cluster, META};
 use crate::jetstream::group::Group;
@@ -12,7 +12,7 @@ pub enum HubLink {
     None,
     /// The first contact will show whether the hub has the same domain.
     Possible,
-    /// It has.
+    /// The hub has the same domain.
     Extended,
 }
 
@@ -31,8 +31,8 @@ impl Cluster {
         group.set_observer(observes);
     }
 
-    /// The system account has connected to a hub. Returns whether JetStream has to start again, because
-    /// this server has given up a meta group of its own for the hub's.
+    /// The system account has connected to a hub. Returns whether JetStream has to start again,
+    /// because this server has given up a meta group of its own for the hub's.
     pub fn met_hub(&self, extends: bool) -> bool {
         let Some(group) = self.group() else { return false };
         let status = group.status();
@@ -40,7 +40,8 @@ impl Cluster {
             return false;
         }
         if extends {
-            // At once: the two logs have nothing in common, and this one must not win an election there.
+            // Stop at once: the two logs are unrelated, and this server must not win an election in
+            // the hub's group with its own.
             group.stop();
             if let Err(e) = self.set_aside(&group.account, &Group::dir(&self.ctx, META)) {
                 self.ctx

@@ -12,7 +12,7 @@ use crate::raft::wire::PeerId;
 use serde::Serialize;
 use std::time::Duration;
 
-/// A server that was not heard for so long does not count as current.
+/// A peer that has been silent for this long is not current.
 const LOST: Duration = Duration::from_secs(10);
 
 /// The servers of a stream, a consumer or the cluster.
@@ -30,10 +30,10 @@ pub struct ClusterInfo {
     /// When the leader was elected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader_since: Option<Time>,
-    /// The servers talk in the system account.
+    /// Whether Raft traffic uses the system account.
     #[serde(skip_serializing_if = "is_zero")]
     pub system_account: bool,
-    /// The account in which they talk.
+    /// The account that carries the Raft traffic.
     #[serde(skip_serializing_if = "is_zero")]
     pub traffic_account: String,
     /// The other servers by name.
@@ -90,7 +90,7 @@ pub struct PeerInfo {
     /// Entries that the peer lacks.
     #[serde(skip_serializing_if = "is_zero")]
     pub lag: u64,
-    /// Its id in groups.
+    /// Its Raft peer id.
     pub peer: String,
     /// The peer is assigned, but not a member yet.
     #[serde(skip_serializing_if = "is_zero")]
@@ -98,7 +98,7 @@ pub struct PeerInfo {
 }
 
 impl Cluster {
-    /// A group's servers. Without a running one, this server has the asset alone.
+    /// Describes a group's servers. Without a running `group`, the asset is only on this server.
     pub fn info(&self, assigned: &RaftGroup, group: Option<&Group>) -> ClusterInfo {
         let identity = &self.ctx.identity;
         let name = identity.cluster.clone();
@@ -109,7 +109,7 @@ impl Cluster {
         let mut replicas: Vec<_> = assigned
             .ids()
             .into_iter()
-            // Without a leader, this server is one of those that do not lead.
+            // Without a leader, list this server among the replicas too.
             .filter(|id| *id != self.id || status.leader.is_none())
             .map(|id| self.peer_info(id, &status))
             .collect();

@@ -1,5 +1,5 @@
-//! The meta group: all servers with JetStream. It agrees on the table of streams and consumers, and its
-//! leader decides about changes.
+//! The meta group: all servers with JetStream. It agrees on the table of streams and consumers, and
+//! its leader decides about changes.
 
 use super::Cluster;
 use super::assignment::{ConsumerAssignment, StreamAssignment};
@@ -22,11 +22,11 @@ pub struct Meta {
     table: Arc<Table>,
     /// Only on the leader.
     ahead: Option<Ahead>,
-    /// Up to this index, entries are replayed at the start: what they say may be outdated.
+    /// Entries up to this index are replayed at startup and may be outdated.
     replayed: u64,
     is_ready: bool,
-    /// The store has streams, but the log is empty. Old entries must then not touch those streams, so the
-    /// replay lasts until this server has caught up.
+    /// The store has streams, but the log is empty. Old entries must then not touch those streams,
+    /// so the replay lasts until this server has caught up.
     is_blank: bool,
     /// Streams that replayed entries deleted, with their accounts.
     deleted: BTreeSet<(String, String)>,
@@ -42,7 +42,7 @@ struct Ahead {
 }
 
 impl Meta {
-    /// The log has entries up to this index.
+    /// Sets the last index of the startup replay.
     pub fn replay_until(&mut self, index: u64, has_streams: bool) {
         self.is_blank = index == 0 && has_streams;
         (self.replayed, self.is_ready) = (index, index == 0 && !has_streams);
@@ -76,12 +76,12 @@ impl Before {
 }
 
 impl Cluster {
-    /// All streams and consumers, as far as they are agreed on.
+    /// The committed assignments of all streams and consumers.
     pub fn table(&self) -> Arc<Table> {
         self.meta.lock().table.clone()
     }
 
-    /// Whether the start is over, and streams run.
+    /// Whether the startup replay has finished, so that streams run.
     pub fn is_ready(&self) -> bool {
         self.meta.lock().is_ready
     }
@@ -91,7 +91,7 @@ impl Cluster {
         self.meta.lock().ahead.is_some()
     }
 
-    /// Whether the table has all that a leader has agreed on with this server.
+    /// Whether this server has a meta leader, has caught up and has applied its whole log.
     pub(super) fn is_current(&self) -> bool {
         self.group().map(|group| group.status()).is_some_and(|status| {
             status.leader.is_some() && status.is_current && status.applied >= status.last.1
@@ -103,7 +103,7 @@ impl Cluster {
         self.group().is_none_or(|group| group.is_leaderless())
     }
 
-    /// As the leader, looks at the table with everything that is proposed.
+    /// On the leader, reads the table including uncommitted proposals.
     ///
     /// # Errors
     /// When this server does not lead.
@@ -113,8 +113,8 @@ impl Cluster {
         Ok(look(&ahead.table))
     }
 
-    /// As the leader, decides about a change by everything that is proposed so far, and proposes it. Not
-    /// to be called from within a delivery.
+    /// On the leader, runs `decide` on the table including uncommitted proposals, and proposes the
+    /// changes it returns. Do not call it from within a delivery.
     ///
     /// # Errors
     /// If `decide` fails, or this server no longer leads.
@@ -140,12 +140,13 @@ impl Cluster {
         outcome
     }
 
-    /// As [`Cluster::decide`], for changes that no client waits for and that the next leader would make, too.
+    /// As [`Cluster::decide`], for changes that no client waits for and that the next leader would
+    /// make, too.
     pub(super) fn propose(&self, changes: impl FnOnce(&Table) -> Vec<Change>) {
         let _ = self.decide(|table| Ok(changes(table)));
     }
 
-    /// Sends a change to the leader, whoever that is. Not to be called from within a delivery.
+    /// Forwards a proposal to the meta leader. Do not call it from within a delivery.
     pub fn forward(&self, change: &Change) {
         if let Some(group) = self.group() {
             service::publish(&self.ctx.hub, self.endpoint(), |posts| {
@@ -154,7 +155,7 @@ impl Cluster {
         }
     }
 
-    /// Chooses servers by what is known of them now.
+    /// Runs `choose` with the current placement inputs.
     pub fn chooser<R>(&self, table: &Table, choose: impl FnOnce(&Chooser<'_>) -> R) -> R {
         let members = self.group().map(|group| group.peers()).unwrap_or_default();
         self.peers.set_room(self.id, self.room());
@@ -201,10 +202,11 @@ impl Cluster {
         }
     }
 
-    /// There is a server that this one did not know, or that was gone.
+    /// Handles a server that is new or back online.
     pub(super) fn met_server(&self) {
         let (all, with_jetstream) = self.peers.counts();
-        // A new group waits for as many servers as are configured, and some of them may have no JetStream.
+        // A new group waits for as many servers as are configured, and some of them may have no
+        // JetStream.
         if all >= self.setting.expected
             && with_jetstream < all
             && let Some(group) = self.group()
@@ -219,7 +221,7 @@ impl Cluster {
         self.heal();
     }
 
-    /// Tells the system account that a server does not belong to the cluster any more.
+    /// Publishes the server-removed advisory in the system account.
     fn tell_removed(&self, peer: PeerId) {
         let Some(peer) = self.peers.get(peer) else { return };
         self.tell_system(&ServerRemoved {
@@ -269,7 +271,8 @@ impl Cluster {
                 && stream.group.has(self.id)
                 && self.is_ready()
             {
-                // First, so that the account does not take the stream for one that existed before.
+                // Load the account before applying the change, so that the stream is treated as
+                // new.
                 self.fetch_account(stream.account());
             }
             let (before, is_ready) = {
@@ -295,7 +298,8 @@ impl Cluster {
         self.end_replay(index);
     }
 
-    /// Opens the streams if the table, which has the entries up to `index`, is recent enough. Blocks.
+    /// Opens the streams if the table, which has the entries up to `index`, is recent enough.
+    /// Blocks.
     pub(super) fn end_replay(self: &Arc<Self>, index: u64) {
         let Some(status) = self.group().filter(|_| !self.is_ready()).map(|group| group.status())
         else {
@@ -306,7 +310,7 @@ impl Cluster {
             let begins = !meta.is_ready
                 && match meta.is_blank {
                     true => index > 0 && index >= status.last.1 && !status.catches_up,
-                    // The end of the log may have been replaced by what the leader has.
+                    // The leader may have truncated the end of the log.
                     false => index >= meta.replayed.min(status.last.1),
                 };
             meta.is_ready |= begins;
@@ -373,7 +377,7 @@ impl Cluster {
 impl Owner for Cluster {
     fn take(self: Arc<Self>, group: &Arc<Group>, event: Event, _: &mut Posts) -> Told {
         let group = group.clone();
-        // Streams are opened, which may take long.
+        // Handling an event may open streams, which can block for long.
         self.ctx.tasks.clone().spawn_blocking(move || {
             self.handle(event);
             group.go_on();

@@ -1,28 +1,28 @@
-//! JetStream on several servers.
+//! Clustered JetStream.
 //!
 //! | file | owns |
 //! | --- | --- |
-//! | `mod.rs` | this server in the cluster: its start, its end, what it hears |
-//! | `assignment.rs` | which servers have a stream or consumer, in upstream's JSON |
-//! | `table.rs` | all of them |
-//! | `meta.rs` | the group of all servers that agrees on the table |
-//! | `assets.rs` | making what runs here agree with the table |
-//! | `peers.rs` | the servers, and what they have and use |
+//! | `mod.rs` | start, shutdown and system account subscriptions |
+//! | `assignment.rs` | stream and consumer assignments, in upstream's JSON |
+//! | `table.rs` | the table of all assignments |
+//! | `meta.rs` | the meta group, which replicates the table |
+//! | `assets.rs` | reconciling local streams and consumers with the table |
+//! | `peers.rs` | known servers, with their limits and usage |
 //! | `placement.rs` | which servers get a stream |
-//! | `ask.rs` | questions to other servers |
-//! | `info.rs` | what answers say of groups |
-//! | `desired.rs` | where a move or a change of size leads |
-//! | `reconcile.rs` | the meta leader's part in such a change |
-//! | `migration/` | the part of the group's leader |
+//! | `ask.rs` | blocking requests to other servers |
+//! | `info.rs` | the `cluster` field of API responses |
+//! | `desired.rs` | the target of a move or scaling |
+//! | `reconcile.rs` | the meta leader's part in a move or scaling |
+//! | `migration/` | the group leader's part in a move or scaling |
 //! | `orphans.rs` | streams on disk that the table does not assign to this server |
-//! | `usage.rs` | what accounts use on other servers |
+//! | `usage.rs` | account usage on other servers |
 //! | `extension.rs` | a leaf node's part in the meta group of its hub |
-//! | `restoring.rs` | streams from archives |
-//! | `requests/` | the API: who answers, and what only the leader of the meta group can do |
+//! | `restoring.rs` | restoring streams from archives |
+//! | `requests/` | which server responds to an API request, and the meta leader's handlers |
 //!
-//! Clients send their requests to `$JS.API.`. Every account imports that from the system account, where
-//! all servers get each request, and the one that leads the meta group, the stream or the consumer
-//! answers.
+//! Clients send their requests to `$JS.API.`. Every account imports that from the system account,
+//! where all servers get each request, and the one that leads the meta group, the stream or the
+//! consumer answers.
 
 mod ask;
 mod assets;
@@ -62,10 +62,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-/// The name of the group of all servers.
+/// The name of the meta group.
 pub const META: &str = "_meta_";
 
-// What a server subscribes to in the system account. Each subject is also the id of its subscription.
+// What a server subscribes to in the system account. Each subject is also the id of its
+// subscription.
 const STATSZ: &[u8] = b"$SYS.SERVER.*.STATSZ";
 const SHUTDOWN: &[u8] = b"$SYS.SERVER.*.SHUTDOWN";
 const LAME_DUCK: &[u8] = b"$SYS.SERVER.*.LAMEDUCK";
@@ -75,7 +76,7 @@ const STREAM_RESULT: &[u8] = b"$SYS.JSC.STREAM.ASSIGNMENT.RESULT";
 const CONSUMER_RESULT: &[u8] = b"$SYS.JSC.CONSUMER.ASSIGNMENT.RESULT";
 const STREAM_RECONCILE: &[u8] = b"$SYS.JSC.STREAM.ASSIGNMENT.RECONCILE";
 const CONSUMER_RECONCILE: &[u8] = b"$SYS.JSC.CONSUMER.ASSIGNMENT.RECONCILE";
-/// The id of subscriptions for answers.
+/// The sid of reply subscriptions.
 const ANSWER: &[u8] = b"answer";
 
 /// Asks all servers to publish their statistics.
@@ -93,18 +94,19 @@ pub trait Accounts: Send + Sync + std::fmt::Debug {
     fn fetch(&self, name: &str);
 }
 
-/// How this server knows the cluster when it starts.
+/// The cluster settings that this server starts with.
 #[derive(Debug)]
 pub struct Setting {
     /// This server.
     pub own: Peer,
-    /// Servers that routes and gateways name: a new meta group expects at least as many.
+    /// The number of servers in the configured routes and gateways: a new meta group's minimum
+    /// size.
     pub expected: usize,
     /// Whether a hub leads the meta group.
     pub hub: HubLink,
     /// The server's accounts.
     pub accounts: Box<dyn Accounts>,
-    /// No two servers of a stream have the same tag that begins so.
+    /// A tag prefix. The servers of a stream must have distinct tags with this prefix.
     pub unique_tag: String,
 }
 
@@ -113,7 +115,7 @@ pub struct Setting {
 pub struct Cluster {
     ctx: Arc<Context>,
     jetstream: Weak<JetStream>,
-    /// This server, as groups name it.
+    /// This server's Raft peer id.
     pub id: PeerId,
     /// All servers.
     pub peers: Peers,
@@ -135,7 +137,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Takes part from now on. Streams start when the meta group's log is read. Blocks.
+    /// Joins the meta group. Streams start once its log is replayed. Blocks.
     ///
     /// # Errors
     /// When the log of the meta group cannot be used.
@@ -172,7 +174,8 @@ impl Cluster {
             name: META.to_owned(),
             storage: StorageType::File,
             peers: PeerState { size, peers: known, extension: Extension::Undetermined },
-            // Servers that lost their disks must not begin a new cluster without those that did not.
+            // Servers that lost their disks must not begin a new cluster without those that did
+            // not.
             maybe_lost: true,
             ..Plan::default()
         };
@@ -233,7 +236,7 @@ impl Cluster {
         }
     }
 
-    /// JetStream of an account, if it is on here.
+    /// An account's JetStream state, if it is enabled on this server.
     fn account(&self, name: &str) -> Option<Arc<JsAccount>> {
         self.jetstream.upgrade()?.account(name)
     }
@@ -242,7 +245,8 @@ impl Cluster {
         self.jetstream.upgrade().map(|all| all.accounts()).unwrap_or_default()
     }
 
-    /// As [`Cluster::account`], also for an account that no client of this server has used yet. Blocks.
+    /// As [`Cluster::account`], also for an account that no client of this server has used yet.
+    /// Blocks.
     fn fetch_account(&self, name: &str) -> Option<Arc<JsAccount>> {
         self.account(name).or_else(|| {
             self.setting.accounts.fetch(name);
@@ -267,7 +271,7 @@ impl Cluster {
         }
     }
 
-    /// The publisher of its messages, for the broker.
+    /// The broker endpoint that publishes the cluster's messages.
     pub fn endpoint(&self) -> &Arc<Endpoint> {
         self.endpoint.get().expect("set when it was made")
     }
@@ -299,7 +303,7 @@ impl Cluster {
         sub.close();
     }
 
-    /// Sends a message in the system account, from a thread that is in no delivery.
+    /// Publishes in the system account. Do not call it from within a delivery.
     pub fn send(&self, to: &[u8], reply: &[u8], payload: &[u8]) {
         service::publish(&self.ctx.hub, self.endpoint(), |posts| {
             self.post(posts, to, reply, payload);
@@ -333,7 +337,7 @@ impl Service for Cluster {
                 STATSZ => {
                     let domain = &self.ctx.options.load().domain;
                     if self.peers.heard(arrival.payload, domain) {
-                        // It may not know this server yet.
+                        // The new server may not know this one yet.
                         self.post(posts, ASK_STATSZ, b"", b"");
                         let cluster = self.clone();
                         self.ctx.tasks.spawn_blocking(move || cluster.met_server());

@@ -1,7 +1,7 @@
 //! Streams and logs on disk that the table does not assign to this server.
 //!
-//! A server that ran alone brings its streams into the cluster. Other orphans are set aside and never
-//! deleted, because only an operator can tell whether their messages exist elsewhere.
+//! A server that ran alone brings its streams into the cluster. Other orphans are set aside and
+//! never deleted, because only an operator can tell whether their messages exist elsewhere.
 
 use super::assignment::{RaftGroup, Requester, StreamAssignment};
 use super::placement::group_name;
@@ -21,8 +21,8 @@ use std::sync::atomic::Ordering;
 
 /// Orphans are moved to this folder of their account.
 const SET_ASIDE: &str = "set_aside";
-/// An account has this empty folder until the cluster has adopted its streams, so that a restart in between
-/// does not make them orphans.
+/// An account has this empty folder until the cluster has adopted its streams, so that a restart in
+/// between does not make them orphans.
 const ADOPT: &str = "adopt";
 
 fn name_of(dir: &Path) -> String {
@@ -34,7 +34,8 @@ impl Cluster {
         self.ctx.hub.env.fs().read_dir(dir).unwrap_or_default()
     }
 
-    /// Whether the store has streams. Marks them for adoption if it was never part of a cluster. Blocks.
+    /// Whether the store has streams. Marks them for adoption if it was never part of a cluster.
+    /// Blocks.
     pub(super) fn inspect_store(&self) -> bool {
         let fs = self.ctx.hub.env.fs();
         let mut accounts = self.list(&self.ctx.dir);
@@ -131,7 +132,8 @@ impl Cluster {
         if adopts && is_done { fs.remove_dir_all(&marker) } else { Ok(()) }
     }
 
-    /// The assignments of a stream on disk and of its consumers, if it fits among the cluster's streams.
+    /// The assignments of a stream on disk and of its consumers, if it fits among the cluster's
+    /// streams.
     fn adoption(&self, table: &Table, account: &Arc<JsAccount>, dir: &Path) -> Option<Vec<Change>> {
         if Offline::look(account, dir).is_some() {
             return None;

@@ -1,4 +1,4 @@
-//! The servers that this one knows, by what they say of themselves in the system account.
+//! The known servers, learned from the statistics they publish in the system account.
 
 use crate::base::json;
 use crate::base::lock::{Mutex, Rank};
@@ -31,7 +31,7 @@ pub struct Peer {
     pub room: Option<PeerRoom>,
     /// Time since its last statistics.
     pub silence: Duration,
-    /// This process has announced its end, so later statistics do not bring it back.
+    /// The server announced its shutdown, so late statistics do not mark it online again.
     pub has_left: bool,
 }
 
@@ -103,13 +103,14 @@ struct Stats {
 pub struct Peers(Mutex<BTreeMap<PeerId, Peer>>);
 
 impl Peers {
-    /// Only this server is known.
+    /// Creates the set with only this server.
     pub fn new(own: Peer) -> Self {
         let all = BTreeMap::from([(PeerId::of_server(&own.name), own)]);
         Self(Mutex::new(Rank::Leaf, all))
     }
 
-    /// A server has published its statistics. Whether it was not known, or offline.
+    /// Records a server's statistics. Returns whether the server is new, back online, or reports
+    /// its limits for the first time.
     pub fn heard(&self, message: &[u8], domain: &str) -> bool {
         let Ok(Message { server, statsz }) = json::from_slice(message) else { return false };
         let same = domain.is_empty() || server.domain.is_empty() || server.domain == domain;
@@ -157,7 +158,7 @@ impl Peers {
         }
     }
 
-    /// A server has said that it ends.
+    /// Marks a server offline after its shutdown or lame duck event.
     pub fn left(&self, message: &[u8]) {
         let Ok(server) = json::from_slice::<Server>(message) else { return };
         if let Some(peer) = self.0.lock().get_mut(&PeerId::of_server(&server.name))
@@ -175,7 +176,7 @@ impl Peers {
         }
     }
 
-    /// The server that an assignment names so.
+    /// Looks up a server by the peer id in an assignment.
     pub fn find(&self, peer: &str) -> Option<Peer> {
         self.get(PeerId::decode(peer.as_bytes())?)
     }

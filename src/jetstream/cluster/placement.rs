@@ -26,7 +26,7 @@ struct Reasons {
 }
 
 impl Reasons {
-    /// As the error says it.
+    /// The reasons as an error description.
     fn text(&self) -> String {
         let mut text = "no suitable peers for placement".to_owned();
         for (is_so, reason) in [
@@ -62,9 +62,9 @@ pub struct Chooser<'a> {
     pub members: &'a [PeerId],
     /// All streams.
     pub table: &'a Table,
-    /// Groups that a server may be in; 0 is no limit.
+    /// The maximum number of replicated groups per server; 0 means unlimited.
     pub ha_assets_max: i64,
-    /// No two servers of a stream have the same tag that begins so.
+    /// A tag prefix. The servers of a stream must have distinct tags with this prefix.
     pub unique_tag: &'a str,
 }
 
@@ -76,7 +76,7 @@ struct Candidate {
     load: Load,
 }
 
-/// What the table assigns to a server. Its own statistics would lag behind requests that come at once.
+/// A server's load according to the table. Its own statistics would lag behind a burst of requests.
 #[derive(Clone, Copy, Default)]
 struct Load {
     streams: usize,
@@ -87,11 +87,11 @@ struct Load {
 }
 
 impl Chooser<'_> {
-    /// The servers for a new stream: in the cluster that it names, else in that of the client, else in
-    /// another one near it.
+    /// The servers for a new stream: in the cluster that it names, else in that of the client, else
+    /// in another one near it.
     ///
     /// # Errors
-    /// When there are not enough.
+    /// If too few servers qualify.
     pub fn group(
         &self,
         client: &Requester,
@@ -121,10 +121,10 @@ impl Chooser<'_> {
         Err(errors::cluster_no_peers(reasons.text()))
     }
 
-    /// More servers for a stream that has some.
+    /// Extends a stream's `existing` peers to its replica count.
     ///
     /// # Errors
-    /// When there are not enough.
+    /// If too few servers qualify.
     pub fn grow(
         &self,
         cluster: &str,

@@ -1,5 +1,5 @@
-//! The meta leader's part in changing the peers of groups: it takes the reports of their leaders, replaces
-//! peers, and keeps consumers on the peers of their streams.
+//! The meta leader's part in changing the peers of groups: it takes the reports of their leaders,
+//! replaces peers, and keeps consumers on the peers of their streams.
 
 use super::Cluster;
 use super::assignment::{
@@ -17,7 +17,7 @@ use std::sync::Arc;
 /// How a peer leaves a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Leaving {
-    /// At once, with whatever only it has.
+    /// Immediately; data that only this peer has is lost.
     Removed,
     /// When its replacement has caught up.
     Evacuated,
@@ -88,7 +88,8 @@ impl Cluster {
             }
             let mut new = ConsumerAssignment { group, ..consumer.unasked() };
             let num_replicas = consumer_replicas(&new.config, &stream.config) as i64;
-            // Writing a newer server's configuration anew would lose the fields that are unknown here.
+            // Writing a newer server's configuration anew would lose the fields that are unknown
+            // here.
             if ![0, num_replicas].contains(&new.config.num_replicas)
                 && Offline::consumer_reason(consumer).is_none()
             {
@@ -102,8 +103,8 @@ impl Cluster {
         known.consumers.values().filter_map(remap).collect()
     }
 
-    /// A consumer's group, heading for enough peers of its stream other than the `avoided`. `None` if it
-    /// needs no change.
+    /// A consumer's group, heading for enough peers of its stream other than the `avoided`. `None`
+    /// if it needs no change.
     pub(super) fn consumer_group(
         &self,
         consumer: &ConsumerAssignment,
@@ -137,8 +138,8 @@ impl Cluster {
         Some(group)
     }
 
-    /// A stream's group without the `old` peers, heading for as many of its replicas as can be placed.
-    /// `None` if nothing would change, or no peer would be left.
+    /// A stream's group without the `old` peers, heading for as many of its replicas as can be
+    /// placed. `None` if nothing would change, or no peer would be left.
     pub(super) fn replace_peers(
         &self,
         table: &Table,
@@ -194,10 +195,11 @@ impl Cluster {
         });
     }
 
-    /// Replaces peers that have left the meta group, and fills groups that lack peers. A new leader does
-    /// so too, since the last one may have ended half way.
+    /// Replaces peers that have left the meta group, and fills groups that lack peers. A new leader
+    /// does so too, since the last one may have ended half way.
     pub(super) fn heal(&self) {
-        // A removal that is not committed may still be undone, and this runs again when it is committed.
+        // A removal that is not committed may still be undone, and this runs again when it is
+        // committed.
         let changing = self.group().and_then(|group| group.status().changing);
         let mut members = self.members();
         members.extend(changing.map(|peer| peer.to_string()));

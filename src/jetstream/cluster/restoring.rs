@@ -1,5 +1,5 @@
-//! A stream is restored from an archive: the server that its assignment prefers takes the archive, then
-//! has the others join, and the cluster know the consumers that were in it.
+//! Restores a stream in a cluster. The assignment's preferred server receives the archive, then
+//! lets the other peers join and proposes the archive's consumers.
 
 use super::Cluster;
 use super::assignment::{
@@ -16,12 +16,12 @@ use crate::model::{ConsumerConfig, StreamConfig};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The answer takes the system account's route and the interest in the chunks another one. Clients do not
-/// repeat a chunk that finds no responder, so the interest gets this head start.
+/// The response and the interest in the chunk subject travel on different routes. Clients do not
+/// retry a chunk after "no responders", so the interest gets this head start.
 const INTEREST_LEAD: Duration = Duration::from_millis(100);
 
 impl Cluster {
-    /// Begins to take the archive, if that is for this server to do.
+    /// Starts receiving the archive, if this server is the preferred peer.
     pub(super) fn restore(self: &Arc<Self>, account: &Arc<JsAccount>, assigned: &Assigned) {
         let assignment = assigned.stream.clone();
         if assignment.group.preferred != self.id.to_string() {
@@ -45,7 +45,7 @@ impl Cluster {
         });
     }
 
-    /// Assigns the consumers that a stream of this server has brought along, with their states.
+    /// Builds assignments, with state, for the consumers of a restored or adopted stream.
     pub(super) fn assign_consumers(
         &self,
         assignment: &StreamAssignment,

@@ -29,15 +29,15 @@ pub enum Op {
 /// An entry of the meta group.
 #[derive(Clone, Debug)]
 pub enum Change {
-    /// There is such a stream from now on.
+    /// Assigns a stream.
     Stream(Arc<StreamAssignment>),
-    /// The same, and it was there before.
+    /// Updates an existing stream's assignment.
     StreamUpdate(Arc<StreamAssignment>),
-    /// There is none any more.
+    /// Removes a stream.
     StreamGone(Arc<StreamAssignment>),
-    /// There is such a consumer from now on.
+    /// Assigns or updates a consumer.
     Consumer(Arc<ConsumerAssignment>),
-    /// There is none any more.
+    /// Removes a consumer.
     ConsumerGone(Arc<ConsumerAssignment>),
 }
 
@@ -70,7 +70,7 @@ impl Change {
         })
     }
 
-    /// The entry.
+    /// Encodes the change as a log entry.
     pub fn encode(&self) -> Vec<u8> {
         let (op, text) = match self {
             Self::Stream(stream) => (Op::AssignStream, json::compact(&**stream)),
@@ -85,7 +85,7 @@ impl Change {
         entry
     }
 
-    /// Account and stream that it is about.
+    /// The account and stream that the change affects.
     pub fn place(&self) -> (&str, &str) {
         match self {
             Self::Stream(one) | Self::StreamUpdate(one) | Self::StreamGone(one) => {
@@ -100,7 +100,7 @@ impl Change {
 #[derive(Clone, Debug, Default)]
 pub struct Table(BTreeMap<String, BTreeMap<String, Assigned>>);
 
-/// A stream as a snapshot has it.
+/// A stream's entry in a meta snapshot.
 #[derive(Serialize, Deserialize)]
 struct Saved {
     client: Option<Requester>,
@@ -161,7 +161,7 @@ impl Table {
         self.of_account(account).map(|one| one.stream.config.clone()).collect()
     }
 
-    /// Takes a change over. Consumers stay when their stream changes.
+    /// Applies a change. Updating a stream keeps its consumers.
     pub fn apply(&mut self, change: &Change) {
         let (account, name) = change.place();
         match change {
@@ -191,7 +191,7 @@ impl Table {
             }
             Change::ConsumerGone(consumer) => {
                 if let Some(stream) = self.stream_mut(account, name) {
-                    // A later one of the same name has another group.
+                    // Spare a recreated consumer of the same name, which has a different group.
                     let group = |known: &Arc<ConsumerAssignment>| known.group.name.clone();
                     if stream.consumers.get(&consumer.name).map(group).as_ref()
                         == Some(&consumer.group.name)
@@ -207,7 +207,7 @@ impl Table {
         self.0.get_mut(account)?.get_mut(stream)
     }
 
-    /// The table as the meta group's snapshots have it; empty if there are no streams.
+    /// Encodes the table as a meta snapshot; empty if there are no streams.
     pub fn encode(&self) -> Vec<u8> {
         let saved = |one: &Assigned| {
             let stream = &*one.stream;

@@ -1,6 +1,8 @@
-//! Servers tell each other what each account uses, so that its limits hold for all of them together.
+//! Servers tell each other what each account uses, so that its limits hold for all of them
+//! together.
 //!
-//! An update on `$JSC.ARU.<account>.<peer>` has one record for each tier, with little-endian numbers:
+//! An update on `$JSC.ARU.<account>.<peer>` has one record for each tier, with little-endian
+//! numbers:
 //!
 //! ```text
 //! first    memory:8 store:8 requests:8 errors:8 further_records:4 name_length:8 name
@@ -14,7 +16,8 @@ use crate::raft::wire::PeerId;
 use crate::wire::subject;
 use std::collections::BTreeMap;
 
-/// An unchanged update is repeated after so many ticks, for servers that have loaded the account since.
+/// An unchanged update is repeated after this many ticks, for servers that have loaded the account
+/// since.
 const REPEAT: u64 = 6;
 
 fn encode(share: &Share, is_tiered: bool) -> Vec<u8> {
@@ -67,7 +70,7 @@ impl Cluster {
             for account in self.accounts() {
                 let share = account.share();
                 let is_news = told.insert(account.account.id, share) != Some(share);
-                // An empty share is repeated seldom: it only corrects what an earlier process has told.
+                // Repeat an empty share rarely: it only corrects reports from before a restart.
                 let every = if share == Share::default() { 10 * REPEAT } else { REPEAT };
                 if is_news || tick.is_multiple_of(every) {
                     let to = format!("$JSC.ARU.{}.{}", account.account.name, self.id);
@@ -92,7 +95,7 @@ impl Cluster {
         }
     }
 
-    /// What a removed server has stored counts no longer.
+    /// Stops counting a removed server's usage.
     pub(super) fn forget_usage(&self, peer: PeerId) {
         self.accounts().iter().for_each(|account| account.tiers.set_share(peer, Share::default()));
     }

@@ -1,5 +1,5 @@
-//! Drives the groups that this server leads towards their desired state. One task serves all of them, and
-//! sleeps while no group changes.
+//! Drives the groups that this server leads towards their desired state. One task serves all of
+//! them, and sleeps while no group changes.
 
 mod progress;
 mod step;
@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 
 /// Time between two steps.
 const ROUND: Duration = Duration::from_millis(25);
-/// A report or a question that led to nothing is repeated after this time.
+/// The retry interval for reports and progress requests.
 const REPEAT: Duration = Duration::from_millis(200);
 
 /// A stream, or one of its consumers.
@@ -82,7 +82,7 @@ impl Migrations {
 /// What a leader remembers from step to step.
 #[derive(Default)]
 struct Migration {
-    /// The term and the members for which the rest holds.
+    /// The term and members that the other fields are valid for.
     of: (u64, Vec<PeerId>),
     /// The log index and the stream sequence that a peer has to reach. They are fixed, so that busy
     /// publishers do not move the goal.
@@ -150,7 +150,7 @@ impl Cluster {
         running
     }
 
-    /// An asset's group, if it runs here and is not as it should be.
+    /// An asset's group, if it runs here and has not reached its assigned state.
     fn unsettled<'a>(&self, table: &'a Table, asset: &'a Asset) -> Option<Watched<'a>> {
         let known = table.get(&asset.account, &asset.stream)?;
         let stream = self.account(&asset.account)?.stream(&asset.stream).ok()?;

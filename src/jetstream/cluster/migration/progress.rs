@@ -1,5 +1,5 @@
-//! How many messages of a stream other servers have stored. The Raft log does not show that, since a new
-//! peer fetches old messages outside of it.
+//! How many messages of a stream other servers have stored. The Raft log does not show that, since
+//! a new peer fetches old messages outside of it.
 
 use super::Asset;
 use crate::base::json;
@@ -7,12 +7,12 @@ use crate::jetstream::cluster::Cluster;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// The last sequences by peer and account, then by stream. One question serves all streams of a round.
+/// Last sequences by peer and account, then by stream. One request serves all streams of a round.
 #[derive(Default)]
 pub struct Progress(BTreeMap<(String, String), BTreeMap<String, u64>>);
 
 impl Progress {
-    /// The last sequence of a stream on a peer, if that has it and answers. Blocks.
+    /// A stream's last sequence on a peer; `None` if the peer lacks it or does not respond. Blocks.
     pub(super) fn last_seq(&mut self, cluster: &Cluster, peer: &str, asset: &Asset) -> Option<u64> {
         let known = self.0.entry((peer.to_owned(), asset.account.clone()));
         let streams =

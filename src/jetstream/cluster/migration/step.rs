@@ -1,7 +1,7 @@
 //! The next safe step of a group towards its desired state, decided without I/O.
 //!
-//! New peers enter the assignment first, then the Raft group, and catch up. Only then do old peers leave:
-//! the Raft group first, then the assignment.
+//! New peers enter the assignment first, then the Raft group, and catch up. Only then do old peers
+//! leave: the Raft group first, then the assignment.
 
 use crate::jetstream::cluster::assignment::RaftGroup;
 use crate::jetstream::cluster::desired::{Desired, Report, among, same, union, without};

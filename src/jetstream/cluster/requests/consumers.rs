@@ -1,4 +1,4 @@
-//! Consumers are made, changed and removed, as streams are.
+//! The meta leader's handlers that create, update and delete consumers.
 
 use super::{Cluster, Decision};
 use crate::config::accounts::AccountJetStream;
@@ -18,7 +18,7 @@ use crate::jetstream::stream::identity;
 use crate::model::{ConsumerConfig, StorageType, Time};
 use std::sync::Arc;
 
-/// Letters of a name that the server chooses.
+/// The length of a generated consumer name.
 const NAME_LEN: usize = 8;
 
 fn asked(call: &Call<'_>, assignment: ConsumerAssignment) -> Arc<ConsumerAssignment> {
@@ -30,8 +30,8 @@ fn asked(call: &Call<'_>, assignment: ConsumerAssignment) -> Arc<ConsumerAssignm
     })
 }
 
-/// `CONSUMER.CREATE` and `CONSUMER.DURABLE.CREATE`. Consumers that streams make for themselves, and that
-/// end with their connection, are known to the stream's leader alone.
+/// `CONSUMER.CREATE` and `CONSUMER.DURABLE.CREATE`. The ephemeral consumers of mirrors and sources
+/// bypass the meta group and exist only on the stream's leader.
 pub fn create(cluster: &Arc<Cluster>, call: &Call<'_>, is_enough: bool) -> Outcome {
     if let Ok(request) = CreateConsumerRequest::read(call)
         && request.config.direct
@@ -120,7 +120,8 @@ fn limits_for(
     let tier = |config: &ConsumerConfig| consumer_replicas(config, &known.stream.config);
     let mut limits = account.tier(tier(config) as i64).ok_or(errors::NO_LIMITS)?.clone();
     if !account.tiers.is_empty() && limits.max_consumers > 0 {
-        // The limit is compared with all consumers of the stream, but those of other tiers do not count.
+        // The limit is compared with all consumers of the stream, but those of other tiers do not
+        // count.
         let others = known
             .consumers
             .values()
@@ -130,7 +131,8 @@ fn limits_for(
     Ok(limits)
 }
 
-/// The peers of a new consumer: some of its stream's, first those that are up and have the messages.
+/// The peers of a new consumer: some of its stream's, first those that are up and have the
+/// messages.
 fn new_group(
     cluster: &Cluster,
     table: &Table,

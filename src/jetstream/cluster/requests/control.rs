@@ -42,7 +42,7 @@ struct Rescued<'a> {
     new_quorum: usize,
 }
 
-/// Time between two looks whether a change is committed.
+/// The polling interval while waiting for a change to commit.
 const POLL: Duration = Duration::from_millis(50);
 
 /// The kind of request.
@@ -51,18 +51,18 @@ pub(super) enum Control {
     StepDown,
     RemoveServer,
     EvacuateServer,
-    /// The quorum is lost for good.
+    /// Lowers the quorum after servers are permanently lost.
     Rescue,
-    /// The system account has no JetStream of its own.
+    /// Always an error: the system account has no JetStream.
     Info,
     PurgeAccount(String),
-    /// With account and stream.
+    /// Holds the account and stream names.
     Move(String, String),
     CancelMove(String, String),
 }
 
 impl Control {
-    /// The request to a subject that stands after `$JS.API.`.
+    /// Parses a subject, given without `$JS.API.`.
     pub(super) fn of(subject: &[u8]) -> Option<Self> {
         let tokens: Vec<_> = std::str::from_utf8(subject).ok()?.split('.').collect();
         Some(match tokens[..] {
@@ -82,7 +82,7 @@ impl Control {
         })
     }
 
-    /// Whether an ordinary account may ask for it: it may move its own streams.
+    /// Whether a non-system account may send this request: only to move its own streams.
     pub(super) fn is_open_to(&self, account: &str) -> bool {
         matches!(self, Self::Move(owner, _) | Self::CancelMove(owner, _) if owner == account)
     }
@@ -107,7 +107,7 @@ fn read<T: DeserializeOwned + Default>(payload: &[u8]) -> Result<T, ApiError> {
 }
 
 impl Cluster {
-    /// Takes a request of a client that may make it.
+    /// Handles a request that the caller has authorized.
     pub(super) fn take_control(self: &Arc<Self>, control: Control, request: Request) {
         // Without a leader, each server can lower its quorum.
         if !self.is_leader() && !matches!(control, Control::Rescue) {
@@ -119,7 +119,7 @@ impl Cluster {
             let refused = answer.is_err();
             let answer = api::response(control.kind(), answer);
             let mut text = answer.get().to_owned();
-            // Every server answers that, so each says who it is.
+            // Every server responds to a rescue, so errors name their server too.
             if refused && matches!(control, Control::Rescue) {
                 let of = |text: &str| serde_json::Value::from(text).to_string();
                 let Identity { name, id, .. } = &cluster.ctx.identity;
@@ -148,7 +148,8 @@ impl Cluster {
             .unwrap_or_else(|| Requester::of_account(system, &self.ctx.identity.cluster))
     }
 
-    /// Proposes another assignment for a stream of any account. The stream's leader answers. Blocks.
+    /// Proposes a changed assignment for a stream of any account. The stream's leader responds.
+    /// Blocks.
     fn reassign(
         &self,
         request: &Request,
@@ -218,7 +219,7 @@ impl Cluster {
         answer.map(Some)
     }
 
-    /// Answers once a majority knows that a server is removed. Blocks.
+    /// Waits until the server's removal is committed. Blocks.
     fn when_removed(&self, group: &Group, peer: PeerId) -> Answer {
         while group.status().changing == Some(peer) && !self.ctx.tasks.is_cancelled() {
             self.ctx.hub.env.pause(POLL);
@@ -229,7 +230,7 @@ impl Cluster {
         }
     }
 
-    /// Lowers the quorum, so that what is left of the cluster can elect a leader.
+    /// Lowers the quorum, so that the remaining servers can elect a leader.
     fn rescue(&self, group: &Group, payload: &[u8]) -> Answer {
         if payload.trim_ascii().is_empty() || payload.trim_ascii() == b"{}" {
             return Err(errors::BAD_REQUEST);
@@ -261,7 +262,7 @@ impl Cluster {
         peer.ok_or(errors::CLUSTER_SERVER_NOT_MEMBER)
     }
 
-    /// Removes all that an account has.
+    /// Proposes deleting all streams and consumers of an account.
     fn purge_account(&self, account: &str) -> Answer {
         if account.contains(['/', '\\']) {
             let text = "account name can not contain path separators";

@@ -31,7 +31,7 @@ pub fn consumer_step_down(call: &Call<'_>) -> Answer {
 
 impl Cluster {
     fn step_down(&self, group: Option<Arc<Group>>, call: &Call<'_>) -> Answer {
-        // A server alone stays.
+        // An unreplicated asset has no peer to hand over to.
         let Some(group) = group else { return success() };
         let request: StepDownRequest = call.optional_body()?;
         let next = request.placement.map(|wanted| self.successor(&group, &wanted)).transpose()?;
@@ -39,10 +39,10 @@ impl Cluster {
         success()
     }
 
-    /// The server of a group that is to lead next.
+    /// Picks the group's next leader according to the requested placement.
     ///
     /// # Errors
-    /// When none is as it is wanted.
+    /// If no other member matches.
     pub(super) fn successor(&self, group: &Group, wanted: &Placement) -> Result<PeerId, ApiError> {
         let refused = |text: String| errors::cluster_no_peers(text);
         let peers = group.peers().into_iter().filter_map(|id| Some((id, self.peers.get(id)?)));

@@ -12,15 +12,15 @@ use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The part of a description by which it is told apart.
+/// The fields that identify a stream or consumer info response.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Described {
-    /// Of a consumer.
+    /// The consumer's name.
     name: String,
-    /// Of a stream.
+    /// Holds the stream's name.
     config: Named,
-    /// Set by upstream's servers for what they cannot run.
+    /// Set by an upstream server for an asset that it cannot run.
     offline_reason: String,
 }
 
@@ -31,9 +31,8 @@ struct Named {
 }
 
 impl Cluster {
-    /// Gathers the information of these assets from their leaders, at `subject` with the name. Each
-    /// asset comes with its group, and with the reason if it is offline. Returns the information by
-    /// name, and the missing assets. Blocks.
+    /// Requests each asset's info from its leader at `<subject>.<name>`. An asset is given as name,
+    /// group and offline reason. Returns the infos sorted by name, and the missing assets. Blocks.
     fn describe<'a>(
         &self,
         assets: impl Iterator<Item = (&'a str, &'a RaftGroup, Option<String>)>,
@@ -100,7 +99,7 @@ pub fn streams(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
     answer.map(Some)
 }
 
-/// The consumers of a stream that clients have made, by name.
+/// The sorted names of a stream's assigned consumers.
 fn consumers_of(
     cluster: &Arc<Cluster>,
     call: &Call<'_>,

@@ -2,15 +2,15 @@
 //!
 //! | file | owns |
 //! | --- | --- |
-//! | `mod.rs` | who that is |
-//! | `streams.rs` | streams are made, changed and removed |
-//! | `consumers.rs` | the same for consumers |
-//! | `lists.rs` | what there is on all servers together |
-//! | `leaders.rs` | handing over the lead of a stream or consumer |
-//! | `peers.rs` | a server is taken out of a stream or consumer |
-//! | `moves.rs` | a stream moves or scales |
-//! | `control.rs` | what operators ask of the cluster, from the system account |
-//! | `results.rs` | servers that cannot have what is assigned to them |
+//! | `mod.rs` | which server responds |
+//! | `streams.rs` | creating, updating and deleting streams |
+//! | `consumers.rs` | creating, updating and deleting consumers |
+//! | `lists.rs` | cluster-wide lists and account info |
+//! | `leaders.rs` | leader step-down of a stream or consumer |
+//! | `peers.rs` | removing a peer from a stream or consumer |
+//! | `moves.rs` | moving and scaling streams |
+//! | `control.rs` | operator requests from the system account |
+//! | `results.rs` | reports of assignments that a server failed to run |
 
 mod consumers;
 mod control;
@@ -52,7 +52,7 @@ pub type Decision = Result<Option<Vec<u8>>, ApiError>;
 pub enum Place {
     /// The leader of the meta group.
     Meta(fn(&Arc<Cluster>, &Call<'_>) -> Decision),
-    /// That depends on what the request says.
+    /// The function decides from the request's body.
     Depends(fn(&Arc<Cluster>, &Call<'_>, bool) -> Outcome),
     /// The leader of the stream that this token of the subject names.
     Stream(usize),
@@ -60,7 +60,7 @@ pub enum Place {
     Consumer(usize),
 }
 
-/// By this header, a request says who sent it.
+/// The header that describes a request's original client.
 const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
 
 /// Requests that go straight to the server that can answer them.
@@ -145,7 +145,8 @@ impl Cluster {
         }
     }
 
-    /// Decides as the leader of the meta group; without one, servers say so.
+    /// Runs `decide` if this server is the meta leader. Without a leader, every server responds
+    /// "temporarily unavailable".
     fn lead_decision(
         self: &Arc<Self>,
         call: &Call<'_>,
@@ -173,7 +174,7 @@ impl Cluster {
         self.look(&look).unwrap_or_else(|_| look(&self.table()))
     }
 
-    /// Whether this server speaks for a stream.
+    /// Checks that this server is the one to respond for a stream.
     ///
     /// # Errors
     /// The request's outcome, if this server does not answer for the stream.
@@ -187,7 +188,7 @@ impl Cluster {
             Ok(stream) if stream.leads() => Speaks::Here,
             Ok(stream) => Speaks::of(stream.replica().and_then(|replica| replica.group())),
             Err(error) if error == errors::STREAM_NOT_FOUND => Speaks::Elsewhere,
-            // It cannot run here.
+            // The stream is offline here; the handler reports why.
             Err(_) => Speaks::Here,
         })
     }
@@ -250,7 +251,7 @@ enum Speaks {
     Elsewhere,
     /// A leader is being elected.
     Soon,
-    /// There was time to elect one, and there is none.
+    /// No leader was elected in time.
     Nobody,
 }
 
@@ -265,7 +266,7 @@ impl Speaks {
     }
 }
 
-/// Whether this server has the stream that a request for its description names.
+/// Whether this server runs the stream that a `STREAM.INFO` request names.
 fn is_here(call: &Call<'_>) -> bool {
     call.account.stream(&call.name(2)).is_ok()
 }

@@ -17,7 +17,7 @@ pub struct MoveRequest {
     server: String,
     cluster: String,
     domain: String,
-    /// The new peers need these too, for this move only.
+    /// Extra placement tags, for this move only.
     tags: Vec<String>,
 }
 
@@ -30,7 +30,7 @@ fn check_at_rest(stream: &StreamAssignment) -> Result<(), ApiError> {
 }
 
 impl Cluster {
-    /// The group of a stream that gets another configuration.
+    /// The stream's group after an update to the `new` configuration.
     pub(super) fn updated_group(
         &self,
         table: &Table,
@@ -103,8 +103,8 @@ impl Cluster {
         Ok(group)
     }
 
-    /// A stream that leaves one of its servers. If its cluster has no other, all of it moves to another
-    /// cluster.
+    /// The assignment that moves a stream off one server. If its cluster has no replacement, the
+    /// whole stream moves to another cluster.
     pub(super) fn moved(
         &self,
         table: &Table,
@@ -154,7 +154,7 @@ impl Cluster {
         self.members().into_iter().find(is_meant).ok_or(errors::CLUSTER_SERVER_NOT_MEMBER)
     }
 
-    /// A stream that returns to the peers and the configuration that it had before its pending changes.
+    /// The assignment that restores the peers and configuration from before the pending changes.
     pub(super) fn cancelled(
         &self,
         stream: &StreamAssignment,

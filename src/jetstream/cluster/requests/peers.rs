@@ -1,4 +1,5 @@
-//! Requests that take a peer out of a stream or consumer. They are refused if no server can replace it.
+//! Requests that take a peer out of a stream or consumer. They are refused if no server can replace
+//! it.
 
 use super::{Cluster, Decision};
 use crate::jetstream::api::{Call, success};
@@ -24,7 +25,7 @@ impl RemoveRequest {
         if request.peer.is_empty() { Err(errors::BAD_REQUEST) } else { Ok((request, leaving)) }
     }
 
-    /// The peer of a group that is meant, by its server's name or its id.
+    /// Finds the requested peer in `group`, by server name or peer id.
     fn peer_in(&self, group: &RaftGroup) -> Result<String, ApiError> {
         let by_name = PeerId::of_server(&self.peer).to_string();
         let found =

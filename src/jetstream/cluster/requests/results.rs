@@ -1,5 +1,5 @@
-//! Servers that cannot have what is assigned to them say so to the leader of the meta group, which answers
-//! the request and takes the assignment back if it is a new one.
+//! A server that cannot run an assignment reports this to the meta leader, which responds to the
+//! client and removes the assignment if it is new.
 
 use super::Cluster;
 use crate::base::json;
@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use std::sync::Arc;
 
-/// An assignment this old is not taken back, in nanoseconds.
+/// The age, in nanoseconds, from which a failed assignment is kept.
 const NEW_NS: i64 = 5_000_000_000;
 
 #[derive(Default, Deserialize)]
@@ -21,12 +21,12 @@ struct Outcome {
     create_response: Option<Value>,
     restore_response: Option<Value>,
     response: Option<Value>,
-    /// Upstream's servers never say it of consumers, which then stay.
+    /// Upstream omits this for consumers; their assignments are then kept.
     is_update: Option<bool>,
 }
 
 impl Cluster {
-    /// A server says what has become of an assignment.
+    /// Handles a server's report of a failed assignment.
     pub(in crate::jetstream::cluster) fn take_result(self: &Arc<Self>, arrival: &Arrival<'_>) {
         if !self.is_leader() {
             return;
@@ -60,7 +60,7 @@ impl Cluster {
             };
             Vec::from_iter(is_new(created.unix_ns()).then_some(removal))
         });
-        // Not while deciding: an answer may lead to a request, which needs the table.
+        // Respond outside the meta lock: the response may trigger a request that needs the table.
         if let Some((request, account)) = request.zip(self.account(account)) {
             request.pass_on(&account, &json::compact(answer), true);
         }

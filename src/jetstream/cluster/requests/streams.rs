@@ -1,5 +1,5 @@
-//! Streams are made, changed and removed: the leader of the meta group checks the request and proposes
-//! what is to be. The server that leads the stream answers once that is so.
+//! Creates, updates and deletes streams. The meta leader validates the request and proposes an
+//! assignment; the stream's leader responds once it is applied.
 
 use super::{Cluster, Decision};
 use crate::jetstream::api::{self, Call};
@@ -13,7 +13,7 @@ use crate::jetstream::stream::restore::check_restore;
 use crate::model::{StreamState, Time};
 use std::sync::Arc;
 
-/// An assignment whose stream's leader answers this request.
+/// Attaches the request to an assignment, so that the stream's leader can respond.
 fn asked(call: &Call<'_>, assignment: StreamAssignment) -> Arc<StreamAssignment> {
     Arc::new(StreamAssignment {
         client: Some(call.requester().for_proposal()),
@@ -53,7 +53,7 @@ pub fn create(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
     Ok(None)
 }
 
-/// `STREAM.RESTORE.<stream>`: one server takes the archive, and shares what was in it.
+/// `STREAM.RESTORE.<stream>`: one server receives the archive and replicates its content.
 pub fn restore(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
     let (config, client) = (api::restore::requested(call)?, call.requester());
     let (account, created) = (call.account, Time::from_unix_ns(cluster.ctx.now_ns()));
