@@ -15,8 +15,8 @@ use std::sync::Arc;
 /// The stream's name, the consumer's name, and the rest of a subject.
 type Names<'a> = (&'a [u8], &'a [u8], &'a [u8]);
 
-/// Splits what follows `$JS.ACK.` or `$JS.FC.`. Newer subjects have a domain and an account in front
-/// of the names; `short` is how many tokens the older ones have.
+/// Splits what follows `$JS.ACK.` or `$JS.FC.`. Newer subjects have a domain and an account in
+/// front of the names; `short` is how many tokens the older ones have.
 fn names(rest: &[u8], short: usize) -> Option<Names<'_>> {
     let mut tokens = subject::tokens(rest);
     match subject::token_count(rest) {
@@ -33,8 +33,8 @@ fn find(account: &JsAccount, stream: &[u8], consumer: &[u8]) -> Option<Arc<Consu
     account.stream(stream).ok()?.consumer(consumer).ok()
 }
 
-/// Tells a client that there are no responders for its request, unless an import takes the request to
-/// another account.
+/// Tells a client that there are no responders for its request, unless an import takes the request
+/// to another account.
 pub fn no_responders(account: &Arc<Account>, subject: &[u8], reply: &[u8], posts: &mut Posts) {
     if !reply.is_empty() && !account.imports_service(subject) {
         let headers = [b"NATS/1.0 503\r\nNats-Subject: ", subject, b"\r\n\r\n"].concat();
@@ -117,7 +117,7 @@ impl Consumer {
     }
 }
 
-/// Acknowledgements, to `$JS.ACK.`: all that one read of a connection has brought.
+/// Handles the `$JS.ACK.` messages from one read of a connection.
 pub fn acknowledge(account: &Arc<JsAccount>, arrivals: &[Arrival<'_>], posts: &mut Posts) {
     let mut rest = arrivals;
     while let [first, ..] = rest {
@@ -235,13 +235,13 @@ impl Consumer {
         }
     }
 
-    /// Whether the ack policy has acknowledgements of single messages.
+    /// Whether the ack policy is `explicit` or `all`.
     fn acknowledges(&self) -> bool {
         self.state.lock().core.acknowledges()
     }
 }
 
-/// An answer to a flow control request, to `$JS.FC.`.
+/// Handles a flow control reply on `$JS.FC.`.
 pub fn flow_control(account: &Arc<JsAccount>, arrival: &Arrival<'_>, posts: &mut Posts) {
     let rest = arrival.subject.strip_prefix(b"$JS.FC.").and_then(|rest| names(rest, 3));
     let Some(consumer) = rest.and_then(|(stream, name, _)| find(account, stream, name)) else {

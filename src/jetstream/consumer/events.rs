@@ -78,7 +78,7 @@ pub(super) fn subject(event: &Event<'_>, consumer: &Consumer) -> String {
     format!("$JS.EVENT.{}.{stream}.{}", kind(event).0, consumer.name)
 }
 
-/// An event as observers get it.
+/// Encodes an event as JSON.
 pub(super) fn payload(
     event: &Event<'_>,
     consumer: &Consumer,
@@ -140,7 +140,8 @@ impl Consumer {
         });
     }
 
-    /// Publishes the advisory of a new consumer that begins paused. Not to be called from within a delivery.
+    /// Publishes the advisory of a new consumer that begins paused. Not to be called from within a
+    /// delivery.
     pub(in crate::jetstream) fn tell_initial_pause(self: &Arc<Self>) {
         if self.config().pause_until.is_some_and(|until| until.unix_ns() > self.ctx.now_ns()) {
             self.publish(|posts| self.tell_pause(posts));

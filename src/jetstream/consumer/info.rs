@@ -26,7 +26,7 @@ pub struct ConsumerInfo {
     pub config: Option<ConsumerConfig>,
     /// The last delivery.
     pub delivered: SequenceInfo,
-    /// Up to where everything is acknowledged.
+    /// The position up to which all messages are acked.
     pub ack_floor: SequenceInfo,
     /// Messages that wait for an acknowledgement.
     pub num_ack_pending: usize,
@@ -50,7 +50,7 @@ pub struct ConsumerInfo {
     pub pause_remaining: GoDuration,
     /// When this information was gathered.
     pub ts: Time,
-    /// Its groups.
+    /// The state of the priority groups.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub priority_groups: Vec<PriorityGroupState>,
 }
@@ -58,9 +58,9 @@ pub struct ConsumerInfo {
 /// A position, and when it last changed.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct SequenceInfo {
-    /// Counted by delivery.
+    /// The delivery sequence.
     pub consumer_seq: u64,
-    /// In the stream.
+    /// The stream sequence.
     pub stream_seq: u64,
     /// The time of the last change since the server started.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -70,7 +70,7 @@ pub struct SequenceInfo {
 /// The client that is pinned to a group.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct PriorityGroupState {
-    /// Its name.
+    /// The priority group's name.
     pub group: String,
     /// The pinned client's id.
     #[serde(skip_serializing_if = "String::is_empty")]

@@ -45,7 +45,7 @@ pub(super) fn open(stream: &Stream, info: &FileConsumerInfo) -> Result<FileConsu
             Err(e) => e.to_string(),
         },
     };
-    // Its messages come again, which is better than never.
+    // Start over without the damaged state: redelivering is better than never delivering.
     let aside = consumer_store::set_state_aside(env.fs(), &dir, &info.name);
     let aside = aside.map_err(|e| e.to_string())?;
     stream.ctx.hub.log.error(format_args!(
@@ -73,7 +73,8 @@ pub(super) fn find(stream: &Stream) -> Vec<(String, Result<FileConsumerInfo, Str
         log.warn(format_args!("Deleted consumers of stream '{}' are left: {e}", stream.name));
     }
     let keys = stream.ctx.keys(&account.account.name);
-    // In a cluster the assignment has the configuration, and creates the consumer again with its state.
+    // In a cluster the assignment has the configuration, and creates the consumer again with its
+    // state.
     let is_replaced = |found: &consumers::Consumer| match &found.info {
         _ if !stream.ctx.is_clustered() => false,
         Err(ConsumerError::Meta { path, source }) => {
@@ -147,7 +148,7 @@ impl Consumer {
             match written {
                 Ok(()) => self.confirm(&confirm),
                 Err(StoreError::Closed) => {}
-                // The clients get no answer and ask again.
+                // Leave the acks unconfirmed, so that the clients retry.
                 Err(e) => {
                     self.warn_unsaved(&e);
                     let mut state = self.state.lock();

@@ -64,13 +64,13 @@ pub struct Consumer {
     pub name: String,
     /// The creation time.
     pub created: Time,
-    /// The publisher of its messages, for the broker.
+    /// The broker endpoint that publishes the consumer's messages.
     endpoint: Arc<Endpoint>,
     steps: Steps,
     state: Mutex<State>,
-    /// Its files; none when it lives in memory.
+    /// The consumer's file store; `None` for a memory consumer.
     kept: Mutex<Option<Box<FileConsumerStore>>>,
-    /// Its place in the cluster, if there is one.
+    /// The cluster state; `None` on a standalone server.
     replica: ArcSwapOption<Replica>,
 }
 
@@ -80,45 +80,45 @@ struct State {
     core: Core,
     /// The consumer was stopped or deleted.
     closed: bool,
-    /// Another server delivers.
+    /// This server is not the consumer's leader, so it does not deliver.
     rests: bool,
-    /// Only while it leads a group.
+    /// Set only while this server leads the consumer's Raft group.
     proposals: Option<Box<replica::Proposals>>,
     /// A thread is delivering; others set `again` instead of delivering themselves.
     busy: bool,
     /// The thread that is delivering must look for more when it is done.
     again: bool,
-    /// Turns since the last pause.
+    /// Consecutive turns on the current thread.
     turns: u32,
     /// The consumer is in the stream's list of consumers to wake.
     listed: bool,
     /// A task waits until the receiving client has read some messages.
     waits: bool,
-    /// Pull requests that were not looked at yet.
+    /// Pull requests that the core has not seen yet.
     requests: Vec<self::core::Request>,
     /// Watches for interest in the deliver subject.
     listeners: Option<Box<Listeners>>,
-    /// The next call that its timer makes.
+    /// The earliest deadline queued for this consumer.
     timer: Option<Mono>,
-    /// When its state is written, if it has changed.
+    /// When to save the state, if it has changed.
     save_at: Option<Mono>,
     /// A task is writing the state.
     saving: bool,
     /// The state is kept in memory only.
     volatile: bool,
-    /// Reply subjects of clients that want to know when their acknowledgements are on disk.
+    /// Reply subjects of acks to confirm once the state is on disk.
     confirm: Vec<Box<[u8]>>,
-    /// How many acknowledgements are reported, in percent.
+    /// The percentage of acks sampled for metrics.
     sampled: u64,
     /// The pause state at the last check.
     paused: bool,
 }
 
 impl Consumer {
-    /// Makes a consumer of a configuration that was checked. Blocks.
+    /// Creates a consumer from a validated configuration. Blocks.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// On an I/O error.
     pub fn create(
         stream: &Arc<Stream>,
         config: ConsumerConfig,
@@ -233,7 +233,7 @@ impl Consumer {
     /// Applies a validated update of the configuration. Blocks.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// On an I/O error.
     pub fn update(self: &Arc<Self>, config: ConsumerConfig) -> Result<(), ApiError> {
         if let Some(kept) = &mut *self.kept.lock() {
             kept.update_config(&config).map_err(errors::consumer_store_failed)?;
@@ -271,7 +271,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Its stream keeps messages by another policy from now on.
+    /// Adapts to a change of the stream's retention policy.
     pub fn follow_retention(&self, retention: RetentionPolicy) {
         let state = &mut *self.state.lock();
         state.core.tell_done(retention != RetentionPolicy::Limits && state.proposals.is_none());
@@ -281,7 +281,7 @@ impl Consumer {
     /// start. Blocks.
     ///
     /// # Errors
-    /// When its configuration does not allow that, or the disk refuses.
+    /// If the deliver policy forbids that sequence, or on an I/O error.
     pub fn reset(self: &Arc<Self>, seq: u64) -> Result<u64, ApiError> {
         let stream = self.stream.upgrade().ok_or(errors::STREAM_NOT_FOUND)?;
         let seq = {
@@ -301,7 +301,7 @@ impl Consumer {
         Ok(seq)
     }
 
-    /// Takes the pin of a group's client back.
+    /// Unpins a priority group's client.
     pub fn unpin(self: &Arc<Self>, group: &str) {
         self.publish(|posts| {
             self.with_outlet(posts, |state, out| state.core.unpin(group, "admin", out));
@@ -322,14 +322,14 @@ impl Consumer {
         self.state.lock().core.takes(subject)
     }
 
-    /// Ends all pull requests with the status that the server shuts down.
+    /// Ends all pull requests with `409 Server Shutdown`.
     pub fn end_with_server(&self) {
         self.publish(|posts| {
             self.with_outlet(posts, |state, out| state.core.end_with_server(out));
         });
     }
 
-    /// Writes its state, and delivers nothing more. Blocks.
+    /// Stops delivering and saves the state. Blocks.
     pub fn stop(&self) {
         self.close();
         if let Some(replica) = self.replica() {
@@ -344,7 +344,7 @@ impl Consumer {
     /// Removes the consumer and ends its pull requests. Blocks.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// On an I/O error.
     pub fn delete(&self) -> Result<(), ApiError> {
         self.publish(|posts| {
             self.with_outlet(posts, |state, out| {
@@ -367,12 +367,12 @@ impl Consumer {
         state.listeners = None;
     }
 
-    /// Nanoseconds of the clock that never goes back.
+    /// The monotonic clock, in nanoseconds.
     fn now(&self) -> i64 {
         self.ctx.hub.env.clock().now().0 as i64
     }
 
-    /// Publishes from a thread that is in no delivery.
+    /// Publishes the messages that `fill` posts. Do not call it from within a delivery.
     fn publish(&self, fill: impl FnOnce(&mut Posts)) {
         service::publish(&self.ctx.hub, &self.endpoint, fill);
     }
@@ -433,8 +433,8 @@ fn names(account: &JsAccount, stream: &str, consumer: &str) -> Names {
     Names { ack: subject("ACK"), flow: subject("FC") }
 }
 
-/// How long an unused consumer stays; 0 means forever. A random part keeps consumers that were created
-/// together from ending together.
+/// The inactivity threshold in nanoseconds; 0 means none. Jitter keeps consumers that were created
+/// together from expiring together.
 fn threshold(config: &ConsumerConfig, rng: &mut crate::base::Rng) -> i64 {
     const MS: i64 = 1_000_000;
     const DEFAULT: i64 = 5_000 * MS;
@@ -447,7 +447,7 @@ fn threshold(config: &ConsumerConfig, rng: &mut crate::base::Rng) -> i64 {
     }
 }
 
-/// How many acknowledgements are reported, in percent.
+/// The percentage of acks sampled for metrics.
 fn sampled(config: &ConsumerConfig) -> u64 {
     config.sample_freq.trim_end_matches('%').parse().unwrap_or(0)
 }

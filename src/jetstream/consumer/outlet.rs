@@ -14,7 +14,7 @@ pub(super) fn answer<'a>(account: &'a Arc<Account>, to: &'a [u8]) -> Post<'a> {
     Post { account, to, subject: to, reply: b"", headers: b"", payload: b"" }
 }
 
-/// Messages that are delivered in one turn at most.
+/// The most messages delivered in one turn.
 const MESSAGES: usize = 500;
 /// The most bytes delivered in one turn.
 const BYTES: usize = 128 * 1024;
@@ -82,7 +82,7 @@ impl<'a> Out<'a> {
         }
     }
 
-    /// Whether anything was sent, and a client that should read first.
+    /// Returns whether anything was sent, and a slow subscriber to wait for.
     pub(super) fn finish(self) -> (bool, Option<Arc<Endpoint>>) {
         (self.messages > 0, self.behind)
     }
@@ -109,7 +109,7 @@ impl Outlet for Out<'_> {
         for (importer, subject) in self.account.importers_of(subject) {
             importer.sublist.collect(&subject, &mut found);
         }
-        // A pull request through a gateway may be faster than the interest in its reply subject.
+        // A pull request through a gateway may arrive before the interest in its reply subject.
         found.any = found.any
             || self.account.has_return_path(subject, self.consumer.ctx.hub.env.clock().now());
         self.asked.clear();

@@ -49,7 +49,7 @@ impl Listeners {
 /// Watches one account.
 struct Watch {
     interest: Receiver<bool>,
-    /// Ends with the next change.
+    /// Completes when the interest next changes.
     change: Option<Pin<Box<dyn Future<Output = bool> + Send>>>,
 }
 
@@ -114,7 +114,8 @@ impl Consumer {
         self.ctx.deadlines.set(me, Mono(0));
     }
 
-    /// Notes whether the deliver subject has subscriptions, and has the timer called when that changes.
+    /// Notes whether the deliver subject has subscriptions, and has the timer called when that
+    /// changes.
     pub(super) fn look_for_listeners(self: &Arc<Self>, state: &mut State) {
         let config = state.core.config().clone();
         if config.deliver_subject.is_empty() {

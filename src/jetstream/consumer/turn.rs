@@ -12,7 +12,7 @@ use crate::jetstream::stream::{Stream, retention};
 use crate::store::stream::StoredMessage;
 use std::sync::{Arc, Weak};
 
-/// Turns that a connection's thread makes, one after the other.
+/// The most consecutive turns on a connection's thread.
 const TURNS: u32 = 4;
 /// A client with more unread bytes than this gets no more messages until it has read some.
 const UNREAD: usize = 256 * 1024;
@@ -100,7 +100,7 @@ impl Consumer {
                 }
             }
             let rest = match stream.is_damaged() {
-                // It would skip the holes. The repair wakes it.
+                // Delivering now would skip the lost messages. The repair wakes the consumer.
                 true => Rest::CaughtUp,
                 false => state.core.deliver(&mut source, now, wall_ns, &mut out),
             };
@@ -151,7 +151,7 @@ impl Consumer {
         });
     }
 
-    /// Whether a subscriber should read before it gets more.
+    /// Whether a subscriber has too much unread output to get more.
     pub(super) fn is_behind(endpoint: &Endpoint) -> bool {
         endpoint.out.pending() > UNREAD
     }

@@ -5,9 +5,9 @@ use crate::base::duration::GoDuration;
 use crate::jetstream::errors::ApiError;
 use crate::model::{AckPolicy, ConsumerConfig, PriorityPolicy};
 
-/// Pull requests that may wait.
+/// The default limit on waiting pull requests.
 const MAX_WAITING: i64 = 512;
-/// Messages that may wait for an acknowledgement.
+/// The default limit on unacked messages.
 const MAX_ACK_PENDING: i64 = 1000;
 /// The default ack wait.
 const ACK_WAIT: GoDuration = GoDuration(30_000_000_000);
@@ -98,7 +98,7 @@ fn put_right(config: &mut ConsumerConfig, setting: &Setting<'_>) -> Result<(), A
     Ok(())
 }
 
-/// A consumer that is not durable is removed some time after its last use.
+/// Gives an ephemeral consumer the default inactivity threshold.
 pub fn fill_threshold(config: &mut ConsumerConfig) {
     if config.durable_name.is_empty() && config.inactive_threshold.0 <= 0 {
         config.inactive_threshold = INACTIVE_THRESHOLD;

@@ -8,7 +8,7 @@ use crate::model::{AckPolicy, ConsumerConfig, PriorityPolicy, RetentionPolicy, S
 use crate::wire::subject::{is_literal, is_valid_subject, subset_match};
 
 const MILLISECOND_NS: i64 = 1_000_000;
-/// Characters of a group's name.
+/// The maximum length of a priority group's name.
 const GROUP_LEN_MAX: usize = 16;
 
 /// Validates the options of acknowledgements.
@@ -107,7 +107,7 @@ pub(super) fn check_pull(config: &ConsumerConfig, setting: &Setting<'_>) -> Resu
     }
 }
 
-/// The limits of server, account and stream, and which consumers may be direct.
+/// Checks the server, account and stream limits, and the rules for direct consumers.
 pub(super) fn check_limits(config: &ConsumerConfig, setting: &Setting<'_>) -> Result<(), ApiError> {
     let of_stream = &setting.stream.consumer_limits;
     let exceeds = |limit: i64| limit > 0 && config.max_ack_pending > limit;
@@ -132,7 +132,7 @@ pub(super) fn check_limits(config: &ConsumerConfig, setting: &Setting<'_>) -> Re
     }
 }
 
-/// How many acknowledgements are reported: a number, with a percent sign or without.
+/// Validates `sample_freq`: a non-negative number with an optional percent sign.
 pub(super) fn check_sampling(frequency: &str) -> Result<(), ApiError> {
     if frequency.is_empty() {
         return Ok(());

@@ -109,8 +109,8 @@ fn check_names(config: &ConsumerConfig) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Every server that holds a message has to know whether it is still wanted, so where consumers decide
-/// that, they are on the same servers as the stream.
+/// With interest or work queue retention, every stream replica must know whether a message is still
+/// needed, so a consumer must have as many replicas as its stream.
 fn check_replicas(config: &ConsumerConfig, stream: &StreamConfig) -> Result<(), ApiError> {
     let replicas = config.num_replicas;
     if replicas > stream.num_replicas {

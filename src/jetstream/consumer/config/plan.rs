@@ -12,7 +12,7 @@ use std::sync::Arc;
 pub enum Plan {
     /// Create a consumer. One without a name gets a unique name.
     New(ConsumerConfig),
-    /// Change the one of that name.
+    /// Update the named consumer.
     Change(String, ConsumerConfig),
 }
 
@@ -21,7 +21,7 @@ pub fn name(config: &ConsumerConfig) -> &str {
     if config.durable_name.is_empty() { &config.name } else { &config.durable_name }
 }
 
-/// Checks a configuration beside the stream's consumers, all with their names. `is_bound` says whether a
+/// Validates a configuration against the stream's existing consumers. `is_bound` returns whether a
 /// deliver subject has subscriptions.
 ///
 /// # Errors
@@ -38,7 +38,7 @@ pub fn plan(
     let siblings: Vec<&ConsumerConfig> = others.iter().map(|(_, config)| &**config).collect();
     let old = own.first().map(|(_, config)| config);
     if let Some(old) = old {
-        // A pause has a request of its own.
+        // Only `CONSUMER.PAUSE` changes the pause deadline.
         config.pause_until = old.pause_until;
         if config.sourcing && !config.durable_name.is_empty() {
             config.deliver_policy = old.deliver_policy;

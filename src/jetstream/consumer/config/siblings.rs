@@ -11,7 +11,7 @@ const DEFAULT_MAX: i64 = 1000;
 /// The other consumers of a stream.
 pub type Siblings<'a> = &'a [&'a ConsumerConfig];
 
-/// Consumers that mirrors and sources made for themselves count in no limit.
+/// The siblings that count towards limits: all but the consumers of mirrors and sources.
 fn of_clients<'a>(siblings: Siblings<'a>) -> impl Iterator<Item = &'a ConsumerConfig> {
     siblings.iter().copied().filter(|config| !config.direct && !config.sourcing)
 }
@@ -22,7 +22,7 @@ pub fn needs_siblings(setting: &Setting<'_>, count: usize) -> bool {
         || max(setting).is_some_and(|max| count >= max)
 }
 
-/// Whether there may be one more consumer, with a configuration that was checked.
+/// Checks that the stream can take another consumer with this validated configuration.
 ///
 /// # Errors
 /// If the limit of consumers is reached, or two consumers of a work queue would overlap.

@@ -40,7 +40,7 @@ fn a_work_queue_is_divided() {
         assert_eq!(check_new(&all, setting, &[&a]), unfiltered);
         assert_eq!(check_new(&a, setting, &[&all]), not_unique);
         assert_eq!(check_new(&filtered("w.*"), setting, &[&a]), not_unique);
-        // What another stream reads by is not in the way.
+        // The consumer of a mirror or source does not conflict.
         let direct = ConsumerConfig { direct: true, ..all.clone() };
         assert_eq!(check_new(&all, setting, &[&direct]), Ok(()));
     });

@@ -111,7 +111,7 @@ impl Core {
         self.floor.consumer_seq = consumer_seq.min(self.delivered.consumer_seq);
     }
 
-    /// A client refuses a message: it is delivered again, after `delay` if there is one.
+    /// Handles `-NAK`: redelivers the message, after `delay` if given.
     pub fn nak(&mut self, token: Token, delay: Option<i64>, now: i64, out: &mut dyn Outlet) {
         let Token { seq, consumer_seq, deliveries } = token;
         let known = consumer_seq > self.floor.consumer_seq
@@ -151,8 +151,7 @@ impl Core {
         }
     }
 
-    /// A client gives a message up, and it must not be delivered again. Returns whether that gets an
-    /// answer.
+    /// Handles `+TERM`: the message is never redelivered. Returns whether the client gets a reply.
     pub fn term(&mut self, token: Token, reason: &str, now: i64, out: &mut dyn Outlet) -> bool {
         let answered = self.ack(token, false, now, out);
         let Token { seq, consumer_seq, deliveries } = token;

@@ -3,7 +3,7 @@
 use super::{Core, Event, Interest, Outlet, Rest};
 use crate::model::PriorityPolicy;
 
-/// A client that alone gets the messages of its group.
+/// The pinned client, which gets all messages of its priority group.
 #[derive(Debug)]
 pub struct Pin {
     /// The pin id that the client must send with its requests.
@@ -90,7 +90,7 @@ impl Core {
         Err(rest)
     }
 
-    /// Gives the messages of a group to the client of the first request.
+    /// Pins the client of the first request.
     fn pin_front(&mut self, now: i64, out: &mut dyn Outlet) {
         let Some(request) = self.requests.front() else { return };
         let Some(group) = request.group.as_deref_mut().filter(|group| !group.name.is_empty())
@@ -105,7 +105,7 @@ impl Core {
         self.pin = Some(Box::new(Pin { id, group, since: now, ends }));
     }
 
-    /// The id that deliveries tell their client; none without such groups.
+    /// The `Nats-Pin-Id` value for deliveries; `None` unless the policy is `pinned_client`.
     pub(super) fn pin_header(&self) -> Option<&str> {
         let pinned = self.config.priority_policy == PriorityPolicy::PinnedClient;
         pinned.then(|| self.pin.as_ref().map_or("", |pin| &pin.id))
@@ -131,7 +131,7 @@ impl Core {
         }
     }
 
-    /// Takes a pin back; the next request gets it.
+    /// Unpins the client; the next request served is pinned instead.
     pub fn unpin(&mut self, group: &str, reason: &str, out: &mut dyn Outlet) {
         self.pin = None;
         out.event(Event::Unpinned { group, reason });

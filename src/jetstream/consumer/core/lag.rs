@@ -4,7 +4,7 @@ use super::{Core, Event, Outlet, Source};
 use crate::jetstream::stream::removals::gone;
 use crate::store::stream::{Filter, StoreError};
 
-/// Up to this many new messages are matched one by one. The store counts more.
+/// Up to this many new messages are matched one by one; the store counts larger ranges.
 const FEW: u64 = 64;
 
 /// The cached `num_pending`, and the stream state for which it is valid.

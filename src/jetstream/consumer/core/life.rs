@@ -57,7 +57,7 @@ impl Core {
         self.tells_done = tells;
     }
 
-    /// Begins where the configuration says.
+    /// Sets the start position from the deliver policy.
     ///
     /// # Errors
     /// If the store cannot be read.

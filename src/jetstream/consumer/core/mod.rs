@@ -1,5 +1,5 @@
-//! The state machine of a consumer. It uses no clock, disk or network: times and messages come in as
-//! arguments, and what it sends goes to an [`Outlet`].
+//! The state machine of a consumer. It uses no clock, disk or network: times and messages come in
+//! as arguments, and what it sends goes to an [`Outlet`].
 //!
 //! | file | owns |
 //! | --- | --- |
@@ -14,7 +14,7 @@
 //! | `lag.rs` | how many messages are still to be delivered |
 //! | `life.rs` | the first sequence, the stored state, removal when unused |
 //!
-//! Times are nanoseconds of a clock that never goes back; only differences count.
+//! Times are nanoseconds of a monotonic clock; only differences matter.
 
 mod acks;
 mod groups;
@@ -59,12 +59,12 @@ pub enum Interest {
     Ready,
 }
 
-/// A change that other servers of a replicated consumer have to know. Times are the core's.
+/// A state change to replicate. Times are on the core's monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Update {
     /// A message was delivered; with its delivery count.
     Delivered { consumer_seq: u64, seq: u64, deliveries: u64, time: i64 },
-    /// A message, or all up to it, is finished.
+    /// A message is acked or dropped; with `ack_policy: all`, so are all before it.
     Acked { consumer_seq: u64, seq: u64 },
     /// The consumer begins at this sequence.
     Begins(u64),
@@ -86,7 +86,7 @@ pub trait Outlet {
     fn is_full(&self) -> bool;
     /// Publishes an advisory or a metric.
     fn event(&mut self, event: Event<'_>);
-    /// Reports that a message cannot be read. Returns whether another replica will bring it again.
+    /// Reports an unreadable message. Returns whether it will be repaired from another replica.
     fn repairs(&mut self, _: &StoreError) -> bool {
         false
     }
@@ -126,7 +126,8 @@ pub struct Source<'a> {
 }
 
 impl Source<'_> {
-    /// Whether there is a message of this sequence, readable or not. A replica that lags will have it.
+    /// Whether the stream has this sequence, readable or not. A sequence beyond the end counts,
+    /// because this replica may lag.
     fn holds(&mut self, seq: u64) -> bool {
         seq > self.store.last_seq()
             || !matches!(
@@ -145,8 +146,8 @@ pub enum Rest {
     CaughtUp,
     /// `max_ack_pending` is reached, until a message is acknowledged or removed.
     AckPending,
-    /// No client is there to deliver to, or none may get messages now. A request, an acknowledgement or
-    /// a deadline changes that.
+    /// No client is there to deliver to, or none may get messages now. A request, an
+    /// acknowledgement or a deadline changes that.
     Idle,
     /// The receiving client has too much unread output.
     Behind,
@@ -190,9 +191,9 @@ impl Filters {
 /// The prefixes of a consumer's reply subjects.
 #[derive(Clone, Debug, Default)]
 pub struct Names {
-    /// Of acknowledgements.
+    /// The ack subject prefix.
     pub ack: Box<[u8]>,
-    /// Of answers to flow control.
+    /// The flow control subject prefix.
     pub flow: Box<[u8]>,
 }
 
@@ -237,7 +238,7 @@ pub struct Core {
 }
 
 impl Core {
-    /// Takes over a configuration.
+    /// Applies an updated configuration.
     pub fn configure(&mut self, config: Arc<ConsumerConfig>, now: i64) {
         let filters = |config: &ConsumerConfig| {
             (config.filter_subject.clone(), config.filter_subjects.clone())
@@ -286,8 +287,8 @@ impl Core {
         }
     }
 
-    /// Whether messages may only leave once other servers know of their delivery. Otherwise a new leader
-    /// could not tell which acknowledgements to expect.
+    /// Whether a delivery must be committed before its message is sent. Otherwise a new leader
+    /// could not tell which acks to expect.
     pub fn waits_for_agreement(&self) -> bool {
         self.config.ack_policy != AckPolicy::None && !self.config.flow_control
     }
@@ -386,10 +387,11 @@ impl Core {
         match source.store.load_next(self.filters.get(), self.next, source.message) {
             Ok(()) => self.send(source, reply, 1, now, out),
             Err(StoreError::Eof | StoreError::NotFound) => {
-                // Everything up to here was looked at.
+                // No message up to the stream's end matches.
                 let last_seq = source.store.last_seq();
                 if last_seq > self.next && self.updates.is_some() {
-                    // The next leader need not look at them again.
+                    // Replicate the position, so that the next leader does not scan this range
+                    // again.
                     self.delivered.stream_seq = last_seq;
                     if !acks {
                         self.floor = self.delivered;
@@ -445,8 +447,8 @@ impl Core {
             let to = self.config.deliver_subject.as_bytes();
             match out.wants(to) {
                 Interest::Behind => return Some(Rest::Behind),
-                // The consumer learns of an ended subscription only later, and the message would be
-                // lost.
+                // The interest watch reports an unsubscribe late; sending now would lose the
+                // message.
                 Interest::None => return Some(Rest::Idle),
                 Interest::Ready => {}
             }
@@ -521,7 +523,8 @@ impl Core {
         }
     }
 
-    /// Where a message is acknowledged: deliveries, both sequences, its time, what is left.
+    /// Writes an ack subject into `text`. `numbers` are the delivery count, stream sequence,
+    /// consumer sequence, timestamp and pending count.
     fn ack_subject(&self, numbers: [u64; 5], text: &mut Vec<u8>) {
         const DIGITS_AND_DOT: usize = 21;
         text.clear();
@@ -550,7 +553,7 @@ impl Core {
         waits || self.redelivered.contains_key(&seq)
     }
 
-    /// Whether the ack policy has acknowledgements of single messages.
+    /// Whether the ack policy is `explicit` or `all`.
     pub fn acknowledges(&self) -> bool {
         matches!(self.config.ack_policy, AckPolicy::Explicit | AckPolicy::All)
     }
@@ -589,8 +592,8 @@ impl Core {
     }
 }
 
-/// Whether messages must not be delivered to this subject, because the API would take them for requests
-/// of the server itself.
+/// Whether messages must not be delivered to this subject, because the API would take them for
+/// requests of the server itself.
 pub fn is_reserved(subject: &[u8]) -> bool {
     let mut tokens = subject::tokens(subject);
     let (Some(first), Some(second)) = (tokens.next(), tokens.next()) else { return false };

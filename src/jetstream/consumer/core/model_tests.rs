@@ -1,4 +1,4 @@
-//! Pull consumers that are used at random, against a list of what must hold.
+//! Drives pull consumers with random operations and checks their invariants.
 
 use super::*;
 use crate::base::duration::GoDuration;
@@ -14,10 +14,10 @@ const SUBJECTS: [&[u8]; 4] = [b"a.1", b"a.2", b"b.1", b"c"];
 /// The clients of a consumer.
 #[derive(Default)]
 struct Clients {
-    /// Subject that a message went to, stream sequence, and where it is answered.
+    /// The destination and ack token of each delivery.
     messages: Vec<(Vec<u8>, Token)>,
     statuses: Vec<String>,
-    /// Clients from this number on are still there.
+    /// Clients numbered below this have unsubscribed.
     first: u64,
     sent: usize,
     room: usize,
@@ -65,7 +65,7 @@ struct World {
     core: Core,
     clients: Clients,
     now: i64,
-    /// Messages that clients have and did not answer.
+    /// Messages that clients have received but not acked.
     held: Vec<Token>,
     /// Messages that were delivered at least once.
     seen: BTreeSet<u64>,
@@ -215,7 +215,7 @@ impl World {
             Rest::AckPending => assert_eq!(self.core.outstanding().0, most, "seed {seed}"),
             Rest::Full | Rest::Behind => assert!(self.clients.is_full(), "seed {seed}"),
         }
-        // What is kept can be taken up again.
+        // The store must accept the saved state.
         let state = self.core.state(self.now, self.now);
         let mut kept = crate::store::consumer::core::ConsumerCore::new(self.core.config());
         kept.force_update(&state).unwrap_or_else(|e| panic!("seed {seed}: {e}"));

@@ -4,7 +4,7 @@ use super::Core;
 use crate::store::stream::StoredMessage;
 
 const SECOND: i64 = 1_000_000_000;
-/// Messages that came closer together are delivered at once.
+/// Replay ignores gaps up to this many nanoseconds.
 const AT_ONCE: i64 = 1_000_000;
 
 /// How fast a consumer delivers.
@@ -27,7 +27,7 @@ pub struct Pace {
 struct Replay {
     /// The last sequence to replay; later messages are delivered as they arrive.
     until: u64,
-    /// When the last one was stored, and when it was delivered.
+    /// When the previous message was stored, and when it was delivered.
     last: Option<(i64, i64)>,
 }
 
@@ -52,7 +52,7 @@ impl Pace {
         self.waits_until.is_none()
     }
 
-    /// The message that was allowed last was delivered.
+    /// Records the delivery of the message that [`Pace::allows`] last accepted.
     pub fn sent(&mut self, stored_ns: i64, now: i64) {
         if let Some(replay) = &mut self.replay {
             replay.last = Some((stored_ns, now));

@@ -35,7 +35,7 @@ pub struct Pending {
 }
 
 impl Pending {
-    /// How many there are.
+    /// The number of pending messages.
     pub fn len(&self) -> usize {
         self.len
     }
@@ -67,7 +67,7 @@ impl Pending {
         self.find(seq).map(|at| &self.entries[at])
     }
 
-    /// As [`Pending::get`], to change it.
+    /// Mutable version of [`Pending::get`].
     pub fn get_mut(&mut self, seq: u64) -> Option<&mut Entry> {
         self.find(seq).map(|at| &mut self.entries[at])
     }

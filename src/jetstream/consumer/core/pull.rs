@@ -99,7 +99,7 @@ impl Core {
         self.requests.end(text, out);
     }
 
-    /// Ends all requests because the server ends.
+    /// Ends all requests at server shutdown.
     pub fn end_with_server(&mut self, out: &mut dyn Outlet) {
         self.requests.end_with_server(out);
     }

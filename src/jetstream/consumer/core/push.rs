@@ -26,7 +26,7 @@ struct Window {
     size: u64,
     /// Bytes that were sent.
     sent: u64,
-    /// The request that was not answered yet.
+    /// The outstanding flow control request.
     asked: Option<Asked>,
 }
 

@@ -16,8 +16,7 @@ impl Core {
         backoff[usize::try_from(again).unwrap_or(last).min(last)].0
     }
 
-    /// A message waits for its acknowledgement from now on. The next call of [`Core::expire`] may have
-    /// to come earlier.
+    /// Schedules [`Core::expire`] for no later than the end of this message's ack wait.
     pub(super) fn watch_acks(&mut self, seq: u64, now: i64) {
         let wait = self.ack_wait(seq);
         if wait > 0 && self.config.ack_policy != AckPolicy::FlowControl {
@@ -76,9 +75,9 @@ impl Core {
         }
         out.event(Event::MaxDeliveries { seq, deliveries });
         let (consumer_seq, time) = (self.delivered.consumer_seq, self.last_used);
-        // More deliveries than are allowed say that the message is given up.
+        // A count above `max_deliver` tells the replicas that the message is exhausted.
         self.tell(Update::Delivered { consumer_seq, seq, deliveries: most + 1, time });
-        // It is not acknowledged, so the floor stays until a later message is.
+        // The message is not acked, so the ack floor moves only with a later ack.
         self.pending.remove(seq);
         // The entry makes an interest or work queue stream keep the message.
         self.redelivered.insert(seq, deliveries.max(2) - 1);

@@ -54,7 +54,7 @@ pub struct Group {
 /// A pull request. Its times are on the core's monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// Where the messages go.
+    /// The reply subject that receives the messages.
     pub reply: Box<[u8]>,
     /// Messages left in the batch.
     pub left: i64,
@@ -70,7 +70,7 @@ pub struct Request {
     pub heartbeat: i64,
     /// When the next heartbeat is due.
     pub next_heartbeat: i64,
-    /// Its group, if it is a request that could name one.
+    /// The priority group options; `None` unless the body was JSON.
     pub group: Option<Box<Group>>,
 }
 
@@ -128,7 +128,7 @@ impl Request {
         Ok(())
     }
 
-    /// Whether the consumer allows such requests.
+    /// Checks the request against the consumer's limits and priority policy.
     fn check(&self, config: &ConsumerConfig, now: i64) -> Result<(), String> {
         if config.max_batch > 0 && self.left > config.max_batch {
             return Err(format!("409 Exceeded MaxRequestBatch of {}", config.max_batch));
@@ -199,12 +199,12 @@ impl Requests {
         self.queue.is_empty()
     }
 
-    /// Keeps only some.
+    /// Keeps only the requests for which `keep` returns true.
     pub fn retain(&mut self, keep: impl FnMut(&Request) -> bool) {
         self.queue.retain(keep);
     }
 
-    /// The messages that all of them still want.
+    /// The total number of messages that the requests still want.
     pub fn wanted(&self) -> u64 {
         self.queue.iter().map(|request| u64::try_from(request.left).unwrap_or(0)).sum()
     }
@@ -225,7 +225,7 @@ impl Requests {
         self.queue.front_mut()
     }
 
-    /// Takes the first one out.
+    /// Removes the first request.
     pub fn pop(&mut self) -> Option<Request> {
         let request = self.queue.pop_front();
         if self.queue.is_empty() {
@@ -281,7 +281,7 @@ impl Requests {
         });
     }
 
-    /// Whether some end when there is nothing to deliver.
+    /// Whether any request has `no_wait` set.
     pub fn any_no_wait(&self) -> bool {
         self.queue.iter().any(|request| request.no_wait)
     }

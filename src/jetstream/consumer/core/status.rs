@@ -9,7 +9,7 @@ pub fn send(text: &str, to: &[u8], out: &mut dyn Outlet) {
     out.send(to, b"", headers.as_bytes(), b"");
 }
 
-/// The end of a pull request.
+/// The status that ends a pull request.
 #[derive(Clone, Copy, Debug)]
 pub struct PullStatus {
     /// Code and text.
@@ -38,7 +38,7 @@ pub struct Idle {
     pub consumer_seq: u64,
     /// Sequence of the stream up to which all is delivered.
     pub stream_seq: u64,
-    /// The flow control request whose answer it waits for; empty if none.
+    /// The reply subject of the outstanding flow control request; empty if none.
     pub stalled: Box<[u8]>,
 }
 

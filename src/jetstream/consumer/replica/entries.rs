@@ -1,4 +1,4 @@
-//! Entries of a consumer's group, byte for byte upstream's.
+//! The log entries of a consumer's group, byte-compatible with upstream.
 
 use super::Update;
 use crate::base::codec::{Cursor, put_uvarint, put_varint, unzigzag};
@@ -13,15 +13,15 @@ const RESET: u8 = 18;
 /// An entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry<'a> {
-    /// Something has changed.
+    /// A change of the delivery state.
     Update(Update),
-    /// A client waits for messages at this subject.
+    /// A pull request with this reply subject is waiting.
     Request(&'a [u8]),
-    /// It does not any more.
+    /// The pull request with this reply subject has ended.
     RequestGone(&'a [u8]),
 }
 
-/// The entry for a change. `wall` is what the wall clock said at a time.
+/// Encodes an update. `wall` converts the core's monotonic time to wall clock time.
 pub fn encode(update: &Update, wall: impl Fn(i64) -> i64) -> Vec<u8> {
     let mut out = Vec::with_capacity(32);
     match *update {

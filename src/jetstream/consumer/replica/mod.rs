@@ -1,15 +1,15 @@
-//! A consumer in a cluster. Its leader delivers, and proposes what it delivered and what was acknowledged;
-//! clients get messages and confirmations once most servers know of them.
+//! A clustered consumer. Its leader delivers, and proposes deliveries and acks. Clients get
+//! messages and ack confirmations once those entries are committed.
 //!
 //! | file | owns |
 //! | --- | --- |
-//! | `mod.rs` | the consumer's place in the cluster: its group, whether it leads |
-//! | `owner.rs` | what the group tells |
-//! | `roles.rs` | beginning and ceasing to deliver |
-//! | `proposals.rs` | what the leader proposes |
-//! | `entries.rs` | the group's entries, as upstream writes them |
+//! | `mod.rs` | the consumer's Raft group and leadership |
+//! | `owner.rs` | handling the group's events |
+//! | `roles.rs` | starting and stopping delivery |
+//! | `proposals.rs` | the leader's proposals |
+//! | `entries.rs` | log entries, in upstream's encoding |
 //!
-//! A consumer on one server has no group, and leads.
+//! An R1 consumer has no Raft group and is always its own leader.
 
 mod entries;
 mod owner;
@@ -38,10 +38,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-/// Without a leader, others answer questions after this time.
+/// Without a leader, followers respond to info requests after this delay.
 const DELAY: Duration = Duration::from_millis(500);
 
-/// A consumer's place in the cluster.
+/// The cluster state of a consumer on this server.
 #[derive(Debug)]
 pub struct Replica {
     consumer: Weak<Consumer>,
@@ -49,22 +49,22 @@ pub struct Replica {
     assignment: ArcSwap<ConsumerAssignment>,
     group: ArcSwapOption<Group>,
     leads: AtomicBool,
-    /// Held while it begins to lead, or ceases to.
+    /// Serializes leadership changes.
     leading: Mutex<()>,
-    /// What the servers have agreed on.
+    /// The committed state.
     agreed: Mutex<Agreed>,
-    /// Requests that the leader answers.
+    /// Requests to respond to if this server becomes the leader.
     owed: Mutex<Vec<Arc<ConsumerAssignment>>>,
     endpoint: OnceLock<Arc<Endpoint>>,
-    /// What other servers ask.
+    /// The subscription for info requests from other servers.
     question: Mutex<Option<Arc<Subscription>>>,
-    /// What clients send; only on the leader.
+    /// The subscriptions for acks, flow control and pulls; only on the leader.
     subs: Mutex<Vec<Arc<Subscription>>>,
 }
 
 impl Consumer {
-    /// Forgets purged messages on every replica. The leader takes a turn even if no client waits, so
-    /// that it proposes the end of those that were pending.
+    /// Forgets purged messages, on every replica. The leader runs a turn even if no client waits,
+    /// to propose acks for the purged messages that were pending.
     pub fn stream_purged(self: &Arc<Self>, first_seq: u64, posts: &mut Posts) {
         if let Some(replica) = self.replica() {
             replica.agreed.lock().core.remove_redelivered_below(first_seq);
@@ -72,12 +72,12 @@ impl Consumer {
         posts.later(self.clone());
     }
 
-    /// Its place in the cluster, if there is one.
+    /// The cluster state; `None` on a standalone server.
     pub fn replica(&self) -> Option<Arc<Replica>> {
         self.replica.load_full()
     }
 
-    /// Whether this server speaks for the consumer.
+    /// Whether this server is the consumer's leader, or standalone.
     pub fn leads(&self) -> bool {
         match &*self.replica.load() {
             Some(replica) => replica.leads(),
@@ -90,7 +90,7 @@ impl Consumer {
         self.replica.load().as_ref().is_some_and(|replica| replica.group.load().is_some())
     }
 
-    /// What answers say of its servers.
+    /// The `cluster` field of the consumer's info.
     pub fn cluster_info(&self) -> Option<ClusterInfo> {
         let replica = self.replica()?;
         let cluster = replica.cluster.upgrade()?;
@@ -98,8 +98,8 @@ impl Consumer {
         Some(cluster.info(&assignment.group, group.as_deref()))
     }
 
-    /// Takes its place in the cluster. `is_new` says that the assignment was made just now, and its client
-    /// waits for an answer. Blocks.
+    /// Starts the consumer's replica. `is_new` means the assignment was just created and its client
+    /// awaits a response. Blocks.
     ///
     /// # Errors
     /// When the group's log cannot be used.
@@ -109,8 +109,8 @@ impl Consumer {
         assignment: &Arc<ConsumerAssignment>,
         is_new: bool,
     ) -> Result<(), LogError> {
-        // A file that this server has just made holds the start that it chose itself. That only counts
-        // for a consumer without a group and without an assigned state.
+        // A state file without deliveries holds only a start position that this server chose. Use
+        // it only for an existing R1 consumer without an assigned state.
         let is_alone = !assignment.group.is_replicated() && assignment.state.is_none() && !is_new;
         let kept = self.kept.lock().as_deref().and_then(keep::state);
         let kept = kept.filter(|kept| is_alone || kept.delivered.consumer_seq > 0);
@@ -148,27 +148,27 @@ impl Consumer {
 }
 
 impl Replica {
-    /// Whether this server speaks for the consumer.
+    /// Whether this server is the consumer's leader.
     pub fn leads(&self) -> bool {
         self.leads.load(Ordering::Acquire)
     }
 
-    /// Whether this is its group now.
+    /// Whether `group` is the consumer's current group.
     fn has(&self, group: &Arc<Group>) -> bool {
         self.group().is_some_and(|own| Arc::ptr_eq(&own, group))
     }
 
-    /// The group, if others have the consumer, too.
+    /// The Raft group, if the consumer is replicated.
     pub fn group(&self) -> Option<Arc<Group>> {
         self.group.load_full()
     }
 
-    /// Where it is, by the meta group.
+    /// The consumer's current assignment.
     pub fn assignment(&self) -> Arc<ConsumerAssignment> {
         self.assignment.load_full()
     }
 
-    /// The cluster.
+    /// The cluster, unless JetStream has stopped.
     pub fn cluster(&self) -> Option<Arc<Cluster>> {
         self.cluster.upgrade()
     }
@@ -199,22 +199,22 @@ impl Replica {
         Ok(())
     }
 
-    /// The state that the servers have agreed on.
+    /// The committed state.
     pub fn agreed(&self) -> ConsumerState {
         self.agreed.lock().core.state().clone()
     }
 
-    /// Whether a message is not done with, as far as the servers have agreed.
+    /// Whether the consumer still needs a message, according to the committed state.
     pub fn needs(&self, seq: u64) -> bool {
         let agreed = self.agreed.lock();
         let state = agreed.core.state();
-        // A message that was delivered as often as is allowed stays, also below the floor.
+        // A message that reached `max_deliver` is retained, even below the ack floor.
         seq > state.delivered.stream_seq
             || state.pending.contains_key(&seq)
             || state.redelivered.contains_key(&seq)
     }
 
-    /// Gets no more pull requests and acknowledgements.
+    /// Unsubscribes from pull requests, acks and flow control replies.
     fn unlisten(&self, consumer: &Consumer) {
         let subs = std::mem::take(&mut *self.subs.lock());
         if let Some(account) = consumer.stream.upgrade().and_then(|it| it.account.upgrade()) {
@@ -222,14 +222,14 @@ impl Replica {
         }
     }
 
-    /// Leaves the clients to another server.
+    /// Becomes a follower and stops serving clients.
     fn follow(&self, consumer: &Consumer) {
         self.leads.store(false, Ordering::Release);
         self.unlisten(consumer);
         consumer.rest();
     }
 
-    /// Leads from now on. Blocks.
+    /// Becomes the leader. Blocks.
     fn lead(self: &Arc<Self>, term: u64) {
         let Some(consumer) = self.consumer.upgrade() else { return };
         let Some(stream) = consumer.stream.upgrade() else { return };
@@ -246,10 +246,10 @@ impl Replica {
             *self.subs.lock() = self.listen(&account, &stream.name, &consumer.name);
         }
         self.leads.store(true, Ordering::Release);
-        // Only now, since those clients ask again at once.
+        // End the old pull requests only after subscribing, because their clients retry at once.
         consumer.publish(|posts| posts.append(ended));
         if consumer.replica().is_none() {
-            // It was deleted meanwhile.
+            // The consumer was deleted meanwhile.
             return self.follow(&consumer);
         }
         let config = consumer.config();
@@ -282,12 +282,12 @@ impl Replica {
                 consumer.tell_initial_pause();
             }
         }
-        // Only now, since the answer tells what is left before the first delivery.
+        // Deliver only after responding: the response reports the state before the first delivery.
         consumer.call_soon();
     }
 
-    /// Leaves the request of an assignment to the next leader or another server. False if this server leads,
-    /// and has to answer now. Blocks.
+    /// Leaves the response to an assignment's request to the current or next leader. Returns false
+    /// if this server leads, so the caller must respond. Blocks.
     pub(in crate::jetstream) fn owe(&self, assignment: &Arc<ConsumerAssignment>) -> bool {
         let _leading = self.leading.lock();
         if !self.leads() && self.group().is_some_and(|group| group.awaits_leader()) {
@@ -296,7 +296,7 @@ impl Replica {
         !self.leads()
     }
 
-    /// What clients send to the consumer comes here from now on.
+    /// Subscribes to the consumer's ack, flow control and pull subjects.
     fn listen(&self, account: &Arc<JsAccount>, stream: &str, name: &str) -> Vec<Arc<Subscription>> {
         let options = account.ctx.options.load();
         let domain = if options.domain.is_empty() { "_" } else { &*options.domain };
@@ -311,7 +311,7 @@ impl Replica {
         subjects.iter().map(|subject| account.listen(subject.as_bytes(), b"")).collect()
     }
 
-    /// The assignment has changed. Blocks.
+    /// Applies a changed assignment. Blocks.
     ///
     /// # Errors
     /// When the log of a new group cannot be used.
@@ -326,7 +326,7 @@ impl Replica {
         if !other_group && self.group.load().is_some() == assignment.group.is_replicated() {
             return Ok(());
         }
-        // A leader goes on delivering, alone until its new group has elected it.
+        // A leader keeps delivering, unreplicated until its new group elects it.
         let old = self.group.swap(None);
         if let Some(old) = &old {
             consumer.publish(|posts| self.apply(consumer, &old.unapplied(), posts));
@@ -345,7 +345,7 @@ impl Replica {
         self.begin(consumer, true)
     }
 
-    /// Answers nobody any more, and leaves the group; `delete` removes the group's log. Blocks.
+    /// Unsubscribes and leaves the group; `delete` also removes the group's log. Blocks.
     pub(in crate::jetstream) fn leave(&self, delete: bool) {
         self.leads.store(false, Ordering::Release);
         let consumer = self.consumer.upgrade();

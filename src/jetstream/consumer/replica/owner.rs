@@ -22,9 +22,9 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(super) struct Agreed {
     pub core: ConsumerCore,
-    /// Whether its start is chosen. A start at the first sequence leaves no trace in the state.
+    /// Whether the start position is set. The state alone cannot show a start at sequence 1.
     pub has_begun: bool,
-    /// Whether the group's log has told anything of it.
+    /// Whether an update or snapshot from the group's log has been applied.
     pub is_in_log: bool,
     /// Whether the state is still the one that the consumer was opened with.
     is_as_opened: bool,
@@ -50,13 +50,15 @@ impl Agreed {
         (self.has_begun, self.is_as_opened) = (true, false);
     }
 
-    /// Adds the messages that are done with to `done`. The core refuses replayed updates.
+    /// Applies an update and adds the finished sequences to `done`. The core rejects replayed
+    /// updates.
     fn update(&mut self, update: Update, done: &mut Vec<u64>) {
         (self.has_begun, self.is_in_log) = (true, true);
         let core = &mut self.core;
         match update {
             Update::Delivered { consumer_seq, seq, deliveries, time } => {
-                // A log that has the first delivery has all. Unlike the state file, it has checksums.
+                // A log with the first delivery has the full history. Prefer it to the state file,
+                // which has no checksum.
                 if std::mem::take(&mut self.is_as_opened) && consumer_seq == 1 {
                     core.reset(0);
                 }
@@ -81,7 +83,7 @@ impl Agreed {
     }
 }
 
-/// The advisory that too few servers of a consumer answer.
+/// The advisory that a consumer lost its quorum.
 #[derive(Serialize)]
 struct QuorumLost<'a> {
     stream: &'a str,
@@ -112,7 +114,8 @@ impl Consumer {
         );
     }
 
-    /// The state has jumped, so the stream was not told of each message that is done with.
+    /// Has the stream recheck retention after a reset or snapshot, which finishes messages without
+    /// reporting each one.
     fn tidy_stream(&self) {
         let replica = self.stream.upgrade().and_then(|stream| stream.replica());
         replica.filter(|replica| replica.leads()).inspect(|replica| replica.tidy_soon());
@@ -167,8 +170,8 @@ impl Replica {
         };
         {
             let mut agreed = self.agreed.lock();
-            // The snapshot of a log holds even if it is behind, as after a reset. One within an entry,
-            // which names no peers, may have been overtaken by the entries before it.
+            // A log snapshot applies even if it is behind, as after a reset. A snapshot inside an
+            // entry (it names no peers) may be older than the entries before it.
             let is_behind =
                 state.delivered.consumer_seq < agreed.core.state().delivered.consumer_seq;
             if !is_behind || !snapshot.peers.peers.is_empty() {
@@ -186,12 +189,12 @@ impl Replica {
         match *event {
             _ if !self.has(group) => {}
             Event::Leader { leading: true, term, .. } => self.lead(term),
-            // A consumer that is older than its group goes on delivering.
+            // A consumer that predates its group keeps delivering while this server takes the lead.
             Event::Leader { leader, .. }
                 if leader == Some(consumer.ctx.peer_id()) && !self.leads() => {}
             Event::Leader { leader, .. } => {
                 if leader.is_some() {
-                    // That leader answers.
+                    // The new leader responds to these requests.
                     self.owed.lock().clear();
                 } else if self.leads() && !group.status().has_quorum {
                     consumer.tell_quorum_lost();

@@ -1,5 +1,5 @@
-//! The leader's side of a replicated consumer: it proposes deliveries, acknowledgements and waiting pull
-//! requests, and holds its messages to clients back until those are committed.
+//! The leader's side of a replicated consumer: it proposes deliveries, acknowledgements and waiting
+//! pull requests, and holds its messages to clients back until those are committed.
 
 use super::entries;
 use crate::broker::Posts;
@@ -12,7 +12,7 @@ use hashbrown::HashSet;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Entries in one append entry.
+/// The maximum number of entries in one append entry.
 const BATCH_LEN: usize = 4096;
 
 /// What a leader has proposed.
@@ -20,7 +20,7 @@ const BATCH_LEN: usize = 4096;
 pub struct Proposals {
     group: Arc<Group>,
     term: u64,
-    /// Messages that may leave when this index is committed.
+    /// Outgoing messages, each held until its index is committed.
     parked: VecDeque<(u64, Posts)>,
     /// The reply subjects of the pull requests that the followers know of.
     requests: HashSet<Box<[u8]>>,
@@ -31,8 +31,8 @@ impl Proposals {
         Box::new(Self { group, term, parked: VecDeque::new(), requests })
     }
 
-    /// Sends the messages that waited for these entries. Those of a later term do not count: they come
-    /// before the news of the next leader, and may have replaced this one's proposals.
+    /// Sends the messages that waited for these entries. Ignores entries of a later term: they
+    /// arrive before the leader change event and may have replaced this leader's proposals.
     pub(super) fn committed(&mut self, entries: &[AppendEntry], posts: &mut Posts) {
         if let Some(own) = entries.iter().rfind(|entry| entry.header.term == self.term) {
             self.release(own.index(), posts);
@@ -46,7 +46,8 @@ impl Proposals {
         }
     }
 
-    /// Adds entries for the requests that came or went. The next leader tells their clients to ask again.
+    /// Adds entries for new and ended pull requests, so that the next leader can tell the waiting
+    /// clients to retry.
     fn note_requests(&mut self, core: &Core, out: &mut Vec<Vec<u8>>) {
         let waiting: HashSet<&[u8]> = core.waiting_replies().collect();
         let gone = self.requests.extract_if(|reply| !waiting.contains(&**reply));
@@ -59,8 +60,8 @@ impl Proposals {
         }
     }
 
-    /// Returns the index of the last entry. If another server leads by now, that is one which is never
-    /// committed: clients get their messages from the new leader.
+    /// Proposes entries and returns the last index. After losing leadership it returns an index
+    /// that never commits; clients then get their messages from the new leader.
     fn propose(&self, entries: &[Vec<u8>], posts: &mut Posts) -> Option<u64> {
         let mut index = None;
         for entries in entries.chunks(BATCH_LEN) {

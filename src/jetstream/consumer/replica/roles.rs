@@ -1,4 +1,4 @@
-//! A consumer in a cluster rests, delivers alone, or delivers as the leader of its group.
+//! Switches a clustered consumer between follower, unreplicated leader and group leader.
 
 use super::{Proposals, Replica};
 use crate::broker::{Post, Posts};
@@ -12,9 +12,9 @@ use crate::store::consumer::codec;
 use std::sync::Arc;
 
 impl Replica {
-    /// Has the consumer deliver: from the committed state if it rested, else from where it is. The caller
-    /// starts it with [`Consumer::call_soon`]. Returns the answers to the pull requests that waited at the
-    /// last leader. Blocks.
+    /// Prepares the consumer to deliver: from the committed state if it was a follower, else from
+    /// its current position. The caller starts it with [`Consumer::call_soon`]. Returns the
+    /// statuses that end the previous leader's pull requests. Blocks.
     pub(super) fn deliver(
         &self,
         consumer: &Arc<Consumer>,
@@ -58,7 +58,8 @@ impl Replica {
             if rested && is_new {
                 state.core.tell_start();
             } else if !rested || !self.agreed.lock().is_in_log {
-                // The consumer is older than its group. Should this fail, the next term tries again.
+                // The consumer predates its group, so propose its state. On failure, the next term
+                // retries.
                 let own = state.core.state(consumer.now(), wall_ns);
                 let batch = Batch::of(EntryKind::Snapshot, &codec::encode(&own, wall_ns));
                 let _ = group.propose(term, batch, posts);
@@ -71,7 +72,7 @@ impl Replica {
 }
 
 impl Consumer {
-    /// Leaves delivering to another server, which also ends the pull requests.
+    /// Stops delivering. Drops the pull requests, which the next leader ends.
     pub(super) fn rest(&self) {
         let mut state = self.state.lock();
         (state.rests, state.proposals, state.listeners) = (true, None, None);
