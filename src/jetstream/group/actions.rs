@@ -14,8 +14,8 @@ use std::sync::Arc;
 const PART: usize = 2 << 20;
 
 impl Group {
-    /// Carries out what the core wants, until it wants nothing more. Messages go to `posts`, unless
-    /// earlier ones are still on their way from another thread.
+    /// Executes the core's actions until none remain. Messages go to `posts`, unless another thread
+    /// is still sending earlier ones.
     pub(super) fn carry_out(
         &self,
         state: &mut State,
@@ -41,7 +41,7 @@ impl Group {
         Ok(())
     }
 
-    /// Messages that were posted are out: posts those that came meanwhile.
+    /// Called once the posted messages are delivered; posts those queued meanwhile.
     pub(super) fn sent(&self, posts: &mut Posts) {
         let mut state = self.state.lock();
         state.sending = !state.outbox.is_empty();
@@ -114,13 +114,13 @@ impl Group {
             }
             Action::QuorumLost => state.telling.add(Event::QuorumLost),
             Action::Removed => state.telling.add(Event::Removed),
-            // Nobody here starts rounds of reads.
+            // This layer never starts a read round.
             Action::Read { .. } => {}
         }
         Ok(())
     }
 
-    /// Sends the next part of what a follower lacks.
+    /// Sends a follower the next batch of catch-up entries.
     fn send_entries(
         &self,
         state: &mut State,
@@ -142,7 +142,7 @@ impl Group {
     }
 }
 
-/// Runs when the messages before it are out.
+/// Runs after the messages posted before it are delivered.
 #[derive(Debug)]
 pub struct Sender(pub std::sync::Weak<Group>);
 

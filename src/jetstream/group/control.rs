@@ -1,4 +1,4 @@
-//! What the meta layer asks of a running group.
+//! The meta layer's operations on a running group.
 
 use super::{Context, Group};
 use crate::broker::{Account, Subscription};
@@ -7,16 +7,18 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A peer that was silent for three heartbeats is not counted on.
+/// A peer that is silent for three heartbeats counts as unresponsive.
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// The account that carries the traffic of `owner`'s groups (`cluster_traffic`), unless it is the system's.
+/// The account that carries the traffic of `owner`'s groups (`cluster_traffic`), unless it is the
+/// system's.
 pub(super) fn own_traffic(ctx: &Context, owner: &str) -> Option<Arc<Account>> {
     ctx.cluster()?.traffic_account(owner)
 }
 
 impl Group {
-    /// Those of `peers` that answer. A peer that was removed lately is not listened to, and counts too.
+    /// The responsive ones among `peers`. A recently removed peer counts too, since its messages
+    /// are ignored.
     pub fn answering(&self, peers: &[PeerId]) -> Vec<PeerId> {
         let (now, state) = (self.ctx.hub.env.clock().now(), self.state.lock());
         let core = &state.core;
@@ -28,7 +30,8 @@ impl Group {
         peers.iter().copied().filter(answers).collect()
     }
 
-    /// The last index that is committed or may change the owner's state. Later entries only concern the group.
+    /// The last index that is committed or may change the owner's state. Later entries only concern
+    /// the group.
     pub fn last_change(&self) -> u64 {
         let mut state = self.state.lock();
         let (commit, last) = (state.core.commit(), state.core.last().index);
@@ -44,12 +47,12 @@ impl Group {
     /// Makes the owner's state durable. Blocks.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// On an I/O error.
     pub fn save_owner(&self) -> io::Result<()> {
         self.owner.upgrade().map_or(Ok(()), |owner| owner.save())
     }
 
-    /// Sets whether this member stays out of the lead. A leader hands over.
+    /// Sets observer mode, in which this member never leads. A leader steps down.
     pub fn set_observer(&self, observer: bool) {
         self.drive_alone(|state, now| state.core.set_observer(now, observer));
         if observer {
@@ -62,12 +65,12 @@ impl Group {
         self.state.lock().core.extension()
     }
 
-    /// Notes that; it is saved with the members.
+    /// Records whether the group extends a hub's; this is saved with the peer state.
     pub fn set_extension(&self, extension: Extension) {
         self.state.lock().core.set_extension(extension);
     }
 
-    /// The account in which the members talk.
+    /// The account that carries the Raft traffic.
     pub fn traffic_account(&self) -> Arc<Account> {
         self.traffic.load_full()
     }

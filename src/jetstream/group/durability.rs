@@ -1,4 +1,4 @@
-//! Syncing the log: before each acknowledgement with `sync_interval: always`, else now and then.
+//! Syncs the log: before each ack with `sync_interval: always`, otherwise periodically.
 
 use super::{Group, State};
 use crate::base::Mono;
@@ -8,7 +8,7 @@ use crate::store::stream::StoreError;
 use std::io;
 use std::sync::Weak;
 
-/// A group's log as the threads that sync know it.
+/// The commit pool's handle on a group's log.
 pub struct Syncer(pub Weak<Group>);
 
 impl Syncable for Syncer {
@@ -55,7 +55,8 @@ impl Group {
         }
     }
 
-    /// Writes new entries, and tells the core as soon as they are as durable as the configuration wants.
+    /// Writes new entries, and tells the core as soon as they are as durable as the configuration
+    /// wants.
     pub(super) fn report_saved(&self, state: &mut State, now: Mono) -> Result<(), LogError> {
         let Some((term, index)) = state.unsaved.take() else { return Ok(()) };
         if let Some(log) = &mut state.log {

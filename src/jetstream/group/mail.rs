@@ -1,4 +1,4 @@
-//! The subjects of a group in the system account, and what arrives there.
+//! A group's Raft subjects and the dispatch of incoming messages.
 
 use super::{Group, State};
 use crate::base::{Mono, Rng};
@@ -22,13 +22,13 @@ const CATCH_UP: &[u8] = b"u";
 #[derive(Debug)]
 pub struct Subjects {
     name: String,
-    /// Of entries from the leader.
+    /// The subject of append entries.
     pub entries: Vec<u8>,
-    /// Of requests for votes.
+    /// The subject of vote requests.
     pub candidates: Vec<u8>,
-    /// Of answers to this member's entries.
+    /// The reply subject for this member's append entries.
     pub answers: Vec<u8>,
-    /// Of answers to this member's requests for votes.
+    /// The reply subject for this member's vote requests.
     pub votes: Vec<u8>,
 }
 
@@ -46,7 +46,7 @@ impl Subjects {
         }
     }
 
-    /// All that a member listens to, with the ids of the subscriptions.
+    /// The subjects that a member subscribes to, with their sids.
     pub fn all(&self) -> [(Vec<u8>, &'static [u8]); 6] {
         let subject = |kind: &str| format!("$NRG.{kind}.{}", self.name).into_bytes();
         [
@@ -59,7 +59,7 @@ impl Subjects {
         ]
     }
 
-    /// Where the entries of a catch-up arrive.
+    /// The subject of a catch-up inbox.
     pub fn inbox(inbox: Inbox) -> Vec<u8> {
         format!("$NRG.CR.{}", Rng::from_seed(inbox.0).letters(8)).into_bytes()
     }
@@ -104,7 +104,7 @@ impl Group {
 }
 
 impl State {
-    /// Takes a message. One that cannot be read is ignored, as upstream does.
+    /// Passes a message to the core. Ignores a malformed one, as upstream does.
     fn receive(&mut self, now: Mono, arrival: &Arrival<'_>) {
         let Arrival { payload, reply, .. } = *arrival;
         let reply = || Bytes::copy_from_slice(reply);
@@ -136,11 +136,11 @@ impl State {
                     core.vote_response(now, vote);
                 }
             }
-            // Members other than the leader get these, too.
+            // Followers receive forwarded proposals too, and ignore them.
             PROPOSALS => drop(core.forwarded(now, payload)),
             REMOVALS => {
                 if let Some(peer) = PeerId::decode(payload) {
-                    // The one who asked asks again if this is not possible now.
+                    // On failure, the requester retries.
                     let _ = core.remove_peer(now, peer);
                 }
             }

@@ -1,19 +1,19 @@
-//! A member of a Raft group at work: it connects [`crate::raft`] with the other members, the disk, and
-//! the owner of the group.
+//! A running Raft group member. It connects [`crate::raft`] to the other members, the disk, and the
+//! group's owner: the stream, consumer or meta layer that applies its entries.
 //!
 //! | file | owns |
 //! | --- | --- |
-//! | `mod.rs` | the member: its start, proposals, its end |
-//! | `open.rs` | its log at the start |
-//! | `actions.rs` | what the core wants done |
-//! | `mail.rs` | the subjects of a group, and what arrives there |
-//! | `control.rs` | what the meta layer asks of a running group |
-//! | `owner.rs` | delivers events to the owner, in order |
-//! | `snapshots.rs` | the owner's state instead of old entries |
+//! | `mod.rs` | start, proposals and shutdown |
+//! | `open.rs` | opening or creating the log |
+//! | `actions.rs` | executing the core's actions |
+//! | `mail.rs` | the group's subjects and incoming messages |
+//! | `control.rs` | operations for the meta layer |
+//! | `owner.rs` | delivering events to the owner, in order |
+//! | `snapshots.rs` | snapshots and log compaction |
 //! | `durability.rs` | syncing the log |
-//! | `recent.rs` | entries that the owner has not seen yet |
+//! | `recent.rs` | a cache of entries that the owner has not seen yet |
 //! | `running.rs` | all groups of this server |
-//! | `status.rs` | what monitoring and the API say of a group |
+//! | `status.rs` | status for monitoring and the API |
 //!
 //! A group has no task or thread. The thread that brings a message, a proposal or a deadline drives
 //! it: the core decides, its actions run under the group's lock, and messages to peers leave in
@@ -53,17 +53,17 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 
-/// Where the logs of all groups are, in the folder of the system account.
+/// The folder of all Raft logs, inside the system account's folder.
 pub const FOLDER: &str = "_js_";
 
-/// How a group begins on this server.
+/// The settings for starting a group member.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
     /// Its name.
     pub name: String,
     /// Where its log is kept.
     pub storage: StorageType,
-    /// Its members, and how many there will be; used only if this server has no log yet.
+    /// The initial members and expected size; used only if this server has no log yet.
     pub peers: PeerState,
     /// Labels for the log's metadata.
     pub labels: BTreeMap<String, String>,
@@ -73,11 +73,11 @@ pub struct Plan {
     pub maybe_lost: bool,
     /// The group has data that this member lacks.
     pub joins: bool,
-    /// Somebody else decides who is a member.
+    /// The meta layer controls the membership.
     pub managed: bool,
     /// This member never leads.
     pub observer: bool,
-    /// The first leader should be this one.
+    /// The preferred first leader.
     pub preferred: Option<PeerId>,
 }
 
@@ -86,12 +86,12 @@ pub struct Plan {
 pub struct Group {
     /// Its name.
     pub name: String,
-    /// The account whose stream or consumer it is for; the system account's is for the cluster.
+    /// The account that owns the stream or consumer; the system account for the meta group.
     pub account: String,
     /// When this process started it.
     pub created: Mono,
     ctx: Arc<Context>,
-    /// The account in which the members talk.
+    /// The account that carries the Raft traffic.
     traffic: ArcSwap<Account>,
     endpoint: OnceLock<Arc<Endpoint>>,
     subjects: Subjects,
@@ -116,14 +116,14 @@ struct State {
     syncs_requested: u64,
     /// When the log is to be synced.
     sync_at: Option<Mono>,
-    /// Messages that wait until those before them are out.
+    /// Messages queued behind those being sent.
     outbox: Posts,
-    /// A thread has messages of this group that are not out yet.
+    /// A thread is sending this group's messages.
     sending: bool,
     telling: Telling,
-    /// The next call of its timer.
+    /// The earliest deadline queued for this group.
     timer: Option<Mono>,
-    /// Where a catch-up arrives.
+    /// The inbox of the current catch-up.
     inbox: Option<(Inbox, Arc<Subscription>)>,
     leader_since: Option<i64>,
     /// When this process wrote the last snapshot, nanoseconds since the Unix epoch.
@@ -138,8 +138,7 @@ impl std::fmt::Debug for State {
 }
 
 impl Group {
-    /// Opens the group's log, or makes one, and takes part from then on. The owner calls
-    /// [`Group::begin`] next. Blocks.
+    /// Opens or creates the log and joins the group. The owner calls [`Group::begin`] next. Blocks.
     ///
     /// # Errors
     /// When there is no system account, or the log cannot be used.
@@ -239,7 +238,7 @@ impl Group {
         self.endpoint.get().expect("set when it was made")
     }
 
-    /// Lets the core do something, and does what it wants done. `None` if the group is closed.
+    /// Runs `work` under the lock, then executes the core's actions. `None` if the group is closed.
     fn drive<R>(&self, posts: &mut Posts, work: impl FnOnce(&mut State, Mono) -> R) -> Option<R> {
         let now = self.ctx.hub.env.clock().now();
         let mut state = self.state.lock();
@@ -255,25 +254,24 @@ impl Group {
         Some(result)
     }
 
-    /// As [`Group::drive`], from a thread that is in no delivery.
+    /// Like [`Group::drive`], for callers outside a delivery.
     fn drive_alone<R>(&self, work: impl FnOnce(&mut State, Mono) -> R) -> Option<R> {
         let mut result = None;
         service::publish(&self.ctx.hub, self.endpoint(), |posts| result = self.drive(posts, work));
         result
     }
 
-    /// The log cannot be written: this member takes no further part. A new process finds what was
-    /// written.
+    /// Closes the member after a log error. A restart recovers the entries written so far.
     #[cold]
     fn fail(&self, state: &mut State, error: &LogError) {
         self.ctx.hub.log.error(format_args!("RAFT [{}] Critical write error: {error}", self.name));
-        // Without a successor, since nothing can be appended.
+        // Name no successor, since nothing can be appended.
         let _ = state.core.step_down(self.ctx.hub.env.clock().now(), None, |_| false);
         self.close(state);
         self.tell_failure(state.core.term());
     }
 
-    /// Ends all subscriptions; the log.
+    /// Unregisters the group, unsubscribes, and returns the log.
     fn close(&self, state: &mut State) -> Option<Log> {
         self.ctx.groups.remove(self);
         let inbox = state.inbox.take().map(|(_, sub)| sub);
@@ -293,8 +291,8 @@ impl Group {
         }
     }
 
-    /// Proposes entries. Their index; they are committed when the owner is told so. May be called while
-    /// the owner's lock is held.
+    /// Proposes a batch and returns its index. The owner gets [`Event::Committed`] once it commits.
+    /// May be called under the owner's lock.
     ///
     /// # Errors
     /// When this member does not lead in that term.
@@ -312,7 +310,8 @@ impl Group {
         }
     }
 
-    /// Hands the lead over, to `preferred` or to the best follower; whether this member led.
+    /// Transfers leadership to `preferred` or the best follower. Returns whether this member was
+    /// the leader.
     pub fn step_down(&self, preferred: Option<PeerId>) -> bool {
         let stepped = self.drive_alone(|state, now| state.core.step_down(now, preferred, |_| true));
         stepped.is_some_and(|stepped| stepped.is_ok())
@@ -344,16 +343,16 @@ impl Group {
     /// Removes members that the meta group has removed, from a group that cannot elect a leader.
     ///
     /// # Errors
-    /// When the group can help itself.
+    /// If the core refuses, for example because the group has a leader.
     pub fn evict(&self, peers: &[PeerId]) -> Result<Vec<PeerId>, MembershipError> {
         let evicted = self.drive_alone(|state, now| state.core.evict(now, peers));
         evicted.unwrap_or(Err(MembershipError::NotVoting))
     }
 
-    /// Lowers the quorum for some minutes, since the others are lost; it before and after.
+    /// Lowers the quorum for a few minutes after members are lost. Returns the old and new quorum.
     ///
     /// # Errors
-    /// When the group can help itself.
+    /// If the core refuses, for example because the group has a leader.
     pub fn rescue(&self, quorum: usize) -> Result<(usize, usize), MembershipError> {
         let rescued = self.drive_alone(|state, now| {
             let before = state.core.quorum();
@@ -372,7 +371,7 @@ impl Group {
         self.drive_alone(|state, now| state.core.set_size(now, size));
     }
 
-    /// Writes what the next start needs, and takes no further part. Blocks.
+    /// Steps down, writes a final snapshot and closes the log. Blocks.
     pub fn stop(&self) {
         self.step_down(None);
         self.save_at_end();
@@ -382,7 +381,7 @@ impl Group {
         }
     }
 
-    /// Takes no further part, and removes the log. Blocks.
+    /// Closes the member and deletes its log. Blocks.
     pub fn delete(&self) {
         let log = self.close(&mut self.state.lock());
         if let Some(Err(e)) = log.map(Log::delete) {

@@ -13,8 +13,9 @@ use std::io::ErrorKind;
 /// Logs that cannot be opened are moved to this folder of the system account.
 const SET_ASIDE: &str = "set_aside";
 
-/// Returns the log, and whether this server had one before. A log that is damaged beyond repair is set
-/// aside: the member then begins like one that has lost its disk, and the leader fills its log. Blocks.
+/// Returns the log, and whether this server had one before. A log that is damaged beyond repair is
+/// set aside: the member then begins like one that has lost its disk, and the leader fills its log.
+/// Blocks.
 pub fn open(ctx: &Context, plan: &Plan, options: &Options) -> Result<(Opened, bool), LogError> {
     let (env, now_ns, dir) = (&ctx.hub.env, ctx.now_ns(), Group::dir(ctx, &plan.name));
     let existed = env.fs().metadata(&dir).is_ok();

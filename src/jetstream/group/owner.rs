@@ -11,35 +11,35 @@ use std::fmt;
 use std::io;
 use std::sync::{Arc, Weak};
 
-/// Entries and their bytes that the owner gets at once.
+/// The maximum entries and bytes in one [`Event::Committed`].
 const AT_ONCE: (usize, usize) = (64, 1 << 20);
-/// Events that a connection's thread brings to the owner before a task goes on.
+/// The most events that a connection's thread delivers before a task takes over.
 const IN_A_ROW: u32 = 32;
 
-/// Something that the owner of a group has to know.
+/// An event for the owner of a group.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// Its state is this one from now on.
+    /// The owner must replace its state with this snapshot.
     Restore(Snapshot),
     /// These entries are committed. Each comes once, in order.
     Committed(Vec<AppendEntry>),
-    /// The group has another leader, or none.
+    /// The group's leader changed or was lost.
     Leader {
         /// The leader, if one is known.
         leader: Option<PeerId>,
-        /// Whether this server leads, and the owner has been told of everything before.
+        /// Whether this server leads and the owner has received all earlier entries.
         leading: bool,
-        /// The term in which this is so.
+        /// The current term.
         term: u64,
     },
-    /// Too few members answer.
+    /// The group lost its quorum.
     QuorumLost,
     /// The group has removed this server.
     Removed,
 }
 
 impl Event {
-    /// The last index that the owner has seen after it.
+    /// The last log index that the event covers.
     fn end(&self) -> Option<u64> {
         match self {
             Self::Restore(snapshot) => Some(snapshot.index),
@@ -54,35 +54,35 @@ impl Event {
 pub enum Told {
     /// The event is applied.
     Done,
-    /// The same, but a new process needs the entries after this index again.
+    /// The event is processed, but a restart must replay the entries after this index.
     UpTo(u64),
     /// The owner is still working, and will call [`Group::go_on`].
     Later,
-    /// It has left the group, or cannot store. The event does not count as applied, so no snapshot
-    /// covers it, and no further one follows.
+    /// The owner has left the group or cannot store. The event does not count as applied, so no
+    /// snapshot covers it, and no further event follows.
     Stopped,
 }
 
 /// The owner of a group.
 pub trait Owner: Send + Sync + fmt::Debug {
-    /// Takes an event; the next one comes when it is done with this one. It runs on a connection's
-    /// thread and must not block.
+    /// Handles an event; the next one follows only when this one is finished. Runs on a
+    /// connection's thread and must not block.
     fn take(self: Arc<Self>, group: &Arc<Group>, event: Event, posts: &mut Posts) -> Told;
 
     /// The owner's state after all delivered events; `None` if it is unavailable.
     fn snapshot(&self) -> Option<Vec<u8>>;
 
-    /// Makes durable what its last snapshot says that it has. Blocks.
+    /// Makes the state that the last snapshot describes durable. Blocks.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// On an I/O error.
     fn save(&self) -> io::Result<()>;
 
     /// Entries and bytes of the log above which a snapshot is worth its cost.
     fn log_max(&self) -> (u64, u64);
 }
 
-/// Something that waits to be told.
+/// A queued event.
 #[derive(Debug)]
 enum Waiting {
     Event(Event),
@@ -94,7 +94,7 @@ enum Waiting {
 #[derive(Debug, Default)]
 pub struct Telling {
     waiting: VecDeque<Waiting>,
-    /// The owner is being told something, or will be soon.
+    /// An event is being delivered, or its delivery is scheduled.
     busy: bool,
     /// The last index of the event in progress.
     end: Option<u64>,
@@ -102,13 +102,13 @@ pub struct Telling {
 }
 
 impl Telling {
-    /// The owner begins with the snapshot of its log.
+    /// A paused queue that starts with the log's snapshot, if there is one.
     pub fn beginning_with(snapshot: Option<Snapshot>) -> Self {
         let waiting = snapshot.into_iter().map(|it| Waiting::Event(Event::Restore(it))).collect();
         Self { waiting, busy: true, ..Self::default() }
     }
 
-    /// The owner may be told from now on.
+    /// Allows event delivery to start.
     pub fn allow(&mut self) {
         self.busy = false;
     }
@@ -130,7 +130,8 @@ impl Telling {
     }
 }
 
-/// The state that an entry brings: the first leader of a group has data that the others lack.
+/// The snapshot embedded in an entry. A group's first leader uses one to share state that the
+/// others lack.
 fn carried(entry: &AppendEntry) -> Option<Snapshot> {
     let item = entry.entries().find(|item| item.kind == EntryKind::Snapshot)?;
     let data = entry.bytes().slice_ref(item.data);
@@ -168,7 +169,7 @@ impl State {
         Ok(event)
     }
 
-    /// The first of these entries that the owner can be told at once.
+    /// Builds one event from the start of this index range, and requeues the rest.
     fn committed(&mut self, first: u64, last: u64) -> Result<Option<Event>, LogError> {
         let (mut entries, mut bytes, mut next) = (Vec::new(), 0, first);
         let mut event = None;
@@ -269,8 +270,7 @@ impl Group {
         }
     }
 
-    /// The owner is done with an event for which it needed time ([`Told::Later`]). Not to be called from
-    /// within a delivery.
+    /// Resumes event delivery after [`Told::Later`]. Do not call it from within a delivery.
     pub fn go_on(self: &Arc<Self>) {
         self.go_on_after(Told::Done);
     }
@@ -280,7 +280,7 @@ impl Group {
         service::publish(&self.ctx.hub, self.endpoint(), |posts| self.told(told, posts));
     }
 
-    /// Tells the owner again who leads, so that it can do something between two events.
+    /// On a follower, repeats the leader event, so that the owner can act between two events.
     pub fn repeat_leader(&self) {
         self.drive_alone(|state, _| {
             let (leader, term) = (state.core.leader(), state.core.term());
@@ -290,7 +290,7 @@ impl Group {
         });
     }
 
-    /// Tells the owner of a failed log that it does not lead.
+    /// After a log failure, notifies the owner that it does not lead.
     pub(super) fn tell_failure(&self, term: u64) {
         let (group, owner) = (self.teller.group(), self.owner.clone());
         self.ctx.tasks.spawn(async move {
@@ -301,7 +301,7 @@ impl Group {
         });
     }
 
-    /// The entries that the owner has not applied, committed or not, for an owner that goes on alone.
+    /// The unapplied entries, committed or not, for an owner that continues unreplicated.
     pub fn unapplied(&self) -> Vec<AppendEntry> {
         let mut state = self.state.lock();
         let indexes = state.core.applied() + 1..=state.core.last().index;

@@ -1,9 +1,9 @@
-//! Entries that the owner has not seen yet, so that the log need not be read for them.
+//! Caches the entries that the owner has not seen yet, to avoid reading them back from the log.
 
 use crate::raft::wire::AppendEntry;
 use std::collections::VecDeque;
 
-/// Bytes that are kept at most. Older entries are read from the log.
+/// The cache's size limit. Older entries are read from the log.
 const BYTES_MAX: usize = 8 << 20;
 
 /// The last entries of the log.

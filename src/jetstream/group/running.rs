@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 #[derive(Debug)]
 pub struct Groups {
     by_name: Mutex<BTreeMap<String, Weak<Group>>>,
-    /// Bytes that their catch-ups have sent and that are not acknowledged.
+    /// Catch-up bytes in flight, over all groups.
     pub catch_up_bytes: AtomicUsize,
 }
 
@@ -41,7 +41,7 @@ impl Groups {
         groups.iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// How many there are.
+    /// The number of running groups.
     pub fn count(&self) -> usize {
         self.by_name.lock().len()
     }

@@ -1,4 +1,4 @@
-//! Snapshots: the owner's state instead of the entries that led to it.
+//! Log compaction: replaces applied entries with a snapshot of the owner's state.
 
 use super::{Group, Owner};
 use crate::raft::core::{Checkpoint, Snapshot};
@@ -6,14 +6,14 @@ use crate::raft::log::{Log, LogError, SnapshotWriter};
 use crate::store::stream::StoreError;
 use std::sync::Arc;
 
-/// Compacting a log in files holds its group up for several syncs. For this long after a snapshot, the
-/// log may therefore grow to [`BUSY_GROWTH`] times its usual size.
+/// Compacting a log in files holds its group up for several syncs. For this long after a snapshot,
+/// the log may therefore grow to [`BUSY_GROWTH`] times its usual size.
 const BUSY_NS: u64 = 500_000_000;
 const BUSY_GROWTH: u64 = 8;
 
 impl Group {
-    /// Has a snapshot written if the log has become large. Must be called between two events, so that
-    /// the owner's state is that of the last index which the core knows as applied.
+    /// Starts a snapshot if the log is large. Call it between two events, so that the owner's state
+    /// matches the core's applied index.
     pub(super) fn compact_if_large(self: &Arc<Self>) {
         let Some(owner) = self.owner.upgrade() else { return };
         let (entries, bytes) = owner.log_max();
@@ -68,7 +68,7 @@ impl Group {
         writer: &SnapshotWriter,
         data: Vec<u8>,
     ) -> Result<(), LogError> {
-        // The entries may only go once what they led to is on disk.
+        // The owner's state must be durable before its entries are discarded.
         owner.save().map_err(StoreError::Io)?;
         let Checkpoint { end, peers, .. } = checkpoint;
         let (term, index) = (end.term, end.index);
@@ -82,7 +82,7 @@ impl Group {
         }
     }
 
-    /// Writes a last snapshot, so that the next start has little to repeat. Blocks.
+    /// Writes a final snapshot, so that the next start replays little. Blocks.
     pub(super) fn save_at_end(&self) {
         let Some(owner) = self.owner.upgrade() else { return };
         let Some((checkpoint, writer)) = self.begin_snapshot(true) else { return };

@@ -10,23 +10,23 @@ use std::time::Duration;
 /// A group at one moment.
 #[derive(Clone, Debug)]
 pub struct Status {
-    /// This server in the group.
+    /// This server's peer id.
     pub id: PeerId,
     /// The leader, if one is known.
     pub leader: Option<PeerId>,
-    /// When that was learned, nanoseconds since the Unix epoch.
+    /// When this server learned of the leader, in nanoseconds since the Unix epoch.
     pub leader_since: Option<i64>,
-    /// When all this was so.
+    /// When this status was taken.
     pub now: Mono,
     /// The log can be written, and the group was not left.
     pub is_open: bool,
     /// Whether the group ever had a leader, as far as this process knows.
     pub had_leader: bool,
-    /// Whether this server asks for votes.
+    /// Whether this server is a candidate.
     pub is_candidate: bool,
     /// The member that is being added or removed.
     pub changing: Option<PeerId>,
-    /// The entries of the log.
+    /// The state of the log's store.
     pub log: StreamState,
     /// When the last snapshot was written, nanoseconds since the Unix epoch.
     pub snapshot_at: Option<i64>,
@@ -34,31 +34,31 @@ pub struct Status {
     pub is_leader: bool,
     /// Whether this server has all that is committed, as far as it knows.
     pub is_current: bool,
-    /// Whether a majority was heard lately.
+    /// Whether a quorum has been heard from recently.
     pub has_quorum: bool,
     /// The term.
     pub term: u64,
-    /// Who has this server's vote in that term.
+    /// The peer that this server voted for in this term.
     pub vote: Option<PeerId>,
-    /// The last index that is committed, and the last one that the owner's state includes.
+    /// The commit index.
     pub commit: u64,
-    /// See `commit`.
+    /// The last index that the owner has applied.
     pub applied: u64,
-    /// The last entry.
+    /// The term and index of the last entry.
     pub last: (u64, u64),
-    /// The end of the snapshot.
+    /// The last index that the snapshot covers.
     pub snapshot: u64,
     /// Whether an operator has lowered the quorum.
     pub is_rescued: bool,
-    /// How many members the group has, and how many must agree.
+    /// The group's size.
     pub size: usize,
-    /// See `size`.
+    /// The number of members that form a quorum.
     pub quorum: usize,
     /// Each member.
     pub peers: Vec<PeerInfo>,
     /// Whether this member never leads.
     pub is_observer: bool,
-    /// Whether it catches up.
+    /// Whether this member is catching up.
     pub catches_up: bool,
 }
 
