@@ -1,4 +1,4 @@
-//! The consumers of a stream: made, changed, found.
+//! Creates and updates the consumers of a stream.
 
 use super::Stream;
 use crate::jetstream::consumer::Consumer;
@@ -8,11 +8,11 @@ use crate::jetstream::events::{self, Action};
 use crate::model::{ConsumerAction, ConsumerConfig, Time};
 use std::sync::Arc;
 
-/// Letters and digits of a name that the server chooses.
+/// The length of a generated consumer name.
 const NAME_LEN: usize = 8;
 
 impl Stream {
-    /// Makes a consumer, or changes the one of that name. Blocks.
+    /// Creates a consumer, or updates the one of that name. Blocks.
     ///
     /// # Errors
     /// If the configuration is invalid, is not an allowed update, or contradicts `action`.
@@ -51,7 +51,7 @@ impl Stream {
                 let sourcing = config.sourcing;
                 consumer.update(config)?;
                 if sourcing {
-                    // A source that asks again has lost the messages that were on their way.
+                    // A source that repeats its request has lost the messages in flight.
                     consumer.reset(0)?;
                 }
                 Ok(consumer)
@@ -59,10 +59,10 @@ impl Stream {
         }
     }
 
-    /// Makes a consumer of a configuration that was checked. Blocks.
+    /// Creates a consumer from a validated configuration. Blocks.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// On an I/O error.
     pub(in crate::jetstream) fn add_consumer(
         self: &Arc<Self>,
         config: ConsumerConfig,

@@ -9,7 +9,7 @@ impl Stream {
     /// Returns their number. Blocks. Must not be called during a delivery.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// On an I/O error.
     pub fn purge(
         self: &Arc<Self>,
         filter: Filter<'_>,
@@ -19,11 +19,11 @@ impl Stream {
         self.change(|store| store.purge_ex(filter, seq, keep))
     }
 
-    /// Removes a message, with `erase` so that its bytes cannot be found again; whether there was one.
-    /// Blocks. Not to be called from within a delivery.
+    /// Deletes a message and returns whether it existed. With `erase`, its bytes become
+    /// unrecoverable. Blocks. Do not call it from within a delivery.
     ///
     /// # Errors
-    /// When there never was such a message, or the disk refuses.
+    /// If `seq` is outside the stream's range, or on an I/O error.
     pub fn delete_message(self: &Arc<Self>, seq: u64, erase: bool) -> Result<bool, StoreError> {
         self.change(|store| match seq {
             _ if seq < store.fast_state().first_seq.max(1) => Err(StoreError::NotFound),

@@ -23,13 +23,13 @@ impl Stream {
     /// Captures the stream, and its consumers if they are wanted. Blocks.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// On an I/O error, or if a clustered consumer's leader does not respond.
     pub fn freeze(&self, with_consumers: bool) -> Result<Frozen, StoreError> {
         let messages = match &mut self.lock().store {
             Store::File(store) => Messages::File(store.freeze()?),
             Store::Memory(store) => Messages::Memory(store.freeze()?),
         };
-        // Later than the messages: an archive cuts them to these.
+        // Capture consumers after the messages; the archive clamps their state to those messages.
         if let Some(replica) = self.replica().filter(|_| with_consumers) {
             return Ok(Frozen { messages, consumers: replica.archived_consumers()? });
         }
@@ -44,7 +44,7 @@ impl Stream {
 }
 
 impl Frozen {
-    /// The stream's state then.
+    /// The stream's state at the time of the capture.
     pub fn state(&self) -> StreamState {
         let state = match &self.messages {
             Messages::File(messages) => messages.state(),
@@ -53,7 +53,7 @@ impl Frozen {
         StreamState { consumer_count: self.consumers.len() as u64, ..state.clone() }
     }
 
-    /// Makes an archive of it.
+    /// Writes the captured stream to `chunks` as an archive.
     ///
     /// # Errors
     /// If the store is unreadable, or the receiver of the chunks fails.

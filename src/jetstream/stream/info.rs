@@ -14,7 +14,7 @@ pub struct StreamInfo {
     pub config: StreamConfig,
     /// The creation time.
     pub created: Time,
-    /// Its messages.
+    /// Message counts and sequences.
     pub state: StreamState,
     /// The domain of its server.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -25,10 +25,10 @@ pub struct StreamInfo {
     /// The mirror's origin.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mirror: Option<SourceInfo>,
-    /// The streams whose messages it takes in.
+    /// The state of each source.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<SourceInfo>,
-    /// When this was so.
+    /// When this information was gathered.
     pub ts: Time,
 }
 
@@ -43,7 +43,7 @@ impl Stream {
         let mut config = StreamConfig::clone(&self.config());
         metadata::add_server(&mut config.metadata);
         if let Some(replica) = self.replica() {
-            // Clients see the retention that they asked for, also while it is held back.
+            // Report the requested retention, even while a migration delays the change.
             config.retention = replica.assignment().config.retention;
         }
         let mut sources = self.sourcing.info();

@@ -18,7 +18,7 @@ pub struct Locked<'a> {
 }
 
 impl Stream {
-    /// Its messages, for as long as the result is held; nothing is published under it.
+    /// Locks the stream's state. Do not publish while holding the guard.
     pub fn lock(&self) -> Locked<'_> {
         Locked { stream: self, state: self.state.lock() }
     }

@@ -67,11 +67,11 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-/// The header with a stream's identity. By it, mirrors and sources tell a stream from a later one of the
-/// same name.
+/// The header with a stream's identity, by which mirrors and sources detect that a stream was
+/// recreated under the same name.
 pub const STREAM_IDENTITY: &str = "Nats-Stream-Identity";
 
-/// The value of [`STREAM_IDENTITY`] for a stream that was made then.
+/// The value of [`STREAM_IDENTITY`] for a stream with this creation time.
 pub fn identity(created: Time) -> String {
     short_hash(&Time::from_unix_ns(created.unix_ns()).to_string())
 }
@@ -97,9 +97,9 @@ pub struct Stream {
     sourcing: Sourcing,
     /// Syncs a file store.
     syncs: OnceLock<CommitHandle>,
-    /// Bytes that its account has counted.
+    /// The bytes currently charged to the account.
     counted: AtomicU64,
-    /// Its place in the cluster, if there is one.
+    /// The cluster state; `None` on a standalone server.
     replica: ArcSwapOption<Replica>,
 }
 
@@ -116,7 +116,7 @@ pub struct State {
 }
 
 impl Stream {
-    /// Makes a stream of a configuration that was checked. Blocks.
+    /// Creates a stream from a validated configuration. Blocks.
     ///
     /// # Errors
     /// If the store cannot be created.
@@ -222,12 +222,12 @@ impl Stream {
         self.unsubscribe(false);
     }
 
-    /// The group of the servers that store it, if there are several.
+    /// The Raft group, if the stream is replicated.
     fn group(&self) -> Option<Arc<Group>> {
         self.replica.load().as_ref()?.group()
     }
 
-    /// The publisher of the stream's messages, for the broker.
+    /// The broker endpoint that publishes the stream's messages.
     pub fn endpoint(&self) -> &Arc<Endpoint> {
         self.endpoint.get().expect("set when it was made")
     }
@@ -252,7 +252,7 @@ impl Stream {
         self.account.upgrade().map(|account| account.dir().join(&self.name))
     }
 
-    /// Bytes of the largest message that it takes.
+    /// The maximum message size: the stream's limit, else the account's, else the server's.
     pub fn largest_message(&self) -> u32 {
         let own = u32::try_from(self.config().max_msg_size).ok().filter(|size| *size > 0);
         let of_account = self.account.upgrade().and_then(|js| js.account.limits().payload);

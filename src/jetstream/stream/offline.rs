@@ -1,5 +1,5 @@
-//! Streams on disk that this server cannot run, because a later version made them. They stay as they
-//! are, and requests about them are answered with the reason.
+//! Streams on disk that this server cannot run, because a later version made them. They stay as
+//! they are, and requests about them are answered with the reason.
 
 use crate::jetstream::account::JsAccount;
 use crate::jetstream::cluster::assignment::{Assigned, ConsumerAssignment, StreamAssignment};
@@ -17,14 +17,14 @@ use std::sync::Arc;
 pub struct Offline {
     /// Its configuration, as far as this server knows its fields.
     pub config: Arc<StreamConfig>,
-    /// Why.
+    /// Why the stream cannot run.
     pub reason: String,
     /// Its consumers that cannot run here either, and why.
     pub consumers: BTreeMap<String, String>,
 }
 
 impl Offline {
-    /// Looks whether a stream that the cluster has assigned can run here; `None` if it can.
+    /// Checks whether an assigned stream must stay offline; `None` if it can run.
     pub(in crate::jetstream) fn assigned(assigned: &Assigned) -> Option<Self> {
         let consumers = assigned
             .consumers
@@ -88,8 +88,8 @@ impl Offline {
     }
 }
 
-/// Why this server cannot run a stored configuration. `also` lists further known fields, and
-/// `level` is the required API level.
+/// Why this server cannot run a stored configuration. `also` lists further known fields; `level` is
+/// the error for an unsupported API level, if any.
 fn reason<T: DeserializeOwned + Default>(
     content: &[u8],
     also: &'static [&'static str],

@@ -1,4 +1,5 @@
-//! A stream's consumers by filter, so that a message costs nothing for the consumers of other subjects.
+//! A stream's consumers by filter, so that a message costs nothing for the consumers of other
+//! subjects.
 //!
 //! The index says which consumers may need a message, and which sleeping ones a change has to wake.
 //! Waking too many is harmless, so a change that is not known message by message wakes all.
@@ -12,7 +13,8 @@ use crate::store::stream::StreamStore;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Up to this many sleepers are all woken, which is cheaper than looking up the subjects of a batch.
+/// Up to this many sleepers are all woken, which is cheaper than looking up the subjects of a
+/// batch.
 const FEW_SLEEPERS: usize = 16;
 /// About how many look-ups cost as much as one needless turn of a consumer.
 const LOOKUPS_PER_TURN: usize = 8;
@@ -110,7 +112,8 @@ impl Readers {
     }
 
     /// Runs `wake` once, when a message that matches the consumer's filters is stored or removed. A
-    /// consumer that found no message calls this before it releases the stream's lock, so it misses none.
+    /// consumer that found no message calls this before it releases the stream's lock, so it misses
+    /// none.
     pub fn sleep(&mut self, id: u64, wake: Arc<dyn Work>) {
         self.asleep.insert(id, wake);
     }

@@ -7,10 +7,10 @@ use crate::store::stream::{Effects, StreamStore};
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 
-/// Messages that are remembered.
+/// The number of removals kept.
 const REMEMBERED: usize = 1024;
 
-/// A subject; most need no memory of their own.
+/// A subject, stored inline if it is short.
 type Subject = SmallVec<[u8; 40]>;
 
 /// Recently removed messages, in the order of their removal.
@@ -23,8 +23,8 @@ pub struct Removals {
     gone: u64,
 }
 
-/// How many sequences of the stream have no message any more. It grows with every removal, however
-/// that came about, and stays when a message is stored.
+/// The number of sequences without a message. Every kind of removal increases it; storing a message
+/// does not change it.
 pub fn gone(store: &dyn StreamStore) -> u64 {
     let state = store.fast_state();
     state.last_seq.wrapping_sub(state.messages)
@@ -61,7 +61,7 @@ impl Removals {
         self.gone = self.gone.wrapping_add(1);
     }
 
-    /// The number of the next message that goes.
+    /// The number that the next removal will get.
     pub fn end(&self) -> u64 {
         self.first + self.recent.len() as u64
     }

@@ -66,7 +66,7 @@ impl JsAccount {
         self.check(false, |setting| check_restore(config, setting))
     }
 
-    /// Makes a stream of a configuration that was checked and the messages and consumers of an archive.
+    /// Creates a stream from a validated configuration and an archive's messages and consumers.
     /// Blocks.
     ///
     /// # Errors

@@ -1,8 +1,8 @@
-//! Streams that remove a message once its consumers are done with it.
+//! Interest and work queue retention: removes a message once its consumers have acked it.
 //!
-//! By interest, a message goes when every consumer that delivers its subject is done with it; from a
-//! work queue, when the one consumer of its subject is. A message that no consumer wants is not
-//! stored at all.
+//! With interest retention, a message is removed when every matching consumer has acked it, and is
+//! not stored at all if no consumer matches. In a work queue, the one matching consumer's ack
+//! removes it.
 
 use super::readers::{Readers, filters};
 use super::{State, Stream};
@@ -15,18 +15,18 @@ use hashbrown::HashMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
-/// Messages that are looked at while a stream's lock is held.
+/// The most messages processed per hold of the stream's lock.
 const AT_ONCE: usize = 256;
 
-/// Whether anybody wants a message of this subject that is published now.
+/// Whether the retention policy would keep a new message on this subject.
 pub fn is_wanted(stream: &Stream, readers: &Readers, subject: &[u8]) -> bool {
     !drops_unwanted(stream)
         || readers.has_interest(subject)
         || stream.replica().is_some_and(|replica| replica.has_consumer_for(subject))
 }
 
-/// Puts removals off while the cluster has assigned consumers that are not open here yet, since those may
-/// need the messages. Returns whether it did.
+/// Puts removals off while the cluster has assigned consumers that are not open here yet, since
+/// those may need the messages. Returns whether it did.
 fn awaits_consumers(stream: &Stream) -> bool {
     let lacks =
         |replica: &Arc<Replica>| replica.consumer_count() > Some(stream.num_consumers() as u64);
@@ -40,7 +40,7 @@ fn drops_unwanted(stream: &Stream) -> bool {
         && !stream.keeps_all.load(Ordering::Relaxed)
 }
 
-/// The sequences of the messages that no consumer needs. The one with the id `done` is not asked.
+/// The sequences among `messages` that no consumer needs, ignoring the consumer with id `done`.
 fn unneeded(stream: &Stream, messages: &[(u64, Vec<u8>)], done: Option<u64>) -> Vec<u64> {
     let is_queue = stream.config().retention == RetentionPolicy::WorkQueue;
     let (mut by_subject, mut seqs) = (HashMap::new(), Vec::new());
@@ -95,9 +95,9 @@ impl Work for Done {
     }
 }
 
-/// Removes the messages that no consumer needs any more. That is necessary after a consumer was removed
-/// or changed its filters, and when a stream is opened, since removals may not have been on disk.
-/// Blocks. Not to be called from within a delivery.
+/// Removes the messages that no consumer needs any more. That is necessary after a consumer was
+/// removed or changed its filters, and when a stream is opened, since removals may not have been on
+/// disk. Blocks. Not to be called from within a delivery.
 pub fn tidy(stream: &Arc<Stream>) {
     let retention = stream.config().retention;
     let is_queue = retention == RetentionPolicy::WorkQueue;
@@ -149,14 +149,14 @@ pub fn messages_removed(stream: &Stream) {
 }
 
 impl State {
-    /// The subjects of messages that are still there.
+    /// The subjects of those `seqs` that are still stored.
     fn subjects(&mut self, seqs: &[u64]) -> Vec<(u64, Vec<u8>)> {
         let store = self.store.get_mut();
         let subject = |seq: &u64| Some((*seq, store.subject_for_seq(*seq).ok()?));
         seqs.iter().filter_map(subject).collect()
     }
 
-    /// Some messages from a sequence on.
+    /// The sequences and subjects of up to [`AT_ONCE`] matching messages, from `next` on.
     fn subjects_from(&mut self, filter: Filter<'_>, mut next: u64) -> Vec<(u64, Vec<u8>)> {
         let (store, mut message) = (self.store.get_mut(), StoredMessage::default());
         let mut found = Vec::new();
@@ -175,7 +175,7 @@ impl State {
 }
 
 impl Stream {
-    /// Removes messages that all consumers are done with; on several servers, once these have agreed.
+    /// Removes messages that no consumer needs. A replicated stream proposes the removals instead.
     fn remove_done(self: &Arc<Self>, seqs: &[u64], posts: &mut Posts) {
         let (mut effects, is_replicated) = (Effects::default(), self.is_replicated());
         for seqs in seqs.chunks(AT_ONCE) {

@@ -29,7 +29,7 @@ impl fmt::Debug for Store {
 }
 
 impl Store {
-    /// An empty one. Blocks.
+    /// Creates an empty store. Blocks.
     pub(super) fn create(
         account: &Arc<JsAccount>,
         config: &StreamConfig,
@@ -98,7 +98,7 @@ impl Store {
         }
     }
 
-    /// As [`Store::get`], to read messages or to change them.
+    /// Mutable version of [`Store::get`]; loading messages needs it too.
     pub fn get_mut(&mut self) -> &mut dyn StreamStore {
         match self {
             Self::File(store) => &mut **store,
@@ -106,12 +106,12 @@ impl Store {
         }
     }
 
-    /// Whether files should be tidied up soon.
+    /// Whether the file store needs maintenance soon.
     pub(super) fn wants_maintenance(&self) -> bool {
         matches!(self, Self::File(store) if store.wants_maintenance())
     }
 
-    /// Takes over all messages of another one, into an empty one. Blocks.
+    /// Copies all messages of `from` into this empty store. Blocks.
     pub(super) fn copy(&mut self, from: &mut Self, now_ns: i64) -> Result<(), StoreError> {
         let (from, to) = (from.get_mut(), self.get_mut());
         let state = from.fast_state();
@@ -147,7 +147,7 @@ impl Store {
         }
     }
 
-    /// Removes all there is. Blocks.
+    /// Deletes the store with all its data. Blocks.
     pub(super) fn delete(&mut self) -> Result<(), StoreError> {
         match self {
             Self::File(store) => store.delete(),

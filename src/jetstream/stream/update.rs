@@ -1,4 +1,4 @@
-//! Another configuration for a running stream.
+//! Updates the configuration of a running stream.
 
 use super::Stream;
 use super::{config, retention};
@@ -12,7 +12,7 @@ impl Stream {
     /// Applies a validated update of the configuration. Blocks.
     ///
     /// # Errors
-    /// When consumers exceed its limits, or the disk refuses.
+    /// If consumers exceed the new limits, or on an I/O error.
     pub(crate) fn update(self: &Arc<Self>, new: StreamConfig) -> Result<(), ApiError> {
         let old = self.config();
         let consumers = self.consumers();
@@ -55,7 +55,7 @@ impl Stream {
             }
         }
         for subject in subjects {
-            // The subject is its own subscription's id.
+            // The subject doubles as the sid.
             let subject = subject.as_bytes();
             let sub = Arc::new(Subscription::new(Arc::downgrade(endpoint), subject, b"", subject));
             if endpoint.add_sub(seed, &sub).is_ok() && account.account.sublist.insert(sub).is_err()

@@ -8,19 +8,18 @@ use crate::jetstream::metadata;
 use crate::model::{DiscardPolicy, PersistMode, RetentionPolicy, StorageType, StreamConfig};
 use crate::store::file::layout::is_asset_name;
 
-/// Bytes of a stream's or consumer's name.
+/// The maximum length of a stream or consumer name, in bytes.
 pub const NAME_LEN_MAX: usize = 255;
-/// Bytes of a description.
+/// The maximum length of a description, in bytes.
 pub const DESCRIPTION_LEN_MAX: usize = 4 * 1024;
-/// Servers that may hold one stream.
 const REPLICAS_MAX: i64 = 5;
 const SECOND: GoDuration = GoDuration(1_000_000_000);
-/// Shortest time that messages and their ids may be kept.
+/// The minimum for `max_age` and the duplicate window.
 const SHORTEST: GoDuration = GoDuration(100_000_000);
-/// How long message ids are remembered.
+/// The default duplicate window.
 const DUPLICATE_WINDOW: GoDuration = GoDuration(120 * SECOND.0);
 
-/// Name, description and metadata.
+/// Validates the name, description and metadata.
 pub(super) fn check_names(config: &StreamConfig) -> Result<(), ApiError> {
     if !is_asset_name(&config.name) {
         let text = r"stream name is required and can not contain '.', '*', '>', '\', '/'";
@@ -41,7 +40,7 @@ pub(super) fn check_names(config: &StreamConfig) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Replicas, and the limits that remove messages.
+/// Validates the replica count and the limits, and fills in their defaults.
 pub(super) fn fill_limits(
     config: &mut StreamConfig,
     setting: &Setting<'_>,
@@ -111,7 +110,7 @@ pub(super) fn fill_duplicate_window(
     Ok(())
 }
 
-/// Features that need or exclude each other.
+/// Validates features that require or exclude each other.
 pub(super) fn check_features(
     config: &mut StreamConfig,
     setting: &Setting<'_>,

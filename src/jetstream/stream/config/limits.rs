@@ -6,7 +6,7 @@ use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::usage::tier_of;
 use crate::model::{StorageType, StreamConfig};
 
-/// Bytes that streams reserve by their `max_bytes`.
+/// A storage limit, and how much of it streams have reserved with `max_bytes`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Room {
     /// The limit in bytes; -1 means none.

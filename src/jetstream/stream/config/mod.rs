@@ -52,7 +52,7 @@ pub struct Setting<'a> {
     pub rooms: Rooms,
     /// Refuse invalid values instead of correcting them.
     pub pedantic: bool,
-    /// There are other servers that streams can be on.
+    /// Whether JetStream is clustered.
     pub clustered: bool,
 }
 

@@ -17,7 +17,7 @@ pub enum Creation {
     Same,
 }
 
-/// Whether a stream can be made.
+/// Validates a request to create a stream.
 ///
 /// # Errors
 /// If the configuration is invalid, or conflicts with existing streams.
@@ -62,7 +62,7 @@ pub fn check_new(mut config: StreamConfig, setting: &Setting<'_>) -> Result<Crea
     }
 }
 
-/// Filters of mirrors and sources have to be subjects.
+/// Checks that the filters of mirrors and sources are valid subjects.
 fn check_source_filters(config: &StreamConfig) -> Result<(), String> {
     let check = |source: &StreamSource, whose: &str| {
         let filter = &source.filter_subject;

@@ -18,7 +18,7 @@ pub(super) fn check(config: &mut StreamConfig, setting: &Setting<'_>) -> Result<
         check_mirror_features(config)?;
         check_mirror(mirror)?;
         if config.subject_delete_marker_ttl.0 > 0 {
-            // Markers of its own would take sequences that the origin gives to other messages.
+            // A mirror's own markers would use sequences that belong to the origin's messages.
             return Err(invalid("subject delete markers forbidden on mirrors"));
         }
         check_mirror_transforms(mirror)?;
@@ -208,7 +208,7 @@ fn check_cycle(config: &StreamConfig, setting: &Setting<'_>) -> Result<(), ApiEr
     Ok(())
 }
 
-/// Queues a stream, once: there may be many ways to it.
+/// Queues a stream unless it is queued already; several paths may lead to it.
 fn visit<'a>(stream: Option<&'a StreamConfig>, to_visit: &mut VecDeque<&'a StreamConfig>) {
     let Some(stream) = stream else { return };
     if to_visit.iter().all(|queued| queued.name != stream.name) {

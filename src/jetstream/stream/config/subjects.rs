@@ -35,7 +35,7 @@ pub(super) fn check(config: &mut StreamConfig) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Subjects of the server. A stream that acknowledges would answer its own acknowledgements there.
+/// Requires `no_ack` on the server's own subjects, where a stream would ack its own acks.
 fn check_reserved(subject: &str, config: &StreamConfig) -> Result<(), ApiError> {
     if config.no_ack {
         return match subject == ALL && config.num_replicas != 1 {
@@ -58,7 +58,7 @@ fn check_reserved(subject: &str, config: &StreamConfig) -> Result<(), ApiError> 
     Ok(())
 }
 
-/// Whether another stream than `name` takes some of the subjects.
+/// Whether any of `subjects` overlaps those of a stream other than `name`.
 pub fn overlaps(subjects: &[String], name: &str, streams: &[Arc<StreamConfig>]) -> bool {
     let others = streams.iter().filter(|stream| stream.name != name);
     others
@@ -66,7 +66,7 @@ pub fn overlaps(subjects: &[String], name: &str, streams: &[Arc<StreamConfig>]) 
         .any(|theirs| subjects.iter().any(|subject| collide(subject.as_bytes(), theirs.as_bytes())))
 }
 
-/// A filter; an empty one is all subjects.
+/// Validates a filter; an empty one matches all subjects.
 pub(super) fn check_filter(filter: &str) -> Result<(), String> {
     match filter.is_empty() || is_valid_subject(filter.as_bytes()) {
         true => Ok(()),
@@ -82,7 +82,7 @@ pub(super) fn check_transform(config: &StreamConfig) -> Result<(), ApiError> {
         .map_err(errors::stream_transform_invalid_destination)
 }
 
-/// Where messages are published again, which must not come back to the stream.
+/// Validates `republish`, whose destination must not loop back into the stream.
 pub(super) fn check_republish(
     config: &mut StreamConfig,
     setting: &Setting<'_>,
@@ -93,7 +93,7 @@ pub(super) fn check_republish(
         republish.src = ALL.to_owned();
     }
     if let Some(transform) = &config.subject_transform {
-        // Everything that is turned into other subjects can be published there.
+        // If the transform covers all subjects, `>` to `>` means the transform's destination.
         let transforms_all = config.subjects.as_slice() == std::slice::from_ref(&transform.src);
         if republish.dest == ALL && republish.src == ALL && transforms_all {
             setting.or_pedantic("implicit republish based on subject transform")?;

@@ -2,12 +2,12 @@ use super::*;
 use crate::base::json;
 use crate::model::StorageType;
 
-/// A configuration as clients write it.
+/// Parses a configuration from JSON.
 fn config(text: &str) -> StreamConfig {
     json::from_slice(text.as_bytes()).expect(text)
 }
 
-/// An account without limits that has these streams, each as it was checked.
+/// Runs `then` with an unlimited account that has these streams.
 fn with<T>(streams: &[&str], then: impl FnOnce(&Setting<'_>) -> T) -> T {
     let (server, account) = (JetStreamLimits::default(), AccountJetStream::default());
     let setting = Setting {
@@ -86,7 +86,7 @@ fn room_is_what_others_leave() {
         assert!(new(400, StorageType::File) && !new(401, StorageType::File));
         assert!(new(-1, StorageType::File) && !new(-1, StorageType::Memory));
         assert!(!new(i64::MAX, StorageType::File));
-        // The server counts only what is more than before.
+        // On an update, only the increase counts against the server's limit.
         let account = AccountJetStream::default();
         let setting = Setting { account: &account, ..setting };
         let old = asked(4000, StorageType::File);

@@ -1,8 +1,8 @@
-//! Applies the committed entries of a stream's group. Every replica does so in the same way, so that all
-//! have the same messages under the same sequences. Go: `applyStreamEntries`.
+//! Applies the committed entries of a stream's group. Every replica does so in the same way, so
+//! that all have the same messages under the same sequences. Go: `applyStreamEntries`.
 //!
-//! After a restart, the entries since the last snapshot come again although the store may have them.
-//! Applying an entry a second time must therefore change nothing.
+//! After a restart, the entries since the last snapshot come again although the store may have
+//! them. Applying an entry a second time must therefore change nothing.
 
 use super::Turn;
 use super::answers::More;
@@ -17,16 +17,17 @@ use crate::raft::wire::{AppendEntry, EntryKind};
 use crate::store::stream::{Filter, StoreError};
 use std::sync::Arc;
 
-/// What became of entries.
+/// The result of applying committed entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Agreed {
-    /// All are applied.
+    /// All entries are applied.
     All,
-    /// The same, but those after this index are needed again after a restart: a batch is open.
+    /// All are processed, but a batch is open, so a restart must replay the entries after this
+    /// index.
     UpTo(u64),
     /// The next entry follows messages that this replica lacks.
     Missing {
-        /// The last sequence that it lacks.
+        /// The last missing sequence.
         last_seq: u64,
         /// The index of that entry.
         index: u64,
@@ -40,13 +41,13 @@ pub enum Agreed {
 /// The last sequence that a replica has to fetch before it can apply an entry.
 struct Missing(u64);
 
-/// A batch whose last message was not there yet.
+/// An atomic batch whose last message is not committed yet.
 #[derive(Debug, Default)]
 pub struct OpenBatch {
     id: Vec<u8>,
     /// Its entries so far.
     entries: Vec<Vec<u8>>,
-    /// The index of the log's entry in which it begins.
+    /// The log index at which the batch begins.
     since: u64,
 }
 
@@ -70,7 +71,8 @@ impl Stream {
 impl Turn<'_> {
     pub(super) fn apply_agreed(&mut self, entries: &[AppendEntry], done: usize) -> Agreed {
         let Some(pipeline) = &mut self.intake.pipeline else { return Agreed::Failed };
-        // Entries of the next leader may come before the news of it, in the place of this one's proposals.
+        // The next leader's entries may arrive before the leader change event, replacing this
+        // leader's proposals.
         let term = entries.last().map_or(0, |last| last.header.term);
         pipeline.leading.take_if(|leading| leading.term < term);
         let items =
@@ -95,7 +97,7 @@ impl Turn<'_> {
         }
         match entry {
             Some(Entry::Message(body)) => match body.message(&mut Vec::new()) {
-                // Upstream's leaders send their answers to a source's flow control through the log.
+                // Upstream leaders send a source's flow control replies through the log.
                 Some(message) if message.subject.is_empty() && !message.is_skipped() => {}
                 Some(message) => {
                     self.require(self.seq_before(&message))?;
@@ -127,12 +129,12 @@ impl Turn<'_> {
         message.last_seq.saturating_sub(refused)
     }
 
-    /// The last sequence according to the log, if the store is further.
+    /// The log's position as a stream sequence, if the store is ahead of it (during replay).
     fn replayed_seq(&self) -> Option<u64> {
         self.intake.pipeline.as_ref()?.position.filter(|seq| *seq < self.store.last_seq())
     }
 
-    /// Notes that the log has led up to this sequence.
+    /// Advances the log's position to this stream sequence.
     fn reached(&mut self, seq: u64) {
         if let Some(pipeline) = &mut self.intake.pipeline {
             pipeline.position = pipeline.position.max(Some(seq));
@@ -147,7 +149,7 @@ impl Turn<'_> {
         ));
     }
 
-    /// A batch that was begun has no end: its messages use up no sequences.
+    /// Discards an unfinished batch; its messages consume no sequences.
     fn reject_open(&mut self) {
         let Some(pipeline) = &mut self.intake.pipeline else { return };
         if let Some(open) = pipeline.open.take() {
@@ -176,7 +178,7 @@ impl Turn<'_> {
             let entries = vec![data.to_vec()];
             pipeline.open = Some(OpenBatch { id: id.to_vec(), entries, since: index });
         } else if before == self.store.last_seq() {
-            // Its batch has a gap. With an earlier sequence, the batch began before the snapshot.
+            // The batch has a gap. (With a lower `before`, it merely began before the snapshot.)
             pipeline.refused += 1;
         }
         Ok(())
@@ -201,7 +203,7 @@ impl Turn<'_> {
         self.intake.pipeline.as_mut()?.open.as_mut()
     }
 
-    /// Stores a message unless the store has it. `batch` is the one that ends with it.
+    /// Stores a message unless the store has it. `batch` is set if the message ends a batch.
     fn apply_message(&mut self, message: &Message<'_>, batch: Option<More<'_>>) {
         let seq = self.seq_before(message).saturating_add(1);
         let applied = self.drop_diverged(seq, message).and_then(|()| match seq {
@@ -224,7 +226,7 @@ impl Turn<'_> {
         if seq > self.store.last_seq() || message.is_skipped() {
             return Ok(());
         }
-        // A sequence that the log has used already was purged, or its entry comes twice.
+        // If the log has passed this sequence, it was purged or the entry is a repeat.
         let position = self.intake.pipeline.as_ref().and_then(|pipeline| pipeline.position);
         let found = &mut self.intake.found;
         if position >= Some(seq)
@@ -277,7 +279,7 @@ impl Turn<'_> {
             Some(wanted) => self.apply_if(wanted, &checked)?,
             None => self.apply(&checked)?,
         };
-        // A fast batch has answers of its own.
+        // A fast batch sends its own acks.
         let is_fast = self.note_fast(message.reply, seq, message.time_ns);
         if self.speaks() {
             let more = batch.or(checked.value.as_deref().map(More::Value));
@@ -286,7 +288,7 @@ impl Turn<'_> {
                 seq,
                 more.unwrap_or(More::Nothing),
             );
-            // Its last consumer was deleted while it was in flight.
+            // The last interested consumer was deleted while the message was in flight.
             if message.wanted == Some(true)
                 && !retention::is_wanted(self.stream, self.readers, &checked.subject)
             {
@@ -310,7 +312,7 @@ impl Turn<'_> {
     fn apply_purge(&mut self, purge: &Purge) {
         self.is_changed = true;
         let mut request = purge.request.clone().unwrap_or_default();
-        // What came after the request was taken stays.
+        // Keep messages stored after the leader accepted the request.
         if request.seq == 0 && request.keep == 0 {
             request.seq = purge.last_seq.saturating_add(1);
         }

@@ -1,4 +1,4 @@
-//! Answers to publishers, byte for byte as upstream writes them.
+//! Publish acks and errors, byte-compatible with upstream.
 
 use crate::base::json;
 use crate::base::text::quote;
@@ -9,19 +9,19 @@ use std::io::Write;
 /// Fields of an acknowledgement besides the sequence.
 #[derive(Clone, Copy, Debug)]
 pub enum More<'a> {
-    /// Nothing.
+    /// No extra fields.
     Nothing,
-    /// The message was there already.
+    /// The message is a duplicate.
     Duplicate,
     /// The counter's new value.
     Value(&'a str),
     /// The id of a batch, and its number of messages.
     Batch(&'a str, u64),
-    /// The only message of a batch was there already.
+    /// The only message of a batch is a duplicate.
     DuplicateBatch(&'a str, u64),
 }
 
-/// The part of acknowledgements that all of a stream have in common.
+/// The pre-encoded prefix that all acks of a stream share.
 #[derive(Clone, Debug)]
 pub struct Acks {
     stream: String,
@@ -29,7 +29,7 @@ pub struct Acks {
 }
 
 impl Acks {
-    /// Acknowledgements of a stream, in a domain if that is not empty.
+    /// Builds the prefix. An empty `domain` is omitted.
     pub fn new(stream: &str, domain: &str) -> Self {
         let mut opening = format!("{{\"stream\":{},", quote(stream.as_bytes()));
         if !domain.is_empty() {
@@ -59,7 +59,7 @@ impl Acks {
         written.expect("writing into memory");
     }
 
-    /// Why a message was not stored.
+    /// Encodes the error ack for a rejected message.
     pub fn refusal(&self, error: &ApiError) -> Vec<u8> {
         #[derive(Serialize)]
         struct Refusal<'a> {
@@ -78,7 +78,7 @@ pub enum Flow<'a> {
     /// Messages up to `seq` are processed; the next acknowledgement follows after `msgs` more.
     #[serde(rename = "ack")]
     Ack { seq: u64, msgs: u16 },
-    /// Messages from `last_seq` on and before `seq` did not come.
+    /// The messages in `last_seq..seq` did not arrive.
     #[serde(rename = "gap")]
     Gap { last_seq: u64, seq: u64 },
     /// Message `seq` was refused.

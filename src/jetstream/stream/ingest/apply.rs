@@ -11,10 +11,10 @@ use crate::wire::{headers, subject};
 use std::io::Write;
 
 impl Turn<'_> {
-    /// Stores a message; its sequence. Limits refuse nothing here any more.
+    /// Stores a message and returns its sequence. Limits no longer reject it at this stage.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// On an I/O error.
     pub(super) fn apply(&mut self, checked: &Checked<'_>) -> Result<u64, StoreError> {
         let by_interest = self.rules.config.retention == RetentionPolicy::Interest;
         self.apply_if(
@@ -78,7 +78,7 @@ impl Turn<'_> {
             return Ok(());
         }
         let filter = match checked.rollup {
-            // Clients publish to a pattern to replace all that it matches, as they purge many keys.
+            // The subject may have wildcards: clients use that to purge many keys at once.
             Some(Rollup::Subject) => Some(Filter::of(&checked.subject)),
             Some(Rollup::All) => Some(Filter::All),
             None => None,
@@ -110,7 +110,7 @@ impl Turn<'_> {
         self.store.load_last(Filter::Literal(subject), found).map_or(0, |()| found.seq)
     }
 
-    /// Where the message is published again.
+    /// The subject to republish the message on, if any.
     fn republished_to(&mut self, checked: &Checked<'_>) -> Option<Vec<u8>> {
         let transform = self.rules.republish.as_ref()?;
         let target = transform.match_subject(&checked.subject, &mut self.intake.rng).ok()?;
@@ -120,8 +120,8 @@ impl Turn<'_> {
         Some(target)
     }
 
-    /// Publishes a stored message again. `before` is the sequence of the one before it with its
-    /// subject, so that subscribers see gaps.
+    /// Republishes a stored message. `before` is the previous sequence on its subject, so that
+    /// subscribers can detect gaps.
     fn republish(&mut self, checked: &Checked<'_>, target: &[u8], seq: u64, before: u64) {
         let config = &self.rules.config;
         let headers_only = config.republish.as_ref().is_some_and(|to| to.headers_only);

@@ -10,7 +10,7 @@ use std::borrow::Cow;
 /// The header that the server adds to a message from another account.
 const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
 
-/// The first headers of each kind, as they are written; most messages have none.
+/// The raw value of the first occurrence of each header. Most messages have none.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Asks<'a> {
     pub msg_id: Option<&'a [u8]>,
@@ -39,7 +39,7 @@ pub struct Asks<'a> {
 }
 
 impl<'a> Asks<'a> {
-    /// Reads a header block once.
+    /// Parses a header block in one pass.
     pub fn read(block: &'a [u8]) -> Self {
         let mut asks = Self::default();
         let mut rest = block;
@@ -57,7 +57,7 @@ impl<'a> Asks<'a> {
         asks
     }
 
-    /// Where a header belongs, by its key without `Nats-`.
+    /// The field for a header name, given without `Nats-`.
     fn slot(&mut self, key: &[u8]) -> Option<&mut Option<&'a [u8]>> {
         Some(match key {
             b"Msg-Id" => &mut self.msg_id,
@@ -98,8 +98,8 @@ pub fn sequence(value: Option<&[u8]>) -> Option<u64> {
     given(value).map(|digits| text::parse_u64(digits).unwrap_or(u64::MAX))
 }
 
-/// The reply subject that the client of another account gave to a message of a fast batch, which came
-/// by an import.
+/// The original reply subject of a message that came through a service import. Fast batches encode
+/// their position in it.
 pub fn relayed_reply(message: &Incoming<'_>) -> Option<Vec<u8>> {
     #[derive(Deserialize)]
     struct Info {

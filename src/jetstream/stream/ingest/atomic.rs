@@ -1,8 +1,9 @@
 //! Batches that are stored whole or not at all. Go: `server/stream.go`
 //! `processJetStreamAtomicBatchMsg`.
 //!
-//! Until the commit comes, a batch waits in memory; its client was promised no more. If the process
-//! ends before the commit is stored, the next start removes the batch's messages ([`unfinished`]).
+//! A batch stays in memory until its commit, since nothing is acked as stored before that. If the
+//! process dies before the commit is stored, the next start removes the batch's messages
+//! ([`unfinished`]).
 
 use super::answers::More;
 use super::asks::{Asks, given};
@@ -19,7 +20,7 @@ use crate::store::stream::{StoredMessage, StreamStore};
 use crate::wire::headers;
 use std::collections::HashMap;
 
-/// Longest id of a batch, bytes.
+/// The maximum length of a batch id, in bytes.
 pub(super) const ID_LEN_MAX: usize = 64;
 
 /// Batches of a stream that are not committed yet.
@@ -35,10 +36,10 @@ pub struct Batch {
     pub(super) ends_ns: i64,
 }
 
-/// Why a batch is given up, as advisories say it.
+/// Why a batch was abandoned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Abandoned {
-    /// Nothing came for too long.
+    /// The batch was idle for too long.
     Timeout,
     /// The batch has too many messages.
     Large,
@@ -175,7 +176,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Until when a batch waits for its next message.
+    /// Schedules and returns the deadline for a batch's next message.
     pub(super) fn batch_ends_ns(&mut self) -> i64 {
         let ends_ns = self.now_ns.saturating_add(self.batch_limits().timeout_ns);
         self.plan(Task::Batches, ends_ns);

@@ -1,7 +1,7 @@
 //! The first stage: decides whether and in which form a message is stored. It changes nothing.
 //!
-//! The order of the checks is upstream's, so that a message with several faults gets the same error.
-//! Messages of a batch are checked in another order ([`super::staged`]), as there.
+//! The checks run in upstream's order, so that a message with several faults gets the same error.
+//! As upstream, batch messages use a different order ([`super::staged`]).
 
 use super::Turn;
 use super::asks::{Asks, given, sequence};
@@ -15,7 +15,7 @@ use crate::wire::headers;
 use std::borrow::Cow;
 use std::sync::atomic::Ordering;
 
-/// Bytes of the largest record that files can hold.
+/// The file store's maximum record size, in bytes.
 const RECORD_LEN_MAX: u64 = record::RECORD_LEN_MAX as u64;
 
 /// Why a message is not stored.
@@ -55,13 +55,13 @@ pub enum Rollup {
     All,
 }
 
-/// A message that will be stored, in the form in which it will be.
+/// A validated message, in the form in which it will be stored.
 #[derive(Clone, Debug)]
 pub struct Checked<'a> {
     pub subject: Cow<'a, [u8]>,
     pub headers: Cow<'a, [u8]>,
     pub payload: Cow<'a, [u8]>,
-    /// Seconds to live, as the store wants it.
+    /// The TTL in seconds: 0 for none, -1 for `never`.
     pub ttl_s: i64,
     /// The message id; empty without one.
     pub id: &'a [u8],
@@ -96,7 +96,7 @@ impl<'a> Checked<'a> {
         }
     }
 
-    /// As the store takes it.
+    /// The message as input for the store.
     pub fn new_message(&self) -> NewMessage<'_> {
         let Self { subject, headers, payload, ttl_s, .. } = self;
         NewMessage { subject, headers, payload, ttl_s: *ttl_s }
@@ -286,7 +286,7 @@ impl Turn<'_> {
         if self.rules.is_too_large(headers, payload) {
             return Err(errors::STREAM_MESSAGE_EXCEEDS_MAXIMUM);
         }
-        // A counter may have grown.
+        // Rewriting a counter may have enlarged the message.
         let max_payload = self.stream.ctx.max_payload.load(Ordering::Relaxed);
         if checked.value.is_some() && headers + payload > max_payload {
             return Err(errors::STREAM_MESSAGE_EXCEEDS_MAXIMUM);
@@ -330,7 +330,7 @@ impl Turn<'_> {
         Err(errors::stream_store_failed(too_large))
     }
 
-    /// Refuses `size` bytes more where account or server have no room for them.
+    /// Checks that `size` more bytes fit within the account and server limits.
     fn check_room(&self, size: u64) -> Result<(), ApiError> {
         let grown = self.store.bytes().saturating_sub(self.bytes_before);
         match grown.saturating_add(size) <= self.room {

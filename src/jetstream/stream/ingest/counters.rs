@@ -37,16 +37,16 @@ impl Counter {
     }
 }
 
-/// An integer of any length, in decimal: it is read, added to and written, and nothing else.
+/// An arbitrary-precision decimal integer that supports only parsing, addition and printing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Integer {
     is_negative: bool,
-    /// Lowest first, without zeros at the end.
+    /// Least significant digit first, without leading zeros.
     digits: Vec<u8>,
 }
 
 impl Integer {
-    /// Digits with or without a sign.
+    /// Parses digits with an optional sign.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let (is_negative, digits) = match text {
             [b'-', digits @ ..] => (true, digits),
@@ -65,12 +65,12 @@ impl Integer {
         Self { is_negative: is_negative && len > 0, digits }
     }
 
-    /// The same with the other sign.
+    /// Returns `-self`.
     pub fn negated(&self) -> Self {
         Self::new(!self.is_negative, self.digits.clone())
     }
 
-    /// Their sum.
+    /// Returns `self + other`.
     pub fn plus(&self, other: &Self) -> Self {
         if self.is_negative == other.is_negative {
             return Self::new(self.is_negative, add(&self.digits, &other.digits));

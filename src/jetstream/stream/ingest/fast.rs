@@ -1,8 +1,8 @@
 //! Fast batches: the publisher gets periodic flow acknowledgements and a final one. Go:
 //! `server/stream.go` `processJetStreamFastBatchMsg`, `server/batching.go`.
 //!
-//! A message says by its reply subject where it belongs:
-//! `<prefix>.<id>.<flow>.<gap mode>.<sequence>.<operation>.$FI`.
+//! The reply subject gives a message's batch and position: `<prefix>.<id>.<flow>.<gap
+//! mode>.<sequence>.<operation>.$FI`.
 
 use super::answers::{Flow, More};
 use super::asks::Asks;
@@ -19,17 +19,17 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 
 const SUFFIX: &[u8] = b".$FI";
-/// Messages between two acknowledgements, if the client does not say.
+/// The default number of messages between two flow acks.
 const FLOW: u16 = 10;
-/// As [`FLOW`], at most, shared by all batches that a stream has open.
+/// The maximum number of messages between flow acks, shared by a stream's open batches.
 const FLOW_MAX: u16 = 500;
 
 /// Fast batches of a stream.
 #[derive(Debug, Default)]
 pub struct Batches(pub(super) HashMap<String, Batch>);
 
-/// The last committed message of each open batch. Every replica keeps it, so that the next leader can go
-/// on with the batch.
+/// The last committed message of each open batch. Every replica keeps it, so that the next leader
+/// can go on with the batch.
 #[derive(Debug, Default)]
 pub struct Committed(HashMap<String, LastMessage>);
 
@@ -37,7 +37,7 @@ pub struct Committed(HashMap<String, LastMessage>);
 struct LastMessage {
     reply: Vec<u8>,
     stream_seq: u64,
-    /// When the batch is given up. Nanoseconds since the Unix epoch.
+    /// When the batch expires, in nanoseconds since the Unix epoch.
     ends_ns: i64,
 }
 
@@ -45,7 +45,7 @@ struct LastMessage {
 #[derive(Debug)]
 pub struct Batch {
     _held: Held,
-    /// Sequence of the last message that came.
+    /// The batch sequence of the last message received.
     last: u64,
     /// The stream sequence of that message.
     stream_seq: u64,
@@ -55,7 +55,7 @@ pub struct Batch {
     every: u16,
     /// The client's upper limit for `every`.
     every_max: u16,
-    /// Messages may be missing.
+    /// Whether the batch tolerates gaps.
     gaps: bool,
     /// When an idle batch is abandoned, in nanoseconds since the Unix epoch.
     pub(super) ends_ns: i64,
@@ -96,7 +96,7 @@ impl Place {
         let mut tokens = text.rsplitn(6, |byte| *byte == b'.');
         let (operation, seq, gaps) = (tokens.next()?, tokens.next()?, tokens.next()?);
         let (flow, id) = (tokens.next()?, tokens.next()?);
-        // There is something in front of the id.
+        // Require a prefix before the id.
         tokens.next()?;
         let seq = text::parse_u64(seq).filter(|seq| (1..u64::MAX).contains(seq))?;
         let operation = match (text::parse_u64(operation)?, seq) {
@@ -208,7 +208,7 @@ impl Turn<'_> {
         let ends_ns = time_ns.saturating_add(self.batch_limits().timeout_ns);
         let Some(pipeline) = &mut self.intake.pipeline else { return true };
         let open = &mut pipeline.fast.0;
-        // A batch may end without a message. Look for those whenever the table would grow.
+        // A batch may end without a log entry, so drop expired ones before the table grows.
         if open.len() == open.capacity() {
             open.retain(|_, last| last.ends_ns > self.now_ns);
         }
@@ -219,7 +219,7 @@ impl Turn<'_> {
         true
     }
 
-    /// Takes over the batches of the last leader, and tells their publishers what is stored.
+    /// Resumes the previous leader's batches, and sends each publisher a flow ack.
     pub(super) fn resume_fast(&mut self) {
         let Some(pipeline) = &self.intake.pipeline else { return };
         let open = pipeline.fast.0.values().filter(|last| last.ends_ns > self.now_ns);
@@ -260,7 +260,7 @@ impl Turn<'_> {
             self.tell(reply, &Flow::Ack { seq: 0, msgs: batch.every });
         }
         let asks = Asks::read(message.headers);
-        // Replicas read the place from the reply subject. A relayed one has none.
+        // Replicas read the batch position from the reply subject, which an import has replaced.
         let proposed = if reply.ends_with(SUFFIX) { reply } else { b"" };
         match self.check_staged(message, &asks, &mut Staged::default()) {
             Ok(checked) => match self.put(message, &checked, proposed) {

@@ -1,5 +1,5 @@
-//! What a replica takes over from its leader outside the log: the state of a snapshot, and the messages
-//! of a catch-up.
+//! Applies data that a replica gets from its leader outside the log: snapshot state and catch-up
+//! messages.
 
 use super::Turn;
 use super::asks::Asks;
@@ -41,8 +41,8 @@ impl Stream {
         });
     }
 
-    /// Removes the messages after `seq`, which the log or the leader brings again. Returns whether
-    /// that worked.
+    /// Removes the messages after `seq`, for the log or the leader to supply again. Returns whether
+    /// it succeeded.
     pub(in crate::jetstream::stream) fn rewind(self: &Arc<Self>, seq: u64) -> bool {
         self.write(|turn| turn.rewind(seq))
     }
@@ -93,7 +93,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Uses up the sequences up to `last`.
+    /// Skips the sequences up to `last`.
     pub(super) fn skip_through(&mut self, last: u64) -> Result<(), StoreError> {
         let count = last.saturating_sub(self.store.last_seq());
         if count > 0 {
@@ -103,8 +103,8 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Stores a message or a gap under the leader's sequence. Returns whether it comes next: a route
-    /// that reconnects loses parts.
+    /// Stores a message or a gap at the leader's sequence. Returns false if the part is unreadable
+    /// or out of order; a route that reconnects loses parts.
     fn store_fetched(&mut self, part: &[u8]) -> Result<bool, StoreError> {
         let (next, mut buffer) = (self.store.last_seq() + 1, Vec::new());
         let message = match Entry::decode(part) {

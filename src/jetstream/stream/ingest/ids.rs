@@ -12,9 +12,9 @@ pub struct Ids {
     hasher: HighwayHasher,
     /// Oldest first.
     entries: VecDeque<Entry>,
-    /// How many entries went from the front so far.
+    /// The number of entries removed from the front so far.
     gone: u64,
-    /// The number of each id's latest entry, counted from the first that there ever was.
+    /// The absolute number of each id's latest entry; subtract `gone` to index `entries`.
     latest: HashTable<u64>,
 }
 
@@ -26,7 +26,7 @@ struct Entry {
 }
 
 impl Ids {
-    /// None yet.
+    /// Creates an empty set with a random hash key.
     pub fn new(rng: &mut Rng) -> Self {
         Self {
             hasher: HighwayHasher::new(Key(std::array::from_fn(|_| rng.next_u64()))),
@@ -40,7 +40,7 @@ impl Ids {
         self.hasher.clone().hash128(id)
     }
 
-    /// The sequence that an id was stored as, not longer ago than `window_ns`.
+    /// The sequence of the message with this id, if it was stored within `window_ns`.
     pub fn get(&self, id: &[u8], window_ns: i64, now_ns: i64) -> Option<u64> {
         if self.entries.is_empty() {
             return None;
@@ -79,20 +79,20 @@ impl Ids {
                 return Some(first.time_ns.saturating_add(window_ns));
             }
             let (hash, number) = (first.hash, self.gone);
-            // The id may have come again since.
+            // Keep the id if it has a newer entry.
             if let Ok(entry) = self.latest.find_entry(hash[0], |known| *known == number) {
                 entry.remove();
             }
             self.entries.pop_front();
             self.gone += 1;
         }
-        // Nothing is left: give the memory of a busy time back.
+        // The set is empty: release the memory left from a burst.
         self.entries = VecDeque::new();
         self.latest = HashTable::new();
         None
     }
 
-    /// How many there are.
+    /// The number of distinct ids.
     #[cfg(test)]
     pub fn len(&self) -> usize {
         self.latest.len()

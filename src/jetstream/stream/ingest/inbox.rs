@@ -1,8 +1,7 @@
 //! Messages that wait while another thread works on their stream.
 //!
-//! Only one thread at a time changes a stream. A connection's thread that brings messages stores them
-//! itself if no other thread is at work. Otherwise it leaves a copy here and goes on with its
-//! connection.
+//! Only one thread at a time ingests into a stream. A connection's thread stores its messages
+//! itself if the stream is idle. Otherwise it leaves copies here and returns to its connection.
 
 use super::Incoming;
 use crate::base::lock::{Mutex, Rank};
@@ -12,7 +11,7 @@ use crate::broker::Arrival;
 #[derive(Clone, Debug, Default)]
 pub struct Letters {
     buffer: Vec<u8>,
-    /// Where subject, reply, headers and payload of each end.
+    /// The end offsets of each message's subject, reply, headers and payload.
     ends: Vec<[usize; 4]>,
 }
 
@@ -26,7 +25,7 @@ impl Letters {
         }));
     }
 
-    /// How many there are.
+    /// The number of messages.
     pub fn len(&self) -> usize {
         self.ends.len()
     }
@@ -36,7 +35,7 @@ impl Letters {
         self.ends.is_empty()
     }
 
-    /// Bytes of all.
+    /// The total size in bytes.
     pub fn bytes(&self) -> usize {
         self.buffer.len()
     }
@@ -62,7 +61,7 @@ impl Letters {
 /// The result of offering messages to a stream.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Offered {
-    /// No other thread is at work: the caller works on the stream from now on.
+    /// The stream was idle; the caller is now the ingesting thread.
     Begin,
     /// The messages wait in the inbox.
     Left,
@@ -77,7 +76,7 @@ pub struct Inbox(Mutex<Waiting>);
 #[derive(Debug, Default)]
 struct Waiting {
     letters: Letters,
-    /// A thread is at work.
+    /// A thread is ingesting.
     is_busy: bool,
 }
 
@@ -88,7 +87,8 @@ impl Default for Inbox {
 }
 
 impl Inbox {
-    /// Starts to work, or leaves the messages unless more than `max` messages or bytes wait then.
+    /// Makes the caller the ingesting thread, or else queues the messages, up to `max` messages and
+    /// `max_bytes`.
     pub fn offer(&self, arrivals: &[Arrival<'_>], (max, max_bytes): (usize, usize)) -> Offered {
         let mut waiting = self.0.lock();
         if !waiting.is_busy {
@@ -106,14 +106,14 @@ impl Inbox {
         Offered::Left
     }
 
-    /// The messages that wait. After `None` the caller does not work on the stream any more.
+    /// Takes the queued messages. After `None` the caller is no longer the ingesting thread.
     pub fn take(&self) -> Option<Letters> {
         let mut waiting = self.0.lock();
         waiting.is_busy = !waiting.letters.is_empty();
         waiting.is_busy.then(|| std::mem::take(&mut waiting.letters))
     }
 
-    /// Ends the work although messages may wait, because the thread that did it panicked.
+    /// Releases the stream after the ingesting thread panicked, even if messages are queued.
     pub fn give_up(&self) {
         self.0.lock().is_busy = false;
     }

@@ -2,24 +2,24 @@
 //!
 //! | file | owns |
 //! | --- | --- |
-//! | `mod.rs` | one hold of the stream, from a message to its answer |
-//! | `inbox.rs` | messages that came while another thread held the stream |
-//! | `asks.rs`, `answers.rs` | request headers; acknowledgements |
+//! | `mod.rs` | a turn: one hold of the stream's lock, from message to ack |
+//! | `inbox.rs` | messages that arrive while another thread is ingesting |
+//! | `asks.rs`, `answers.rs` | request headers; acks |
 //! | `check.rs`, `schedules.rs`, `counters.rs` | the first stage: may refuse, changes nothing |
 //! | `apply.rs` | the second stage: stores a checked message |
 //! | `atomic.rs`, `fast.rs`, `staged.rs`, `open.rs` | batches |
 //! | `sourced.rs` | messages of mirrors and sources |
 //! | `pipeline.rs` | the leader's proposals in a replicated stream |
-//! | `agreed.rs` | applies committed messages on every replica |
-//! | `fetched.rs` | what a replica takes over from its leader in a catch-up |
-//! | `ids.rs` | duplicates |
-//! | `rules.rs` | the configuration, made ready |
+//! | `agreed.rs` | applying committed messages on every replica |
+//! | `fetched.rs` | snapshot state and catch-up messages from the leader |
+//! | `ids.rs` | duplicate detection |
+//! | `rules.rs` | the configuration, prepared for ingesting |
 //! | `timers.rs` | expiry, schedules and other deadlines |
 //! | `traced.rs` | message tracing |
-//! | `syncing.rs`, `upkeep.rs` | the disk |
+//! | `syncing.rs`, `upkeep.rs` | syncing and file maintenance |
 //!
-//! Neither stage depends on its caller: a checked message can be stored at once, as here, or after other
-//! servers have agreed to it.
+//! The two stages are independent, so a checked message can be stored at once or after Raft has
+//! committed it.
 
 mod advisories;
 mod agreed;
@@ -72,13 +72,13 @@ use std::sync::Arc;
 use syncing::Written;
 use timers::{Agenda, Task};
 
-/// Messages that are taken in one hold of the stream.
+/// The most messages ingested per hold of the stream's lock.
 const HOLD: usize = 256;
-/// Messages whose subjects are looked up together.
+/// How many subjects the store looks up in one batch.
 const TOGETHER: usize = 64;
 /// How many messages of other connections a thread stores before a task takes over.
 const FOR_OTHERS: usize = 4 * HOLD;
-/// Messages and bytes that wait for a stream at most, if not configured otherwise.
+/// The default limits on a stream's buffered messages and bytes.
 const WAITING_MAX: (usize, usize) = (100_000, 128 << 20);
 
 /// A message that was published to the stream.
@@ -114,11 +114,11 @@ pub struct Intake {
     fast: fast::Batches,
     agenda: Agenda,
     written: Written,
-    /// Only where several servers store the stream.
+    /// Set only for a replicated stream.
     pipeline: Option<Box<Pipeline>>,
-    /// A task is tidying its files.
+    /// File maintenance is running.
     is_kept_up: bool,
-    /// Nothing is taken any more, nor answered.
+    /// The stream no longer stores or acks messages.
     is_closed: bool,
     /// A reused buffer for loaded messages.
     found: StoredMessage,
@@ -140,7 +140,7 @@ struct Turn<'a> {
     /// The account's free bytes and the stream's size at the start of the turn.
     room: u64,
     bytes_before: u64,
-    /// Something was written.
+    /// The turn has changed the store.
     is_changed: bool,
     wants_sync: bool,
     failed: Option<StoreError>,
@@ -160,7 +160,7 @@ impl Service for Stream {
 }
 
 impl Stream {
-    /// Takes messages, or leaves them to the thread that is at work.
+    /// Ingests messages, or queues them for the thread that is already ingesting.
     fn receive(self: Arc<Self>, arrivals: &[Arrival<'_>], posts: &mut Posts) {
         match self.inbox.offer(arrivals, self.waiting_max()) {
             Offered::Begin => {}
@@ -175,7 +175,7 @@ impl Stream {
     }
 }
 
-/// The thread that works on a stream, until no messages wait.
+/// Held by the ingesting thread until the inbox is empty.
 struct AtWork<'a>(&'a Arc<Stream>);
 
 impl AtWork<'_> {
@@ -209,7 +209,7 @@ impl Drop for AtWork<'_> {
 }
 
 impl Stream {
-    /// Messages and bytes that may wait.
+    /// The limits on buffered messages and bytes.
     fn waiting_max(&self) -> (usize, usize) {
         let options = self.ctx.options.load();
         let or = |limit: i64, default| {
@@ -264,7 +264,7 @@ impl Stream {
                 return;
             }
             let is_file = matches!(store, Store::File(_));
-            // Where several servers store the stream, their log is synced.
+            // A replicated stream syncs its Raft log instead.
             let always = is_file && options.sync_always && intake.pipeline.is_none();
             let rules = intake.rules(self);
             let (room, bytes_before) = (account.room(&self.config.load()), store.get().bytes());
@@ -351,7 +351,7 @@ impl Intake {
             answer: Vec::new(),
             effects: Effects::default(),
         };
-        // A store that cannot be cut says so again when it is written to.
+        // Ignore a failed truncation: the next write reports the error.
         if let Some(last_seq) = atomic::unfinished(store) {
             let _ = store.truncate(last_seq, ctx.now_ns());
         }
@@ -359,7 +359,7 @@ impl Intake {
         intake
     }
 
-    /// The stream ends. Batches that are open are given up.
+    /// Stops ingesting and drops open batches.
     pub(super) fn close(&mut self) {
         self.is_closed = true;
         self.atomic = atomic::Batches::default();
@@ -386,7 +386,7 @@ impl Intake {
                 self.last_id = id.to_vec();
             }
         }
-        // Whatever may be due is looked at once.
+        // Run each task once, in case it became due while the stream was stopped.
         let config = &self.rules.config;
         for (task, is_wanted) in [
             (Task::Expire, config.max_age.0 > 0 || config.allow_msg_ttl),
@@ -427,7 +427,7 @@ impl Turn<'_> {
         some.for_each(|message| self.take(&message));
     }
 
-    /// Takes a message, and answers if an answer is wanted.
+    /// Ingests one message, and acks it if it has a reply subject.
     fn take(&mut self, message: &Incoming<'_>) {
         if self.failed.is_some() || self.waits(message) {
             return;
@@ -444,7 +444,7 @@ impl Turn<'_> {
         }
         match self.check(message, &asks, Origin::Client) {
             Ok(checked) => match self.put(message, &checked, message.reply) {
-                // Where several servers store it, that happens later.
+                // A replicated stream acks after the commit.
                 Ok(_) if self.is_replicated() => {}
                 Ok(seq) => {
                     let value = checked.value.as_deref();
@@ -494,7 +494,7 @@ impl Turn<'_> {
         self.posts.post(&Post { account, to, subject, reply: b"", headers: b"", payload });
     }
 
-    /// Something could not be written. Nothing more is stored.
+    /// Records a write error; the turn stores nothing more.
     #[cold]
     fn store_failed(&mut self, error: StoreError) {
         self.failed.get_or_insert(error);
@@ -510,8 +510,8 @@ impl Turn<'_> {
         self.removals.note(effects, self.store);
     }
 
-    /// Writes the new messages to the files, so that they survive the end of this process, and wakes the
-    /// consumers that wait for messages. Returns whether a sync is due.
+    /// Writes the new messages to the files, so that they survive the end of this process, and
+    /// wakes the consumers that wait for messages. Returns whether a sync is due.
     fn finish(&mut self) -> bool {
         if !self.is_changed {
             return self.wants_sync;

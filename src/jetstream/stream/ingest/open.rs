@@ -8,11 +8,11 @@ use std::time::Duration;
 /// Limits for batches, from the configuration or upstream's defaults.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Messages of an atomic batch.
+    /// The maximum number of messages in an atomic batch.
     pub atomic_size: u64,
-    /// Open atomic batches of a stream, and of the server.
+    /// The maximum open atomic batches per stream and per server.
     pub atomic: (usize, usize),
-    /// Open fast batches of a stream, and of the server.
+    /// The maximum open fast batches per stream and per server.
     pub fast: (usize, usize),
     /// How long a batch waits for its next message, nanoseconds.
     pub timeout_ns: i64,
@@ -42,7 +42,7 @@ impl Limits {
     }
 }
 
-/// Bytes that the atomic batches of a server hold at most, since they wait in memory.
+/// The server-wide size limit of open atomic batches, which are held in memory.
 const BYTES_MAX: usize = 1 << 30;
 
 /// Counts the open batches of one kind, over all streams.
@@ -53,16 +53,16 @@ pub struct Open {
 }
 
 impl Open {
-    /// Counts a batch in, unless there are `max` already.
+    /// Reserves a slot for a batch, unless `max` are open.
     pub fn begin(self: &Arc<Self>, max: usize) -> Option<Held> {
         let held = Held { open: self.clone(), bytes: 0 };
-        // The batch that exceeds the limit takes itself out again.
+        // Over the limit, dropping `held` undoes the increment.
         let before = self.batches.fetch_add(1, Ordering::Relaxed);
         (before < max).then_some(held)
     }
 }
 
-/// The part of one batch; given back when it is dropped.
+/// One batch's slot and bytes; released on drop.
 #[derive(Debug)]
 pub struct Held {
     open: Arc<Open>,
@@ -70,7 +70,7 @@ pub struct Held {
 }
 
 impl Held {
-    /// Counts more bytes in; whether there is room for them.
+    /// Adds bytes to the batch. Returns whether the total is within the limit.
     pub fn grow(&mut self, bytes: usize) -> bool {
         self.bytes += bytes;
         self.open.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= BYTES_MAX

@@ -1,8 +1,9 @@
-//! The leader's side of a replicated stream: it checks messages and proposes them, and every replica
-//! stores them once they are committed.
+//! The leader's side of a replicated stream: it checks messages and proposes them, and every
+//! replica stores them once they are committed.
 //!
-//! A message whose checks depend on messages in flight waits until those are stored: one that expects
-//! a certain last sequence, for example. All later messages wait behind it, so that the order stays.
+//! A message whose checks depend on messages in flight waits until those are stored: one that
+//! expects a certain last sequence, for example. All later messages wait behind it, so that the
+//! order stays.
 
 use super::agreed::OpenBatch;
 use super::asks::{Asks, given};
@@ -25,29 +26,29 @@ use std::collections::VecDeque;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
-/// Bytes at which the next append entry begins.
+/// The size at which a new append entry is started.
 const BATCH_BYTES: usize = 256 << 10;
-/// A smaller append entry gathers more messages until those before it are stored. Many publishers with
-/// one message each then share the writes and round trips of one entry.
+/// An append entry below this size keeps collecting messages until the earlier entries are stored.
+/// Many publishers with one message each then share one entry's writes and round trips.
 const GATHER_BYTES: usize = 16 << 10;
-/// Bytes in flight at which messages wait, so that a route never has more than it may buffer.
+/// New messages wait once this many bytes are in flight, so that a route's buffer cannot overflow.
 const IN_FLIGHT_BYTES: u64 = 16 << 20;
 /// Bytes that the checks may add to a message: a counter's value, a time to live.
 const GROWTH: u64 = 1024;
 /// Gaps up to this length are proposed as skipped messages, which servers before 2.14 can read.
 const SHORT_GAP: u64 = 4096;
 
-/// The state of a replicated stream between two messages.
+/// The ingest state of a replicated stream.
 #[derive(Debug, Default)]
 pub struct Pipeline {
     /// Messages that were committed and then refused: they have an entry, but no sequence.
     pub refused: u64,
-    /// The last sequence after the entries that were applied, once one of them has told it. The store
-    /// is further while the log is replayed.
+    /// The stream sequence that the applied entries have reached; `None` until one reveals it.
+    /// During log replay the store is ahead of it.
     pub position: Option<u64>,
     /// An atomic batch whose last message is not committed yet.
     pub open: Option<OpenBatch>,
-    /// How far the fast batches are.
+    /// The progress of open fast batches.
     pub fast: super::fast::Committed,
     /// Only on the leader.
     pub leading: Option<Leading>,
@@ -58,7 +59,7 @@ pub struct Pipeline {
 #[derive(Debug, Default)]
 struct Waiting {
     chunks: VecDeque<Letters>,
-    /// Messages of the first chunk that are taken already.
+    /// The number of messages already taken from the first chunk.
     taken: usize,
     messages: usize,
     bytes: usize,
@@ -87,16 +88,16 @@ impl Waiting {
     }
 }
 
-/// What the leader knows of its proposals that are not stored yet.
+/// The leader's record of its proposals in flight.
 #[derive(Debug, Default)]
 pub struct Leading {
     /// The term in which it leads.
     pub term: u64,
     /// The last sequence, counting messages in flight and refused ones.
     pub last_seq: u64,
-    /// Entries that the group has not been given yet.
+    /// Entries not yet proposed.
     batches: Vec<Batch>,
-    /// `last_seq` when the group was last given entries.
+    /// The value of `last_seq` at the last proposal.
     proposed: u64,
     in_flight: VecDeque<InFlight>,
     /// The size of the messages in flight, as the store counts it.
@@ -107,7 +108,7 @@ pub struct Leading {
     counters: HashMap<u64, Counter>,
     ids: HashSet<u64>,
     hasher: DefaultHashBuilder,
-    /// Answers that may leave when this sequence is stored.
+    /// Acks, each held until its sequence is stored.
     parked: VecDeque<(u64, Posts)>,
     /// Reused to encode messages.
     buffer: Vec<u8>,
@@ -136,7 +137,7 @@ impl Leading {
         }
     }
 
-    /// Adds a message with the next sequence. `head` is what its entry begins with.
+    /// Adds a message with the next sequence. `head` is the entry's prefix.
     fn push_message(&mut self, head: &[u8], message: Message<'_>) {
         let mut body = std::mem::take(&mut self.buffer);
         Message { last_seq: self.last_seq, ..message }.encode(&mut body);
@@ -177,7 +178,7 @@ impl Intake {
         self.pipeline.as_ref()?.leading.as_ref()
     }
 
-    /// Hands the entries of a turn to the group, unless they gather; see [`GATHER_BYTES`].
+    /// Proposes a turn's entries, unless they wait for more; see [`GATHER_BYTES`].
     pub(super) fn propose_batches(&mut self, stream: &Stream, posts: &mut Posts) {
         let gathers = |leading: &Leading| {
             matches!(&leading.batches[..], [open] if open.bytes() < GATHER_BYTES)
@@ -197,7 +198,7 @@ impl Intake {
         let accepts =
             |batch| stream.group().is_some_and(|group| group.propose(*term, batch, posts).is_ok());
         if !batches.drain(..).all(accepts) {
-            // Another server leads, or will. The publishers time out and send again.
+            // Leadership is lost. The publishers time out and retry.
             pipeline.leading = None;
         }
     }
@@ -216,7 +217,7 @@ impl Intake {
 }
 
 impl Stream {
-    /// A turn from a thread that is in no delivery.
+    /// Like [`Stream::turn`], for callers outside a delivery.
     pub(super) fn turn_alone(self: &Arc<Self>, work: impl FnOnce(&mut Turn<'_>)) {
         service::publish(&self.ctx.hub, self.endpoint(), |posts| self.turn(posts, work));
     }
@@ -231,8 +232,8 @@ impl Stream {
         self.lock().intake.pipeline = Some(Box::default());
     }
 
-    /// Stores messages directly from now on. The rest of the group's log comes first: another leader
-    /// may have acknowledged it, and this server's own publishers wait for it.
+    /// Switches to storing messages directly. Applies the rest of the log first: another leader may
+    /// have acked those messages, and local publishers are waiting for their acks.
     pub(in crate::jetstream::stream) fn end_replication(self: &Arc<Self>) {
         self.turn_alone(|turn| {
             turn.intake.propose_all(self, turn.posts);
@@ -259,7 +260,7 @@ impl Stream {
         });
     }
 
-    /// Forgets all that is not committed: publishers send it to the next leader.
+    /// Drops all uncommitted messages; publishers retry with the next leader.
     pub(in crate::jetstream::stream) fn end_leading(&self) {
         let intake = &mut self.lock().intake;
         (intake.atomic, intake.fast) = Default::default();
@@ -268,8 +269,8 @@ impl Stream {
         }
     }
 
-    /// Proposes an entry that is no message, such as a purge. Returns whether this server leads. Not to
-    /// be called from within a delivery.
+    /// Proposes a non-message entry, such as a purge. Returns whether this server leads. Do not
+    /// call it from within a delivery.
     pub fn propose(self: &Arc<Self>, entry: &[u8]) -> bool {
         let mut leads = false;
         self.turn_alone(|turn| {
@@ -295,7 +296,7 @@ impl Turn<'_> {
         self.intake.pipeline.is_some()
     }
 
-    /// Whether this server answers for the stream: it is alone, or leads.
+    /// Whether this server sends the acks: it is the leader, or the stream is unreplicated.
     pub(super) fn speaks(&self) -> bool {
         self.intake.pipeline.as_ref().is_none_or(|pipeline| pipeline.leading.is_some())
     }
@@ -304,14 +305,15 @@ impl Turn<'_> {
         self.intake.pipeline.as_mut()?.leading.as_mut()
     }
 
-    /// Looks at the schedules and expired messages that a follower leaves to its leader.
+    /// Schedules the expiry and message schedule tasks, which followers leave to the leader.
     fn plan_as_leader(&mut self) {
         self.store.reset_state();
         self.plan(Task::Expire, self.now_ns);
         self.plan_schedules();
     }
 
-    /// Queues a message that cannot be checked yet. Returns whether it cannot.
+    /// Queues a message that cannot be checked yet, or rejects it if the queue is full. Returns
+    /// false if the caller can process it now.
     pub(super) fn waits(&mut self, message: &Incoming<'_>) -> bool {
         let Some(pipeline) = &self.intake.pipeline else { return false };
         let Waiting { messages, bytes, .. } = pipeline.waiting;
@@ -405,8 +407,8 @@ impl Turn<'_> {
         leading.counters.get(&leading.hasher.hash_one(subject)).cloned()
     }
 
-    /// Proposes a checked message, and returns the sequence that it will have. `batch` is the id of its
-    /// atomic batch, its place there, and whether it is the last one.
+    /// Proposes a checked message and returns its future sequence. `batch` holds its atomic batch's
+    /// id, its batch sequence, and whether it is the last message.
     pub(super) fn propose(
         &mut self,
         message: &Incoming<'_>,

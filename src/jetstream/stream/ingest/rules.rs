@@ -15,9 +15,9 @@ const SECOND_NS: i64 = 1_000_000_000;
 pub struct Rules {
     /// The configuration.
     pub config: Arc<StreamConfig>,
-    /// How acknowledgements are written.
+    /// The encoder for acks.
     pub acks: Acks,
-    /// Where stored messages are published again.
+    /// The republish transform.
     pub republish: Option<Transform>,
     transform: Option<Transform>,
 }

@@ -11,7 +11,7 @@ use crate::store::schedules::Schedule;
 use crate::store::stream::Filter;
 use crate::wire::{headers, subject};
 
-/// When a schedule is tried again whose message was refused.
+/// The retry delay for a schedule whose message was rejected.
 const RETRY_NS: i64 = 1_000_000_000;
 
 impl Turn<'_> {

@@ -15,13 +15,13 @@ use std::sync::Arc;
 /// A message of another stream.
 #[derive(Clone, Debug)]
 pub struct Sourced<'a> {
-    /// Its subject here.
+    /// The subject to store the message under.
     pub subject: Cow<'a, [u8]>,
-    /// Its header block, which says where it comes from unless this is a mirror.
+    /// The header block; it includes `Nats-Stream-Source` unless this is a mirror.
     pub headers: Vec<u8>,
-    /// The rest.
+    /// The body.
     pub payload: &'a [u8],
-    /// Sequence and time that it keeps: in a mirror.
+    /// The origin's sequence and timestamp, which only a mirror preserves.
     pub place: Option<(u64, i64)>,
 }
 
@@ -71,7 +71,7 @@ impl Turn<'_> {
             return Ok(());
         }
         let asks = Asks::read(headers);
-        // A mirror has all that its origin has.
+        // Skip a duplicate of a message in flight. Mirrors never deduplicate.
         if place.is_none() && self.is_in_flight(&asks) {
             return Ok(());
         }

@@ -16,7 +16,7 @@ pub struct Staged {
     ids: HashSet<Vec<u8>>,
     counters: HashMap<Vec<u8>, Counter>,
     subjects: HashMap<Vec<u8>, OfSubject>,
-    /// Last sequences that were asked for and found.
+    /// Expected last sequences that are already verified, by subject.
     expected: HashMap<Vec<u8>, u64>,
     messages: u64,
     bytes: u64,
@@ -25,7 +25,7 @@ pub struct Staged {
 #[derive(Clone, Copy, Debug, Default)]
 struct OfSubject {
     messages: u64,
-    /// The last one is a schedule.
+    /// The subject's last message in the batch is a schedule.
     is_schedule: bool,
 }
 

@@ -77,8 +77,8 @@ impl Work for Waker {
 }
 
 impl Stream {
-    /// Changes the stored messages on request. When this returns, the change is written, and durable
-    /// with `sync_interval: always`. Blocks. Not to be called from within a delivery.
+    /// Changes the stored messages on request. When this returns, the change is written, and
+    /// durable with `sync_interval: always`. Blocks. Not to be called from within a delivery.
     ///
     /// # Errors
     /// If the change or the disk fails.

@@ -1,4 +1,4 @@
-//! A stream on a disk that loses what was not synced.
+//! Tests a stream on a simulated disk that loses unsynced writes.
 
 use super::*;
 use crate::base::Env;
@@ -15,7 +15,7 @@ use crate::logging::Logger;
 use std::path::Path;
 use std::sync::Weak;
 
-/// What came back from the stream.
+/// Collects the subject and payload of acks and advisories.
 #[derive(Debug)]
 struct Answers(Mutex<Vec<(String, String)>>);
 
@@ -72,7 +72,7 @@ impl Bench {
         });
     }
 
-    /// Replies that were answered so far.
+    /// The subjects received so far.
     fn answered(&self) -> Vec<String> {
         self.answers.0.lock().iter().map(|(to, _)| to.clone()).collect()
     }
@@ -92,7 +92,7 @@ async fn nothing_is_acknowledged_before_it_is_durable() {
         if n % 20 != 0 {
             continue;
         }
-        // The power goes: whoever was answered before finds its message.
+        // Simulate a power loss: every acked message must survive.
         let answered = bench.answered();
         let crashed = Bench::new(bench.fs.crash(n), true);
         let stream = crashed.account.stream("S").unwrap();

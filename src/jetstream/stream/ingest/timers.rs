@@ -18,13 +18,13 @@ pub enum Task {
     Expire,
     /// Publish the messages of due schedules.
     Schedules,
-    /// Forget ids of messages.
+    /// Expire message ids from the duplicate window.
     Ids,
-    /// Give up batches to which nothing was added.
+    /// Abandon idle batches.
     Batches,
     /// Sync the store.
     Sync,
-    /// Write the index, and make files smaller.
+    /// Write the index and compact the files.
     Upkeep,
 }
 
@@ -37,7 +37,7 @@ const PAUSE_NS: i64 = 50_000_000;
 #[derive(Debug, Default)]
 pub struct Agenda {
     due: [Option<i64>; TASKS],
-    /// When the stream will be called, by both clocks.
+    /// When the timer fires, on the wall and monotonic clocks.
     armed: Option<(i64, Mono)>,
 }
 

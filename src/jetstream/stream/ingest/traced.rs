@@ -55,7 +55,7 @@ impl Turn<'_> {
         Stored { stream, error, ..Stored::default() }
     }
 
-    /// An error in the words of traces, which say more than answers.
+    /// The error text for a trace, which is more detailed than the one in an ack.
     fn explain(&mut self, message: &Incoming<'_>, asks: &Asks<'_>, error: &ApiError) -> String {
         let text = &error.description;
         // The error text ends with the actual value.

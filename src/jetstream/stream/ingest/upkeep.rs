@@ -8,9 +8,9 @@ use crate::store::stream::StoreError;
 use std::io;
 use std::sync::Arc;
 
-/// Time between two rounds, while something is written.
+/// The maintenance interval of a stream that is being written to.
 pub const INTERVAL_NS: i64 = 120_000_000_000;
-/// Time until the next one is begun, if there is something to remove.
+/// The delay before maintenance when there is space to reclaim.
 pub const SOON_NS: i64 = 50_000_000;
 
 /// Begins a round, or puts it off while another one is under way.

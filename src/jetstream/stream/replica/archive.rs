@@ -37,7 +37,7 @@ impl Replica {
                     "failed to get consumer state for '{stream} > {name}'"
                 )));
             };
-            // The info does not say which messages are pending, so all above the floor come again.
+            // The info does not list the pending messages, so redeliver all above the ack floor.
             let delivered = if num_ack_pending > 0 { ack_floor } else { delivered };
             let state = ConsumerState { delivered, ack_floor, ..ConsumerState::default() };
             Ok(Consumer { config: consumer.named_config(), state })

@@ -1,5 +1,5 @@
-//! The follower's side of a catch-up: fetches the messages that the group's log does not have any more
-//! from the leader. Go: `processSnapshot`.
+//! The follower's side of a catch-up: fetches the messages that the group's log does not have any
+//! more from the leader. Go: `processSnapshot`.
 
 use super::Replica;
 use crate::base::json;
@@ -11,15 +11,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The first message has to come within this time. A leader that is not ready ignores requests.
+/// The timeout for the first message. A leader that is not ready ignores requests.
 const FIRST: Duration = Duration::from_secs(2);
-/// The same for each further one.
+/// The timeout for each later message.
 const NEXT: Duration = Duration::from_secs(10);
 /// Time between two attempts.
 const PAUSE: Duration = Duration::from_millis(250);
-/// How often a waiting thread looks whether the leader has changed, or the stream has ended.
+/// How often a waiting thread checks for a leader change or a stopped stream.
 pub(super) const POLL: Duration = Duration::from_millis(50);
-/// Parts that are stored at once.
+/// How many catch-up messages are stored in one batch.
 const AT_ONCE: usize = 256;
 
 /// Asks the leader for messages.
@@ -33,7 +33,7 @@ pub struct SyncRequest {
     pub first_seq: u64,
     /// The last sequence.
     pub last_seq: u64,
-    /// Ranges without messages may come as such.
+    /// The requester accepts deleted sequences as ranges.
     pub delete_ranges: bool,
     /// The leader must have applied this index of the log.
     pub min_applied: u64,
@@ -56,7 +56,8 @@ impl Replica {
         self.catching_up.load(Ordering::Acquire) || self.is_damaged()
     }
 
-    /// Takes over the state of the snapshot at `index`. Returns whether it did. Blocks.
+    /// Applies the snapshot at `index`, catching up if needed. Returns whether it succeeded.
+    /// Blocks.
     pub(super) fn restore(
         self: &Arc<Self>,
         stream: &Arc<Stream>,
@@ -71,15 +72,15 @@ impl Replica {
             return false;
         }
         let mut locked = stream.lock();
-        // A store with later messages knows later positions.
+        // A store that is ahead of the snapshot already has newer source positions.
         if locked.store.get().last_seq() == state.last_seq {
             locked.store.get_mut().apply_sources_state(&state.sources);
         }
         true
     }
 
-    /// Fetches the messages up to `last_seq`, from a leader that has applied index `min_applied`. Blocks
-    /// until they are here, and returns `false` if the stream leaves its group before.
+    /// Fetches the messages up to `last_seq`, from a leader that has applied index `min_applied`.
+    /// Blocks until they are here, and returns `false` if the stream leaves its group before.
     pub(super) fn catch_up(
         self: &Arc<Self>,
         stream: &Arc<Stream>,
@@ -91,7 +92,7 @@ impl Replica {
         self.catching_up.store(true, Ordering::Release);
         self.answer_direct();
         while !is_complete() && self.has(group) && !stream.ctx.tasks.is_cancelled() {
-            // Only another server can have them.
+            // Only another server can supply the messages, so this one must not lead.
             group.step_down(None);
             if group.leader().is_none() {
                 stream.ctx.hub.env.pause(POLL);
@@ -150,7 +151,7 @@ impl Replica {
                 parts.iter().map(|part| &part.reply).filter(|reply| !reply.is_empty());
             if !is_stored {
                 let problem = "bad catchup msg";
-                // Upstream's leaders take one such answer only.
+                // Upstream leaders accept only one error reply.
                 replies.next().inspect(|reply| cluster.send(reply, b"", problem.as_bytes()));
                 return Err(problem);
             }

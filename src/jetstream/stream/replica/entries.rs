@@ -1,11 +1,11 @@
-//! Entries of a stream's group, byte for byte upstream's.
+//! The log entries of a stream's group, byte-compatible with upstream.
 
 use crate::base::codec::{Cursor, put_uvarint};
 use crate::base::json;
 use crate::jetstream::cluster::assignment::Requester;
 use serde::{Deserialize, Serialize};
 
-/// What the first byte of an entry says.
+/// Op codes: the first byte of an entry.
 pub const MESSAGE: u8 = 4;
 const PURGE: u8 = 5;
 const DELETE: u8 = 6;
@@ -14,39 +14,39 @@ const GAP: u8 = 15;
 const IN_BATCH: u8 = 16;
 const ENDS_BATCH: u8 = 17;
 
-/// Flags of a message that only this server sets. Upstream's servers know the lowest bit, which changes
-/// nothing in what is stored, and ignore the others.
+/// Message flags that only this implementation sets. Upstream ignores them: it reads only the
+/// lowest bit, which does not affect what is stored.
 const CHECKED: u64 = 1 << 18;
 const WANTED: u64 = 1 << 19;
 const UNWANTED: u64 = 1 << 20;
 
-/// Bytes that a packed message may have.
+/// The maximum size of a message after decompression.
 const UNPACKED_MAX: usize = 128 << 20;
 
-/// A message on its way into the stream.
+/// A proposed message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Message<'a> {
     /// The sequence before its own, counting messages that were refused.
     pub last_seq: u64,
-    /// When it came, nanoseconds since the Unix epoch.
+    /// The timestamp, in nanoseconds since the Unix epoch.
     pub time_ns: i64,
     /// The subject that it was published to.
     pub subject: &'a [u8],
-    /// Where its publisher wants the acknowledgement.
+    /// The reply subject for the ack.
     pub reply: &'a [u8],
     /// Its header block.
     pub headers: &'a [u8],
-    /// The rest.
+    /// The body.
     pub payload: &'a [u8],
     /// The leader has checked the expected last id. Replicas that have restarted may not know it.
     pub checked: bool,
-    /// Whether a consumer wants it, if the leader has decided that for all replicas. They learn of new
-    /// consumers at different times.
+    /// Whether a consumer has interest, if the leader decided that for all replicas. Replicas learn
+    /// of new consumers at different times.
     pub wanted: Option<bool>,
 }
 
 impl<'a> Message<'a> {
-    /// Appends the message, without what an entry begins with.
+    /// Appends the encoded message to `out`, without the op code.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let short = |bytes: &'a [u8]| &bytes[..bytes.len().min(usize::from(u16::MAX))];
         out.extend_from_slice(&self.last_seq.to_le_bytes());
@@ -79,18 +79,18 @@ impl<'a> Message<'a> {
         Some(Self { last_seq, time_ns, subject, reply, headers, payload, checked, wanted })
     }
 
-    /// Whether it only uses up its sequence.
+    /// Whether this is a placeholder for a skipped sequence.
     pub fn is_skipped(&self) -> bool {
         let Self { subject, headers, payload, time_ns, .. } = self;
         subject.is_empty() && headers.is_empty() && payload.is_empty() && *time_ns == 0
     }
 }
 
-/// A purge that was asked for.
+/// A proposed purge.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Purge {
-    /// Who asked.
+    /// The requesting client.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<Requester>,
     /// The stream.
@@ -99,9 +99,9 @@ pub struct Purge {
     pub last_seq: u64,
     /// The request's subject.
     pub subject: String,
-    /// Where the answer goes.
+    /// The request's reply subject.
     pub reply: String,
-    /// What is purged; all if it is missing.
+    /// The purge options; `None` purges everything.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<PurgeRequest>,
 }
@@ -110,34 +110,34 @@ pub struct Purge {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PurgeRequest {
-    /// Only those before it, if it is not 0.
+    /// Purge only below this sequence, unless it is 0.
     #[serde(skip_serializing_if = "crate::base::json::is_zero")]
     pub seq: u64,
-    /// Only those of subjects that match, if it is not empty.
+    /// Purge only matching subjects, unless this is empty.
     #[serde(skip_serializing_if = "crate::base::json::is_zero")]
     pub filter: String,
-    /// So many of them stay.
+    /// The number of newest messages to keep.
     #[serde(skip_serializing_if = "crate::base::json::is_zero")]
     pub keep: u64,
 }
 
-/// A message is to be deleted.
+/// A proposed message deletion.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Delete {
-    /// Who asked; nobody if all consumers are done with it.
+    /// The requesting client; `None` for a removal by retention or expiry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<Requester>,
     /// The stream.
     pub stream: String,
-    /// Its sequence.
+    /// The message's sequence.
     pub seq: u64,
-    /// Its bytes need not be overwritten.
+    /// Do not overwrite the message's bytes.
     #[serde(skip_serializing_if = "crate::base::json::is_zero")]
     pub no_erase: bool,
     /// The request's subject.
     pub subject: String,
-    /// Where the answer goes.
+    /// The request's reply subject.
     pub reply: String,
 }
 
@@ -145,18 +145,19 @@ pub struct Delete {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Gap {
-    /// The first.
+    /// The first sequence.
     pub first: u64,
-    /// How many.
+    /// The number of sequences.
     pub num: u64,
 }
 
 /// An entry.
 #[derive(Clone, Debug)]
 pub enum Entry<'a> {
-    /// A message, packed or not.
+    /// A message, possibly compressed.
     Message(Body<'a>),
-    /// A message of a batch: its id, its place in it, and whether the batch ends with it.
+    /// A message of an atomic batch, with the batch id, its batch sequence, and whether it is the
+    /// last.
     Batched(&'a [u8], u64, bool, Body<'a>),
     /// Messages are purged.
     Purge(Box<Purge>),
@@ -166,7 +167,7 @@ pub enum Entry<'a> {
     Gap(Gap),
 }
 
-/// A message as an entry has it.
+/// An encoded, possibly compressed message.
 #[derive(Clone, Copy, Debug)]
 pub struct Body<'a> {
     is_packed: bool,
@@ -179,7 +180,7 @@ impl<'a> Body<'a> {
             .then_some(Self { is_packed: op == MESSAGE_PACKED, bytes })
     }
 
-    /// Reads the message, which may be unpacked into `buffer`.
+    /// Decodes the message, decompressing it into `buffer` if necessary.
     pub fn message<'b>(&self, buffer: &'b mut Vec<u8>) -> Option<Message<'b>>
     where
         'a: 'b,
@@ -225,27 +226,27 @@ fn with_op(op: u8, text: &[u8]) -> Vec<u8> {
 }
 
 impl Purge {
-    /// The entry.
+    /// Encodes the purge as a log entry.
     pub fn encode(&self) -> Vec<u8> {
         with_op(PURGE, &json::compact(self))
     }
 }
 
 impl Delete {
-    /// The entry.
+    /// Encodes the deletion as a log entry.
     pub fn encode(&self) -> Vec<u8> {
         with_op(DELETE, &json::compact(self))
     }
 }
 
 impl Gap {
-    /// The entry.
+    /// Encodes the gap as a log entry.
     pub fn encode(&self) -> Vec<u8> {
         with_op(GAP, &json::compact(self))
     }
 }
 
-/// What stands before a message of a batch.
+/// The entry prefix for a message of an atomic batch.
 pub fn batch_head(id: &[u8], seq: u64, ends: bool) -> Vec<u8> {
     let mut head = vec![if ends { ENDS_BATCH } else { IN_BATCH }];
     head.extend_from_slice(&(id.len() as u16).to_le_bytes());
@@ -285,7 +286,7 @@ mod tests {
             };
             assert_eq!(body.message(&mut Vec::new()), Some(message));
             for end in 0..entry.len().min(60) {
-                // Cut anywhere, it is refused or lacks its end, and never causes a panic.
+                // A truncated entry must fail to decode, and never panic.
                 if let Some(Entry::Message(body)) = Entry::decode(&entry[..end]) {
                     assert_eq!(body.message(&mut Vec::new()), None);
                 }

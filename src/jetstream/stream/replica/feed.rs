@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Unacknowledged bytes of one catch-up.
+/// The maximum unacked bytes of one catch-up.
 const BYTES_MAX: usize = 8 << 20;
-/// The same for all catch-ups of a server, unless `max_outstanding_catchup` says otherwise.
+/// The default `max_outstanding_catchup`: the maximum unacked bytes of all catch-ups.
 const TOTAL_BYTES_MAX: usize = 64 << 20;
-/// An acknowledgement has to come within this time.
+/// The ack timeout.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The parts of a catch-up that are not acknowledged yet.
@@ -60,14 +60,15 @@ impl Drop for Window<'_> {
 /// The latest catch-up of a peer.
 #[derive(Debug)]
 pub(super) struct Feed {
-    /// Where its messages go. A new request ends the catch-up before it.
+    /// The peer's inbox. A new request replaces it, which ends the previous catch-up.
     to: Vec<u8>,
     /// Sequences that the peer has not acknowledged.
     lag: u64,
 }
 
 impl Replica {
-    /// How many sequences a peer still has to fetch from this leader. Its log may be complete already.
+    /// How many sequences a peer still has to fetch from this leader. Its log may be complete
+    /// already.
     pub fn catch_up_lag(&self, peer: PeerId) -> u64 {
         self.feeds.lock().get(&peer.to_string()).map_or(0, |feed| feed.lag)
     }
@@ -115,7 +116,8 @@ impl Replica {
                 next = seq + 1;
             }
             let is_stalled = clock.now().since(heard_at) > PATIENCE;
-            // With all parts sent, only the acknowledgements may be lost. Otherwise the peer asks again.
+            // A stall after the last part counts as done: either only acks were lost, or the peer
+            // asks again.
             let first = window.parts.front().filter(|_| !is_stalled || next <= last);
             let lag = first.map_or(0, |(seq, _)| last + 1 - seq);
             match self.feeds.lock().get_mut(&request.peer) {
@@ -137,7 +139,8 @@ impl Replica {
                 heard_at = clock.now();
             }
         }
-        // The end. A peer that still lacks messages asks the next leader.
+        // An empty message ends the catch-up. A peer that still lacks messages asks the next
+        // leader.
         cluster.send(to, b"", b"");
         Ok(())
     }

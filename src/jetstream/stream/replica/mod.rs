@@ -1,18 +1,19 @@
-//! A stream on several servers, as one of them has it.
+//! This server's replica of a clustered stream.
 //!
 //! | file | owns |
 //! | --- | --- |
-//! | `mod.rs` | the stream's place in the cluster: its group, whether it leads |
-//! | `owner.rs` | what the group tells |
-//! | `entries.rs` | the group's entries, as upstream writes them |
-//! | `archive.rs` | its consumers, for a backup |
-//! | `repair.rs` | damaged files |
-//! | `catch_up.rs` | messages that the log does not have any more, asked of the leader |
-//! | `feed.rs` | the same, given to others |
-//! | `questions.rs` | what other servers ask about the stream |
+//! | `mod.rs` | the stream's Raft group and leadership |
+//! | `owner.rs` | handling the group's events |
+//! | `entries.rs` | log entries, in upstream's encoding |
+//! | `archive.rs` | consumer states for a backup |
+//! | `repair.rs` | repairing damaged files |
+//! | `catch_up.rs` | fetching messages that are no longer in the log |
+//! | `feed.rs` | serving those messages as the leader |
+//! | `questions.rs` | info and catch-up requests from other servers |
 //!
-//! The leader alone subscribes to the stream's subjects. What it proposes is in `ingest/pipeline.rs`, what
-//! all servers do with it in `ingest/agreed.rs`. A stream on one server has no group, and leads.
+//! Only the leader subscribes to the stream's subjects. It proposes messages in
+//! `ingest/pipeline.rs`, and all replicas apply them in `ingest/agreed.rs`. An R1 stream has no
+//! Raft group and is always its own leader.
 
 mod archive;
 mod catch_up;
@@ -42,13 +43,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-/// All servers of a stream may answer direct gets; one of them gets each.
+/// The queue group for direct gets, so that only one replica responds to each.
 const DIRECT_GROUP: &[u8] = b"_sys_";
 
-/// Time between two looks whether something is ready that no event tells.
+/// The polling interval for conditions that no event signals.
 const AGAIN: Duration = Duration::from_millis(250);
 
-/// A stream's place in the cluster.
+/// The cluster state of a stream on this server.
 #[derive(Debug)]
 pub struct Replica {
     stream: Weak<Stream>,
@@ -57,34 +58,34 @@ pub struct Replica {
     /// `None` if the stream is on this server alone.
     group: ArcSwapOption<Group>,
     leads: AtomicBool,
-    /// Held while it begins to lead, or ceases to.
+    /// Serializes leadership changes.
     leading: Mutex<()>,
-    /// The stream was here before its group: the other servers need its state.
+    /// The stream predates its group, so the other replicas need its state.
     brings_state: AtomicBool,
     catching_up: AtomicBool,
     damaged: AtomicBool,
-    /// A task will look for messages that no consumer needs.
+    /// A scan for messages that no consumer needs is scheduled.
     tidies: AtomicBool,
-    /// A task will look whether this replica can answer direct gets.
+    /// A check whether this replica can serve direct gets is scheduled.
     awaits_direct: AtomicBool,
     /// The catch-ups that it serves as the leader, by peer.
     feeds: Mutex<HashMap<String, feed::Feed>>,
-    /// Requests that the leader answers.
+    /// Requests to respond to if this server becomes the leader.
     owed: Mutex<Vec<Arc<StreamAssignment>>>,
     endpoint: OnceLock<Arc<Endpoint>>,
-    /// In the system account: what other servers ask.
+    /// The info and catch-up subscriptions, in the system account.
     subs: Mutex<Vec<Arc<Subscription>>>,
-    /// In the stream's account: direct gets.
+    /// The direct get subscriptions, in the stream's account.
     direct: Mutex<Vec<Arc<Subscription>>>,
 }
 
 impl Stream {
-    /// Its place in the cluster, if there is one.
+    /// The cluster state; `None` on a standalone server.
     pub fn replica(&self) -> Option<Arc<Replica>> {
         self.replica.load_full()
     }
 
-    /// Whether this server speaks for the stream.
+    /// Whether this server is the stream's leader, or standalone.
     pub fn leads(&self) -> bool {
         match &*self.replica.load() {
             Some(replica) => replica.leads(),
@@ -97,8 +98,8 @@ impl Stream {
         self.replica.load().as_ref().is_some_and(|replica| replica.group.load().is_some())
     }
 
-    /// Takes its place in the cluster. `is_new` says that the assignment was made just now, and its client
-    /// waits for an answer. Blocks.
+    /// Starts the stream's replica. `is_new` means the assignment was just created and its client
+    /// awaits a response. Blocks.
     ///
     /// # Errors
     /// When the group's log cannot be used.
@@ -115,8 +116,8 @@ impl Stream {
             group: ArcSwapOption::empty(),
             leads: AtomicBool::new(false),
             leading: Mutex::new(Rank::Leading, ()),
-            // A new stream with messages comes from an archive. A single peer may have stopped while it
-            // began to scale up.
+            // A new stream with messages comes from an archive. A single peer may have stopped
+            // while it began to scale up.
             brings_state: AtomicBool::new(
                 (is_new || assignment.group.peers.len() == 1) && self.state().last_seq > 0,
             ),
@@ -138,7 +139,7 @@ impl Stream {
         replica.begin(self, is_new)
     }
 
-    /// What answers say of its servers.
+    /// The `cluster` field of the stream's info.
     pub fn cluster_info(&self) -> Option<ClusterInfo> {
         let replica = self.replica()?;
         let cluster = replica.cluster.upgrade()?;
@@ -155,17 +156,17 @@ impl Stream {
 }
 
 impl Replica {
-    /// Whether this server speaks for the stream.
+    /// Whether this server is the stream's leader.
     pub fn leads(&self) -> bool {
         self.leads.load(Ordering::Acquire)
     }
 
-    /// Whether this is its group now.
+    /// Whether `group` is the stream's current group.
     fn has(&self, group: &Arc<Group>) -> bool {
         self.group().is_some_and(|own| Arc::ptr_eq(&own, group))
     }
 
-    /// The group, if others have the stream, too.
+    /// The Raft group, if the stream is replicated.
     pub fn group(&self) -> Option<Arc<Group>> {
         self.group.load_full()
     }
@@ -178,12 +179,12 @@ impl Replica {
         Some(known.consumers.len() as u64)
     }
 
-    /// Where it is, by the meta group.
+    /// The stream's current assignment.
     pub fn assignment(&self) -> Arc<StreamAssignment> {
         self.assignment.load_full()
     }
 
-    /// Begins to replicate, or to lead alone. Blocks.
+    /// Starts the Raft group, or leads at once if the stream is unreplicated. Blocks.
     fn begin(self: &Arc<Self>, stream: &Arc<Stream>, is_new: bool) -> Result<(), LogError> {
         let assignment = self.assignment();
         let group = &assignment.group;
@@ -209,7 +210,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Leaves publishers and sources to another server. Blocks.
+    /// Becomes a follower and stops ingesting from publishers and sources. Blocks.
     fn follow(self: &Arc<Self>, stream: &Arc<Stream>) {
         self.leads.store(false, Ordering::Release);
         stream.retire();
@@ -219,7 +220,7 @@ impl Replica {
         self.answer_direct();
     }
 
-    /// Leads from now on. Blocks.
+    /// Becomes the leader. Blocks.
     fn lead(self: &Arc<Self>, stream: &Arc<Stream>, term: u64) {
         let Some(account) = stream.account.upgrade() else { return };
         let group = self.group.load_full();
@@ -228,8 +229,8 @@ impl Replica {
         {
             self.share_state(group, term);
         }
-        // Subscribe first: a client that learns of the leader may publish at once. Its messages wait
-        // until the shared state is in the log before them.
+        // Subscribe first: a client that learns of the leader may publish at once. Its messages
+        // wait until the shared state is in the log before them.
         stream.subscribe(&stream.config().subjects);
         stream.begin_leading(term);
         stream.speak();
@@ -253,8 +254,8 @@ impl Replica {
         }
     }
 
-    /// Leaves the request of an assignment to the next leader or another server. False if this server leads,
-    /// and has to answer now. Blocks.
+    /// Leaves the response to an assignment's request to the current or next leader. Returns false
+    /// if this server leads, so the caller must respond. Blocks.
     pub(in crate::jetstream) fn owe(&self, assignment: &Arc<StreamAssignment>) -> bool {
         let _leading = self.leading.lock();
         if !self.leads() && self.group().is_some_and(|group| group.awaits_leader()) {
@@ -263,7 +264,7 @@ impl Replica {
         !self.leads()
     }
 
-    /// Tells the other servers what the stream has.
+    /// Proposes a snapshot of the stream's state, so that the other replicas catch up.
     fn share_state(self: &Arc<Self>, group: &Arc<Group>, term: u64) {
         let Some(state) = self.snapshot() else { return };
         let batch = Batch::of(EntryKind::Snapshot, &state);
@@ -276,7 +277,8 @@ impl Replica {
         }
     }
 
-    /// Consumers that only the leader has end: the streams that read by them ask the new leader.
+    /// Deletes the direct consumers, which exist only on the leader. Their mirrors and sources
+    /// recreate them on the new leader.
     fn dismiss(&self, stream: &Arc<Stream>) {
         for consumer in stream.consumers().iter().filter(|consumer| consumer.is_direct()) {
             if let Err(e) = stream.delete_consumer(&consumer.name) {
@@ -297,7 +299,8 @@ impl Replica {
         );
     }
 
-    /// Runs `work` soon, once for all calls until then. `flag` tells that it is due.
+    /// Runs `work` after a short delay, coalescing repeated calls. `flag` is set while it is
+    /// scheduled.
     fn soon(self: &Arc<Self>, flag: fn(&Self) -> &AtomicBool, work: fn(&Arc<Self>)) {
         let Some(ctx) = self.stream.upgrade().map(|stream| stream.ctx.clone()) else { return };
         if flag(self).swap(true, Ordering::AcqRel) {
@@ -334,7 +337,7 @@ impl Replica {
         })
     }
 
-    /// Answers direct gets, if the configuration allows them and this replica has caught up.
+    /// Subscribes to direct gets, if the configuration allows them and this replica has caught up.
     fn answer_direct(self: &Arc<Self>) {
         let stream = self.stream.upgrade().filter(|stream| stream.replica().is_some());
         let Some((account, stream)) = stream.and_then(|it| Some((it.account.upgrade()?, it)))
@@ -348,7 +351,8 @@ impl Replica {
         }
         let origin = config.mirror.as_ref().filter(|mirror| mirror.external.is_none());
         names.extend(origin.filter(|_| config.mirror_direct).map(|mirror| mirror.name.clone()));
-        // Under load a follower is always a little behind. One that answers goes on without a leader.
+        // Tolerate some lag, since a follower under load is always a little behind. A replica that
+        // already serves direct gets continues even without a leader.
         let answers = !self.direct.lock().is_empty();
         let lags = self.group().filter(|_| !answers && !self.leads()).is_some_and(|group| {
             let status = group.status();
@@ -365,13 +369,13 @@ impl Replica {
         let new: Vec<_> = new.collect();
         let mut before = std::mem::replace(&mut *self.direct.lock(), new);
         if stream.replica().is_none() {
-            // The stream has ended meanwhile.
+            // The stream was stopped or deleted meanwhile.
             before.append(&mut self.direct.lock());
         }
         before.iter().for_each(|sub| account.unlisten(sub));
     }
 
-    /// The assignment has changed: another configuration, other servers. Blocks.
+    /// Applies a changed assignment: a new configuration or new peers. Blocks.
     ///
     /// # Errors
     /// When the log of a new group cannot be used.
@@ -391,7 +395,7 @@ impl Replica {
         }
         if has_group && !assignment.group.is_replicated() {
             stream.end_replication();
-            // The log is about to go, and may be all that is synced.
+            // Sync the store before deleting the log, which may hold the only durable copy.
             self.save().map_err(crate::store::stream::StoreError::Io)?;
         } else {
             self.leads.store(false, Ordering::Release);
@@ -403,7 +407,7 @@ impl Replica {
         self.begin(stream, true)
     }
 
-    /// Answers nobody any more, and leaves the group; `delete` removes the group's log. Blocks.
+    /// Unsubscribes and leaves the group; `delete` also removes the group's log. Blocks.
     pub(in crate::jetstream) fn leave(&self, delete: bool) {
         self.leads.store(false, Ordering::Release);
         let subs = std::mem::take(&mut *self.subs.lock());

@@ -19,7 +19,7 @@ impl Replica {
         match event {
             Event::Restore(snapshot) => match EncodedStreamState::decode(&snapshot.data) {
                 Ok(state) => is_done = self.restore(stream, group, &state, snapshot.index),
-                // The next message shows what this replica lacks.
+                // The next committed message reveals the gap and triggers a catch-up.
                 Err(e) => self.warn(&format!("snapshot: {e}")),
             },
             Event::Leader { leader, leading, term } => {
@@ -33,7 +33,7 @@ impl Replica {
         if is_done { Told::Done } else { Told::Stopped }
     }
 
-    /// `term` is the one in which this server leads, if it does.
+    /// Handles a leader change. `term` is set if this server leads.
     fn led_by(
         self: &Arc<Self>,
         stream: &Arc<Stream>,
@@ -47,7 +47,7 @@ impl Replica {
         }
         let is_elected = leader == Some(stream.ctx.peer_id());
         if leader.is_some() && !is_elected {
-            // That leader answers.
+            // The new leader responds to these requests.
             self.owed.lock().clear();
             self.brings_state.store(false, std::sync::atomic::Ordering::Release);
         }
@@ -96,7 +96,7 @@ impl Replica {
         Told::Later
     }
 
-    /// Tells that too few servers answer.
+    /// Logs the lost quorum and publishes its advisory.
     fn tell_quorum_lost(&self) {
         let Some(stream) = self.stream.upgrade() else { return };
         let Some(account) = stream.account.upgrade() else { return };
@@ -131,7 +131,7 @@ impl Owner for Replica {
 
     fn snapshot(&self) -> Option<Vec<u8>> {
         let stream = self.stream.upgrade()?;
-        // An interrupted repair leaves fewer messages than the applied entries have brought.
+        // After an interrupted repair, the store is behind the applied entries.
         let is_whole = !self.is_catching_up() && stream.applied_seq() <= stream.state().last_seq;
         stream.encoded_state().filter(|_| is_whole)
     }
@@ -141,7 +141,7 @@ impl Owner for Replica {
         let batch = match &mut stream.lock().store {
             Store::File(store) => match store.begin_sync() {
                 Ok(batch) => batch,
-                // What it was stopped with is durable.
+                // Stopping the store has synced it.
                 Err(StoreError::Closed) => return Ok(()),
                 Err(StoreError::Io(e)) => return Err(e),
                 Err(e) => return Err(io::Error::other(e)),

@@ -14,7 +14,7 @@ const SYNC: &[u8] = b"sync";
 const DELAY: Duration = Duration::from_millis(500);
 
 impl Replica {
-    /// Subscribes to these requests.
+    /// Subscribes to info and catch-up requests.
     pub(super) fn hear_questions(&self) {
         let Some(stream) = self.stream.upgrade() else { return };
         let (Some(system), Some(endpoint)) = (&stream.ctx.system, self.endpoint.get()) else {

@@ -1,8 +1,9 @@
 //! Repairs a replica whose files are damaged, with the leader's messages.
 //!
-//! Damage shows when the store is opened, when a message is read, or in the scrub that follows each
-//! start. A damaged replica does not lead, serves no reads and writes no snapshot, since others would
-//! take its holes for deleted messages. It keeps what it has until a leader begins to send its own.
+//! Damage is detected when the store is opened, when a message is read, or by the scrub after each
+//! start. A damaged replica does not lead, serve reads or write snapshots, since others would
+//! mistake its holes for deleted messages. It keeps its messages until a leader starts sending
+//! replacements.
 
 use super::Replica;
 use crate::jetstream::context::Context;
@@ -20,13 +21,13 @@ use std::time::Duration;
 
 /// Marks a stream's folder as damaged over restarts. It holds the first sequence that may be lost.
 const MARK: &str = "damaged.idx";
-/// Messages and bytes that the scrub reads while it holds the stream.
+/// The most messages and bytes that the scrub reads per hold of the stream's lock.
 const SCRUB_STEP: (usize, usize) = (1024, 256 << 10);
 /// Time between two steps of the scrub.
 const SCRUB_PAUSE: Duration = Duration::from_millis(5);
 
-/// Marks the folder of a stream that ends at `last_seq`, if opening it has left holes. A lost end needs
-/// no mark: the log or a catch-up brings it again.
+/// Marks the stream as damaged if recovery left holes up to `last_seq`. A lost tail needs no mark:
+/// the log or a catch-up restores it.
 pub fn mark_holes(ctx: &Context, dir: &Path, fixes: &[Fix], last_seq: u64) {
     let first_lost = |fix: &Fix| match (fix.damage.remedy, fix.damage.seqs) {
         (Remedy::Rewrite | Remedy::Remove, _) | (Remedy::Cut, None) => None,
@@ -56,8 +57,8 @@ impl Stream {
         self.replica.load().as_ref().is_some_and(|replica| replica.is_damaged())
     }
 
-    /// Starts a repair if a failed read shows damage and there are other replicas. Returns whether the
-    /// message will be readable again. May be called under the stream's lock.
+    /// Starts a repair if a failed read shows damage and there are other replicas. Returns whether
+    /// the message will be readable again. May be called under the stream's lock.
     pub fn repair_after(self: &Arc<Self>, error: &StoreError) -> bool {
         let is_damage = match error {
             StoreError::Io(e) => matches!(
@@ -119,13 +120,14 @@ impl Replica {
         self.assignment.load().group.peers.len() > 1
     }
 
-    /// Looks for the mark before the log is replayed. Blocks.
+    /// Checks for the damage mark, before the log is replayed. Blocks.
     pub(super) fn look_for_damage(&self, stream: &Arc<Stream>) {
         let Some(first) = stream.dir().and_then(|dir| marked(&stream.ctx, &dir)) else { return };
         let Some(group) = self.group().filter(|_| self.has_peers()) else {
             return self.forget_damage(stream);
         };
-        // After a power cut every replica may have holes in what was not synced. Their logs fill those.
+        // After a power cut every replica may have holes in what was not synced. Their logs fill
+        // those.
         let snapshot = group.saved_snapshot();
         let covered = match snapshot.map(|snapshot| EncodedStreamState::decode(&snapshot.data)) {
             Some(Ok(state)) => state.last_seq,
@@ -139,7 +141,7 @@ impl Replica {
         }
     }
 
-    /// Replaces all messages by the leader's. Returns whether that was done. Blocks.
+    /// Replaces all messages with the leader's. Returns whether it succeeded. Blocks.
     pub(super) fn repair(self: &Arc<Self>, stream: &Arc<Stream>, group: &Arc<Group>) -> bool {
         self.warn(&format!(
             "the files are damaged, and all messages are fetched from the leader. To go on with \

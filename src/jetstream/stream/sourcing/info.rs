@@ -16,7 +16,7 @@ pub struct SourceInfo {
     pub external: Option<ExternalStream>,
     /// Messages that the origin has yet to deliver.
     pub lag: u64,
-    /// The last sequence read from a source. A mirror has none, since its own sequences say so.
+    /// The last sequence read from a source. 0 for a mirror, whose sequences equal the origin's.
     #[serde(skip_serializing_if = "is_zero")]
     pub seq: u64,
     /// Nanoseconds since the last message or heartbeat; -1 without contact.

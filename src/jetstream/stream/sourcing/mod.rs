@@ -9,8 +9,8 @@
 //! | `past.rs` | recovers the position after a restart |
 //! | `info.rs` | its entry in stream information |
 //!
-//! An origin is reached by its API alone, so that it may be in another account, behind a leaf node or
-//! on a server of upstream's.
+//! An origin is reached only through its API, so it may be in another account, behind a leaf node
+//! or on an upstream server.
 
 mod info;
 mod origin;
@@ -38,14 +38,14 @@ impl Default for Sourcing {
 }
 
 impl Stream {
-    /// Has the store note how far each source was read. Followers need that once they lead.
+    /// Makes the store track each source's position, which a follower needs once it leads.
     pub(super) fn track_sources(&self) {
         let config = self.config();
         let names: Vec<_> = config.sources.iter().map(|s| s.index_name().into_bytes()).collect();
         self.lock().store.get_mut().track_sources(&names);
     }
 
-    /// Asks the origins that it could not reach again, without the usual backoff.
+    /// Retries unreachable origins, skipping the backoff.
     pub fn retry_origins(&self) {
         let origins = self.sourcing.0.lock().clone();
         origins.iter().for_each(Origin::retry);
@@ -76,7 +76,7 @@ impl Sourcing {
             old
         };
         for origin in gone {
-            // A source that only has another filter now keeps its consumer.
+            // A source whose filter changed keeps its consumer.
             match fresh.iter().any(|new| new.delete_subject() == origin.delete_subject()) {
                 true => origin.stop(),
                 false => origin.release(),

@@ -22,12 +22,12 @@ use std::borrow::Cow;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-/// Ids of the subscriptions for answers and for messages.
+/// The sids of the API response and delivery subscriptions.
 const ANSWER: &[u8] = b"answer";
 const MESSAGE: &[u8] = b"message";
 /// The delay of the first request, which lets streams that start together open first.
 const FIRST: Duration = Duration::from_millis(50);
-/// Time between two requests at least.
+/// The minimum time between two requests.
 const PAUSE: Duration = Duration::from_secs(2);
 /// The delay that each failure adds, and its maximum.
 const BACKOFF: Duration = Duration::from_secs(10);
@@ -35,9 +35,10 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2 * 60);
 /// The timeouts for creating a consumer, and for resetting an existing one.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
 const RESET_WITHIN: Duration = Duration::from_secs(5);
-/// The most bytes buffered of messages that overtake the answer. The rest is requested again.
+/// The buffer limit for messages that arrive before the API response. The excess is requested
+/// again.
 const EARLY_MAX: usize = 64 << 20;
-/// After this many heartbeats in a row that ask for flow control, the answers are taken to be lost.
+/// After this many stalled heartbeats in a row, the flow control replies are presumed lost.
 const STALLED_AFTER: u32 = 3;
 
 /// An origin of a stream.
@@ -70,13 +71,14 @@ pub(super) struct State {
     pub is_mixed: bool,
     /// Distinguishes the origin from a later stream of the same name.
     identity: String,
-    /// Messages that overtook the answer, which has the identity that they are stored with.
+    /// Messages that arrived before the API response. Storing them needs the stream identity from
+    /// that response.
     early: Letters,
     /// The features that the next request asks for.
     terms: Terms,
     asked: Option<Mono>,
     fails: u32,
-    /// Heartbeats since the last message which said that the consumer waits for flow control.
+    /// The number of `Nats-Consumer-Stalled` heartbeats since the last message.
     stalls: u32,
     /// The origin keeps the consumer until it is deleted: its retention depends on consumers.
     is_durable: bool,
@@ -117,7 +119,7 @@ struct Refusal {
 }
 
 impl Origin {
-    /// An origin that is not asked yet.
+    /// Creates a stopped origin; see [`Origin::start`].
     pub(super) fn new(
         stream: &Arc<Stream>,
         account: &Arc<Account>,
@@ -197,8 +199,8 @@ impl Origin {
         reach(&self.source, &format!("DELETE.{}.{}", self.source.name, self.consumer))
     }
 
-    /// Stops, and tries once to delete the consumer unless an operator made it. An interest stream would
-    /// otherwise keep all further messages for it.
+    /// Stops, and tries once to delete the consumer unless an operator made it. An interest stream
+    /// would otherwise keep all further messages for it.
     pub(super) fn release(self: Arc<Self>) {
         if self.source.consumer.is_some() {
             return self.stop();
@@ -272,7 +274,7 @@ impl Origin {
             let endpoint = Arc::downgrade(self.endpoint());
             let sub = Arc::new(Subscription::new(endpoint, subject.as_bytes(), b"", sid));
             if sublist.insert(sub.clone()).is_ok() {
-                // The ids are free: all were taken out before.
+                // Cannot fail: the old subscriptions are gone, so the sids are free.
                 let _ = self.endpoint().add_sub(self.ctx.hub.seed, &sub);
             }
         }
@@ -314,7 +316,7 @@ impl Origin {
         self.arm(state, now.after(self.patience()));
     }
 
-    /// Asks again soon unless the origin is sending, because a new connection may lead to it.
+    /// Retries soon unless the consumer is delivering; a new connection may reach the origin.
     pub(super) fn retry(self: &Arc<Self>) {
         /// Time for the connection to exchange interest.
         const SOON: Duration = Duration::from_millis(250);
@@ -330,7 +332,7 @@ impl Origin {
         if self.source.consumer.is_some() { RESET_WITHIN } else { ANSWERED_WITHIN }
     }
 
-    /// Asks again, not too soon after the last time.
+    /// Schedules another consumer request, with backoff.
     fn again(self: &Arc<Self>, state: &mut State, now: Mono) {
         let backoff = (BACKOFF * state.fails).min(BACKOFF_MAX);
         let at = state.asked.map_or(now, |asked| asked.after(PAUSE).max(now)).after(backoff);
@@ -456,7 +458,7 @@ impl Origin {
         ));
     }
 
-    /// Heartbeats and requests for flow control.
+    /// Handles a heartbeat or a flow control request.
     fn control(
         self: &Arc<Self>,
         state: &mut State,
@@ -547,7 +549,8 @@ impl Origin {
                 self.store(state, &mut gathered, now, posts);
                 let mark = posts.mark();
                 self.control(state, &message, now, posts);
-                // The answer lets a work queue remove its messages, so they have to be committed here.
+                // The reply lets a work queue origin remove its messages, so hold it until they are
+                // committed here.
                 self.stream.upgrade().inspect(|stream| stream.park(mark, posts));
                 continue;
             }

@@ -7,7 +7,7 @@ use crate::wire::subject;
 pub struct Delivery {
     /// Sequence in the origin.
     pub stream_seq: u64,
-    /// Number among the consumer's deliveries.
+    /// The consumer's delivery sequence.
     pub consumer_seq: u64,
     /// The delivery count.
     pub deliveries: u64,
@@ -18,8 +18,8 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// Reads the subject of an acknowledgement: `$JS.ACK.`, stream, consumer and five numbers. Newer
-    /// ones have domain and account in front of the names, and may have more at the end.
+    /// Reads the subject of an acknowledgement: `$JS.ACK.`, stream, consumer and five numbers.
+    /// Newer ones have domain and account in front of the names, and may have more at the end.
     pub fn read(subject: &[u8]) -> Option<Self> {
         let names = match subject::token_count(subject) {
             9 => 4,
@@ -38,9 +38,9 @@ impl Delivery {
 /// How far an origin is read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// The last of its sequences that is stored here.
+    /// The last origin sequence that is stored here.
     pub stream_seq: u64,
-    /// The last delivery of the consumer that is followed.
+    /// The last delivery sequence received from the consumer.
     pub consumer_seq: u64,
     /// Messages that the origin has yet to deliver.
     pub lag: u64,
@@ -77,7 +77,8 @@ impl Progress {
             self.consumer_seq += u64::from(in_order);
             return Next::Ignore;
         }
-        // Where no delivery is missing, the sequences in between are deleted in the origin.
+        // A gap in stream sequences without a gap in deliveries only means the origin deleted those
+        // messages.
         if !in_order && delivery.stream_seq != self.stream_seq + 1 {
             return Next::Again;
         }
@@ -89,7 +90,7 @@ impl Progress {
         Next::Store
     }
 
-    /// Whether deliveries were missed, by the number of the last one as a heartbeat has it.
+    /// Whether deliveries were missed, given a heartbeat's `Nats-Last-Consumer`.
     pub fn has_missed(&self, last_delivery: u64) -> bool {
         last_delivery != self.consumer_seq
     }

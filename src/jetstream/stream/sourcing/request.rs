@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 
 /// The consumer's heartbeat interval.
 const HEARTBEAT: GoDuration = GoDuration(1_000_000_000);
-/// How long the consumer may be silent, and how long it stays without a subscription.
+/// The timeout for a silent consumer, and the consumer's inactivity threshold.
 pub const SILENCE: GoDuration = GoDuration(10_000_000_000);
 /// Upstream's value. It has no effect, since the consumer takes no acknowledgements.
 const ACK_WAIT: GoDuration = GoDuration(22 * 3_600_000_000_000);
 /// API prefix of this account.
 const API: &str = "$JS.API";
 
-/// The stream that asks.
+/// The stream that requests the consumer.
 #[derive(Clone, Debug)]
 pub struct Asker<'a> {
     /// The stream that stores the messages.
@@ -31,11 +31,11 @@ pub struct Asker<'a> {
 /// Where to begin in the origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// With its first message.
+    /// At the first message.
     All,
     /// At this sequence.
     Seq(u64),
-    /// With the first message stored then or later.
+    /// At the first message stored at or after this time.
     Time(Time),
 }
 
@@ -76,7 +76,7 @@ impl Terms {
         }
     }
 
-    /// The API level that it takes.
+    /// The API level that these features require.
     pub fn api_level(self) -> Option<&'static [u8]> {
         match self {
             Self::Identity => Some(b"5"),
@@ -93,7 +93,7 @@ pub struct Ask {
     pub subject: String,
     /// Its payload.
     pub payload: Vec<u8>,
-    /// Where messages will come to.
+    /// The consumer's deliver subject.
     pub deliver_subject: String,
 }
 
@@ -105,7 +105,7 @@ struct CreateConsumer<'a> {
 }
 
 impl Asker<'_> {
-    /// The stable part of the name of the consumers that it makes.
+    /// The stable part of this stream's consumer names.
     fn id(&self) -> String {
         let mut id = format!("{} {}", self.stream.name, self.account);
         if !self.domain.is_empty() {
@@ -114,7 +114,7 @@ impl Asker<'_> {
         short_hash(&id)
     }
 
-    /// The name of the consumer for a source. Several sources that read one stream need several.
+    /// The consumer name for a source. Sources that read the same stream get distinct names.
     pub fn consumer_name(&self, source: &StreamSource) -> String {
         if let Some(consumer) = &source.consumer {
             return consumer.name.clone();
@@ -220,7 +220,8 @@ pub fn reach(source: &StreamSource, request: &str) -> String {
     format!("{api}.CONSUMER.{request}").replace("..", ".")
 }
 
-/// The tokens that `js_api_reply_v2` adds to reply subjects, so that permissions can tell sources apart.
+/// The tokens that `js_api_reply_v2` adds to reply subjects, so that permissions can tell sources
+/// apart.
 pub fn reply_tokens(source: &StreamSource, account: &str, consumer: &str) -> String {
     let domain = source.external.as_ref().and_then(|external| external.api.split('.').nth(1));
     let domain = domain.filter(|domain| !domain.is_empty()).unwrap_or("_");
