@@ -28,9 +28,9 @@ pub struct JsAccount {
     pub limits: ArcSwap<AccountJetStream>,
     /// The account's usage on this server.
     pub usage: Usage,
-    /// The same by tier, and on other servers.
+    /// Usage by tier, on this server and on the others.
     pub tiers: Tiers,
-    /// Requests that wait for their turn.
+    /// Queued API requests.
     pub requests: Queue,
     pub(super) streams: Mutex<BTreeMap<String, Arc<Stream>>>,
     pub(super) offline: Mutex<BTreeMap<String, Offline>>,
@@ -67,7 +67,7 @@ impl JsAccount {
         new
     }
 
-    /// The publisher of the account's answers and events, for the broker.
+    /// The broker endpoint that publishes the account's responses and events.
     pub fn endpoint(&self) -> &Arc<Endpoint> {
         self.endpoint.get().expect("set when it was made")
     }
@@ -83,23 +83,23 @@ impl JsAccount {
         }
     }
 
-    /// Gets what clients send to this subject; see [`SUBJECTS`] for which there are.
+    /// Subscribes to a subject under one of the [`SUBJECTS`] prefixes.
     pub fn listen(&self, subject: &[u8], queue: &[u8]) -> Arc<Subscription> {
         let known = SUBJECTS.iter().find(|(all, _)| subject.starts_with(&all[..all.len() - 1]));
         let sid = known.map_or(API, |(_, sid)| sid);
         let sub = Arc::new(Subscription::new(Arc::downgrade(self.endpoint()), subject, queue, sid));
-        // A stream's name is valid in subjects.
+        // Cannot fail: a stream name is a valid subject token.
         let _ = self.account.sublist.insert(sub.clone());
         sub
     }
 
-    /// Does so no more.
+    /// Removes a subscription made by [`JsAccount::listen`].
     pub fn unlisten(&self, sub: &Arc<Subscription>) {
         self.account.sublist.remove(sub);
         sub.close();
     }
 
-    /// Applies other limits.
+    /// Replaces the account's limits.
     pub fn set_limits(&self, limits: AccountJetStream) {
         self.limits.store(Arc::new(limits));
         if let Some(cluster) = self.ctx.cluster() {
@@ -112,7 +112,7 @@ impl JsAccount {
         self.ctx.dir.join(&self.account.name).join(layout::STREAMS)
     }
 
-    /// Writes what the next start needs. Blocks.
+    /// Unsubscribes and stops all streams, which persist their state. Blocks.
     pub(super) fn stop(&self) {
         for sub in self.endpoint().take_subs(true) {
             self.account.sublist.remove(&sub);
@@ -140,10 +140,10 @@ impl JsAccount {
         events::tell(self, &StreamAction { stream, action });
     }
 
-    /// Removes a stream and all it has. Blocks.
+    /// Deletes a stream with its messages and consumers. Blocks.
     ///
     /// # Errors
-    /// When there is none of that name, or the disk refuses.
+    /// If the stream does not exist, or on an I/O error.
     pub fn delete_stream(&self, name: &str) -> Result<(), ApiError> {
         if self.offline.lock().remove(name).is_some() {
             return match self.ctx.hub.env.fs().remove_dir_all(&self.dir().join(name)) {
@@ -166,7 +166,7 @@ impl JsAccount {
 
 impl Service for JsAccount {
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
-        // All acknowledgements that came together are taken together.
+        // Process consecutive acks as one batch.
         for arrivals in arrivals.chunk_by(|one, next| one.sub.sid() == next.sub.sid()) {
             match arrivals[0].sub.sid() {
                 ACK => consumer::acknowledge(&self, arrivals, posts),

@@ -1,4 +1,4 @@
-//! The streams of an account are made, changed, and found again on disk.
+//! Creates, updates and recovers the streams of an account.
 
 use super::account::JsAccount;
 use super::errors::{self, ApiError};
@@ -35,7 +35,7 @@ impl JsAccount {
 
     fn recover_stream(self: &Arc<Self>, dir: &Path) -> Result<(), String> {
         if dir.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".")) {
-            // Upstream's server was removing it.
+            // A leading dot marks a stream that upstream had begun to delete.
             return self.ctx.hub.env.fs().remove_dir_all(dir).map_err(|e| e.to_string());
         }
         if let Some(offline) = Offline::look(self, dir) {
@@ -79,7 +79,7 @@ impl JsAccount {
         self.offline.lock().get(name).cloned()
     }
 
-    /// Checks a stream's configuration by what there is now.
+    /// Validates a stream configuration against the account's current streams and limits.
     pub(super) fn check<T>(
         &self,
         pedantic: bool,
@@ -91,7 +91,7 @@ impl JsAccount {
         self.check_among(&streams, pedantic, check)
     }
 
-    /// As [`JsAccount::check`], where these are the account's streams, by name.
+    /// Like [`JsAccount::check`], against the given streams, sorted by name.
     ///
     /// # Errors
     /// If `check` fails.
@@ -106,7 +106,7 @@ impl JsAccount {
         if !clustered && limits.tier(1).is_none() {
             return Err(errors::NO_LIMITS);
         }
-        // In a cluster, a stream needs room on the servers that it will have.
+        // In a cluster, capacity is checked on the servers that get the stream.
         let rooms = match clustered {
             true => Rooms::UNLIMITED,
             false => self.ctx.reservations.rooms(&options),
@@ -115,10 +115,10 @@ impl JsAccount {
         check(&Setting { server, account, streams, rooms, pedantic, clustered })
     }
 
-    /// Makes a stream, or returns the one that has this configuration already. Blocks.
+    /// Creates a stream, or returns the existing one if its configuration is identical. Blocks.
     ///
     /// # Errors
-    /// When the configuration does not make sense, or there is another stream of that name.
+    /// If the configuration is invalid, or a different stream has that name.
     pub fn create_stream(
         self: &Arc<Self>,
         config: StreamConfig,
@@ -136,10 +136,10 @@ impl JsAccount {
         }
     }
 
-    /// Takes in a stream that was made of an archive.
+    /// Registers a stream that was restored from an archive.
     ///
     /// # Errors
-    /// When there is one of its name; it is removed then.
+    /// If the name is taken; the restored stream is then deleted.
     pub(super) fn adopt(&self, stream: &Arc<Stream>) -> Result<(), ApiError> {
         let taken = match self.streams.lock().entry(stream.name.clone()) {
             Entry::Occupied(_) => true,
@@ -159,8 +159,7 @@ impl JsAccount {
     /// Changes the configuration of the stream `name`. Blocks.
     ///
     /// # Errors
-    /// When the configuration does not make sense or may not follow on the one there is, or there is no
-    /// stream of that name.
+    /// If the configuration is invalid, the change is not allowed, or the stream does not exist.
     pub fn update_stream(
         &self,
         name: &str,

@@ -23,10 +23,10 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::watch;
 
-/// Threads that write streams to disk, at most.
+/// The maximum number of threads that write streams to disk.
 const COMMIT_THREADS: usize = 8;
 
-/// Which server this is, as responses and advisories say it.
+/// This server's identity in responses and advisories.
 #[derive(Clone, Debug, Default)]
 pub struct Identity {
     /// Its id, a server nkey.
@@ -40,11 +40,11 @@ pub struct Identity {
 /// State shared by all of JetStream on a server.
 #[derive(Debug)]
 pub struct Context {
-    /// Clock, disk, log and the way to subscribers.
+    /// Clock, file system, log and message delivery.
     pub hub: Arc<Hub>,
     /// Which server this is.
     pub identity: Identity,
-    /// The account of server events, if there is one.
+    /// The system account, if there is one.
     pub system: Option<Arc<Account>>,
     /// The configuration.
     pub options: ArcSwap<JetStreamOptions>,
@@ -62,25 +62,25 @@ pub struct Context {
     pub reservations: Reservations,
     /// Timers of streams and consumers.
     pub deadlines: Arc<Deadlines>,
-    /// Bytes of the largest message that clients may send.
+    /// The server's maximum payload, in bytes.
     pub max_payload: AtomicUsize,
     /// Atomic batches that are open.
     pub atomic: Arc<Open>,
     /// Fast batches that are open.
     pub fast: Arc<Open>,
-    /// Groups of servers that this one is in.
+    /// The Raft groups that this server belongs to.
     pub groups: Groups,
     broken: watch::Sender<bool>,
     cluster: OnceLock<Weak<Cluster>>,
 }
 
 impl Context {
-    /// Takes part in this cluster from now on.
+    /// Records the cluster that this server has joined.
     pub(super) fn join(&self, cluster: &Arc<Cluster>) {
         self.cluster.get_or_init(|| Arc::downgrade(cluster));
     }
 
-    /// This server, as groups name it.
+    /// This server's Raft peer id.
     pub fn peer_id(&self) -> PeerId {
         PeerId::of_server(&self.identity.name)
     }
@@ -95,7 +95,7 @@ impl Context {
         self.cluster.get()?.upgrade()
     }
 
-    /// JetStream shuts down; the server goes on.
+    /// Signals JetStream to shut down; the server keeps running.
     pub fn end(&self) {
         self.broken.send_replace(true);
     }
@@ -136,8 +136,8 @@ impl Context {
         self.hub.env.clock().wall_ns()
     }
 
-    /// A stream could not write. Other streams may fail as well, so JetStream shuts down; the server
-    /// goes on.
+    /// Handles a stream's write error. Other streams may fail as well, so JetStream shuts down; the
+    /// server keeps running.
     pub fn disk_failed(self: &Arc<Self>, stream: &Stream, error: &io::Error) {
         if self.broken.send_replace(true) {
             return;
@@ -155,8 +155,8 @@ impl Context {
         }
     }
 
-    /// Tells the system account that the disk is full. A task does so, since this may be called during
-    /// a delivery.
+    /// Publishes the out-of-storage advisory in the system account. Uses a task, because the caller
+    /// may be inside a delivery.
     fn tell_full(self: &Arc<Self>, stream: &Stream) {
         let Some(system) = self.system.clone() else { return };
         let (ctx, by, name) = (self.clone(), stream.endpoint().clone(), stream.name.clone());
@@ -171,9 +171,9 @@ impl Context {
         });
     }
 
-    /// Completes when a stream could not write.
+    /// Completes when JetStream must shut down, for example after a write error.
     pub async fn broken(&self) {
-        // The sender is `self`.
+        // Cannot fail: `self` owns the sender.
         let _ = self.broken.subscribe().wait_for(|is_broken| *is_broken).await;
     }
 

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 /// An owner of deadlines.
 pub trait Timed: Send + Sync + fmt::Debug {
-    /// The publisher of its messages, for the broker.
+    /// The broker endpoint that publishes the owner's messages.
     fn publisher(&self) -> Arc<Endpoint>;
     /// Runs the work that is due at `now`. As in a delivery, it publishes through `posts`.
     fn due(self: Arc<Self>, now: Mono, posts: &mut Posts);
@@ -41,8 +41,8 @@ impl Default for Deadlines {
 }
 
 impl Deadlines {
-    /// Has `owner` called at `at`, unless it is gone by then. Each call adds a deadline, so an owner
-    /// that has an earlier one in the queue need not set another.
+    /// Schedules a call to `owner` at `at`, unless it is dropped first. Each call adds a deadline,
+    /// so an owner with an earlier one queued need not set another.
     pub fn set(&self, owner: Weak<dyn Timed>, at: Mono) {
         let first = {
             let mut queue = self.queue.lock();

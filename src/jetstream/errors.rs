@@ -4,15 +4,15 @@ use serde::Serialize;
 use std::borrow::Cow;
 use std::fmt::Display;
 
-/// An error as a response has it.
+/// The `error` field of an API response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[error("{description} ({err_code})")]
 pub struct ApiError {
-    /// As of HTTP.
+    /// An HTTP-style status code.
     pub code: u16,
     /// The unique error code.
     pub err_code: u16,
-    /// For people.
+    /// The human-readable message.
     pub description: Cow<'static, str>,
 }
 

@@ -13,7 +13,7 @@ use crate::model::{ClientInfo, StreamState, Time};
 use serde::Serialize;
 use std::sync::Arc;
 
-/// Something that happened.
+/// An advisory or metric.
 pub trait Event: Serialize {
     /// Its type, after `io.nats.jetstream.`.
     const TYPE: &'static str;
@@ -51,8 +51,8 @@ pub fn publish(ctx: &Context, account: &Arc<Account>, posts: &mut Posts, event: 
     });
 }
 
-/// As [`publish`], from a thread that may wait: it is delivered when this returns. Not to be called
-/// from within a delivery.
+/// Like [`publish`], but delivers the event before returning, and may block. Do not call it from
+/// within a delivery.
 pub fn tell(account: &JsAccount, event: &impl Event) {
     service::publish(&account.ctx.hub, account.endpoint(), |posts| {
         publish(&account.ctx, &account.account, posts, event);
@@ -69,7 +69,7 @@ fn encode<E: Event>(ctx: &Context, event: &E) -> Vec<u8> {
     })
 }
 
-/// 22 letters and digits that nothing else has.
+/// A random id of 22 letters and digits.
 pub fn unique_id(rng: &mut Rng) -> String {
     rng.letters(22)
 }
@@ -107,7 +107,7 @@ impl Action {
     }
 }
 
-/// A stream was made, changed or removed.
+/// A stream was created, updated or deleted.
 #[derive(Debug, Serialize)]
 pub struct StreamAction<'a> {
     /// Its name.
@@ -124,7 +124,7 @@ impl Event for StreamAction<'_> {
     }
 }
 
-/// A consumer was made or removed.
+/// A consumer was created or deleted.
 #[derive(Debug, Serialize)]
 pub struct ConsumerAction<'a> {
     /// Its stream.
@@ -143,7 +143,7 @@ impl Event for ConsumerAction<'_> {
     }
 }
 
-/// A stream has another leader.
+/// A stream elected a new leader.
 #[derive(Debug, Serialize)]
 pub struct StreamLeader<'a> {
     /// Its name.
@@ -162,7 +162,7 @@ impl Event for StreamLeader<'_> {
     }
 }
 
-/// Too few servers of a stream answer.
+/// A stream lost its quorum.
 #[derive(Debug, Serialize)]
 pub struct StreamQuorumLost<'a> {
     /// Its name.
@@ -179,7 +179,7 @@ impl Event for StreamQuorumLost<'_> {
     }
 }
 
-/// A consumer has another leader.
+/// A consumer elected a new leader.
 #[derive(Debug, Serialize)]
 pub struct ConsumerLeader<'a> {
     /// Its stream.
@@ -230,7 +230,7 @@ pub struct SnapshotComplete<'a> {
     pub end: Time,
     /// The client that asked for it.
     pub client: &'a Option<Asker>,
-    /// Why there is no whole one.
+    /// Why the snapshot failed; empty on success.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub error: &'a str,
 }
@@ -243,7 +243,7 @@ impl Event for SnapshotComplete<'_> {
     }
 }
 
-/// A stream begins to be restored.
+/// A stream restore has started.
 #[derive(Debug, Serialize)]
 pub struct RestoreCreate<'a> {
     /// The stream.
@@ -260,7 +260,7 @@ impl Event for RestoreCreate<'_> {
     }
 }
 
-/// All of a stream's backup has come.
+/// A stream restore has finished receiving its archive.
 #[derive(Debug, Serialize)]
 pub struct RestoreComplete<'a> {
     /// The stream.
@@ -269,7 +269,7 @@ pub struct RestoreComplete<'a> {
     pub start: Time,
     /// The end time.
     pub end: Time,
-    /// Bytes that came.
+    /// Bytes received.
     pub bytes: u64,
     /// The client that restores it.
     pub client: &'a Option<Asker>,
@@ -290,7 +290,7 @@ pub struct ApiAudit<'a> {
     pub server: &'a str,
     /// The client that asked.
     pub client: &'a Option<Asker>,
-    /// Where.
+    /// The request's subject.
     pub subject: &'a str,
     /// The payload.
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -307,12 +307,12 @@ impl Event for ApiAudit<'_> {
     }
 }
 
-/// More requests waited than may; for the system account.
+/// The API queue overflowed; published in the system account.
 #[derive(Debug, Serialize)]
 pub struct LimitReached<'a> {
     /// Name of the server.
     pub server: &'a str,
-    /// Requests that will not be answered.
+    /// The number of dropped requests.
     pub dropped: usize,
 }
 
@@ -324,7 +324,7 @@ impl Event for LimitReached<'_> {
     }
 }
 
-/// The disk is full, and JetStream of this server ends; for the system account.
+/// The disk is full and this server disables JetStream; published in the system account.
 #[derive(Debug, Serialize)]
 pub struct OutOfStorage<'a> {
     /// Name of the server.
@@ -388,7 +388,7 @@ impl Event for ServerRemoved<'_> {
     }
 }
 
-/// The meta group has another leader; for the system account.
+/// The meta group elected a new leader; published in the system account.
 #[derive(Debug, Serialize)]
 pub struct DomainLeader<'a> {
     /// Its peer id.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 /// The API level of this server.
 pub const API_LEVEL: u32 = 5;
-/// Bytes of names and values together.
+/// The maximum total size of keys and values, in bytes.
 pub const LEN_MAX: usize = 128 * 1024;
 
 /// The API level that an asset needs; stored with it.
@@ -18,7 +18,7 @@ const SERVER_LEVEL: &str = "_nats.level";
 /// The header by which a request says which API level it needs.
 const REQUIRED_LEVEL_HEADER: &[u8] = b"Nats-Required-Api-Level";
 
-/// Names and values for tools.
+/// The key-value metadata of a stream or consumer.
 pub type Metadata = BTreeMap<String, String>;
 
 /// Bytes of names and values together.
@@ -26,7 +26,7 @@ pub fn len(metadata: &Metadata) -> usize {
     metadata.iter().map(|(name, value)| name.len() + value.len()).sum()
 }
 
-/// Writes down which API level a stream needs.
+/// Records the stream's required API level in its metadata.
 pub fn set_stream_level(config: &mut StreamConfig) {
     let level = [
         (config.allow_batched, 4),
@@ -39,7 +39,7 @@ pub fn set_stream_level(config: &mut StreamConfig) {
     set_level(&mut config.metadata, &level);
 }
 
-/// Writes down which API level a consumer needs.
+/// Records the consumer's required API level in its metadata.
 pub fn set_consumer_level(config: &mut ConsumerConfig) {
     let level = [
         (config.ack_policy == AckPolicy::FlowControl, 4),
@@ -50,7 +50,8 @@ pub fn set_consumer_level(config: &mut ConsumerConfig) {
     set_level(&mut config.metadata, &level);
 }
 
-/// Features in use with the levels they came with, the highest first.
+/// Records the level of the first feature in use. `features` holds (in use, level) pairs, highest
+/// level first.
 fn set_level(metadata: &mut Metadata, features: &[(bool, u32)]) {
     let level = features.iter().find(|(used, _)| *used).map_or(0, |(_, level)| *level);
     metadata.remove(SERVER_VERSION);
@@ -58,8 +59,8 @@ fn set_level(metadata: &mut Metadata, features: &[(bool, u32)]) {
     metadata.insert(REQUIRED_LEVEL.to_owned(), level.to_string());
 }
 
-/// Takes over from `old` what servers write, so that configurations are equal if their clients' parts
-/// are.
+/// Copies the server-managed entries from `old`, so that only client-set entries affect a
+/// comparison.
 pub fn copy_level(new: &mut Metadata, old: &Metadata) {
     new.remove(SERVER_VERSION);
     new.remove(SERVER_LEVEL);
@@ -69,13 +70,13 @@ pub fn copy_level(new: &mut Metadata, old: &Metadata) {
     };
 }
 
-/// Adds which server answers, for a response.
+/// Adds this server's version and API level, for a response.
 pub fn add_server(metadata: &mut Metadata) {
     metadata.insert(SERVER_VERSION.to_owned(), crate::base::limits::COMPATIBLE_VERSION.to_owned());
     metadata.insert(SERVER_LEVEL.to_owned(), API_LEVEL.to_string());
 }
 
-/// Whether this server can run an asset that needs what its metadata say.
+/// Whether this server supports the API level that the metadata requires.
 pub fn is_supported(metadata: &Metadata) -> bool {
     unsupported_level(metadata).is_none()
 }

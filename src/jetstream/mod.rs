@@ -16,9 +16,9 @@
 //! | [`reservations`] | bytes that streams have reserved |
 //! | [`usage`] | bytes that streams use |
 //!
-//! A message comes to a [`stream::Stream`] as to any subscriber, on the publisher's thread
-//! ([`crate::broker::Service`]). It is stored there and acknowledged; consumers that wait for it send
-//! it on once the acknowledgements are out. Nothing here has a task or a timer of its own.
+//! A [`stream::Stream`] receives a message like any subscriber, on the publisher's thread
+//! ([`crate::broker::Service`]), and stores and acks it there. Waiting consumers deliver it after
+//! the acks are sent. Streams and consumers have no task or timer of their own.
 
 pub mod account;
 pub mod api;
@@ -55,7 +55,7 @@ use stream::config::Room;
 pub struct JetStream {
     ctx: Arc<Context>,
     accounts: Mutex<BTreeMap<String, Arc<JsAccount>>>,
-    /// Accounts that do not have it.
+    /// Accounts without JetStream.
     others: Mutex<BTreeMap<String, Arc<Other>>>,
     cluster: Mutex<Option<Arc<Cluster>>>,
 }
@@ -175,17 +175,17 @@ impl JetStream {
         }
     }
 
-    /// JetStream of the account of that name, if it is on there.
+    /// The named account's JetStream state, if JetStream is enabled for it.
     pub fn account(&self, name: &str) -> Option<Arc<JsAccount>> {
         self.accounts.lock().get(name).cloned()
     }
 
-    /// All accounts that have it, by name.
+    /// All JetStream-enabled accounts, sorted by name.
     pub fn accounts(&self) -> Vec<Arc<JsAccount>> {
         self.accounts.lock().values().cloned().collect()
     }
 
-    /// Calls streams and consumers when their time has come, forever.
+    /// Runs the timers of streams and consumers. Never returns.
     pub async fn run_deadlines(&self) {
         self.ctx.deadlines.run(&self.ctx.hub).await;
     }
@@ -198,10 +198,10 @@ impl JetStream {
         }
     }
 
-    /// Takes part in a cluster from now on. To be called before accounts are enabled. Blocks.
+    /// Joins a cluster. Call this before enabling accounts. Blocks.
     ///
     /// # Errors
-    /// When the log of the cluster cannot be used.
+    /// If the meta group's log cannot be opened.
     pub fn join(self: &Arc<Self>, setting: cluster::Setting) -> Result<(), LogError> {
         let cluster = Cluster::start(&self.ctx, self, setting)?;
         *self.cluster.lock() = Some(cluster);

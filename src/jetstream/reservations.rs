@@ -5,7 +5,7 @@ use crate::config::jetstream::JetStreamOptions;
 use crate::model::{StorageType, StreamConfig};
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// Counts what is reserved.
+/// Reserved bytes by storage type.
 #[derive(Debug, Default)]
 pub struct Reservations {
     file: AtomicI64,
@@ -13,7 +13,7 @@ pub struct Reservations {
 }
 
 impl Reservations {
-    /// A stream has this configuration from now on, and had the other one until now.
+    /// Replaces a stream's reservation for `old` with that for `new`.
     pub fn change(&self, new: Option<&StreamConfig>, old: Option<&StreamConfig>) {
         for (config, sign) in [(new, 1), (old, -1)] {
             let Some(config) = config.filter(|config| config.max_bytes > 0) else { continue };

@@ -1,4 +1,4 @@
-//! Bytes that streams use, of an account and of the server, against what they may.
+//! Tracks the storage used per account and per server, and enforces their limits.
 
 use super::account::JsAccount;
 use super::errors::{self, ApiError};
@@ -59,7 +59,7 @@ pub struct Share {
 /// What an account uses by tier, here and on other servers.
 #[derive(Debug)]
 pub struct Tiers {
-    /// From tier 1 on.
+    /// Usage on this server, starting at tier 1.
     here: [Usage; TIERS.len() - 1],
     /// The sum of `shares`, so that publishers need no lock.
     elsewhere: [Usage; TIERS.len()],
@@ -92,7 +92,7 @@ impl Tiers {
 }
 
 impl JsAccount {
-    /// A stream takes so many bytes more, or less.
+    /// Adds `by` bytes, which may be negative, to the account, tier and server usage.
     pub fn change_usage(&self, stream: &StreamConfig, by: i64) {
         for usage in [&self.usage, self.usage_here(tier_of(stream)), &self.ctx.usage] {
             usage.change(stream.storage, by);
@@ -103,7 +103,7 @@ impl JsAccount {
         tier.checked_sub(1).map_or(&self.usage, |at| &self.tiers.here[at])
     }
 
-    /// What it uses on this server.
+    /// The account's usage on this server.
     pub fn share(&self) -> Share {
         let bytes =
             std::array::from_fn(|tier| STORAGES.map(|storage| self.usage_here(tier).get(storage)));
@@ -122,10 +122,10 @@ impl JsAccount {
         })
     }
 
-    /// Whether a stream may take `size` bytes more, and `grown` that is not counted yet.
+    /// Checks that a stream may store `size` more bytes, on top of `grown` bytes not counted yet.
     ///
     /// # Errors
-    /// When that is more than the account may have, or the server is full.
+    /// If that exceeds the account's limit, or the server is full.
     pub fn check_usage(
         &self,
         stream: &StreamConfig,
@@ -163,8 +163,8 @@ impl JsAccount {
         server.min(self.account_room(stream).unwrap_or(0))
     }
 
-    /// The same by the account's limits alone; `None` if it has none for the stream's tier. A tier's limit
-    /// counts each message once, a limit without tiers counts every replica.
+    /// Bytes by which the account's limits let a stream grow; `None` if its tier has no limits. A
+    /// tier's limit counts each message once; an untiered limit counts every replica.
     fn account_room(&self, stream: &StreamConfig) -> Option<u64> {
         let (all, tier) = (self.limits.load(), tier_of(stream));
         let limits = all.tier(stream.num_replicas)?;
