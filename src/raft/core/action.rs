@@ -14,15 +14,15 @@ pub enum Action {
     SaveVote {
         /// The term.
         term: u64,
-        /// Who has this member's vote in that term.
+        /// The peer that this member voted for in that term.
         vote: Option<PeerId>,
     },
-    /// Save the members, as far as they are committed.
+    /// Save the committed membership.
     SavePeers(PeerState),
     /// The log is complete again: forget that it may lack acknowledged entries.
     Trust,
-    /// Store an entry at the end of the log. Call [`super::Core::persisted`] once it is as durable
-    /// as the configuration wants it.
+    /// Append an entry to the log. Call [`super::Core::persisted`] once it is flushed or synced, as
+    /// the configuration requires.
     Append(AppendEntry),
     /// Remove all entries after this index. No entry among them was committed.
     Truncate {
@@ -49,30 +49,30 @@ pub enum Action {
     Publish {
         /// The message.
         entry: AppendEntry,
-        /// The round of reads whose answers need a reply subject of their own.
+        /// The read round, if any; its responses need a separate reply subject.
         round: Option<u64>,
     },
     /// Ask all members for their votes (`$NRG.V.<group>`).
     RequestVotes(VoteRequest),
-    /// Answer a candidate.
+    /// Respond to a vote request.
     Vote {
         /// The reply subject of its request.
         to: Bytes,
         /// The answer.
         response: VoteResponse,
     },
-    /// Answer a leader.
+    /// Respond to an append entry.
     Answer {
         /// The reply subject of its message.
         to: Bytes,
         /// The answer.
         response: AppendEntryResponse,
-        /// Where this member wants the missing entries.
+        /// The inbox for the missing entries, if this requests a catch-up.
         inbox: Option<Inbox>,
     },
     /// Subscribe to the inbox of a catch-up. Messages that arrive there have [`Source::CatchUp`].
     Listen(Inbox),
-    /// End that subscription.
+    /// Unsubscribe from the inbox of a catch-up.
     Unlisten(Inbox),
     /// Send the saved snapshot ([`Snapshot::message`]) to a follower that lacks removed entries.
     SendSnapshot {
@@ -95,20 +95,20 @@ pub enum Action {
         /// The leader's term.
         term: u64,
     },
-    /// Tell the owner who leads.
+    /// Notify the owner of a leader change.
     Leader {
         /// The leader, if one is known.
         leader: Option<PeerId>,
         /// Whether this member leads, and the owner has seen everything committed before.
         leading: bool,
-        /// The term in which this is so.
+        /// The current term.
         term: u64,
     },
-    /// A round of reads has ended: the owner may answer them once it has applied this index.
+    /// A quorum confirmed a read round: the owner may serve its reads once it has applied `index`.
     Read {
-        /// What [`super::Core::read`] returned.
+        /// The round id from [`super::Core::read`].
         round: u64,
-        /// The index.
+        /// The commit index when the round began.
         index: u64,
     },
     /// No leader can be elected, since too few members answer. Repeated every 20 seconds.
@@ -117,7 +117,7 @@ pub enum Action {
     Removed,
 }
 
-/// The subject for one catch-up: `$NRG.CR.` and any token that is unique for the number.
+/// Identifies a catch-up's inbox. The driver maps the number to a unique `$NRG.CR.` subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Inbox(pub u64);
 
@@ -144,7 +144,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// The message that brings it to a follower; `None` if it is too large for one.
+    /// Encodes the snapshot as an append entry for a follower; `None` if it is too large.
     pub fn message(&self, header: Header) -> Option<AppendEntry> {
         let mut batch = Batch::default();
         let fits = batch.push(EntryKind::Snapshot, &[&self.data])

@@ -10,13 +10,14 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The loss of the quorum is repeated this often.
+/// The interval between repeated [`Action::QuorumLost`] reports.
 const QUORUM_LOST_EVERY: Duration = LOST_QUORUM.saturating_mul(2);
-/// A member that may not campaign now looks again after this time.
+/// The retry delay for a member that may not campaign yet.
 const RETRY: Duration = Duration::from_secs(1);
-/// The same for one that is no settled member.
+/// The retry delay for a peer that is not a member, or is being removed.
 const RETRY_OUTSIDE: Duration = ELECTION_TIMEOUT.0;
-/// The first candidate of a new group asks again after this time: others may not be there yet.
+/// A candidate that has never seen a leader repeats its vote request at this interval, since the
+/// other members may not have started yet.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 /// The chosen successor of a leader waits this long.
 const TRANSFER_DELAY: Duration = Duration::from_millis(10);
@@ -51,13 +52,14 @@ impl Core {
     pub(super) fn campaign(&mut self, now: Mono) {
         let waits = self.observer || self.paused || self.processed < self.released;
         if waits || self.is_silent(now) {
-            // The group has no leader while a successor applies its last entries.
+            // A chosen successor retries quickly: the group is leaderless while it applies its last
+            // entries.
             let hurries = self.chosen && !self.paused && self.processed < self.released;
             self.election = now.after(if hurries { TRANSFER_DELAY } else { RETRY });
             return;
         }
-        // Without this, it could lead a group that it does not belong to. But others may be unable
-        // to win without the entries that only this log has, and one of them may be its removal.
+        // A non-member must not lead. A member being removed may campaign if its log is ahead: the
+        // others may be unable to win without its entries, which may include that removal.
         let leaves = self.members.changing() == Some(self.id);
         let outside = self.managed && !self.members.has(self.id) && !leaves;
         if outside || (leaves && !self.ahead) {
@@ -99,9 +101,9 @@ impl Core {
         }
     }
 
-    /// Answers a candidate.
+    /// Handles a vote request.
     pub fn vote_request(&mut self, now: Mono, request: VoteRequest, reply: Bytes) {
-        // Its own request comes back to a candidate, which must not wait longer because of that.
+        // A candidate receives its own request, which must not reset its election timer.
         if request.term > NUMBER_MAX || request.candidate == self.id {
             return;
         }
@@ -119,7 +121,7 @@ impl Core {
         } else if request.term == self.term && self.vote.is_none() && !self.is_candidate() {
             // The candidate cannot win against this log, so this member should try.
             self.ahead = true;
-            // Candidates repeat their requests, which must not put this off.
+            // Repeated vote requests must not postpone the campaign.
             let due = self.election;
             self.reset_election(now, CAMPAIGN_TIMEOUT);
             self.election = self.election.min(due);
@@ -150,7 +152,7 @@ impl Core {
     }
 
     fn count_vote(&mut self, now: Mono, peer: PeerId, in_doubt: bool) {
-        // An operator who lowers the quorum accepts what is left, but not an empty log.
+        // During a rescue, doubtful votes count in full, unless the candidate's log is empty.
         let rescued = self.members.rescued_until().is_some() && self.last().index > 0;
         let (counts, quorum) = (self.members.may_vote(peer), self.members.quorum());
         let size = self.members.size();
@@ -162,7 +164,7 @@ impl Core {
                 votes.insert(peer)
             };
         }
-        // With every vote, no log is ahead of this one.
+        // A unanimous vote proves that no log is ahead of this one.
         if votes.len() >= quorum || votes.len() + doubtful.len() >= size {
             let voters: Vec<PeerId> = votes.union(doubtful).copied().collect();
             self.lead(now, &voters);

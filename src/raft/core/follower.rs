@@ -1,9 +1,9 @@
-//! Followers: what a leader sends them.
+//! The follower's handling of append entries.
 //!
-//! Each message names the entry before it. If the log ends with that entry, the message fits.
-//! Otherwise the follower has too much, which it cuts off if the leader cannot have it, or it lacks
-//! something and requests a catch-up. It acknowledges only live messages: an acknowledged catch-up
-//! could count for a leader that has been replaced.
+//! Each message names the previous entry, and is appended if the log ends with that entry.
+//! Otherwise the follower truncates entries that the leader cannot have, or requests a catch-up for
+//! missing ones. It acks only live messages: an ack of a catch-up entry could count towards a
+//! deposed leader's quorum.
 
 use super::{
     Action, BACKLOG_LOW, BACKLOG_MAX, Change, Core, ELECTION_TIMEOUT, Inbox, Position, Role,
@@ -30,7 +30,7 @@ pub struct CatchUp {
     pub inbox: Inbox,
     /// The entry that the leader named, at which the catch-up ends.
     pub target: Position,
-    /// The end of the log at the last look, and when that was.
+    /// The end of the log when progress was last seen, and that time.
     pub progress: (Position, Mono),
 }
 
@@ -38,7 +38,7 @@ pub struct CatchUp {
 #[derive(Clone, Debug, Default)]
 pub struct Following {
     catch_up: Option<CatchUp>,
-    /// Where to acknowledge which index once it is persisted.
+    /// Pending acks as index and reply subject; each is sent once its index is persisted.
     answers: VecDeque<(u64, Bytes)>,
 }
 
@@ -48,24 +48,24 @@ enum Fit {
     Next,
     /// The message is in the log already, or too old to matter.
     Known,
-    /// Entries after this index are not the leader's; after cutting them off, it comes next.
+    /// Entries after this index conflict; once they are truncated, the message comes next.
     After(u64),
-    /// Entries after this index are not the leader's, and entries before the message are missing.
+    /// Entries after this index conflict, and entries before the message are missing.
     Conflict(u64),
     /// Entries before the message are missing.
     Gap,
 }
 
 impl Core {
-    /// Takes a message of a leader. `reply` is where its sender wants the answer.
+    /// Handles an append entry. `reply` is its reply subject.
     pub fn append_entry(&mut self, now: Mono, source: Source, entry: AppendEntry, reply: Bytes) {
         let header = entry.header;
         let live = source == Source::Live;
         if header.term.max(header.leader_term).max(header.prev_index) > NUMBER_MAX {
             return;
         }
-        // Servers before 2.11 do not name their term when they send old entries again. Those came
-        // for the current catch-up, so the leader is the current one.
+        // Servers before 2.11 omit their term when they resend old entries. Those are accepted only
+        // for the current catch-up, so they come from the current leader.
         let names_term = live || header.leader_term != 0;
         if names_term && header.sender_term() < self.term {
             if live {
@@ -73,7 +73,7 @@ impl Core {
             }
             return;
         }
-        // A server that hears itself.
+        // The leader receives its own messages.
         if self.is_leader() && header.leader == Some(self.id) {
             return;
         }
@@ -120,7 +120,7 @@ impl Core {
                 }
             }
             Fit::Gap if live => self.request_catch_up(now, &header, reply),
-            // The leader sent something else than was asked for. Its next message starts over.
+            // The catch-up has a gap. The next live message starts a new one.
             Fit::Gap => self.end_catch_up(),
         }
     }
@@ -192,13 +192,14 @@ impl Core {
                 // committed, so it is the same entry.
                 index if index == base.index && index == last.index => Fit::Next,
                 index if index <= self.commit => Fit::Known,
-                // The terms in the leader's log only grow, so nothing above this one is its own.
+                // Terms never decrease along the leader's log, so it has no earlier entry with a
+                // term above `prev_term`.
                 index => Fit::Conflict(self.terms.back_to(index - 1, prev_term).max(self.commit)),
             };
         }
         let Some(next) = self.terms.at(prev_index + 1) else { return Fit::Next };
-        // A term has one leader, and that never has two entries at an index. A heartbeat names the
-        // end of the leader's log: what is older and comes later is not in it.
+        // The same index and term mean the same entry. A heartbeat names the end of the leader's
+        // log, so an entry of an older term beyond that is not in the leader's log.
         let known =
             if entry.is_empty() { next >= entry.header.sender_term() } else { next == term };
         if known || prev_index < self.commit { Fit::Known } else { Fit::After(prev_index) }
@@ -219,14 +220,14 @@ impl Core {
             if let Role::Follower(following) = &mut self.role {
                 following.answers.push_back((last, reply));
             }
-            // The log ends like the leader's, so it has everything that was ever committed.
+            // The log matches the leader's, so it has every committed entry.
             self.trust();
             self.acknowledge();
         }
         self.commit_to(now, commit);
     }
 
-    /// Adds an entry to what is known about the log.
+    /// Records an entry's term, membership changes and embedded snapshot.
     pub(super) fn store(&mut self, now: Mono, entry: &AppendEntry) {
         self.terms.push(entry.header.term);
         let index = self.last().index;
@@ -242,7 +243,7 @@ impl Core {
         self.carry(entry);
     }
 
-    /// Whether a leader that steps down wants this member to succeed it.
+    /// Campaigns if the entry transfers leadership to this member.
     fn look_for_transfer(&mut self, now: Mono, entry: &AppendEntry) {
         let chosen = Entry { kind: EntryKind::LeaderTransfer, data: &self.id.0 };
         if !self.observer && entry.entries().any(|entry| entry == chosen) {
@@ -250,7 +251,7 @@ impl Core {
         }
     }
 
-    /// Acknowledges what is persisted.
+    /// Sends the pending acks of persisted entries.
     pub(super) fn acknowledge(&mut self) {
         let skips = self.members.size() <= SKIPPING_SIZE_MAX;
         let Role::Follower(following) = &mut self.role else { return };
@@ -293,7 +294,8 @@ impl Core {
         }
     }
 
-    /// Campaigns, since no leader was heard for too long. A catch-up goes first, but not for ever.
+    /// Handles the election timeout: campaigns unless a catch-up is running. A catch-up without
+    /// progress is cancelled.
     pub(super) fn miss_leader(&mut self, now: Mono) {
         let Some(catch_up) = self.catching_up() else { return self.campaign(now) };
         if catch_up.progress.0 == self.last() {

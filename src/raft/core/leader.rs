@@ -13,10 +13,10 @@ use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// While entries are under way, followers learn of a commit this much later at most: the next message
-/// tells them, too.
+/// With entries in flight, the longest wait for the next append entry to carry a new commit index
+/// before a heartbeat does.
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
-/// Time between two parts of a catch-up: a follower does not acknowledge them.
+/// The pause between catch-up batches, needed because followers do not ack them.
 const CATCH_UP_PACE: Duration = Duration::from_millis(50);
 /// A peer that was heard within this time can become the next leader.
 const HEALTHY: Duration = HEARTBEAT.saturating_mul(3);
@@ -40,7 +40,8 @@ pub enum ProposeError {
 pub struct Leading {
     heartbeat: Mono,
     quorum_check: Mono,
-    /// Its first entry. Once the owner has seen it, the owner has seen all of its predecessors'.
+    /// The index of this term's first entry. Once the owner has processed it, it has processed all
+    /// entries of earlier leaders.
     first: u64,
     catch_ups: BTreeMap<PeerId, Sending>,
     rounds: VecDeque<Round>,
@@ -53,7 +54,7 @@ struct Sending {
     to: Bytes,
     next: u64,
     last: u64,
-    /// When to send on; `None` while the driver sends.
+    /// When to send the next batch; `None` while the driver is sending.
     due: Option<Mono>,
 }
 
@@ -66,7 +67,7 @@ struct Round {
 }
 
 impl Leading {
-    /// Ends what is done for a peer that is no member any more.
+    /// Cancels the catch-up of a removed peer.
     pub fn forget(&mut self, peer: PeerId) {
         self.catch_ups.remove(&peer);
     }
@@ -108,11 +109,11 @@ impl Core {
         self.leads() && self.propose(now, self.term, batch).is_ok()
     }
 
-    /// Starts a round of reads. They need no entry: [`Action::Read`] follows once a majority has
-    /// confirmed that this member still leads. If it steps down before, nothing follows.
+    /// Starts a read round, which needs no log entry. [`Action::Read`] follows once a quorum
+    /// confirms that this member still leads, and never if it steps down first.
     ///
     /// # Errors
-    /// If this member does not lead, or its owner has not been told so.
+    /// If this member does not lead, or its owner has not processed the term's first entry.
     pub fn read(&mut self, now: Mono) -> Result<u64, ProposeError> {
         let (commit, leads) = (self.commit, self.leads());
         let Role::Leader(leading) = &mut self.role else { return Err(ProposeError::NotLeader) };
@@ -127,8 +128,8 @@ impl Core {
         Ok(id)
     }
 
-    /// Takes a follower's answer. `inbox` is where it wants the entries that it lacks; `round` is
-    /// the one whose reply subject the answer came to.
+    /// Handles an append entry response. `inbox` is set if the follower requests a catch-up;
+    /// `round` is the read round whose reply subject received the response.
     pub fn append_response(
         &mut self,
         now: Mono,
@@ -151,7 +152,7 @@ impl Core {
         }
     }
 
-    /// Notes that the driver has sent the entries from `first` to before `next` to a follower.
+    /// Records that the driver has sent the entries `first..next` to a follower.
     pub fn sent(&mut self, now: Mono, peer: PeerId, first: u64, next: u64) {
         let Role::Leader(leading) = &mut self.role else { return };
         let Some(sending) = leading.catch_ups.get_mut(&peer) else { return };
@@ -203,9 +204,8 @@ impl Core {
         matches!(&self.role, Role::Leader(leading) if self.processed >= leading.first)
     }
 
-    /// Begins to lead: tells the members, which also appends the first entry of the term. In a group that
-    /// does not know all its members yet, those that have voted are among them: without them, nothing
-    /// could be committed.
+    /// Becomes the leader and appends the peer state as the term's first entry. If some members are
+    /// still unknown, the voters are added, since nothing could commit without them.
     pub(super) fn lead(&mut self, now: Mono, voters: &[PeerId]) {
         self.chosen = false;
         self.set_leader(Some(self.id));
@@ -267,7 +267,7 @@ impl Core {
             }
             leading.quorum_check = now.after(LOST_QUORUM);
         }
-        // A follower whose entries a snapshot has replaced meanwhile asks again.
+        // Drop catch-ups whose entries were compacted; those followers ask again.
         leading.catch_ups.retain(|_, sending| sending.next > base);
         for (peer, sending) in &mut leading.catch_ups {
             if sending.due.is_some_and(|due| now >= due) {
@@ -309,7 +309,7 @@ impl Core {
         }
     }
 
-    /// Commits what a majority has stored.
+    /// Advances the commit index to the last entry that a quorum has stored.
     pub(super) fn count_commits(&mut self, now: Mono) {
         let stored = |peer: &PeerId| match self.contacts.get(peer) {
             _ if *peer == self.id => self.persisted,
@@ -326,20 +326,21 @@ impl Core {
             return;
         }
         if index == self.last().index {
-            // Clients that know of the commit may ask a follower next.
+            // Announce the commit at once: a client that knows of it may query a follower next.
             self.publish(now, AppendEntry::heartbeat(self.header()), None);
         } else if let Role::Leader(leading) = &mut self.role {
             leading.heartbeat = leading.heartbeat.min(now.after(COMMIT_DELAY));
         }
     }
 
-    /// Sends a follower what it lacks.
+    /// Starts a follower's catch-up.
     fn catch_up(&mut self, now: Mono, response: &AppendEntryResponse, to: Bytes) {
         let (term, last, base) = (self.term, self.last().index, self.snapshot());
         if response.index > last {
             return;
         }
-        // Its entries with a higher term than this log has there are not in this log.
+        // Start before this log's entries of terms above the follower's last term; the follower
+        // cannot have those.
         let mut next = self.terms.back_to(response.index, response.term) + 1;
         if response.index < base.index {
             next = base.index + 1;
@@ -354,7 +355,7 @@ impl Core {
             self.actions.push(sending.action(response.peer, term));
             leading.catch_ups.insert(response.peer, sending);
         }
-        // The follower compares itself with the next live message.
+        // Send a heartbeat soon: the follower checks its log against the next live message.
         leading.heartbeat = leading.heartbeat.min(now.after(CATCH_UP_PACE));
     }
 

@@ -1,26 +1,25 @@
 //! A group's members and its quorum.
 //!
-//! The newest change in the log counts from the moment when it is stored, as Raft demands; it
-//! becomes final with its commit. Until then it can disappear together with its entry, so the
-//! committed members and the changes after them are kept apart.
+//! As Raft requires, a membership change takes effect when it is appended. Until it commits it can
+//! be truncated, so the committed members and the pending changes are kept apart.
 
 use crate::base::Mono;
 use crate::raft::wire::{Entry, EntryKind, Extension, PeerId, PeerState};
 use std::collections::VecDeque;
 
-/// A change of the members by an entry.
+/// A membership change in a log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// These are the members.
+    /// Replaces the membership.
     Set(PeerState),
-    /// A peer becomes one.
+    /// Adds a peer.
     Add(PeerId),
-    /// A peer is no longer one.
+    /// Removes a peer.
     Remove(PeerId),
 }
 
 impl Change {
-    /// What an entry changes, if anything. Damaged data change nothing, as on upstream's servers.
+    /// The entry's membership change, if any. Malformed data is ignored, as upstream does.
     pub fn of(entry: &Entry<'_>) -> Option<Self> {
         match entry.kind {
             EntryKind::PeerState => {
@@ -95,12 +94,12 @@ impl Members {
         Self { current: committed.clone(), committed, pending: VecDeque::new(), rescue: None }
     }
 
-    /// The members that count now, sorted.
+    /// The effective members, including uncommitted changes, sorted.
     pub fn peers(&self) -> &[PeerId] {
         &self.current.peers
     }
 
-    /// The members that count now, in the form that peers exchange.
+    /// The effective membership as a peer state.
     pub fn state(&self) -> &PeerState {
         &self.current
     }
@@ -125,7 +124,7 @@ impl Members {
         self.rescue.map_or(self.size() / 2 + 1, |rescue| rescue.quorum)
     }
 
-    /// Whether votes of this peer count. While members are unknown, anybody may be one.
+    /// Whether this peer's vote counts. While some members are unknown, every peer's does.
     pub fn may_vote(&self, peer: PeerId) -> bool {
         self.has(peer) || self.peers().len() < self.size()
     }
@@ -168,9 +167,9 @@ impl Members {
         self.recompute();
     }
 
-    /// Makes changes up to `index` final. A leader leaves out what an eviction made void; a
-    /// follower does what its leader committed. Returns the members before and the peers that an
-    /// entry removed, if there were changes.
+    /// Commits the changes up to `index`. A leader skips those that an eviction voided; a follower
+    /// applies all that its leader committed. If the membership changed, returns the previous one
+    /// and the removed peers.
     pub fn commit(&mut self, index: u64, leading: bool) -> Option<(PeerState, Vec<PeerId>)> {
         if self.pending.front().is_none_or(|pending| pending.index > index) {
             return None;
@@ -200,11 +199,11 @@ impl Members {
         self.recompute();
     }
 
-    /// Removes members without an entry. Also makes uncommitted changes void that concern them or
-    /// that remove `id`. Returns who was a member.
+    /// Removes members without a log entry, and voids uncommitted changes that concern them or
+    /// remove `id`. Returns the evicted peers.
     pub fn evict(&mut self, id: PeerId, peers: &[PeerId]) -> Vec<PeerId> {
         for pending in self.pending.iter_mut().filter(|pending| !pending.void) {
-            // Members that an entry lists are taken over now: that entry must not bring them back.
+            // Apply a pending peer state now, so that its commit cannot restore the evicted peers.
             if matches!(pending.change, Change::Set(_)) {
                 pending.change.apply(&mut self.committed);
                 pending.void = true;

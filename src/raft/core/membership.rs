@@ -1,5 +1,5 @@
-//! Changes of the members: one at a time, through the log. Two exceptions help groups that have
-//! lost too many members for that: eviction, and a lowered quorum.
+//! Membership changes: one at a time, through the log. A group that has lost its quorum has two
+//! ways around that: eviction and a lowered quorum.
 
 use super::{Action, CAMPAIGN_TIMEOUT, Core, LOST_QUORUM, REMOVED_FOR, Role};
 use crate::base::Mono;
@@ -23,28 +23,28 @@ pub enum MembershipError {
     /// The peer is a member already.
     #[error("peer is a member")]
     Member,
-    /// The peer is no member.
+    /// The peer is not a member.
     #[error("peer not found")]
     NotFound,
-    /// A group has at least one member.
+    /// The last member cannot be removed.
     #[error("cannot remove the last peer")]
     Last,
-    /// The leader decides who is a member of this group.
+    /// The group's leader controls the membership, not the meta layer.
     #[error("group membership is not managed")]
     NotManaged,
     /// There is a leader, or there was one.
     #[error("leader is known")]
     LeaderKnown,
-    /// The members that would be left out could go on without this one.
+    /// The other remaining members could form a quorum without this one.
     #[error("remaining peers could still reach quorum")]
     QuorumPossible,
     /// The quorum can only be lowered.
     #[error("rescue quorum must be between 1 and current quorum")]
     BadQuorum,
-    /// This member never campaigns, or is no member.
+    /// This server is an observer, or not a member.
     #[error("not a voting member")]
     NotVoting,
-    /// This member has nothing to rescue.
+    /// This member's log is empty.
     #[error("log is empty")]
     EmptyLog,
 }
@@ -79,8 +79,9 @@ impl Core {
         Ok(())
     }
 
-    /// A leader that has committed nothing in its term may not know the committed members, and two
-    /// changes from different members could then lead to two majorities.
+    /// Allows a change only if none is pending and the leader has committed an entry of its term.
+    /// Before that it may not know the committed membership, and two changes from different
+    /// memberships could create two majorities.
     fn may_change(&self) -> Result<(), MembershipError> {
         if !self.is_leader() {
             return Err(MembershipError::NotLeader);
@@ -92,8 +93,8 @@ impl Core {
         Ok(())
     }
 
-    /// Removes members without an entry, as the meta group has decided. This helps a group that has
-    /// lost its quorum. Returns who was removed.
+    /// Removes members without a log entry, on the meta group's decision, to restore a lost quorum.
+    /// Returns the evicted peers.
     ///
     /// # Errors
     /// If the group is not managed, has a leader, or could elect one without this member.
@@ -116,8 +117,8 @@ impl Core {
         Ok(evicted)
     }
 
-    /// Lowers the quorum for five minutes, so that what is left of a group can elect a leader and
-    /// remove the lost members. Entries that only those had are lost then.
+    /// Lowers the quorum for five minutes, so that the surviving members can elect a leader and
+    /// remove the lost ones. Entries that only the lost members had are gone.
     ///
     /// # Errors
     /// If the group has a leader, or this member cannot become one.
@@ -156,7 +157,7 @@ impl Core {
         Ok(())
     }
 
-    /// Sets the size of the group, and tells its members.
+    /// Sets the group's size and replicates the new peer state.
     ///
     /// # Errors
     /// If this member does not lead.
@@ -179,7 +180,7 @@ impl Core {
         self.members.set_extension(extension);
     }
 
-    /// The members, with an uncommitted change.
+    /// The members, including uncommitted changes.
     pub fn peers(&self) -> &[PeerId] {
         self.members.peers()
     }
@@ -214,7 +215,7 @@ impl Core {
         self.removed.get(&peer).is_some_and(|at| now.since(*at) < REMOVED_FOR)
     }
 
-    /// Whether a majority was heard lately.
+    /// Whether a quorum has been heard from recently.
     pub fn has_quorum(&self, now: Mono) -> bool {
         let heard = |peer: &&PeerId| {
             let contact = self.contacts.get(peer).and_then(|contact| contact.heard);
@@ -223,13 +224,13 @@ impl Core {
         self.members.peers().iter().filter(heard).count() >= self.members.quorum()
     }
 
-    /// Whether the majority is gone. A group that has just grown gets some time.
+    /// Whether the quorum is lost. A group that has just grown gets a grace period.
     pub(super) fn has_lost_quorum(&self, now: Mono) -> bool {
         let settles = self.grown.is_some_and(|at| now.since(at) < LOST_QUORUM);
         !settles && !self.has_quorum(now)
     }
 
-    /// Notes that a peer sent something. The leader of a group that nobody manages adds it.
+    /// Records contact with a peer. The leader of an unmanaged group adds an unknown peer.
     pub(super) fn hear(&mut self, now: Mono, peer: PeerId) {
         let removed = self.has_removed(now, peer);
         if self.members.has(peer) || (self.managed && !removed) {
@@ -240,7 +241,7 @@ impl Core {
         }
     }
 
-    /// Takes over the changes that a commit or a snapshot made final.
+    /// Updates the peer tracking and saves the membership, after a commit or snapshot changed it.
     pub(super) fn settle_members(&mut self, now: Mono, before: &PeerState) {
         let committed = self.members.committed().clone();
         for peer in &committed.peers {

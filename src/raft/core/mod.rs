@@ -1,9 +1,9 @@
 //! The state machine of a Raft member: events in, actions out.
 //!
-//! [`Core`] has one method for everything that can happen: a message, a proposal, the end of a
-//! write, the passing of time. It changes only its own state and notes [`Action`]s, which the
-//! driver takes with [`Core::take_actions`] and carries out. Randomness comes from a seed, so the
-//! same calls always give the same actions.
+//! [`Core`] has one method per input: a message, a proposal, a completed write, a timer tick. It
+//! changes only its own state and queues [`Action`]s, which the driver fetches with
+//! [`Core::take_actions`] and executes. Randomness comes from a seed, so the same calls always give
+//! the same actions.
 //!
 //! | file | what it decides |
 //! | --- | --- |
@@ -15,16 +15,16 @@
 //! | `owner` | commits and leader changes for the owner |
 //! | `members`, `terms` | the members and the terms of entries, as plain data |
 //!
-//! A message with entries takes one index, however many entries it has. Followers never ask for
-//! single entries: whoever misses some requests a catch-up and ignores the leader until it has them.
+//! An append entry takes one index, however many entries it holds. A follower with a gap never asks
+//! for single entries: it requests a catch-up and ignores live entries until that completes.
 //!
-//! **Damaged logs.** A member whose log may lack entries that it acknowledged is *doubtful*. It
-//! marks its votes, its own included, like those of an empty log, and such votes only count if every
-//! member has answered. So it cannot help to elect a leader that lacks what it has forgotten. It is
-//! trusted again once its log ends like a leader's, or once it has won by everybody's vote.
+//! **Damaged logs.** A member whose log may lack entries that it acked is *doubtful*. It flags its
+//! votes, including the one for itself, as coming from an empty log, and such votes count only if
+//! every member votes for the candidate. So it cannot help elect a leader that lacks the lost
+//! entries. It is trusted again once its log matches a leader's, or once it wins an election.
 //!
-//! The invariants, which the code asserts: the log is never cut below the commit index; the owner
-//! is given every committed index once, in order; term and vote are saved before they are told.
+//! The code asserts these invariants: the log is never truncated below the commit index; the owner
+//! gets every committed index once, in order; term and vote are saved before they are sent.
 
 mod action;
 mod election;
@@ -55,21 +55,21 @@ use std::time::Duration;
 
 /// A leader without other messages sends a heartbeat this often.
 pub const HEARTBEAT: Duration = Duration::from_secs(1);
-/// Without a leader, a member campaigns after a random time between these.
+/// The range of the randomized election timeout.
 pub const ELECTION_TIMEOUT: (Duration, Duration) = (Duration::from_secs(4), Duration::from_secs(9));
-/// The same for a member that knows that there is no leader.
+/// The shorter range used when a member knows that there is no leader.
 pub const CAMPAIGN_TIMEOUT: (Duration, Duration) =
     (Duration::from_millis(100), Duration::from_millis(800));
 /// A leader that has not heard a majority for this long has lost its quorum.
 pub const LOST_QUORUM: Duration = Duration::from_secs(10);
-/// More append entries than this that are not committed, or not applied, are too many.
+/// The maximum number of uncommitted, or of unapplied, append entries.
 pub const BACKLOG_MAX: u64 = 100_000;
-/// A follower with too many of them takes part again at this number.
+/// An overrun follower accepts entries again once its backlog falls to this.
 const BACKLOG_LOW: u64 = 10_000;
-/// A member that has forgotten its votes does not vote for this time. Elections in which it may have
-/// voted are over then.
+/// A member that lost its vote record abstains for this long, so that any election it may have
+/// voted in is over.
 const SILENCE: Duration = ELECTION_TIMEOUT.1.saturating_mul(2);
-/// A removed peer only becomes a member again by itself after this time.
+/// A removed peer is not added back automatically within this time.
 const REMOVED_FOR: Duration = Duration::from_secs(5 * 60);
 
 /// A member's persisted state.
@@ -77,7 +77,7 @@ const REMOVED_FOR: Duration = Duration::from_secs(5 * 60);
 pub struct Saved {
     /// Its term.
     pub term: u64,
-    /// Who has its vote in that term.
+    /// The peer it voted for in that term.
     pub vote: Option<PeerId>,
     /// Whether the term and vote are lost. Then it may have voted in any term.
     pub forgot_vote: bool,
@@ -85,15 +85,15 @@ pub struct Saved {
     pub peers: PeerState,
     /// The terms of the entries, and the end of the snapshot.
     pub terms: Terms,
-    /// The entries that change members. There may be others, too.
+    /// The entries that change the membership. Other entries in this list are ignored.
     pub changes: Vec<AppendEntry>,
-    /// The highest commit index that is mentioned.
+    /// The highest commit index found on disk.
     pub commit: u64,
     /// Whether the log may lack entries that this member acknowledged.
     pub doubtful: bool,
 }
 
-/// How a member begins.
+/// A member's startup parameters.
 #[derive(Clone, Debug)]
 pub struct Start {
     /// The member.
@@ -107,10 +107,10 @@ pub struct Start {
     /// An empty log may be a lost one, so this member's vote counts only if all others have
     /// answered.
     pub maybe_lost: bool,
-    /// Whether the group existed before it had this member, which therefore cannot lead before it
-    /// has data.
+    /// Whether this member joins an existing group, and so must not lead before it has data.
     pub joins: bool,
-    /// Whether somebody else decides who is a member. Otherwise a leader adds whom it hears from.
+    /// Whether the meta layer controls the membership. Otherwise the leader adds any peer it hears
+    /// from.
     pub managed: bool,
     /// Whether this member never campaigns.
     pub observer: bool,
@@ -120,9 +120,9 @@ pub struct Start {
 #[derive(Clone, Copy, Debug, Default)]
 struct Contact {
     heard: Option<Mono>,
-    /// The last entry that it has stored.
+    /// The last index that the peer has acked.
     index: u64,
-    /// The last entry of the current term that it has stored. Only these count for commits.
+    /// The last index of the current term that the peer has acked. Only this counts for commits.
     matched: u64,
 }
 
@@ -154,16 +154,16 @@ pub struct Core {
     had_leader: bool,
     /// When to campaign.
     election: Mono,
-    /// Until when this member does not vote, since it has forgotten its votes.
+    /// This member abstains until then, because it lost its vote record.
     silent_until: Option<Mono>,
-    /// Whether the last leader has chosen this member as the next.
+    /// Whether the previous leader transferred leadership to this member.
     chosen: bool,
     /// Whether this log has entries that the last candidate lacked.
     ahead: bool,
     quorum_lost: Mono,
 
     terms: Terms,
-    /// The last index that is as durable as the configuration wants it.
+    /// The last index that is flushed or synced, as the configuration requires.
     persisted: u64,
     doubtful: bool,
     initializing: bool,
@@ -182,7 +182,7 @@ pub struct Core {
     commit: u64,
     /// The last index that the owner was given.
     released: u64,
-    /// The last index that the owner has looked at, and the last one that its state includes.
+    /// The last index that the owner has processed. Its state includes those up to `applied`.
     processed: u64,
     applied: u64,
     paused: bool,
@@ -198,14 +198,14 @@ pub struct Core {
 }
 
 impl Core {
-    /// A member as its log describes it. The owner must be given the log's snapshot first.
+    /// Builds a member from its persisted state. The owner must get the log's snapshot first.
     pub fn new(now: Mono, start: Start) -> Self {
         let Saved { term, vote, forgot_vote, peers, terms, changes, commit, doubtful } =
             start.saved;
         let (base, last) = (terms.base().index, terms.last());
         let initializing = start.new && !start.maybe_lost && last.index == 0;
         let lost = !start.new && last.index == 0;
-        // Without a term, even the votes are gone.
+        // A lost log without a saved term means that the vote is lost too.
         let forgot_vote = forgot_vote || (lost && term == 0);
         let joining = initializing && start.joins && !start.observer;
         let mut members = Members::new(peers);
@@ -258,7 +258,7 @@ impl Core {
         core
     }
 
-    /// Moves what is to be done into `out`, whose content goes, and keeps its buffer.
+    /// Replaces the contents of `out` with the queued actions, reusing its buffer.
     pub fn take_actions(&mut self, out: &mut Vec<Action>) {
         self.tell_leader();
         out.clear();
@@ -275,7 +275,7 @@ impl Core {
         self.members.rescued_until().map_or(next, |until| until.min(next))
     }
 
-    /// Does what is due.
+    /// Handles expired timers.
     pub fn tick(&mut self, now: Mono) {
         if self.members.rescued_until().is_some_and(|until| now >= until) {
             self.members.end_rescue();
@@ -289,8 +289,8 @@ impl Core {
         }
     }
 
-    /// Notes that the entry at `index`, of `term`, is as durable as the configuration wants it, and
-    /// so are all before it.
+    /// Records that the log is flushed or synced, as the configuration requires, up to the entry at
+    /// `index` and `term`.
     pub fn persisted(&mut self, now: Mono, term: u64, index: u64) {
         // The entry may have been replaced since.
         if self.terms.at(index) != Some(term) || index <= self.persisted {
@@ -303,17 +303,17 @@ impl Core {
         }
     }
 
-    /// The member.
+    /// This member's peer id.
     pub fn id(&self) -> PeerId {
         self.id
     }
 
-    /// Its term.
+    /// The current term.
     pub fn term(&self) -> u64 {
         self.term
     }
 
-    /// Who has its vote in this term.
+    /// The peer that this member voted for in the current term.
     pub fn vote(&self) -> Option<PeerId> {
         self.vote
     }
@@ -328,7 +328,7 @@ impl Core {
         self.terms.base()
     }
 
-    /// The last index that it knows to be committed.
+    /// The commit index.
     pub fn commit(&self) -> u64 {
         self.commit
     }
@@ -348,7 +348,7 @@ impl Core {
         self.had_leader
     }
 
-    /// Whether it asks for votes.
+    /// Whether this member is a candidate.
     pub fn is_candidate(&self) -> bool {
         matches!(self.role, Role::Candidate { .. })
     }
@@ -367,7 +367,7 @@ impl Core {
         }
     }
 
-    /// Follows `leader`, or nobody yet.
+    /// Becomes a follower of `leader`, which may be unknown.
     fn follow(&mut self, now: Mono, leader: Option<PeerId>) {
         if !matches!(self.role, Role::Follower(_)) {
             self.role = Role::Follower(Following::default());
@@ -400,7 +400,7 @@ impl Core {
         self.election = now.after(min + Duration::from_nanos(self.rng.below(spread)));
     }
 
-    /// Whether the log is, or may be, less than what this member acknowledged.
+    /// Whether this member's votes must be flagged, because its log may lack acked entries.
     fn votes_in_doubt(&self) -> bool {
         self.doubtful || (self.last().index == 0 && !self.initializing)
     }
@@ -413,7 +413,7 @@ impl Core {
         }
     }
 
-    /// Forgets the doubt about the log.
+    /// Clears the doubtful flag.
     fn trust(&mut self) {
         if mem::take(&mut self.doubtful) {
             self.actions.push(Action::Trust);

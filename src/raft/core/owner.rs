@@ -1,4 +1,4 @@
-//! The owner of a group: the stream, consumer or meta layer whose entries it agrees on.
+//! The interface to a group's owner: the stream, consumer or meta layer that applies its entries.
 
 use super::{Action, Core, ELECTION_TIMEOUT, HEARTBEAT, Role};
 use crate::base::Mono;
@@ -12,8 +12,8 @@ const CURRENT: std::time::Duration = HEARTBEAT.saturating_mul(2);
 pub struct PeerInfo {
     /// The member.
     pub id: PeerId,
-    /// Whether it has all committed entries. Only the leader knows this of others; a follower says
-    /// it of a leader that it hears.
+    /// Whether the peer has all committed entries. Only the leader knows this of others; a follower
+    /// assumes it of a leader that it has heard from recently.
     pub current: bool,
     /// When it was heard last.
     pub heard: Option<Mono>,
@@ -24,8 +24,8 @@ pub struct PeerInfo {
 }
 
 impl Core {
-    /// Notes that the owner has looked at all entries up to `processed`, and that its state includes
-    /// all up to `applied`.
+    /// Records that the owner has processed all entries up to `processed`, and that its state
+    /// includes all up to `applied`.
     pub fn processed(&mut self, processed: u64, applied: u64) {
         if processed > self.released {
             return;
@@ -133,7 +133,7 @@ impl Core {
         self.members.peers().iter().map(info).collect()
     }
 
-    /// Takes over a commit index, as far as the log reaches.
+    /// Advances the commit index, capped at the end of the log.
     pub(super) fn commit_to(&mut self, now: Mono, index: u64) {
         let index = index.min(self.last().index);
         if index <= self.commit {
@@ -145,9 +145,10 @@ impl Core {
         self.adopt_carried();
         let Some((before, removed)) = changed else { return };
         self.settle_members(now, &before);
-        // A list of members without this one may only be older than its addition.
+        // Require an explicit removal: a peer state without this member may predate its addition.
         if removed.contains(&self.id) && !self.members.committed().peers.contains(&self.id) {
-            // The successor's message tells the others of this commit. Followers have no successor.
+            // The leader transfer entry also announces this commit. On a follower the call fails
+            // harmlessly.
             let _ = self.step_down(now, None, |_| true);
             self.actions.push(Action::Removed);
         }
@@ -160,10 +161,10 @@ impl Core {
         }
     }
 
-    /// Tells the owner who leads, if that has changed.
+    /// Queues [`Action::Leader`] if the leadership has changed.
     pub(super) fn tell_leader(&mut self) {
         let (leader, leading) = (self.leader, self.leads());
-        // While nobody leads, new terms are no news.
+        // Without a leader, a term change is not reported.
         let now = (leader, leading, if leader.is_some() { self.term } else { 0 });
         if self.told != now {
             self.told = now;

@@ -1,10 +1,10 @@
-//! Snapshots: the owner's state instead of the entries that led to it.
+//! Snapshots, which replace applied entries with the owner's state.
 
 use super::{Action, Core, Position, Snapshot};
 use crate::base::Mono;
 use crate::raft::wire::{AppendEntry, EntryKind, PeerState};
 
-/// A snapshot that the owner is making. It holds the owner's state after `index`.
+/// A snapshot in progress, of the owner's state at `end`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
     number: u64,
@@ -14,13 +14,13 @@ pub struct Checkpoint {
     pub peers: PeerState,
 }
 
-/// Why there can be no snapshot now.
+/// Why a snapshot cannot start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// The owner has applied nothing since the last one.
+    /// The owner has applied nothing since the last snapshot.
     #[error("no snapshot available")]
     Nothing,
-    /// Another one is being made.
+    /// Another snapshot is in progress.
     #[error("snapshot is already in progress")]
     InProgress,
     /// Followers still need the entries.
@@ -29,11 +29,11 @@ pub enum SnapshotError {
 }
 
 impl Core {
-    /// Begins a snapshot of what the owner has applied. With `force`, it replaces one that is being
-    /// made and does not wait for followers that catch up.
+    /// Starts a snapshot at the applied index. With `force`, it supersedes one in progress and
+    /// ignores running catch-ups.
     ///
     /// # Errors
-    /// If there can be none now.
+    /// If a snapshot cannot start now; see [`SnapshotError`].
     pub fn begin_snapshot(&mut self, force: bool) -> Result<Checkpoint, SnapshotError> {
         if !force && self.checkpoint.is_some() {
             return Err(SnapshotError::InProgress);
@@ -55,8 +55,8 @@ impl Core {
         self.checkpoint == Some(checkpoint.number)
     }
 
-    /// Notes that a snapshot is durable, so that its entries can go. Returns whether it is still
-    /// wanted; if not, the entries stay.
+    /// Records that a snapshot is durable, and compacts its entries. Returns false, keeping the
+    /// entries, if it was superseded.
     pub fn finish_snapshot(&mut self, checkpoint: &Checkpoint) -> bool {
         let wanted = self.wants_snapshot(checkpoint);
         if wanted {
@@ -66,14 +66,14 @@ impl Core {
         wanted
     }
 
-    /// Gives a snapshot up.
+    /// Abandons a snapshot in progress.
     pub fn abort_snapshot(&mut self, checkpoint: &Checkpoint) {
         if self.wants_snapshot(checkpoint) {
             self.checkpoint = None;
         }
     }
 
-    /// Takes the snapshot of a leader, unless it says nothing new.
+    /// Installs a leader's snapshot, unless its index is already committed here.
     pub(super) fn install(&mut self, now: Mono, snapshot: Snapshot) {
         if snapshot.index <= self.commit {
             return;
@@ -96,8 +96,8 @@ impl Core {
         self.actions.push(Action::Restore(snapshot));
     }
 
-    /// Remembers a snapshot that an entry brings, until that is committed. A member that has none
-    /// saves it: its owner may want to start from it again.
+    /// Keeps a snapshot embedded in an entry until that entry commits. A member without a snapshot
+    /// then saves it, so that its owner can restart from it.
     pub(super) fn carry(&mut self, entry: &AppendEntry) {
         let (index, commit) = (self.last().index, entry.header.commit);
         if entry.len() != 1 || self.snapshot().index > 0 || commit == 0 {

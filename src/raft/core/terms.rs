@@ -1,4 +1,4 @@
-//! Which term the entry at each index of a log has.
+//! Maps log indexes to terms.
 
 use std::collections::VecDeque;
 

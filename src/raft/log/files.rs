@@ -11,17 +11,16 @@ use std::path::Path;
 pub const VOTE: &str = "tav.idx";
 /// The members.
 pub const PEERS: &str = "peers.idx";
-/// A file that upstream does not have.
+/// The [`Trust`] record, which upstream does not have.
 pub const TRUST: &str = "trust.idx";
 /// A commit index.
 const COMMIT: &str = "commit.idx";
 /// Upstream's servers give their files these permissions.
 const MODE: u32 = 0o600;
-/// Where Linux names the current boot.
+/// The Linux boot id.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// Names the current boot of the machine, where the system does. What was written under another one
-/// may be lost if it was not synced.
+/// The machine's boot id, if the system has one. Unsynced writes from another boot may be lost.
 pub fn boot_id(fs: &dyn Fs) -> Option<[u8; 16]> {
     let text = fs.read_to_string(Path::new(BOOT_ID)).ok()?;
     let digits: String = text.chars().filter(char::is_ascii_hexdigit).collect();
@@ -72,11 +71,11 @@ fn decode_vote(bytes: &[u8]) -> Option<(u64, Option<PeerId>)> {
     (term <= NUMBER_MAX).then_some((term, vote))
 }
 
-/// Reads term and vote; `None` if neither file knows them.
+/// Reads term and vote; `None` if neither `tav.idx` nor `trust.idx` has them.
 ///
-/// `tav.idx` has no checksum, so a damaged one may say anything. A term below the one in
-/// `trust.idx` is therefore wrong. A later one comes from upstream's server, which does not write
-/// `trust.idx`; if it is damaged after all, this member has only skipped terms.
+/// `tav.idx` has no checksum, so a term below the one in `trust.idx` means damage. A higher term
+/// comes from an upstream server, which does not write `trust.idx`; if that is damage too, this
+/// member merely skips terms.
 pub fn read_vote(
     fs: &dyn Fs,
     dir: &Path,
@@ -91,7 +90,7 @@ pub fn read_vote(
     })
 }
 
-/// Reads the members; `None` if neither file knows them.
+/// Reads the members; `None` if neither `peers.idx` nor `trust.idx` has them.
 pub fn read_peers(
     fs: &dyn Fs,
     dir: &Path,
@@ -100,19 +99,19 @@ pub fn read_peers(
     let read = read_if_there(fs, &dir.join(PEERS))?.and_then(|bytes| PeerState::decode(&bytes));
     let read = read.or_else(|| trust.map(|trust| trust.peers.clone()));
     Ok(read.filter(PeerState::is_plausible).map(|mut peers| {
-        // A group is never smaller than its members. A damaged size could let one of them decide.
+        // Raise the size to the member count: a damaged size could make one member a quorum.
         peers.size = peers.size.max(u32::try_from(peers.peers.len()).unwrap_or(u32::MAX));
         peers
     }))
 }
 
-/// Reads a commit index that upstream's server has noted; 0 if there is none.
+/// Reads the commit index that an upstream server saved; 0 if there is none.
 pub fn read_commit(fs: &dyn Fs, dir: &Path, hash: &KeyedHash) -> Result<u64, FileError> {
     let bytes = read_if_there(fs, &dir.join(COMMIT))?.unwrap_or_default();
     Ok(verified(&bytes, hash).and_then(|mut content| content.u64()).unwrap_or(0))
 }
 
-/// The content before the hash at the end, if that is right.
+/// The content without its trailing hash, if the hash matches.
 fn verified<'a>(bytes: &'a [u8], hash: &KeyedHash) -> Option<Cursor<'a>> {
     let (content, sum) = bytes.split_last_chunk::<HASH_LEN>()?;
     (hash.sum(&[content]) == *sum).then(|| Cursor::new(content))
@@ -121,9 +120,9 @@ fn verified<'a>(bytes: &'a [u8], hash: &KeyedHash) -> Option<Cursor<'a>> {
 /// The content of `trust.idx`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trust {
-    /// Whether the server has not been stopped in order since.
+    /// Set while the log is in use; a clean shutdown clears it.
     pub running: bool,
-    /// The boot of the machine under which it runs.
+    /// The boot id under which the log was written.
     pub boot: Option<[u8; 16]>,
     /// Whether entries are synced before they are acknowledged.
     pub always_synced: bool,
@@ -131,7 +130,7 @@ pub struct Trust {
     pub doubtful: bool,
     /// Term and vote, as in `tav.idx`.
     pub vote: (u64, Option<PeerId>),
-    /// The last entry when the server was stopped.
+    /// The last index at the clean shutdown.
     pub last: u64,
     /// The members, as in `peers.idx`.
     pub peers: PeerState,

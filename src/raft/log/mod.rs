@@ -5,19 +5,18 @@
 //!     meta.inf meta.sum msgs/         the entries: a file store whose sequences are their indexes
 //!     snapshots/snap.<term>.<index>   the newest snapshot
 //!     tav.idx                         term and vote
-//!     peers.idx                       the members, as far as they are committed
+//!     peers.idx                       the committed members
 //!     commit.idx                      a commit index, by upstream's servers since 2.15.1
-//!     trust.idx                       what the other files cannot tell; only this server has it
+//!     trust.idx                       detects lost entries; upstream does not have it
 //! ```
 //!
-//! **What is lost.** Unless every write is synced before it is acknowledged, the end of the machine
-//! can take acknowledged entries with it. Files can also be damaged, or shortened while no server
-//! runs. [`Log::open`] notices this where it can: by checksums, by gaps, and by `trust.idx`, which
-//! says under which boot of the machine the log was written, and where it ended if the server was
-//! stopped in order. It then tells the core not to trust the log ([`Saved::doubtful`]). That stays
-//! so over restarts until [`Log::trust`].
+//! **Detecting loss.** Unless every write is synced before its ack, a machine crash can lose acked
+//! entries. Files can also be damaged or truncated while no server runs. [`Log::open`] detects this
+//! where it can: by checksums, by gaps, and by `trust.idx`, which records the boot id under which
+//! the log was written and, after a clean shutdown, the last index. It then marks the log as
+//! doubtful ([`Saved::doubtful`]). The mark survives restarts until [`Log::trust`].
 //!
-//! A log in memory has the same directory without entries and snapshots. Each start finds it empty.
+//! A memory log uses the same directory, but keeps no entries or snapshots across restarts.
 
 mod files;
 mod snapshots;
@@ -58,7 +57,7 @@ pub enum LogError {
     /// A stored record is not a valid entry.
     #[error(transparent)]
     Entry(#[from] DecodeError),
-    /// Nothing says who the members are.
+    /// No file or entry lists the members.
     #[error("no peerstate")]
     NoPeers,
 }
@@ -66,7 +65,7 @@ pub enum LogError {
 /// How to open a log.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Where the entries are.
+    /// The storage type of the entries.
     pub storage: StorageType,
     /// The keys of the group, if entries are encrypted.
     pub keys: Option<Arc<KeyRing>>,
@@ -74,11 +73,11 @@ pub struct Options {
     pub block_len_max: Option<u64>,
     /// Whether entries are synced before they are acknowledged.
     pub always_synced: bool,
-    /// Names the current boot of the machine ([`boot_id`]).
+    /// The machine's current boot id ([`boot_id`]).
     pub boot: Option<[u8; 16]>,
 }
 
-/// Something that is wrong with a log.
+/// Damage found while opening a log.
 #[derive(Debug, thiserror::Error)]
 pub enum Finding {
     /// A file of the entries was repaired.
@@ -103,10 +102,10 @@ pub enum Finding {
     /// The machine stopped before everything was synced.
     #[error("the machine stopped before all entries were synced")]
     Unsynced,
-    /// The log ended later when the server was stopped.
+    /// The log is shorter than at the last clean shutdown, when it ended at this index.
     #[error("the log ended at {0} when the server was stopped")]
     Shortened(u64),
-    /// The file that would tell of lost entries is damaged itself.
+    /// `trust.idx`, which detects lost entries, is itself damaged.
     #[error("{}: corrupt", .0.display())]
     Trust(PathBuf),
     /// Term and vote are lost.
@@ -149,7 +148,7 @@ pub struct Log {
     /// The end of the snapshot.
     base: Position,
     trust: Trust,
-    /// Whether `trust.idx` says that entries are being written.
+    /// Whether `trust.idx` already marks the log as in use.
     marked: bool,
     /// Counts the writers of snapshots.
     writers: u64,
@@ -162,8 +161,8 @@ fn config(dir: &Path, storage: StorageType) -> StreamConfig {
 }
 
 impl Log {
-    /// Creates the directory of a new group, whose name is the group's. `metadata` of `info` says
-    /// what the group is for.
+    /// Creates a new group's directory, which is named after the group. The metadata in `info`
+    /// identifies the group's owner.
     ///
     /// # Errors
     /// If it exists, or cannot be written.
@@ -192,7 +191,7 @@ impl Log {
     /// Opens the directory of a group. Damage is set aside and reported.
     ///
     /// # Errors
-    /// If files cannot be read at all, or nothing says who the members are.
+    /// If the files cannot be read at all, or none lists the members.
     pub fn open(env: &Env, dir: &Path, options: &Options, now_ns: i64) -> Result<Opened, LogError> {
         let mut findings = Vec::new();
         let fs = env.fs();
@@ -243,7 +242,7 @@ impl Log {
         if saved.forgot_vote {
             findings.push(Finding::Vote);
         }
-        // A log in memory was lost with the last process, if there was one.
+        // A memory log with a saved term was lost when the previous process ended.
         let vote = vote.unwrap_or_default();
         let lost = options.storage == StorageType::Memory && vote.0 > 0;
         (saved.term, saved.vote) = vote;
@@ -295,7 +294,8 @@ impl Log {
         self.read_sound_entries(now_ns, findings)
     }
 
-    /// Reads all entries after the snapshot. Removes those before it, and those that do not follow.
+    /// Reads the entries after the snapshot. Removes those it covers, and truncates at the first
+    /// entry that is out of order.
     fn read_sound_entries(
         &mut self,
         now_ns: i64,
@@ -365,7 +365,7 @@ impl Log {
         Ok(())
     }
 
-    /// Notes durably that the log lacks nothing that was acknowledged.
+    /// Durably clears the doubtful mark.
     ///
     /// # Errors
     /// If that cannot be written.
@@ -385,7 +385,7 @@ impl Log {
     /// Adds an entry, which must be the next one. [`Log::flush`] writes it.
     ///
     /// # Errors
-    /// If it is another one, or cannot be written.
+    /// If its index is not the next one, or it cannot be written.
     pub fn append(&mut self, entry: &AppendEntry, now_ns: i64) -> Result<(), LogError> {
         if !self.marked {
             self.mark()?;
@@ -394,7 +394,7 @@ impl Log {
         Ok(self.entries.store().store_raw(message, entry.index(), now_ns, false)?)
     }
 
-    /// Writes all added entries. After this they survive the end of the process.
+    /// Writes all appended entries, so that they survive a process crash.
     ///
     /// # Errors
     /// If they cannot be written.
@@ -402,8 +402,8 @@ impl Log {
         Ok(self.entries.store().flush()?)
     }
 
-    /// Writes all added entries and returns what to sync, so that they survive the end of the
-    /// machine; `None` for a log in memory.
+    /// Writes all appended entries and returns the sync that makes them survive a power loss;
+    /// `None` for a memory log.
     ///
     /// # Errors
     /// If they cannot be written.
@@ -417,7 +417,7 @@ impl Log {
     /// Reads an entry.
     ///
     /// # Errors
-    /// If there is none, or it is damaged.
+    /// If the entry is missing or damaged.
     pub fn load(&mut self, index: u64) -> Result<AppendEntry, LogError> {
         self.entries.store().load(index, &mut self.message)?;
         Ok(AppendEntry::decode(Bytes::copy_from_slice(self.message.payload()))?)
@@ -434,7 +434,7 @@ impl Log {
     fn cut(&mut self, last: u64, now_ns: i64) -> Result<(), LogError> {
         let store = self.entries.store();
         if last > 0 && last < store.fast_state().first_seq {
-            // Nothing is left, and the next index stays.
+            // Empty the store, but keep `last + 1` as the next index.
             store.truncate(0, now_ns)?;
             store.compact(last + 1)?;
             return Ok(());
@@ -442,15 +442,15 @@ impl Log {
         Ok(store.truncate(last, now_ns)?)
     }
 
-    /// Writes snapshots while the log is in use elsewhere.
+    /// A writer that can write a snapshot while another thread uses the log.
     pub fn snapshot_writer(&mut self) -> SnapshotWriter {
         self.writers += 1;
         let (env, dir, hash) = (self.env.clone(), self.dir.clone(), self.hash.clone());
         SnapshotWriter { env, dir, hash, number: self.writers }
     }
 
-    /// Makes a written snapshot the saved one, and removes the entries that it covers. The core must
-    /// still want it ([`crate::raft::core::Core::finish_snapshot`]).
+    /// Makes a written snapshot the saved one, and removes the entries that it covers. The core
+    /// must still want it ([`crate::raft::core::Core::finish_snapshot`]).
     ///
     /// # Errors
     /// If files cannot be changed.
@@ -463,7 +463,7 @@ impl Log {
         self.cover(end)
     }
 
-    /// Removes what the snapshot with this end covers.
+    /// Removes the entries up to `end`, and older snapshots.
     fn cover(&mut self, end: Position) -> Result<(), LogError> {
         self.entries.store().compact(end.index + 1)?;
         self.base = end;
@@ -487,7 +487,8 @@ impl Log {
         if keeps_rest {
             return self.adopt_snapshot(&writer, end);
         }
-        // Until the entries are gone, their lower terms tell that they do not follow the snapshot.
+        // If a crash leaves the old entries, their lower terms show that they do not follow the
+        // snapshot.
         writer.publish(end)?;
         self.entries.store().truncate(0, now_ns)?;
         self.cover(end)
@@ -501,7 +502,7 @@ impl Log {
         Ok(snapshots::load(self.env.fs(), &self.dir, &self.hash, self.base)?)
     }
 
-    /// How many entries there are, and which.
+    /// The number of entries and their index range.
     pub fn state(&mut self) -> StreamState {
         self.entries.store().fast_state()
     }
@@ -516,10 +517,10 @@ impl Log {
         self.entries.store().bytes()
     }
 
-    /// Closes the log after everything is durable.
+    /// Syncs and closes the log.
     ///
     /// # Errors
-    /// If that is not possible.
+    /// On an I/O error.
     pub fn stop(mut self) -> Result<(), LogError> {
         if let Some(batch) = self.begin_sync()? {
             batch.run().map_err(StoreError::Io)?;
@@ -541,7 +542,8 @@ impl Log {
     }
 }
 
-/// Whether a log that ends at `last` may lack acknowledged entries. `before` is what `trust.idx` said.
+/// Whether a log that ends at `last` may lack acked entries. `before` is the content of `trust.idx`
+/// at startup.
 fn is_doubtful(
     before: Option<&Trust>,
     options: &Options,
@@ -557,7 +559,7 @@ fn is_doubtful(
             findings.push(Finding::Shortened(before.last));
         }
     }
-    // The machine may stop while an entry is written, which then is not acknowledged yet.
+    // After a reboot, a torn last entry is harmless: it was not acked yet.
     let torn = before.is_some_and(|before| before.boot != options.boot);
     let harmless = |finding: &Finding| match finding {
         Finding::Repaired(fix) => match fix.damage.remedy {

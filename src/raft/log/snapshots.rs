@@ -27,7 +27,7 @@ fn name(end: Position) -> String {
     format!("snap.{}.{}", end.term, end.index)
 }
 
-/// The end of a snapshot from the name of its file.
+/// Parses a snapshot's last term and index from its file name.
 fn end_of(path: &Path) -> Option<Position> {
     let found = path.file_name()?.to_str()?;
     let (term, index) = found.strip_prefix("snap.")?.split_once('.')?;
@@ -62,7 +62,7 @@ pub fn decode(bytes: &[u8], hash: &KeyedHash) -> Option<Snapshot> {
     Some(Snapshot { term, index, peers, data: Bytes::copy_from_slice(cursor.rest()) })
 }
 
-/// All snapshots, the newest first. Other files are none: a crash leaves temporary ones.
+/// All snapshots, newest first. Ignores other files, such as temporary ones left by a crash.
 fn all(fs: &dyn Fs, dir: &Path) -> Result<Vec<(Position, PathBuf)>, FileError> {
     let folder = dir.join(DIR);
     let paths = match fs.read_dir(&folder) {
@@ -75,7 +75,7 @@ fn all(fs: &dyn Fs, dir: &Path) -> Result<Vec<(Position, PathBuf)>, FileError> {
     Ok(found)
 }
 
-/// Removes what a crash left of snapshots that were being written.
+/// Removes unfinished snapshot files left by a crash.
 fn tidy_up(fs: &dyn Fs, dir: &Path) -> Result<(), FileError> {
     let folder = dir.join(DIR);
     let paths = fs.read_dir(&folder).unwrap_or_default();
@@ -98,7 +98,7 @@ pub fn newest(
 ) -> Result<Option<Snapshot>, FileError> {
     tidy_up(fs, dir)?;
     for (end, path) in all(fs, dir)? {
-        // A server of version 2.9.12 could write one that covers nothing.
+        // Upstream 2.9.12 could write a snapshot that covers no entries.
         if end.index == 0 {
             gone(fs.remove_file(&path)).map_err(FileError::io(&path))?;
             continue;
@@ -137,13 +137,13 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Writes a snapshot durably. It does not count before [`super::Log::adopt_snapshot`].
+    /// Writes a snapshot durably. It takes effect only with [`super::Log::adopt_snapshot`].
     ///
     /// # Errors
     /// If it cannot be written.
     pub fn write(&self, snapshot: &Snapshot) -> Result<(), FileError> {
         let folder = self.dir.join(DIR);
-        // Two writers may have the same snapshot under way.
+        // Name the file after the writer: two writers may be writing the same snapshot.
         let aside = format!("new.{}", self.number);
         files::save_all(self.env.fs(), &folder, &[(&aside, &encode(snapshot, &self.hash))])
     }
@@ -157,7 +157,7 @@ impl Writer {
         gone(self.env.fs().remove_file(&aside)).map_err(FileError::io(&aside))
     }
 
-    /// Gives the written file its name.
+    /// Renames the written file to its final name.
     pub(super) fn publish(&self, end: Position) -> Result<(), FileError> {
         let (folder, path) = (self.dir.join(DIR), path(&self.dir, end));
         let aside = folder.join(format!("new.{}", self.number));

@@ -1,4 +1,4 @@
-//! The message that carries entries, and at the same time one record of the log.
+//! The append entry: both the leader's message and a record of the log.
 //!
 //! ```text
 //! leader [8]  term u64  commit u64  previous term u64  previous index u64  count u16
@@ -13,9 +13,9 @@ use std::fmt;
 
 /// Length of the part before the entries.
 const HEADER_LEN: usize = 42;
-/// Most entries of one message.
+/// The maximum number of entries in one message.
 const ENTRIES_MAX: usize = u16::MAX as usize;
-/// Most bytes of one entry. Upstream's limit, so that lengths fit everywhere.
+/// The maximum size of one entry. This is upstream's limit, so lengths fit on every platform.
 const DATA_LEN_MAX: usize = i32::MAX as usize;
 
 /// The type of an entry.
@@ -76,7 +76,7 @@ pub struct Entry<'a> {
     pub data: &'a [u8],
 }
 
-/// Why bytes are no [`AppendEntry`].
+/// The bytes are not a valid [`AppendEntry`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("append entry corrupt")]
 pub struct DecodeError;
@@ -94,7 +94,7 @@ pub struct Header {
     pub prev_term: u64,
     /// The index of the message before it in the log.
     pub prev_index: u64,
-    /// The term of the leader that sends it, if it sends an old one again; otherwise 0.
+    /// The sending leader's term when an old message is resent in a catch-up; otherwise 0.
     pub leader_term: u64,
 }
 
@@ -146,7 +146,7 @@ impl AppendEntry {
         Batch::default().seal(header)
     }
 
-    /// The message.
+    /// The encoded message.
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
@@ -172,7 +172,7 @@ impl AppendEntry {
         std::iter::from_fn(move || entry(&mut cursor))
     }
 
-    /// The same message as the leader of `term` sends it to a follower that catches up.
+    /// Encodes the message for a catch-up, with the sending leader's `term` appended.
     pub fn sent_again(&self, term: u64) -> Bytes {
         let mut out = Vec::with_capacity(self.end + 10);
         out.extend_from_slice(&self.bytes[..self.end]);
@@ -196,8 +196,8 @@ fn entry<'a>(cursor: &mut Cursor<'a>) -> Option<Entry<'a>> {
     Some(Entry { kind: EntryKind::of_code(*kind), data })
 }
 
-/// Entries on their way into one [`AppendEntry`]. They are encoded at once, behind a header that
-/// [`Batch::seal`] fills in.
+/// Collects the entries of one [`AppendEntry`]. They are encoded as they are added, after a header
+/// that [`Batch::seal`] fills in.
 #[derive(Clone, Debug)]
 pub struct Batch {
     count: u16,
@@ -240,7 +240,7 @@ impl Batch {
         self.count.into()
     }
 
-    /// Whether there are none.
+    /// Whether the batch has no entries.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -250,7 +250,7 @@ impl Batch {
         self.bytes.len()
     }
 
-    /// The message with these entries.
+    /// Fills in the header and returns the finished message.
     pub fn seal(mut self, header: Header) -> AppendEntry {
         let leader = header.leader.map_or([0; 8], |leader| leader.0);
         let numbers = [header.term, header.commit, header.prev_term, header.prev_index];

@@ -1,4 +1,4 @@
-//! The messages between the members of a group, byte for byte upstream's.
+//! The messages between the members of a group, byte-compatible with upstream.
 //!
 //! | message | subject | answered with |
 //! | --- | --- | --- |
@@ -7,7 +7,7 @@
 //! | a forwarded proposal: its data alone | `$NRG.P.<group>` | an empty message, if asked for |
 //! | a forwarded removal: a [`PeerId`] alone | `$NRG.RP.<group>` | an empty message, if asked for |
 //!
-//! Numbers are little-endian. Decoding checks all lengths, so bytes of a peer cannot cause a panic.
+//! Numbers are little-endian. Decoding checks all lengths, so a peer's input cannot cause a panic.
 
 mod append_entry;
 #[cfg(test)]
@@ -19,7 +19,7 @@ use crate::base::codec::Cursor;
 use crate::model;
 use std::fmt;
 
-/// Terms and indexes above this are damaged: no group reaches them.
+/// Terms and indexes above this indicate corruption: no group reaches them.
 pub const NUMBER_MAX: u64 = 1 << 48;
 
 /// Names a member: eight letters and digits, derived from its server's name.
@@ -69,7 +69,7 @@ pub struct VoteRequest {
 }
 
 impl VoteRequest {
-    /// The message.
+    /// Encodes the request.
     pub fn encode(&self) -> Vec<u8> {
         let numbers = [self.term, self.last_term, self.last_index];
         let mut out: Vec<u8> = numbers.iter().flat_map(|number| number.to_le_bytes()).collect();
@@ -77,7 +77,7 @@ impl VoteRequest {
         out
     }
 
-    /// Reads the message; `None` if it has another length.
+    /// Decodes the request; `None` if its length is wrong.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut cursor = Cursor::new(bytes);
         let read = Self {
@@ -97,7 +97,7 @@ pub struct VoteResponse {
     pub term: u64,
     /// The voter.
     pub peer: PeerId,
-    /// Whether the candidate has its vote.
+    /// Whether the vote is granted.
     pub granted: bool,
     /// Whether the voter's log is empty or may lack entries that it once acknowledged. Such votes
     /// only count if every member has answered.
@@ -105,7 +105,7 @@ pub struct VoteResponse {
 }
 
 impl VoteResponse {
-    /// The message.
+    /// Encodes the response.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = self.term.to_le_bytes().to_vec();
         out.extend_from_slice(&self.peer.0);
@@ -113,7 +113,7 @@ impl VoteResponse {
         out
     }
 
-    /// Reads the message; `None` if it has another length.
+    /// Decodes the response; `None` if its length is wrong.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut cursor = Cursor::new(bytes);
         let (term, peer, flags) = (cursor.u64()?, PeerId(cursor.array()?), cursor.u8()?);
@@ -131,20 +131,20 @@ pub struct AppendEntryResponse {
     pub index: u64,
     /// The follower.
     pub peer: PeerId,
-    /// Whether its log now ends like the leader's did. If not, and the answer names an inbox, the
-    /// follower wants the missing entries there.
+    /// Whether the follower's log now matches the leader's. A failure with a reply subject requests
+    /// a catch-up on that subject.
     pub success: bool,
 }
 
 impl AppendEntryResponse {
-    /// The message.
+    /// Encodes the response.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = [self.term.to_le_bytes(), self.index.to_le_bytes(), self.peer.0].concat();
         out.push(u8::from(self.success));
         out
     }
 
-    /// Reads the message; `None` if it has another length.
+    /// Decodes the response; `None` if its length is wrong.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut cursor = Cursor::new(bytes);
         let read = Self {
@@ -182,7 +182,7 @@ pub struct PeerState {
 }
 
 impl PeerState {
-    /// The bytes.
+    /// Encodes the peer state.
     pub fn encode(&self) -> Vec<u8> {
         let count = u32::try_from(self.peers.len()).expect("a group has few members");
         let mut out = [self.size.to_le_bytes(), count.to_le_bytes()].concat();
@@ -191,13 +191,12 @@ impl PeerState {
         out
     }
 
-    /// Whether a group can have these members. An empty one would let anybody decide alone.
+    /// Whether the membership is non-empty. An empty one would make any single peer a quorum.
     pub fn is_plausible(&self) -> bool {
         !self.peers.is_empty() && self.size > 0
     }
 
-    /// Reads the bytes; `None` if they are too short for their members. Old servers leave the
-    /// extension out.
+    /// Decodes a peer state; `None` if it is truncated. Old servers omit the extension.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut cursor = Cursor::new(bytes);
         let (size, count) = (cursor.u32()?, cursor.u32()?);

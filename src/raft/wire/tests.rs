@@ -1,11 +1,11 @@
-//! Messages against their layouts, written out byte by byte.
+//! Checks the wire messages against their byte layouts.
 
 use super::*;
 use bytes::Bytes;
 
 const PEER: PeerId = PeerId(*b"yrzKKRBu");
 
-/// Numbers of eight bytes.
+/// Encodes little-endian `u64`s.
 fn numbers(numbers: &[u64]) -> Vec<u8> {
     numbers.iter().flat_map(|number| number.to_le_bytes()).collect()
 }
