@@ -27,13 +27,11 @@ pub const GLOBAL_ACCOUNT: &str = "$G";
 pub struct Account {
     /// Identifies the account in caches; unique in a server.
     pub id: u32,
-    /// Its name.
     pub name: String,
     /// Its subscriptions.
     pub sublist: Sublist,
     /// Whether this is the system account.
     pub is_system: bool,
-    /// Counters.
     pub stats: AccountStats,
     /// Its connections on other servers.
     pub elsewhere: Elsewhere,
@@ -45,10 +43,10 @@ pub struct Account {
     trace: ArcSwapOption<AccountTrace>,
 }
 
-/// Keeps messages that come to an account as requests to services that it exports. Those who publish them
-/// know nothing of that account.
+/// Stores messages that enter an account through a service export. Their publishers belong to
+/// another account and cannot do so themselves.
 pub trait Keeper: Send + Sync + std::fmt::Debug {
-    /// A message is on its way to `subject`.
+    /// Called for each message that an import relays to `subject`.
     fn keep(&self, subject: &[u8], headers: &[u8], payload: &[u8], posts: &mut Posts);
 }
 
@@ -69,12 +67,12 @@ pub struct AccountStats {
     pub leaf_connections: AtomicU64,
     /// Clients that read too slowly.
     pub slow_consumers: AtomicU64,
-    /// By [`Kind::traffic`].
+    /// Traffic with other servers, indexed by [`Kind::traffic`].
     servers: [Traffic; 3],
 }
 
 impl AccountStats {
-    /// What came from servers of that kind, and went there; `None` for clients.
+    /// The traffic counters for servers of this kind; `None` for clients.
     pub fn of(&self, kind: Kind) -> Option<&Traffic> {
         kind.traffic().and_then(|index| self.servers.get(index))
     }
@@ -162,7 +160,6 @@ impl MappingEntry {
 }
 
 impl Account {
-    /// A new account.
     pub fn new(id: u32, name: &str, seed: Seed, is_system: bool) -> Self {
         Self {
             id,
@@ -180,23 +177,23 @@ impl Account {
         }
     }
 
-    /// Where traces go of messages that ask for one by `traceparent` alone.
+    /// The trace destination for messages that have only a `traceparent` header.
     pub fn trace(&self) -> Option<Arc<AccountTrace>> {
         self.trace.load_full()
     }
 
-    /// Sets that; an empty subject stands for nowhere.
+    /// Sets [`Account::trace`]; an empty destination disables it.
     pub fn set_trace(&self, trace: Option<&AccountTrace>) {
         let trace = trace.filter(|trace| !trace.dest.is_empty());
         self.trace.store(trace.cloned().map(Arc::new));
     }
 
-    /// From now on, `keeper` learns of such messages.
+    /// Registers the [`Keeper`] of messages from other accounts.
     pub fn set_keeper(&self, keeper: Weak<dyn Keeper>) {
         self.keeper.store(Some(Arc::new(keeper)));
     }
 
-    /// Who keeps messages from other accounts, if anybody does.
+    /// The registered [`Keeper`], if it is still alive.
     pub(super) fn keeper(&self) -> Option<Arc<dyn Keeper>> {
         self.keeper.load().as_deref()?.upgrade()
     }
@@ -228,9 +225,9 @@ pub struct Accounts {
 /// The announcers of accounts' interest to other servers, if there are any.
 #[derive(Clone, Debug, Default)]
 pub struct Tellers {
-    /// The servers of this cluster.
+    /// Announces to the servers of this cluster.
     pub routes: Option<Weak<dyn Teller>>,
-    /// Other clusters; with the clock for [`ReturnPaths`].
+    /// Announces to other clusters. The clock is for [`ReturnPaths`].
     pub gateways: Option<(Weak<dyn Teller>, Clock)>,
 }
 

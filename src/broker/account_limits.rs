@@ -1,4 +1,4 @@
-//! What the connections of an account may use, on all servers together.
+//! Account limits. Connection limits count the connections of all servers together.
 
 use super::Account;
 use crate::base::lock::{Mutex, Rank};
@@ -19,7 +19,6 @@ pub struct AccountLimits {
 }
 
 impl Account {
-    /// Its limits.
     pub fn limits(&self) -> AccountLimits {
         **self.limits.load()
     }
@@ -30,12 +29,12 @@ impl Account {
         self.limits.store(limits.into());
     }
 
-    /// Counts one more client, unless the account has as many as it may.
+    /// Counts a new client; returns false if the account is at its limit.
     pub fn admit_client(&self) -> bool {
         admit(&self.stats.clients, self.limits().connections, self.elsewhere.total().clients)
     }
 
-    /// Counts one more leaf node, unless the account has as many as it may.
+    /// Counts a new leaf node; returns false if the account is at its limit.
     pub fn admit_leaf(&self) -> bool {
         admit(&self.stats.leaf_connections, self.limits().leafs, self.elsewhere.total().leafs)
     }
@@ -48,7 +47,7 @@ impl Account {
             .any(|count| count.load(Ordering::Relaxed) > 0)
     }
 
-    /// How many clients there are above the limit, here and elsewhere.
+    /// Number of clients above the limit, counting all servers.
     pub fn surplus_clients(&self) -> u64 {
         let all = self.stats.clients.load(Ordering::Relaxed) + self.elsewhere.total().clients;
         self.limits().connections.map_or(0, |max| all.saturating_sub(max))
@@ -71,13 +70,11 @@ fn admit(connections: &AtomicU64, max: Option<u64>, elsewhere: u64) -> bool {
 /// Connections of one account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Connections {
-    /// Clients.
     pub clients: u64,
-    /// Leaf nodes.
     pub leafs: u64,
 }
 
-/// The connections that other servers have of an account.
+/// An account's connection counts on other servers.
 #[derive(Debug)]
 pub struct Elsewhere {
     clients: AtomicU64,
@@ -93,18 +90,18 @@ impl Default for Elsewhere {
 }
 
 impl Elsewhere {
-    /// On all other servers together.
+    /// The sum over all other servers.
     pub fn total(&self) -> Connections {
         let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
         Connections { clients: load(&self.clients), leafs: load(&self.leafs) }
     }
 
-    /// How many other servers have any.
+    /// Number of other servers on which the account has connections.
     pub fn servers(&self) -> usize {
         self.servers.lock().len()
     }
 
-    /// Notes those of one server; none if it is gone.
+    /// Records one server's counts; zero counts remove the server.
     pub fn set(&self, server: &str, connections: Connections) {
         let mut servers = self.servers.lock();
         match connections == Connections::default() {

@@ -71,7 +71,7 @@ pub(super) struct Touched {
 pub(super) struct Ended {
     endpoint: Arc<Endpoint>,
     sub: Arc<Subscription>,
-    /// Its account, if that imports the message.
+    /// The subscription's account, if the message reached it through an import.
     importer: Option<Arc<Account>>,
 }
 
@@ -89,7 +89,7 @@ struct Run {
     result: u32,
     /// Id of the publishing connection.
     publisher: u64,
-    /// The marks of its notes.
+    /// Flag bits for the run's notes.
     marks: u32,
 }
 
@@ -102,13 +102,13 @@ pub struct Batch {
     stamp: u64,
     pub(super) messages: Vec<Message>,
     results: Vec<Rc<Matched>>,
-    /// For each result, how long the subject was that the messages were sent to, if it is not their
-    /// own. It stands before theirs in the input.
+    /// For each result, the length of the deliver subject, which precedes the message's own subject
+    /// in the input; 0 if the two are the same.
     sent_to: Vec<u32>,
     run: Option<Run>,
     /// [`OWN_SUBJECT`] while messages of consumers are added.
     marks: u32,
-    /// What to note in `sent_to` for them.
+    /// The `sent_to` value of the messages being added.
     to_len: u32,
     /// See [`Publisher::origin`].
     origin: Vec<u8>,
@@ -123,7 +123,7 @@ pub struct Batch {
     deliveries: usize,
     /// A subscriber so far behind that the publisher should wait for it briefly.
     behind: Option<Arc<Endpoint>>,
-    /// Messages whose input did not have the form of a `MSG`, written anew.
+    /// Reformatted copies of messages whose input did not have the form of a `MSG`.
     side: Vec<u8>,
     /// `PONG`, `+OK` and `-ERR` for the publisher itself.
     pub(super) control: Vec<u8>,
@@ -135,7 +135,7 @@ pub struct Batch {
     in_bytes: u64,
     /// Messages and work that services left during this delivery.
     pub(super) posts: Posts,
-    /// The service that left them.
+    /// The service that filled `posts`.
     poster: Option<Arc<Endpoint>>,
 }
 
@@ -148,7 +148,7 @@ pub struct Publisher<'a> {
     pub endpoint: &'a Arc<Endpoint>,
     /// Account and permissions.
     pub scope: Scope<'a>,
-    /// The cluster of leaf nodes that the messages come from; empty for most. They do not go back.
+    /// The leaf node cluster that the messages came from and must not return to; usually empty.
     pub origin: &'a [u8],
     /// The time that the whole batch uses.
     pub now: Mono,
@@ -218,9 +218,9 @@ impl Batch {
         if allowed { Ok(result) } else { Err(result) }
     }
 
-    /// Adds a message that another server sent on. `key` is the subject that it was sent to, followed
-    /// by the queue groups that this server picks a member for. A message of a consumer has an `own`
-    /// subject, which subscribers see. `marks` are those of its notes.
+    /// Adds a message from another server. `key` is its destination subject, followed by the queue
+    /// groups to pick a member of. `own` marks a consumer's delivery, which subscribers see under
+    /// its stored subject. `marks` are flag bits for its notes.
     pub(super) fn forward(
         &mut self,
         by: &Publisher<'_>,
@@ -259,15 +259,15 @@ impl Batch {
         (self.marks, self.to_len) = (0, 0);
     }
 
-    /// Who gets a message. A mapping with several destinations picks one for each.
+    /// Finds a message's targets. A weighted mapping picks a destination per message.
     #[inline]
     fn look_up(&mut self, by: &Publisher<'_>, key: &[u8]) -> Rc<Matched> {
         let result = self.cache.lookup(&by.scope, key);
         if result.draw { Rc::new(drawn(&by.scope, key, &mut self.rng)) } else { result }
     }
 
-    /// Delivers a traced message that another server sent on, alone; see [`Batch::forward`]. It must not
-    /// stand in the input.
+    /// Like [`Batch::forward`], but delivers a traced message at once and alone. `publication` must
+    /// not be canonical, since the input buffer is not available.
     pub(super) fn forward_traced(
         &mut self,
         by: &Publisher<'_>,
@@ -421,7 +421,7 @@ impl Batch {
         self.touched[at as usize].notes.push(note);
     }
 
-    /// Ends the run under way: what follows sees other subscriptions or permissions.
+    /// Ends the current run, so that later messages can use other subscriptions or permissions.
     pub fn end_run(&mut self) {
         let Some(run) = self.run.take() else { return };
         let count = self.messages.len() as u32 - run.first;
@@ -519,7 +519,7 @@ impl Batch {
         }
     }
 
-    /// Subscriptions reached their maximum by messages that they will not get.
+    /// Keeps the subscriptions that only a trace-only message exhausted.
     pub(super) fn forget_ended(&mut self) {
         self.ended.clear();
     }
@@ -593,7 +593,7 @@ impl Batch {
                     true => (0, 0),
                     false => (OWN_SUBJECT, parts.to.len() as u32),
                 };
-                // The messages of a run have the same marks, and one subject unless they are a family.
+                // A run has one set of marks, and one subject unless its result covers a family.
                 if marks != (self.marks, self.to_len)
                     || result.free_tail == 0 && parts.subject != last
                 {
@@ -635,7 +635,7 @@ impl Batch {
                     target.endpoint.stats.last_out.store(by.now.0, Ordering::Relaxed);
                 }
                 reached += msgs;
-                // As upstream, what stays inside of the server is not sent.
+                // As upstream, deliveries to internal services do not count as sent.
                 if target.endpoint.service().is_none() {
                     out_msgs += msgs;
                     out_bytes += bytes;

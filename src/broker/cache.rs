@@ -27,7 +27,7 @@ pub struct Scope<'a> {
     pub account: &'a Arc<Account>,
     /// The publisher's permissions.
     pub permissions: Option<&'a Checker>,
-    /// What sent the messages to this server.
+    /// The kind of connection that the messages arrived on.
     pub from: Kind,
     /// Whether to leave the results out of the cache.
     pub uncached: bool,
@@ -36,9 +36,9 @@ pub struct Scope<'a> {
     pub relayed: &'a [ExportId],
 }
 
-/// Stands for the permissions of relayed messages, whose results are others.
+/// The permissions id of relayed messages, which match differently from all others.
 const RELAYED: u64 = u64::MAX;
-/// Where the kind of the sender stands in the id of permissions, since it changes the results, too.
+/// Bit position of the sender's [`Kind`] in a permissions id; the kind also affects matching.
 const KIND: u32 = 56;
 
 impl Scope<'_> {
@@ -110,8 +110,8 @@ impl Cache {
         }
     }
 
-    /// The match result for messages published to `subject`. Another server adds queue groups, see
-    /// [`split_key`].
+    /// The match result for `subject`. For messages from other servers, queue groups may follow the
+    /// subject; see [`split_key`].
     #[inline]
     pub(super) fn lookup(&mut self, scope: &Scope<'_>, subject: &[u8]) -> Rc<Matched> {
         let hash = scope.seed.hash(subject);
@@ -238,7 +238,7 @@ impl Cache {
 
 fn fill(scope: &Scope<'_>, key: &[u8], matched: &mut Matched) {
     let (subject, queues) = split_key(scope, key);
-    // Other servers of the same cluster, and of other clusters, have applied the mappings.
+    // The sender of a route or gateway message has already applied the mappings.
     let maps = !matches!(scope.from, Kind::Route | Kind::Gateway);
     match scope.account.mappings().filter(|_| maps).map(|mappings| mappings.classify(subject)) {
         None | Some(Mapped::Unchanged) => fill_for(scope, subject, queues, matched),
@@ -257,8 +257,8 @@ pub(super) fn drawn(scope: &Scope<'_>, key: &[u8], rng: &mut Rng) -> Matched {
     matched
 }
 
-/// Fills in the targets of what a mapping made of a subject. Another server that picked no queue
-/// groups did so for the subject before.
+/// Fills in the targets of the mapped subject `to`. An empty queue list from another server is
+/// ignored, because it refers to the unmapped subject.
 fn fill_mapped(scope: &Scope<'_>, to: &[u8], queues: Option<&[u8]>, matched: &mut Matched) {
     matched.deliver_as = Some(to.into());
     fill_for(scope, to, queues.filter(|queues| !queues.is_empty()), matched);
@@ -290,7 +290,8 @@ pub(super) fn fill_for(
     }
     let guessed = builder.guessed;
     builder.finish();
-    // The first token tells answers to other clusters apart, and queue members are picked by subject.
+    // A family must share its first token, which identifies gateway replies. It cannot have queue
+    // groups, because picking a member depends on the subject.
     let is_plain =
         matched.valid && matched.groups.is_empty() && queues.is_none_or(<[u8]>::is_empty);
     if (1..subject.len()).contains(&free_tail)
@@ -302,8 +303,8 @@ pub(super) fn fill_for(
     }
 }
 
-/// The subject, and what follows it: the queue groups that another server has this one pick a member
-/// for.
+/// Splits `key` into the subject and the queue groups that the sending server named; `None` means
+/// all groups.
 fn split_key<'a>(scope: &Scope<'_>, key: &'a [u8]) -> (&'a [u8], Option<&'a [u8]>) {
     match memchr::memchr(b' ', key) {
         _ if scope.from.is_here() || !scope.relayed.is_empty() => (key, None),

@@ -1,7 +1,7 @@
-//! The compression between two servers: between their protocol, and whatever else carries it.
+//! S2 compression of connections between servers.
 //!
-//! Each write is an S2 stream of its own, as upstream writes it. Reading accepts that, and one stream
-//! for the whole connection.
+//! As upstream, each write is a separate S2 stream. The reader also accepts a single stream for the
+//! whole connection.
 
 use crate::base::lock::{Mutex, Rank};
 use crate::wire::s2::{self, BLOCK_MAX, BLOCK_WRITTEN, CHUNK_HEADER_LEN, Level};
@@ -35,7 +35,7 @@ pub struct Compression {
 struct Reading {
     /// Received bytes of chunks that are not decoded yet.
     raw: Vec<u8>,
-    /// Whether the stream's identifier came.
+    /// Whether the S2 stream identifier has arrived.
     begun: bool,
     /// Decoded bytes; the first `read` of them are taken.
     clear: Vec<u8>,
@@ -43,7 +43,7 @@ struct Reading {
 }
 
 impl Compression {
-    /// Compression from now on. The other side has sent `received` of its compressed bytes already.
+    /// Starts compression. `received` holds compressed bytes already read from the peer.
     pub fn new(level: Level, received: Vec<u8>) -> Self {
         let reading = Reading { raw: received, ..Reading::default() };
         Self {
@@ -54,14 +54,14 @@ impl Compression {
         }
     }
 
-    /// How hard this side compresses.
+    /// The compression level of the output.
     pub fn level(&self) -> Level {
         let level = self.level.load(Ordering::Relaxed);
         let all = [Level::Uncompressed, Level::Fast, Level::Better, Level::Best];
         all.into_iter().find(|known| *known as u8 == level).unwrap_or_default()
     }
 
-    /// Sets how hard this side compresses what it writes from now on.
+    /// Sets the compression level of later writes.
     pub fn set_level(&self, level: Level) {
         self.level.store(level as u8, Ordering::Relaxed);
     }
@@ -71,7 +71,7 @@ impl Compression {
         self.wants_write.load(Ordering::Acquire)
     }
 
-    /// Reads what was compressed; `below` reads compressed bytes.
+    /// Reads decompressed bytes; `below` supplies the compressed ones.
     pub fn poll_read(
         &self,
         cx: &mut Context<'_>,
@@ -95,9 +95,9 @@ impl Compression {
         }
     }
 
-    /// Writes what was left over before, then compresses and writes `parts` from byte `skip` on.
-    /// `below` writes compressed bytes; it returns how many, and whether nothing more is accepted.
-    /// So does this. Only the holder of the connection's output may call it.
+    /// Flushes leftover bytes, then compresses and writes `parts` from byte `skip` on. `below`
+    /// writes compressed bytes. Both return how far they got and whether the socket is full. Only
+    /// the holder of the connection's output may call this.
     pub fn write(
         &self,
         parts: &[IoSlice<'_>],
@@ -108,7 +108,7 @@ impl Compression {
         let mut unsent = std::mem::take(&mut *self.unsent.lock());
         let mut done = skip;
         loop {
-            // Without bytes of its own, a layer below may still have some.
+            // Call `below` even if `unsent` is empty: a lower layer may have bytes to flush.
             let (sent, blocked) = below(&unsent)?;
             if blocked || sent < unsent.len() {
                 unsent.drain(..sent);

@@ -123,8 +123,8 @@ impl<'a> Delivery<'a> {
         }
     }
 
-    /// Formats the messages for another server: each goes there once, and names the queue groups for
-    /// which that server was picked.
+    /// Formats the messages for another server: each goes there once, and names the queue groups
+    /// for which that server was picked.
     pub(super) fn send_to_server(&mut self, out: &mut Output, notes: &[Note], control: &[u8]) {
         let mut notes = notes;
         while let [note, rest @ ..] = notes {
@@ -133,7 +133,8 @@ impl<'a> Delivery<'a> {
                 out.raw(&control[note.first as usize..][..note.count as usize]);
                 continue;
             }
-            // No message returns to its server or its cluster of leaf nodes, except for a queue group.
+            // No message returns to its server or its cluster of leaf nodes, except for a queue
+            // group.
             let origin = self.endpoint.origin();
             if self.endpoint.id == self.by.endpoint.id && note.target & MEMBER == 0
                 || !origin.is_empty() && origin == self.by.origin
@@ -157,7 +158,7 @@ impl<'a> Delivery<'a> {
             let (target, _) = note.target_of(result);
             let deliver_as = note.delivers_as(result, target);
             for message in &self.messages[note.first as usize..][..note.count as usize] {
-                // A message of a consumer is sent to another subject than its own.
+                // A consumer's delivery is addressed to its deliver subject, not its stored one.
                 let to = match self.sent_to[note.result as usize] {
                     0 => deliver_as,
                     _ if deliver_as.is_some_and(is_gateway_reply) => deliver_as,
@@ -243,7 +244,7 @@ impl<'a> Delivery<'a> {
         }
     }
 
-    /// Remembers how `who` can answer a request from another cluster.
+    /// Records the return path for the reply of responder `who` to a gateway request.
     fn note_path(&self, target: &Target, who: u64, reply: &[u8], path: ReturnPath) {
         let importer = target.import.as_ref().and_then(|import| import.account.upgrade());
         let account = importer.as_ref().unwrap_or(self.by.scope.account);

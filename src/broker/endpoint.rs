@@ -104,14 +104,14 @@ pub mod flag {
     pub const TRACK_REPLIES: u32 = 8;
     /// The connection's protocol is traced.
     pub const TRACE: u32 = 16;
-    /// The endpoint passes messages on to other accounts. Only delivering one tells whether it
-    /// reaches anybody.
+    /// The endpoint relays messages to other accounts, so matching it does not prove that a message
+    /// has a recipient.
     pub const RELAY: u32 = 32;
-    /// The claims of the connection's account changed, so its user must be judged again.
+    /// The claims of the connection's account changed, so its user must be revalidated.
     pub const REVIEW: u32 = 64;
-    /// The route carries one account only, so its protocol does not name that.
+    /// The route is pinned to one account, so its protocol omits the account name.
     pub const ONE_ACCOUNT: u32 = 128;
-    /// The other end is a server that goes on with traces of messages.
+    /// The peer is a server that supports message tracing.
     pub const TRACES: u32 = 256;
     /// Each of these requires extra work for every delivery.
     pub const SPECIAL: u32 = DENY_FILTER | TRACK_REPLIES | TRACE;
@@ -122,14 +122,14 @@ pub mod flag {
 pub struct Endpoint {
     /// Client id; unique in the server.
     pub id: u64,
-    /// What is at its other end.
+    /// The kind of peer.
     pub kind: Kind,
     /// Its output.
     pub out: Outbound,
     /// Counters for /connz.
     pub stats: Stats,
     flags: AtomicU32,
-    /// How far away the server at its other end is, in microseconds.
+    /// Round trip time to the peer server, in microseconds.
     distance: AtomicU32,
     close_reason: AtomicU8,
     reader: OnceLock<Waker>,
@@ -142,24 +142,24 @@ pub struct Endpoint {
     service: Option<Weak<dyn Service>>,
 }
 
-/// What the broker asks of the owner of a connection.
+/// Callbacks from the broker to the owner of a connection.
 pub trait Owner: Send + Sync + std::fmt::Debug {
     /// How log lines name the connection.
     fn label(&self) -> String;
     /// The client's description in events, without its server.
     fn info(&self) -> ClientInfo;
-    /// What other accounts may always know of it: its account and its round trip time.
+    /// The client details that other accounts always see: account and round trip time.
     fn public_info(&self) -> ClientInfo {
         let ClientInfo { account, rtt, .. } = self.info();
         ClientInfo { account, rtt, ..ClientInfo::default() }
     }
-    /// It was found to read too slowly.
+    /// Called when the connection becomes a slow consumer.
     fn slow_consumer(&self);
     /// Ends a subscription of this account that reached its maximum of deliveries.
     fn sub_exhausted(&self, account: &Account, sub: &Arc<Subscription>);
     /// Traces a delivery: its line, and its payload with the CRLF.
     fn trace_delivery(&self, line: &[u8], payload: &[u8], header_len: usize);
-    /// Whether another cluster may want messages on a subject that it has not subscribed to.
+    /// Whether a gateway in optimistic mode may have interest in a subject.
     fn may_want(&self, _: &Account, _: &[u8]) -> bool {
         false
     }
@@ -236,13 +236,13 @@ impl Endpoint {
         }
     }
 
-    /// The service that gets the messages; `None` for a connection that gets them as NATS writes them.
+    /// The service that gets the messages; `None` for a NATS protocol connection.
     #[inline]
     pub fn service(&self) -> Option<&Weak<dyn Service>> {
         self.service.as_ref()
     }
 
-    /// Sets the cluster of the leaf node at the other end. Its servers tell each other what they get.
+    /// Sets the cluster of the leaf node peer. That cluster distributes its own messages itself.
     pub fn set_origin(&self, cluster: &str) {
         // A server stays in its cluster while it is connected.
         let _ = self.origin.set(cluster.into());
@@ -305,7 +305,7 @@ impl Endpoint {
         }
     }
 
-    /// How far away the server at the other end is: the round trip time in microseconds, once measured.
+    /// The round trip time to the peer server in microseconds; 0 until measured.
     pub fn distance(&self) -> u32 {
         self.distance.load(Ordering::Relaxed)
     }
@@ -450,8 +450,8 @@ impl Endpoint {
         special.as_ref().is_some_and(|s| s.permissions.denies_delivery(subject, queue))
     }
 
-    /// Whether permissions let another server have a message that is sent to `subject`, also for these
-    /// members of queue groups. Its wildcards may match more than it is allowed to get.
+    /// Whether permissions allow forwarding a message on `subject` to the peer server, plainly or
+    /// for one of the queue `members`. Its wildcard subscriptions may match denied subjects.
     pub fn may_forward(&self, subject: &[u8], members: &[Arc<Subscription>]) -> bool {
         let subject = split_return_path(subject).map_or(subject, |(_, subject)| subject);
         let special = self.special.lock();

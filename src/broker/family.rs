@@ -1,8 +1,9 @@
 //! One match result for a series of subjects that are each used once.
 //!
-//! Replies (`_INBOX.<client>.<request>`) and acknowledgements (`$JS.ACK.<stream>...`) never repeat, so
-//! the match cache cannot hold them. But they differ only in their last tokens, which the
-//! subscriptions match by wildcards. The cache therefore keeps its last result for this whole family.
+//! Replies (`_INBOX.<client>.<request>`) and acknowledgements (`$JS.ACK.<stream>...`) never repeat,
+//! so the match cache cannot hold them. But they differ only in their last tokens, which the
+//! subscriptions match by wildcards. The cache therefore keeps its last result for this whole
+//! family.
 
 use super::account::Account;
 use super::cache::Scope;
@@ -42,7 +43,8 @@ impl Family {
         self.result.replace(result)
     }
 
-    /// The result for `subject`, if it is of this family. The caller checks the permission to publish.
+    /// The result for `subject`, if it is of this family. The caller checks the permission to
+    /// publish.
     pub(super) fn get(&self, scope: &Scope<'_>, subject: &[u8]) -> Option<&Rc<Matched>> {
         let (result, sublist) = (self.result.as_ref()?, &scope.account.sublist);
         let belongs = plain_tokens(subject.strip_prefix(&self.prefix[..])?)? == self.tokens

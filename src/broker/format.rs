@@ -60,7 +60,7 @@ enum Piece {
 pub(super) struct Source<'a> {
     /// The input of the read.
     pub input: &'a [u8],
-    /// Messages that were written anew.
+    /// Messages that had to be reformatted.
     pub side: &'a [u8],
 }
 
@@ -101,7 +101,8 @@ impl<'a> Source<'a> {
         self.reply_and_header_size(message).0
     }
 
-    /// Either is empty if the message has none. Reads from the end, since reply subjects are long.
+    /// The reply subject and the header size, each empty if absent. Scans from the end, since reply
+    /// subjects are long.
     #[inline]
     pub(super) fn reply_and_header_size(&self, message: &Message) -> (&'a [u8], &'a [u8]) {
         let split_last = |args: &'a [u8]| match args.iter().rposition(|b| *b == b' ') {
@@ -192,8 +193,8 @@ impl Output {
         self.pieces.push(if message.in_side() { Piece::Side(range) } else { Piece::Input(range) });
     }
 
-    /// Formats one delivery that does not end as the message came: without the prefix of its reply
-    /// subject, and without headers for a connection that does not support them.
+    /// Formats a delivery that cannot reuse the published bytes: strips the gateway prefix of the
+    /// reply subject and, unless `headers` is set, the headers.
     pub(super) fn rewritten(
         &mut self,
         source: &Source<'_>,

@@ -75,7 +75,6 @@ impl Hasher for SeedHasher {
 #[derive(Clone, Debug)]
 pub struct Hashed<T> {
     hash: u32,
-    /// The entry itself.
     pub value: T,
 }
 
@@ -207,7 +206,6 @@ impl<T> Table<T> {
         self.0.len()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

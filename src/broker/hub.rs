@@ -1,4 +1,4 @@
-//! What all endpoints of a server share.
+//! State shared by all endpoints of a server.
 
 use super::hash::Seed;
 use super::kind::ByKind;
@@ -38,7 +38,7 @@ pub struct Hub {
     pub cluster: ArcSwap<String>,
     /// The clusters that it is connected to, the nearest first.
     pub other_clusters: ArcSwap<Vec<String>>,
-    /// How other clusters answer to this server, if it has gateways.
+    /// This server's gateway reply prefix, if it has gateways.
     pub return_path: OnceLock<ReturnPath>,
     /// Publishes in the system account, if there is one.
     pub system: OnceLock<Weak<dyn SystemPublisher>>,
@@ -59,7 +59,7 @@ pub struct ServerStats {
     pub out_msgs: AtomicU64,
     /// Payload bytes sent to clients.
     pub out_bytes: AtomicU64,
-    /// The part of these that came from other servers and went there.
+    /// The share of the counts above that was exchanged with other servers.
     pub of_servers: Traffic,
     /// Connections that read too slowly, by pending bytes or write deadline.
     pub slow_consumers: ByKind,

@@ -23,14 +23,14 @@ pub struct Wish<'a> {
     pub subject: &'a [u8],
     /// Queue group; empty if none.
     pub queue: &'a [u8],
-    /// The cluster of the leaf nodes that want it; empty if others do.
+    /// The leaf node cluster that the interest comes from; otherwise empty.
     pub origin: &'a [u8],
     /// Number of subscribers; 0 once the last is gone.
     pub weight: u32,
 }
 
 impl Wish<'_> {
-    /// Writes the end of the line that tells of it, from the subject on.
+    /// Writes the end of a subscribe or unsubscribe line: `subject [queue [weight]]`.
     pub fn write_to(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(self.subject);
         if !self.queue.is_empty() {
@@ -45,30 +45,29 @@ impl Wish<'_> {
     }
 }
 
-/// Tells other servers.
+/// Sends interest updates to other servers.
 pub trait Teller: Send + Sync + fmt::Debug {
-    /// Passes on how the interest in an account changed. It must not take locks below
-    /// [`Rank::Interest`].
+    /// Sends changes of an account's interest. Must not take locks below [`Rank::Interest`].
     fn tell(&self, account: &str, wishes: &[Wish<'_>]);
 
-    /// An account is new on this server. It must not take locks below [`Rank::Sublist`].
+    /// Called when this server creates an account. Must not take locks below [`Rank::Sublist`].
     fn introduce(&self, _: &Arc<Account>) {}
 }
 
-/// The interest in one account, as some other servers know it.
+/// One account's interest, as announced to one set of peer servers.
 #[derive(Debug)]
 pub struct Interest {
     seed: Seed,
     account: String,
-    /// What these servers are.
+    /// The kind of the peers.
     to: Kind,
-    /// Their connection, if it is a single one. It is not told of its own subscriptions.
+    /// The peer's connection, if there is only one. Its own subscriptions are not echoed to it.
     except: Weak<Endpoint>,
     /// Whether the interest of leaf nodes is withheld.
     isolated: bool,
     wanted: Mutex<Table<Wanted>>,
     teller: Weak<dyn Teller>,
-    /// Where to note new subscriptions, until all of these servers know them.
+    /// Records recent subscriptions, which the peers may not know yet.
     fresh: Option<(Arc<ReturnPaths>, Clock)>,
 }
 
@@ -78,14 +77,13 @@ struct Wanted {
     text: Box<[u8]>,
     subject_len: u32,
     queue_len: u32,
-    /// Two threads may report a subscription's end before its beginning, so this may be negative for a
-    /// moment.
+    /// May be negative briefly, if one thread counts a removal before another counts the addition.
     count: i64,
-    /// The weight that others know.
+    /// The weight last announced.
     told: u32,
 }
 
-/// What a subscription counts for.
+/// The key under which a subscription is counted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Key<'a> {
     pub subject: &'a [u8],
@@ -94,10 +92,10 @@ pub(super) struct Key<'a> {
 }
 
 impl Wanted {
-    /// The weight that others should know.
+    /// The weight to announce.
     fn weight(&self, to: Kind) -> u32 {
         let count = u32::try_from(self.count.max(0)).unwrap_or(u32::MAX);
-        // Plain subscriptions are all the same. Other clusters only pick one for the whole group.
+        // Only queue groups have weights, and gateways see a whole group as one member.
         if self.queue_len == 0 || to == Kind::Gateway { count.min(1) } else { count }
     }
 
@@ -119,7 +117,7 @@ impl Wanted {
 }
 
 impl Interest {
-    /// The interest in `account` that servers of kind `to` learn of by `teller`.
+    /// Tracks the interest in `account`, which `teller` announces to servers of kind `to`.
     pub fn new(
         seed: Seed,
         account: &str,
@@ -132,25 +130,25 @@ impl Interest {
         Self { seed, account, to, except, isolated, wanted, teller, fresh }
     }
 
-    /// Notes new subscriptions in `paths`, for requests that may be faster than these are known.
+    /// Records new subscriptions in `paths`, since a request may overtake their announcement.
     pub(super) fn noting(self, paths: Arc<ReturnPaths>, clock: Clock) -> Self {
         Self { fresh: Some((paths, clock)), ..self }
     }
 
-    /// The same without what leaf nodes and hubs want.
+    /// Withholds the interest of leaf nodes and hubs.
     pub fn without_leafs(self) -> Self {
         Self { isolated: true, ..self }
     }
 
-    /// Whether servers of this kind learn of it.
+    /// Whether this interest is announced to servers of this kind.
     pub fn is_for(&self, kind: Kind) -> bool {
         self.to == kind
     }
 
-    /// What a subscription counts for; `None` if these servers do not learn of it.
+    /// The key of a subscription; `None` if it is not announced to these peers.
     pub(super) fn key<'a>(&self, sub: &'a Subscription) -> Option<Key<'a>> {
         let is_own = self.except.strong_count() > 0 && sub.endpoint().ptr_eq(&self.except);
-        // Leaf nodes have one account, and tell where they come from. Routes pass that on.
+        // Subscriptions of leaf nodes and routes hold their origin cluster in the sid.
         let tells_origin = matches!(sub.kind(), Kind::Leaf | Kind::Route);
         let origin = if tells_origin { sub.sid() } else { &[] };
         let own_cluster = || {
@@ -171,7 +169,7 @@ impl Interest {
             ^ self.seed.hash(key.origin).rotate_left(2)
     }
 
-    /// Counts a subscription that came or, with a negative weight, went.
+    /// Counts an added subscription or, with a negative weight, a removed one.
     pub(super) fn count(&self, key: &Key<'_>, weight: i64) {
         let mut wanted = self.wanted.lock();
         match wanted.place(self.hash(key), |held| held.is(key)) {
@@ -219,8 +217,7 @@ impl Interest {
         }
     }
 
-    /// Passes everything that is wanted now to `tell`, for a server that comes later than others. They
-    /// wait for changes meanwhile.
+    /// Passes all current interest to `tell`, for a newly connected peer. Updates block meanwhile.
     pub fn all(&self, tell: impl FnOnce(&[Wish<'_>])) {
         let wanted = self.wanted.lock();
         tell(&self.wishes(&wanted));
@@ -235,13 +232,13 @@ impl Interest {
         }
     }
 
-    /// Everything that is wanted.
+    /// All entries with a positive weight.
     fn wishes<'a>(&self, wanted: &'a Table<Wanted>) -> Vec<Wish<'a>> {
         let wishes = wanted.iter().map(|wanted| wanted.wish(self.to));
         wishes.filter(|wish| wish.weight > 0).collect()
     }
 
-    /// Counts interest that no subscription stands for.
+    /// Adds interest in `subject` without a subscription.
     pub fn want(&self, subject: &[u8]) {
         self.count(&Key { subject, queue: &[], origin: &[] }, 1);
     }
@@ -259,7 +256,7 @@ impl Interest {
     }
 }
 
-/// How much a subscription counts when it comes or goes.
+/// The weight of a subscription: positive if it is added, negative if it is removed.
 pub(super) fn weight(sub: &Subscription, comes: bool) -> i64 {
     let weight = i64::from(sub.weight());
     if comes { weight } else { -weight }

@@ -1,8 +1,9 @@
-//! What is at the other end of a connection.
+//! The kinds of connections, and the forwarding rules between them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What is at the other end of a connection. Decides which messages go there, and in which protocol.
+/// What is at the other end of a connection. Decides which messages go there, and in which
+/// protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
@@ -22,7 +23,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The number by which traces call what is at the other end.
+    /// The `kind` number in message trace events.
     pub fn in_traces(self) -> u8 {
         match self {
             Self::Client | Self::Internal => 0,
@@ -38,7 +39,7 @@ impl Kind {
         !self.is_here()
     }
 
-    /// Whether there is no other end, or a client.
+    /// Whether the endpoint is local: a client or an internal service.
     #[inline]
     pub fn is_here(self) -> bool {
         matches!(self, Self::Client | Self::Internal)
@@ -50,7 +51,7 @@ impl Kind {
         self == Self::Gateway
     }
 
-    /// Which of an account's counts of traffic with other servers it belongs to; `None` for clients.
+    /// The index of this kind in an account's traffic counters; `None` for clients.
     pub fn traffic(self) -> Option<usize> {
         match self {
             Self::Client | Self::Internal => None,
@@ -60,20 +61,20 @@ impl Kind {
         }
     }
 
-    /// Whether servers of kind `to` learn of a subscription from here. Leaf nodes send only what
-    /// somebody wants, and know no other servers.
+    /// Whether a subscription of this kind is announced to servers of kind `to`. Leaf nodes get all
+    /// of them, since they forward only on interest and see no other servers.
     pub fn is_told_to(self, to: Self) -> bool {
         match to {
             Self::Leaf => true,
             Self::Hub => matches!(self, Self::Client | Self::Internal | Self::Leaf),
-            // A server speaks for its whole cluster.
+            // A server announces the interest of its whole cluster to gateways.
             Self::Gateway => matches!(self, Self::Client | Self::Leaf | Self::Route),
             _ => matches!(self, Self::Client | Self::Leaf),
         }
     }
 
-    /// Whether a message that came from here goes on to `to`. Every server of a cluster has a route to
-    /// every other, so what came by a route has been everywhere.
+    /// Whether a message from this kind of connection is forwarded to `to`. A cluster is a full
+    /// mesh, so the sender of a routed message has already served all routes and gateways.
     pub fn reaches(self, to: Self) -> bool {
         match (self, to) {
             (_, Self::Client | Self::Internal) => true,
@@ -85,7 +86,7 @@ impl Kind {
         }
     }
 
-    /// The count of such connections.
+    /// This kind's counter in `counts`.
     fn among(self, counts: &ByKind) -> &AtomicU64 {
         match self {
             Self::Client | Self::Internal => &counts.clients,
@@ -96,7 +97,7 @@ impl Kind {
     }
 }
 
-/// A count of connections by what is at their other end.
+/// Connection counts by [`Kind`].
 #[derive(Debug, Default)]
 #[allow(missing_docs)]
 pub struct ByKind {
@@ -108,7 +109,7 @@ pub struct ByKind {
 }
 
 impl ByKind {
-    /// Counts one more.
+    /// Counts one connection of this kind.
     pub fn add(&self, kind: Kind) {
         kind.among(self).fetch_add(1, Ordering::Relaxed);
         self.all.fetch_add(1, Ordering::Relaxed);

@@ -87,16 +87,16 @@ pub struct Group {
     pub start: u32,
     /// Number of members.
     pub len: u32,
-    /// Number of members at the front that are asked first. The others are far away.
+    /// Number of nearest members, which come first and are tried first.
     near: u32,
     /// Number of members before the fallbacks; see [`Builder::falls_back`].
     direct: u32,
-    /// How many subscribers the near members stand for.
+    /// Total weight of the nearest members.
     weight: u32,
 }
 
 impl Group {
-    /// Draws which of its members is asked first.
+    /// Picks the member to try first, at random by weight.
     #[inline]
     pub(super) fn draw(&self, members: &[Target], rng: &mut Rng) -> u32 {
         let draw = rng.below(u64::from(self.weight.max(1))) as u32;
@@ -116,15 +116,15 @@ impl Group {
         0
     }
 
-    /// Whether to give up after `asked` members refused a message. Fallbacks replace only members that
-    /// have ended: two servers whose members refuse it for good would pass it back and forth forever.
+    /// Whether to stop after `asked` members refused a message. Fallbacks replace only ended
+    /// members; otherwise two servers whose members always refuse would bounce it forever.
     #[inline]
     pub(super) fn stops_at(&self, asked: u32, members: &[Target]) -> bool {
         let remains = |member: &Target| !member.subs[0].is_closed() && !member.subs[0].exhausted();
         asked == self.direct && members[self.start as usize..][..asked as usize].iter().any(remains)
     }
 
-    /// The index of the member to ask after `asked` others, if `first` was the first one.
+    /// The index of the member to try after `asked` attempts that began at `first`.
     #[inline]
     pub(super) fn member(&self, first: u32, asked: u32) -> u32 {
         self.start
@@ -184,8 +184,8 @@ impl Matched {
         self.targets.is_empty() && self.members.is_empty()
     }
 
-    /// Whether a message from `publisher` certainly reaches somebody, because nothing can keep it
-    /// from one of the targets. If this returns false, only delivering it tells.
+    /// Whether a message from `publisher` is certain to have a recipient. If not, only delivering
+    /// it shows whether it has one.
     pub fn reaches_somebody(&self, publisher: u64) -> bool {
         let takes_all = |target: &Target| {
             let unlimited = target.subs.iter().any(|sub| sub.max() == 0 && !sub.is_closed());
@@ -220,18 +220,18 @@ impl Matched {
     }
 }
 
-/// Whether another cluster that does not say what it wants may want this.
+/// Whether the optimistic-mode gateway behind `guess` may have interest in `subject`.
 #[cold]
 fn may_want(guess: &Subscription, account: &Account, subject: &[u8]) -> bool {
     let owner = guess.endpoint().upgrade().and_then(|endpoint| endpoint.owner());
     owner.is_some_and(|owner| owner.may_want(account, subject))
 }
 
-/// How far away a member of a queue group is. The nearest ones share the messages: first those of this
-/// cluster, then leaf nodes, then the nearest other cluster.
+/// How far away a member of a queue group is. The nearest ones share the messages: first those of
+/// this cluster, then leaf nodes, then the nearest other cluster.
 fn distance(sub: &Subscription) -> (u8, u32) {
     match sub.kind() {
-        // Routes name leaf nodes of other servers by their cluster.
+        // A routed subscription with an origin cluster belongs to a leaf node of another server.
         Kind::Route if !sub.sid().is_empty() => (1, 0),
         Kind::Client | Kind::Internal | Kind::Route => (0, 0),
         Kind::Leaf | Kind::Hub => (1, 0),
@@ -259,12 +259,12 @@ pub(super) struct Builder<'a> {
     groups: SmallVec<[Gathered; 2]>,
     scope: &'a Scope<'a>,
     subject: &'a [u8],
-    /// The only groups that get it, separated by spaces; `None` for all.
+    /// The queue groups that may get the message, separated by spaces; `None` for all.
     queues: Option<&'a [u8]>,
-    /// How the subscriptions that follow get the message, and the first of their targets.
+    /// The import being collected, if any; `first` is the index of its first target.
     import: Option<Rc<Imported>>,
     first: usize,
-    /// Whether another cluster was asked about this very subject.
+    /// Whether an optimistic-mode gateway was checked, which ties the result to this subject.
     pub guessed: bool,
 }
 
@@ -289,11 +289,11 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Tells whether the message goes to a subscription. Other servers of the cluster match the
-    /// subscriptions of importing accounts themselves.
+    /// Returns the filter for subscriptions that get the message. Routes and gateways get no
+    /// imported messages, because their servers apply imports themselves.
     fn takes(&self) -> impl Fn(&Subscription) -> bool + use<'a> {
         let (scope, subject, imported) = (self.scope, self.subject, self.import.is_some());
-        // Answers for another cluster go only to servers on the way there.
+        // Gateway replies go only to servers on the return path.
         let returns = is_gateway_reply(subject);
         move |sub| {
             let to = sub.kind();
@@ -307,8 +307,8 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Tells whether a member of a queue group on another server of the cluster is a fallback. A message
-    /// that came over a route goes there if the members here ended while it was under way.
+    /// Returns the test for fallback queue members: those behind another route. A routed message
+    /// goes to them if the local members ended while it was in flight.
     fn falls_back(&self) -> impl Fn(&Subscription) -> bool + use<> {
         let routed = matches!(self.scope.from, Kind::Route) && !is_gateway_reply(self.subject);
         move |sub| routed && matches!(sub.kind(), Kind::Route)
@@ -395,7 +395,8 @@ impl Collect for Builder<'_> {
         if members.peek().is_none() {
             return;
         }
-        // As upstream, members of one group share the messages also if they are in several accounts.
+        // As upstream, members of one group share the messages also if they are in several
+        // accounts.
         match self.groups.iter_mut().find(|g| &*g.name == name) {
             Some(group) => group.members.extend(members),
             None => {

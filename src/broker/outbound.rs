@@ -42,7 +42,7 @@ use tokio::sync::futures::OwnedNotified;
 pub struct Outbound {
     stream: Stream,
     layer: OnceLock<Layer>,
-    /// Only between servers. It is below WebSocket and above TLS.
+    /// Used only between servers; sits below WebSocket and above TLS.
     compression: OnceLock<Box<Compression>>,
     hub: Arc<Hub>,
     state: Mutex<State>,
@@ -55,7 +55,7 @@ pub struct Outbound {
     pending_mirror: AtomicUsize,
 }
 
-/// What lies between the protocol and the socket.
+/// A transport layer between the protocol and the socket.
 #[derive(Debug)]
 enum Layer {
     Tls(Box<TlsSession>),
@@ -155,8 +155,8 @@ impl Outbound {
         let _ = self.layer.set(Layer::Websocket(Box::new(Websocket { session, tls, endpoint })));
     }
 
-    /// Writes `last`, and everything after it compressed. The reader calls this; it goes on with what
-    /// `compression` decompresses.
+    /// Writes `last` uncompressed, then turns on compression in both directions. Only the
+    /// connection's reader may call this.
     pub async fn compress(
         &self,
         endpoint: &Arc<Endpoint>,
@@ -171,14 +171,14 @@ impl Outbound {
                 return Err(CloseReason::WriteError);
             }
         }
-        // What a layer above the compression holds back must leave first, too.
+        // Bytes buffered in a higher layer must also be flushed before compression starts.
         let (clock, mut written) = (self.hub.env.clock(), 0);
         while let Some(blocked) = self.write(&[IoSlice::new(last)], written).ok().map(|progress| {
             written = progress.written;
             progress.blocked
         }) {
             if !blocked {
-                // Two servers agree on it once, when they greet each other.
+                // Compression is negotiated only once, in the handshake.
                 let _ = self.compression.set(Box::new(compression));
                 self.release(endpoint);
                 return Ok(());
@@ -192,7 +192,7 @@ impl Outbound {
         Err(CloseReason::WriteError)
     }
 
-    /// Takes `busy`, unless somebody else has it.
+    /// Takes `busy`; returns false if it is held or the output is closed.
     fn claim(&self) -> bool {
         let mut state = self.state.lock();
         let free = !state.busy && !state.closed;
@@ -200,7 +200,7 @@ impl Outbound {
         free
     }
 
-    /// What is below the protocol and below WebSocket.
+    /// The transport below WebSocket: compression, TLS and the socket.
     fn carrier(&self) -> Carrier<'_> {
         Carrier { stream: &self.stream, tls: self.tls(), compression: self.compression() }
     }
@@ -210,7 +210,7 @@ impl Outbound {
         self.compression.get().map(|compression| &**compression)
     }
 
-    /// Whether the bytes of the protocol are not those on the socket.
+    /// Whether TLS, WebSocket or compression is in use.
     pub fn is_layered(&self) -> bool {
         self.layer.get().is_some() || self.compression.get().is_some()
     }
@@ -324,7 +324,7 @@ impl Outbound {
         len: usize,
     ) -> Sent {
         let max = self.max_pending.load(Ordering::Relaxed);
-        // Another server that is slow keeps its place in the cluster. The write deadline applies to it.
+        // `max_pending` does not disconnect a slow server; only the write deadline applies to it.
         if state.pending + len > max && endpoint.kind.is_here() {
             state.closed = true;
             state.chunks = Chunks::default();
@@ -337,7 +337,7 @@ impl Outbound {
         self.outcome(state.pending)
     }
 
-    /// The result for a publisher whose bytes somebody else sent.
+    /// The result for a publisher whose messages a service wrote to this connection.
     pub(super) fn backlog(&self) -> Sent {
         self.outcome(self.pending())
     }
@@ -582,7 +582,7 @@ impl Outbound {
         let (again, slow) =
             (self.late.swap(true, Ordering::Relaxed), &self.hub.stats.slow_consumers);
         match endpoint.kind {
-            // As upstream: among the routes, it counts once until it catches up.
+            // As upstream, a route counts as a slow route only once until it catches up.
             Kind::Route if again => _ = slow.all.fetch_add(1, Ordering::Relaxed),
             kind => slow.add(kind),
         }

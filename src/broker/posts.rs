@@ -75,9 +75,9 @@ pub(super) struct Item {
     pub headers: usize,
     /// The exports of services that the message passed; `None` for most.
     pub relayed: Option<Arc<[ExportId]>>,
-    /// What sent the message to this server.
+    /// The kind of connection that the message arrived on.
     pub from: Kind,
-    /// Notes what becomes of the message.
+    /// The message's trace, if it is traced.
     pub trace: Option<Arc<Trace>>,
 }
 
@@ -181,7 +181,8 @@ impl Posts {
         });
     }
 
-    /// Notes that a message for the service reached nobody, so that its sender may learn it.
+    /// Records that a message for the service had no recipient, so that the requester can get a
+    /// no-responders status.
     pub fn reached_nobody(&mut self) {
         self.lost += 1;
     }

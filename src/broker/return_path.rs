@@ -1,14 +1,14 @@
-//! How answers come back from other clusters.
+//! Routes replies back across gateways.
 //!
-//! A request may reach another cluster before the subscription to its reply subject does. For some time
-//! after the subscription, the reply subject therefore has a prefix, which names the cluster and the
-//! server to answer to:
+//! A request may reach another cluster before the subscription to its reply subject does. While
+//! that subscription is recent, the reply subject therefore gets a prefix, the return path, which
+//! names the requester's cluster and server:
 //!
 //! ```text
 //! _GR_.<cluster>.<server>.<reply subject>
 //! ```
 //!
-//! Clients never see the prefix. The server of whoever answers puts it back.
+//! Clients never see the prefix. The responder's server strips it and restores it on the reply.
 
 use super::batch::Publisher;
 use super::cache::{Scope, fill_for};
@@ -25,15 +25,15 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// How long a subscription is new, and how long answers to a request need its prefix. Other clusters
+/// How long a subscription counts as recent, and how long a return path is kept. Other clusters
 /// know the subscription by then.
 const KNOWN_AFTER: Duration = Duration::from_secs(2);
 
-/// Stands for all services of an account: another one than was asked may answer.
+/// The responder id shared by all services of an account, since one may reply for another.
 pub(super) const SERVICES: u64 = 0;
 
-/// The targets of an answer that `who` publishes to `subject`, if the request came from another cluster
-/// just now: the servers on the way there.
+/// The servers on the return path, if responder `who` replies on `subject` to a recent request from
+/// another cluster.
 #[cold]
 pub(super) fn answer_targets(by: &Publisher<'_>, who: u64, subject: &[u8]) -> Option<Rc<Matched>> {
     let back = by.scope.account.return_paths.answer(who, subject, by.now)?;
@@ -45,8 +45,8 @@ pub(super) fn answer_targets(by: &Publisher<'_>, who: u64, subject: &[u8]) -> Op
 }
 
 impl super::Account {
-    /// Whether a service got a request with this reply subject from another cluster just now. The answer
-    /// finds its way even if the subscription is not known here yet.
+    /// Whether a service recently got a gateway request with this reply subject. If so, the reply
+    /// is routable even without known interest.
     pub fn has_return_path(&self, reply: &[u8], now: Mono) -> bool {
         self.return_paths.may_answer() && self.return_paths.answer(SERVICES, reply, now).is_some()
     }
@@ -57,7 +57,7 @@ impl super::Account {
 pub struct ReturnPath([u8; RETURN_PATH_LEN]);
 
 impl ReturnPath {
-    /// The way to the server of that id, in the cluster of that name.
+    /// The return path to the given server and cluster.
     pub fn new(cluster: &str, server_id: &str) -> Self {
         let (cluster, server) = (short_hash(cluster), short_hash(server_id));
         let text = format!("_GR_.{}.{}.", &cluster[..6], &server[..6]);
@@ -66,7 +66,6 @@ impl ReturnPath {
         Self(path)
     }
 
-    /// Its bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -91,25 +90,25 @@ impl ReturnPath {
 /// The return paths that an account needs now.
 #[derive(Debug)]
 pub struct ReturnPaths {
-    /// Whether there may be any of these.
+    /// False if `fresh` is empty; saves taking its lock.
     any_fresh: AtomicBool,
     fresh: Mutex<Fresh>,
-    /// Whether there may be any of these.
+    /// False if `asked` is empty; saves taking its lock.
     any_asked: AtomicBool,
     asked: Mutex<Asked>,
 }
 
-/// Subjects that somebody subscribed to just now.
+/// The subjects of recent subscriptions.
 #[derive(Debug, Default)]
 struct Fresh {
     subjects: GenericSublist<u64>,
     order: VecDeque<(u64, Box<[u8]>)>,
 }
 
-/// Who got a request, and its reply subject.
+/// The responder's id and the reply subject.
 type Request = (u64, Box<[u8]>);
 
-/// How requests from other clusters are answered, and until when that is known.
+/// The return paths of recent gateway requests, with their expiry times.
 #[derive(Debug, Default)]
 struct Asked {
     paths: HashMap<Request, (ReturnPath, u64)>,
@@ -130,7 +129,7 @@ impl Default for ReturnPaths {
 impl Fresh {
     fn forget(&mut self, now: Mono) {
         while let Some((until, subject)) = self.order.pop_front_if(|(until, _)| *until <= now.0) {
-            // It was inserted with the same value.
+            // Cannot fail: `subscribed` inserted this pair.
             let _ = self.subjects.remove(&subject, &until);
         }
     }
@@ -147,7 +146,7 @@ impl Asked {
 }
 
 impl ReturnPaths {
-    /// Somebody subscribed to this subject.
+    /// Records a new subscription to `subject`.
     pub(super) fn subscribed(&self, subject: &[u8], now: Mono) {
         let until = now.after(KNOWN_AFTER).0;
         let mut fresh = self.fresh.lock();
@@ -171,7 +170,7 @@ impl ReturnPaths {
         fresh.subjects.has_interest(reply)
     }
 
-    /// `who` got a request that is answered by this path.
+    /// Records the return path of a request delivered to responder `who`.
     pub(super) fn asked(&self, who: u64, reply: &[u8], path: ReturnPath, now: Mono) {
         let until = now.after(KNOWN_AFTER).0;
         let key = (who, reply.into());
@@ -182,7 +181,7 @@ impl ReturnPaths {
         self.any_asked.store(true, Ordering::Relaxed);
     }
 
-    /// `who` got a request of this cluster with that reply subject.
+    /// Drops the return path, because responder `who` got a local request with this reply subject.
     pub(super) fn answered_here(&self, who: u64, reply: &[u8]) {
         self.asked.lock().paths.remove(&(who, reply.into()));
     }
@@ -193,7 +192,7 @@ impl ReturnPaths {
         self.any_asked.load(Ordering::Relaxed)
     }
 
-    /// The whole subject of an answer that `who` publishes to `subject`.
+    /// `subject` with its prefix restored, if responder `who` has a return path for it.
     pub(super) fn answer(&self, who: u64, subject: &[u8], now: Mono) -> Option<Vec<u8>> {
         let mut asked = self.asked.lock();
         asked.forget(now);

@@ -1,10 +1,9 @@
-//! Marks deliveries that are decided but not written yet.
+//! Tracks deliveries that are decided but not written yet.
 //!
-//! A worker thread decides who gets a message and writes it a little later. If a subscription ends
-//! in between, its client could get the message after the answer to what it sent after the `UNSUB`,
-//! when it no longer expects one. A member of a queue group would take the message away from the
-//! others. The answer to an `UNSUB` therefore waits for these deliveries. Each thread marks them in
-//! its own counter, which costs the messages nothing.
+//! A worker thread picks a message's recipients and writes it a little later. A client that
+//! unsubscribes in between could get the message after the `PONG` that confirms its `UNSUB`. It
+//! would drop the message, and its queue group would lose it. Responses after an `UNSUB` therefore
+//! wait for these deliveries. Each thread uses its own counter, so there is no cost per message.
 
 use crate::base::lock::{Mutex, Rank};
 use std::sync::atomic::{AtomicU64, Ordering, fence};

@@ -7,7 +7,7 @@
 //! RMSG account subject + reply queue.. size
 //! HMSG ... header-size size                     any of these, with headers
 //! LMSG subject ...                              to leaf nodes, which know one account only
-//! LMSG origin account subject ... header-size size      on routes, from the leaf nodes of a cluster
+//! LMSG origin account subject ... header-size size      on routes, from a leaf node cluster
 //! ```
 
 use super::batch::{Batch, Publication, Publisher};
@@ -27,15 +27,15 @@ use std::sync::Arc;
 
 /// Where on the other server a message goes.
 pub(super) struct Address<'a> {
-    /// The subject that decides who gets it, if that is not its own.
+    /// The subject to route by, if it differs from the message's own.
     pub to: Option<&'a [u8]>,
-    /// Whether subscribers see its own subject nevertheless, as for messages of consumers.
+    /// Whether subscribers still see the message's own subject, as with consumer deliveries.
     pub own: bool,
     /// The members of queue groups that it is for.
     pub queues: &'a [Arc<Subscription>],
     /// The cluster of leaf nodes that it comes from; empty for most.
     pub origin: &'a [u8],
-    /// What the reply subject needs in front of it.
+    /// The gateway prefix to put before the reply subject.
     pub path: Option<&'a ReturnPath>,
 }
 
@@ -44,8 +44,8 @@ fn is_acknowledgement(reply: &[u8]) -> bool {
     reply.starts_with(b"$JS.ACK.")
 }
 
-/// Splits the subject that subscribers see from the reply subject of a consumer's message, where the
-/// consumer's server put it: `$JS.ACK.<seven tokens>@<subject>`. Names may contain an `@`, too.
+/// Splits the subject that subscribers see from the reply subject of a consumer's message, where
+/// the consumer's server put it: `$JS.ACK.<seven tokens>@<subject>`. Names may contain an `@`, too.
 fn shown_subject(reply: &[u8]) -> Option<(&[u8], &[u8])> {
     const DOTS: usize = 8;
     if !is_acknowledgement(reply) {
@@ -78,7 +78,7 @@ pub fn publication<'a>(at: usize, message: &peer::Message<'a>) -> (Publication<'
     (publication, shown.is_some())
 }
 
-/// Writes who gets a message: its subject, and the queue groups that this server picks a member for.
+/// Builds the match key: the subject, then the queue groups to pick a member of.
 fn address(key: &mut Vec<u8>, message: &peer::Message<'_>) {
     key.clear();
     key.extend_from_slice(message.subject);
@@ -102,8 +102,7 @@ fn homeward<'a>(by: &Publisher<'_>, message: &peer::Message<'a>) -> (peer::Messa
 }
 
 impl Batch {
-    /// Adds a message that another server sent on, and that stands at `at` in the input. `key` is a
-    /// buffer.
+    /// Adds a message from another server, at offset `at` of the input. `key` is scratch space.
     pub fn relay(
         &mut self,
         by: &Publisher<'_>,
@@ -154,7 +153,8 @@ impl Output {
     ) {
         let from = self.bytes.len();
         let strips = message.has_headers() && peer.flags() & flag::HEADERS == 0;
-        // Routes carry on where messages of leaf nodes come from, always with a header size.
+        // Routes carry the origin cluster of leaf node messages; that form always has a header
+        // size.
         let origin = match peer.kind {
             Kind::Route => address.origin,
             _ => &[],
@@ -197,7 +197,7 @@ impl Output {
         for reply in reply {
             self.bytes.extend_from_slice(address.path.map_or(b"", |path| path.as_bytes()));
             self.bytes.extend_from_slice(reply);
-            // Acknowledgements tell the other server the subject that subscribers see.
+            // Append `@<subject>` to the ack subject, so that the peer can restore the subject.
             if address.own && is_acknowledgement(reply) && shown_subject(reply).is_none() {
                 self.bytes.push(b'@');
                 self.bytes.extend_from_slice(subject);
@@ -231,7 +231,7 @@ impl Output {
         self.payload(message, &payload[headers.min(message.size as usize)..]);
     }
 
-    /// Adds the end of a message, from somewhere in its payload on.
+    /// Appends `rest`, a suffix of the message's payload and CRLF.
     fn payload(&mut self, message: &Message, rest: &[u8]) {
         self.len += rest.len();
         if rest.len() < crate::base::limits::BORROW_THRESHOLD {

@@ -25,7 +25,7 @@ pub struct Subscription {
     max: AtomicU64,
     /// Its index in its list of the sublist; changed only under the sublist's lock.
     slot: AtomicU32,
-    /// How many members of the queue group stand behind this one.
+    /// Number of queue members that this subscription represents.
     weight: u16,
     kind: Kind,
     closed: AtomicBool,
@@ -52,23 +52,23 @@ impl Subscription {
         }
     }
 
-    /// The subscription of another server, for the `weight` subscribers that it stands for.
+    /// Marks this as another server's subscription, representing `weight` subscribers.
     pub fn of_server(self, kind: Kind, weight: u32) -> Self {
         Self { kind, weight: u16::try_from(weight.max(1)).unwrap_or(u16::MAX), ..self }
     }
 
-    /// The subscription of a part that every server has.
+    /// Marks this as the subscription of a service that every server runs.
     pub fn internal(self) -> Self {
         Self { kind: Kind::Internal, ..self }
     }
 
-    /// What is at the other end of its connection.
+    /// The kind of connection that owns the subscription.
     #[inline]
     pub fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// How many members of the queue group stand behind this one; at least 1.
+    /// Number of queue members that this subscription represents; at least 1.
     pub fn weight(&self) -> u32 {
         u32::from(self.weight)
     }
@@ -91,7 +91,8 @@ impl Subscription {
         &self.text[(self.subject_len + self.queue_len) as usize..]
     }
 
-    /// The cluster at the other end of the leaf connection that it came over; empty if there is none.
+    /// The cluster at the other end of the leaf connection that it came over; empty if there is
+    /// none.
     pub fn origin(&self) -> &[u8] {
         if matches!(self.kind(), Kind::Route | Kind::Leaf | Kind::Hub) { self.sid() } else { &[] }
     }
@@ -153,7 +154,6 @@ impl Subscription {
         self.closed.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it was closed.
     #[inline]
     pub fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Relaxed)

@@ -1,10 +1,9 @@
-//! Message tracing: a message with the header `Nats-Trace-Dest` has its path reported to that
-//! subject.
+//! Message tracing: reports a message's path to the subject in its `Nats-Trace-Dest` header.
 //!
-//! A traced message is delivered alone ([`Batch::deliver_traced`]), so that the others pay nothing. Each
-//! server that it reaches tells its part: where the message came from, and then an event for every
-//! mapping, import, stream and connection that it met. The header `Nats-Trace-Hop` puts the parts in
-//! order: what `1.2` says follows from the second server to which `1` sent the message.
+//! A traced message is delivered alone ([`Batch::deliver_traced`]), so that other messages pay
+//! nothing. Each server on the path reports the ingress, then one event per mapping, import, stream
+//! and connection. The `Nats-Trace-Hop` header orders the reports: hop `1.2` is the second server
+//! that hop `1` forwarded the message to.
 
 use super::account::Account;
 use super::batch::{Batch, Publication, Publisher, Touched};
@@ -20,7 +19,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Where in the trace a server is.
+/// The header with a server's position in the trace.
 pub const HOP: &[u8] = b"Nats-Trace-Hop";
 
 const NO_ECHO: &str = "Not delivered because of no echo";
@@ -38,7 +37,7 @@ const CANNOT_TRACE: &str = "Message delivered but remote does not support messag
 #[derive(Clone, Debug, Serialize)]
 #[serde(tag = "type")]
 enum Event {
-    /// It came in.
+    /// The server received the message.
     #[serde(rename = "in")]
     Ingress {
         ts: Time,
@@ -54,13 +53,13 @@ enum Event {
     /// A mapping changed its subject.
     #[serde(rename = "sm")]
     Mapped { ts: Time, to: String },
-    /// An account imports it as a part of a stream.
+    /// A stream import carried the message to another account.
     #[serde(rename = "se")]
     StreamExport { ts: Time, acc: String, to: String },
-    /// It is a request to a service of another account.
+    /// A service import carried the message to another account.
     #[serde(rename = "si")]
     ServiceImport { ts: Time, acc: String, from: String, to: String },
-    /// A stream of JetStream stores it.
+    /// The message reached a JetStream stream.
     #[serde(rename = "js")]
     JetStream {
         ts: Time,
@@ -72,7 +71,7 @@ enum Event {
         #[serde(skip_serializing_if = "String::is_empty")]
         error: String,
     },
-    /// A connection gets it, or does not.
+    /// The message was delivered to a connection, unless `error` is set.
     #[serde(rename = "eg")]
     Egress {
         ts: Time,
@@ -108,7 +107,7 @@ pub struct Stored {
 
 #[derive(Debug)]
 struct State {
-    /// Other servers that this one sent the message to.
+    /// Number of servers that the message was forwarded to.
     hops: u64,
     events: Vec<Event>,
 }
@@ -116,11 +115,11 @@ struct State {
 /// The trace of one message on this server.
 #[derive(Debug)]
 pub struct Trace {
-    /// The account that gets it.
+    /// The account in which the report is published.
     pub account: Arc<Account>,
-    /// Its subject there.
+    /// The subject of the report.
     pub dest: Vec<u8>,
-    /// The message is not delivered to anybody.
+    /// Trace only: the message is not delivered.
     pub only: bool,
     headers: BTreeMap<String, Vec<String>>,
     /// Bytes of the message.
@@ -198,32 +197,32 @@ impl Trace {
         self.state.lock().events.push(event);
     }
 
-    /// The message is this long, although not all of it came.
+    /// Sets the declared size of a message that was not read in full.
     pub fn set_size(&mut self, size: usize) {
         self.size = size;
     }
 
-    /// The message was refused as it came in.
+    /// Records why the message was rejected at ingress.
     pub fn refuse(&self, why: &str) {
         if let Some(Event::Ingress { error, .. }) = self.state.lock().events.first_mut() {
             why.clone_into(error);
         }
     }
 
-    /// A request goes on to a service of `account`.
+    /// Records that a service import relays the message to `account`.
     pub(super) fn import_service(&self, by: &Endpoint, account: &str, from: &[u8], to: &[u8]) {
         let (from, to) = (text(from), text(to));
         self.note(Event::ServiceImport { ts: now(by), acc: account.to_owned(), from, to });
     }
 
-    /// A stream takes the message, or refuses it.
+    /// Records that a stream accepted or rejected the message.
     pub fn store(&self, by: &Endpoint, stored: Stored) {
         let Stored { stream, subject, no_interest: nointerest, error } = stored;
         let subject = text(&subject);
         self.note(Event::JetStream { ts: now(by), stream, subject, nointerest, error });
     }
 
-    /// A mapping changed the message's subject. If an import brought it, that goes to the mapped one.
+    /// Records a subject mapping. For a relayed message, updates the import's event instead.
     fn map(&self, by: &Publisher<'_>, mapped: &[u8]) {
         if by.scope.relayed.is_empty() {
             return self.note(Event::Mapped { ts: now(by.endpoint), to: text(mapped) });
@@ -238,8 +237,8 @@ impl Trace {
         }
     }
 
-    /// A connection gets the message, or does not for this reason. For clients, `sub` is the subject and
-    /// the queue group that they subscribed to.
+    /// Records an egress; `error` explains a failed one. For clients, `sub` holds the
+    /// subscription's subject and queue group.
     fn leave(&self, to: &Endpoint, sub: (&[u8], &[u8]), hop: String, error: &'static str) {
         let info = to.owner().map(|owner| owner.info()).unwrap_or_default();
         let own = info.account.is_empty() || info.account == self.account.name;
@@ -284,8 +283,8 @@ impl Batch {
         reached
     }
 
-    /// Does what [`Batch::deliver_traced`] does, but for the messages that services post. Nothing else
-    /// may wait for delivery.
+    /// Like [`Batch::deliver_traced`], but leaves the services' posts undelivered. The batch must
+    /// be empty.
     pub(super) fn trace(
         &mut self,
         by: &Publisher<'_>,
@@ -348,7 +347,7 @@ impl Batch {
                 let problem = problem(by, &endpoint, sub, subject, is_member);
                 reached |= problem.is_empty();
                 if import.is_none_or(|import| import.subjects.allow_trace) {
-                    // Subscribers of an import count as those of the exporting account.
+                    // Report an importer's subscription under its subject in the exporting account.
                     let there = import.and_then(|import| import.subjects.wanted(sub.subject()));
                     let subject = there.as_deref().unwrap_or(sub.subject());
                     trace.leave(&endpoint, (subject, sub.queue()), String::new(), problem);

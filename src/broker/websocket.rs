@@ -1,7 +1,6 @@
-//! The WebSocket layer of a connection: between its protocol, and TLS or the socket.
+//! The WebSocket layer of a connection, between its protocol and TLS or the socket.
 //!
-//! The reader takes frames apart through it, and the thread that writes a connection's output frames
-//! it. Each has a lock of its own.
+//! The reader decodes frames and the writing thread encodes them, each under its own lock.
 
 use super::compression::Compression;
 use crate::base::Rng;
@@ -28,7 +27,7 @@ thread_local! {
     static DEFLATER: RefCell<Option<Deflater>> = const { RefCell::new(None) };
 }
 
-/// A socket, with compression and TLS or without.
+/// A socket with optional compression and TLS.
 #[derive(Clone, Copy, Debug)]
 pub struct Carrier<'a> {
     /// The socket.
@@ -110,7 +109,7 @@ pub struct WebsocketSession {
 #[derive(Debug)]
 struct Reading {
     receiver: Receiver,
-    /// Received bytes. Those after `read` were not taken apart yet.
+    /// Received bytes; those after `read` are not decoded yet.
     kept: Vec<u8>,
     read: usize,
 }
@@ -118,7 +117,7 @@ struct Reading {
 #[derive(Debug)]
 struct Writing {
     framing: Framing,
-    /// For the masks of frames, which no third party may foresee.
+    /// Generates frame masks, which must be unpredictable.
     masks: Rng,
     pongs: Vec<u8>,
     /// The payload of the frame that ends the connection.
@@ -129,8 +128,8 @@ struct Writing {
 }
 
 impl WebsocketSession {
-    /// A session after the HTTP request. The other end masks its frames if `masked`; `masks` are for
-    /// this end, if it does.
+    /// Starts a session after the HTTP upgrade. `masked` says whether the peer masks its frames;
+    /// `masks` generates this side's masks, if `framing` needs any.
     pub fn new(framing: Framing, masked: bool, masks: Rng) -> Self {
         let receiver = Receiver::new(masked, framing.compressed);
         let reading = Reading { receiver, kept: Vec::new(), read: 0 };
@@ -160,8 +159,7 @@ impl WebsocketSession {
         self.max_payload.store(max.unwrap_or(MAX_PAYLOAD), Ordering::Relaxed);
     }
 
-    /// Reads the bytes in messages; `Ready(Ok(0))` means the client closed. Afterwards there may be
-    /// something to send.
+    /// Reads message payloads; `Ready(Ok(0))` means the client closed. May queue control frames.
     pub fn poll_read(
         &self,
         carrier: Carrier<'_>,
@@ -184,9 +182,9 @@ impl WebsocketSession {
         read
     }
 
-    /// Writes what was left over before, then frames and writes `parts` from byte `skip` on. Returns
-    /// how far it got in `parts`, and whether the socket accepts no more. Only the holder of the
-    /// connection's output may call it.
+    /// Writes what was left over before, then frames and writes `parts` from byte `skip` on.
+    /// Returns how far it got in `parts`, and whether the socket accepts no more. Only the holder
+    /// of the connection's output may call it.
     pub fn write(
         &self,
         carrier: Carrier<'_>,
@@ -221,7 +219,7 @@ impl WebsocketSession {
         }
     }
 
-    /// Sets what the client is told at the end, unless a frame of its own decided that.
+    /// Sets the close frame's status and text, unless a frame from the client has already set them.
     pub fn end_with(&self, status: u16, text: &str) {
         let mut writing = self.writing.lock();
         writing.close.get_or_insert_with(|| close_payload(status, text));
@@ -275,7 +273,7 @@ impl Reading {
         }
     }
 
-    /// Takes kept bytes apart; returns the number of bytes written to `buf`.
+    /// Decodes buffered bytes; returns the number of bytes written to `buf`.
     fn take_kept(&mut self, buf: &mut [u8], max: usize) -> usize {
         let Received { used, written } = self.receiver.read(&mut self.kept[self.read..], buf, max);
         self.read += used;
@@ -299,7 +297,7 @@ impl Reading {
 
 impl Writing {
     fn answer(&mut self, answers: Answers) {
-        /// Unsent pongs take at most so many bytes; then only the newest are kept.
+        /// Limit on unsent pongs in bytes; beyond it, only the newest are kept.
         const PONGS_MAX: usize = 16 * 1024;
         if self.pongs.len() > PONGS_MAX {
             self.pongs.clear();

@@ -19,20 +19,20 @@ use std::time::Duration;
 
 type Headers = BTreeMap<String, Vec<String>>;
 
-/// A request that is measured.
+/// A request sampled for latency tracking.
 #[derive(Debug)]
 pub(super) struct Measured {
     pub latency: Arc<ServiceLatency>,
-    /// The connection that asked.
+    /// The requester's connection.
     requester: Weak<Endpoint>,
-    /// Whether its account shares who that is.
+    /// Whether the import shares the requester's details.
     share: bool,
     asked: Mono,
     /// The headers that asked for the measurement.
     headers: Headers,
-    /// Ends the reply subject, so that the responder's server measures, too.
+    /// Appended to the reply subject, so that the responder's server also measures.
     pub suffix: String,
-    /// Gets what that server measured.
+    /// Receives the measurement of the responder's server.
     remote: Mutex<Option<Waiter<ResponderPart>>>,
 }
 
@@ -84,8 +84,7 @@ pub(super) struct Metric {
 }
 
 impl Metric {
-    /// Takes over what the responder's server measured. The rest of the time passed between the
-    /// servers.
+    /// Merges the measurement of the responder's server. The remaining time is system latency.
     pub(super) fn merge(&mut self, part: ResponderPart) {
         let rtt = part.responder.as_ref().and_then(|who| who["rtt"].as_i64()).unwrap_or(0);
         let there = part.service.0.saturating_add(rtt);
@@ -117,7 +116,7 @@ impl Measured {
         }))
     }
 
-    /// Expects the part of the responder's server, which may come before the answer does.
+    /// Registers for the measurement of the responder's server, which may precede the response.
     pub(super) fn expect_remote(&self, exporter: &Account, reply: &[u8]) {
         if !self.suffix.is_empty() {
             let waiter = exporter.links.remote.parts.add(reply);
@@ -125,12 +124,12 @@ impl Measured {
         }
     }
 
-    /// Takes what waits for that part.
+    /// Takes the waiter that [`Measured::expect_remote`] registered.
     pub(super) fn take_remote(&self) -> Option<Waiter<ResponderPart>> {
         self.remote.lock().take()
     }
 
-    /// The event that tells how the request ended.
+    /// Builds the latency event for the request.
     pub(super) fn report(
         &self,
         hub: &Hub,
@@ -170,8 +169,7 @@ pub(super) fn nanos(duration: Duration) -> i64 {
     i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
 }
 
-/// The tracing headers of a request whose sender wants it measured. `None` if it has none, or if
-/// they say no. Go: `shouldSample`.
+/// The tracing headers of a request, if they ask for sampling. Go: `shouldSample`.
 fn sampled(block: &[u8]) -> Option<Headers> {
     let fields: Vec<(String, String)> = headers::fields(block)
         .map(|(key, value)| (canonical(key), String::from_utf8_lossy(value).into_owned()))

@@ -3,9 +3,9 @@
 //! ```text
 //! streams.rs   messages of one account that subscribers of another get
 //! relay.rs     requests to services of other accounts, and their answers
-//! owed.rs      the answers that a service still owes
-//! latency.rs   how long services take
-//! remote_latency.rs   the same where the responder is on another server
+//! owed.rs      pending responses
+//! latency.rs   service latency tracking
+//! remote_latency.rs   latency of responders on other servers
 //! ```
 //!
 //! The configuration and the claims of accounts are checked before they come here
@@ -30,7 +30,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use streams::Importers;
 
-/// How long a service has for its answer, unless its export says otherwise.
+/// The default response threshold of a service export.
 const RESPONSE_THRESHOLD: Duration = Duration::from_secs(120);
 
 /// The exports and imports of an account.
@@ -50,14 +50,14 @@ pub struct Links {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExportId(u64);
 
-/// What a service's export says about its answers.
+/// The response settings of a service export.
 #[derive(Clone, Debug)]
 struct Terms {
     export: ExportId,
     response: ServiceResponse,
     threshold: Duration,
     latency: Option<Arc<ServiceLatency>>,
-    /// Whether traces of requests go on behind the import.
+    /// Whether message traces continue into the exporting account.
     allow_trace: bool,
 }
 
@@ -69,7 +69,7 @@ impl Default for Terms {
 }
 
 impl Links {
-    /// The terms under which this account answers requests to `subject`, if it exports that.
+    /// The settings of the service export that covers `subject`, if any.
     fn terms(&self, account: u32, subject: &str) -> Option<Terms> {
         let exports = self.exports.load();
         let services = exports.iter().filter(|export| export.is_service());
@@ -96,22 +96,21 @@ impl Links {
 /// An import with its exporting account.
 #[derive(Debug)]
 pub struct Linked<'a> {
-    /// The import.
     pub import: &'a Import,
-    /// The account that it names.
+    /// The account that the import names.
     pub exporter: Arc<Account>,
 }
 
-/// An answer that a service of the account still owes, for monitoring.
+/// A pending response from one of the account's services, for monitoring.
 #[derive(Debug)]
 pub struct PendingResponse {
     /// The reply subject that the service sees.
     pub local_subject: String,
-    /// The account that asked.
+    /// The requester's account.
     pub account: String,
-    /// The reply subject there.
+    /// The reply subject in the requester's account.
     pub subject: String,
-    /// How the request is measured, if it is.
+    /// The latency settings, if the request is sampled.
     pub latency: Option<Arc<ServiceLatency>>,
 }
 
@@ -124,7 +123,7 @@ impl Account {
     /// Replaces the account's imports.
     ///
     /// # Errors
-    /// When a subject and the one that it becomes do not fit together. Nothing has changed then.
+    /// When an import's subject transform is invalid. The old imports then stay.
     pub fn set_imports(
         self: &Arc<Self>,
         hub: &Arc<Hub>,
@@ -164,7 +163,7 @@ impl Account {
         self.links.imports.load_full()
     }
 
-    /// The answers that its services still owe to other accounts.
+    /// The pending responses from this account's services to other accounts.
     pub fn pending_responses(&self) -> Vec<PendingResponse> {
         let text = |subject: &[u8]| String::from_utf8_lossy(subject).into_owned();
         let pending = |(reply, owed): (Vec<u8>, owed::Owed)| {
@@ -184,7 +183,7 @@ impl Account {
             .collect()
     }
 
-    /// The part of the account that talks to services of others.
+    /// The account's relay, created on first use.
     fn relay(self: &Arc<Self>, hub: &Arc<Hub>) -> &Arc<Relay> {
         self.links.relay.get_or_init(|| Relay::new(hub, self))
     }

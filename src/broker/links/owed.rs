@@ -1,7 +1,7 @@
-//! The answers that the services of an account owe to other accounts.
+//! Pending responses from an account's services to requesters in other accounts.
 //!
-//! A service sees a reply subject of its own account, `_R_.<relay>.<token>`, in place of the
-//! requester's. So it can answer, but learns nothing about the other account's subjects.
+//! The responder sees a reply subject in its own account, `_R_.<relay>.<token>`, in place of the
+//! requester's. It can thus reply without learning the other account's subjects.
 
 use super::super::account::Account;
 use super::Terms;
@@ -24,18 +24,18 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(10);
 /// The part of a reply subject that identifies the request.
 type Token = [u8; TOKEN_LEN];
 
-/// An answer that is owed.
+/// A pending response.
 #[derive(Clone, Debug)]
 pub(super) struct Owed {
-    /// The account that asked.
+    /// The requester's account.
     pub requester: Weak<Account>,
     /// The reply subject in that account.
     pub reply: Arc<[u8]>,
-    /// What the service's export says about its answers.
+    /// The export's response settings.
     pub terms: Terms,
-    /// When the service was asked, or when it last sent a part of its answer.
+    /// The time of the request, or of the latest part of the response.
     pub since: Mono,
-    /// The measurement that its first answer ends.
+    /// The latency measurement, which the first response completes.
     pub measured: Option<Arc<Measured>>,
 }
 
@@ -45,7 +45,7 @@ impl Owed {
     }
 }
 
-/// All answers that one account owes.
+/// All pending responses of one account.
 #[derive(Debug)]
 pub(super) struct Debts {
     prefix: String,
@@ -55,7 +55,7 @@ pub(super) struct Debts {
 #[derive(Debug)]
 struct State {
     owed: HashMap<Token, Owed>,
-    /// Finds answers by the requester's reply subject, when a requester unsubscribes.
+    /// Index by the requester's reply subject, used when a requester unsubscribes.
     by_reply: BTreeSet<(Arc<[u8]>, Token)>,
     /// Tokens that are not in `by_reply` yet. Most are answered before anybody unsubscribes.
     unindexed: Vec<Token>,
@@ -108,8 +108,8 @@ impl Debts {
         rest.split(|b| *b == b'.').next()?.try_into().ok()
     }
 
-    /// Notes an answer that is owed. Returns the reply subject for the service and, unless a timer
-    /// already runs that is early enough, when to call [`Debts::sweep`].
+    /// Adds a pending response. Returns the reply subject for the responder and, unless an earlier
+    /// timer is already set, when to call [`Debts::sweep`].
     pub(super) fn add(&self, owed: Owed) -> (Vec<u8>, Option<Mono>) {
         let state = &mut *self.state.lock();
         let sweep = Some(owed.due()).filter(|due| state.sweep.is_none_or(|sweep| *due < sweep));
@@ -128,14 +128,14 @@ impl Debts {
         self.state.lock().owed.get(&self.token(reply)?).cloned()
     }
 
-    /// All of them, with the reply subjects that services see.
+    /// All pending responses, with the reply subjects that responders see.
     pub(super) fn all(&self) -> Vec<(Vec<u8>, Owed)> {
         let state = self.state.lock();
         state.owed.iter().map(|(token, owed)| (self.reply(*token, owed), owed.clone())).collect()
     }
 
-    /// The answer, or a part of it, arrived. Unless it was the `last` one, the service has as much
-    /// time again for the next. Returns the measurement that this ends.
+    /// Records a response. Removes the entry after the `last` or only one, and otherwise restarts
+    /// its threshold. Returns the latency measurement that this completes.
     pub(super) fn answered(&self, reply: &[u8], last: bool, now: Mono) -> Option<Arc<Measured>> {
         let (token, state) = (self.token(reply)?, &mut *self.state.lock());
         let owed = state.owed.get_mut(&token)?;
@@ -147,11 +147,11 @@ impl Debts {
         measured
     }
 
-    /// Removes and returns the answers that nobody waits for, after a subscription of `requester`
-    /// to `pattern` has ended.
+    /// Removes and returns the pending responses that lost their interest when `requester`
+    /// unsubscribed from `pattern`.
     pub(super) fn forgive(&self, requester: &Arc<Account>, pattern: &[u8]) -> Vec<Owed> {
         let mut found = self.matching(requester, pattern);
-        // Ask the sublist without this lock, which ranks higher.
+        // Query the sublist without holding the state lock, which ranks higher.
         found.retain(|(reply, _)| !requester.has_interest(reply));
         found.into_iter().filter_map(|(_, token)| self.state.lock().remove(token)).collect()
     }

@@ -1,7 +1,7 @@
-//! Takes requests to services of other accounts there, and brings the answers back.
+//! Service imports: relays requests to the exporting account and responses back.
 //!
-//! An import is a subscription in the importing account, whose messages come here. The relay sends
-//! each on to the exporting account, with a reply subject that leads back to the relay there.
+//! Each import is a subscription of the importing account's relay. The relay republishes requests
+//! in the exporting account, with a reply subject that leads to that account's relay.
 
 use super::super::account::{Account, Mapped};
 use super::super::batch::Publisher;
@@ -28,19 +28,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
-/// Most imports that a message passes one after the other.
+/// Longest chain of imports that a message may pass.
 const RELAYED_MAX: usize = 32;
 
 /// How long the responder's server has to send its part of a measurement.
 const REMOTE_LATENCY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Tells a service who asks.
+/// The header that identifies the requester to a service.
 const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
 
-/// Reply subjects of fast batches end so, and say where in the batch a message is.
+/// Suffix of fast-batch reply subjects, which encode a message's position in the batch.
 const FAST_BATCH: &[u8] = b".$FI";
 
-/// Replies to this subject acknowledge messages of JetStream, whoever sends them.
+/// Prefix of JetStream ack subjects, which work from any account.
 const ACK: &[u8] = b"$JS.ACK.";
 
 /// The id of the subscription that gets the answers of this account's services.
@@ -51,7 +51,7 @@ const ANSWERS: &[u8] = b"answers";
 pub(super) struct ServiceImport {
     exporter: Weak<Account>,
     subjects: ImportedSubjects,
-    /// The service learns who asks.
+    /// Whether the service gets the requester's details.
     share: bool,
     terms: Terms,
 }
@@ -68,7 +68,7 @@ impl ServiceImport {
     }
 }
 
-/// The part of an account that talks to services of other accounts.
+/// Relays service requests and responses between one account and the others.
 #[derive(Debug)]
 pub(super) struct Relay {
     hub: Arc<Hub>,
@@ -76,7 +76,7 @@ pub(super) struct Relay {
     endpoint: Arc<Endpoint>,
     imports: Mutex<HashMap<u64, Arc<ServiceImport>>>,
     next_id: AtomicU64,
-    /// The accounts of the imports, each once.
+    /// The exporting accounts, without duplicates.
     exporters: ArcSwap<Vec<Weak<Account>>>,
     pub(super) debts: Debts,
     listening: Once,
@@ -101,8 +101,8 @@ impl Relay {
         relay
     }
 
-    /// Subscribes to the answers of this account's services. Not before one is owed, since other
-    /// servers load every account in which they learn of interest.
+    /// Subscribes to the responses of this account's services. Deferred until the first request,
+    /// because other servers load every account in which they see interest.
     fn listen(&self) {
         let Some(account) = self.account.upgrade() else { return };
         let (endpoint, pattern) = (Arc::downgrade(&self.endpoint), self.debts.pattern());
@@ -112,7 +112,7 @@ impl Relay {
 
     fn add(&self, sub: Subscription) -> Arc<Subscription> {
         let sub = Arc::new(sub);
-        // The ids are unique and the endpoint stays open.
+        // Cannot fail: the ids are unique and the endpoint stays open.
         let _ = self.endpoint.add_sub(self.hub.seed, &sub);
         sub
     }
@@ -153,7 +153,7 @@ impl Relay {
         self.imports.lock().get(&id(sub)?).cloned()
     }
 
-    /// Sends a request on. Returns whether anybody may answer it.
+    /// Relays a request to the exporting account. Returns whether it may have a responder.
     fn request(
         self: &Arc<Self>,
         arrival: &Arrival<'_>,
@@ -168,8 +168,8 @@ impl Relay {
         let Some(import) = self.import(arrival.sub) else { return false };
         let trace = posts.trace();
         let Some(exporter) = import.exporter.upgrade() else { return false };
-        // A client chooses where answers go, and could name a request that it may not make, such as
-        // one that deletes a stream. Other servers could not tell it from a real one.
+        // Clients choose reply subjects, so they could aim a server's reply at an API they may not
+        // call, such as stream deletion. Other servers would take it for a real request.
         if exporter.is_system && arrival.is_answer(by) {
             return false;
         }
@@ -202,7 +202,7 @@ impl Relay {
             return false;
         }
         let reply = match arrival.reply {
-            // Acknowledgements take their own way, so that consumers work through an import.
+            // Ack subjects stay unchanged, so that consumers work through an import.
             reply if reply.is_empty() || reply.starts_with(ACK) => reply.to_vec(),
             _ if trace.as_ref().is_some_and(|trace| trace.only) => Vec::new(),
             reply => {
@@ -235,7 +235,7 @@ impl Relay {
             headers: &headers,
             payload: arrival.payload,
         };
-        // The hub asks each server of a cluster of leaf nodes, so they do not ask each other.
+        // The hub sends a request to each server of a leaf node cluster, so do not route it on.
         let from = if by.scope.from == Kind::Hub { Kind::Hub } else { Kind::Client };
         posts.relay(&post, passed, from, allowed.cloned());
         let keeper = exporter.keeper().filter(|_| trace.is_none_or(|trace| !trace.only));
@@ -247,7 +247,8 @@ impl Relay {
         true
     }
 
-    /// The subject in this account on which other servers answer with their parts of a trace.
+    /// Creates a subject in this account that relays other servers' reports to the trace's
+    /// destination.
     fn owe_trace(self: &Arc<Self>, trace: &Trace, by: &Publisher<'_>) -> Vec<u8> {
         let terms = Terms { response: ServiceResponse::Stream, ..Terms::default() };
         self.owe(Owed {
@@ -259,7 +260,7 @@ impl Relay {
         })
     }
 
-    /// Notes an answer that this account owes, and returns the reply subject for the service.
+    /// Adds a pending response and returns the reply subject for the responder.
     fn owe(self: &Arc<Self>, owed: Owed) -> Vec<u8> {
         self.listening.call_once(|| self.listen());
         let (reply, sweep) = self.debts.add(owed);
@@ -269,7 +270,7 @@ impl Relay {
         reply
     }
 
-    /// Brings an answer to the account that asked. Returns whether anybody waits for it there.
+    /// Relays a response to the requester's account. Returns whether it has a recipient there.
     fn answer(
         self: &Arc<Self>,
         arrival: &Arrival<'_>,
@@ -302,7 +303,7 @@ impl Relay {
         let Some(passed) = passed.filter(|_| reached) else { return false };
         let reply = match arrival.reply {
             reply if reply.is_empty() || reply.starts_with(ACK) => reply.to_vec(),
-            // The service asks in turn; what answers it comes back here.
+            // The response is itself a request, so map its reply subject in the other direction.
             reply => {
                 let terms = Terms { latency: None, ..owed.terms.clone() };
                 let back = Owed {
@@ -333,8 +334,9 @@ impl Relay {
         true
     }
 
-    /// Reports a request that was answered on another server, with what that one measured. A leaf
-    /// node that does not share the system account sends nothing, and counts as the responder.
+    /// Publishes the latency of a request answered on another server, merged with that server's
+    /// measurement. A leaf node that does not share the system account sends none, and counts as
+    /// the responder.
     fn report_with_remote(
         self: &Arc<Self>,
         account: Arc<Account>,
@@ -355,7 +357,7 @@ impl Relay {
         });
     }
 
-    /// Gives up on answers that take too long, first at `at`, until none is owed.
+    /// Starts a task that expires overdue responses, from `at` until none is pending.
     fn sweep_from(self: &Arc<Self>, at: Mono) {
         let (relay, clock) = (Arc::downgrade(self), self.hub.env.clock().clone());
         self.hub.tasks.spawn_abortable(async move {
@@ -370,21 +372,21 @@ impl Relay {
         });
     }
 
-    /// Nobody in this account listens on `subject` any more. Forgets the answers that were to come
-    /// there, and reports the measured ones.
+    /// Drops the pending responses for `subject`, which lost its last subscriber in this account,
+    /// and reports the sampled ones.
     pub(super) fn lost_interest(&self, subject: &[u8]) {
         let Some(account) = self.account.upgrade() else { return };
         for exporter in self.exporters.load().iter().filter_map(Weak::upgrade) {
             let Some(relay) = exporter.links.relay.get().cloned() else { continue };
             let forgiven = relay.debts.forgive(&account, subject);
             if forgiven.iter().any(|owed| owed.measured.is_some()) {
-                // In a task, since a delivery may be under way on this thread.
+                // Publish from a task, since a delivery may be in progress on this thread.
                 self.hub.tasks.spawn(async move { relay.give_up(&forgiven, Outcome::Abandoned) });
             }
         }
     }
 
-    /// Reports measured requests that will have no answer.
+    /// Publishes latency events for sampled requests that will get no response.
     fn give_up(&self, owed: &[Owed], outcome: Outcome) {
         let measured: Vec<_> = owed.iter().filter_map(|owed| owed.measured.as_ref()).collect();
         let Some(account) = self.account.upgrade().filter(|_| !measured.is_empty()) else { return };
@@ -410,7 +412,7 @@ impl Requester {
         share: bool,
         by: &Publisher<'_>,
     ) -> Vec<u8> {
-        // Believe the header only if another import wrote it.
+        // Trust the header only if another import wrote it.
         let known =
             headers::value(arrival.headers, REQUEST_INFO).filter(|_| !by.scope.relayed.is_empty());
         let known = known.and_then(|info| with_field(info, "svc", account.name.as_bytes()));
@@ -433,7 +435,7 @@ impl Requester {
     }
 }
 
-/// Sets a text in a JSON object.
+/// Sets a string field in a JSON object.
 fn with_field(object: &[u8], name: &str, text: &[u8]) -> Option<Vec<u8>> {
     let mut fields: serde_json::Map<_, _> = json::from_slice(object).ok()?;
     fields.insert(name.to_owned(), String::from_utf8_lossy(text).into());
@@ -496,7 +498,7 @@ impl Account {
 /// Whether a message to `subject`, which has passed these exports, reaches anybody in `account` or
 /// through its imports.
 fn reaches(account: &Arc<Account>, subject: &[u8], passed: &[ExportId]) -> bool {
-    /// Sorts what matches into relays and others.
+    /// Separates matching relay subscriptions from all others.
     #[derive(Default)]
     struct Found {
         others: bool,
@@ -520,7 +522,7 @@ fn reaches(account: &Arc<Account>, subject: &[u8], passed: &[ExportId]) -> bool 
     }
     let mapped = match account.mappings().map(|mappings| mappings.classify(subject)) {
         Some(Mapped::Fixed(mapped)) => Some(mapped),
-        // Each message takes another way, and one of them may reach somebody.
+        // The destination is random, so assume that it has a subscriber.
         Some(Mapped::Random) => return true,
         Some(Mapped::Unchanged) | None => None,
     };

@@ -27,11 +27,11 @@ pub const LATENCY_SUBJECT: &str = "$SYS.LATENCY.M2";
 
 /// Publishes in the system account.
 pub trait SystemPublisher: Send + Sync + fmt::Debug {
-    /// Sends a message; not during a delivery.
+    /// Publishes a message. Must not be called during a delivery.
     fn publish_plain(&self, subject: &str, payload: Vec<u8>);
 }
 
-/// What the responder's server sends. Go: `remoteLatency`.
+/// The measurement that the responder's server sends. Go: `remoteLatency`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RemoteLatency {
     /// The exporting account.
@@ -105,11 +105,11 @@ fn without_path(reply: &[u8]) -> &[u8] {
 pub(super) struct Remote {
     /// Requests of this server's clients, which wait for the responder's part.
     pub parts: Waiters<ResponderPart>,
-    /// Requests from other servers, which wait for when and by whom they are answered.
+    /// Requests from other servers, which wait for the response time and the responder.
     answers: Waiters<(Mono, Option<ClientInfo>)>,
 }
 
-/// What the reply subjects of measured requests end with; nothing without a system account.
+/// The reply subject suffix of sampled requests; empty without a system account.
 pub(super) fn suffix(hub: &Hub) -> String {
     let name = hub.system.get().and(hub.server_name.get());
     name.map(|name| format!(".{}{MEASURED}", short_hash(name))).unwrap_or_default()

@@ -35,7 +35,7 @@ pub(in super::super) struct Exporters {
 }
 
 impl Exporters {
-    /// Cancels the answers that services owe to these unsubscribed `subjects`.
+    /// Cancels the pending responses to these unsubscribed `subjects`.
     pub fn lost_interest<'a>(&self, left: &Sublist, subjects: impl Iterator<Item = &'a [u8]>) {
         let Some(relay) = self.relay.as_ref().and_then(Weak::upgrade) else { return };
         for subject in subjects.filter(|subject| !left.has_interest(subject)) {
@@ -60,8 +60,7 @@ impl Exporters {
         }
     }
 
-    /// Makes the cached results of those exporters stale whose messages a subscription to one of
-    /// these subjects may get.
+    /// Invalidates the match caches of exporters whose streams overlap the `changed` subjects.
     pub fn invalidate<'a>(&self, changed: impl Iterator<Item = &'a [u8]> + Clone) {
         for (exporter, subjects) in &self.streams {
             let concerned = |subject: &[u8]| subject::collide(subject, subjects.here.as_bytes());
@@ -82,8 +81,8 @@ fn count(
     sub: &Subscription,
     comes: bool,
 ) -> Option<Vec<u8>> {
-    // Other servers announce the interest of their own subscribers in the exporter themselves. A hub
-    // cannot, since it shares only the importing account.
+    // Other servers announce the interest of their own subscribers in the exporter themselves. A
+    // hub cannot, since it shares only the importing account.
     let is_ours = sub.kind().is_told_to(Kind::Route) || sub.kind() == Kind::Hub;
     let key = interest.key(sub).filter(|_| is_ours)?;
     let subject = subjects.wanted(sub.subject())?;
@@ -110,7 +109,8 @@ impl Account {
         }
     }
 
-    /// Whether anybody gets a message on this literal subject, here or in an account that imports it.
+    /// Whether anybody gets a message on this literal subject, here or in an account that imports
+    /// it.
     pub fn has_interest(&self, subject: &[u8]) -> bool {
         let there =
             |(importer, subject): (Arc<Account>, Vec<u8>)| importer.sublist.has_interest(&subject);
@@ -129,7 +129,7 @@ pub(super) fn replace(
         streams: streams.iter().map(|(from, what)| (Arc::downgrade(from), what.clone())).collect(),
         relay: relay.map(Arc::downgrade),
     });
-    // Know the exporters first: a subscription that comes now must make their results stale.
+    // Set the exporters first, so that a concurrent subscription invalidates their caches.
     let before = account.sublist.set_exporters(exporters);
     let (subs, now) = (account.sublist.all(), account.sublist.exporters());
     for (exporters, comes) in [(&before, false), (&now, true)] {

@@ -134,8 +134,7 @@ impl Index {
     }
 }
 
-/// How much a subscription adds to the number that monitoring shows. Those of other clusters are not among
-/// this one's.
+/// A subscription's share of the count that monitoring shows: 0 for gateways, otherwise 1.
 fn counts(sub: &Subscription) -> usize {
     usize::from(sub.kind() != Kind::Gateway)
 }

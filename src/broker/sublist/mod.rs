@@ -94,7 +94,7 @@ impl Sublist {
         }
     }
 
-    /// Counts the subscriptions for `interest`, now and from now on.
+    /// Counts all current and future subscriptions in `interest`.
     pub fn follow(&self, interest: &Arc<Interest>) {
         let mut index = self.index.write();
         let count = |sub: &Arc<Subscription>| {
@@ -111,7 +111,7 @@ impl Sublist {
         self.index.write().interests.retain(|other| !Arc::ptr_eq(other, interest));
     }
 
-    /// What other servers know of the subscriptions.
+    /// The interest trackers that follow this sublist.
     pub fn interests(&self) -> Vec<Arc<Interest>> {
         self.index.read().interests.clone()
     }
@@ -146,8 +146,9 @@ impl Sublist {
         self.collect_family(subject, found);
     }
 
-    /// Does what [`Sublist::collect`] does, and returns how many bytes at the end of `subject` made
-    /// no difference: as many other tokens there match the same, unless [`Sublist::has_literal`].
+    /// Like [`Sublist::collect`], but returns the length of the suffix of `subject` that only
+    /// wildcards matched. Any suffix with as many tokens gives the same result, unless
+    /// [`Sublist::has_literal`] holds.
     pub(super) fn collect_family(&self, subject: &[u8], found: &mut impl Collect) -> usize {
         let index = self.index.read();
         let literal = index.literals.find(self.seed.hash(subject), |e| e.is(subject));
@@ -235,7 +236,6 @@ impl Sublist {
         self.index.read().count
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -72,7 +72,8 @@ impl Trie {
     }
 
     /// Passes every entry whose pattern matches the literal `subject` to `found`. A subject with an
-    /// empty token matches none. Returns how many bytes at its end were compared with no literal token.
+    /// empty token matches none. Returns how many bytes at its end were compared with no literal
+    /// token.
     pub(super) fn walk(&self, subject: &[u8], found: &mut impl FnMut(&Entry)) -> usize {
         let mut free = subject.len();
         walk(&self.root, Some(subject), &mut free, found);
@@ -89,7 +90,7 @@ impl Trie {
     }
 
     pub(super) fn for_each(&self, found: &mut impl FnMut(&Entry)) {
-        // Use an own stack instead of recursion: a pattern may have thousands of tokens.
+        // Use an explicit stack instead of recursion: a pattern may have thousands of tokens.
         let mut levels = vec![&self.root];
         while let Some(level) = levels.pop() {
             for node in level.nodes() {

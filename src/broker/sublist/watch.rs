@@ -26,7 +26,7 @@ impl Watches {
         watch.or_insert_with(|| Sender::new(interest)).subscribe()
     }
 
-    /// Tells a watch whether there is interest now, and removes it if nobody listens any more.
+    /// Updates a watch, or removes it if it has no receivers left.
     pub(super) fn set(&mut self, subject: &[u8], queue: &[u8], interest: bool) {
         let key = Watched { subject: subject.into(), queue: queue.into() };
         let Some(watch) = self.0.get(&key) else { return };
