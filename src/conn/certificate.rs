@@ -1,4 +1,4 @@
-//! TLS handshakes, and what is asked of certificates that they have verified.
+//! TLS handshakes, and the pinning and OCSP checks on peer certificates that follow them.
 
 use super::context::Context;
 use crate::auth::users::ConnectionType;
@@ -10,10 +10,10 @@ use crate::tls::{ServerTls, TlsOptions, pinned, server_chain};
 use std::time::Duration;
 
 impl Context {
-    /// Does the handshake with another server.
+    /// Performs the TLS handshake with another server.
     ///
     /// # Errors
-    /// What is wrong, for the log.
+    /// The reason for the failure, for the log.
     pub(super) async fn handshake(
         &self,
         session: &TlsSession,
@@ -26,8 +26,8 @@ impl Context {
         }
     }
 
-    /// Whether the certificate at the other end of an accepted connection is pinned, if only some
-    /// are, and whether its authorities still vouch for it, if they are to be asked.
+    /// Checks an accepted connection's certificate against `pinned_certs` and `ocsp_peer`, where
+    /// configured.
     ///
     /// # Errors
     /// Why the connection is refused.
@@ -63,9 +63,9 @@ impl Context {
         })
     }
 
-    /// Checks the certificate at the other end of a route or gateway. It must be pinned, if only
-    /// some are, and have a good OCSP status, if this server staples its `own` certificate.
-    /// `verified_by` is the block that has its authority, if that is another one.
+    /// Checks the peer certificate of a route or gateway against `pinned_certs`. If this server
+    /// staples its `own` certificate, the peer also needs a good OCSP status. `verified_by` is the
+    /// `tls` block with the peer's CA, if that is not the listener's.
     ///
     /// # Errors
     /// Why the connection is refused.
@@ -93,7 +93,7 @@ impl Context {
         })
     }
 
-    /// The certificates of the port that takes connections of this type.
+    /// The TLS configuration of the listener for this connection type.
     pub fn listener_tls(&self, connection: ConnectionType) -> Option<ServerTls> {
         let settings = self.settings.load();
         match connection {

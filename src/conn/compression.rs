@@ -1,13 +1,11 @@
-//! Which compression two servers agree on. Each decides for what it sends; either can prevent it.
+//! Compression negotiation between servers. Each side picks the level of its own output, and either
+//! can veto compression.
 //!
-//! ```text
-//! the one that was called                the one that called
-//! INFO with its mode            ->
-//!                               <-       INFO with its mode, then everything compressed
-//! INFO again, compressed        ->
-//! ```
+//! 1. The accepting server sends an INFO with its mode.
+//! 2. The soliciting server replies with its own INFO and compresses everything after it.
+//! 3. The accepting server sends its INFO again, compressed.
 //!
-//! From there on both greet each other as without compression.
+//! The handshake then continues as it does without compression.
 
 use crate::broker::compression::Compression;
 use crate::broker::{CloseReason, Endpoint};
@@ -21,15 +19,15 @@ const NOT_SUPPORTED: &str = "not supported";
 const ACCEPT: &str = "accept";
 const AUTO: &str = "s2_auto";
 
-/// What a connection to another server uses.
+/// The negotiated compression mode of a connection to another server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
-    /// One side does not know compression.
+    /// One side does not support compression.
     #[default]
     NotSupported,
-    /// One side does not want it.
+    /// Compression is disabled on one side, or requested by neither.
     Off,
-    /// Messages to the other side are compressed like this.
+    /// Output is compressed at this level.
     On(Level),
 }
 
@@ -46,7 +44,7 @@ impl Mode {
         }
     }
 
-    /// The mode of a connection that would use `otherwise` without compression.
+    /// The connection's current mode, or `otherwise` if it is not compressed.
     pub(super) fn of(endpoint: &Endpoint, otherwise: Self) -> Self {
         endpoint.out.compression().map_or(otherwise, |compression| Self::On(compression.level()))
     }
@@ -56,10 +54,10 @@ impl Mode {
         if options.mode == AUTO { AUTO } else { self.as_str() }.to_owned()
     }
 
-    /// Decides by the own configuration and by the mode that the other side told.
+    /// Negotiates the mode from the local options and the peer's announced mode, `told`.
     ///
     /// # Errors
-    /// If that is unknown.
+    /// If the peer's mode is unknown.
     pub(super) fn agree(
         options: &CompressionOptions,
         told: &str,
@@ -69,7 +67,7 @@ impl Mode {
         match (own, told) {
             (NOT_SUPPORTED, _) | (_, "" | NOT_SUPPORTED) => Ok(Self::NotSupported),
             ("" | OFF, _) | (_, OFF) | (ACCEPT, ACCEPT) => Ok(Self::Off),
-            // Nobody knows the levels of the other side's round trip times.
+            // The peer's RTT thresholds are unknown, so use the fast level.
             (ACCEPT, AUTO) => Ok(Self::On(Level::Fast)),
             (ACCEPT, told) => level(told).map(Self::On).ok_or_else(|| unknown(told)),
             (_, told) if told != ACCEPT && told != AUTO && level(told).is_none() => {
@@ -86,7 +84,7 @@ pub fn told(options: &CompressionOptions) -> String {
     if options.mode == NOT_SUPPORTED { String::new() } else { options.mode.clone() }
 }
 
-/// Whether the configuration leaves room for compression.
+/// Whether the configuration allows compression.
 pub(super) fn is_wanted(options: &CompressionOptions) -> bool {
     !matches!(options.mode.as_str(), "" | OFF | NOT_SUPPORTED)
 }
@@ -112,8 +110,8 @@ fn by_rtt(options: &CompressionOptions, rtt: Duration) -> Level {
     }
 }
 
-/// Compresses everything from now on. `info` tells the other side, which knows already if it has
-/// `called`. `input` is what came from there after its own word.
+/// Starts compression. The accepting side (`called`) sends `info` compressed; the soliciting side
+/// sends it first, uncompressed. `input` holds the bytes read after the peer's INFO.
 pub(super) async fn begin(
     endpoint: &Arc<Endpoint>,
     level: Level,
@@ -130,14 +128,15 @@ pub(super) async fn begin(
     Ok(())
 }
 
-/// Follows a new round trip time.
+/// Adjusts the level to a new round trip time, in `s2_auto` mode.
 pub(super) fn follow_rtt(endpoint: &Endpoint, options: &CompressionOptions, rtt: Duration) {
     if let Some(compression) = endpoint.out.compression().filter(|_| options.mode == AUTO) {
         compression.set_level(by_rtt(options, rtt));
     }
 }
 
-/// Follows a reload. A connection that has to agree anew is closed; its servers connect again.
+/// Applies reloaded options. If the change needs a new negotiation, closes the connection so that
+/// the servers reconnect.
 pub(super) fn reload(endpoint: &Endpoint, now: Mode, options: &CompressionOptions, rtt: Duration) {
     let mode = options.mode.as_str();
     match (endpoint.out.compression(), mode) {

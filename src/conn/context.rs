@@ -44,7 +44,6 @@ pub enum Phase {
 pub struct Context {
     /// What the broker shares among endpoints.
     pub hub: Arc<Hub>,
-    /// Accounts.
     pub accounts: Accounts,
     /// The configuration.
     pub settings: ArcSwap<Settings>,
@@ -54,21 +53,21 @@ pub struct Context {
     pub registry: Registry,
     /// The accounts of operator mode, if the server is in it.
     pub operator: Option<Arc<Operator>>,
-    /// The service that decides who may connect, if there is one.
+    /// The auth callout, if one is in use.
     pub callout: OnceLock<Arc<Callout>>,
     /// The routes to other servers, if this one is in a cluster.
     pub routes: Option<Arc<Routes>>,
-    /// The connections to other clusters, if this server may have any.
+    /// The gateway connections, if gateways are configured.
     pub gateways: Option<Arc<Gateways>>,
-    /// The leaf connections, if there may be any.
+    /// The leaf connections, if leaf nodes are configured.
     pub leafs: Option<Arc<Leafs>>,
-    /// Asks the authorities of clients about their certificates.
+    /// Checks peer certificates by OCSP (`ocsp_peer`).
     pub ocsp: Peers,
-    /// Asks those of routes and gateways.
+    /// Checks the OCSP status of route and gateway certificates.
     pub(super) server_statuses: ServerStatuses,
-    /// Where clients over WebSocket connect, if they may.
+    /// The WebSocket listener, if configured.
     pub websocket: OnceLock<websocket::Listener>,
-    /// What MQTT clients share.
+    /// State shared by MQTT clients.
     pub mqtt: Mqtt,
     /// The deadlines of all connections.
     pub timers: Timers,
@@ -83,7 +82,7 @@ pub struct Context {
     tls_rate: Mutex<Option<TlsRate>>,
 }
 
-/// The connections to other servers, as far as this one may have them.
+/// The registries of connections to other servers; `None` for kinds that are not configured.
 #[derive(Debug, Default)]
 #[allow(missing_docs)]
 pub struct Servers {
@@ -159,15 +158,14 @@ impl Context {
         self.observer.get().and_then(Weak::upgrade)
     }
 
-    /// An account has gained or lost a connection.
+    /// Notifies the observer that an account's connection count changed.
     pub(super) fn counted(&self, account: &Arc<Account>) {
         if let Some(observer) = self.observer() {
             observer.counted(account);
         }
     }
 
-    /// Closes the newest connections of an account that has more of them than it may, with those on
-    /// other servers.
+    /// Closes an account's newest connections if its total across all servers exceeds its limit.
     pub fn close_surplus(&self, account: &Arc<Account>) {
         let clients = account.surplus_clients() as usize;
         if clients > 0 {
@@ -214,7 +212,7 @@ impl Context {
         self.tasks.blocking(work).await
     }
 
-    /// A random text for the other side to sign.
+    /// A random nonce for the peer to sign.
     pub fn nonce(&self) -> String {
         let mut raw = [0; 11];
         self.hub.env.entropy(&mut raw);
@@ -224,7 +222,7 @@ impl Context {
     /// Whether `line` was not logged during the last second. This limits the lines that many
     /// connections can cause.
     pub fn first_in_a_while(&self, line: &str) -> bool {
-        /// With more different lines than this, further ones count as the same.
+        /// Most distinct lines to remember. The table is cleared if this many are recent.
         const LINES_MAX: usize = 1024;
         let now = self.hub.env.clock().now();
         let mut said = self.said.lock();

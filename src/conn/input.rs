@@ -1,7 +1,7 @@
 //! A connection's unprocessed input.
 //!
-//! A reader processes input in the buffer of its thread. Between turns it keeps only the bytes of an
-//! incomplete operation, so that an idle connection owns no buffer.
+//! A reader processes input in the buffer of its thread. Between turns it keeps only the bytes of
+//! an incomplete operation, so that an idle connection owns no buffer.
 
 use crate::base::limits::{BATCHES_PER_TURN, GREETING_MAX, LARGE_REST, READ_SCRATCH, TURN_TIME};
 use crate::broker::{Batch, CloseReason, Endpoint, Hub, Workspace};
@@ -29,7 +29,7 @@ pub(super) struct Done<T> {
     pub need: usize,
     /// Most bytes to read at once from now on.
     pub window: usize,
-    /// Set if the reader has something to do before it goes on.
+    /// Set if the reader must handle an event before it reads on.
     pub turn: Option<T>,
 }
 
@@ -51,8 +51,8 @@ impl Input {
         std::mem::take(&mut self.bytes)
     }
 
-    /// Reads and has batches processed until the reader has something else to do, or should let other
-    /// tasks run: `None`.
+    /// Reads and calls `process` until that returns an event. Returns `None` when the reader should
+    /// yield to other tasks.
     pub(super) fn poll_turn<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -80,8 +80,7 @@ impl Input {
         })
     }
 
-    /// Reads once and has the input processed. Returns what there is to do before the next read, or
-    /// why the connection ends.
+    /// Reads once and calls `process`. Returns its event, if any, or why the connection ends.
     pub(super) fn poll<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -115,8 +114,8 @@ impl Input {
         self.need.saturating_sub(self.bytes.len())
     }
 
-    /// Collects a long operation directly in `bytes`, up to its end. Reading further would copy it to
-    /// the thread's buffer and back at every read.
+    /// Collects a long operation directly in `bytes`, up to its end. Reading further would copy it
+    /// to the thread's buffer and back at every read.
     fn poll_large<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -137,7 +136,7 @@ impl Input {
         Poll::Ready(Ok(self.process(&bytes, process)))
     }
 
-    /// Has `data` processed and keeps the incomplete rest.
+    /// Passes `data` to `process` and keeps the unprocessed rest.
     fn process<T>(&mut self, data: &[u8], process: impl FnOnce(&[u8]) -> Done<T>) -> Option<T> {
         let Done { used, need, window, turn } = process(data);
         self.bytes.extend_from_slice(&data[used..]);
@@ -165,7 +164,7 @@ pub(super) async fn until_closed<T>(
     .await
 }
 
-/// Reads more of what another server sends before it is known.
+/// Reads more of another server's handshake, up to a size limit.
 pub(super) async fn read_greeting(
     endpoint: &Arc<Endpoint>,
     input: &mut Vec<u8>,

@@ -1,4 +1,4 @@
-//! Connections between the server and its clients.
+//! Connections to clients and to other servers.
 //!
 //! A connection consists of a stream (see [`crate::base::net`]), a protocol ([`crate::wire`]) and a
 //! role. Each role has its own folder; this folder holds what all roles share.

@@ -7,25 +7,25 @@ use crate::ocsp::Invalid;
 use std::fmt;
 use std::sync::Arc;
 
-/// Learns what happens to connections. It is called on their threads, outside of deliveries unless it
-/// says otherwise, and must not block.
+/// Receives connection events. Methods run on the connection's thread, outside of deliveries unless
+/// noted, and must not block.
 pub trait Observer: Send + Sync + fmt::Debug {
     /// A client's CONNECT was accepted.
     fn connected(&self, client: &Client);
 
-    /// A client could not prove who it is, and will be disconnected for `reason`.
+    /// A client failed to authenticate and will be disconnected for `reason`.
     fn refused(&self, client: &Client, reason: CloseReason);
 
-    /// A client was refused in this account, whose service may have done so for this `reason`.
+    /// A client was refused in this account, possibly by its auth callout service.
     fn refused_by(&self, client: &Client, account: &Arc<Account>, reason: &str);
 
-    /// A connection of this `kind` was refused because a certificate is not good any more (OCSP).
+    /// A connection of this `kind` was refused because a certificate failed the OCSP check.
     fn not_good(&self, invalid: &Invalid, kind: &'static str, reason: &'static str);
 
     /// The connection of a client or leaf node has ended.
     fn ended(&self, last: &Snapshot);
 
-    /// A leaf connection is in use from now on, on either side.
+    /// A leaf connection, accepted or solicited, completed its handshake.
     fn joined(&self, leaf: ClientInfo);
 
     /// An account has gained or lost a client.

@@ -67,7 +67,7 @@ impl Registry {
         self.next_id()
     }
 
-    /// Takes the next connection id, for a connection that is no client's.
+    /// Takes the next connection id without counting a client.
     pub fn next_id(&self) -> u64 {
         self.next_cid.fetch_add(1, Ordering::Relaxed)
     }

@@ -27,15 +27,15 @@ pub struct Settings {
     pub tls_digest: Option<[u8; 32]>,
     /// TLS for monitoring, with the same certificates.
     pub monitor_tls: Option<ServerTls>,
-    /// Checks who may connect.
+    /// Authenticates clients.
     pub authenticator: Arc<Authenticator>,
-    /// Checks leaf nodes.
+    /// Authenticates leaf nodes.
     pub leafnode: Arc<Authenticator>,
-    /// Checks leaf nodes over WebSocket.
+    /// Authenticates leaf nodes over WebSocket.
     pub leafnode_ws: Arc<Authenticator>,
-    /// What differs for clients over WebSocket.
+    /// Settings of the WebSocket listener.
     pub websocket: ListenerSettings,
-    /// What differs for MQTT clients.
+    /// Settings of the MQTT listener.
     pub mqtt: ListenerSettings,
     /// Numbers the permissions that are compiled while the server runs.
     pub checker_ids: CheckerIds,
@@ -43,17 +43,17 @@ pub struct Settings {
     pub loaded_ns: i64,
 }
 
-/// What differs for the connections of a listener with a block of its own.
+/// The settings of a listener that has its own configuration block.
 #[derive(Clone, Debug)]
 pub struct ListenerSettings {
     /// TLS, with its certificates loaded.
     pub tls: Option<ServerTls>,
-    /// Checks who may connect.
+    /// Authenticates the listener's clients.
     pub authenticator: Arc<Authenticator>,
 }
 
 impl Settings {
-    /// Checks who may connect in this way.
+    /// The authenticator for this connection type.
     pub fn authenticator_for(&self, connection: ConnectionType) -> &Arc<Authenticator> {
         match connection {
             ConnectionType::Websocket => &self.websocket.authenticator,

@@ -16,7 +16,7 @@ pub enum Kind {
     Auth,
     /// The server should send a PING.
     Ping,
-    /// The client's JWT is not valid any more.
+    /// The client's credentials expire.
     Expiry,
 }
 
@@ -27,7 +27,6 @@ pub struct Due {
     pub at: Mono,
     /// The connection's id.
     pub cid: u64,
-    /// Its kind.
     pub kind: Kind,
 }
 

@@ -1,6 +1,6 @@
-//! Messages that ask to be traced: whether they may, and where their traces go.
+//! Decides whether a message is traced, and where its report goes.
 //!
-//! `broker::trace` tells what a trace is.
+//! `broker::trace` records the trace itself.
 
 use super::context::Context;
 use crate::base::text::quote;
@@ -13,30 +13,31 @@ use crate::wire::peer::Message;
 use crate::wire::subject;
 use std::sync::Arc;
 
-/// Servers before 2.11 named the account of a trace so. A client that does it could trace in others.
+/// Older servers named a trace's account in this header. It disables tracing here, since a client
+/// could use it to send reports into another account.
 const ORIGIN_ACCOUNT: &[u8] = b"Nats-Trace-Origin-Account";
 const ONLY: &[u8] = b"Nats-Trace-Only";
 
-/// The level of the protocol between servers from which on they trace messages.
+/// The first server protocol version that supports message tracing.
 pub const PROTO: i64 = 3;
 
-/// What is to be done with a message that seems to ask for a trace.
+/// How to handle a message that may carry trace headers.
 pub(super) enum Asked {
     /// The message is not traced.
     Plain,
-    /// The same, and with these headers no other server traces it either.
+    /// Not traced; these replacement headers disable tracing on other servers, too.
     Untraced(Vec<u8>),
-    /// It was to be traced only, and cannot be.
+    /// Dropped: the message is trace-only but cannot be traced.
     Nothing,
-    /// Its publisher may not send to the subject for the trace.
+    /// The publisher may not publish to this trace destination.
     Denied(Vec<u8>),
-    /// It is traced.
+    /// The message is traced.
     Traced(Arc<Trace>),
 }
 
 impl Asked {
-    /// Finds out what a message asks for. `allows` says whether its publisher may send to a subject, and
-    /// `log` gets what is wrong.
+    /// Evaluates a message's trace headers. `allows` checks the publisher's permission for a
+    /// subject, and `log` receives errors.
     pub(super) fn read(
         by: &Publisher<'_>,
         publication: &Publication<'_>,
@@ -72,7 +73,7 @@ impl Asked {
                 let Some(trace) = account.trace() else { return Self::Plain };
                 let percent = u64::try_from(trace.sampling).ok().filter(|n| (1..100).contains(n));
                 let drawn = percent.is_none_or(|percent| by.hub.rng().below(100) < percent);
-                // Only the first server draws.
+                // Only the first server samples.
                 if from == Kind::Client && !drawn {
                     return disabled();
                 }
@@ -95,7 +96,7 @@ impl Asked {
     }
 }
 
-/// The headers and the size of a message with other headers, as it is published.
+/// A copy of a message's payload and sizes with replaced headers.
 pub(super) struct Changed {
     payload: Vec<u8>,
     header_size: String,
@@ -130,7 +131,7 @@ pub(super) fn may_ask(message: &Message<'_>) -> bool {
             .is_some_and(headers::may_ask_for_trace)
 }
 
-/// How another server's connection treats a message that may ask for a trace.
+/// The context for delivering a possibly traced message from another server.
 pub(super) struct Relayed<'a, Allows, Log> {
     pub ctx: &'a Context,
     pub by: &'a Publisher<'a>,
@@ -145,7 +146,7 @@ pub(super) struct Relayed<'a, Allows, Log> {
 }
 
 impl<Allows: Fn(&[u8]) -> bool, Log: Fn(&str)> Relayed<'_, Allows, Log> {
-    /// Delivers the message. Returns the subject for its trace if that is denied.
+    /// Delivers the message. Returns the trace destination instead if permissions deny it.
     #[cold]
     pub(super) fn deliver(
         self,
@@ -176,7 +177,7 @@ impl<Allows: Fn(&[u8]) -> bool, Log: Fn(&str)> Relayed<'_, Allows, Log> {
 }
 
 impl Context {
-    /// Sends a trace off, once nothing more happens to its message on this server.
+    /// Publishes a trace's report, once this server is done with the message.
     pub(super) fn finish_trace(&self, trace: &Arc<Trace>) {
         if let Some(observer) = self.observer() {
             observer.traced(trace);

@@ -1,4 +1,4 @@
-//! Judges what the service says that the configuration names.
+//! Validates auth callout responses outside of operator mode.
 
 use super::{Asking, Callout, Named, refused};
 use crate::auth::authenticator::{Identity, Refusal, UserLimits, Who};
@@ -16,7 +16,7 @@ use std::time::Duration;
 pub struct Admitted {
     /// The user and its account.
     pub identity: Identity,
-    /// How long it may stay; `None` means forever.
+    /// Time until the authorization expires; `None` means never.
     pub valid_for: Option<Duration>,
 }
 
@@ -26,10 +26,10 @@ impl Callout {
         self.configured.as_ref().map(|(options, account)| (options, account))
     }
 
-    /// What a client may do that the service names so.
+    /// Turns the user claims of a response into the client's identity.
     ///
     /// # Errors
-    /// If the service may not say that.
+    /// If the claims have the wrong issuer or are invalid.
     pub fn admit(
         &self,
         options: &AuthCallout,
@@ -79,7 +79,7 @@ impl Callout {
 }
 
 impl AuthCallout {
-    /// Whether the service signed this answer.
+    /// Checks that the configured issuer signed the response.
     pub(in crate::conn) fn signed(&self, answer: &Claims<Response>) -> Result<(), String> {
         match answer.issuer == self.issuer {
             true => Ok(()),
@@ -88,8 +88,8 @@ impl AuthCallout {
     }
 }
 
-/// Whether the service decides about the client `user`, whom the configuration puts in this
-/// account; `None` is the global one or no account.
+/// Whether `user` must go through the callout. `account` is the user's configured account; `None`
+/// means the global account or none.
 pub(in crate::conn) fn decides(options: &AuthCallout, user: &str, account: Option<&str>) -> bool {
     let AuthCallout { auth_users, allowed_accounts, .. } = options;
     let account = account.filter(|name| *name != GLOBAL_ACCOUNT);

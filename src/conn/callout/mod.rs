@@ -1,13 +1,13 @@
 //! Auth callout: a service in one of the accounts decides who may connect.
 //!
 //! ```text
-//! mod.rs     asks the service, and opens its answer
-//! judge.rs   what an answer allows if the configuration names the service
+//! mod.rs     sends authorization requests and validates responses
+//! judge.rs   turns a response into an identity, outside of operator mode
 //! ```
 //!
-//! The server asks with a signed JWT on `$SYS.REQ.USER.AUTH`. The answer holds the claims of a user,
-//! which the server judges: here if the configuration names the service, and in `operator` if an
-//! account's claims do. Go: `server/auth_callout.go`.
+//! The server asks with a signed JWT on `$SYS.REQ.USER.AUTH`. The answer holds the claims of a
+//! user, which the server checks: here if the configuration names the service, and in `operator` if
+//! an account's claims do. Go: `server/auth_callout.go`.
 
 mod judge;
 
@@ -30,52 +30,50 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// What the text of a JWT begins with; encrypted messages begin otherwise.
+/// The prefix of every JWT, which tells plain responses from encrypted ones.
 const JWT: &[u8] = b"eyJ";
 
-/// The callouts of a server.
+/// A server's client for auth callout services.
 #[derive(Debug)]
 pub struct Callout {
     hub: Arc<Hub>,
-    /// What the configuration says, and the service's account; `None` in operator mode.
+    /// The `auth_callout` options and the service's account; `None` in operator mode.
     configured: Option<(AuthCallout, Arc<Account>)>,
-    /// Signs the questions.
+    /// Signs authorization requests.
     key: KeyPair,
-    /// Encrypts them.
+    /// Encrypts authorization requests.
     curve: CurveKeyPair,
     checker_ids: CheckerIds,
-    /// Where answers arrive, by the account's id.
+    /// Inboxes for responses, by account id.
     inboxes: Mutex<HashMap<u32, Arc<Inbox>>>,
 }
 
-/// Whom to ask about a client.
+/// The parameters of one authorization request.
 #[derive(Clone, Copy, Debug)]
 pub struct Asking<'a> {
     /// The service's account.
     pub account: &'a Arc<Account>,
-    /// The account key that signs answers.
+    /// The account key that signs responses.
     pub issuer: &'a str,
     /// The service's public key for encryption; empty if it has none.
     pub xkey: &'a str,
-    /// How long the client may wait.
+    /// The timeout for the response.
     pub patience: Duration,
     /// The type of the client's connection.
     pub connection: ConnectionType,
     /// Whether the client must come through a trusted proxy.
     pub needs_proxy: bool,
-    /// Whether it does.
+    /// Whether the client came through a trusted proxy.
     pub proxied: bool,
 }
 
-/// A user that the service names for a client.
+/// The user that the service assigns to a client.
 #[derive(Debug)]
 pub struct Named {
-    /// Its claims.
     pub claims: Claims<User>,
-    /// The same as a JWT.
+    /// The encoded form of `claims`.
     pub jwt: Secret,
-    /// How long the user may stay because of the time of day; `None` means that this does not
-    /// matter.
+    /// Time until the user's allowed time range ends; `None` without time restrictions.
     pub in_range: Option<Duration>,
 }
 
@@ -111,11 +109,11 @@ impl Callout {
         })
     }
 
-    /// Asks the service. `fill` writes the question about a key that it gets, with the server's key
-    /// for encryption if it has to be encrypted.
+    /// Sends an authorization request and validates the response. `fill` builds the request from a
+    /// fresh user nkey, the server's xkey (empty without encryption) and an encoder.
     ///
     /// # Errors
-    /// If the client may not connect, or nobody answers in time.
+    /// If the client is refused or the request times out.
     pub async fn ask(
         &self,
         asking: &Asking<'_>,
@@ -148,7 +146,7 @@ impl Callout {
         self.open(&answer, &user, peer.as_ref(), asking, signs)
     }
 
-    /// The user in an answer, which must be about the key `user`.
+    /// Decrypts and validates a response, whose subject must be the nkey `user`.
     fn open(
         &self,
         answer: &[u8],
@@ -162,7 +160,7 @@ impl Callout {
         if answer.is_empty() {
             return Err(refused(format!("auth callout violation: \"no reason supplied\" {on}")));
         }
-        // A service that gets encrypted questions may encrypt its answers, too.
+        // The response to an encrypted request may be encrypted or plain.
         let opened = match peer {
             Some(peer) if !answer.starts_with(JWT) => Some(self.curve.open(answer, peer)),
             _ => None,
@@ -214,29 +212,28 @@ impl Callout {
         Ok(Named { claims, jwt: response.body.jwt.into(), in_range })
     }
 
-    /// Logs why the service, or the server that judged its answer, refused a client. Returns what
-    /// events say.
+    /// Logs why the callout refused a client, and returns the reason for events.
     pub fn report(&self, refusal: &Refusal) -> String {
         let Refusal::Unknown { .. } = refusal else {
             let reason = in_title_case(&refusal.detail());
             self.hub.log.warn(format_args!("{reason}"));
             return reason;
         };
-        // There was no answer.
+        // The request timed out.
         String::new()
     }
 }
 
-/// Where answers arrive in one account.
+/// Receives authorization responses in one account.
 #[derive(Debug)]
 struct Inbox {
     endpoint: OnceLock<Arc<Endpoint>>,
-    /// What reply subjects begin with.
+    /// The prefix of reply subjects.
     prefix: String,
     waiting: Mutex<Waiting>,
 }
 
-/// Who waits for the answer on each reply subject.
+/// Pending requests by reply subject.
 type Waiting = HashMap<Box<[u8]>, oneshot::Sender<Vec<u8>>>;
 
 impl Inbox {
@@ -251,13 +248,13 @@ impl Inbox {
         let answers = format!("{}*", inbox.prefix);
         let sub = Subscription::new(Arc::downgrade(endpoint), answers.as_bytes(), b"", b"1");
         let sub = Arc::new(sub);
-        // The endpoint is new and its only subscription's subject is valid.
+        // Cannot fail: the endpoint is new and the subject is valid.
         let _ = endpoint.add_sub(hub.seed, &sub);
         let _ = account.sublist.insert(sub);
         inbox
     }
 
-    /// Publishes a question and waits for its answer.
+    /// Publishes a request and waits for its response.
     async fn request(
         &self,
         hub: &Arc<Hub>,

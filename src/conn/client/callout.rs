@@ -1,4 +1,4 @@
-//! Clients that a service admits (auth callout).
+//! Client authentication through an auth callout service.
 
 use super::REDACTED;
 use super::connect::closes;
@@ -16,7 +16,7 @@ use crate::wire::connect::Connect;
 struct Shown<'a> {
     /// The claimed user, without secrets.
     user: &'a str,
-    /// Its JWT, or that of clients without one.
+    /// The client's JWT, or the default sentinel.
     jwt: &'a str,
     /// The tags and the name in that JWT.
     tags: &'a [String],
@@ -24,7 +24,7 @@ struct Shown<'a> {
 }
 
 impl Session {
-    /// Lets the configured service decide, unless it is not responsible for the client.
+    /// Calls the configured service, or returns `decided` if the client bypasses the callout.
     pub(super) async fn call_out(
         &self,
         callout: &Callout,
@@ -77,7 +77,7 @@ impl Session {
         }))
     }
 
-    /// Lets the service of the member's account decide who it becomes.
+    /// Operator mode: calls the service of the account of `asked`, which assigns the real user.
     pub(super) async fn call_out_for(
         &self,
         operator: &Operator,
@@ -123,7 +123,7 @@ impl Session {
         }))
     }
 
-    /// The question about this client.
+    /// Builds the authorization request for this client.
     fn question(
         &self,
         options: &Connect,
@@ -189,7 +189,7 @@ impl Session {
         })
     }
 
-    /// Tells the clients of an account that this one was refused there.
+    /// Publishes an authentication error event for this client in `account`.
     pub(super) fn tell_refused(&self, account: &std::sync::Arc<Account>, reason: &str) {
         if let Some(observer) = self.who.ctx().observer() {
             observer.refused_by(&self.who.client, account, reason);
@@ -197,7 +197,7 @@ impl Session {
     }
 }
 
-/// Who a client claims to be, without secrets; `key` is that of the user in its JWT.
+/// The identity that a client claims, without secrets; `key` is the user key in its JWT.
 fn claimed<'a>(options: &'a Connect, key: &'a str) -> &'a str {
     let token = if options.auth_token.is_empty() { "" } else { REDACTED };
     let claimed = [&*options.nkey, &*options.user, key, token];

@@ -104,7 +104,7 @@ impl Session {
         self.check_protocol(&options)
     }
 
-    /// Authenticates a client that says all this in another protocol.
+    /// Authenticates a client of another protocol as if it had sent this CONNECT.
     ///
     /// # Errors
     /// If the client is refused. It has been sent the error.
@@ -129,7 +129,7 @@ impl Session {
         self.options.as_ref().map_or("", |options| &options.user)
     }
 
-    /// [`named`], unless a hook decides, which must see the same CONNECT after a reload.
+    /// Applies [`named`] unless an auth hook is set, which must see the same CONNECT on reload.
     fn named(&self, options: Arc<Connect>, who: &Who) -> Arc<Connect> {
         if self.who.ctx().settings.load().authenticator.hook().is_some() {
             options
@@ -162,8 +162,8 @@ impl Session {
         Ok(())
     }
 
-    /// Authenticates the client. After an error the client was told so, or the connection is
-    /// closing. `proof` is the stored password that the same credentials matched before.
+    /// Authenticates the client. On failure, the client has been sent the error or is closing.
+    /// `proof` is the stored password that the same credentials matched before.
     pub(super) async fn identify(
         &mut self,
         options: &Arc<Connect>,
@@ -258,9 +258,9 @@ impl Session {
         named(options.clone(), &Who::User(user))
     }
 
-    /// Takes on the authenticated identity. Drops the client's subscriptions if it changes the
-    /// account, and those that its new permissions deny. After an error the client was told that
-    /// its account has too many.
+    /// Adopts the authenticated identity. Drops all subscriptions if the account changes, and
+    /// otherwise those that the new permissions deny. Fails, after sending the error, if the
+    /// account is at its connection limit.
     pub(super) fn enter(&mut self, proven: Identity) -> Result<(), CloseReason> {
         let ctx = self.who.ctx().clone();
         let account = match &proven.account {
@@ -294,8 +294,8 @@ impl Session {
         Ok(())
     }
 
-    /// Applies the lowest of the limits of the server, the account and the user. After a reload the
-    /// client may have more subscriptions than it may; then it is closed.
+    /// Applies the lowest of the server's, the account's and the user's limits. Closes a client
+    /// that now exceeds its subscription limit.
     pub(super) fn apply_limits(&mut self) {
         let (settings, account) = (self.who.ctx().settings.load(), self.who.account.limits());
         let user = self.user_limits;
@@ -349,7 +349,7 @@ impl Session {
         }
         let settings = self.who.ctx().settings.load();
         if self.who.ctx().callout.get().is_some() || settings.authenticator.hook().is_some() {
-            // These know users that the configuration does not.
+            // Callouts and hooks admit users that are not in the configuration.
             return false;
         }
         match settings.authenticator.account_of(&options.nkey, &options.user) {

@@ -1,4 +1,4 @@
-//! Clients that the embedding program admits.
+//! Client authentication through a hook of the embedding program.
 
 use super::session::Session;
 use crate::auth::authenticator::{Identity, Refusal};

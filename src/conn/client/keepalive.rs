@@ -70,7 +70,7 @@ impl Client {
         }
     }
 
-    /// How long the client may stay, in full seconds; `None` means forever.
+    /// Time until the client's credentials expire, in whole seconds; `None` means never.
     pub fn expires_in(&self) -> Option<Duration> {
         let at = self.ctl().expiry_due?;
         Some(Duration::from_secs(at.since(self.ctx.hub.env.clock().now()).as_secs()))
@@ -85,7 +85,7 @@ impl Client {
         }
     }
 
-    /// Handles a deadline that came.
+    /// Handles an expired timer.
     pub fn fire(self: &Arc<Self>, due: Due) {
         if self.endpoint.closing().is_some() {
             return;

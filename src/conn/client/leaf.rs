@@ -30,7 +30,7 @@ pub(in crate::conn) struct LeafLogin {
 }
 
 impl LeafLogin {
-    /// Authenticates a leaf node by its CONNECT. After an error it was told so.
+    /// Authenticates a leaf node by its CONNECT. On failure, it has been sent the error.
     pub(in crate::conn) async fn new(
         leaf: &Connection,
         nonce: String,
@@ -95,7 +95,7 @@ impl LeafLogin {
             return Err(reason);
         }
         if ctx.callout.get().is_some() {
-            // Its service knows users that the configuration does not.
+            // The callout service admits users that are not in the configuration.
             return Ok(());
         }
         let mut session = session_of(&self.client, &self.nonce);

@@ -9,8 +9,8 @@ use crate::operator::{Login, Member, Operator, Standing};
 use crate::wire::connect::Connect;
 
 impl Session {
-    /// Authenticates the client by its JWT. After an error the client was told so, or the connection
-    /// is closing.
+    /// Authenticates the client by its JWT. On failure, the client has been sent the error or is
+    /// closing.
     pub(super) async fn log_in(
         &mut self,
         operator: &Operator,
@@ -44,7 +44,7 @@ impl Session {
         };
         let member = member.map_err(|refusal| self.violation(&refusal, options))?;
         client.set_expiry_timer(member.valid_for);
-        // As upstream, the JWT of a user that a service admits is not shown.
+        // As upstream, do not expose a JWT that a callout service issued.
         let own = member.admitted_as.is_none();
         client.ctl().profile = own.then(|| member.profile.clone());
         let identity = identity(&member, proxy);
@@ -52,7 +52,7 @@ impl Session {
         Ok(Box::new(identity))
     }
 
-    /// Judges the client by the new claims of its account.
+    /// Revalidates the user against its account's new claims.
     pub(in crate::conn) fn review(&mut self) {
         self.who.endpoint.set_flag(flag::REVIEW, false);
         let client = self.who.client.clone();
@@ -70,14 +70,14 @@ impl Session {
                 let reason = self.violation(&Refusal::Claims { detail }, &options);
                 return client.close(reason);
             }
-            // As upstream, say nothing, so that the client connects again with its new permissions.
+            // As upstream, send no error, so that the client reconnects with its new permissions.
             Standing::SignerChanged => return client.close(CloseReason::AuthenticationViolation),
         };
         client.send_err_and_log(text, false);
         client.close(reason);
     }
 
-    /// Keeps the client, with the permissions and limits that it has now.
+    /// Keeps the client connected and applies its updated permissions and limits.
     fn stay(&mut self, member: Box<Member>) {
         let id = |member: &Member| member.permissions.as_ref().map(|checker| checker.id());
         let same = self.member.as_deref().is_some_and(|before| id(before) == id(&member));

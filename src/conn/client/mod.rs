@@ -5,7 +5,7 @@
 //! session.rs     the reader: a turn reads, parses and delivers; owns what only it needs
 //! ops.rs         what each operation does
 //! connect.rs     CONNECT: options, authentication, account
-//! callout.rs     the part of it where a service decides
+//! callout.rs     authentication by auth callout
 //! member.rs      clients with a JWT
 //! leaf.rs        leaf nodes, which authenticate as clients do
 //! mqtt.rs        what differs for MQTT clients
@@ -92,7 +92,7 @@ struct Ctl {
     who: Who,
     permissions: Option<Arc<Checker>>,
     proxy_key: Option<String>,
-    /// What its JWT says, if that was accepted.
+    /// Details from the user's JWT, once accepted.
     profile: Option<Arc<Profile>>,
     rtt: Duration,
     ping_sent: Option<Mono>,
@@ -102,9 +102,9 @@ struct Ctl {
     tls_first: bool,
     /// Credentials from the cookies of its HTTP request.
     cookies: Option<Box<Cookies>>,
-    /// Its address, if an HTTP proxy passed it on. Only the log shows it, since anybody can claim it.
+    /// The client address that an HTTP proxy forwarded. It can be forged, so it is only logged.
     forwarded_for: Option<IpAddr>,
-    /// The id of an MQTT client, and how long it may be silent; zero is forever.
+    /// An MQTT client's id and keep-alive timeout; zero means no timeout.
     mqtt: Option<Box<(String, Duration)>>,
     ping_due: Option<Mono>,
     auth_due: Option<Mono>,
@@ -162,7 +162,7 @@ impl Client {
         client
     }
 
-    /// Its id.
+    /// The connection id.
     pub fn cid(&self) -> u64 {
         self.endpoint.id
     }
@@ -172,13 +172,12 @@ impl Client {
         self.connection
     }
 
-    /// Its account.
     pub fn account(&self) -> Arc<Account> {
         self.ctl().account.clone()
     }
 
-    /// Moves the client to another account, unless that has as many clients as it may. The accounts'
-    /// counts of clients follow.
+    /// Moves the client to another account and updates both connection counts. Returns false if the
+    /// new account is at its limit.
     fn move_to(&self, account: Arc<Account>) -> bool {
         let before = {
             let mut ctl = self.ctl();
@@ -247,7 +246,7 @@ impl Client {
         self.endpoint.close(reason);
     }
 
-    /// Has the client judged again by the new claims of its account.
+    /// Makes the session revalidate the user against its account's new claims.
     pub fn review(&self) {
         self.endpoint.set_flag(flag::REVIEW, true);
         self.endpoint.wake();
@@ -362,7 +361,7 @@ impl Client {
         self.close(CloseReason::MaxConnectionsExceeded);
     }
 
-    /// Closes the client because its account has too many.
+    /// Closes the client because its account exceeds its connection limit.
     pub fn exceeds_account_connections(&self) {
         self.send_err_and_log("maximum account active connections exceeded", true);
         self.close(CloseReason::MaxAccountConnectionsExceeded);

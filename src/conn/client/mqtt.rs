@@ -1,4 +1,4 @@
-//! What differs for MQTT clients.
+//! The MQTT-specific parts of [`Client`].
 
 use super::Client;
 use crate::auth::permissions::Checker;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Where the server delivers to MQTT clients what consumers send.
+/// Prefixes of the deliver subjects of MQTT consumers.
 const DELIVERIES: [&[u8]; 2] = [b"$MQTT.sub.", b"$MQTT.deliver.pubrel."];
 
 impl Client {
@@ -31,14 +31,14 @@ impl Client {
         self.ctl().forwarded_for = ip;
     }
 
-    /// Sets the id that the client has by MQTT. Log lines show it from now on.
+    /// Sets the MQTT client id, which log lines show from now on.
     pub(in crate::conn) fn name_mqtt(&self, id: &str) {
         let mut ctl = self.ctl();
         ctl.label_suffix = format!(" - {}", quote(id.as_bytes())).into_boxed_str();
         ctl.mqtt = Some(Box::new((id.to_owned(), Duration::ZERO)));
     }
 
-    /// Closes the client if it is silent for so long.
+    /// Starts the keep-alive timer, which closes the client after `silence` without input.
     pub(in crate::conn) fn expect_every(&self, silence: Duration) {
         let now = self.ctx.hub.env.clock().now();
         {
@@ -56,7 +56,7 @@ impl Client {
         self.ctx.timers.set(Due { at, cid: self.cid(), kind: Kind::Ping });
     }
 
-    /// The client has sent something.
+    /// Records input from the client, for the keep-alive timer.
     pub(in crate::conn) fn heard(&self) {
         let mut ctl = self.ctl();
         if ctl.ping_due.is_some() {
@@ -64,12 +64,12 @@ impl Client {
         }
     }
 
-    /// The client has published or subscribed.
+    /// Records the time of the client's last publish or subscribe.
     pub(in crate::conn) fn active(&self, now: Mono) {
         self.last.store(now.0, Ordering::Relaxed);
     }
 
-    /// Closes the client if it was silent for too long; otherwise looks again when it may have been.
+    /// Closes the client if its keep-alive has expired; otherwise rearms the timer.
     pub(super) fn check_silence(&self) {
         let now = self.ctx.hub.env.clock().now();
         let until = {
@@ -80,7 +80,7 @@ impl Client {
         if until <= now { self.close(CloseReason::ReadError) } else { self.await_mqtt(until) }
     }
 
-    /// Tells the client that it may not connect.
+    /// Sends an authorization error in the client's protocol.
     pub(super) fn send_refusal(&self) {
         if !self.speaks_mqtt() {
             return self.send_err("Authorization Violation");
@@ -91,8 +91,8 @@ impl Client {
         self.endpoint.out.send_bytes(&self.endpoint, &connack(code::NOT_AUTHORIZED, false));
     }
 
-    /// Whether permissions allow a subscription. Those that the server itself makes for MQTT clients are
-    /// only denied by name.
+    /// Whether permissions allow a subscription. Internal MQTT deliver subjects need no `allow`
+    /// entry, but `deny` applies to them.
     pub(super) fn may_subscribe(
         &self,
         permissions: &Checker,

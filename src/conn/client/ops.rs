@@ -81,7 +81,7 @@ impl Caller {
         }
     }
 
-    /// Refuses a message; returns what the client is told.
+    /// Reports a publish permissions violation; returns the error text.
     #[cold]
     pub(super) fn publish_denied(&self, batch: &mut Batch, subject: &[u8]) -> String {
         let subject = quote(subject);
@@ -91,7 +91,7 @@ impl Caller {
         text
     }
 
-    /// Refuses a reply subject; returns what the client is told.
+    /// Reports a forbidden reply subject; returns the error text.
     #[cold]
     pub(super) fn reply_denied(&self, batch: &mut Batch, reply: &[u8]) -> String {
         let reply = quote(reply);
@@ -125,7 +125,7 @@ impl Caller {
         self.client.trace_in(verb, args[..end].strip_suffix(b"\r").unwrap_or(&args[..end]));
     }
 
-    /// Tells a requestor that nobody is subscribed, by sending a 503 to its reply subscription.
+    /// Sends a no-responders status (503) to the requester's reply subscription.
     #[cold]
     pub(super) fn nobody_responds(&self, batch: &mut Batch, subject: &[u8], reply: &[u8]) {
         struct Own<'a>(&'a Caller, Option<Arc<Subscription>>);
@@ -243,7 +243,7 @@ impl Caller {
         }
         let sub = Subscription::new(Arc::downgrade(&self.endpoint), subject, queue, sid);
         let sub = Arc::new(sub);
-        // The client may have the last message of this id before its publisher has cleaned up.
+        // The client may reuse an auto-unsubscribed sid before the publisher has removed it.
         if state.has_maxima
             && let Some(ended) = self.endpoint.sub(self.hub.seed, sid).filter(|old| old.exhausted())
             && self.endpoint.remove_sub(self.hub.seed, &ended)
@@ -290,8 +290,8 @@ impl Caller {
         Ok(())
     }
 
-    /// Subscribes a client of another protocol, unless it has a subscription of that id. Returns
-    /// whether it has one now; the log says why not.
+    /// Subscribes a client of another protocol, unless `sid` is already in use. Returns whether the
+    /// subscription now exists, and logs permission and limit violations.
     pub(in crate::conn) fn subscribe_to(&self, state: &State, subject: &[u8], sid: &[u8]) -> bool {
         if self.endpoint.sub(self.hub.seed, sid).is_some() {
             return true;

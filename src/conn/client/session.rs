@@ -84,7 +84,7 @@ pub(in crate::conn) struct State {
     pub(super) active: bool,
     /// Whether any subscription has a maximum of deliveries.
     pub(super) has_maxima: bool,
-    /// Deliveries that had begun when the client unsubscribed. What it sends next waits for them.
+    /// Deliveries in progress when the client unsubscribed. Its next operation waits for them.
     pub(super) leaving: Option<UnderWay>,
     /// The `+OK` for the UNSUB also waits for them.
     pub(super) owes_ok: bool,
@@ -98,7 +98,7 @@ pub(in crate::conn) struct Session {
     pub(super) options: Option<Arc<Connect>>,
     /// See [`crate::auth::authenticator::Identity::proof`].
     pub(super) proof: Option<Secret>,
-    /// The user as its JWT says, if it connected with one.
+    /// The user, if the client connected with a JWT.
     pub(super) member: Option<Box<Member>>,
     pub(super) nonce: String,
     /// Limits of the user alone.

@@ -46,14 +46,14 @@ pub struct Snapshot {
     /// Subscriptions of a closed client. Those of an open one are read when needed.
     pub subs: Vec<Arc<Subscription>>,
     pub proxy_key: Option<String>,
-    /// What the user's JWT says, in operator mode.
+    /// Details from the user's JWT, in operator mode.
     pub profile: Option<Arc<Profile>>,
     /// The id that an MQTT client chose.
     pub mqtt_client: String,
 }
 
 impl Snapshot {
-    /// How events name it, but for the server.
+    /// The client's description in events, without the server fields.
     pub fn info(&self) -> ClientInfo {
         let Profile { jwt, issuer, name, tags } =
             self.profile.as_deref().cloned().unwrap_or_default();
@@ -80,7 +80,6 @@ impl Snapshot {
 }
 
 impl Client {
-    /// Its subscriptions.
     pub fn subs(&self) -> Vec<Arc<Subscription>> {
         self.endpoint.subs()
     }

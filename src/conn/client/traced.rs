@@ -1,4 +1,4 @@
-//! Messages of clients that ask to be traced.
+//! Message tracing for messages that clients publish.
 
 use super::ops::is_reserved_reply;
 use super::session::{Caller, State};
@@ -18,7 +18,7 @@ impl Caller {
         Asked::read(by, p, allows, |problem| self.client.log_error(problem))
     }
 
-    /// Publishes a message that seems to ask for a trace.
+    /// Publishes a message that may carry trace headers.
     #[cold]
     pub(super) fn publish_asking(
         &self,
@@ -61,7 +61,7 @@ impl Caller {
         self.ctx().finish_trace(&trace);
     }
 
-    /// Traces a message that is too long. `op` begins with its line, and need not hold all headers.
+    /// Traces a message over `max_payload`. `op` begins with its control line and may be truncated.
     #[cold]
     pub(super) fn trace_too_long(&self, now: Mono, op: &[u8], why: &str) {
         let Some(end) = memchr::memchr(b'\n', op) else { return };

@@ -1,4 +1,4 @@
-//! Hands answers to the server of this cluster that asked.
+//! Forwards gateway replies to the requester's server in this cluster.
 
 use crate::broker::Account;
 use crate::broker::endpoint::flag;
@@ -7,8 +7,8 @@ use crate::conn::context::Context;
 use crate::wire::peer::Message;
 
 impl Context {
-    /// Sends an answer on to the server that `path` leads to. Returns false if there is no route; whoever
-    /// is interested gets the answer from this server then.
+    /// Forwards a reply to the server that `path` names. Returns false without a usable route; the
+    /// caller then delivers the reply by interest.
     pub(super) fn answer_by_route(
         &self,
         account: &Account,

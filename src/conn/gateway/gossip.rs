@@ -1,4 +1,4 @@
-//! Telling others which clusters there are.
+//! Gateway discovery by gossip.
 //!
 //! A server announces each connected cluster to the servers of its own, and all known clusters to
 //! each one that connects. All clusters end up connected to each other.
@@ -9,7 +9,7 @@ use crate::conn::context::Context;
 use crate::wire::server_info::{ServerInfo, line};
 use std::sync::Arc;
 
-/// What an INFO asks for: to connect to a cluster.
+/// The `gateway_cmd` of an INFO that announces a cluster to connect to.
 pub(super) const GOSSIP: u8 = 1;
 /// All subscriptions of an account follow.
 pub(super) const ALL_SUBS_START: u8 = 2;
@@ -17,7 +17,7 @@ pub(super) const ALL_SUBS_START: u8 = 2;
 pub(super) const ALL_SUBS_END: u8 = 3;
 
 impl Context {
-    /// Handles an INFO about a cluster that a server of this one sent.
+    /// Handles gateway gossip that arrived on a route.
     pub(in crate::conn) fn hear_of_gateway(self: &Arc<Self>, info: &ServerInfo, from: &str) {
         let log = &self.hub.log;
         if self.gateways.is_none() {
@@ -32,7 +32,7 @@ impl Context {
         }
     }
 
-    /// Connects to a cluster that a server told about, unless it is known.
+    /// Connects to a discovered cluster or, if it is already known, adds its URLs.
     pub(super) fn learn_of_cluster(self: &Arc<Self>, info: &ServerInfo) {
         let Some(gateways) = &self.gateways else { return };
         if info.gateway == gateways.name {
@@ -58,7 +58,7 @@ impl Context {
             .store(Arc::new(outbound.map(|gateway| gateway.cluster()).collect()));
     }
 
-    /// Tells the other servers of this cluster about another one.
+    /// Announces a remote cluster to the other servers of this cluster.
     pub(super) fn spread_gateway(&self, remote: &Remote) {
         let Some(routes) = &self.routes else { return };
         let told = line("INFO", &self.told_by_route(remote));
@@ -76,13 +76,13 @@ impl Context {
 
     fn told_by_route(&self, remote: &Remote) -> ServerInfo {
         let own = self.info.load();
-        // An id of its own, so that nobody takes this for the INFO of a server.
+        // Prefix the id, so that peers do not mistake this for the server's own INFO.
         let server_id = format!("GW{}", own.server_id);
         let server_name = own.server_name.clone();
         ServerInfo { server_id, server_name, ..about(remote) }
     }
 
-    /// Tells other clusters where the servers of this one are.
+    /// Sends this cluster's gateway URLs on inbound connections, if they changed.
     pub(in crate::conn) fn announce_gateways(&self) {
         let Some(gateways) = &self.gateways else { return };
         let servers = self.routes.iter().flat_map(|routes| routes.servers());

@@ -29,7 +29,7 @@ impl Gateway {
         }
     }
 
-    /// Handles an INFO of a server that this one connected to.
+    /// Handles an INFO on an outbound connection.
     fn hear_target(self: &Arc<Self>, target: &Target, info: ServerInfo, first: bool) {
         let Some(gateways) = self.ctx.gateways.clone() else { return };
         let wanted = &target.remote.name;
@@ -78,7 +78,7 @@ impl Gateway {
         self.ctx.spread_gateway(&target.remote);
     }
 
-    /// Answers the first INFO of a server that this one connected to.
+    /// Answers the first INFO on an outbound connection and registers the connection.
     fn greet(self: &Arc<Self>, target: &Target, info: ServerInfo) {
         let Some(gateways) = self.ctx.gateways.clone() else { return };
         let settings = self.ctx.settings.load_full();
@@ -114,7 +114,7 @@ impl Gateway {
         watch(self, None, |_: &Self| {});
     }
 
-    /// Handles the first INFO of a server that connected.
+    /// Handles the first INFO on an inbound connection.
     fn welcome(self: &Arc<Self>, info: ServerInfo) {
         let Some(gateways) = self.ctx.gateways.clone() else { return };
         if self.has_duplicate_name(&info) {
@@ -132,7 +132,7 @@ impl Gateway {
         gateways.audience.add(self);
     }
 
-    /// Ends the connection if the other server has the name of one of this cluster.
+    /// Closes the connection and returns true if a server of this cluster has the peer's name.
     fn has_duplicate_name(&self, info: &ServerInfo) -> bool {
         let name = &info.server_name;
         let servers = self.ctx.routes.iter().flat_map(|routes| routes.servers());
@@ -145,7 +145,7 @@ impl Gateway {
         duplicate
     }
 
-    /// The other cluster begins or ends to tell what it wants of an account.
+    /// Handles the start or end of the remote cluster's switch of an account to interest-only mode.
     fn follow_mode(&self, info: &ServerInfo, command: &str, mode: InterestMode) {
         let account = BASE64.decode(info.gateway_cmd_payload.as_bytes()).unwrap_or_default();
         let account = String::from_utf8(account).unwrap_or_default();

@@ -1,11 +1,11 @@
-//! What another cluster wants, as far as it says so.
+//! Tracks a remote cluster's interest modes.
 //!
 //! A cluster older than 2.9 starts in optimistic mode: it gets all messages and refuses unwanted
 //! subjects (`RS-`, `A-`). After many refusals it switches to interest-only mode, which newer
 //! clusters always use.
 //!
-//! While a cluster has not said what it wants of an account, this server subscribes to everything there for
-//! it; [`Wants::may_want`] holds the exceptions.
+//! In optimistic mode, this server subscribes to `>` in each account on the cluster's behalf, and
+//! [`Wants::may_want`] filters out the refused subjects.
 
 use super::Gateway;
 use crate::broker::{Account, Kind, Subscription};
@@ -16,10 +16,10 @@ use std::sync::Arc;
 /// After this many refused subjects, a server switches to interest-only mode.
 pub const NO_INTEREST_MAX: usize = 1000;
 
-/// The id of the subscriptions to everything.
+/// The sid of the `>` subscriptions of optimistic mode.
 const GUESS: &[u8] = b"?";
 
-/// How a cluster tells what it wants of an account.
+/// A remote cluster's interest mode for an account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum InterestMode {
     /// The cluster gets every subject that it has not refused.
@@ -32,7 +32,7 @@ pub enum InterestMode {
 }
 
 impl InterestMode {
-    /// As monitoring shows it.
+    /// The name that monitoring shows.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Optimistic => "Optimistic",
@@ -42,7 +42,7 @@ impl InterestMode {
     }
 }
 
-/// What a cluster said beside its subscriptions.
+/// A remote cluster's interest modes and refusals.
 #[derive(Debug, Default)]
 pub(super) struct Wants {
     /// Whether the cluster uses interest-only mode from the start.
@@ -50,13 +50,13 @@ pub(super) struct Wants {
     pub accounts: BTreeMap<String, OfAccount>,
 }
 
-/// The same for an account.
+/// The interest mode and refusals for one account.
 #[derive(Debug, Default)]
 pub(super) struct OfAccount {
     pub mode: InterestMode,
-    /// It wants nothing of the account.
+    /// The cluster refused the whole account (`A-`).
     pub nothing: bool,
-    /// Subjects that it does not want.
+    /// Subjects that the cluster refused (`RS-`).
     pub refused: BTreeSet<Box<[u8]>>,
 }
 
@@ -81,7 +81,7 @@ impl Gateway {
         let Some(target) = &self.target else { return };
         let path = crate::broker::return_path::ReturnPath::new(&target.remote.name, "");
         let answers = [path.cluster(), b">"].concat();
-        // This also enters the subscriptions that waited for the account.
+        // This also inserts the subscriptions that arrived before the account was loaded.
         self.subscribe_now(account, &answers, b"");
         if !self.wants.lock().told {
             self.subscribe_now(account, b">", GUESS);
@@ -95,7 +95,7 @@ impl Gateway {
         }
     }
 
-    /// Changes what is known of an account beside subscriptions.
+    /// Updates an account's mode or refusals and invalidates its cached matches.
     pub(super) fn learn(&self, account: &str, change: impl FnOnce(&mut OfAccount)) {
         {
             let mut wants = self.wants.lock();
@@ -106,8 +106,8 @@ impl Gateway {
         }
     }
 
-    /// Handles the interest in a plain subject (`RS+`), or the lack of it (`RS-`). Returns whether this is
-    /// about a subscription.
+    /// In optimistic mode, applies a non-queue `RS+` or `RS-` to the refused subjects. Otherwise
+    /// returns true, and the caller must treat it as a subscription change.
     pub(super) fn refuses(&self, account: &str, subject: &[u8], wanted: bool) -> bool {
         let mode = {
             let wants = self.wants.lock();

@@ -1,17 +1,17 @@
 //! Gateways: the connections between clusters.
 //!
 //! ```text
-//! opening.rs   from accepting or connecting to the protocol, and the end
-//! session.rs   what its operations mean
-//! greeting.rs  what the other server's INFO says, and what follows from it
-//! solicit.rs   connecting to other clusters, again and again if necessary
+//! opening.rs   connection setup and teardown
+//! session.rs   protocol operations
+//! greeting.rs  INFO handling
+//! solicit.rs   outbound connections, with retries
 //! remote.rs    another cluster: its addresses and its TLS
 //! registry.rs  the clusters that are known, and the connections to and from them
 //! admission.rs decides which clusters may connect
-//! answers.rs   hands answers to the server of this cluster that asked
-//! gossip.rs    telling others which clusters there are
-//! telling.rs   passes on what this cluster's subscribers are interested in
-//! interest.rs  what another cluster wants, as far as it says so
+//! answers.rs   forwards replies to the requester's server
+//! gossip.rs    discovery of clusters
+//! telling.rs   announces this cluster's interest
+//! interest.rs  a remote cluster's interest modes
 //! snapshot.rs  what monitoring shows
 //! ```
 //!
@@ -53,10 +53,10 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Longest interval between PINGs: the round trip time decides which cluster gets a message first.
+/// Longest interval between PINGs, kept short because queue groups pick clusters by RTT.
 const PING_INTERVAL_MAX: Duration = Duration::from_secs(15);
 
-/// Where this server connected to.
+/// The destination of an outbound connection.
 #[derive(Clone, Debug)]
 struct Target {
     remote: Arc<Remote>,
@@ -67,7 +67,7 @@ struct Target {
 #[derive(Debug)]
 pub struct Gateway {
     connection: Connection,
-    /// `None` if the other server connected.
+    /// `None` for an inbound connection.
     target: Option<Target>,
     /// The other cluster's interest modes and refusals.
     wants: Mutex<Wants>,
@@ -76,11 +76,11 @@ pub struct Gateway {
 
 #[derive(Debug, Default)]
 struct Ctl {
-    /// The other server, once its INFO came.
+    /// The peer's INFO, once received.
     info: Option<Arc<ServerInfo>>,
-    /// Whether its CONNECT came.
+    /// Whether the peer's CONNECT was accepted.
     admitted: bool,
-    /// Whether not to connect again.
+    /// Set to prevent a reconnect.
     done: bool,
 }
 
@@ -108,7 +108,7 @@ impl Gateway {
         self.ctl.lock()
     }
 
-    /// Its id.
+    /// The connection id.
     pub fn gid(&self) -> u64 {
         self.endpoint.id
     }
@@ -121,7 +121,7 @@ impl Gateway {
         }
     }
 
-    /// Closes the connection. With `done`, this server does not connect there again.
+    /// Closes the connection; `done` prevents a reconnect.
     fn end(&self, reason: CloseReason, done: bool) {
         self.ctl().done |= done;
         self.endpoint.close(reason);

@@ -1,4 +1,4 @@
-//! Opens and ends a gateway: everything around the protocol.
+//! Setup and teardown of a gateway connection.
 
 use super::registry::Gateways;
 use super::{Gateway, Target};
@@ -18,7 +18,7 @@ pub async fn accept(ctx: Arc<Context>, stream: Stream, peer: Option<SocketAddr>)
     serve(ctx, stream, peer, None).await;
 }
 
-/// Serves a connection until it ends. `target` is where this server connected to, if it did.
+/// Serves a connection until it ends. `target` is set for an outbound connection.
 pub(super) async fn serve(
     ctx: Arc<Context>,
     stream: Stream,
@@ -51,13 +51,13 @@ pub(super) async fn serve(
 }
 
 impl Gateway {
-    /// Closes the connection if the other server does not introduce itself in time.
+    /// Closes the connection if the peer's CONNECT or INFO does not arrive in time.
     fn expect_greeting(self: &Arc<Self>) {
         let (interval, max) = self.ping_settings();
         let settings = self.ctx.settings.load();
         let limit = match &self.target {
             None => settings.options.gateway.auth_timeout,
-            // As long as for a server that does not answer.
+            // Wait as long as it takes to detect a stale connection.
             Some(_) => interval * u32::try_from(max + 1).unwrap_or(1),
         };
         let (weak, clock) = (Arc::downgrade(self), self.ctx.hub.env.clock().clone());
@@ -120,7 +120,7 @@ impl Gateway {
         self.connect_again();
     }
 
-    /// Connects again after the connection ended, if this server did before.
+    /// Schedules the reconnect of an outbound connection.
     fn connect_again(&self) {
         let Some(target) = &self.target else { return };
         if self.ctx.phase() == Phase::ShuttingDown || self.ctl().done {

@@ -28,14 +28,14 @@ pub struct Gateways {
 
 #[derive(Debug, Default)]
 struct State {
-    /// What this server says of itself.
+    /// This server's gateway INFO.
     info: ServerInfo,
     remotes: BTreeMap<String, Arc<Remote>>,
     outbound: BTreeMap<String, Arc<Gateway>>,
     inbound: BTreeMap<u64, Arc<Gateway>>,
     /// Connections that are not registered yet.
     opening: BTreeMap<u64, Arc<Gateway>>,
-    /// No connections may come any more.
+    /// Set at shutdown, to refuse new connections.
     ended: bool,
 }
 
@@ -60,10 +60,10 @@ impl Gateways {
         Arc::<Audience>::downgrade(&self.audience) as _
     }
 
-    /// Loads the files for TLS and uses them from now on.
+    /// Loads the TLS files for new connections.
     ///
     /// # Errors
-    /// What is wrong with the files. Nothing changes then.
+    /// If a file cannot be loaded. The old configuration then stays.
     pub fn load_tls(&self, env: &Env, options: &GatewayOptions) -> Result<(), TlsError> {
         let tls = options.tls.as_ref().map(|tls| PeerTls::load(env, tls)).transpose()?;
         let mut own = BTreeMap::new();
@@ -84,7 +84,7 @@ impl Gateways {
         Ok(())
     }
 
-    /// What was loaded from the `tls` block.
+    /// The loaded `tls` block.
     pub fn tls(&self) -> Option<Arc<PeerTls>> {
         self.tls.load_full()
     }
@@ -98,13 +98,13 @@ impl Gateways {
         self.state.lock()
     }
 
-    /// Sets what this server says of itself, and the port where it listens.
+    /// Sets this server's gateway INFO and listening port.
     pub fn introduce(&self, info: ServerInfo, port: u16) {
         self.state().info = info;
         self.listening.store(i64::from(port), Ordering::Relaxed);
     }
 
-    /// What this server says of itself.
+    /// This server's gateway INFO.
     pub fn info(&self) -> ServerInfo {
         self.state().info.clone()
     }
@@ -119,8 +119,8 @@ impl Gateways {
         self.remote(cluster).map(|remote| remote.hosts()).unwrap_or_default()
     }
 
-    /// Sets the addresses of the servers of this cluster, after this one's own. Returns whether they are
-    /// others than before.
+    /// Sets this cluster's gateway URLs to this server's plus `others`. Returns whether they
+    /// changed.
     pub(super) fn set_urls(&self, others: Vec<String>) -> bool {
         let mut state = self.state();
         let mut urls = vec![state.info.gateway_url.clone()];
@@ -142,7 +142,7 @@ impl Gateways {
         self.state().remotes.values().cloned().collect()
     }
 
-    /// Adds a cluster; returns the one of that name if there is one.
+    /// Adds a cluster, or returns the existing one of that name.
     pub(super) fn add_remote(&self, remote: &Arc<Remote>) -> Option<Arc<Remote>> {
         let mut state = self.state();
         let known = state.remotes.get(&remote.name).cloned();
@@ -152,9 +152,9 @@ impl Gateways {
         known
     }
 
-    /// Forgets a cluster that this server cannot reach, unless that one is connected to this one.
+    /// Removes an unreachable cluster unless it has an inbound connection; true if removed.
     pub(super) fn forget(&self, remote: &Remote) -> bool {
-        // Connections have locks of their own.
+        // Check without the registry's lock, since `cluster` takes the connection's.
         let connected = self.inbound().iter().any(|gateway| gateway.cluster() == remote.name);
         if !connected {
             self.state().remotes.remove(&remote.name);
@@ -206,14 +206,14 @@ impl Gateways {
         self.state().inbound.values().cloned().collect()
     }
 
-    /// All connections, those that are not registered yet, too.
+    /// All connections, including unregistered ones.
     pub fn all(&self) -> Vec<Arc<Gateway>> {
         let state = self.state();
         let registered = state.outbound.values().chain(state.inbound.values());
         registered.chain(state.opening.values()).cloned().collect()
     }
 
-    /// Lets no connections come any more.
+    /// Refuses all further connections.
     pub fn end(&self) {
         self.state().ended = true;
     }

@@ -1,4 +1,4 @@
-//! Another cluster: where its servers are, and TLS towards them.
+//! A remote cluster: its URLs and TLS configuration.
 
 use crate::base::Rng;
 use crate::base::lock::{Mutex, Rank};
@@ -20,11 +20,11 @@ pub(super) struct Remote {
 
 #[derive(Debug, Default)]
 struct State {
-    /// As configured.
+    /// The URLs from the configuration.
     configured: Vec<Url>,
-    /// The addresses of its servers: the configured ones, and those that it told.
+    /// Configured and discovered URLs, by `host:port`.
     urls: BTreeMap<String, Url>,
-    /// The name that certificates must have if an address has none.
+    /// The host name to verify certificates against when a URL has an IP address.
     tls_name: Option<String>,
     tls: Option<ClientTls>,
     tls_timeout: Duration,
@@ -43,7 +43,7 @@ impl Remote {
         remote
     }
 
-    /// A cluster that another server told about.
+    /// A cluster discovered by gossip.
     pub(super) fn learned(name: &str, urls: &[String]) -> Self {
         let name = name.to_owned();
         let state = Mutex::new(Rank::Leaf, State::default());
@@ -52,20 +52,20 @@ impl Remote {
         remote
     }
 
-    /// Uses TLS from now on, or does not.
+    /// Sets the TLS configuration for new connections; `None` disables TLS.
     pub(super) fn set_tls(&self, tls: Option<ClientTls>, timeout: Duration) {
         let mut state = self.state.lock();
         (state.tls, state.tls_timeout) = (tls, timeout);
     }
 
-    /// TLS towards its servers, and how long a handshake may take.
+    /// The TLS configuration and handshake timeout.
     pub(super) fn tls(&self) -> Option<(ClientTls, Duration)> {
         let state = self.state.lock();
         Some((state.tls.clone()?, state.tls_timeout))
     }
 
-    /// The name that the certificate of the server at `url` must have. Servers tell each other addresses,
-    /// so it is the first name among all of them then.
+    /// The name to verify the certificate at `url` against. Gossip spreads IP addresses; for those,
+    /// this is the first host name among the cluster's URLs.
     pub(super) fn certified(&self, url: &Url) -> String {
         let host = url.host_and_port().map(|(host, _)| host).unwrap_or_default();
         match host.parse::<IpAddr>() {
@@ -86,7 +86,7 @@ impl Remote {
         }
     }
 
-    /// Replaces the addresses that the cluster told before.
+    /// Replaces the discovered URLs and keeps the configured ones.
     pub(super) fn replace_urls(&self, told: &[String]) {
         {
             let mut state = self.state.lock();

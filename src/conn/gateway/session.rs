@@ -1,4 +1,4 @@
-//! The dialect of gateways.
+//! Handles the protocol operations of a gateway connection.
 
 use super::Gateway;
 use crate::base::text::quote;
@@ -17,7 +17,7 @@ const NAMES: Names = Names { usual: 1, leaf: 1, leaf_headers: false };
 struct Session<'a> {
     gateway: &'a Gateway,
     registered: bool,
-    /// Accounts that this server does not have, as the other one was told.
+    /// Unknown accounts for which `A-` was already sent.
     refused: BTreeSet<Box<[u8]>>,
 }
 
@@ -149,7 +149,7 @@ impl Gateway {
         let before = self.endpoint.distance();
         self.endpoint.set_distance(rtt);
         let Some(gateways) = &self.ctx.gateways else { return };
-        // Cached results hold the order in which clusters are asked.
+        // Cached match results depend on the RTT order of the clusters.
         let is_passed = |other: &Arc<Self>| {
             let other = other.endpoint.distance();
             (before < other) != (rtt < other)

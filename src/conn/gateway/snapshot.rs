@@ -22,7 +22,7 @@ pub struct GatewaySnapshot {
     pub accounts: BTreeMap<String, AccountInterest>,
 }
 
-/// What the cluster that gets messages on a connection wants of an account.
+/// The receiving cluster's interest in one account.
 #[derive(Clone, Debug, Default)]
 #[allow(missing_docs)]
 pub struct AccountInterest {
@@ -32,7 +32,7 @@ pub struct AccountInterest {
 }
 
 impl Gateway {
-    /// Its current state, once the other server introduced itself.
+    /// The current state; `None` before the peer's INFO.
     pub fn snapshot(&self) -> Option<GatewaySnapshot> {
         let remote = self.ctl().info.clone()?;
         let activity = self.activity();
@@ -47,7 +47,7 @@ impl Gateway {
         })
     }
 
-    /// What the cluster that gets messages on this connection wants.
+    /// The receiving cluster's interest, by account.
     fn interest(&self) -> BTreeMap<String, AccountInterest> {
         if self.target.is_none() {
             let told = AccountInterest { mode: InterestMode::InterestOnly, ..Default::default() };

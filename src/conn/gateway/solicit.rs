@@ -1,4 +1,4 @@
-//! Connects to other clusters, again and again if necessary.
+//! Solicits outbound gateway connections, with retries.
 
 use super::remote::Remote;
 use super::{Target, opening};
@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pause before the first attempts: this cluster should have formed by then, so that the others learn all of
-/// its addresses.
+/// Pause before the first attempts: this cluster should have formed by then, so that the others
+/// learn all of its addresses.
 const FORMING: Duration = Duration::from_secs(1);
 
 impl Context {
@@ -32,7 +32,7 @@ impl Context {
         self.tasks.spawn_abortable(async move {
             if let Some((stream, peer, target)) = ctx.connect_to_cluster(remote, first).await {
                 let serving = opening::serve(ctx.clone(), stream, peer, Some(target));
-                // The connection outlives the scope's end, to say goodbye.
+                // Not abortable, so that the connection can close cleanly at shutdown.
                 ctx.tasks.spawn(serving);
             }
         });

@@ -1,4 +1,4 @@
-//! Passes on what this cluster's subscribers are interested in.
+//! Announces this cluster's interest to other clusters.
 
 use super::Gateway;
 use super::gossip::{ALL_SUBS_END, ALL_SUBS_START};
@@ -9,14 +9,14 @@ use arc_swap::ArcSwap;
 use data_encoding::BASE64;
 use std::sync::Arc;
 
-/// The connections that follow what happens to accounts.
+/// The gateway connections to notify of new accounts and interest changes.
 #[derive(Debug)]
 pub(super) struct Audience {
     /// The name of this cluster.
     name: String,
-    /// From other clusters, which learn what this one wants.
+    /// Inbound connections, which get this cluster's interest.
     inbound: Links,
-    /// To other clusters.
+    /// Outbound connections, which subscribe in each new account.
     outbound: Links,
 }
 
@@ -27,7 +27,7 @@ impl Audience {
         Self { name: name.to_owned(), inbound: Links::default(), outbound: Links::default() }
     }
 
-    /// Has a connection learn of everything, now and from now on.
+    /// Registers a connection for updates and introduces all existing accounts to it.
     pub(super) fn add(&self, gateway: &Arc<Gateway>) {
         let links = if gateway.target.is_some() { &self.outbound } else { &self.inbound };
         links.rcu(|links| [&links[..], std::slice::from_ref(gateway)].concat());

@@ -1,4 +1,4 @@
-//! The hub's side of a leaf connection, until the leaf node is known.
+//! The accepting side of the leaf node handshake.
 
 use super::session::NAMES;
 use super::{Leaf, Leafs, MINIMUM_VERSION, SAME_CLUSTER};
@@ -70,7 +70,7 @@ async fn run(ctx: Arc<Context>, endpoint: Arc<Endpoint>, peer: Option<SocketAddr
 }
 
 impl Leaf {
-    /// Greets the leaf node and waits for its CONNECT. Returns what it sent afterwards, and its user.
+    /// Sends INFO and authenticates the CONNECT. Returns the input after it, and the user.
     async fn admit(self: &Arc<Self>, leafs: &Leafs) -> Result<(Vec<u8>, LeafLogin), CloseReason> {
         let nonce = self.ctx.nonce();
         self.ctl().nonce.clone_from(&nonce);
@@ -94,7 +94,7 @@ impl Leaf {
         self.endpoint.set_flag(flag::HEADERS, said.headers && info.headers);
         trace::note_proto(&self.endpoint, said.protocol);
         self.endpoint.set_origin(&said.cluster);
-        // Who connected decides which of the two is the hub.
+        // The soliciting side decides which of the two is the hub.
         let _ = self.role.set(if said.is_hub { Kind::Hub } else { Kind::Leaf });
         {
             let login = login.snapshot();
@@ -127,8 +127,8 @@ impl Leaf {
         Ok((rest, login))
     }
 
-    /// Sends INFO and does the TLS handshake, if there is one. The configuration may want the handshake
-    /// first, at least from leaf nodes that begin it without waiting.
+    /// Sends INFO and performs the TLS handshake, if configured. With `handshake_first`, TLS comes
+    /// first, unless the fallback delay passes before the leaf node starts it.
     async fn greet(&self, leafs: &Leafs, info: &[u8]) -> Result<(), CloseReason> {
         let (out, settings) = (&self.endpoint.out, self.ctx.settings.load_full());
         let leafnode = &settings.options.leafnode;
@@ -210,7 +210,7 @@ impl Leaf {
         wanted && self.ctl().compression.is_none()
     }
 
-    /// Refuses who is no leaf node, or cannot be one of this server.
+    /// Rejects clients, gateways, and leaf nodes with an unacceptable cluster name or version.
     fn check(&self, said: &LeafConnect, own: &ServerInfo) -> Result<(), CloseReason> {
         let refuse = |text: &str, reason| {
             self.send_err_and_log(text);

@@ -1,4 +1,4 @@
-//! Reaches a hub: directly or through an HTTP proxy, and at its WebSocket port.
+//! Dials a hub, directly or through an HTTP proxy, and performs the WebSocket upgrade.
 
 use super::Leaf;
 use crate::base::net::Stream;
@@ -14,7 +14,7 @@ use data_encoding::BASE64;
 use std::io;
 use std::time::Duration;
 
-/// Longest head of an HTTP answer.
+/// Longest head of an HTTP response.
 const HEAD_MAX: usize = 16 * 1024;
 
 impl Context {
@@ -38,7 +38,7 @@ impl Context {
         self.dial_url(url, longest).await
     }
 
-    /// Has a proxy connect to `target`.
+    /// Opens an HTTP CONNECT tunnel to `target`.
     async fn tunnel(&self, proxy: &LeafProxy, target: &str) -> Result<Stream, String> {
         let mut url = Url::parse(&proxy.url)?;
         url.default_port(if url.scheme == "https" { 443 } else { 80 });
@@ -70,7 +70,7 @@ impl Context {
 }
 
 impl Leaf {
-    /// Asks the hub's WebSocket port for a leaf connection, and speaks WebSocket from then on.
+    /// Performs the client side of the WebSocket upgrade.
     pub(super) async fn upgrade(
         &self,
         remote: &RemoteLeaf,
@@ -107,7 +107,7 @@ impl Leaf {
     }
 }
 
-/// Reads the head of an HTTP answer, and nothing behind it: that is the hub's INFO.
+/// Reads the head of an HTTP response bytewise, so that the hub's INFO after it stays unread.
 async fn read_head(carrier: Carrier<'_>) -> io::Result<Vec<u8>> {
     let (mut head, mut byte) = (Vec::new(), [0]);
     while head_len(&head, head.len().saturating_sub(1)).is_none() {

@@ -1,8 +1,8 @@
 //! Which of JetStream's subjects cross a leaf connection.
 //!
-//! Each side may have its own JetStream, so the API stays on its side, and clients reach the other one by
-//! the name of its domain. The exception is the system account between servers of one domain: through it,
-//! the leaf node extends the hub's JetStream cluster.
+//! Each side may have its own JetStream, so the API stays on its side, and clients reach the other
+//! one by the name of its domain. The exception is the system account between servers of one
+//! domain: through it, the leaf node extends the hub's JetStream cluster.
 
 use super::Leaf;
 use crate::broker::Account;
@@ -13,9 +13,9 @@ use std::fmt::Debug;
 const OF_CLIENTS: [&str; 3] = ["$JS.API.>", "$KV.>", "$OBJ.>"];
 const OF_SERVERS: [&str; 2] = ["$JSC.>", "$NRG.>"];
 
-/// Learns of each leaf connection before it carries messages.
+/// Notified of each leaf connection before it carries messages.
 pub trait Watcher: Send + Sync + Debug {
-    /// The two sides know each other. Runs on the connection's task.
+    /// Called on the connection's task when the handshake is complete.
     fn joins(&self, leaf: &Leaf);
 }
 
@@ -55,7 +55,7 @@ impl Leaf {
         ctl.account.is_system && is_same_domain(options, &ctl.account, &ctl.domain)
     }
 
-    /// The configured hub, if this server made the connection and it is in use.
+    /// The remote's options, if the connection is solicited and its handshake is complete.
     pub fn hub(&self) -> Option<&RemoteLeaf> {
         self.remote.as_deref().filter(|_| self.ctl().is_admitted)
     }

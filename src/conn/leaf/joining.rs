@@ -1,4 +1,4 @@
-//! From knowing each other to exchanging interest, and back.
+//! Attaches a leaf connection to its account after the handshake, and detaches it at the end.
 
 use super::{LOOP_DETECTION, Leaf};
 use crate::auth::permissions::{Checker, CheckerIds};
@@ -14,7 +14,8 @@ use std::sync::{Arc, Weak};
 impl Leaf {
     /// Sets the connection's permissions, and adds the JetStream subjects that must not cross it.
     pub(super) fn limit(&self, mut permissions: Permissions, account: &Account) {
-        // MQTT clients of a leaf node may keep their sessions on the other side; only `deny` forbids it.
+        // MQTT clients of a leaf node may keep their sessions on the other side; only `deny`
+        // forbids it.
         for side in permissions.publish.iter_mut().chain(&mut permissions.subscribe) {
             if let Some(allowed) = side.allow.as_mut().filter(|allowed| !allowed.is_empty()) {
                 allowed.push("$MQTT.>".to_owned());
@@ -49,7 +50,7 @@ impl Leaf {
         }
     }
 
-    /// Counts the connection for its account, which may allow only so many.
+    /// Counts the connection against its account's limit; closes it if the limit is reached.
     pub(super) fn count_in(&self) -> Result<(), CloseReason> {
         let account = self.account();
         if !account.admit_leaf() {
@@ -73,7 +74,7 @@ impl Leaf {
             false => interest,
         });
         interest.want(&self.loop_subject());
-        // Mappings change subjects on this side, so the other one must send what they begin with.
+        // Mappings apply on this side, so the peer must forward their source subjects.
         let mapped = mapped(&account);
         mapped.iter().for_each(|source| interest.want(source));
         account.sublist.follow(&interest);
@@ -89,7 +90,7 @@ impl Leaf {
         }
     }
 
-    /// Follows a reload that changed the mappings of its account.
+    /// Announces the mapping sources that a reload added or removed.
     pub fn follow_mappings(&self) {
         let (now, before, interest) = {
             let mut ctl = self.ctl();
@@ -101,19 +102,19 @@ impl Leaf {
         }
     }
 
-    /// Closes the connection because its account has too many.
+    /// Closes the connection because its account exceeds its leaf node limit.
     pub(in crate::conn) fn exceeds_account_connections(&self) {
         self.send_err_and_log("maximum account active connections exceeded");
         self.endpoint.close(CloseReason::MaxAccountConnectionsExceeded);
     }
 
-    /// Shows this server that a connection leads back to it.
+    /// The loop detection subject of this server and account.
     pub(super) fn loop_subject(&self) -> Vec<u8> {
         let id = &self.ctx.info.load().server_id;
         [LOOP_DETECTION, id.as_bytes(), b".", self.account().id.to_string().as_bytes()].concat()
     }
 
-    /// Ends everything that the connection stands for.
+    /// Removes the connection and its subscriptions from the account and the registry.
     pub(super) fn leave(&self) {
         let (account, interest, counted) = {
             let mut ctl = self.ctl();
@@ -130,15 +131,15 @@ impl Leaf {
         if self.ctx.phase() != Phase::ShuttingDown {
             self.subs.end();
         }
-        // Whoever does not see it any more may connect again, which must not look like a loop.
+        // Unregister last: a reconnect would take leftover subscriptions for a loop.
         self.ctl().interest = None;
         if let Some(leafs) = &self.ctx.leafs {
             leafs.remove(self);
         }
     }
 
-    /// Ends the connection because another one takes its place. That one must not learn of these
-    /// subscriptions, which would look like a loop.
+    /// Closes the connection in favour of a new one. Drops its subscriptions at once, since
+    /// announcing them on the new connection would look like a loop.
     pub(super) fn replace(&self) {
         let reason = CloseReason::DuplicateRemoteLeafnodeConnection;
         self.send_err_and_log(reason.as_str());

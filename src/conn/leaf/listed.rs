@@ -6,14 +6,14 @@ use crate::broker::CloseReason;
 use crate::conn::client::Snapshot;
 
 impl Leaf {
-    /// Its current state with its subscriptions, once both sides know each other.
+    /// The current state with subscriptions; `None` during the handshake.
     pub fn as_client(&self) -> Option<Snapshot> {
         let subs = self.snapshot()?.subs;
         let tls = self.endpoint.out.tls().map(|tls| tls.agreed());
         Some(Snapshot { num_subs: subs.len(), subs, tls, ..self.summary() })
     }
 
-    /// The part of that which events have.
+    /// The state without subscriptions and TLS details, for events.
     pub(super) fn summary(&self) -> Snapshot {
         let activity = self.activity();
         let ctl = self.ctl();
@@ -36,7 +36,7 @@ impl Leaf {
         }
     }
 
-    /// Publishes its end, and lists it among the closed connections.
+    /// Publishes the disconnect event and records the connection as closed.
     pub(super) fn list_as_closed(&self) {
         let Some(open) = self.as_client() else { return };
         let reason = self.endpoint.closing().or(Some(CloseReason::ClientClosed));

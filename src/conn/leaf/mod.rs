@@ -1,12 +1,12 @@
 //! Leaf nodes: servers that share one account with this one.
 //!
 //! ```text
-//! accept.rs    the hub's side: INFO, TLS, CONNECT, who the leaf node is
-//! remote.rs    the leaf node's side: connecting to a hub, again and again
-//! dial.rs      directly, through a proxy, over WebSocket
-//! opening.rs   from the connection to the hub's answer
-//! session.rs   what its operations mean
-//! joining.rs   from knowing each other to exchanging interest
+//! accept.rs    the hub's side: INFO, TLS, CONNECT, authentication
+//! remote.rs    the leaf node's side: connecting and reconnecting to a hub
+//! dial.rs      TCP, HTTP proxies, the WebSocket upgrade
+//! opening.rs   the soliciting side of the handshake
+//! session.rs   protocol operations
+//! joining.rs   permissions, account limits and interest after the handshake
 //! domain.rs    which of JetStream's subjects cross
 //! registry.rs  the leaf connections of a server
 //! snapshot.rs  what monitoring shows
@@ -53,10 +53,10 @@ use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// Subjects that begin so show a leaf node its own interest, if connections form a loop.
+/// Prefix of loop detection subjects. A server that gets its own one back is part of a loop.
 const LOOP_DETECTION: &[u8] = b"$LDS.";
 
-/// Why a hub refuses a leaf node; the leaf node looks for these words.
+/// Error texts of a hub. Leaf nodes match on them, so they must not change.
 const SAME_CLUSTER: &str = "remote leafnode has same cluster name";
 const MINIMUM_VERSION: &str = "connection rejected since minimum version required is";
 
@@ -64,13 +64,13 @@ const MINIMUM_VERSION: &str = "connection rejected since minimum version require
 #[derive(Debug)]
 pub struct Leaf {
     connection: Connection,
-    /// The hub that this server connected to; `None` if this one is the hub.
+    /// The remote's options for a solicited connection; `None` for an accepted one.
     remote: Option<Arc<RemoteLeaf>>,
     /// The other side's role. The soliciting side may declare itself the hub.
     role: OnceLock<Kind>,
-    /// What the other side may send and get, as if it were a client. `None` allows everything.
+    /// The peer's permissions, as if it were a client. `None` allows everything.
     permissions: ArcSwapOption<Checker>,
-    /// What the other side may publish, also to JetStream here.
+    /// The peer's permissions without the implicit JetStream denies; checks inbound messages.
     inbound: ArcSwapOption<Checker>,
     ctl: Mutex<Ctl>,
 }
@@ -80,29 +80,29 @@ struct Ctl {
     account: Arc<Account>,
     /// The other server's name.
     name: String,
-    /// Its account.
+    /// The account on the peer's side.
     remote_account: String,
-    /// Its JetStream domain.
+    /// The peer's JetStream domain.
     domain: String,
     /// Whether each side has accepted the other.
     is_admitted: bool,
-    /// Its user and version, if it connected to this server.
+    /// The peer's user and version, for an accepted connection.
     login: Snapshot,
-    /// What the other side has to sign.
+    /// The nonce for the peer to sign.
     nonce: String,
-    /// What the two agreed on, once they have.
+    /// The compression mode, once negotiated.
     compression: Option<Mode>,
-    /// Whether the other side does not learn what leaf nodes are interested in.
+    /// Whether the interest of other leaf nodes is withheld from the peer.
     isolated: bool,
-    /// Whether the account counts it.
+    /// Whether the connection is included in its account's count.
     counted: bool,
-    /// What this side is interested in.
+    /// The local interest announced to the peer; set once the handshake is complete.
     interest: Option<Arc<Interest>>,
-    /// The subjects that the account's mappings begin with, as the other side knows them.
+    /// The mapping sources last announced to the peer.
     mapped: Vec<Vec<u8>>,
     /// How long to wait before connecting again, if longer than usual.
     pause: Option<Duration>,
-    /// Where the hub says that it and others of its cluster are.
+    /// The URLs that the hub advertised for its cluster.
     hubs: Vec<String>,
 }
 
@@ -151,7 +151,7 @@ impl Leaf {
         leaf
     }
 
-    /// Tells a leaf node where else it can connect.
+    /// Sends an accepted leaf node an INFO with this cluster's current URLs.
     pub(super) fn tell_hubs(&self) {
         if self.remote.is_none() && self.ctl().interest.is_some() {
             self.send(&line("INFO", &ServerInfo { nonce: String::new(), ..self.own_info() }));
@@ -167,13 +167,13 @@ impl Leaf {
                     self.endpoint.close(CloseReason::ClientClosed);
                 }
             },
-            // TLS is that of the WebSocket port then.
+            // This connection uses the WebSocket listener's `tls` block.
             None if self.endpoint.out.websocket().is_some() => {}
             None => self.check_pinned(options.tls.as_ref()),
         }
     }
 
-    /// Follows a reload that changed how this connection is compressed.
+    /// Applies compression options that a reload changed.
     pub fn follow_compression(&self, before: &LeafNodeOptions) {
         let (options, agreed) = (self.compression_options(), self.ctl().compression);
         if let Some(agreed) = agreed.filter(|_| self.compression_in(before) != options) {
@@ -186,14 +186,14 @@ impl Leaf {
         self.compression_in(&self.ctx.settings.load().options.leafnode)
     }
 
-    /// How this configuration wants the connection compressed.
+    /// This connection's compression options in `leafnode`.
     fn compression_in(&self, leafnode: &LeafNodeOptions) -> CompressionOptions {
         let Some(hub) = &self.remote else { return leafnode.compression.clone() };
         let remote = leafnode.remotes.iter().find(|remote| remote.is_same(hub));
         remote.map_or_else(|| hub.compression.clone(), |remote| remote.compression.clone())
     }
 
-    /// What the other side is to this server.
+    /// The peer's role: leaf node or hub.
     fn kind(&self) -> Kind {
         self.role.get().copied().unwrap_or(Kind::Leaf)
     }
@@ -202,7 +202,7 @@ impl Leaf {
         self.ctl.lock()
     }
 
-    /// Its id.
+    /// The connection id.
     pub fn lid(&self) -> u64 {
         self.endpoint.id
     }
@@ -212,9 +212,9 @@ impl Leaf {
         self.ctl().account.clone()
     }
 
-    /// Ends the connection because its account's messages would go in circles.
+    /// Closes the connection because of a loop; with `tell`, also sends the peer the error.
     fn loop_detected(&self, tell: bool) {
-        /// Time for somebody to mend the configuration.
+        /// Long reconnect delay, since only a configuration change fixes a loop.
         const PAUSE: Duration = Duration::from_secs(30);
         let account = quote(self.account().name.as_bytes());
         let text = format!(
@@ -228,7 +228,7 @@ impl Leaf {
         self.endpoint.close(CloseReason::ProtocolViolation);
     }
 
-    /// Ends the connection because the leaf node did what it may not.
+    /// Reports a permissions violation and closes the connection.
     fn violation(&self, what: &str, subject: &[u8]) {
         let subject = quote(subject);
         self.send(format!("-ERR 'Permissions Violation for {what} to {subject}'\r\n").as_bytes());
@@ -240,7 +240,8 @@ impl Leaf {
 
 impl Teller for Leaf {
     fn tell(&self, _: &str, wishes: &[Wish<'_>]) {
-        // A hub also announces JetStream's subjects, for leaf nodes with an empty `default_js_domain`.
+        // A hub also announces JetStream's subjects, for leaf nodes with an empty
+        // `default_js_domain`.
         let permissions = if self.is_hub() { &self.inbound } else { &self.permissions }.load_full();
         let allowed = |subject: &[u8]| {
             is_internal(subject) || permissions.as_ref().is_none_or(|p| may_send_to(p, subject))

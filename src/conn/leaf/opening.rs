@@ -1,4 +1,4 @@
-//! The leaf node's side, from the connection to a hub to the exchange of interest.
+//! The soliciting side of the leaf node handshake.
 
 use super::session::NAMES;
 use super::{Leaf, MINIMUM_VERSION, SAME_CLUSTER};
@@ -23,7 +23,7 @@ use std::time::Duration;
 const ANSWER: Duration = Duration::from_secs(2);
 
 impl Leaf {
-    /// Says who this server is. Returns what the hub sent after accepting it.
+    /// Performs the handshake with the hub. Returns the input that followed it.
     pub(super) async fn enter(&self, url: &Url) -> Result<Vec<u8>, CloseReason> {
         let (Some(remote), Some(leafs)) = (self.remote.clone(), &self.ctx.leafs) else {
             return Err(CloseReason::InternalClient);
@@ -109,12 +109,12 @@ impl Leaf {
         Ok(info)
     }
 
-    /// Agrees on compression by the other side's first INFO. Returns whether there is to be some: both
-    /// then greet each other anew. `input` came after that INFO.
+    /// Negotiates compression from the mode in the peer's first INFO; `input` followed that INFO.
+    /// Returns true if compression starts, in which case the handshake restarts.
     pub(super) async fn agree(&self, told: &str, input: &mut Vec<u8>) -> Result<bool, CloseReason> {
         let (out, options) = (&self.endpoint.out, self.compression_options());
         let mode = match out.websocket().is_some_and(|websocket| websocket.is_compressed()) {
-            // Twice is no use.
+            // WebSocket already compresses the connection.
             true => Ok(Mode::Off),
             false => {
                 let rtt = self.ctx.hub.env.clock().now().since(self.start);
@@ -229,7 +229,7 @@ impl Leaf {
         }
     }
 
-    /// Handles an INFO that comes later.
+    /// Handles an INFO after the handshake.
     pub(super) fn hear(&self, json: &[u8]) {
         match serde_json::from_slice::<ServerInfo>(json) {
             Ok(info) if self.remote.is_some() => {
@@ -243,7 +243,7 @@ impl Leaf {
         }
     }
 
-    /// Remembers where the hub and others of its cluster are.
+    /// Stores the URLs that the hub advertises for its cluster.
     fn learn_hubs(&self, info: &ServerInfo) {
         let websocket = self.remote.as_ref().is_some_and(|remote| remote.is_websocket());
         let urls = if websocket { &info.ws_connect_urls } else { &info.leafnode_urls };
@@ -252,7 +252,7 @@ impl Leaf {
         }
     }
 
-    /// Notes what the other side finds wrong. Some mistakes take somebody time to mend.
+    /// Logs an `-ERR` from the peer. Configuration errors also delay the reconnect.
     pub(super) fn scolded(&self, text: &str) {
         self.log_error(&format!("Leafnode Error {text}"));
         if text.contains("Loop detected") {
@@ -339,8 +339,8 @@ impl Leaf {
     }
 }
 
-/// The name that a hub's certificate must have. Hubs tell each other's addresses only, so this is the
-/// first name among the configured ones then.
+/// The name to verify a hub's certificate against. Hubs advertise IP addresses; for those, this is
+/// the first host name among the configured URLs.
 fn certified(remote: &RemoteLeaf, url: &Url) -> String {
     let name = |url: &Url| url.host_and_port().unwrap_or_default().0;
     let is_name = |host: &String| host.parse::<IpAddr>().is_err();

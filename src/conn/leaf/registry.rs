@@ -53,8 +53,8 @@ impl Leafs {
         drop(removed);
     }
 
-    /// The connection that `leaf` takes the place of: one from the same server and account there, to
-    /// the same account here. It broke, and this server has not noticed yet.
+    /// The stale connection that `leaf` replaces: one with the same remote server and the same
+    /// accounts on both sides, whose failure this server has not noticed yet.
     pub(super) fn replaced_by(&self, leaf: &Leaf) -> Option<Arc<Leaf>> {
         let who = |leaf: &Leaf| {
             let ctl = leaf.ctl();
@@ -97,12 +97,12 @@ impl Leafs {
         }
     }
 
-    /// Number of connections on which both sides know each other.
+    /// Number of connections that completed the handshake.
     pub fn num_joined(&self) -> usize {
         self.all().iter().filter(|leaf| leaf.ctl().interest.is_some()).count()
     }
 
-    /// Lets no connections come any more.
+    /// Refuses all further connections.
     pub fn end(&self) {
         self.ended.store(true, Ordering::Release);
     }

@@ -1,4 +1,4 @@
-//! The leaf node's side: connects to a hub, and again when the connection ends.
+//! Solicits the connections to configured remotes, and reconnects when they end.
 
 use super::Leaf;
 use crate::base::net::Stream;
@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl Context {
-    /// Connects to a hub as long as the server runs and the configuration names it. Does nothing if a
-    /// task does so already.
+    /// Connects to a hub as long as the server runs and the configuration names it. Does nothing if
+    /// a task does so already.
     pub fn join_hub(self: &Arc<Self>, remote: RemoteLeaf) {
         let Some(leafs) = &self.leafs else { return };
         if !leafs.solicited.lock().insert(remote.describe(false)) {
@@ -57,7 +57,8 @@ impl Context {
         });
     }
 
-    /// The current options of a remote. After `None` its task must end, and a reload may start another.
+    /// The current options of a remote. After `None` its task must end, and a reload may start
+    /// another.
     fn configured_hub(&self, remote: &RemoteLeaf) -> Option<Arc<RemoteLeaf>> {
         let mut solicited = self.leafs.as_ref()?.solicited.lock();
         let remotes = &self.settings.load().options.leafnode.remotes;
@@ -89,8 +90,8 @@ impl Context {
         }
     }
 
-    /// Serves a connection to a hub until it ends. Returns how long to wait before the next one, if
-    /// longer than usual, and where the hub's cluster is.
+    /// Serves a connection to a hub until it ends. Returns the reconnect delay, if longer than
+    /// usual, and the URLs that the hub advertised.
     async fn serve_hub(
         self: Arc<Self>,
         stream: Stream,
@@ -143,7 +144,7 @@ impl Context {
     }
 }
 
-/// The configured addresses of a hub, and those that it told, with the configured user.
+/// A remote's configured URLs plus the advertised ones, which get the configured credentials.
 fn all_urls(remote: &RemoteLeaf, hubs: &[String]) -> Vec<Url> {
     let mut urls = remote.urls.clone();
     let has_user = |url: &&Url| url.username.is_some();

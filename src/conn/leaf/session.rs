@@ -1,4 +1,4 @@
-//! The dialect of leaf connections.
+//! Handles the protocol operations of a leaf connection.
 
 use super::Leaf;
 use crate::auth::authenticator::UserLimits;
@@ -12,7 +12,7 @@ use crate::wire::peer::{Message, Names, Op};
 use crate::wire::subject::{has_wildcard, is_internal, is_valid_subject, split_return_path};
 use std::sync::Arc;
 
-/// Leaf nodes name no accounts.
+/// The leaf node protocol has no account names.
 pub(super) const NAMES: Names = Names { usual: 0, leaf: 0, leaf_headers: false };
 
 /// The state of a leaf connection that operations need.
@@ -25,8 +25,8 @@ struct Session<'a> {
 }
 
 impl Leaf {
-    /// Reads until the connection ends. `input` was read already. `login` is that of the other side,
-    /// if it connected.
+    /// Reads until the connection ends, beginning with `input`. `login` is the peer's user, for an
+    /// accepted connection.
     pub(super) async fn read(
         &self,
         input: Vec<u8>,
@@ -99,7 +99,7 @@ impl Session<'_> {
     #[inline]
     fn message(&self, read: &mut Read<'_>, message: &Message<'_>) {
         let leaf = self.leaf;
-        // Answers for other clusters have a prefix, which permissions do not concern.
+        // Check permissions without the gateway reply prefix.
         let back = split_return_path(message.subject);
         let subject = back.map_or(message.subject, |(_, subject)| subject);
         let allows = |subject: &[u8]| {

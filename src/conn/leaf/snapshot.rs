@@ -22,7 +22,7 @@ pub struct LeafSnapshot {
 }
 
 impl Leaf {
-    /// Its current state, once both sides know each other.
+    /// The current state; `None` during the handshake.
     pub fn snapshot(&self) -> Option<LeafSnapshot> {
         let subs = self.subs.all().into_iter().map(|(_, sub)| sub).collect();
         let activity = self.activity();

@@ -1,4 +1,4 @@
-//! Requests to JetStream, by which all state of MQTT is kept.
+//! The JetStream API client through which MQTT persists all its state.
 
 use super::names::PREFIX;
 use super::receiver::Receiver;
@@ -21,7 +21,8 @@ use tokio::sync::{Semaphore, oneshot};
 /// More requests at once would only wait in JetStream's queue, which is bounded.
 const REQUESTS_MAX: usize = 256;
 
-/// The kinds of requests. Their names are a token of the reply subject, where other servers see them.
+/// The kinds of requests. Their names are a token of the reply subject, where other servers see
+/// them.
 #[allow(missing_docs)]
 pub(super) mod kind {
     pub(in super::super) const CREATE_STREAM: &str = "SC";
@@ -35,20 +36,20 @@ pub(super) mod kind {
     pub(in super::super) const GET: &str = "ML";
     pub(in super::super) const DELETE: &str = "MD";
     pub(in super::super) const STORE_SESSION: &str = "SP";
-    /// Any request whose answer nobody reads.
+    /// Any request whose response is ignored.
     pub(in super::super) const UNREAD: &str = "NR";
 }
 
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(super) enum ApiError {
-    /// JetStream refused it.
+    /// JetStream returned an error.
     #[error("{description} ({code})")]
     Refused { code: u32, description: String },
-    /// Nobody answered in time.
+    /// No response arrived in time.
     #[error("timeout after {after}: request type {kind:?} on {}", quote(.subject.as_bytes()))]
     Timeout { after: String, kind: &'static str, subject: String },
-    /// The answer makes no sense.
+    /// The response could not be decoded.
     #[error("{0}")]
     Answer(String),
 }
@@ -72,7 +73,7 @@ impl ApiError {
     }
 }
 
-/// `Ok(None)` if the request failed with `code`, which was to be expected.
+/// Maps the expected error `code` to `Ok(None)`.
 pub(super) fn unless<T>(result: Result<T, ApiError>, code: u32) -> Result<Option<T>, ApiError> {
     match result {
         Err(e) if e.is(code) => Ok(None),
@@ -80,14 +81,14 @@ pub(super) fn unless<T>(result: Result<T, ApiError>, code: u32) -> Result<Option
     }
 }
 
-/// Requests of one account.
+/// The JetStream API client of one account.
 #[derive(Debug)]
 pub(super) struct Api {
     pub(super) hub: Arc<Hub>,
     pub(super) account: Arc<Account>,
     /// Publishes the requests and gets the answers.
     pub(super) endpoint: Arc<Endpoint>,
-    /// The server, as reply subjects and records name it.
+    /// This server's id in reply subjects and stored records.
     pub(super) server: String,
     /// `$JS.API.`, or with the domain that the requests go to.
     prefix: String,
@@ -95,7 +96,7 @@ pub(super) struct Api {
     /// The random prefix of a reply subject's last token, so that clients cannot forge answers.
     secret: String,
     next: AtomicU64,
-    /// By the number that ends the reply subject.
+    /// Pending requests, by the number that ends their reply subject.
     waiting: Mutex<HashMap<u64, Waiting>>,
     permits: Semaphore,
 }
@@ -107,7 +108,7 @@ enum Waiting {
     Stored(Stored),
 }
 
-/// A message that is being stored for a client, and what follows.
+/// A client's message that awaits the stream's ack, and the step that follows.
 #[derive(Debug)]
 pub(super) struct Stored {
     pub(super) client: Arc<Receiver>,
@@ -118,9 +119,9 @@ pub(super) struct Stored {
 #[derive(Debug)]
 pub(super) enum Then {
     Nothing,
-    /// The client gets this packet.
+    /// Send this packet to the client.
     Answer([u8; 4]),
-    /// This subject gets an acknowledgement.
+    /// Publish an ack to this subject.
     Acknowledge(Box<[u8]>),
     /// The message is a retained one with this subject. A failure is only logged.
     Retained(String),
@@ -173,7 +174,7 @@ struct Problem {
     description: String,
 }
 
-/// Which message is asked for.
+/// The body of a `STREAM.MSG.GET` request.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Get<'a> {
     #[serde(skip_serializing_if = "json::is_zero")]
@@ -216,7 +217,7 @@ impl Api {
         format!("{PREFIX}JSA.{}.", self.server)
     }
 
-    /// A name that nobody else has chosen.
+    /// A random, unique name.
     pub(super) fn unique(&self) -> String {
         self.hub.rng().letters(22)
     }
@@ -257,14 +258,14 @@ impl Api {
         Post { account: &self.account, to, subject: to, reply, headers, payload }
     }
 
-    /// Adds an acknowledgement, unless there is nothing to acknowledge.
+    /// Posts an ack to `subject`, unless it is empty.
     pub(super) fn acknowledge(&self, posts: &mut Posts, subject: &[u8]) {
         if !subject.is_empty() {
             posts.post(&self.post(subject, b"", b"", b""));
         }
     }
 
-    /// Adds a message that is stored for a client. The client's reader waits until that is done.
+    /// Posts a client's message to a stream. The client's reader waits for the stream's ack.
     pub(super) fn store(
         &self,
         posts: &mut Posts,
@@ -279,7 +280,7 @@ impl Api {
         self.waiting.lock().insert(number, Waiting::Stored(stored));
     }
 
-    /// Forgets what a client still waits for.
+    /// Drops a client's pending stores.
     pub(super) fn forget(&self, client: &Arc<Receiver>) {
         let of_client = |waiting: &Waiting| match waiting {
             Waiting::Stored(stored) => Arc::ptr_eq(&stored.client, client),
@@ -290,7 +291,7 @@ impl Api {
         drop(forgotten);
     }
 
-    /// Takes the answers to requests and stored messages.
+    /// Handles API responses and the acks of stored messages.
     pub(super) fn answered(&self, arrivals: &[Arrival<'_>], posts: &mut Posts) {
         let mut settled = Settled::default();
         for arrival in arrivals {
@@ -357,7 +358,7 @@ impl Api {
         ApiError::Timeout { after: go_duration(self.timeout), kind, subject: subject.to_owned() }
     }
 
-    /// Waits until everything is stored that the client published.
+    /// Waits until the streams have acked all of the client's messages.
     pub(super) async fn settle(&self, client: &Arc<Receiver>) -> Result<(), ApiError> {
         if self.hub.env.clock().timeout(self.timeout, client.settled()).await.is_some() {
             return Ok(());
@@ -366,7 +367,7 @@ impl Api {
         Err(self.timed_out(kind::STORE, super::names::MESSAGES.1))
     }
 
-    /// Asks the API, with a subject that follows `$JS.API.`.
+    /// Sends an API request; `subject` is the part after `$JS.API.`.
     pub(super) async fn request<T: DeserializeOwned + Default>(
         &self,
         kind: &'static str,
@@ -378,7 +379,7 @@ impl Api {
         read(&answer)
     }
 
-    /// Asks the API without waiting for the answer.
+    /// Sends an API request without waiting for the response.
     pub(super) fn request_only(&self, subject: &str, body: &impl Serialize) {
         let (subject, reply) =
             (format!("{}{subject}", self.prefix), self.reply(kind::UNREAD, "").0);
@@ -404,7 +405,7 @@ impl Api {
         Ok(read::<Put>(&answer)?.seq)
     }
 
-    /// The message of a stream that `which` means.
+    /// Fetches the message that `which` selects from a stream.
     pub(super) async fn get(&self, stream: &str, which: Get<'_>) -> Result<Message, ApiError> {
         #[derive(Default, Deserialize)]
         #[serde(default)]
@@ -429,7 +430,7 @@ impl Api {
         self.request_only(&format!("STREAM.MSG.DELETE.{stream}"), &Deletion::of(seq));
     }
 
-    /// Adds a message that is stored without an answer.
+    /// Posts a message to a stream without requesting an ack.
     pub(super) fn post_message(
         &self,
         posts: &mut Posts,
@@ -441,7 +442,7 @@ impl Api {
     }
 }
 
-/// The body of a request; `()` is none.
+/// Encodes a request body; `()` gives an empty one.
 fn encode(body: &impl Serialize) -> Vec<u8> {
     let mut text = json::compact(body);
     if text == b"null" {
@@ -462,12 +463,12 @@ impl Deletion {
     }
 }
 
-/// An answer without anything of interest.
+/// A response whose fields are ignored.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Nothing {}
 
-/// Checks that an answer is no error. Most are none, and are not decoded.
+/// Returns the error in a response. Skips decoding for a plain ack, the common case.
 fn check(answer: &[u8]) -> Result<(), ApiError> {
     if answer.starts_with(br#"{"stream":"#) && memchr::memmem::find(answer, b"\"error\"").is_none()
     {

@@ -1,4 +1,4 @@
-//! CONNECT, and what follows when a client leaves.
+//! Handles an MQTT client's CONNECT and the cleanup after its disconnect.
 
 use super::connection::{Connection, Ended, Link};
 use super::max_ack_pending;
@@ -75,8 +75,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Gives the client its session, and takes it away from another one. Returns whether there was one
-    /// to go on with.
+    /// Attaches the client to its session, disconnecting any previous holder. Also returns
+    /// CONNACK's "session present" flag.
     async fn take(
         &self,
         sessions: &Arc<Sessions>,
@@ -111,7 +111,7 @@ impl Connection {
             before.endpoint.close(CloseReason::DuplicateClientId);
         }
         sessions.add(&session);
-        // Also if nothing changed: this tells other servers that the client is here now.
+        // Save even if nothing changed, so that other servers see the takeover.
         if let Err(problem) = session.save(&sessions.api, &sessions.domain).await {
             sessions.remove(&session);
             return Err(problem);
@@ -119,10 +119,10 @@ impl Connection {
         Ok((session, present))
     }
 
-    /// Gives the session back after the connection ended, and publishes the will.
+    /// Releases the session after a disconnect, and publishes the will.
     pub(super) async fn leave(&mut self) {
         let Some(Link { sessions, session }) = self.link.clone() else { return };
-        // Another client may have taken the session over. Then there is no will either.
+        // If another client took the session over, skip both the cleanup and the will.
         let Ok(_reserved) = sessions.reserve_own(&session, &self.client) else { return };
         sessions.api.forget(&self.client);
         let clean = {
@@ -133,7 +133,8 @@ impl Connection {
         };
         sessions.left(&session.id);
         if self.inner.who.ctx().phase() == Phase::ShuttingDown {
-            // JetStream may have stopped already. The session is cleaned up when its client returns.
+            // JetStream may have stopped already. The session is cleaned up when its client
+            // returns.
             return;
         }
         if clean {

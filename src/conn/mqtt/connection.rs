@@ -1,7 +1,7 @@
 //! Reads and processes what an MQTT client sends.
 //!
-//! Messages, and what confirms them, are processed on the spot, many of one read together. Packets that
-//! need answers from JetStream are handled one after the other, outside of the thread's batch.
+//! PUBLISH packets and acks are handled inline, one batch per read. Packets that need a response
+//! from JetStream are handled one at a time, outside of the thread's batch.
 
 use super::api::Stored;
 use super::names::{RELEASE, release};
@@ -26,7 +26,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll, ready};
 
-/// More than the longest topic and everything else that a PUBLISH has beside its payload.
+/// Upper bound on the bytes of a PUBLISH besides its payload: the longest topic plus framing.
 const HEAD_MAX: usize = 65_535 + 16;
 
 /// An MQTT connection.
@@ -42,7 +42,7 @@ pub(super) struct Connection {
     pub(super) refuses_qos2: bool,
     /// `downgrade_qos2_subscribe`
     pub(super) downgrades_qos2: bool,
-    /// Messages for JetStream that the next batch leaves.
+    /// Messages for JetStream, published after the current batch.
     pub(super) posts: Posts,
     /// Bytes that are not processed yet.
     input: Vec<u8>,
@@ -80,7 +80,7 @@ enum Turn {
     Yield,
     /// A packet came that is handled outside of the batch.
     Packet(u8, Vec<u8>),
-    /// Messages of the client are not stored yet.
+    /// The reader must wait until the client's messages are stored.
     Settle,
     /// The settings changed.
     Reloaded,
@@ -279,8 +279,8 @@ impl Connection {
         }
     }
 
-    /// Processes packets up to the end of `data`, or until one must be handled outside of the batch.
-    /// The batch's messages are in `messages`.
+    /// Processes packets up to the end of `data`, or until one must be handled outside of the
+    /// batch. The batch's messages are in `messages`.
     fn packets(
         &mut self,
         data: &[u8],
@@ -324,7 +324,7 @@ impl Connection {
         Ok(None)
     }
 
-    /// Refuses a packet of `len` bytes that no client can need, before the rest of it comes.
+    /// Rejects an oversized packet by its declared length, before buffering it.
     fn check_size(&self, len: usize) -> Result<(), Ended> {
         let Some(max) = self.inner.state.limits.max_payload else { return Ok(()) };
         let room = if self.link.is_none() { 0 } else { HEAD_MAX };
@@ -354,7 +354,7 @@ impl Connection {
         self.publish(batch, messages, now, &message, &subject, Cause::Packet)
     }
 
-    /// Handles what the client says about a message that it got.
+    /// Handles a PUBACK, PUBREC or PUBCOMP.
     fn confirmed(&mut self, kind: u8, identifier: u16) {
         if self.inner.who.traced() {
             self.trace_in(answer::name(kind), &format!("pi={identifier}"));
@@ -381,7 +381,7 @@ impl Connection {
         if kind != kind::PUBREC {
             return api.acknowledge(&mut self.posts, &ack);
         }
-        // The message is done once its PUBREL is stored.
+        // Ack the message to its consumer only once its PUBREL is stored.
         let subject = format!("{RELEASE}{}", session.hash);
         let then = super::api::Then::Acknowledge(ack);
         let stored = Stored { client: self.client.clone(), then };
@@ -439,7 +439,7 @@ impl Connection {
     }
 }
 
-/// A message or packet is larger than the client may send.
+/// The error for a message or packet over `max_payload`.
 pub(super) fn too_large(size: usize, max: usize) -> Ended {
     let text = format!("maximum payload exceeded: {size} vs {max}");
     Ended(CloseReason::MaxPayloadExceeded, Some(text))

@@ -1,18 +1,17 @@
-//! Messages with QoS 1 and 2 on their way to a client.
+//! Tracks the QoS 1 and 2 messages in flight to a client.
 //!
-//! A message keeps its packet identifier until the client has confirmed it, also when it is sent again
-//! on another connection.
+//! A message keeps its packet identifier until the client acks it, even if it is redelivered on
+//! another connection.
 
 use super::names::Delivered;
 use hashbrown::HashMap;
 use std::sync::Arc;
 
-/// The packets that a client has not confirmed.
+/// The packets that a client has not acked.
 #[derive(Debug, Default)]
 pub(super) struct Inflight {
     tables: Option<Box<Tables>>,
-    /// The identifier given last. The next one is higher, so that one which became free is not used
-    /// again at once.
+    /// The last identifier assigned. Counting on from it avoids reusing a freed one at once.
     last: u16,
 }
 
@@ -37,7 +36,7 @@ struct Waiting {
 
 impl Inflight {
     /// The packet identifier for a consumer's delivery. `None` leaves the message to a redelivery:
-    /// `max` messages are unconfirmed, or its PUBREL is in flight.
+    /// `max` messages are unacked, or its PUBREL is in flight.
     pub(super) fn message(
         &mut self,
         consumer: &Arc<str>,
@@ -62,7 +61,7 @@ impl Inflight {
         Some(identifier)
     }
 
-    /// The identifier for a retained message to the subscription `consumer` stands for.
+    /// Assigns an identifier to a retained message. `consumer` is its subscription's pseudo name.
     pub(super) fn retained(&mut self, consumer: &Arc<str>) -> Option<u16> {
         let tables = self.tables.get_or_insert_default();
         let identifier = tables.free(&mut self.last)?;
@@ -73,14 +72,14 @@ impl Inflight {
         Some(identifier)
     }
 
-    /// The client has a message. Returns where to acknowledge it.
+    /// Handles a PUBACK or PUBREC. Returns the message's ack subject; empty if it has none.
     pub(super) fn received(&mut self, identifier: u16) -> Box<[u8]> {
         let Some(tables) = &mut self.tables else { return Box::default() };
         let removed = tables.messages.remove(&identifier);
         self.forget(removed)
     }
 
-    /// A PUBREL for `identifier` is about to be stored, or is delivered by `consumer`.
+    /// Tracks a PUBREL that is about to be stored, or that `consumer` has `delivered`.
     pub(super) fn release(
         &mut self,
         consumer: &Arc<str>,
@@ -96,7 +95,7 @@ impl Inflight {
         tables.releases.insert(identifier, waiting);
     }
 
-    /// The client has completed a PUBREL. Returns where to acknowledge that.
+    /// Handles a PUBCOMP. Returns the PUBREL's ack subject; empty if it has none.
     pub(super) fn completed(&mut self, identifier: u16) -> Box<[u8]> {
         let Some(tables) = &mut self.tables else { return Box::default() };
         let removed = tables.releases.remove(&identifier);
@@ -109,7 +108,7 @@ impl Inflight {
         };
         tables.identifiers.remove(&(waiting.consumer, waiting.seq));
         if tables.messages.is_empty() && tables.releases.is_empty() {
-            // An idle client has no tables.
+            // Free the tables, to keep idle clients small.
             self.tables = None;
         }
         waiting.ack

@@ -2,22 +2,22 @@
 //!
 //! ```text
 //! connection.rs   the reader: what a client sends, packet by packet
-//! connect.rs      CONNECT, and what follows when a client leaves
+//! connect.rs      CONNECT, and cleanup after a disconnect
 //! publish.rs      PUBLISH from a client
 //! subscribe.rs    SUBSCRIBE and UNSUBSCRIBE
 //! receiver.rs     PUBLISH to a client
-//! inflight.rs     messages that it has not confirmed
-//! session.rs      what outlives a connection
+//! inflight.rs     messages that the client has not acked
+//! session.rs      a client's persistent session
 //! sessions.rs     the sessions of an account
 //! retained.rs     retained messages
 //! streams.rs      the streams that hold all this
 //! api.rs          requests to JetStream
-//! names.rs        names that upstream's server uses too
+//! names.rs        stream, subject and header names shared with upstream
 //! ```
 //!
-//! A connection is a [`Client`](super::Client) like any other: it has its identity, account, limits and
-//! timers from there, and monitoring sees it there. Sessions, retained messages and messages with QoS 1
-//! and 2 are in streams, which this part of the server uses like a client of JetStream.
+//! A connection is a [`Client`](super::Client) like any other: it has its identity, account, limits
+//! and timers from there, and monitoring sees it there. Sessions, retained messages and messages
+//! with QoS 1 and 2 are in streams, which this part of the server uses like a client of JetStream.
 
 mod api;
 mod connect;
@@ -67,13 +67,13 @@ impl Mqtt {
         self.port.get().copied()
     }
 
-    /// Clients can connect at this port.
+    /// Records the listener's port.
     pub fn opened_at(&self, port: u16) {
         // The listener opens only once.
         let _ = self.port.set(port);
     }
 
-    /// MQTT in this account. The first client of an account opens it.
+    /// The account's MQTT state, which its first client initializes.
     async fn sessions(
         &self,
         ctx: &Arc<Context>,
@@ -87,7 +87,8 @@ impl Mqtt {
         self.accounts.lock().values().filter_map(|cell| cell.get().cloned()).collect()
     }
 
-    /// Applies changed options: the limit of unconfirmed messages, and what users may publish.
+    /// Applies a reload: updates `max_ack_pending` and rechecks the permissions of retained
+    /// messages.
     pub async fn reload(&self, ctx: &Context) {
         let settings = ctx.settings.load_full();
         let max = max_ack_pending(&settings.options.mqtt);
@@ -102,7 +103,7 @@ fn max_ack_pending(options: &crate::config::mqtt::MqttOptions) -> u16 {
     if options.max_ack_pending == 0 { MAX_ACK_PENDING } else { options.max_ack_pending }
 }
 
-/// Awaits all futures, some at once, and returns their results in order.
+/// Awaits all futures with bounded concurrency, and returns their results in order.
 async fn all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
     const AT_ONCE: usize = 64;
     let (mut futures, mut results) = (futures.into_iter(), Vec::new());

@@ -7,25 +7,25 @@ use smallvec::SmallVec;
 
 /// The prefix of MQTT's internal subjects. Clients may not subscribe to them.
 pub(super) const PREFIX: &str = "$MQTT.";
-/// Consumers deliver to subjects below this.
+/// Prefix of the deliver subjects of message consumers.
 pub(super) const DELIVER: &str = "$MQTT.sub.";
-/// Consumers of PUBRELs deliver to subjects below this.
+/// Prefix of the deliver subjects of PUBREL consumers.
 pub(super) const DELIVER_RELEASES: &str = "$MQTT.deliver.pubrel.";
 
-/// Messages with QoS 1 and 2 for subscriptions with QoS 1 and 2.
+/// Stream name and subject prefix for QoS 1 and 2 messages.
 pub(super) const MESSAGES: (&str, &str) = ("$MQTT_msgs", "$MQTT.msgs.");
-/// Retained messages.
+/// Stream name and subject prefix for retained messages.
 pub(super) const RETAINED: (&str, &str) = ("$MQTT_rmsgs", "$MQTT.rmsgs.");
-/// Sessions.
+/// Stream name and subject prefix for session records.
 pub(super) const SESSIONS: (&str, &str) = ("$MQTT_sess", "$MQTT.sess.");
-/// Messages with QoS 2 that their publishers have not released.
+/// Stream name and subject prefix for incoming QoS 2 messages that await their PUBREL.
 pub(super) const UNRELEASED: (&str, &str) = ("$MQTT_qos2in", "$MQTT.qos2.in.");
-/// PUBRELs that subscribers have not confirmed.
+/// Stream name and subject prefix for outgoing PUBRELs that await their PUBCOMP.
 pub(super) const RELEASES: (&str, &str) = ("$MQTT_out", "$MQTT.out.");
 /// The subjects of PUBRELs begin with this.
 pub(super) const RELEASE: &str = "$MQTT.out.pubrel.";
 
-/// The QoS with which a message was published by MQTT.
+/// The header that holds the QoS of a message published over MQTT.
 const PUBLISHED: &[u8] = b"Nmqtt-Pub";
 const HEADER: &[u8] = b"NATS/1.0\r\nNmqtt-Pub:";
 
@@ -52,8 +52,8 @@ pub(super) fn published_qos(block: &[u8]) -> Option<Qos> {
 const SUBJECT: &[u8] = b"Nmqtt-Subject";
 const RELEASED: &[u8] = b"Nmqtt-PubRel";
 
-/// The header block of a message with QoS 2 until it is released: with the flags of its PUBLISH, and its
-/// subject.
+/// The header block of a message with QoS 2 until it is released: with the flags of its PUBLISH,
+/// and its subject.
 pub(super) fn unreleased(flags: u8, subject: &[u8]) -> Vec<u8> {
     let flags = char::from_digit(u32::from(flags & 0x0f), 16).unwrap_or('0');
     let mut block = format!("NATS/1.0\r\nNmqtt-Pub:2{flags}\r\nNmqtt-Subject:").into_bytes();
@@ -62,7 +62,7 @@ pub(super) fn unreleased(flags: u8, subject: &[u8]) -> Vec<u8> {
     block
 }
 
-/// The flags and the subject in [`unreleased`]; `None` if the message is none of that kind. Older
+/// Parses the flags and subject out of [`unreleased`] headers; `None` for any other headers. Older
 /// servers wrote no flags.
 pub(super) fn read_unreleased(block: &[u8]) -> Option<(u8, &[u8])> {
     let published = headers::value(block, PUBLISHED)?;
@@ -71,8 +71,8 @@ pub(super) fn read_unreleased(block: &[u8]) -> Option<(u8, &[u8])> {
     (published.first() == Some(&b'2')).then_some((flags as u8, subject))
 }
 
-/// The header block under which a released message with QoS 2 is stored. Its id is the sequence that it
-/// had while unreleased, so the stream drops the copy that a repeated PUBREL would store.
+/// The header block under which a released message with QoS 2 is stored. Its id is the sequence
+/// that it had while unreleased, so the stream drops the copy that a repeated PUBREL would store.
 pub(super) fn published_once(unreleased_seq: u64) -> Vec<u8> {
     format!("NATS/1.0\r\nNmqtt-Pub:2\r\nNats-Msg-Id:q2-{unreleased_seq}\r\n\r\n").into_bytes()
 }
@@ -88,14 +88,14 @@ pub(super) fn released(block: &[u8]) -> Option<u16> {
     std::str::from_utf8(number).ok()?.trim().parse().ok().filter(|identifier| *identifier > 0)
 }
 
-/// Which message a consumer delivers, by the subject for its acknowledgement.
+/// The metadata of a consumer's delivery, parsed from its ack subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Delivered {
     /// Its sequence in the stream.
     pub(super) seq: u64,
     /// The delivery count.
     pub(super) times: u64,
-    /// How many more the consumer has.
+    /// Messages that the consumer has yet to deliver.
     pub(super) pending: u64,
 }
 

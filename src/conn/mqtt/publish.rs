@@ -1,7 +1,7 @@
 //! Publishes the messages of MQTT clients.
 //!
-//! NATS clients get a message with a header that says with which QoS it was published. With QoS 1 and 2, it
-//! is also stored, for the consumers of subscribers who want to be sure.
+//! NATS subscribers get each message with a header that holds its QoS. QoS 1 and 2 messages are
+//! also stored, for the consumers of QoS 1 and 2 subscriptions.
 
 use super::api::{ApiError, Get, Stored, Then, unless};
 use super::connection::{Connection, Ended, Link, too_large};
@@ -96,14 +96,14 @@ impl Connection {
         Ok(())
     }
 
-    /// Stores a retained message, and the births of Sparkplug.
+    /// Stores a retained message or a Sparkplug birth certificate.
     fn retain(&mut self, message: &Publish<'_>, subject: &[u8]) {
         if !message.retain && !matches!(message.topic.first(), Some(b's')) {
             return;
         }
         let birth = sparkplug::event(message.topic) == Some(Event::Birth { certificate: false });
         if message.retain == birth {
-            // Births are not to be published as retained ones.
+            // Skip ordinary messages, and births with the retain flag, which Sparkplug forbids.
             return;
         }
         let Some(link) = &self.link else { return };
@@ -135,8 +135,8 @@ impl Connection {
         api.store(&mut self.posts, &to, &headers, message.payload, stored);
     }
 
-    /// Stores a message with QoS 2 until the client releases it. If it comes again, the stream refuses
-    /// it, and the client gets the same answer.
+    /// Stores a QoS 2 message until its PUBREL. The stream rejects a duplicate, and the client gets
+    /// a PUBREC either way.
     pub(super) fn keep_unreleased(
         &mut self,
         message: &Publish<'_>,
@@ -184,7 +184,8 @@ impl Connection {
             payload: &kept.data,
         };
         self.publish_now(&message, subject, Cause::Release(kept.seq))?;
-        // Keep the unreleased message until its copy is stored: after a failure, the client repeats the PUBREL.
+        // Keep the unreleased message until its copy is stored: after a failure, the client repeats
+        // the PUBREL.
         self.settle().await?;
         if self.client.endpoint.closing().is_none() {
             let deleted = sessions.api.delete(UNRELEASED.0, kept.seq).await;

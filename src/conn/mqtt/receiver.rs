@@ -1,9 +1,9 @@
 //! Delivers messages to an MQTT client.
 //!
-//! Each subscription of a client is one of the account, whose messages become PUBLISH packets here, on
-//! the publisher's thread. With QoS 1 or 2, there is a second one, to which a consumer delivers the
-//! messages that were published with QoS 1 or 2. Each message comes by one of them: by the consumer if
-//! both its publisher and its subscriber want to be sure, otherwise directly.
+//! Each MQTT subscription is a NATS subscription whose messages become PUBLISH packets here, on the
+//! publisher's thread. With QoS 1 or 2, a second subscription receives the deliveries of a
+//! consumer. A message takes one of the two paths: the consumer if both publisher and subscriber
+//! use QoS 1 or 2, otherwise the direct one.
 
 use super::names::{Delivered, MESSAGES, published_qos, released};
 use super::session::{Route, Session, State, Way};
@@ -25,7 +25,7 @@ pub(in crate::conn) struct Receiver {
     hub: Arc<Hub>,
     /// Set when the client has connected.
     session: OnceLock<Arc<Session>>,
-    /// Most messages that wait for the client's confirmation (`max_ack_pending`).
+    /// Limit on unacked messages (`max_ack_pending`).
     pub(super) max_inflight: AtomicU16,
     /// Messages of the client that are not stored yet.
     owed: AtomicU32,
@@ -46,7 +46,7 @@ impl Receiver {
         })
     }
 
-    /// The client has this session now.
+    /// Attaches the client's session.
     pub(super) fn enter(&self, session: &Arc<Session>) {
         // A connection has one CONNECT.
         let _ = self.session.set(session.clone());
@@ -70,19 +70,20 @@ impl Receiver {
         self.hub.log.error(format_args!("{} - {text}", self.endpoint.label()));
     }
 
-    /// Ends the connection, because what the client asked for failed.
+    /// Logs the error and closes the connection.
     pub(super) fn fail(&self, text: &str) {
         if self.endpoint.close(CloseReason::ProtocolViolation) {
             self.log_error(text);
         }
     }
 
-    /// A message of the client is being stored.
+    /// Counts a message of the client that awaits its stream's ack.
     pub(super) fn owe(&self) {
         self.owed.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// `count` messages are stored or have failed. Sends their answers, then lets the reader continue.
+    /// Completes `count` stores, successful or not: sends their acks, and wakes the reader if none
+    /// is left.
     pub(super) fn paid(&self, count: u32, answers: &[[u8; 4]]) {
         if self.endpoint.flags() & flag::TRACE != 0 {
             answers.iter().for_each(|answer| self.send(answer));
@@ -99,7 +100,8 @@ impl Receiver {
         self.owed.load(Ordering::SeqCst) == 0
     }
 
-    /// Waits until all messages of the client are stored, or it is closed. Only its reader may.
+    /// Waits until all of the client's messages are stored or it closes. Only its reader may call
+    /// this.
     pub(super) async fn settled(&self) {
         std::future::poll_fn(|cx| {
             self.endpoint.set_reader(cx.waker());
@@ -164,7 +166,7 @@ struct Delivery<'a, 'b> {
     flags: u32,
     max_inflight: usize,
     out: Vec<u8>,
-    /// The topic of `subject`, which mostly is that of the next message too.
+    /// The topic for `subject`, cached because the next message usually has the same one.
     topic: Vec<u8>,
     subject: Option<&'b [u8]>,
     traced: Vec<String>,
@@ -236,7 +238,8 @@ impl<'b> Delivery<'_, 'b> {
         }
     }
 
-    /// Whether the subscription means this subject, and the client's permissions allow it.
+    /// Whether the client may get `subject`: permissions allow it, and it is not a `$` topic
+    /// matched by a leading wildcard.
     fn may_see(&self, route: &Route, sub: &Subscription, subject: &[u8]) -> bool {
         let hidden = route.hides && subject.first() == Some(&b'$');
         let denied = self.flags & flag::DENY_FILTER != 0

@@ -3,7 +3,8 @@
 //! A stream stores them. Each server has a consumer on it, from which it builds an index of
 //! subjects; the messages are loaded when a client subscribes.
 //!
-//! A message without a payload is a delete marker. The server that stored it removes it a little later.
+//! A message without a payload is a delete marker. The server that stored it removes it a little
+//! later.
 
 use super::api::{Api, ApiError, Get, Message};
 use super::names::{Delivered, RETAINED};
@@ -21,8 +22,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
-/// How long a delete marker stays in the stream. Other servers, and streams that source this one, keep
-/// the deleted message for good unless they read its marker.
+/// How long a delete marker stays in the stream. Other servers, and streams that source this one,
+/// keep the deleted message for good unless they read its marker.
 const MARKER_LIFE: Duration = Duration::from_secs(5);
 /// Time between two searches for markers that are due.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -53,7 +54,7 @@ impl<'a> Retained<'a> {
     pub(super) fn headers(&self, topic: &[u8]) -> Vec<u8> {
         let mut block = format!("NATS/1.0\r\n{TOPIC}:").into_bytes();
         block.extend_from_slice(topic);
-        // Without a payload, the message before it is deleted. Older servers do not read such flags.
+        // A `-` before the flags denotes a delete marker. Older servers cannot parse such flags.
         let mark = if self.payload.is_empty() { "-" } else { "" };
         let flags = format!("\r\n{FLAGS}:{mark}{:x}\r\n", self.flags);
         block.extend_from_slice(flags.as_bytes());
@@ -125,12 +126,12 @@ impl Index {
         }
     }
 
-    /// Takes what the consumer delivers.
+    /// Updates the index from the consumer's deliveries.
     pub(super) fn update(&self, arrivals: &[Arrival<'_>], api: &Api) {
         for arrival in arrivals {
             let Some(delivered) = Delivered::read(arrival.reply) else { continue };
             let subject = arrival.subject.strip_prefix(RETAINED.1.as_bytes()).unwrap_or_default();
-            // The index uses DEL itself.
+            // The subject tree reserves the byte 0x7f (DEL).
             let usable = !subject.is_empty() && !subject.contains(&0x7f);
             if !usable {
                 let subject = String::from_utf8_lossy(subject);
@@ -181,9 +182,9 @@ impl Index {
         self.complete.send_replace(true);
     }
 
-    /// Waits until the messages are known that there were at the start.
+    /// Waits until the index holds all messages that existed at the start.
     pub(super) async fn completed(&self) {
-        // The sender lives as long as this.
+        // Cannot fail: `self` owns the sender.
         let _ = self.complete.subscribe().wait_for(|complete| *complete).await;
     }
 

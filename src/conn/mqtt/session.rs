@@ -19,7 +19,7 @@ use std::sync::{Arc, Weak};
 pub(super) struct Session {
     /// The client's id.
     pub(super) id: String,
-    /// A short name for it in subjects.
+    /// The hash of the id, used in subjects.
     pub(super) hash: String,
     state: Mutex<State>,
 }
@@ -39,7 +39,7 @@ pub(super) struct State {
     pub(super) consumers: BTreeMap<String, Box<ConsumerConfig>>,
     /// The consumer of PUBRELs.
     pub(super) releases: Option<Box<ConsumerConfig>>,
-    /// Packets that the client has not confirmed.
+    /// Packets that the client has not acked.
     pub(super) inflight: Inflight,
     /// How messages for each subscription of the connection reach the client, by subscription id.
     pub(super) routes: HashMap<Box<[u8]>, Route>,
@@ -48,18 +48,18 @@ pub(super) struct State {
 /// How messages for a subscription reach the client.
 #[derive(Debug)]
 pub(super) struct Route {
-    /// The highest QoS that they get.
+    /// The granted QoS, which caps that of each message.
     pub(super) qos: Qos,
-    /// The subscription began with a wildcard, and does not mean the server's own topics.
+    /// The filter begins with a wildcard, so it does not match `$` topics.
     pub(super) hides: bool,
     pub(super) way: Way,
-    /// Packets with retained messages that go first.
+    /// Encoded retained messages, to be sent before any live message.
     pub(super) retained: Vec<u8>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Way {
-    /// As published.
+    /// Directly from the publisher, with QoS 0.
     Direct,
     /// Through the consumer of this name.
     Consumer(Arc<str>),
@@ -67,7 +67,7 @@ pub(super) enum Way {
     Releases(Arc<str>),
 }
 
-/// A session as its stream holds it, for upstream's server too.
+/// The stored form of a session, compatible with upstream.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Record {
@@ -150,7 +150,7 @@ impl Session {
         Ok(())
     }
 
-    /// Removes its consumers and its record. If the client is gone, nobody waits for that.
+    /// Deletes the session's consumers and record; awaits JetStream's responses only if `waits`.
     pub(super) async fn clear(&self, api: &Api, waits: bool) -> Result<(), String> {
         let (consumers, releases, record) = {
             let mut state = self.lock();
@@ -201,7 +201,7 @@ impl State {
         std::ptr::eq(self.holder.as_ptr(), Arc::as_ptr(client))
     }
 
-    /// How many messages all consumers together may leave unconfirmed.
+    /// The sum of `max_ack_pending` over the session's consumers.
     pub(super) fn max_ack_pending(&self) -> i64 {
         self.consumers.values().chain(&self.releases).map(|config| config.max_ack_pending).sum()
     }

@@ -20,13 +20,13 @@ use serde::Deserialize;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// How long a client id that two clients want is refused to the next one.
+/// How long a client id is refused after a takeover, to slow down flapping.
 const JAIL: Duration = Duration::from_secs(1);
-/// How often, and how long in between, a client waits for one that has its session at work.
+/// Number of attempts to reserve a busy session, and the pause between them.
 const ATTEMPTS: (usize, Duration) = (10, Duration::from_millis(100));
 const DEFAULT_API_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// MQTT in an account.
+/// The MQTT state of one account.
 #[derive(Debug)]
 pub(super) struct Sessions {
     pub(super) ctx: Arc<Context>,
@@ -43,7 +43,7 @@ struct Table {
     by_hash: HashMap<String, Arc<Session>>,
     /// Client ids whose session is being changed.
     busy: HashSet<String>,
-    /// When a client lost its session to another with the same id.
+    /// The time of each client id's latest takeover.
     replaced: HashMap<String, Mono>,
 }
 
@@ -117,7 +117,7 @@ impl Sessions {
         {
             let endpoint = Arc::downgrade(&api.endpoint);
             let sub = Arc::new(Subscription::new(endpoint, subject.as_bytes(), b"", id));
-            // The endpoint is new, and these subjects are valid.
+            // Cannot fail: the endpoint is new and the subjects are valid.
             let _ = api.endpoint.add_sub(api.hub.seed, &sub);
             let _ = api.account.sublist.insert(sub);
         }
@@ -141,8 +141,8 @@ impl Sessions {
         self.api.account.sublist.remove_batch(&subs);
     }
 
-    /// Reserves a client id for a new client. If another client works on the session, waits a little
-    /// for it. The error is the reason for which the new client is closed, and a text for the log.
+    /// Reserves a client id for a new connection, waiting briefly if its session is busy. The error
+    /// holds the close reason and a log line.
     pub(super) async fn reserve(
         self: &Arc<Self>,
         id: &str,
@@ -161,7 +161,7 @@ impl Sessions {
                 flaps
             };
             if flaps {
-                // Two clients have this id, and each would connect again at once.
+                // Two clients share this id. Delay, or they would evict each other in a tight loop.
                 clock.sleep(JAIL).await;
                 return Err((CloseReason::DuplicateClientId, None));
             }
@@ -172,10 +172,10 @@ impl Sessions {
         Err((CloseReason::ProtocolViolation, Some(problem)))
     }
 
-    /// Reserves the session of a client that is connected.
+    /// Reserves the session of a connected client.
     ///
     /// # Errors
-    /// If another client takes it.
+    /// If another client is taking it over or has done so.
     pub(super) fn reserve_own(
         self: &Arc<Self>,
         session: &Session,
@@ -221,7 +221,7 @@ impl Sessions {
         table.replaced.insert(id.to_owned(), now);
     }
 
-    /// The client with this id has left.
+    /// Clears the takeover record of a client id after a disconnect.
     pub(super) fn left(&self, id: &str) {
         self.table.lock().replaced.remove(id);
     }
@@ -305,7 +305,7 @@ impl Service for Sessions {
     }
 }
 
-/// The messages with QoS 1 and 2 of other accounts, for the consumers of this one.
+/// Stores QoS 1 and 2 messages from other accounts for this account's consumers.
 impl Keeper for Sessions {
     fn keep(&self, subject: &[u8], headers: &[u8], payload: &[u8], posts: &mut Posts) {
         if published_qos(headers).is_some_and(|qos| qos > 0) {
@@ -315,7 +315,7 @@ impl Keeper for Sessions {
     }
 }
 
-/// Keeps others from changing a session until it is dropped.
+/// A guard that grants exclusive access to a session.
 pub(super) struct Reserved {
     sessions: Arc<Sessions>,
     id: String,

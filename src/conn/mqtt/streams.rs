@@ -1,5 +1,4 @@
-//! The streams that hold the state of MQTT in an account. What servers before 2.10 wrote is moved to
-//! where it belongs now.
+//! Creates an account's MQTT streams, and migrates the data of servers before 2.10.
 
 use super::api::{Api, ApiError, Get, Nothing, kind, unless};
 use super::names::{MESSAGES, RELEASES, RETAINED, SESSIONS, UNRELEASED};
@@ -94,7 +93,7 @@ pub(super) async fn open(api: &Api, wanted: &Wanted<'_>) -> Result<(), String> {
     update_retained(api, found, &retained).await
 }
 
-/// The configuration of a stream, which is created if it is not there; and whether it was.
+/// Creates a stream if it is missing. Returns its configuration and whether it was created.
 async fn ensure(
     api: &Api,
     wanted: &Wanted<'_>,
@@ -123,7 +122,7 @@ async fn ensure(
     let create = format!("STREAM.CREATE.{}", config.name);
     match api.request::<Info>(kind::CREATE_STREAM, &create, config).await {
         Ok(created) => Ok((created.config.unwrap_or_default(), true)),
-        // Another server was faster.
+        // Another server created the stream first.
         Err(e) if e.is(ApiError::STREAM_EXISTS) => {
             let info = look_up().await?.and_then(|info| info.config);
             Ok((info.unwrap_or_default(), false))
@@ -132,7 +131,7 @@ async fn ensure(
     }
 }
 
-/// Gives the stream of retained messages the form that it has since 2.10, where each subject keeps one.
+/// Migrates the retained messages stream to the layout of 2.10: one message per subject.
 async fn update_retained(
     api: &Api,
     mut found: StreamConfig,
@@ -286,7 +285,7 @@ pub(super) async fn read_retained(api: &Api, inbox: &str) -> Result<u64, ApiErro
         consumer_seq: u64,
     }
     const UNUSED_MAX: Duration = Duration::from_secs(5 * 60);
-    // Of a server before 2.10.11.
+    // Delete the consumer that a server before 2.10.11 may have left.
     let old = format!("{}_{}", RETAINED.0, api.server);
     api.request_only(&format!("CONSUMER.DELETE.{}.{old}", RETAINED.0), &());
     let config = ConsumerConfig {

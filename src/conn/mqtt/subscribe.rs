@@ -23,10 +23,9 @@ use std::time::Duration;
 
 /// The default of `ack_wait`.
 const ACK_WAIT: Duration = Duration::from_secs(30);
-/// All consumers of a session together may leave as many messages unconfirmed as there are packet
-/// identifiers.
+/// Limit on the sum of a session's `max_ack_pending`: the number of packet identifiers.
 const UNCONFIRMED_MAX: i64 = 0xffff;
-/// Longer work on a subscription is logged.
+/// Subscriptions that take longer than this to set up are logged.
 const LONG: Duration = Duration::from_millis(100);
 
 /// A subscription that a client asks for.
@@ -88,8 +87,8 @@ impl Connection {
         filters.iter().map(subject).collect()
     }
 
-    /// Subscribes the client to all that is not refused. `is_new` if it asks now, and gets retained
-    /// messages; otherwise the subscriptions are those of its session.
+    /// Creates the subscriptions and marks the failed ones. `is_new` is true for a SUBSCRIBE, which
+    /// gets retained messages, and false when a session is restored.
     pub(super) async fn subscribe_to(&mut self, asked: &mut [Asked], is_new: bool) {
         let Some(Link { sessions, session }) = self.link.clone() else { return };
         let client = self.inner.who.client.clone();
@@ -102,7 +101,7 @@ impl Connection {
                 ));
                 one.qos = 1;
             }
-            // There, the client would get what its permissions deny.
+            // `$MQTT.` subjects would expose messages that the client's permissions deny.
             let refused = one.subject.starts_with(PREFIX)
                 || one.qos == 2 && !self.receive_releases(&session, &sessions.api, &options).await;
             if refused {
@@ -143,8 +142,8 @@ impl Connection {
         }
     }
 
-    /// Subscribes to messages as they are published. The retained ones wait for [`Self::send_retained`],
-    /// or go before the first that comes.
+    /// Subscribes to live messages. Retained ones are held until [`Self::send_retained`] or the
+    /// first live message, whichever comes first.
     fn listen(
         &self,
         session: &Session,
@@ -155,7 +154,7 @@ impl Connection {
     ) -> bool {
         let hides = topic::begins_with_wildcard(subject.as_bytes());
         let packets = self.retained_packets(session, subject, sid, qos, loaded);
-        // Under the lock, so that messages wait for their route.
+        // Subscribe under the lock, so that no delivery runs before its route exists.
         let mut state = session.lock();
         if !self.inner.who.subscribe_to(&self.inner.state, subject.as_bytes(), sid.as_bytes()) {
             return false;
@@ -180,7 +179,7 @@ impl Connection {
         let endpoint = &self.client.endpoint;
         for (subject, message) in loaded {
             let pattern = pattern.as_bytes();
-            // The flag that tells it faster is set only once the client has the subscription.
+            // Check directly: `DENY_FILTER` is not set until the subscription exists.
             let denied = endpoint.delivery_denied(subject, b"");
             if denied || !subject::matches(subject, pattern) || topic::is_hidden(pattern, subject) {
                 continue;
@@ -223,9 +222,9 @@ impl Connection {
         packets
     }
 
-    /// Sends the retained messages that wait, in the order in which the client asked.
+    /// Sends the held retained messages, in the order of the topic filters.
     fn send_retained(&self, session: &Session, asked: &[Asked]) {
-        // Under the lock, so that no later message overtakes them.
+        // Send under the lock, so that no live message overtakes them.
         let mut state = session.lock();
         for (_, sid) in asked.iter().flat_map(|asked| all_of(&asked.subject)) {
             let Some(route) = state.routes.get_mut(sid.as_bytes()) else { continue };
@@ -237,7 +236,7 @@ impl Connection {
         }
     }
 
-    /// Gives a subscription the consumer that its QoS needs, or takes it away.
+    /// Creates, reuses or deletes a subscription's consumer, as its QoS requires.
     #[allow(clippy::too_many_arguments)]
     async fn consume(
         &self,
@@ -298,7 +297,7 @@ impl Connection {
         subscribed
     }
 
-    /// Creates a consumer. `pending` messages may be unconfirmed by others already.
+    /// Creates a consumer. `pending` is the total `max_ack_pending` of the session's other ones.
     async fn create(
         &self,
         api: &Api,
@@ -399,8 +398,8 @@ impl Connection {
             config
         };
         self.inner.who.unsubscribe_from(config.deliver_subject.as_bytes());
-        // A server that stops right after the answer to the client must not leave it behind. Without
-        // an answer from JetStream, the client still is unsubscribed.
+        // Await the deletion, so that a shutdown right after the UNSUBACK leaks no consumer. The
+        // client is unsubscribed even if the deletion fails.
         let _ = delete_consumer(api, MESSAGES.0, &config.durable_name).await;
     }
 }
@@ -415,7 +414,7 @@ fn all_of(subject: &str) -> Vec<(&str, String)> {
     all
 }
 
-/// Stands for the consumer that retained messages do not have.
+/// The pseudo consumer name under which a subscription's retained messages are tracked in flight.
 fn retained_for(sid: &str) -> Arc<str> {
     format!("$MQTT_rmsgs/{sid}").into()
 }

@@ -12,7 +12,7 @@ use crate::wire::x509::PeerCert;
 use std::fmt::Display;
 use std::time::Duration;
 
-/// What a `cluster` or `gateway` block demands of servers that connect.
+/// The authentication rules of a `cluster` or `gateway` block.
 pub(in crate::conn) struct Admission<'a> {
     pub tls: Option<&'a TlsOptions>,
     pub username: &'a str,
@@ -62,7 +62,7 @@ impl Connection {
         }
     }
 
-    /// Whether the other server may connect. If its certificate decides, its password does not.
+    /// Authenticates the peer: by certificate if `rules` ask for that, otherwise by password.
     pub(in crate::conn) async fn meets(
         &self,
         rules: Admission<'_>,

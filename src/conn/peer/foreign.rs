@@ -1,4 +1,4 @@
-//! What another server subscribed to, by account.
+//! A peer server's subscriptions, by account.
 
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::account::Accounts;
@@ -19,7 +19,7 @@ pub(in crate::conn) struct Foreign {
 #[derive(Debug, Default)]
 struct Subs {
     by_account: BTreeMap<Box<[u8]>, OfAccount>,
-    /// None may come any more.
+    /// Set when the connection ends, to refuse new subscriptions.
     ended: bool,
 }
 
@@ -55,7 +55,7 @@ impl Foreign {
         let mut changes = of_account.adopt(account);
         match of_account.subs.place(self.hash(sub.subject(), sub.queue()), |held| is(held, &sub)) {
             Place::Held(held) if held.weight() == sub.weight() => return Ok(changes),
-            // Leaf nodes have to learn of the new weight, so this is a new subscription for them.
+            // Replace the subscription, so that the new weight is announced to leaf nodes.
             Place::Held(held) => changes.push(account.sublist.going(std::mem::replace(held, sub))),
             Place::Free(free) => free.insert(sub),
         }
@@ -63,8 +63,8 @@ impl Foreign {
         Ok(changes)
     }
 
-    /// Keeps a subscription until [`Foreign::adopt`] brings its account. Gives it back if that has
-    /// happened already.
+    /// Holds a subscription until [`Foreign::adopt`] supplies its account. Returns the subscription
+    /// if the account is already there.
     pub(super) fn defer(&self, account: &[u8], sub: Subscription) -> Option<Subscription> {
         let mut subs = self.subs.lock();
         let of_account = subs.of(account)?;
@@ -84,7 +84,7 @@ impl Foreign {
         account.sublist.apply(&mut changes.unwrap_or_default().into_vec());
     }
 
-    /// Removes the subscriptions of these origins.
+    /// Removes the subscriptions to `subject` and `queue` whose origin satisfies `is_origin`.
     pub(super) fn remove(
         &self,
         account: &[u8],
@@ -108,13 +108,13 @@ impl Foreign {
         changes
     }
 
-    /// Ends all subscriptions, for good.
+    /// Removes all subscriptions and refuses new ones.
     pub(in crate::conn) fn end(&self) {
         self.subs.lock().ended = true;
         self.end_where(|_, _| true);
     }
 
-    /// Ends the subscriptions that are `unwanted`, which also gets the name of their account.
+    /// Removes the subscriptions for which `unwanted(account name, subscription)` holds.
     pub(in crate::conn) fn end_where(&self, unwanted: impl Fn(&[u8], &Subscription) -> bool) {
         let mut ended = Vec::new();
         for (name, OfAccount { account, subs }) in &mut self.subs.lock().by_account {
@@ -147,7 +147,7 @@ impl Foreign {
 }
 
 impl Subs {
-    /// `None` once the connection has ended.
+    /// An account's entry, created if missing; `None` once the connection has ended.
     fn of(&mut self, account: &[u8]) -> Option<&mut OfAccount> {
         if self.ended {
             return None;
@@ -174,7 +174,7 @@ fn is(a: &Subscription, b: &Subscription) -> bool {
     a.subject() == b.subject() && a.queue() == b.queue() && a.sid() == b.sid()
 }
 
-/// Accounts by name, as far as another server named them.
+/// A cache of the accounts that the peer has named.
 #[derive(Debug, Default)]
 pub(super) struct Named(hashbrown::HashMap<Box<[u8]>, Arc<Account>>);
 

@@ -9,13 +9,13 @@ use std::ops::Deref;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// Whether the other server answers, and how fast.
+/// The keep-alive state and round trip time of a connection.
 #[derive(Debug)]
 pub(in crate::conn) struct Pulse {
     pub rtt: Duration,
     ping_sent: Option<Mono>,
     pings_out: i64,
-    /// When something last came.
+    /// When input last arrived.
     pub last_in: Mono,
 }
 
@@ -25,7 +25,7 @@ impl Pulse {
     }
 }
 
-/// A connection to another server, which is asked regularly whether it is still there.
+/// A server connection that is kept alive by periodic PINGs.
 pub(in crate::conn) trait Pulsing:
     Deref<Target = Connection> + Send + Sync + 'static
 {
@@ -37,7 +37,7 @@ pub(in crate::conn) trait Pulsing:
         None
     }
 
-    /// Whether the other side may get a PING: not while the two agree on compression.
+    /// Whether a PING may be sent; false while compression is being negotiated.
     fn may_ping(&self) -> bool {
         true
     }
@@ -82,8 +82,8 @@ pub(in crate::conn) trait Pulsing:
     }
 }
 
-/// Looks after a connection until it ends. A server must be `known` after `deadline`, if there is one;
-/// otherwise `late` ends the connection.
+/// Starts a connection's PING task. With a `deadline`, the task first waits for it and calls
+/// `late`, which must close a connection that has not authenticated.
 pub(in crate::conn) fn watch<T: Pulsing>(
     server: &Arc<T>,
     deadline: Option<Duration>,

@@ -20,22 +20,22 @@ use std::task::Poll;
 /// Lines between servers may be this many times as long as `max_control_line`.
 const CONTROL_LINE_FACTOR: usize = 16;
 
-/// What operations mean on one kind of connection.
+/// The protocol handler of one kind of server connection.
 pub(in crate::conn) trait Dialect {
-    /// How the log calls the other side.
+    /// The peer's kind in log lines.
     const PEER: &'static str;
 
-    /// Is called before the operations of each read.
+    /// Called at the start of each read.
     fn begin(&mut self) -> Rules;
 
     /// Handles an operation. Returns an event if reading has to pause for it.
     fn operation(&mut self, read: &mut Read<'_>, op: Op<'_>) -> Option<Event>;
 }
 
-/// What holds until the next [`Event`].
+/// The parsing rules and limits, valid until the next [`Event`].
 pub(in crate::conn) struct Rules {
     pub names: Names,
-    /// Whether the handshake is done. Until then, the other side may send only little.
+    /// Whether the handshake is done. Until then, operations have a small size limit.
     pub registered: bool,
     pub max_payload: Option<usize>,
 }
@@ -62,7 +62,7 @@ pub(in crate::conn) struct Reader {
 struct Source {
     from: Kind,
     account: Arc<Account>,
-    /// The cluster of leaf nodes that published them; empty if others did.
+    /// The leaf node cluster that published the messages; otherwise empty.
     origin: Vec<u8>,
 }
 
@@ -285,8 +285,8 @@ impl Read<'_> {
         Some(denied)
     }
 
-    /// Adds a subscription or changes its weight. If this server lacks the account, the subscription
-    /// waits for it, since the other server will not repeat it.
+    /// Adds a subscription or changes its weight. If this server lacks the account, the
+    /// subscription waits for it, since the other server will not repeat it.
     pub(in crate::conn) fn subscribe(&mut self, args: SubArgs<'_>) {
         let connection = self.connection;
         let endpoint = Arc::downgrade(&connection.endpoint);

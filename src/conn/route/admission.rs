@@ -4,7 +4,7 @@ use super::Route;
 use crate::auth::hook;
 use crate::conn::peer::auth::Admission;
 
-/// What another server logged in with.
+/// The credentials from the peer's CONNECT.
 #[derive(Clone, Debug)]
 pub(super) struct Login {
     pub user: String,
@@ -12,7 +12,7 @@ pub(super) struct Login {
 }
 
 impl Route {
-    /// Whether the other server may connect with its login. True if this server connected.
+    /// Authenticates the peer's credentials. A solicited route has none and passes.
     pub(super) async fn is_admitted(&self) -> bool {
         let Some(login) = self.ctl().login.clone() else { return true };
         let settings = self.ctx.settings.load_full();

@@ -1,4 +1,4 @@
-//! What the servers of a cluster share: its name, and the addresses for clients.
+//! Cluster-wide state: the cluster name and the URLs advertised to clients and leaf nodes.
 
 use crate::auth::users::ConnectionType;
 use crate::conn::context::{Context, Phase};
@@ -6,12 +6,12 @@ use crate::wire::info::Info;
 use crate::wire::server_info::{ServerInfo, line};
 use std::sync::Arc;
 
-/// Picks the addresses for clients over TCP or over WebSocket from what a server tells.
+/// Selects the TCP or the WebSocket client URLs from a server's INFO.
 type Urls = fn(&ServerInfo) -> &[String];
 
 impl Context {
-    /// Whether this server belongs to a cluster of that name, or joins it now. It does if nobody
-    /// configured its own name, and the other one is configured or comes later in the alphabet.
+    /// Adopts a peer's cluster name if the local name is dynamic and the peer's is configured or
+    /// sorts later. `chosen` means that the peer's name is dynamic. Returns whether it was adopted.
     pub(super) fn joins_cluster(&self, name: &str, chosen: bool) -> bool {
         let Some(routes) = &self.routes else { return false };
         let mut joins = false;
@@ -68,7 +68,7 @@ impl Context {
         });
     }
 
-    /// Tells clients that another server is gone or going.
+    /// Withdraws the client URLs of a server that left or entered lame duck mode.
     pub(super) fn forget_client_urls(&self, server: &ServerInfo) {
         let mut others: Vec<_> = self.routes.iter().flat_map(|routes| routes.servers()).collect();
         others.retain(|other| other.server_id != server.server_id);

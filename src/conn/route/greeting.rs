@@ -24,7 +24,7 @@ use crate::conn::trace;
 use crate::wire::server_info::{ServerInfo, Subjects, line};
 use std::sync::Arc;
 
-/// Gossip modes, as numbers between servers.
+/// The values of `gossip_mode` in INFO.
 pub(super) const USUAL: u8 = 0;
 pub(super) const QUIET: u8 = 1;
 pub(super) const LOUD: u8 = 2;
@@ -54,8 +54,8 @@ impl Route {
         }
     }
 
-    /// Agrees on compression by the first INFO. If there is to be some, returns true: both servers
-    /// then greet each other anew.
+    /// Negotiates compression from the first INFO. Returns true if compression starts, in which
+    /// case the servers exchange INFOs again.
     pub(super) async fn agree(&self, json: &[u8], input: &mut Input) -> Result<bool, CloseReason> {
         let Some(routes) = self.ctx.routes.as_ref().filter(|_| self.ctl().compression.is_none())
         else {
@@ -82,7 +82,7 @@ impl Route {
         Ok(true)
     }
 
-    /// Follows a reload that changed how routes are compressed.
+    /// Applies compression options that a reload changed.
     pub fn follow_compression(&self) {
         let agreed = self.ctl().compression;
         if let Some(agreed) = agreed {
@@ -126,7 +126,7 @@ impl Route {
         };
         info.route_account.clone_from(&account);
         if info.ip.is_empty() {
-            // Others reach the server where this one does, at the port that it names.
+            // Build the peer's gossip URL from its observed address and its announced port.
             let host = self.peer.map(|peer| peer.ip().to_string()).unwrap_or_default();
             let host = if host.contains(':') { format!("[{host}]") } else { host };
             info.ip = format!("nats-route://{host}:{}/", info.port);
@@ -165,7 +165,7 @@ impl Route {
                 if more {
                     self.ctl().next = self.ctl_target(gossip);
                 }
-                // Measures the round trip time. A pool grows after the answer.
+                // Measure the round trip time. The PONG also starts the next pool connection.
                 self.send_ping();
             }
             Added::Duplicate => {
@@ -237,7 +237,7 @@ impl Route {
         Checker::compile(&Arc::new(permissions), &CheckerIds::default()).ok().map(Arc::new)
     }
 
-    /// Tells the other servers about this one.
+    /// Gossips this route's peer to the other servers.
     fn spread(&self, info: &ServerInfo, gossip: u8) {
         let Some(routes) = &self.ctx.routes else { return };
         let target = self.ctl().target.clone();
@@ -268,7 +268,7 @@ impl Route {
         }
     }
 
-    /// Connects to a server that this one tells about, unless it is known.
+    /// Solicits a route to a gossiped server, unless it is connected or configured.
     fn learn_of(&self, info: &ServerInfo) {
         let Some(routes) = &self.ctx.routes else { return };
         let account = &info.route_account;
@@ -291,7 +291,7 @@ impl Route {
         }
         let target = Target::learned(url, account, info.gossip_mode);
         if self.ctl().alone && account.is_empty() {
-            // Servers without pools do not tell about the connections of single accounts.
+            // Servers without pools do not gossip dedicated routes, so solicit those here.
             for account in routes.pinned().iter() {
                 self.ctx.solicit(Target { account: account.clone(), ..target.clone() }, true);
             }
@@ -311,7 +311,7 @@ impl Route {
     }
 }
 
-/// Subjects as INFO has them.
+/// Converts permissions to their form in INFO.
 pub fn told_subjects(subjects: &Option<SubjectPermission>) -> Option<Subjects> {
     let subjects = subjects.as_ref()?;
     Some(Subjects { allow: subjects.allow.clone(), deny: subjects.deny.clone() })

@@ -1,4 +1,4 @@
-//! How a route is looked after.
+//! A route's keep-alive and authentication deadline.
 
 use super::Route;
 use crate::broker::CloseReason;
@@ -12,7 +12,7 @@ use std::time::Duration;
 const INTERVAL_MAX: Duration = Duration::from_secs(30);
 
 impl Route {
-    /// Looks after the connection from now on. Who must authenticate has this long.
+    /// Starts the PING task. With `auth_timeout`, the peer's CONNECT must arrive within it.
     pub(super) fn keep_alive(self: &Arc<Self>, auth_timeout: Option<Duration>) {
         watch(self, auth_timeout, |route: &Self| {
             if route.ctl().said_id.is_empty() {

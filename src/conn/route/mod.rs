@@ -1,22 +1,22 @@
 //! Routes: the connections between the servers of a cluster.
 //!
 //! ```text
-//! opening.rs   from accepting or connecting to the CONNECT and INFO that begin a route
+//! opening.rs   connection setup and teardown
 //! admission.rs which servers may join
-//! session.rs   what its operations mean
-//! cluster.rs   its name, and the addresses for clients
-//! greeting.rs  what the other server's INFO says, and what follows from it
-//! solicit.rs   connecting to configured and learned servers, again and again if necessary
+//! session.rs   protocol operations
+//! cluster.rs   the cluster name and advertised client URLs
+//! greeting.rs  INFO handling and gossip
+//! solicit.rs   connecting to configured and gossiped servers, with retries
 //! registry.rs  the servers of the cluster, and the connections to each
-//! telling.rs   passes on what this server's subscribers are interested in
+//! telling.rs   announces this server's interest
 //! pool.rs      changes of the pool size and of the accounts with dedicated routes
-//! review.rs    what a changed `cluster` block means for them
+//! review.rs    applies a reloaded `cluster` block to open routes
 //! keepalive.rs PING, PONG and deadlines
 //! snapshot.rs  what monitoring shows
 //! ```
 //!
-//! Two servers have a pool of connections. An account always uses the same one, and some accounts have
-//! one of their own. Messages and interest of an account therefore stay in order.
+//! Two servers have a pool of connections. An account always uses the same one, and some accounts
+//! have one of their own. Messages and interest of an account therefore stay in order.
 
 mod admission;
 mod cluster;
@@ -51,15 +51,15 @@ use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// Where this server connects to.
+/// The destination of a solicited route.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub url: Url,
     /// Whether the route is configured, not discovered by gossip.
     pub configured: bool,
-    /// The only account that the connection is for; empty for all.
+    /// The account of a dedicated route; otherwise empty.
     pub account: String,
-    /// See [`greeting`].
+    /// The gossip mode; see [`greeting`].
     pub gossip: u8,
     /// The address to try first, so that a pool leads to one server even if the URL names many.
     pub address: Option<SocketAddr>,
@@ -89,26 +89,26 @@ pub struct Route {
 
 #[derive(Debug, Default)]
 struct Ctl {
-    /// Where this server connected to; `None` if the other one did.
+    /// The destination of a solicited route; `None` for an accepted one.
     target: Option<Target>,
-    /// The other server, once its INFO came.
+    /// The peer's INFO, once received.
     remote: Option<Arc<ServerInfo>>,
-    /// The server's id as its CONNECT says.
+    /// The server id from the peer's CONNECT.
     said_id: String,
     /// The credentials of an inbound route.
     login: Option<admission::Login>,
-    /// The only account that the connection is for; empty for all.
+    /// The account of a dedicated route; otherwise empty.
     account: String,
-    /// Its place in the pool, once it is registered.
+    /// The route's pool index, once it is registered.
     index: Option<usize>,
-    /// Whether the other server has only this connection.
+    /// Whether this is the only route to the peer, because one side does not use pools.
     alone: bool,
-    /// Whether not to connect again.
+    /// Set to prevent a reconnect.
     done: bool,
-    /// What the next PONG starts.
+    /// The next pool connection, to be solicited when a PONG arrives.
     next: Option<Target>,
     permissions: Option<Arc<Checker>>,
-    /// What the two servers agreed on, once they have.
+    /// The compression mode, once negotiated.
     compression: Option<Mode>,
     /// Whether this is a dedicated route that waits for its first PONG.
     takes_over: bool,
@@ -141,7 +141,7 @@ impl Route {
         self.ctl.lock()
     }
 
-    /// Its id.
+    /// The connection id.
     pub fn rid(&self) -> u64 {
         self.endpoint.id
     }
@@ -151,7 +151,7 @@ impl Route {
         self.ctl().target.is_some()
     }
 
-    /// Closes the connection. With `done`, this server does not connect there again.
+    /// Closes the connection; `done` prevents a reconnect.
     fn end(&self, reason: CloseReason, done: bool) {
         self.ctl().done |= done;
         self.endpoint.close(reason);

@@ -18,7 +18,7 @@ pub async fn accept(ctx: Arc<Context>, stream: Stream, peer: Option<SocketAddr>)
     serve(ctx, stream, peer, None).await;
 }
 
-/// Serves a connection until it ends. `target` is where this server connected to, if it did.
+/// Serves a route until it ends. `target` is set for a solicited one.
 pub(super) async fn serve(
     ctx: Arc<Context>,
     stream: Stream,
@@ -41,7 +41,8 @@ pub(super) async fn serve(
 }
 
 impl Route {
-    /// Says who this server is. It answers the other server's INFO with its own, if it connected.
+    /// Starts the handshake: sends INFO on an accepted route, CONNECT on a solicited one. The
+    /// latter sends its INFO after the peer's.
     fn open(self: &Arc<Self>) {
         let settings = self.ctx.settings.load_full();
         let cluster = &settings.options.cluster;
@@ -93,7 +94,7 @@ impl Route {
             loaded: &tls.accepts,
         });
         self.secure(session, cluster.tls_timeout, own, None).await.map_err(|problem| {
-            // Perhaps the certificates have other names by now.
+            // The remembered host name may no longer match the certificates.
             if problem.contains("certificate") {
                 routes.set_certified(None);
             }
@@ -127,8 +128,8 @@ impl Route {
     }
 }
 
-/// The name that the other server's certificate must have. Servers tell each other addresses only, so
-/// this is the first name among the configured ones then, or was before a reload.
+/// The name to verify the peer's certificate against. Gossip spreads IP addresses; for those, this
+/// is the first host name among the configured routes, or the one remembered from before a reload.
 fn certified(routes: &Routes, target: &Target, options: &Options) -> String {
     let name = |url: &Url| {
         let host = url.host.rsplit_once(':').map_or(url.host.as_str(), |(host, _)| host);

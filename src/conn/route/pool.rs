@@ -49,7 +49,7 @@ impl Context {
             routes.set_pool_size(now.pool_size);
             let pooled = routes.all().into_iter().filter(|route| route.ctl().account.is_empty());
             pooled.for_each(|route| route.end(CloseReason::RouteRemoved, false));
-            // Closed routes bring no answers.
+            // The closed routes cannot confirm the pin requests.
             asked = 0;
         }
         if !added.is_empty() {
@@ -57,7 +57,8 @@ impl Context {
         }
     }
 
-    /// Waits for the answers first, since servers refuse routes of accounts that they did not pin.
+    /// Solicits dedicated routes once the peers have confirmed the pin; until then they refuse
+    /// them.
     async fn connect_pinned(
         self: Arc<Self>,
         accounts: Vec<String>,
@@ -90,7 +91,7 @@ impl Routes {
         self.pooled().for_each(|route| route.note_moved(account));
     }
 
-    /// Returns how many servers were asked.
+    /// Asks the other servers to pin an account; returns how many were asked.
     fn ask_to_pin(&self, account: &str, request: &Arc<PinRequest>, pool_size: i64) -> u32 {
         let info = ServerInfo {
             route_pool_size: pool_size,
@@ -98,7 +99,7 @@ impl Routes {
             route_acc_add_reqid: request.id.clone(),
             ..ServerInfo::default()
         };
-        // On the account's own place in the pool, the request follows its last subscription.
+        // Use the account's own pool route, so that the request follows its last subscription.
         let index = super::telling::place(usize::try_from(pool_size).unwrap_or(0), account);
         let mut asked = 0;
         for route in self.pooled().filter(|route| route.ctl().index == Some(index)) {
@@ -149,8 +150,8 @@ impl Route {
         }
     }
 
-    /// The other server has accepted this dedicated route. Forgets the subscriptions that were still
-    /// under way in its pool when the account was pinned here.
+    /// The other server has accepted this dedicated route. Forgets the subscriptions that were
+    /// still under way in its pool when the account was pinned here.
     pub(super) fn take_over_from_pool(&self) {
         let Some(routes) = &self.ctx.routes else { return };
         let account = self.ctl().account.clone();
@@ -158,8 +159,9 @@ impl Route {
         pool.for_each(|route| route.note_moved(&account));
     }
 
-    /// The other server subscribes on this pooled route, so it has unpinned the account and closed its
-    /// dedicated route. That may not be noticed yet, and messages would take both routes meanwhile.
+    /// The other server subscribes on this pooled route, so it has unpinned the account and closed
+    /// its dedicated route. That may not be noticed yet, and messages would take both routes
+    /// meanwhile.
     pub(super) fn take_over_from_dedicated(&self, account: &str) {
         for route in self.ctx.routes.iter().flat_map(|routes| routes.registered()) {
             let is_established = {
@@ -178,7 +180,8 @@ impl Route {
         id(self) == id(other)
     }
 
-    /// The reader ends the subscriptions itself, since its batch may be about to add some of them.
+    /// Asks the reader to drop an account's subscriptions. Only the reader can do so safely, since
+    /// its batch may be about to add some.
     fn note_moved(&self, account: &str) {
         self.ctl().moved.push(account.to_owned());
         self.review();

@@ -17,7 +17,7 @@ use std::sync::{Arc, Weak};
 /// The routes of a server.
 #[derive(Debug)]
 pub struct Routes {
-    /// Who learns of the interest of this server's subscribers.
+    /// The routes to which local interest is announced.
     pub audience: Arc<Audience>,
     /// TLS between the servers, if the cluster uses it.
     tls: ArcSwapOption<PeerTls>,
@@ -26,7 +26,7 @@ pub struct Routes {
 
 #[derive(Debug, Default)]
 struct State {
-    /// What this server says of itself.
+    /// This server's route INFO.
     info: ServerInfo,
     /// Most connections of a pool; 0 without pools.
     pool_size: usize,
@@ -35,13 +35,13 @@ struct State {
     own_addresses: BTreeSet<SocketAddr>,
     /// The other servers by id.
     servers: BTreeMap<String, Server>,
-    /// The connections of accounts with their own, by account and server.
+    /// Dedicated routes, by account and server id.
     own: BTreeMap<(String, String), Arc<Route>>,
     /// Connections that are not registered yet.
     opening: BTreeMap<u64, Arc<Route>>,
-    /// The name in the certificates of servers whose addresses alone are known.
+    /// The host name to verify certificates against when a URL has an IP address.
     certified: Option<String>,
-    /// No connections may come any more.
+    /// Set at shutdown, to refuse new connections.
     ended: bool,
 }
 
@@ -49,29 +49,29 @@ struct State {
 #[derive(Debug)]
 struct Server {
     info: Arc<ServerInfo>,
-    /// Names it in the reply subjects of requests to other clusters.
+    /// The hash of the server's id, as in gateway reply prefixes.
     hash: String,
     pool: Vec<Option<Arc<Route>>>,
 }
 
-/// What became of a connection whose INFO came.
+/// The outcome of registering a route.
 pub(super) enum Added {
-    /// It is registered.
+    /// The route is registered.
     Yes {
-        /// It is the first one to that server, or the only one for its account.
+        /// The route is the first of its pool, or a dedicated one.
         first: bool,
-        /// Its place in the pool.
+        /// The pool index.
         index: usize,
         /// The accounts that it carries.
         carries: Carries,
         /// The pool has room for another one.
         more: bool,
     },
-    /// There is one already.
+    /// An equivalent route already exists.
     Duplicate,
-    /// The other server asks for something impossible.
+    /// The peer's pool size, pool index or account is invalid.
     Refused(String),
-    /// This server is ending.
+    /// This server is shutting down.
     Ending,
 }
 
@@ -85,12 +85,12 @@ impl Routes {
         Self { audience, tls: ArcSwapOption::empty(), state }
     }
 
-    /// Uses TLS from now on, or does not.
+    /// Sets the TLS configuration for new routes; `None` disables TLS.
     pub fn set_tls(&self, tls: Option<PeerTls>) {
         self.tls.store(tls.map(Arc::new));
     }
 
-    /// What was loaded from the `tls` block.
+    /// The loaded `tls` block.
     pub fn tls(&self) -> Option<Arc<PeerTls>> {
         self.tls.load_full()
     }
@@ -112,17 +112,17 @@ impl Routes {
         self.state.lock()
     }
 
-    /// Sets what this server says of itself.
+    /// Sets this server's route INFO.
     pub fn introduce(&self, info: ServerInfo) {
         self.state().info = info;
     }
 
-    /// Changes what this server says of itself, and returns it.
+    /// Modifies this server's route INFO.
     pub(super) fn rename(&self, change: impl FnOnce(&mut ServerInfo)) {
         change(&mut self.state().info);
     }
 
-    /// What this server says of itself.
+    /// This server's route INFO.
     pub fn info(&self) -> ServerInfo {
         self.state().info.clone()
     }
@@ -133,7 +133,7 @@ impl Routes {
         state.pool_size > 1 || !state.pinned.load().is_empty()
     }
 
-    /// The accounts with connections of their own.
+    /// The accounts with dedicated routes.
     pub(super) fn pinned(&self) -> Arc<Vec<String>> {
         self.state().pinned.load_full()
     }
@@ -173,7 +173,7 @@ impl Routes {
         !state.ended
     }
 
-    /// Whether there is a connection to this server, for all accounts or for this one.
+    /// Whether server `id` has a dedicated route for `account` or, if that is empty, a pool route.
     pub(super) fn knows(&self, id: &str, account: &str) -> bool {
         let state = self.state();
         match account {
@@ -237,7 +237,7 @@ impl Routes {
             server.pool.iter().flatten().for_each(|other| other.learn_from(route));
             return Added::Duplicate;
         };
-        // All connections of a pool are made by the same server, also after one broke.
+        // Share the target within the pool, so that the same side reconnects any broken route.
         if solicited {
             server.pool.iter().flatten().for_each(|other| other.learn_from(route));
         } else if let Some(other) = server.pool.iter().flatten().find(|other| other.is_solicited())
@@ -281,12 +281,12 @@ impl Routes {
         state.servers.remove(&id).map(|server| server.info)
     }
 
-    /// Lets no connections come any more.
+    /// Refuses all further connections.
     pub fn end(&self) {
         self.state().ended = true;
     }
 
-    /// All connections, those that are not registered yet, too.
+    /// All connections, including unregistered ones.
     pub fn all(&self) -> Vec<Arc<Route>> {
         let state = self.state();
         let pools = state.servers.values().flat_map(|server| server.pool.iter().flatten());
@@ -356,8 +356,8 @@ impl State {
 }
 
 impl Route {
-    /// Takes over where `other` was to connect, since this connection stays in its place. When it
-    /// breaks, this server connects again.
+    /// Copies the target of `other`, so that this route reconnects when it breaks. A configured
+    /// target replaces a gossiped one.
     fn learn_from(&self, other: &Self) {
         if std::ptr::eq(self, other) {
             return;

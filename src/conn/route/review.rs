@@ -10,7 +10,7 @@ use crate::wire::server_info::ServerInfo;
 use std::sync::Arc;
 
 impl Context {
-    /// Applies changed settings to the connections that there are.
+    /// Applies reloaded settings to the open routes.
     pub fn review_routes(&self, before: &Options, now: &Options) {
         let Some(routes) = &self.routes else { return };
         let accounts = self.accounts.all();
@@ -37,10 +37,10 @@ impl Context {
 }
 
 impl Route {
-    /// Lets other subjects cross than before.
+    /// Applies changed route permissions.
     fn change_permissions(&self) {
         let (Some(routes), Some(index)) = (&self.ctx.routes, self.ctl().index) else { return };
-        // Servers of the first protocol level cannot take changed permissions.
+        // Servers of protocol version 0 cannot update permissions without a reconnect.
         if self.ctl().remote.as_ref().is_some_and(|remote| remote.proto == 0) {
             return self.end(CloseReason::RouteRemoved, false);
         }
@@ -62,7 +62,7 @@ impl Route {
         });
     }
 
-    /// Passes on what this server's subscribers want in each account that the connection carries.
+    /// Calls `tell` with the local interest of each account that the route carries.
     pub(super) fn each_interest(&self, link: &Link, tell: impl Fn(&str, &[Wish<'_>])) {
         for account in self.ctx.accounts.all().iter().filter(|account| link.carries(&account.name))
         {
@@ -80,8 +80,8 @@ impl Route {
         self.subs.end_where(|_, sub| !permissions.can_subscribe(sub.subject(), None));
     }
 
-    /// Notes that the other server lets other subjects cross. If it offers more, it has to learn again
-    /// what this one wants.
+    /// Records the peer's changed permissions. If its exports changed, resends the local interest,
+    /// since the peer dropped the subscriptions that it denied.
     pub(super) fn follow_remote(&self, before: &ServerInfo, info: ServerInfo) {
         if (&before.import, &before.export) == (&info.import, &info.export) {
             return;

@@ -1,4 +1,4 @@
-//! The dialect of routes.
+//! Handles the protocol operations of a route.
 
 use super::Route;
 use super::admission::Login;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// The state of a route that operations need. Only events change it.
 struct Session<'a> {
     route: &'a Route,
-    /// The only account that the connection is for; empty for all.
+    /// The account of a dedicated route; otherwise empty.
     own: String,
     registered: bool,
     /// See [`crate::wire::server_info::ServerInfo::omits_unsub_origin`].

@@ -22,7 +22,7 @@ pub struct RouteSnapshot {
 }
 
 impl Route {
-    /// Its current state, once the other server introduced itself.
+    /// The current state; `None` before the peer's INFO.
     pub fn snapshot(&self) -> Option<RouteSnapshot> {
         let subs = self.subs.all();
         let activity = self.activity();

@@ -1,4 +1,4 @@
-//! Connects to the servers of the cluster, again and again if necessary.
+//! Solicits routes, with retries.
 
 use super::greeting::USUAL;
 use super::{Route, Target, opening};
@@ -11,7 +11,7 @@ use crate::conn::peer::dial::{DIAL, PAUSE, PAUSE_MAX, is_reported};
 use crate::wire::server_info::ServerInfo;
 use std::sync::Arc;
 
-/// After so many collisions in a row, something else is wrong, and the usual pause applies.
+/// After this many collisions in a row, assume another cause and use the usual pause.
 const COLLISIONS_MAX: u8 = 5;
 
 impl Context {
@@ -30,8 +30,7 @@ impl Context {
         }
     }
 
-    /// Follows a reload: ends connections to servers that are not configured any more, and connects to
-    /// new ones.
+    /// Applies a reload: closes the routes removed from the configuration and solicits new ones.
     pub fn change_routes(self: &Arc<Self>, before: &[Url], options: &Options) {
         let Some(routes) = &self.routes else { return };
         for route in routes.all() {
@@ -53,7 +52,7 @@ impl Context {
                 let peer = stream.peer_addr();
                 let target = Target { address: peer, ..target };
                 let serving = opening::serve(ctx.clone(), stream, peer, Some(target));
-                // The connection outlives the scope's end, to say goodbye.
+                // Not abortable, so that the connection can close cleanly at shutdown.
                 ctx.tasks.spawn(serving);
             }
         });
@@ -87,7 +86,7 @@ impl Context {
         None
     }
 
-    /// `None` if the URL names no other server than this one.
+    /// Dials the target; `None` if all of its addresses are this server's own.
     async fn dial_route(&self, target: &Target) -> Result<Option<Stream>, String> {
         let mut addresses = self.resolve(&target.url).await?;
         addresses.retain(|at| !self.routes.as_ref().is_some_and(|routes| routes.is_excluded(at)));
@@ -98,7 +97,7 @@ impl Context {
         self.dial_any(&addresses, DIAL).await.map(Some)
     }
 
-    /// Whether the configuration still names this server.
+    /// Whether `target` is still wanted: a reload may have removed its URL or unpinned its account.
     fn wants(&self, target: &Target) -> bool {
         let options = &self.settings.load().options;
         let is_there = || options.routes.contains(&target.url);
@@ -121,8 +120,8 @@ impl Context {
 }
 
 impl Route {
-    /// Connects to a server without pools after its connection ended: it may be an older one that is
-    /// being replaced, and the new one has pools, and connections for single accounts.
+    /// Solicits pooled and dedicated routes to a server whose single route ended, since it may be
+    /// restarting with a version that supports them.
     pub(super) fn connect_to_newer(&self, server: &ServerInfo) {
         let known = self.ctl().target.clone();
         let learned = || {
@@ -137,8 +136,8 @@ impl Route {
         }
     }
 
-    /// Whether the other server closed this route before accepting it, and kept others. That happens if
-    /// both connect for the same place at once, and leaves some accounts without any route.
+    /// Whether the peer closed this route before accepting it, but kept others. That happens if
+    /// both sides solicit the same pool index at once, and leaves some accounts without a route.
     fn collided(&self, reason: CloseReason) -> bool {
         use CloseReason::{ClientClosed, ReadError, WriteError};
         let unanswered = self.pulse().rtt.is_zero();
@@ -148,7 +147,7 @@ impl Route {
             && remote.is_some_and(|(remote, routes)| routes.knows(&remote.server_id, ""))
     }
 
-    /// Connects again after the connection ended, if this server did before.
+    /// Schedules the reconnect of a solicited route.
     pub(super) fn connect_again(&self, reason: CloseReason) {
         let ctx = &self.ctx;
         let target = {
@@ -166,8 +165,7 @@ impl Route {
         let pause = ctx
             .reconnect_pause(collided || !target.configured || reason == CloseReason::RouteRemoved);
         let next = ctx.clone();
-        // Of two servers that call each other, one keeps its connection. The other one only looks whether
-        // that is still there.
+        // After a duplicate, reconnect only when the surviving route is gone or its pool has gaps.
         let is_double = reason == CloseReason::DuplicateRoute;
         let known = self.ctl().remote.as_ref().map(|remote| remote.server_id.clone());
         let known = known.filter(|_| is_double);

@@ -1,4 +1,4 @@
-//! Passes on what this server's subscribers are interested in.
+//! Announces this server's interest on routes.
 
 use crate::auth::permissions::Checker;
 use crate::broker::Endpoint;
@@ -6,18 +6,18 @@ use crate::broker::interest::{Teller, Wish};
 use arc_swap::ArcSwap;
 use std::sync::Arc;
 
-/// The routes that learn of interest.
+/// The routes to which interest is announced.
 #[derive(Debug, Default)]
 pub struct Audience {
     links: ArcSwap<Vec<Link>>,
 }
 
-/// A route, as far as telling needs it.
+/// The part of a route that interest announcements need.
 #[derive(Clone, Debug)]
 pub(super) struct Link {
     pub endpoint: Arc<Endpoint>,
     pub accounts: Carries,
-    /// What may be asked of the other server; `None` allows everything.
+    /// Limits which interest is announced; `None` allows everything.
     pub permissions: Option<Arc<Checker>>,
     /// Whether the other server expects no origin in `LS-`.
     pub omits_unsub_origin: bool,
@@ -29,11 +29,11 @@ pub(super) type Pinned = Arc<ArcSwap<Vec<String>>>;
 /// The accounts that a route carries.
 #[derive(Clone, Debug)]
 pub(super) enum Carries {
-    /// All, since the other server has no other connection.
+    /// All accounts, since this is the only route to the peer.
     All,
     /// The accounts of this pool index, except those with a dedicated route.
     Pool { index: usize, size: usize, pinned: Pinned },
-    /// Only this one.
+    /// One account: a dedicated route.
     One(String),
 }
 
@@ -49,8 +49,7 @@ impl Carries {
     }
 }
 
-/// The place of an account's connection in a pool: its 32 bit FNV-1a hash, as upstream's servers
-/// choose it.
+/// An account's pool index, from the 32-bit FNV-1a hash of its name, as upstream computes it.
 pub(super) fn place(size: usize, account: &str) -> usize {
     let hash = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(16_777_619);
     let hash = account.as_bytes().iter().fold(2_166_136_261, hash);
@@ -67,7 +66,7 @@ impl Audience {
         self.links.rcu(|links| links.iter().filter(others).cloned().collect::<Vec<_>>());
     }
 
-    /// Lets other subjects cross a connection; returns it as it was, and as it is.
+    /// Replaces a route's permissions; returns its old and new link.
     pub(super) fn change(
         &self,
         endpoint: &Arc<Endpoint>,
@@ -90,7 +89,7 @@ impl Audience {
 }
 
 impl Link {
-    /// Whether the other server may be asked for this.
+    /// Whether the import permissions allow announcing this interest.
     pub(super) fn allows(&self, wish: &Wish<'_>) -> bool {
         self.permissions.as_ref().is_none_or(|allowed| allowed.can_publish(wish.subject))
     }

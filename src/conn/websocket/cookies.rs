@@ -5,7 +5,7 @@ use crate::config::websocket::WebsocketOptions;
 use crate::wire::connect::Connect;
 use crate::wire::websocket::handshake::Request;
 
-/// The credentials in the configured cookies; empty ones are missing.
+/// The credentials in the configured cookies; empty where a cookie is absent.
 #[derive(Debug, Default)]
 pub struct Cookies {
     jwt: Secret,
@@ -20,7 +20,7 @@ impl Cookies {
         let mut cookies = Box::<Self>::default();
         let mut found = false;
         for (name, value) in request.cookies() {
-            // An option that is not set names no cookie.
+            // An empty cookie name must not match an unset option.
             match name {
                 "" => continue,
                 name if name == options.jwt_cookie => cookies.jwt = value.into(),
@@ -34,7 +34,7 @@ impl Cookies {
         found.then_some(cookies)
     }
 
-    /// Adds what a CONNECT does not say itself.
+    /// Fills in the credentials that the CONNECT omits.
     pub fn complete(&self, said: &mut Connect) {
         let complete = |said: &mut Secret, cookie: &Secret| {
             if said.is_empty() {

@@ -1,9 +1,10 @@
-//! Connections over WebSocket: from accepting one to the first byte of its protocol. They are clients,
-//! MQTT clients and leaf nodes like all others then; `broker::websocket` frames what they send and get.
+//! Connections over WebSocket: from accepting one to the first byte of its protocol. They are
+//! clients, MQTT clients and leaf nodes like all others then; `broker::websocket` frames what they
+//! send and get.
 //!
 //! ```text
-//! request.rs  the HTTP request: whom to let in, and what its headers decide
-//! origin.rs   from which web pages browsers may connect
+//! request.rs  validates and answers the HTTP upgrade request
+//! origin.rs   the `Origin` check
 //! cookies.rs  credentials in cookies
 //! ```
 
@@ -30,12 +31,12 @@ use std::sync::Arc;
 const NO_TLS: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
-/// Where clients over WebSocket connect.
+/// The WebSocket listener.
 #[derive(Clone, Debug)]
 pub struct Listener {
     /// The configured address.
     pub host: String,
-    /// The real port.
+    /// The bound port.
     pub port: u16,
     /// Whether it needs TLS.
     pub tls: bool,
@@ -53,7 +54,7 @@ impl Listener {
 /// A connection after its HTTP request.
 #[derive(Debug)]
 pub struct Upgraded {
-    /// What the client speaks.
+    /// The protocol inside the frames.
     pub protocol: Protocol,
     /// The WebSocket layer.
     pub session: WebsocketSession,
@@ -67,14 +68,14 @@ pub struct Upgraded {
 
 /// Serves a connection until it ends.
 pub async fn serve(ctx: Arc<Context>, stream: Stream, peer: Option<SocketAddr>) {
-    // Without a time limit, nobody else would notice that a client is gone. One for which this
-    // cannot be set is gone already.
+    // The handshake may have no timeout, so only TCP keep-alive detects a dead client. If setting
+    // it fails, the client is already gone.
     if stream.keep_alive().is_err() {
         return;
     }
     let limit = ctx.settings.load().options.websocket.handshake_timeout;
     let opened = {
-        // Box it, because the connection's task keeps the room for everything that it awaits.
+        // Box this future, or the task would reserve its space for the connection's lifetime.
         let opening = Box::pin(open(&ctx, &stream, peer));
         let in_time = async {
             match limit.is_zero() {
@@ -156,7 +157,7 @@ async fn open(
     Ok(Upgraded { protocol, session, tls, cookies, forwarded_for })
 }
 
-/// Sends the close frame with the reason, if this is a WebSocket connection.
+/// Sets the close frame's status and reason, if this is a WebSocket connection.
 pub fn say_why(out: &Outbound, reason: CloseReason) {
     if let Some(session) = out.websocket().filter(|_| !reason.skips_flush()) {
         session.end_with(close_status(reason), reason.as_str());

@@ -1,9 +1,10 @@
-//! From which web pages browsers may connect. Programs that are no browsers send no `Origin`, or any.
+//! The `Origin` check. It restricts only browsers, since other clients can omit or forge the
+//! header.
 
 use crate::config::url::Url;
 use crate::config::websocket::WebsocketOptions;
 
-/// Where a page comes from.
+/// A normalized web origin.
 #[derive(Debug, PartialEq, Eq)]
 struct Origin {
     scheme: String,
@@ -12,7 +13,7 @@ struct Origin {
 }
 
 impl Origin {
-    /// `host` may have a port; otherwise it is that of the scheme.
+    /// If `host` has no port, uses the scheme's default.
     fn new(scheme: &str, host: &str) -> Self {
         let end = host.rfind(']').unwrap_or(0);
         let (name, port) = match host[end..].rfind(':') {
@@ -24,7 +25,7 @@ impl Origin {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        // Browsers say `null` of local files, which is none.
+        // Browsers send `null` for local files, which fails to parse.
         Url::parse_target(text).map(|url| Self::new(&url.scheme, &url.host))
     }
 }

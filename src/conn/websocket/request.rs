@@ -1,4 +1,4 @@
-//! The HTTP request by which a client asks for WebSocket.
+//! The HTTP upgrade request of a WebSocket client.
 
 use super::cookies::Cookies;
 use super::origin;
@@ -15,20 +15,19 @@ const READ: usize = 4096;
 /// Browsers handle frames of this length best.
 const BROWSER_FRAME_MAX: usize = 4096;
 
-/// What the client speaks, by the path of its request.
+/// The protocol inside the frames, selected by the request path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// That of NATS clients.
     Nats,
-    /// MQTT.
     Mqtt,
-    /// That of leaf nodes.
     Leafnode,
 }
 
 impl Protocol {
+    /// The protocol for a request path.
+    ///
     /// # Errors
-    /// If the server does not listen for it.
+    /// If that protocol is not enabled.
     fn of(path: &str, options: &Options) -> Result<Self, Refused> {
         let (protocol, port, disabled) = if path.ends_with("/mqtt") {
             (Self::Mqtt, options.mqtt.port, "mqtt websocket endpoint not enabled")
@@ -72,7 +71,7 @@ pub(super) async fn answer(options: &Options, carrier: Carrier<'_>) -> Result<Ac
     }
 }
 
-/// Decides on a request, and what to answer.
+/// Validates a request and builds its response.
 fn judge(
     options: &Options,
     carrier: Carrier<'_>,
@@ -97,8 +96,8 @@ fn judge(
     let framing = Framing {
         compressed,
         frame_max: agent.starts_with("Mozilla/").then_some(BROWSER_FRAME_MAX),
-        // Safari cannot read compressed messages in several frames. Other browsers name it, too, but
-        // not its version.
+        // Safari cannot read fragmented compressed messages. Other browsers also send `Safari/`,
+        // but not `Version/`.
         unsplit: agent.contains("Version/") && agent.contains("Safari/"),
         masked: false,
     };
