@@ -1,5 +1,4 @@
-//! Requests that change something: reload the configuration, disconnect a client, or tell it that it
-//! should connect elsewhere.
+//! Requests with side effects: `RELOAD`, `KICK` and `LDM`.
 
 use super::System;
 use super::parameters::Parameters;
@@ -7,10 +6,10 @@ use crate::broker::CloseReason;
 use std::fmt;
 use std::pin::Pin;
 
-/// Ends with the reload; the error says why the running configuration stays.
+/// Completes when the reload does. After an error, the running configuration stays.
 pub type Reloaded = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
-/// What the system account may have the server do.
+/// Server operations that system requests can trigger.
 pub trait Control: Send + Sync + fmt::Debug {
     /// Reads the configuration again.
     fn reload(&self) -> Reloaded;

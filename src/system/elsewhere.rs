@@ -2,13 +2,13 @@
 //! across servers.
 //!
 //! ```text
-//! $SYS.SERVER.ACCOUNT.<account>.CONNS     another server has gained or lost connections of an account
-//! $SYS._INBOX_.<id>                       the same, because server <id> asked
-//! $SYS.SERVER.<id>.STATSZ                 a server is there; if it is new, it is asked
-//! $SYS.SERVER.<id>.SHUTDOWN               a server has ended
-//! $SYS.SERVER.<id>.LAMEDUCK               a server sends its clients away, who need room elsewhere
+//! $SYS.SERVER.ACCOUNT.<account>.CONNS     an account's connection counts on another server
+//! $SYS._INBOX_.<id>                       the same, in response to server <id>
+//! $SYS.SERVER.<id>.STATSZ                 heartbeat; a new server is asked for its counts
+//! $SYS.SERVER.<id>.SHUTDOWN               a server shut down
+//! $SYS.SERVER.<id>.LAMEDUCK               drops a server's counts, so that its clients can move
 //! $SYS._INBOX.<hash>.<number>             answers (`inbox.rs`)
-//! $SYS.LATENCY.M2.<hash>                  how long a service took there
+//! $SYS.LATENCY.M2.<hash>                  service latency measured on another server
 //! ```
 
 use super::System;
@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A server that says nothing for so long is gone.
+/// A server that is silent for this long counts as gone.
 const SILENCE_MAX: Duration = Duration::from_secs(150);
 
 const PATTERNS: [&str; 4] = [
@@ -31,7 +31,7 @@ const PATTERNS: [&str; 4] = [
     "$SYS.SERVER.*.LAMEDUCK",
 ];
 
-/// Another server's number of connections, as far as it matters.
+/// The fields used from another server's connection count event.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Counted {
@@ -53,7 +53,7 @@ struct Ask<'a> {
     acc: &'a str,
 }
 
-/// Whether a subject is one of those above.
+/// Whether `subject` carries another server's event or response, rather than a request.
 pub(super) fn is_told(subject: &str) -> bool {
     ["$SYS.SERVER.", "$SYS._INBOX", LATENCY_SUBJECT].iter().any(|start| subject.starts_with(start))
 }
@@ -67,7 +67,7 @@ impl System {
         format!("$SYS._INBOX_.{}", self.own_id())
     }
 
-    /// Listens to other servers, if there can be any.
+    /// Subscribes to other servers' events and responses, unless this server is standalone.
     pub(super) fn listen(&self) {
         if self.is_alone() {
             return;
@@ -82,7 +82,7 @@ impl System {
         }
     }
 
-    /// Takes what another server tells. Whatever cannot be read is left out.
+    /// Handles another server's event or response; ignores malformed ones.
     pub(super) fn hear(&self, told: &Request) {
         match told.subject.split('.').collect::<Vec<_>>()[..] {
             [_, "SERVER", id, "SHUTDOWN"] => self.forget_server(id),
@@ -105,8 +105,8 @@ impl System {
         routed.max(self.heard.lock().len())
     }
 
-    /// Tells other clusters that an account has a leaf node. Old servers only then send all their
-    /// interest in it.
+    /// Announces an account's leaf node to other clusters. Old servers need this event to send all
+    /// their interest in the account.
     pub(super) fn tell_leaf_account(&self, acc: &str) {
         if self.ctx.gateways.is_some() {
             let body = Body::with_server(&json::compact(&Ask { acc }));
@@ -127,7 +127,7 @@ impl System {
             self.tell_statsz();
             self.ctx.accounts.all().iter().for_each(|account| self.ask_others(account));
         }
-        // Only accounts in use matter; the others are asked for when they are used.
+        // Ignore accounts that are not loaded; their counts are requested on first use.
         let account = self.ctx.accounts.get(&counted.acc).filter(|_| !counted.acc.is_empty());
         if let Some(account) = account {
             let Counted { conns: clients, leafnodes: leafs, .. } = counted;
@@ -163,7 +163,7 @@ impl System {
         });
     }
 
-    /// Forgets servers that ended without a word.
+    /// Forgets servers that went silent without a shutdown event.
     pub(super) fn forget_silent(&self) {
         let now = self.ctx.hub.env.clock().now();
         let silent: Vec<String> = {

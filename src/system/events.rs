@@ -1,4 +1,4 @@
-//! Events: connections that come and go, their number by account, the server's statistics and end.
+//! System events: connects, disconnects, connection counts, server statistics and shutdown.
 
 use super::System;
 use super::message::{Body, Encoding, Message};
@@ -19,30 +19,30 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The time between two events about an account in which nothing changes.
+/// Heartbeat interval of an account's connection count event.
 const ACCOUNT_INTERVAL: Duration = Duration::from_secs(30);
-/// When a new server first publishes its statistics. The time between them then doubles...
+/// Delay before the first `STATSZ` event. The interval then doubles up to [`STATSZ_INTERVAL`].
 const STATSZ_FIRST: Duration = Duration::from_millis(250);
-/// ... up to this.
+/// The steady interval between `STATSZ` events.
 const STATSZ_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A client came.
+/// The event for a client that connected.
 #[derive(Serialize)]
 struct Connect {
     client: ClientInfo,
 }
 
-/// A client left, or was refused.
+/// The event for a client that disconnected or was refused.
 #[derive(Serialize)]
 struct Disconnect {
     client: ClientInfo,
-    /// What it sent.
+    /// Traffic from the client.
     sent: Traffic,
     received: Traffic,
     reason: String,
 }
 
-/// A client was refused because a certificate is not good any more.
+/// The event for a peer that failed the OCSP check.
 #[derive(Serialize)]
 struct PeerReject {
     kind: &'static str,
@@ -50,7 +50,7 @@ struct PeerReject {
     reason: &'static str,
 }
 
-/// The certificate that is not good.
+/// The event for the certificate in a peer's chain that failed the OCSP check.
 #[derive(Serialize)]
 struct LinkInvalid {
     link: CertInfo,
@@ -86,7 +86,7 @@ impl Observer for System {
     fn connected(&self, client: &Client) {
         let subject = format!("$SYS.ACCOUNT.{}.CONNECT", client.account().name);
         if self.is_wanted(&subject) {
-            // As upstream: the round trip time is not known well yet.
+            // As upstream, omit the round trip time, which is only an estimate so far.
             let client = ClientInfo { rtt: Default::default(), ..self.named(&client.snapshot()) };
             self.tell(&subject, "client_connect", &Connect { client });
         }
@@ -174,7 +174,7 @@ impl SystemPublisher for System {
 }
 
 impl System {
-    /// How events name a connection.
+    /// A connection's description in events.
     fn named(&self, snapshot: &Snapshot) -> ClientInfo {
         let stop = snapshot.stop_ns.map(Time::from_unix_ns);
         ClientInfo { stop, name_tag: self.name_tag(&snapshot.account), ..snapshot.info() }
@@ -204,7 +204,7 @@ impl System {
         Message { account, subject, reply: Vec::new(), encoding: Encoding::Plain, body }
     }
 
-    /// The text of an event.
+    /// Encodes an event with its type, id and timestamp.
     fn event(&self, kind: &str, event: &impl Serialize) -> Body {
         let (id, time) = (unique_id(&mut self.ctx.hub.rng()), Time::from_unix_ns(self.now_ns()));
         let mut head = format!("{{\"type\":\"io.nats.server.advisory.v1.{kind}\",\"id\":\"{id}\"");
@@ -220,8 +220,8 @@ impl System {
         self.event("account_connections", &account_stat(account))
     }
 
-    /// As upstream, the global account is not counted. There are two subjects, since there are old
-    /// tools.
+    /// Publishes an account's connection counts, on both the current and the legacy subject. As
+    /// upstream, skips the global account.
     fn tell_connections(&self, account: &Account) {
         if account.id == self.ctx.accounts.global().id {
             return;
@@ -237,7 +237,7 @@ impl System {
         }
     }
 
-    /// Repeats the numbers of connections, forever.
+    /// Publishes the connection counts periodically. Never returns.
     pub async fn repeat_connections(&self) {
         loop {
             self.ctx.hub.env.clock().sleep(ACCOUNT_INTERVAL).await;
@@ -265,16 +265,16 @@ impl System {
         }
     }
 
-    /// Tells that the server accepts no more clients.
+    /// Publishes the `LAMEDUCK` event.
     pub fn tell_lame_duck(&self) {
         self.tell_end("LAMEDUCK");
     }
 
-    /// Tells that the server ends. This is its last message; returns once it is on its way.
+    /// Publishes the `SHUTDOWN` event, the server's last, and waits until the outbox is empty.
     pub async fn tell_shutdown(&self) {
         self.tell_end("SHUTDOWN");
         self.ended.store(true, Ordering::Release);
-        // Another thread may be publishing it, and waits for nobody.
+        // Another thread may be draining the outbox. It never blocks, so this ends soon.
         while !self.outbox.is_idle() {
             tokio::task::yield_now().await;
         }
@@ -283,7 +283,7 @@ impl System {
     fn tell_end(&self, which: &str) {
         let subject = self.own_subject(which);
         if self.is_wanted(&subject) {
-            // The message is the server itself.
+            // The body is just the server info.
             self.send(self.message(&subject, Body::Around(Vec::new(), Vec::new())));
         }
     }

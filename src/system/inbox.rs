@@ -26,7 +26,7 @@ impl Drop for Answers {
 }
 
 impl System {
-    /// How subjects name this server.
+    /// The hash of this server's name, used in subjects.
     pub(super) fn hash(&self) -> String {
         short_hash(&self.ctx.info.load().server_name)
     }
@@ -60,7 +60,7 @@ impl System {
         if self.is_alone() || !subject::is_valid_literal_subject(subject.as_bytes()) {
             return;
         }
-        // Without the client's headers, which could ask for a trace in the system account.
+        // Drop the client's headers, which could request a trace in the system account.
         let body = Body::Plain(request.payload.clone());
         let Some(mut answers) = self.ask_servers(&subject, body) else { return };
         let (system, request) = (self.clone(), request.without_payload());

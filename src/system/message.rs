@@ -1,4 +1,4 @@
-//! Messages of the system account, and how they name the server.
+//! Encodes system messages and publishes them in order.
 
 use super::System;
 use super::turns::Pushed;
@@ -16,7 +16,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// The server, as its messages name it.
+/// The `server` object in system messages.
 #[derive(Debug, Serialize)]
 struct ServerInfo<'a> {
     name: &'a str,
@@ -35,46 +35,46 @@ struct ServerInfo<'a> {
     jetstream: bool,
     #[serde(rename = "flags")]
     capabilities: u64,
-    /// Other servers expect that it grows from message to message.
+    /// Other servers expect this to increase with every message.
     #[serde(rename = "seq")]
     sequence: u64,
     time: Time,
 }
 
-/// What a server with JetStream can do: JetStream itself, binary snapshots, Raft groups in the
-/// accounts that they belong to.
+/// Capability bits of a JetStream server: JetStream, binary snapshots, and Raft traffic in the
+/// owning account.
 const WITH_JETSTREAM: u64 = 1 | 2 | 4;
 
-/// A message that waits for its turn.
+/// A message in the outbox.
 #[derive(Debug)]
 pub(super) struct Message {
     pub(super) account: Arc<Account>,
     pub(super) subject: Vec<u8>,
-    /// Where answers go; empty for none.
+    /// The reply subject; empty if there is none.
     pub(super) reply: Vec<u8>,
     pub(super) encoding: Encoding,
     pub(super) body: Body,
 }
 
-/// How a body is sent.
+/// The content encoding of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Encoding {
-    /// As it is.
+    /// Uncompressed, without a header.
     Plain,
-    /// As it is, to someone who could read other encodings.
+    /// Uncompressed and labelled `identity`: the requester accepts no supported encoding.
     Identity,
     Snappy,
     Gzip,
 }
 
 impl Encoding {
-    /// The best one for a request with these headers.
+    /// The preferred encoding for a request with these headers.
     pub(super) fn accepted(request: &[u8]) -> Self {
         let accepted = headers::value(request, b"Accept-Encoding").map(String::from_utf8_lossy);
         Self::of(accepted.as_deref())
     }
 
-    /// The best one of those that an `Accept-Encoding` names.
+    /// The preferred encoding among those in an `Accept-Encoding` value.
     pub(super) fn of(accepted: Option<&str>) -> Self {
         let Some(accepted) = accepted.map(str::to_lowercase) else { return Self::Plain };
         // Readers of S2 also read Snappy.
@@ -97,22 +97,22 @@ impl Encoding {
     }
 }
 
-/// The body of a message. What it says of the server is only known when its turn comes.
+/// A message body. The server info is inserted on publishing, to keep sequence numbers in order.
 #[derive(Debug)]
 pub(super) enum Body {
-    /// It does not name the server.
+    /// A body without server info.
     Plain(Vec<u8>),
-    /// It consists of this, the server, and that.
+    /// The bytes before and after the server info.
     Around(Vec<u8>, Vec<u8>),
 }
 
 impl Body {
-    /// `{"server":...}` with these fields behind it, which are those of a JSON object.
+    /// `{"server":...}`, extended by the members of the JSON object `fields`.
     pub(super) fn with_server(fields: &[u8]) -> Self {
         Self::around("{\"server\":", fields)
     }
 
-    /// `head`, the server, and the fields of a JSON object.
+    /// `head`, the server info, then the members of the JSON object `fields`.
     pub(super) fn around(head: impl Into<Vec<u8>>, fields: &[u8]) -> Self {
         let mut tail = Vec::with_capacity(fields.len() + 1);
         if fields.len() > 2 {
@@ -150,7 +150,7 @@ impl System {
 
     fn publish_waiting(&self) {
         while let Some(message) = self.outbox.pop() {
-            // Otherwise nobody would publish what comes after it.
+            // A panic would otherwise leave the outbox busy forever.
             if catch_unwind(AssertUnwindSafe(|| self.publish(&message))).is_err() {
                 let subject = String::from_utf8_lossy(&message.subject);
                 self.ctx.hub.log.error(format_args!("Publishing to {subject} panicked"));
@@ -182,7 +182,7 @@ impl System {
         });
     }
 
-    /// The server as messages name it, in JSON. Each call stands for a message.
+    /// The server info as JSON. Each call takes a new sequence number.
     pub fn server_info(&self) -> Vec<u8> {
         let (info, settings) = (self.ctx.info.load(), self.ctx.settings.load());
         let options = &settings.options;

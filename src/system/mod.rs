@@ -1,15 +1,15 @@
 //! The system account: events about this server and its connections, and requests to it.
 //!
 //! ```text
-//! events.rs       what happens to connections and accounts, and the server's end
-//! requests.rs     requests: which there are, how they are queued and answered
-//! parameters.rs   their JSON: which servers shall answer, and what exactly is asked for
+//! events.rs       connection, account and server events
+//! requests.rs     routes, queues and answers requests
+//! parameters.rs   request JSON: server filters and options
 //! control.rs      requests that change something: reload, disconnect clients
-//! user.rs         what a user may know about itself
-//! subscribers.rs  how many would get a message
-//! elsewhere.rs    what other servers tell about their connections
+//! user.rs         the requester's user info
+//! subscribers.rs  subscriber counts across servers
+//! elsewhere.rs    other servers' events and connection counts
 //! inbox.rs        requests to other servers, and their answers
-//! message.rs      messages: their order, and how they name the server
+//! message.rs      encodes and publishes messages in order
 //! turns.rs        a queue without a worker of its own
 //! ```
 //!
@@ -45,7 +45,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::mpsc;
 use turns::Turns;
 
-/// Requests that may wait in one queue. Further ones get no answer.
+/// Capacity of each request queue. Further requests are dropped.
 const REQUESTS_MAX: usize = 10_000;
 
 /// The services and events of the system account.
@@ -63,21 +63,21 @@ pub struct System {
     sequence: AtomicU64,
     /// Requests that are answered from memory.
     quick: Turns<Request>,
-    /// Requests that may wait for the disk, or list very much.
+    /// Requests that may wait for the disk or produce large responses.
     slow: Turns<Request>,
     /// The subscriptions in each served account, by the account's id.
     served: Mutex<BTreeMap<u32, Vec<Arc<Subscription>>>>,
-    /// When other servers last told something, by their id.
+    /// When each other server was last heard from, by id.
     heard: Mutex<BTreeMap<String, Mono>>,
     /// Requests to other servers that wait for answers, by reply subject.
     asking: Mutex<BTreeMap<String, mpsc::UnboundedSender<Request>>>,
-    /// The server's last message is on its way.
+    /// Set once the shutdown event is queued; no further events follow.
     ended: AtomicBool,
 }
 
 impl System {
-    /// Serves all present accounts, and others from their first client on. `None` if the server has no
-    /// system account.
+    /// Serves all present accounts, and others from their first client on. `None` if the server has
+    /// no system account.
     pub fn start(
         ctx: &Arc<Context>,
         monitor: &Monitor,
@@ -112,19 +112,19 @@ impl System {
         Some(system)
     }
 
-    /// The publisher of everything here, for the broker.
+    /// The endpoint that publishes all system messages.
     fn endpoint(&self) -> &Arc<Endpoint> {
         self.endpoint.get().expect("set when it was made")
     }
 
-    /// Lets clients of an account ask; false if they already can.
+    /// Subscribes to the system requests of an account; false if already subscribed.
     fn serve(&self, account: &Arc<Account>) -> bool {
         if self.served.lock().contains_key(&account.id) {
             return false;
         }
         let subjects = match account.is_system {
             true => requests::subjects(&self.ctx.info.load().server_id),
-            // The answers are about the account and the user that ask.
+            // These services report only on the requester's own account and user.
             false => SYSTEM_SERVICES.map(|(subject, _)| subject.to_owned()).to_vec(),
         };
         let mut subs = Vec::new();
@@ -155,13 +155,13 @@ impl System {
         }
     }
 
-    /// How an account is called: by its name, or in operator mode by that in its claims.
+    /// An account's display name: the name in its claims in operator mode, otherwise its own.
     fn name_tag(&self, account: &str) -> String {
         let known = self.ctx.operator.as_ref().and_then(|operator| operator.known(account));
         known.map_or_else(|| account.to_owned(), |known| known.claims.name.clone())
     }
 
-    /// Whether there can be no other servers.
+    /// Whether the server has no cluster, gateways or leaf nodes configured.
     fn is_alone(&self) -> bool {
         self.ctx.routes.is_none() && self.ctx.gateways.is_none() && self.ctx.leafs.is_none()
     }

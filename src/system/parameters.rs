@@ -1,11 +1,10 @@
-//! The JSON of requests: which servers shall answer, and what exactly is asked for.
+//! Parses the JSON of system requests: server filters and request options.
 
 use crate::conn::Context;
 use crate::monitor::documents::Query;
 use crate::wire::json;
 
-/// A field of a request. The `query` is the name of the same parameter over HTTP; it is empty if that
-/// has none.
+/// A request field. `query` is the matching HTTP parameter; empty if there is none.
 #[derive(Debug)]
 pub(super) struct Field {
     name: &'static str,
@@ -13,7 +12,7 @@ pub(super) struct Field {
     kind: Kind,
 }
 
-/// What a field holds.
+/// The type of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Switch,
@@ -22,7 +21,7 @@ enum Kind {
     Id,
     Text,
     Texts,
-    /// A number for one of these texts.
+    /// An index into these names.
     OneOf(&'static [&'static str]),
 }
 
@@ -33,12 +32,12 @@ const fn field(name: &'static str, query: &'static str, kind: Kind) -> Field {
 /// The fields of a kind of request.
 #[derive(Debug)]
 pub(super) struct Form {
-    /// Go's name of its type, which errors have.
+    /// The Go type name, for error messages.
     go_type: &'static str,
     fields: &'static [Field],
 }
 
-/// The fields that all requests have: they choose servers.
+/// The server filters, which every request accepts.
 const FILTER: &[Field] = &[
     field("server_name", "", Kind::Text),
     field("cluster", "", Kind::Text),
@@ -73,7 +72,7 @@ pub(super) const CONNZ: Form = form(
     &[
         field("sort", "sort", Kind::Text),
         field("auth", "auth", Kind::Switch),
-        // Over HTTP, both are one parameter; the first of them counts.
+        // Both fields map to the HTTP parameter `subs`; the first takes precedence.
         field("subscriptions_detail", "subs=detail", Kind::Switch),
         field("subscriptions", "subs", Kind::Switch),
         field("offset", "offset", Kind::Number),
@@ -151,15 +150,15 @@ pub(super) const RAFTZ: Form = form(
     &[field("account", "acc", Kind::Text), field("group", "group", Kind::Text)],
 );
 
-/// What a request says. Fields that are not set, or off, are left out.
+/// The parsed fields of a request, without unset and false ones.
 #[derive(Debug, Default)]
 pub(super) struct Parameters(Vec<(&'static Field, String)>);
 
 impl Form {
-    /// Reads the payload of a request; an empty one says nothing.
+    /// Parses a request's payload, which may be empty.
     ///
     /// # Errors
-    /// If it is no JSON, or a value has the wrong type. The error is in Go's words.
+    /// If it is not JSON, or a value has the wrong type. The text matches Go's.
     pub(super) fn read(&self, payload: &[u8]) -> Result<Parameters, String> {
         if payload.is_empty() {
             return Ok(Parameters::default());
@@ -196,7 +195,8 @@ impl Form {
 }
 
 impl Kind {
-    /// What a value says; nothing if it is the zero value. The error is Go's name of the expected type.
+    /// Converts a JSON value to parameter values; none for `null`, `false` and `""`. The error is
+    /// Go's name for the expected type.
     fn read(self, value: &[u8]) -> Result<Vec<String>, &'static str> {
         let text = std::str::from_utf8(value).unwrap_or_default();
         let is_text = value.first() == Some(&b'"');
@@ -207,7 +207,7 @@ impl Kind {
             Self::Switch => Err("bool"),
             Self::Number | Self::OneOf(_) if text.parse::<i64>().is_err() => Err("int"),
             Self::Id if text.parse::<u64>().is_err() => Err("uint64"),
-            // An unknown number is refused as an unknown text is over HTTP.
+            // Pass an unknown index on, to be rejected like an unknown name over HTTP.
             Self::OneOf(texts) => {
                 let known = text.parse().ok().and_then(|at: usize| texts.get(at));
                 Ok(vec![known.map_or(text, |known| known).to_owned()])
@@ -226,7 +226,7 @@ impl Kind {
     }
 }
 
-/// What a value is, in Go's words.
+/// The type of a JSON value, as Go's errors name it.
 fn kind_of(value: &[u8]) -> &'static str {
     match value.first() {
         Some(b'{') => "object",
@@ -237,7 +237,7 @@ fn kind_of(value: &[u8]) -> &'static str {
     }
 }
 
-/// The same, with the number if only that is wrong.
+/// Like [`kind_of`], but includes a number that does not fit the expected integer type.
 fn found(value: &[u8], go_type: &str) -> String {
     match kind_of(value) {
         "number" if go_type.contains("int") => format!("number {}", String::from_utf8_lossy(value)),
@@ -260,7 +260,7 @@ impl Parameters {
         self.0.iter().filter(move |(field, _)| field.name == name).map(|(_, text)| text.as_str())
     }
 
-    /// Whether the request is meant for this server, too.
+    /// Whether this server matches the request's filters.
     pub(super) fn concern(&self, ctx: &Context) -> bool {
         let (info, settings) = (ctx.info.load(), ctx.settings.load());
         let exact = !self.text("exact_match").is_empty();
@@ -277,7 +277,7 @@ impl Parameters {
             && (domain.is_empty() || domain == settings.options.jetstream.domain)
     }
 
-    /// The same as parameters over HTTP, with `account` in place of any that the request names.
+    /// Converts the fields to an HTTP query. `account` overrides any that the request names.
     pub(super) fn query(&self, account: Option<&str>) -> Query {
         let mut query = Vec::new();
         let named = |name: &str| account.is_some() && name == "acc";

@@ -1,4 +1,4 @@
-//! Requests to the system account: which there are, how they are queued and answered.
+//! Routes, queues and answers requests to the system account.
 
 use super::System;
 use super::elsewhere;
@@ -29,21 +29,21 @@ pub(super) enum Kind {
     Statsz,
     /// The event about an account's connections.
     Connections,
-    /// The user that asks.
+    /// The requester's user info.
     User,
     /// How many subscriptions a subject has.
     Subscribers,
-    /// The same on this server alone, for another one.
+    /// This server's share of that count, requested by another server.
     LocalSubscribers,
     /// Read the configuration again.
     Reload,
     /// Disconnect a client.
     Kick,
-    /// Tell a client to leave.
+    /// Send a client a lame duck INFO.
     SendAway,
-    /// Another server tells or answers something, and wants no answer.
+    /// An event or response from another server; it gets no reply.
     Told,
-    /// Something that only Go's runtime has.
+    /// Go runtime data (`PROFILEZ`, `EXPVARZ`), answered with an error.
     OfGo,
 }
 
@@ -96,7 +96,7 @@ const LOCAL_SUBSCRIBERS: Route = ("NSUBS", Kind::LocalSubscribers, form::PLAIN);
 pub(super) const LOCAL: [&str; 3] =
     ["$SYS.REQ.USER.INFO", "$SYS.REQ.USER.*.INFO", "$SYS.DEBUG.SUBSCRIBERS"];
 
-/// What clients of the system account may ask server `id`.
+/// The request subjects that server `id` subscribes to in the system account.
 pub(super) fn subjects(id: &str) -> Vec<String> {
     let mut subjects = vec!["$SYS.REQ.SERVER.PING".to_owned(), NSUBS.to_owned()];
     subjects.extend(LOCAL.map(str::to_owned));
@@ -112,21 +112,21 @@ pub(super) fn subjects(id: &str) -> Vec<String> {
     subjects
 }
 
-/// A request that waits for its turn.
+/// A queued request.
 #[derive(Clone, Debug)]
 pub(super) struct Request {
     pub(super) subject: String,
     reply: Vec<u8>,
     headers: Vec<u8>,
     pub(super) payload: Vec<u8>,
-    /// The account in which it came, and which gets the answer.
+    /// The account in which the request arrived and the response is published.
     pub(super) account: Arc<Account>,
     from: Weak<Endpoint>,
-    /// It came from another account, which imports the service.
+    /// Whether the request came through a service import.
     is_relayed: bool,
 }
 
-/// The client that asks, as imports name it.
+/// The requester, from the `Nats-Request-Info` header.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Asker {
@@ -138,7 +138,7 @@ struct Asker {
 }
 
 impl Request {
-    /// What is needed to answer it later.
+    /// A copy without the payload, for responding later.
     pub(super) fn without_payload(&self) -> Self {
         Self { payload: Vec::new(), ..self.clone() }
     }
@@ -148,7 +148,7 @@ impl Request {
         info.and_then(|info| json::from_slice(info).ok()).unwrap_or_default()
     }
 
-    /// The client that asks, while it is connected. Clients of other accounts may be unknown.
+    /// The requesting client; `None` if it disconnected or its import does not share its id.
     pub(super) fn client(&self, ctx: &Context) -> Option<Arc<Client>> {
         let id = match self.is_relayed {
             true => self.asker().id,
@@ -157,14 +157,14 @@ impl Request {
         ctx.registry.get(id)
     }
 
-    /// The account that asks.
+    /// The requester's account.
     pub(super) fn asking_account(&self, ctx: &Context) -> Arc<Account> {
         let Asker { acc, svc, .. } = self.asker();
         let name = if svc.is_empty() { acc } else { svc };
         ctx.accounts.get(&name).unwrap_or_else(|| self.account.clone())
     }
 
-    /// What is asked for, and about which account: none stands for all.
+    /// The request's route and the account that it concerns; `None` means all accounts.
     fn route(&self) -> Option<(&'static Route, Option<&str>)> {
         let find =
             |routes: &'static [Route], name: &str| routes.iter().find(|(own, ..)| *own == name);
@@ -209,17 +209,18 @@ fn problem(code: u16, description: &str) -> Vec<u8> {
     json::compact(&Problem { error: ApiError { code, description } })
 }
 
-/// An answer that is a JSON object with these fields beside the server, or none at all.
+/// A JSON object with the response's fields besides `server`; `None` sends no response.
 pub(super) type Fields = Option<Vec<u8>>;
 
-/// The request cannot be read.
+/// Status of a malformed request.
 const BAD_REQUEST: u16 = 400;
-/// It can be read, but not done.
+/// Status of a valid request that failed.
 const FAILED: u16 = 500;
 
 impl Service for System {
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, _: &mut Posts) {
-        // What other services send is an answer whose reply subject is that of a request.
+        // Ignore other services: they get here only by replying to a client that chose a system
+        // request subject as its reply subject.
         let is_relayed = by.endpoint.flags() & flag::RELAY != 0;
         if self.has_ended() || by.endpoint.service().is_some() && !is_relayed {
             return;
@@ -235,8 +236,8 @@ impl Service for System {
                 is_relayed,
             };
             let Some(((_, kind, _), _)) = request.route() else { continue };
-            // The client's own server answers these. Behind a leaf node, the hub tells about the
-            // account, too.
+            // Only the client's own server answers on internal subscriptions, except that a hub
+            // also answers monitoring requests from its leaf nodes.
             let is_for_others = match by.endpoint.kind {
                 broker::Kind::Route | broker::Kind::Gateway => true,
                 from => from.is_server() && !matches!(kind, Kind::Document(_)),
@@ -282,7 +283,7 @@ impl System {
         if *kind == Kind::Told {
             return self.hear(request);
         }
-        // Only this one also does something without an answer: it has the statistics published.
+        // Without a reply subject, only `STATSZ` has an effect: it publishes the statistics event.
         if request.reply.is_empty() && *kind != Kind::Statsz {
             return;
         }
@@ -314,7 +315,7 @@ impl System {
         }
     }
 
-    /// The answer to a request that has one at once.
+    /// Builds the response to a request that can be answered synchronously.
     fn fields(
         &self,
         kind: Kind,

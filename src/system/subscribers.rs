@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Where servers ask each other for their counts.
+/// The subject on which servers request each other's counts.
 pub(super) const NSUBS: &str = "$SYS.REQ.ACCOUNT.NSUBS";
 
-/// How long the others have to answer.
+/// Timeout for the other servers' responses.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What to count. Go: `accNumSubsReq`.
@@ -31,7 +31,7 @@ struct Query {
 }
 
 impl Query {
-    /// The number on this server.
+    /// Counts the matching subscriptions on this server.
     fn count(&self, account: &Account) -> usize {
         let wanted = self.subject.as_bytes();
         let queue = self.queue.as_ref().and_then(|queue| BASE64.decode(queue.as_bytes()).ok());
@@ -58,8 +58,8 @@ fn number(count: usize) -> Body {
 }
 
 impl System {
-    /// Answers a client, about the account that asks. The payload is a subject and perhaps a queue
-    /// group.
+    /// Answers with the count across all servers, in the requester's account. The payload is a
+    /// subject and an optional queue group.
     pub(super) fn count_everywhere(self: &Arc<Self>, request: &Request) {
         let account = request.asking_account(&self.ctx);
         let payload = String::from_utf8_lossy(&request.payload);
@@ -87,7 +87,7 @@ impl System {
         });
     }
 
-    /// Answers another server, which only expects that if the account has connections here.
+    /// Answers another server, which expects a response only if the account has connections here.
     pub(super) fn count_here(&self, request: &Request) {
         let Ok(query) = json::from_slice::<Query>(&request.payload) else { return };
         if let Some(account) = self.ctx.accounts.get(&query.acc).filter(|a| a.is_connected()) {

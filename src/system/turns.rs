@@ -3,18 +3,18 @@
 use crate::base::lock::{Mutex, Rank};
 use std::collections::VecDeque;
 
-/// What became of an item.
+/// The outcome of a push.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pushed {
-    /// Somebody works the queue off.
+    /// Another thread is draining the queue.
     Waits,
     /// The caller must pop items until there are none.
     MustWork,
-    /// Too many wait already; the item is gone.
+    /// The queue is full and the item was dropped.
     Refused,
 }
 
-/// Items in the order in which they came.
+/// A bounded FIFO queue.
 #[derive(Debug)]
 pub struct Turns<T> {
     waiting: Mutex<Waiting<T>>,
@@ -47,7 +47,7 @@ impl<T> Turns<T> {
         }
     }
 
-    /// The next item. After `None`, nobody works on the queue any more.
+    /// The next item. `None` ends the caller's turn as the worker.
     pub fn pop(&self) -> Option<T> {
         let mut waiting = self.waiting.lock();
         let next = waiting.items.pop_front();
@@ -55,7 +55,7 @@ impl<T> Turns<T> {
         next
     }
 
-    /// Whether nothing waits, and nobody works on anything.
+    /// Whether the queue is empty and no thread is draining it.
     pub fn is_idle(&self) -> bool {
         !self.waiting.lock().busy
     }

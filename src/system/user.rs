@@ -1,4 +1,4 @@
-//! What clients may know about themselves: user, account and permissions.
+//! `$SYS.REQ.USER.INFO`: the requester's user, account and permissions.
 
 use super::System;
 use super::requests::Request;
@@ -18,7 +18,7 @@ struct UserInfo {
     user_name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     permissions: Option<Permissions>,
-    /// How long it may stay, nanoseconds.
+    /// Time until the credentials expire, in nanoseconds.
     #[serde(skip_serializing_if = "is_zero")]
     expires: u64,
 }
@@ -42,7 +42,7 @@ struct Subjects {
 #[derive(Debug, Serialize)]
 struct Responses {
     max: i32,
-    /// Nanoseconds; -1 for no end.
+    /// Nanoseconds; -1 for no expiry.
     ttl: i64,
 }
 
@@ -69,10 +69,10 @@ impl Permissions {
 }
 
 impl System {
-    /// The user of the client that asks.
+    /// The requester's user info as JSON.
     pub(super) fn user(&self, request: &Request) -> Vec<u8> {
         let client = request.client(&self.ctx);
-        // It may have left since.
+        // The client may have disconnected.
         let Some(client) = client else { return json::compact(&UserInfo::default()) };
         let snapshot = client.snapshot();
         json::compact(&UserInfo {
