@@ -1,7 +1,7 @@
-//! Users that a service admits instead of their own JWT (auth callout in operator mode).
+//! Auth callout in operator mode.
 //!
-//! An account's claims name the users that run the service. All its other users only prove that they
-//! may ask; the service answers with the claims of the user that they become.
+//! An account's claims list the users that run the callout service. Any other user's JWT only
+//! triggers the callout, whose response holds the claims that the client actually gets.
 
 use super::Operator;
 use super::login::{Member, Verdict, refused};
@@ -11,7 +11,7 @@ use crate::base::secret::Secret;
 use std::time::Duration;
 
 impl Member {
-    /// Whether a service decides about the user.
+    /// Whether the user must go through the auth callout.
     pub fn is_external(&self) -> bool {
         let users = &self.account.claims.body.authorization.auth_users;
         !users.is_empty() && !users.contains(&self.user)
@@ -19,10 +19,10 @@ impl Member {
 }
 
 impl Operator {
-    /// Whether the service of `asked`'s account signed this answer.
+    /// Checks the issuer of a callout response.
     ///
     /// # Errors
-    /// If not.
+    /// If neither the account of `asked` nor one of its signing keys signed it.
     pub fn is_signed(&self, asked: &Member, response: &Claims<Response>) -> Result<(), String> {
         let account = &asked.account.claims;
         let named = &response.body.issuer_account;
@@ -38,12 +38,12 @@ impl Operator {
         }
     }
 
-    /// What the user `asked` becomes, if its account's service names this user. `in_range` is how long
-    /// it may stay because of the time of day.
+    /// Admits the client that logged in as `asked` under the `user` claims from the callout.
+    /// `in_range` is the time left in the user's allowed time range.
     ///
     /// # Errors
-    /// If the service may not put users there, or the other account does not know the key that signed
-    /// the user.
+    /// If the service may not place users in the target account, or that account does not know the
+    /// user's issuer.
     pub async fn admit(
         &self,
         asked: &Member,

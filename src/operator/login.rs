@@ -1,4 +1,4 @@
-//! From a user's JWT to what the user may do.
+//! Authenticates a user JWT and derives the user's permissions and limits.
 //!
 //! The checks come in upstream's order, since the debug log names the first that fails. Go:
 //! `auth.go processClientOrLeafAuthentication`.
@@ -17,12 +17,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// What a client shows to connect with a JWT.
+/// The credentials and connection details of a JWT login.
 #[derive(Clone, Copy, Debug)]
 pub struct Login<'a> {
-    /// `jwt`
+    /// The user JWT from CONNECT.
     pub jwt: &'a Secret,
-    /// `sig`
+    /// The signature of the nonce, from CONNECT.
     pub sig: &'a Secret,
     /// The nonce sent in INFO.
     pub nonce: &'a [u8],
@@ -47,7 +47,7 @@ pub struct Profile {
     pub tags: Vec<String>,
 }
 
-/// A user of an account, as the claims of both allow.
+/// An authenticated user, with the limits and permissions from its own and its account's claims.
 #[derive(Clone, Debug)]
 pub struct Member {
     /// The user's public key.
@@ -56,18 +56,16 @@ pub struct Member {
     pub jwt: Secret,
     /// The public part of its claims.
     pub profile: Arc<Profile>,
-    /// The account.
     pub account: Arc<Known>,
     /// Its permissions; `None` allows everything.
     pub permissions: Option<Arc<Checker>>,
-    /// Most subscriptions.
+    /// Limit on subscriptions.
     pub max_subs: Option<usize>,
     /// Largest payload.
     pub max_payload: Option<usize>,
-    /// How long the user may stay; `None` means forever.
+    /// Time until the login expires; `None` means never.
     pub valid_for: Option<Duration>,
-    /// The name that a service gave it when it admitted the client (auth callout); `None` if the
-    /// client's own JWT admits it.
+    /// The user name from an auth callout; `None` if the client's own JWT admitted it.
     pub admitted_as: Option<String>,
 }
 
@@ -82,7 +80,7 @@ pub enum Standing {
     Revoked,
     /// The user may not connect any more; the reason is for the log only.
     Refused(String),
-    /// The key that signed the user is gone, or allows something else.
+    /// The key that signed the user was removed, or its scope changed.
     SignerChanged,
 }
 
@@ -94,10 +92,10 @@ pub(super) fn refused(detail: impl Into<String>) -> Refusal {
 }
 
 impl Operator {
-    /// Checks whether a client may connect.
+    /// Authenticates a client.
     ///
     /// # Errors
-    /// If not; the reason is for the log only.
+    /// If the client is refused; the reason is for the log only.
     pub async fn login(&self, login: &Login<'_>) -> Verdict {
         let (jwt, user) = decode(login)?;
         if user.body.limits.proxy_required && !login.proxied {
@@ -139,7 +137,7 @@ impl Operator {
         self.member(&user, jwt, known, &limits, valid_for).map(Box::new)
     }
 
-    /// What the user's own claims allow, or the template of the key that signed them.
+    /// The user's limits and permissions, from its claims or its scoped signing key's template.
     pub(super) fn limits(&self, user: &Claims<User>, known: &Known) -> Result<Limits, Refusal> {
         let strict = self.trust.is_strict(&known.claims.issuer);
         let Some(signer) = known.claims.signing_key(&user.issuer, strict) else {
@@ -193,8 +191,8 @@ impl Operator {
         })
     }
 
-    /// The permissions of a user of this account. If it has a service that admits users, only servers
-    /// may ask that.
+    /// Compiles a user's permissions. In a callout account, also denies the callout subject, since
+    /// only servers may send authorization requests.
     fn compile(
         &self,
         account: &Known,
@@ -211,7 +209,7 @@ impl Operator {
         }
     }
 
-    /// Judges a connected user by the newest claims of the account.
+    /// Revalidates a connected user against its account's latest claims.
     pub fn review(&self, member: &Member) -> Standing {
         let before = &member.account;
         let Some(known) = self.known(&before.claims.subject) else {
@@ -247,7 +245,7 @@ impl Operator {
                 new.admitted_as.clone_from(&member.admitted_as);
                 let same_service = before.has_service() == new.account.has_service();
                 if same_service && limits.grants().to_options().is_some() {
-                    // These do not change, and caches know them by their number.
+                    // Keep the unchanged checker, since match caches are keyed by its id.
                     new.permissions.clone_from(&member.permissions);
                 }
                 Standing::Member(Box::new(new))
@@ -258,7 +256,7 @@ impl Operator {
 }
 
 impl Known {
-    /// Whether a service decides about the account's users (auth callout).
+    /// Whether the account uses an auth callout.
     fn has_service(&self) -> bool {
         !self.claims.body.authorization.auth_users.is_empty()
     }
@@ -292,7 +290,8 @@ fn decode(login: &Login<'_>) -> Result<(Secret, Claims<User>), Refusal> {
     }
 }
 
-/// Types that are not known are ignored, unless the user may use no others.
+/// Checks `allowed_connection_types`. Unknown names match nothing, so a list of only those refuses
+/// every connection.
 fn check_connection(limits: &Limits, connection: ConnectionType) -> Result<(), Refusal> {
     let named = &limits.allowed_connection_types;
     let allowed = named.iter().filter_map(|name| ConnectionType::from_name(name));

@@ -1,13 +1,13 @@
-//! Operator mode: accounts and users that prove themselves with JWTs.
+//! Operator mode: accounts and users are defined by JWTs.
 //!
 //! ```text
-//! mod.rs       the accounts that the server knows, and how it learns of others
+//! mod.rs       loads, updates and expires accounts
 //! resolver/    where account JWTs come from: memory, a web server, a directory
-//! login.rs     from a user's JWT to what the user may do
-//! callout.rs   users that a service of their account admits
-//! options.rs   from the claims of accounts to the options that the rest of the server understands
-//! requests.rs  what tools ask of the system account to manage accounts
-//! sync.rs      directories of several servers that stay the same
+//! login.rs     authenticates user JWTs
+//! callout.rs   auth callout
+//! options.rs   converts account claims to account options
+//! requests.rs  the claims API of the system account
+//! sync.rs      synchronizes full resolvers between servers
 //! ```
 //!
 //! The server applies the options of accounts and tells connections of changes ([`Host`]). Go:
@@ -49,17 +49,16 @@ const FETCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Longer look-ups are logged.
 const FETCH_REPORTED: Duration = Duration::from_secs(1);
 
-/// What a server does with accounts.
+/// Callbacks from the operator to its server.
 pub trait Host: Send + Sync + Debug {
-    /// Applies the options of all accounts, and has the connections of the `changed` ones judged
-    /// again.
+    /// Applies the options of all accounts, and revalidates the connections of the `changed` ones.
     fn accounts_changed(
         self: Arc<Self>,
         accounts: Vec<AccountOptions>,
         changed: BTreeSet<String>,
     ) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 
-    /// The server as answers name it, in JSON.
+    /// The server info for responses, as JSON.
     fn server_info(&self) -> String;
 
     /// How many other servers share the system account.
@@ -69,13 +68,13 @@ pub trait Host: Send + Sync + Debug {
 /// Why an account cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum AccountError {
-    /// Its JWT cannot be had.
+    /// The JWT could not be fetched.
     #[error("{0}")]
     Fetch(#[from] FetchError),
-    /// Its JWT cannot be read.
+    /// The JWT could not be decoded.
     #[error("{0}")]
     Claims(#[from] ClaimsError),
-    /// Its JWT is not signed by a trusted operator, or its claims are void.
+    /// The JWT is not signed by a trusted operator, or its claims are invalid.
     #[error("account validation failed")]
     Validation,
     /// Its claims have expired, and there are no newer ones.
@@ -83,23 +82,22 @@ pub enum AccountError {
     Expired,
 }
 
-/// Allows an import.
+/// An activation token, which authorizes an import.
 type Token = Claims<claims::Activation>;
 
-/// An account as its claims say.
+/// A loaded account JWT.
 #[derive(Debug)]
 pub struct Known {
-    /// The claims.
     pub claims: Claims<Account>,
     jwt: String,
-    /// When the claims were taken over.
+    /// When the claims were loaded.
     since: Mono,
-    /// Whether the account was removed; its claims are then void.
+    /// Whether the account was deleted; it then counts as expired.
     removed: bool,
     /// The activations of the imports, in their order; `None` where there is none.
     tokens: Vec<Option<Token>>,
-    /// The permissions of users without their own, once they are needed. They stay the same as long
-    /// as the claims name the same, because caches know them by their number.
+    /// The default user permissions, compiled on first use. Kept across updates that do not change
+    /// them, because match caches are keyed by the checker's id.
     defaults: OnceLock<Option<Arc<Checker>>>,
 }
 
@@ -120,21 +118,21 @@ impl Known {
         &self.jwt
     }
 
-    /// Whether the account is void at this wall time.
+    /// Whether the account is deleted, or expired at this wall time.
     pub fn has_expired(&self, wall_ns: i64) -> bool {
         let now_s = wall_ns.div_euclid(1_000_000_000);
         self.removed || self.claims.expires != 0 && self.claims.expires <= now_s
     }
 }
 
-/// Whom the server trusts.
+/// The keys of the trusted operators.
 #[derive(Debug, Default)]
 struct Trust {
     /// Public keys that sign accounts.
     keys: BTreeSet<String>,
-    /// The operators that require signing keys for users.
+    /// The signing keys of operators with `strict_signing_key_usage`.
     strict: BTreeSet<String>,
-    /// The only operator, if its own key may not sign accounts.
+    /// The identity key of the first such operator, which may not sign accounts itself.
     strict_operator: Option<String>,
     /// Name of the system account.
     system_account: String,
@@ -158,7 +156,7 @@ impl Trust {
     }
 }
 
-/// The accounts that may connect, and with them the system account.
+/// `resolver_pinned_accounts` plus the system account; empty if no account is pinned.
 fn pinned(options: &Options) -> BTreeSet<String> {
     let pinned = &options.operator.resolver_pinned_accounts;
     let system = Some(&options.system_account).filter(|s| !s.is_empty() && !pinned.is_empty());
@@ -173,13 +171,13 @@ pub struct Operator {
     trust: Trust,
     /// The only accounts that may connect; empty means all.
     pinned: ArcSwap<BTreeSet<String>>,
-    /// Refused clients of other accounts.
+    /// Number of clients refused because their account is not pinned.
     pinned_fails: AtomicU64,
     resolver: Option<Resolver>,
     accounts: Mutex<BTreeMap<String, Arc<Known>>>,
-    /// Lets one change of accounts take effect at a time.
+    /// Serializes account updates.
     changing: tokio::sync::Mutex<()>,
-    /// Tells the task that waits for expiries that there may be an earlier one.
+    /// Wakes the expiry task, since an update may have added an earlier deadline.
     changed: Notify,
     host: OnceLock<Weak<dyn Host>>,
     requests: OnceLock<Arc<requests::Requests>>,
@@ -217,7 +215,7 @@ impl Operator {
         })))
     }
 
-    /// Connects the accounts with their server.
+    /// Registers the server's callbacks.
     pub fn attach(&self, host: Weak<dyn Host>) {
         // A server attaches once, at its start.
         let _ = self.host.set(host);
@@ -239,7 +237,7 @@ impl Operator {
         known.has_expired(self.env().clock().wall_ns())
     }
 
-    /// The account of that name as far as it is known.
+    /// The account of that name, if it is loaded.
     pub fn known(&self, name: &str) -> Option<Arc<Known>> {
         self.accounts.lock().get(name).cloned()
     }
@@ -305,7 +303,7 @@ impl Operator {
         }
     }
 
-    /// Takes over an account's JWT, and fetches the accounts that it imports from.
+    /// Verifies and applies an account's JWT, and fetches the accounts that it imports from.
     ///
     /// # Errors
     /// If the JWT cannot be trusted; the account then stays as it was.
@@ -422,8 +420,8 @@ impl Operator {
         }
     }
 
-    /// Fetches the system account. If a directory or web server does not have it yet, users signed by
-    /// its own key may connect, so that they can put it there.
+    /// Fetches the system account. If the directory or URL resolver lacks it, installs a
+    /// placeholder, so that users signed by the account's key can connect and push the JWT.
     ///
     /// # Errors
     /// If the account cannot be used.
@@ -461,7 +459,7 @@ impl Operator {
         Ok(())
     }
 
-    /// Takes over accounts again after a reload of the configuration, which may have other JWTs.
+    /// Refreshes the loaded accounts after a configuration reload, which may have changed JWTs.
     pub async fn reload(&self, options: &Options) {
         self.pinned.store(Arc::new(pinned(options)));
         let Some(resolver) = &self.resolver else { return };
@@ -523,7 +521,7 @@ impl Operator {
         }
     }
 
-    /// Tells the server of accounts and activations that expire, forever.
+    /// Reapplies accounts whenever they or their activations expire. Never returns.
     pub async fn run_expiries(&self) {
         let mut after = self.now_s();
         loop {

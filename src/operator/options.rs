@@ -1,7 +1,7 @@
-//! The claims of accounts as options, in which the rest of the server knows accounts.
+//! Converts account claims to the options that `accounts {}` would give.
 //!
-//! An export that demands a token names the accounts that have one. An import without the token that
-//! it needs is left out, as is one from an account that is not known.
+//! An export that requires an activation token lists the accounts that hold one. An import is
+//! omitted if it lacks a required token or its exporter is not loaded.
 
 use super::{Known, Operator, Token};
 use crate::auth::claims::account::{self, Export, Import, JetStreamLimits, Sharing};
@@ -53,8 +53,8 @@ impl Sharings<'_> {
         }
     }
 
-    /// The exports of an account. Every account may import from the system account what is asked about
-    /// itself, unless an export there says something else.
+    /// An account's exports. The system account implicitly exports each account's own `CONNZ` and
+    /// `STATZ`, unless a claimed export covers them.
     fn exports(&self, known: &Known) -> impl Iterator<Item = Export> {
         let claimed = known.claims.body.exports.clone();
         let is_system = known.claims.subject == self.operator.trust.system_account;
@@ -187,7 +187,7 @@ fn mappings(claimed: &BTreeMap<String, Vec<account::Destination>>) -> Vec<Mappin
     claimed.iter().map(mapping).collect()
 }
 
-/// The limits without tiers, or those of all tiers with those for unreplicated streams.
+/// An account's JetStream limits. With tiers, the top-level limits are those of `R1`.
 fn jetstream(body: &account::Account) -> Option<AccountJetStream> {
     let traffic_in_account = body.cluster_traffic == "owner";
     let is_tiered = body.limits.tiered_limits.iter().any(|(_, limits)| limits.has_storage());

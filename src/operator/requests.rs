@@ -1,14 +1,14 @@
-//! What tools ask of the system account to manage accounts, as `nsc push` does.
+//! The claims API of the system account, which tools such as `nsc push` use.
 //!
 //! | subject | answer |
 //! | --- | --- |
-//! | `$SYS.REQ.CLAIMS.UPDATE`, `$SYS.REQ.ACCOUNT.<key>.CLAIMS.UPDATE` | takes over a JWT |
+//! | `$SYS.REQ.CLAIMS.UPDATE`, `$SYS.REQ.ACCOUNT.<key>.CLAIMS.UPDATE` | applies a JWT |
 //! | `$SYS.REQ.ACCOUNT.<key>.CLAIMS.LOOKUP` | the JWT of an account |
 //! | `$SYS.REQ.CLAIMS.LIST` | the keys of all accounts |
 //! | `$SYS.REQ.CLAIMS.PACK` | all JWTs, one message each, then an empty one |
 //! | `$SYS.REQ.CLAIMS.DELETE` | deletes the accounts that a JWT of the operator names |
 //!
-//! Servers with full directories keep them the same: each one regularly sends `PACK` with the hash of
+//! Servers with full resolvers stay in sync: each one regularly sends `PACK` with the hash of
 //! its own (`sync.rs`).
 //!
 //! Go: `accounts.go DirAccResolver.Start`, `events.go accountClaimUpdate`.
@@ -51,7 +51,7 @@ const FULL: [Route; 2] = [
     (b"$SYS.REQ.CLAIMS.PACK", b"responder", Ask::Pack),
 ];
 
-/// What a request wants.
+/// The kind of a message to this service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Ask {
     Update,
@@ -61,9 +61,9 @@ enum Ask {
     List,
     Pack,
     Delete,
-    /// This is the answer to a look-up of this server.
+    /// A response to this server's look-up.
     Found,
-    /// This is a part of another server's directory, for which this one asked.
+    /// A part of the response to this server's `PACK` request.
     Merge,
 }
 
@@ -80,10 +80,10 @@ impl Ask {
     ];
 }
 
-/// Longest look-up, unless configured.
+/// The default timeout of a look-up.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_millis(1900);
 
-/// A request that waits for its turn.
+/// A queued request.
 #[derive(Debug)]
 struct Request {
     ask: Ask,
@@ -92,13 +92,13 @@ struct Request {
     payload: Vec<u8>,
 }
 
-/// Takes the requests. One task answers them in order.
+/// The service that queues requests. One task answers them in order.
 #[derive(Debug)]
 pub(super) struct Requests {
     account: Arc<BrokerAccount>,
     endpoint: OnceLock<Arc<Endpoint>>,
     queue: mpsc::UnboundedSender<Request>,
-    /// Subjects of answers begin with this; a number follows.
+    /// The prefix of reply subjects; a look-up's number follows.
     inbox: String,
     /// Look-ups that wait for an answer, by number.
     lookups: Mutex<BTreeMap<u64, LookUp>>,
@@ -136,10 +136,10 @@ impl Operator {
             .map(|(subject, group, ask)| (subject.to_vec(), *group, *ask));
         let found = (format!("{}*", requests.inbox).into_bytes(), &b""[..], Ask::Found);
         let pack = (requests.pack_inbox().into_bytes(), &b""[..], Ask::Merge);
-        // Another member of the queue group has to answer what this server asks.
+        // This server's own requests must go to another member of the queue group.
         endpoint.set_flag(flag::NO_ECHO, true);
         for ((subject, group, ask), at) in routes.chain([found, pack]).zip(0..) {
-            // The first byte says what to do; both together are unique.
+            // The first byte encodes the `Ask`; the second makes the sid unique.
             let sid = [ask as u8, at];
             let sub = Subscription::new(Arc::downgrade(endpoint), &subject, group, &sid);
             let sub = Arc::new(sub);
@@ -156,7 +156,7 @@ impl Operator {
         });
     }
 
-    /// Asks in the system account for the JWT of an account that a cache does not have.
+    /// Requests a JWT that the local directory lacks from the other servers.
     pub(super) async fn ask_others(&self, name: &str) -> Result<String, FetchError> {
         let directory = self.resolver.as_ref().and_then(Resolver::directory);
         let (Some(directory), Some(requests)) = (directory, self.requests.get()) else {
@@ -226,8 +226,8 @@ impl Operator {
         }
     }
 
-    /// Takes over an account's JWT, and writes it to the directory. A cache only takes those of
-    /// accounts that are in use, as does a server without a directory.
+    /// Applies a pushed account JWT and writes it to the directory. Without a full resolver, skips
+    /// accounts that are not loaded.
     async fn update(&self, dir: Option<&Arc<Directory>>, named: Option<&str>, jwt: &str) -> Status {
         let is_full = dir.is_some_and(|directory| directory.options().full);
         let what = if dir.is_some() && !is_full { "jwt update cache" } else { "jwt update" };
@@ -281,7 +281,7 @@ impl Operator {
         Status::done(account, format!("jwt updated{cached}"))
     }
 
-    /// Deletes the accounts that a JWT names, which the operator signed for itself.
+    /// Deletes the accounts listed in a JWT that the operator self-signed.
     async fn delete(&self, directory: &Arc<Directory>, jwt: &str) -> Status {
         let request = claims::decode_deletion(jwt);
         let subject = request.as_ref().map_or("", |claims| &claims.subject).to_owned();
@@ -348,7 +348,7 @@ impl Operator {
         Ok(names)
     }
 
-    /// Runs `work` where a slow disk holds up no connection; `None` if it panicked.
+    /// Runs `work` on a blocking thread; `None` if it panicked.
     pub(super) async fn on_disk<T: Send + 'static>(
         &self,
         directory: &Arc<Directory>,
@@ -385,7 +385,7 @@ impl Operator {
     }
 }
 
-/// How a change of accounts went.
+/// The outcome of an update or delete request.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
 enum Status {
@@ -429,12 +429,13 @@ struct List {
 }
 
 impl Requests {
-    /// Where other servers send their directories.
+    /// The reply subject of this server's `PACK` requests.
     pub(super) fn pack_inbox(&self) -> String {
         format!("{}pack", self.inbox)
     }
 
-    /// How many other servers get a message. Any of `all` may be behind a gateway or leaf node.
+    /// How many other servers will get a request on `subject`. Assumes `all` if a gateway or leaf
+    /// node has interest, since any number may be behind it.
     fn others(&self, subject: &[u8], all: usize) -> usize {
         #[derive(Default)]
         struct Servers(Vec<broker::Kind>);
@@ -475,8 +476,7 @@ impl Requests {
 }
 
 impl Requests {
-    /// Hands an answer to the look-up that waits for it. An empty one says that somebody else does not
-    /// have the JWT either.
+    /// Passes a response to its look-up. An empty one means that the responder lacks the JWT.
     fn found(&self, arrival: &Arrival<'_>) {
         let subject = String::from_utf8_lossy(arrival.subject);
         let number = subject.strip_prefix(&self.inbox).and_then(|number| number.parse().ok());
@@ -508,7 +508,7 @@ impl Service for Requests {
                 self.found(arrival);
                 continue;
             }
-            // Without the task, the server is ending.
+            // Fails only at shutdown, when the task is gone.
             let _ = self.queue.send(Request {
                 ask,
                 subject: String::from_utf8_lossy(arrival.subject).into_owned(),

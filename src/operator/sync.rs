@@ -1,5 +1,5 @@
-//! Full directories of several servers: each server regularly asks one of the others whether that has the
-//! same JWTs, and takes over the newer ones.
+//! Synchronizes full resolvers: each server periodically sends the hash of its directory to one of
+//! the others, and merges the newer JWTs from the response.
 
 use super::Operator;
 use super::resolver::Resolver;
@@ -27,7 +27,7 @@ impl Operator {
         }
     }
 
-    /// Takes over the JWTs of another server that are newer: lines of the form `<account>|<JWT>`.
+    /// Merges another server's newer JWTs; `pack` holds lines of the form `<account>|<JWT>`.
     pub(super) async fn merge(&self, directory: &Arc<Directory>, pack: &[u8]) {
         for line in pack.split(|b| *b == b'\n').filter(|line| !line.is_empty()) {
             let line = String::from_utf8_lossy(line);

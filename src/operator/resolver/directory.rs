@@ -1,7 +1,7 @@
-//! Account JWTs in a directory, one file `<key>.jwt` each, as upstream has them.
+//! Stores account JWTs in a directory, one `<key>.jwt` file each, in upstream's layout.
 //!
-//! A full directory holds the JWTs of all accounts until they expire. A cache holds the ones used
-//! last, each for some time. Go: `dirstore.go`.
+//! A full resolver keeps all JWTs until they expire. A cache keeps the most recently used ones,
+//! each for its TTL. Go: `dirstore.go`.
 
 use crate::auth::claims::{self, Account, Claims, ClaimsError};
 use crate::auth::nkey::PublicKey;
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 const EXTENSION: &str = ".jwt";
 const FILE_MODE: u32 = 0o640;
-/// Accounts in a cache, unless configured.
+/// The default number of accounts in a cache.
 const CACHE_LIMIT: usize = 1000;
 /// Longest time between two searches for expired files.
 const EXPIRY_CHECK_MAX: Duration = Duration::from_secs(60);
@@ -28,32 +28,30 @@ pub enum StoreError {
     /// The account has no file.
     #[error("open {0}: no such file or directory")]
     Missing(String),
-    /// The name is no public key.
+    /// The name is not a public key.
     #[error("invalid public key")]
     Name,
     /// The JWT is empty.
     #[error("invalid JWT")]
     Empty,
-    /// There are as many accounts as allowed.
+    /// The directory has reached its `limit`.
     #[error("jwt store is full")]
     Full,
     /// Accounts may not be deleted.
     #[error("store is not set up to for delete")]
     NoDelete,
-    /// The JWT is that of another account.
+    /// The JWT belongs to another account.
     #[error("jwt subject nkey and provided nkey do not match")]
     Subject,
     /// The JWT cannot be read.
     #[error("{0}")]
     Claims(#[from] ClaimsError),
-    /// The disk refuses.
+    /// A file operation failed.
     #[error("{operation} {path}: {problem}")]
     Disk {
-        /// What was tried.
+        /// The operation's name, such as `open`.
         operation: &'static str,
-        /// Where.
         path: String,
-        /// What went wrong.
         problem: String,
     },
 }
@@ -69,13 +67,13 @@ fn disk(operation: &'static str, path: &Path) -> impl Fn(std::io::Error) -> Stor
     }
 }
 
-/// What is known of a file.
+/// The index entry of a file.
 #[derive(Clone, Copy, Debug)]
 struct Item {
     hash: [u8; 32],
     /// Wall time at which the file is removed; `None` means never.
     expires_ns: Option<i64>,
-    /// Larger for files that were used later.
+    /// The use counter's value at the last access, for LRU eviction.
     used: u64,
 }
 
@@ -108,12 +106,10 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Its options.
     pub fn options(&self) -> &DirResolver {
         &self.options
     }
@@ -187,10 +183,10 @@ impl Directory {
         Ok(jwt)
     }
 
-    /// Writes the JWT of an account. Returns whether it is a new one.
+    /// Writes an account's JWT. Returns whether the file changed.
     ///
     /// # Errors
-    /// If there are too many accounts, or the disk refuses.
+    /// If a full resolver is at its limit, or a file operation fails.
     pub fn save(&self, env: &Env, name: &str, jwt: &str) -> Result<bool, StoreError> {
         let path = self.file(name)?;
         if jwt.is_empty() {
@@ -217,10 +213,10 @@ impl Directory {
         Ok(true)
     }
 
-    /// Like [`Directory::save`], unless the directory has a JWT that was issued later.
+    /// Like [`Directory::save`], but keeps a stored JWT that was issued later.
     ///
     /// # Errors
-    /// Also if the JWT is not that of the account.
+    /// As [`Directory::save`], and if the JWT is malformed or belongs to another account.
     pub fn save_if_newer(&self, env: &Env, name: &str, jwt: &str) -> Result<bool, StoreError> {
         let new = claims::decode::<Account>(jwt)?;
         if new.subject != name {
@@ -235,11 +231,10 @@ impl Directory {
         self.save(env, name, jwt)
     }
 
-    /// Removes the JWT of an account, or renames its file, as configured. Returns whether there was
-    /// one.
+    /// Removes an account's JWT, or renames its file, as configured. Returns whether it existed.
     ///
     /// # Errors
-    /// If accounts may not be deleted, or the disk refuses.
+    /// If deletion is not allowed, or a file operation fails.
     pub fn delete(&self, env: &Env, name: &str) -> Result<bool, StoreError> {
         // Like upstream, a cache accepts deletions without being configured to.
         if self.options.full && !self.options.allow_delete {

@@ -1,4 +1,4 @@
-//! Where account JWTs come from.
+//! Account resolvers: the sources of account JWTs.
 
 pub mod directory;
 mod web;
@@ -13,19 +13,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use web::Web;
 
-/// Why an account's JWT cannot be had.
+/// Why an account's JWT could not be fetched.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
     /// No resolver is configured.
     #[error("account resolver missing")]
     NoResolver,
-    /// The name is no public account key.
+    /// The name is not a public account key.
     #[error("will only fetch valid account keys")]
     Name,
     /// The resolver does not know the account.
     #[error("account missing")]
     Missing,
-    /// No server has the JWT.
+    /// No server sent the JWT in time.
     #[error("fetching jwt timed out")]
     Timeout,
     /// The web server did not send the JWT.
@@ -33,7 +33,6 @@ pub enum FetchError {
     Web {
         /// The URL, without secrets.
         url: String,
-        /// What went wrong.
         problem: String,
     },
     /// The directory cannot be used.
@@ -42,9 +41,8 @@ pub enum FetchError {
     /// A preloaded JWT cannot be read.
     #[error("preload account error for {name:?}: {problem}")]
     Preload {
-        /// The account.
+        /// The account's public key.
         name: String,
-        /// What is wrong.
         problem: claims::ClaimsError,
     },
 }
@@ -52,7 +50,7 @@ pub enum FetchError {
 /// A source of account JWTs.
 #[derive(Debug)]
 pub enum Resolver {
-    /// The configuration, and what the server was sent.
+    /// JWTs held in memory (`resolver_preload`).
     Memory(Mutex<BTreeMap<String, String>>),
     /// A web server.
     Web(ArcSwap<Web>),
@@ -83,7 +81,7 @@ impl Resolver {
                 .map_err(|problem| FetchError::Preload { name: name.clone(), problem })?;
             match self {
                 Self::Memory(jwts) => drop(jwts.lock().insert(name.clone(), jwt.clone())),
-                // A directory may hold a newer one, and an unfit one does not matter for the others.
+                // Keep a newer file. Ignore errors, so that one bad JWT does not block the rest.
                 Self::Directory(directory) => drop(directory.save_if_newer(env, name, jwt)),
                 Self::Web(_) => {}
             }
@@ -96,7 +94,7 @@ impl Resolver {
         matches!(self, Self::Memory(_))
     }
 
-    /// The directory, if this is one.
+    /// The directory of a full or cache resolver.
     pub fn directory(&self) -> Option<&Arc<Directory>> {
         match self {
             Self::Directory(directory) => Some(directory),
@@ -127,11 +125,11 @@ impl Resolver {
         }
     }
 
-    /// Takes over the JWTs or the URL of a changed configuration, and reads a directory again.
-    /// Returns the accounts in a directory whose JWTs changed.
+    /// Applies reloaded preloads or the resolver's URL, and rescans a directory. Returns the
+    /// accounts whose files changed.
     ///
     /// # Errors
-    /// If the directory cannot be read.
+    /// If the directory or a preloaded JWT cannot be read.
     pub fn reload(
         &self,
         env: &Env,

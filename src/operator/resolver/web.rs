@@ -8,13 +8,13 @@ use crate::tls::TlsOptions;
 use crate::web::{self, Request};
 use std::time::Duration;
 
-/// Longest look-up.
+/// The timeout of a look-up.
 const TIMEOUT: Duration = Duration::from_millis(1900);
 
 /// A web server with account JWTs.
 #[derive(Debug)]
 pub struct Web {
-    /// With a slash at the end; the account's key follows.
+    /// The base URL, with a trailing slash; the account's key is appended.
     url: Url,
     tls: TlsOptions,
 }
