@@ -1,5 +1,5 @@
-//! What authorities said about the certificates of clients. The file is upstream's: a JSON object of
-//! answers by the SHA-256 of their certificate, compressed with S2.
+//! The cache of OCSP responses for peer certificates. The file has upstream's format: a JSON object
+//! of S2-compressed responses, keyed by the SHA-256 of their certificate.
 
 use crate::base::clock::Clock;
 use crate::base::fs::reason;
@@ -23,21 +23,21 @@ const RESPONSE_MAX: usize = 1024 * 1024;
 /// The cache's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// How often there was an answer that still held.
+    /// Look-ups that found a valid response.
     pub hits: u64,
-    /// How often there was none.
+    /// Look-ups that found no response, or an expired one.
     pub misses: u64,
-    /// Answers that are kept.
+    /// Number of cached responses.
     pub responses: u64,
-    /// Of those, how many revoke a certificate.
+    /// Cached responses with status `revoked`.
     pub revoked: u64,
-    /// How many say that one is good.
+    /// Cached responses with status `good`.
     pub good: u64,
-    /// How many do not know it.
+    /// Cached responses with status `unknown`.
     pub unknown: u64,
 }
 
-/// An answer that is kept.
+/// A cache entry.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Kept {
@@ -45,14 +45,14 @@ pub struct Kept {
     cached_at: Time,
     resp_status: String,
     resp_expires: Time,
-    /// In the file: an S2 stream, as base64.
+    /// The DER response. The file holds it in `resp`, as a base64 S2 stream.
     #[serde(skip)]
     response: Vec<u8>,
     resp: String,
 }
 
 impl Kept {
-    /// An answer about the certificate of `subject`.
+    /// An entry for the certificate of `subject`.
     pub fn new(subject: &str, answer: &Answer, response: Vec<u8>, clock: &Clock) -> Self {
         let time = |unix_s: i64| Time::from_unix_ns(unix_s.saturating_mul(1_000_000_000));
         Self {
@@ -83,7 +83,6 @@ impl Kept {
     }
 }
 
-/// The cache.
 #[derive(Debug)]
 pub struct Cache {
     env: Env,
@@ -102,7 +101,7 @@ struct State {
 }
 
 impl Cache {
-    /// The cache with what is on disk.
+    /// Loads the cache from disk, or starts empty.
     pub(super) fn open(env: &Env, log: &Logger, options: OcspCacheOptions) -> Self {
         let state = Mutex::new(Rank::Leaf, State::default());
         let cache = Self { env: env.clone(), log: log.clone(), options, state };
@@ -138,7 +137,7 @@ impl Cache {
         Ok(read.collect())
     }
 
-    /// Writes the answers to disk if they have changed.
+    /// Writes the cache to disk if it has changed.
     pub(super) fn save(&self) {
         let answers: BTreeMap<String, Kept> = {
             let mut state = self.state.lock();
@@ -176,8 +175,8 @@ impl Cache {
         state.has_changed = true;
     }
 
-    /// Says that the response which [`Cache::get`] gave does not hold any more. It is removed, unless
-    /// it revokes the certificate and such ones are preserved.
+    /// Recounts the hit of [`Cache::get`] as a miss, because the response is no longer valid.
+    /// Removes the entry, unless it is a revocation and `preserve_revoked` is set.
     pub(super) fn outdated(&self, cert: &[u8]) {
         let key = key(cert);
         let mut state = self.state.lock();

@@ -1,10 +1,10 @@
-//! OCSP: certificate authorities say whether they still stand by a certificate.
+//! OCSP: stapling, and revocation checks of peer certificates.
 //!
 //! ```text
-//! staple.rs   what the server shows with its own certificate
-//! peers.rs    whether the certificates of clients are still good
-//! cache.rs    what authorities said about them, on disk, too
-//! servers.rs  whether the certificates of routes and gateways are still good
+//! staple.rs   staples for the server's own certificates
+//! peers.rs    checks of client and leaf node certificates
+//! cache.rs    the persistent response cache of those checks
+//! servers.rs  checks of route and gateway certificates
 //! ```
 //!
 //! Go: `ocsp.go`, `ocsp_peer.go`, `ocsp_responsecache.go`, `certidp/`.
@@ -27,7 +27,7 @@ use crate::web::{self, Request, Response};
 use data_encoding::BASE64;
 use std::time::Duration;
 
-/// How a question is sent.
+/// The HTTP method of an OCSP request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Method {
     Get,
@@ -66,7 +66,7 @@ async fn ask_one(
     patience: Duration,
 ) -> Result<Response, String> {
     let url = Url::parse(responder.trim_end_matches('/'))?;
-    // The characters of base64 that have another meaning in URLs.
+    // Percent-encode the base64 characters that are reserved in URLs.
     let text = BASE64.encode(question);
     let text = text.replace('+', "%2B").replace('/', "%2F").replace('=', "%3D");
     let path = format!("/{text}");

@@ -1,7 +1,7 @@
-//! Asks the authorities of clients whether their certificates are still good.
+//! OCSP checks of peer certificates (`ocsp_peer`).
 //!
-//! A client's certificate is verified before. Here each certificate between it and a trusted one is
-//! looked up whose authority names a responder.
+//! TLS has already verified the chain. This module checks each certificate below the trust anchor
+//! that names an OCSP responder.
 
 use super::cache::{Cache, Kept, Stats};
 use super::{Method, ask};
@@ -21,22 +21,22 @@ use std::time::Duration;
 pub struct Peers {
     env: Env,
     log: Logger,
-    /// What authorities said, unless nothing is kept.
+    /// The response cache, if enabled.
     cache: ArcSwapOption<Cache>,
 }
 
-/// A certificate that is not good, and so makes a client's invalid.
+/// A failed OCSP check of a peer's chain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Invalid {
     /// The client's own certificate, DER.
     pub peer: Vec<u8>,
-    /// The one that is not good.
+    /// The certificate in the chain that failed, DER.
     pub link: Vec<u8>,
-    /// What is wrong with it.
+    /// Why it failed.
     pub reason: String,
 }
 
-/// An authority's answer, and whether it still holds.
+/// The result of a cache look-up.
 enum Found {
     Current(Answer),
     /// No valid response is cached. The flag says that the certificate was revoked.
@@ -44,13 +44,12 @@ enum Found {
 }
 
 impl Peers {
-    /// Without a cache; see [`Peers::configure`].
+    /// Starts without a cache; see [`Peers::configure`].
     pub fn new(env: &Env, log: &Logger) -> Self {
         Self { env: env.clone(), log: log.clone(), cache: ArcSwapOption::empty() }
     }
 
-    /// Opens the cache that these options want, and writes the one before to disk. May wait for the
-    /// disk.
+    /// Saves the current cache and opens the configured one, if they differ. May block on the disk.
     pub fn configure(&self, options: &Options) {
         let Options { tls, websocket, mqtt, leafnode, .. } = options;
         let blocks = [tls, &websocket.tls, &mqtt.tls, &leafnode.tls].into_iter();
@@ -175,7 +174,7 @@ impl Peers {
         }
     }
 
-    /// What the authority said before.
+    /// Looks up a still valid response in the cache.
     fn cached(&self, link: &[u8], issuer: &[u8], options: &OcspPeer) -> Found {
         let cache = self.cache.load_full();
         let Some(cache) = cache else { return Found::Nothing(false) };

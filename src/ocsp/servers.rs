@@ -1,7 +1,7 @@
-//! Checks the certificates at the other end of routes and gateways.
+//! OCSP checks of the peer certificates of routes and gateways.
 //!
-//! Upstream's servers show each other staples in both directions. rustls neither sends nor reads a
-//! staple with a client certificate, so this server asks the peer's authority itself.
+//! Upstream's servers exchange staples in both directions. rustls neither sends nor reads a staple
+//! with a client certificate, so this server queries the peer's OCSP responder itself.
 
 use super::staple::{current_answer, renew_after};
 use super::{Method, ask};
@@ -14,16 +14,15 @@ use std::time::Duration;
 /// Longest wait for one responder.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What authorities said about other servers.
+/// The cached OCSP statuses of other servers.
 #[derive(Debug)]
 pub struct ServerStatuses {
     env: Env,
-    /// By certificate: the last answer, and when to ask again.
+    /// The last response for each certificate, and when to refresh it.
     known: Mutex<BTreeMap<Vec<u8>, (Answer, Mono)>>,
 }
 
 impl ServerStatuses {
-    /// Knows of no server yet.
     pub fn new(env: &Env) -> Self {
         Self { env: env.clone(), known: Mutex::new(Rank::Leaf, BTreeMap::new()) }
     }
@@ -44,7 +43,7 @@ impl ServerStatuses {
                     self.known.lock().insert(cert.clone(), (answer, renew));
                     answer
                 }
-                // An answer that still holds bridges an outage of the responder, as a staple does.
+                // An unexpired response bridges an outage of the responder, as a staple does.
                 Err(problem) => cached.ok_or(problem)?.0,
             },
         };
@@ -54,7 +53,7 @@ impl ServerStatuses {
         }
     }
 
-    /// The answer about `cert`, if it still holds. Forgets all that do not.
+    /// The cached response for `cert`, after evicting all expired ones.
     fn cached(&self, cert: &[u8]) -> Option<(Answer, Mono)> {
         let (now, now_s) = (self.env.clock().now(), self.env.clock().wall_ns() / 1_000_000_000);
         let mut known = self.known.lock();
@@ -70,7 +69,7 @@ impl ServerStatuses {
     ) -> Result<Answer, String> {
         let question = ocsp::request(cert, issuer).ok_or("malformed certificate")?;
         let mut answer = Err("no available ocsp servers".to_owned());
-        // One by one, since a configured responder may answer for another authority.
+        // Validate each response in turn, since a configured responder may serve another CA.
         for responder in [configured, &ocsp::responders(cert)].concat() {
             let methods = [Method::Post, Method::Get];
             let response = ask(&self.env, &[responder], &question, &methods, TIMEOUT).await;

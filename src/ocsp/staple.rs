@@ -1,5 +1,4 @@
-//! The OCSP response that the server shows with its own certificate (stapling), so that clients need
-//! not ask its authority.
+//! OCSP stapling: fetches and refreshes the response that the server sends with its certificate.
 
 use super::{Method, ask};
 use crate::base::fs::reason;
@@ -17,48 +16,46 @@ use std::time::Duration;
 
 /// Longest wait for a responder.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Time between two questions if the authority does not say when there is a new answer.
+/// The refresh interval if the response has no `NextUpdate`.
 const INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
-/// The same if there should be a new answer already.
+/// The refresh interval once `NextUpdate` has passed.
 const OVERDUE_INTERVAL: Duration = Duration::from_secs(2 * 60);
-/// Shortest time between two questions.
+/// The shortest refresh interval.
 const INTERVAL_MIN: Duration = Duration::from_millis(500);
 
 /// Why a certificate cannot be stapled.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StapleError {
-    /// The authority's certificate is not there, but only it can judge what is said in its name.
+    /// The issuer's certificate, needed to verify responses, is missing.
     #[error("no issuers found")]
     Issuer,
-    /// There is no usable answer.
+    /// No valid OCSP response could be obtained.
     #[error("bad OCSP status update for certificate at '{cert}': {problem}")]
     NoAnswer {
         /// The certificate's file.
         cert: String,
-        /// What is wrong.
         problem: String,
     },
-    /// The authority does not stand by the certificate.
+    /// The certificate's status is not `good`.
     #[error("found existing OCSP status for certificate at '{cert}': {}", status.as_str())]
     NotGood {
         /// The certificate's file.
         cert: String,
-        /// What the authority says.
         status: Status,
     },
-    /// The authority's certificate cannot be read.
+    /// The issuer's certificate cannot be read.
     #[error("{0}")]
     Tls(#[from] TlsError),
 }
 
-/// A port with TLS.
+/// A TLS listener.
 #[derive(Clone, Copy, Debug)]
 pub struct Listener<'a> {
-    /// Who connects there, for the log: `Client`, `Router` or `Gateway`.
+    /// The listener's kind, for the log: `Client`, `Router` or `Gateway`.
     pub kind: &'static str,
     /// Its `tls` block.
     pub block: &'a TlsOptions,
-    /// What was loaded from the block.
+    /// The certificates loaded from the block.
     pub loaded: &'a ServerTls,
 }
 
@@ -73,7 +70,7 @@ impl Listener<'_> {
     }
 }
 
-/// The server's certificate, and whom to ask about it.
+/// Maintains the OCSP staple of one listener's certificate.
 #[derive(Debug)]
 pub struct Staple {
     env: Env,
@@ -85,17 +82,17 @@ pub struct Staple {
     /// The certificate's file.
     name: String,
     responders: Vec<String>,
-    /// Where the last answer is kept.
+    /// The file that caches the last response.
     file: Option<PathBuf>,
     /// Whether the server may only run with a good certificate.
     must_be_good: bool,
 }
 
 impl Staple {
-    /// What has to be stapled with these options, if anything.
+    /// The listener's staple, if the options require one.
     ///
     /// # Errors
-    /// If the authority's certificate cannot be found.
+    /// If the issuer's certificate cannot be found.
     pub fn wanted(
         env: &Env,
         log: &Logger,
@@ -136,10 +133,10 @@ impl Staple {
         }))
     }
 
-    /// Shows clients the answer on disk, or else a new one.
+    /// Staples the response cached on disk, or else fetches one.
     ///
     /// # Errors
-    /// If there is none, or the certificate is not good and must be.
+    /// If no valid response is available, or the mode requires a good status and it is not.
     pub async fn start(&self) -> Result<Answer, StapleError> {
         let kept = self.file.as_ref().and_then(|file| self.env.fs().read(file).ok());
         let kept = kept.and_then(|response| Some((self.judge(&response).ok()?, response)));
@@ -161,7 +158,8 @@ impl Staple {
         Ok(answer)
     }
 
-    /// Keeps the answer new. Ends if the certificate is not good any more and must be.
+    /// Refreshes the staple periodically. Returns if the mode requires a good status and the
+    /// certificate loses it.
     pub async fn keep_new(&self, mut last: Answer) {
         loop {
             self.env.clock().sleep(renew_after(self.env.clock(), &last)).await;
@@ -185,7 +183,7 @@ impl Staple {
         }
     }
 
-    /// Asks for a new answer, shows it to clients and keeps it on disk.
+    /// Fetches a response, saves it to disk and staples it.
     async fn renew(&self) -> Result<Answer, String> {
         let question = ocsp::request(&self.cert, &self.issuer).ok_or("malformed certificate")?;
         let methods = [Method::Post, Method::Get];
@@ -225,7 +223,7 @@ impl Staple {
     }
 }
 
-/// The answer in a response, which must hold now.
+/// Verifies a response and checks that it is within its validity period.
 pub(super) fn current_answer(
     clock: &Clock,
     response: &[u8],
@@ -245,7 +243,7 @@ pub(super) fn current_answer(
     }
 }
 
-/// How long to wait before the next question: half of the time that the answer holds.
+/// The delay before the next refresh: half of the response's remaining validity.
 pub(super) fn renew_after(clock: &Clock, answer: &Answer) -> Duration {
     let Some(next) = answer.next_update else { return INTERVAL };
     let left = next.saturating_mul(1_000_000_000) - clock.wall_ns();
