@@ -65,7 +65,8 @@ impl JsAccount {
                 "  Recovering {consumers} consumers for stream - '{account} > {name}'"
             ));
         }
-        self.streams.lock().insert(stream.name.clone(), stream);
+        self.streams.lock().insert(stream.name.clone(), stream.clone());
+        stream.start_consumers();
         Ok(())
     }
 
@@ -130,6 +131,7 @@ impl JsAccount {
             Creation::New(config) => {
                 let stream = Stream::create(self, *config, Time::from_unix_ns(self.ctx.now_ns()))?;
                 self.streams.lock().insert(name, stream.clone());
+                stream.start_consumers();
                 self.tell_stream(&stream.name, Action::Create);
                 Ok(stream)
             }
@@ -152,6 +154,7 @@ impl JsAccount {
             stream.delete()?;
             return Err(errors::STREAM_NAME_EXIST_RESTORE_FAILED);
         }
+        stream.start_consumers();
         self.tell_stream(&stream.name, Action::Create);
         Ok(())
     }

@@ -210,14 +210,16 @@ impl Consumer {
         });
         consumer.save_now().map_err(|e| e.to_string())?;
         stream.lock().readers.insert(consumer.clone(), config);
-        if consumer.ctx.is_clustered() {
-            // A clustered consumer starts when it becomes the leader.
-            return Ok(consumer);
-        }
-        // Watching for subscribers also starts the deliveries.
-        consumer.look_for_listeners(&mut consumer.state.lock());
-        consumer.call_soon();
         Ok(consumer)
+    }
+
+    /// Starts delivering. The consumer and its stream must be in their tables by now, or the first
+    /// acks and flow control replies would find no consumer. In a cluster, its election starts it.
+    pub fn start(self: &Arc<Self>) {
+        if !self.ctx.is_clustered() {
+            self.look_for_listeners(&mut self.state.lock());
+            self.call_soon();
+        }
     }
 
     /// Whether a mirror or source created the consumer.

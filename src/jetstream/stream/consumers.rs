@@ -73,7 +73,13 @@ impl Stream {
         if let Some(replaced) = replaced {
             self.lock().readers.remove(&replaced);
         }
+        consumer.start();
         Ok(consumer)
+    }
+
+    /// Starts the consumers that were found on disk; see [`Consumer::start`].
+    pub(in crate::jetstream) fn start_consumers(&self) {
+        self.consumers().iter().for_each(Consumer::start);
     }
 
     /// Publishes the advisory of a created or deleted consumer.
