@@ -56,7 +56,10 @@ use std::sync::{Arc, OnceLock, Weak};
 /// The folder of all Raft logs, inside the system account's folder.
 pub const FOLDER: &str = "_js_";
 
-/// The settings for starting a group member.
+/// A busy log is trimmed by whole blocks, so they are smaller than those of a stream.
+const LOG_BLOCK_LEN: u64 = 2 << 20;
+
+/// How a group begins on this server.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
     /// Its name.
@@ -154,7 +157,7 @@ impl Group {
         let options = Options {
             storage: plan.storage,
             keys: ctx.keys(&plan.name),
-            block_len_max: None,
+            block_len_max: Some(LOG_BLOCK_LEN),
             always_synced,
             boot: boot_id(env.fs()),
         };

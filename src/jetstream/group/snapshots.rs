@@ -6,8 +6,8 @@ use crate::raft::log::{Log, LogError, SnapshotWriter};
 use crate::store::stream::StoreError;
 use std::sync::Arc;
 
-/// Compacting a log in files holds its group up for several syncs. For this long after a snapshot,
-/// the log may therefore grow to [`BUSY_GROWTH`] times its usual size.
+/// A snapshot of a log in files costs several syncs. For this long after a snapshot, the
+/// log may therefore grow to [`BUSY_GROWTH`] times its usual size.
 const BUSY_NS: u64 = 500_000_000;
 const BUSY_GROWTH: u64 = 8;
 
@@ -77,9 +77,14 @@ impl Group {
         let wanted = state.core.finish_snapshot(checkpoint);
         state.snapshot_at = Some(self.ctx.now_ns());
         match &mut state.log {
-            Some(log) if wanted => log.adopt_snapshot(writer, *end),
-            _ => Ok(writer.discard()?),
+            Some(log) if wanted => log.name_snapshot(writer, *end)?,
+            _ => return Ok(writer.discard()?),
         }
+        // The group goes on while the folder is synced, and while the removed files are closed.
+        drop(state);
+        writer.sync()?;
+        let removed = self.state.lock().log.as_mut().map(|log| log.trim(*end));
+        removed.transpose().map(drop)
     }
 
     /// Writes a final snapshot, so that the next start replays little. Blocks.

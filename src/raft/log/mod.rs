@@ -25,6 +25,7 @@ pub use files::boot_id;
 pub use snapshots::{Writer as SnapshotWriter, decode as decode_snapshot};
 
 use crate::base::Env;
+use crate::base::fs::File;
 use crate::model::{FileStreamInfo, StorageType, StreamConfig, StreamState};
 use crate::raft::core::{Position, Saved, Snapshot, Terms};
 use crate::raft::wire::{AppendEntry, DecodeError, EntryKind, PeerId, PeerState};
@@ -459,8 +460,38 @@ impl Log {
         writer: &SnapshotWriter,
         end: Position,
     ) -> Result<(), LogError> {
+        self.name_snapshot(writer, end)?;
+        writer.sync()?;
+        self.trim(end).map(drop)
+    }
+
+    /// The first step of [`Log::adopt_snapshot`], for callers that release their lock during the
+    /// second one, [`SnapshotWriter::sync`].
+    ///
+    /// # Errors
+    /// If the file cannot be renamed.
+    pub fn name_snapshot(&mut self, writer: &SnapshotWriter, end: Position) -> Result<(), LogError> {
         writer.publish(end)?;
-        self.cover(end)
+        self.base = end;
+        Ok(())
+    }
+
+    /// The last step of [`Log::adopt_snapshot`]; does nothing if a newer snapshot came meanwhile.
+    /// Returns removed files, to be closed without a lock.
+    ///
+    /// # Errors
+    /// If files cannot be changed.
+    pub fn trim(&mut self, end: Position) -> Result<Vec<Arc<dyn File>>, LogError> {
+        match &mut self.entries {
+            _ if self.base != end => Ok(Vec::new()),
+            // A log of one block is compacted exactly, so that quiet groups take little disk space.
+            Entries::File(store) if store.blocks() > 1 && store.last_seq() >= end.index => {
+                let files = store.trim_log(end.index + 1)?;
+                snapshots::remove_older(self.env.fs(), &self.dir, end)?;
+                Ok(files)
+            }
+            _ => self.cover(end).map(|()| Vec::new()),
+        }
     }
 
     /// Removes the entries up to `end`, and older snapshots.
@@ -490,6 +521,7 @@ impl Log {
         // If a crash leaves the old entries, their lower terms show that they do not follow the
         // snapshot.
         writer.publish(end)?;
+        writer.sync()?;
         self.entries.store().truncate(0, now_ns)?;
         self.cover(end)
     }

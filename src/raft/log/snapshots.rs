@@ -161,7 +161,15 @@ impl Writer {
     pub(super) fn publish(&self, end: Position) -> Result<(), FileError> {
         let (folder, path) = (self.dir.join(DIR), path(&self.dir, end));
         let aside = folder.join(format!("new.{}", self.number));
-        self.env.fs().rename(&aside, &path).map_err(FileError::io(&path))?;
+        self.env.fs().rename(&aside, &path).map_err(FileError::io(&path))
+    }
+
+    /// Makes the name of an adopted snapshot durable.
+    ///
+    /// # Errors
+    /// If the folder cannot be synced.
+    pub fn sync(&self) -> Result<(), FileError> {
+        let folder = self.dir.join(DIR);
         self.env.fs().sync_dir(&folder).map_err(FileError::io(&folder))
     }
 }

@@ -228,6 +228,11 @@ impl MessageBlock {
         Ok(Some(file))
     }
 
+    /// The file, if it is open.
+    pub fn open_file(&self) -> Option<Arc<dyn File>> {
+        self.body.file.as_ref().map(|open| open.file.clone())
+    }
+
     /// Makes the written records durable.
     pub fn sync(&mut self, disk: &Disk) -> io::Result<()> {
         self.body.file(disk)?.file.sync_data()?;

@@ -6,6 +6,7 @@ use super::FileStore;
 use super::disk::gone;
 use super::message_block::MessageBlock;
 use super::remove::Gone;
+use crate::base::fs::File;
 use crate::ds::expiries::Expiries;
 use crate::ds::seq_set::SeqSet;
 use crate::model::StoreCompression;
@@ -128,6 +129,33 @@ impl FileStore {
         self.settle_first();
         self.flush_last()?;
         Ok(before - self.totals.messages)
+    }
+
+    /// Removes the entries of a Raft log before `seq`, without syncing. A crash may therefore bring
+    /// them back, or lose the last sequence; the log's snapshot corrects both.
+    ///
+    /// Returns the removed files, still open. Closing them frees their pages, which takes long.
+    ///
+    /// # Errors
+    /// The system's error. The store accepts no more messages then.
+    pub fn trim_log(&mut self, seq: u64) -> Result<Vec<Arc<dyn File>>, StoreError> {
+        debug_assert!(self.subjects.is_empty(), "entries of a log have no subject");
+        self.writing(|store| {
+            store.drop_index()?;
+            let mut files = Vec::new();
+            while store.blocks.len() > 1
+                && let Some(block) = store.blocks.pop_front_if(|block| block.last.0 < seq)
+            {
+                store.totals.messages = store.totals.messages.saturating_sub(block.messages);
+                store.totals.bytes = store.totals.bytes.saturating_sub(block.bytes);
+                (store.dirty, store.dir_unsynced) = (true, true);
+                files.extend(block.open_file());
+                store.disk.remove_block(block.index)?;
+            }
+            store.forget_messages(0, seq)?;
+            store.settle_first();
+            Ok(files)
+        })
     }
 
     /// Removes the messages of a block before `seq`. Also rewrites its file if that saves enough.
