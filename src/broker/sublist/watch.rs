@@ -21,7 +21,11 @@ impl Watches {
     }
 
     pub(super) fn add(&mut self, subject: &[u8], queue: &[u8], interest: bool) -> Receiver<bool> {
-        self.0.retain(|_, watch| watch.receiver_count() > 0);
+        // Drop unused watches only when the table is full, so that adding takes constant time.
+        if self.0.len() == self.0.capacity() {
+            self.0.retain(|_, watch| watch.receiver_count() > 0);
+            self.0.reserve(self.0.len());
+        }
         let watch = self.0.entry(Watched { subject: subject.into(), queue: queue.into() });
         watch.or_insert_with(|| Sender::new(interest)).subscribe()
     }
