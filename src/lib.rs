@@ -1,7 +1,7 @@
 //! A NATS server, `nats-server` in Rust, as a library.
 //!
-//! Programs that embed a server call [`Server::start`] with an [`Options`] value. The program
-//! `nats-server` only calls [`run`].
+//! Programs that embed a server call [`Server::start`] with an [`Options`] value. [`run`] is the
+//! whole command line of `nats-server`.
 //!
 //! The modules form layers, and each imports from lower ones. ARCHITECTURE.md has the map;
 //! `tests/tidy.rs` enforces it.

@@ -1,5 +1,9 @@
 //! The `nats-server` executable, a thin wrapper around the library.
 
+#[cfg(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64")))]
+#[path = "main/sampler.rs"]
+mod sampler;
+
 use std::process::ExitCode;
 
 /// glibc's allocator cannot release heap memory below a live allocation, which holds on to
@@ -28,5 +32,8 @@ fn main() -> ExitCode {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     look_up_names_without_modules();
     let args: Vec<String> = std::env::args().skip(1).collect();
-    nats_server::run(&args)
+    let env = nats_server::base::Env::os();
+    #[cfg(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64")))]
+    let env = env.with_sampler(sampler::SAMPLER);
+    nats_server::server::cli::run_in(env, &args)
 }

@@ -3,13 +3,14 @@
 use super::fs::{Fs, Gate, GatedFs, MemFs, PipesKept};
 use super::lock::{Mutex, Rank};
 use super::net::Net;
+use super::sampler::Sampler;
 use super::{Clock, Rng};
 use std::collections::BTreeMap;
 use std::io::Write;
 
 use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Clock, randomness, file system, network and process. Cloning it is cheap.
@@ -23,6 +24,7 @@ pub struct Env {
 struct Inner {
     clock: Clock,
     net: Net,
+    sampler: OnceLock<Sampler>,
     seeds: Mutex<Rng>,
     /// The environment variables of a simulated machine. `None` uses the real machine's environment
     /// and entropy.
@@ -37,6 +39,7 @@ impl Env {
         let inner = Inner {
             clock: Clock::os(),
             net: Net::os(),
+            sampler: OnceLock::new(),
             seeds: Mutex::new(Rank::Leaf, Rng::from_seed(u64::from_le_bytes(seed))),
             simulated: None,
         };
@@ -62,6 +65,7 @@ impl Env {
         let inner = Inner {
             clock: Clock::simulated(),
             net: Net::mem(),
+            sampler: OnceLock::new(),
             seeds: Mutex::new(Rank::Leaf, Rng::from_seed(seed)),
             simulated: Some(vars),
         };
@@ -92,6 +96,17 @@ impl Env {
     /// The network.
     pub fn net(&self) -> &Net {
         &self.inner.net
+    }
+
+    /// Lets servers on this machine take CPU profiles.
+    pub fn with_sampler(self, sampler: Sampler) -> Self {
+        self.inner.sampler.get_or_init(|| sampler);
+        self
+    }
+
+    /// The sampler for CPU profiles, if the program has one.
+    pub fn sampler(&self) -> Option<Sampler> {
+        self.inner.sampler.get().copied()
     }
 
     /// Creates a random generator, seeded from this machine's seed.

@@ -18,6 +18,7 @@ pub mod limits;
 pub mod lock;
 pub mod net;
 pub mod rng;
+pub mod sampler;
 pub mod secret;
 pub mod signals;
 pub mod tasks;

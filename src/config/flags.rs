@@ -5,13 +5,12 @@
 //! main.go.
 
 use super::go::{parse_int, quote, split_host_port};
-use super::options::{Options, Unsupported};
+use super::options::Options;
 use super::parse::{ConfigErrors, load_over};
 use super::read::Warning;
 use super::{signal, tls, url};
 use crate::base::Env;
 use crate::tls::{TlsOptions, curve_names, suite_names};
-use std::collections::BTreeSet;
 
 /// What to do according to the command line.
 #[derive(Debug)]
@@ -300,7 +299,6 @@ fn finish(env: &Env, flags: Flags, options: &mut Options) -> Result<(), CliError
             "solicited routes require cluster capabilities, e.g. --cluster",
         ));
     }
-    flags.note_unsupported(options);
     options.flags = flags;
     options.fill_defaults();
     Ok(())
@@ -434,20 +432,6 @@ impl Flags {
         }
         options.tls = Some(block);
         Ok(())
-    }
-
-    /// Notes flags for features that are not supported yet.
-    fn note_unsupported(&self, options: &mut Options) {
-        let mut seen = BTreeSet::new();
-        for (flag, given) in &self.0 {
-            let name = match (flag, given) {
-                (Flag::Profile, Given::Int(1..)) => "--profile",
-                _ => continue,
-            };
-            if seen.insert(name) {
-                options.unsupported.push(Unsupported { key: name.to_owned(), pos: None });
-            }
-        }
     }
 }
 

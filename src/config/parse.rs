@@ -433,7 +433,7 @@ fn subsystem(
         }
         "prof_port" => {
             options.prof_port = item.integer()?;
-            options.prof_port != 0
+            false
         }
         "prof_block_rate" => {
             options.prof_block_rate = item.integer()?;

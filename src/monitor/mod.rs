@@ -37,6 +37,7 @@ pub mod links;
 mod meta_cluster;
 mod metrics;
 mod process;
+mod profile;
 mod query;
 mod raftz;
 mod reply;
@@ -48,6 +49,8 @@ mod statsz;
 mod subsz;
 mod transport;
 mod varz;
+
+pub use serve::Port;
 
 use crate::base::fs::Gate;
 use crate::base::lock::{Mutex, Rank};

@@ -61,7 +61,12 @@ impl Reply {
         Self::new(StatusCode::OK, METRICS, text)
     }
 
-    /// Plain text with the given status.
+    /// A file to download.
+    pub fn binary(bytes: Vec<u8>) -> Self {
+        Self::new(StatusCode::OK, &[("content-type", "application/octet-stream")], bytes)
+    }
+
+    /// A sentence.
     pub fn text(status: StatusCode, text: impl Into<Vec<u8>>) -> Self {
         Self::new(status, TEXT, text.into())
     }

@@ -26,21 +26,32 @@ use std::time::Duration;
 /// Wait after a failed accept.
 const ACCEPT_WAIT: Duration = Duration::from_millis(100);
 
+/// The kinds of HTTP listener.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Port {
+    /// Monitoring.
+    Http,
+    /// Monitoring over TLS.
+    Https,
+    /// Profiles.
+    Profiling,
+}
+
 impl Monitor {
     /// Samples CPU usage periodically. Returns if CPU time is unavailable.
     pub async fn watch_usage(&self) {
         self.usage.watch(&self.ctx.hub.env).await;
     }
 
-    /// Serves HTTP clients (over TLS if `secure`) until `tasks` are cancelled; their connections
+    /// Serves HTTP clients until `tasks` are cancelled; their connections
     /// are tasks of that scope too.
-    pub async fn serve(self: Arc<Self>, listener: Listener, secure: bool, tasks: TaskScope) {
+    pub async fn serve(self: Arc<Self>, listener: Listener, port: Port, tasks: TaskScope) {
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => {
                     let monitor = self.clone();
                     tasks.spawn_abortable(
-                        async move { monitor.connection(stream, peer, secure).await },
+                        async move { monitor.connection(stream, peer, port).await },
                     );
                 }
                 Err(e) => {
@@ -51,13 +62,13 @@ impl Monitor {
         }
     }
 
-    async fn connection(self: Arc<Self>, stream: Stream, peer: SocketAddr, secure: bool) {
-        // Only TCP keepalive detects a dead client between requests. If enabling it fails, the
-        // client has already disconnected.
+    async fn connection(self: Arc<Self>, stream: Stream, peer: SocketAddr, port: Port) {
+        // Between requests nobody else would notice that a client is gone. One for which this cannot
+        // be set is gone already.
         if stream.keep_alive().is_err() {
             return;
         }
-        let tls = if secure {
+        let tls = if port == Port::Https {
             let Some(tls) = self.handshake(&stream, peer).await else { return };
             Some(tls)
         } else {
@@ -73,6 +84,9 @@ impl Monitor {
                 let admitted = monitor.admit(&head.headers).await;
                 if let Err(refused) = admitted {
                     monitor.report(refused, peer);
+                }
+                if port == Port::Profiling && admitted.is_ok() {
+                    return Ok(monitor.dated(monitor.pprof(&head.uri).await));
                 }
                 let tasks = monitor.ctx.tasks.clone();
                 // Listing many connections is slow; keep it off the threads that deliver messages.
@@ -129,6 +143,10 @@ impl Monitor {
             _ if !admitted => Reply::unauthorized(),
             _ => router::route(self, &request.method, uri.path(), uri.query().unwrap_or("")),
         };
+        self.dated(reply)
+    }
+
+    fn dated(&self, reply: Reply) -> Response<Full<Bytes>> {
         let now = Timestamp::from_nanosecond(i128::from(self.clock().wall_ns()));
         let now = now.unwrap_or(Timestamp::UNIX_EPOCH);
         reply.into_response(&now.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string())

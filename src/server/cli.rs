@@ -11,7 +11,11 @@ use std::process::ExitCode;
 
 /// Runs the program with `args` (without the program's name) and returns its exit code.
 pub fn run(args: &[String]) -> ExitCode {
-    let env = Env::os();
+    run_in(Env::os(), args)
+}
+
+/// As [`run`], on the given machine.
+pub fn run_in(env: Env, args: &[String]) -> ExitCode {
     if let Some((verb, rest)) = args.split_first()
         && verb == "store"
     {

@@ -15,6 +15,8 @@ struct Ports {
     monitoring: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     cluster: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    profile: Vec<String>,
     websocket: Vec<String>,
 }
 
@@ -52,6 +54,7 @@ impl Server {
             monitoring: self
                 .urls(if addresses.monitor_tls { "https" } else { "http" }, addresses.monitor),
             cluster: self.urls("nats", addresses.cluster),
+            profile: self.urls("http", addresses.profiler),
             websocket: self
                 .0
                 .ctx

@@ -7,6 +7,7 @@ use crate::base::tasks::panics;
 use crate::base::text::parse_host_port;
 use crate::config::options::Options;
 use crate::conn::{Context, client, mqtt, websocket};
+use crate::monitor::Port;
 use crate::wire::info::Info;
 use std::fmt::Display;
 use std::io;
@@ -147,9 +148,26 @@ impl Server {
             addresses.monitor = Some(addr);
             addresses.monitor_tls = secure;
         }
-        let tasks = self.0.listeners.clone();
-        let serving = self.0.monitor.clone().serve(listener, secure, tasks.clone());
-        tasks.spawn_abortable(serving);
+        self.serve_http(listener, if secure { Port::Https } else { Port::Http });
+        Ok(())
+    }
+
+    fn serve_http(&self, listener: Listener, port: Port) {
+        let tasks = &self.0.listeners;
+        tasks.spawn_abortable(self.0.monitor.clone().serve(listener, port, tasks.clone()));
+    }
+
+    /// Opens the profiling port, if one is configured.
+    pub(super) async fn start_profiler(&self) -> Result<(), StartError> {
+        let options = self.options();
+        if options.prof_port == 0 {
+            return Ok(());
+        }
+        let bound = self.listen(&options.host, options.prof_port).await;
+        let (listener, addr) = bound.map_err(StartError::Profiler)?;
+        self.0.log.info(format_args!("profiling port: {}", addr.port()));
+        self.0.addresses.lock().profiler = Some(addr);
+        self.serve_http(listener, Port::Profiling);
         Ok(())
     }
 

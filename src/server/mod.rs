@@ -113,6 +113,7 @@ pub(crate) struct Addresses {
     pub(crate) gateway: Option<SocketAddr>,
     pub(crate) monitor: Option<SocketAddr>,
     pub(crate) monitor_tls: bool,
+    pub(crate) profiler: Option<SocketAddr>,
     pub(crate) websocket: Option<SocketAddr>,
 }
 

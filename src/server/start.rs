@@ -171,6 +171,9 @@ pub enum StartError {
     /// Monitoring cannot be started.
     #[error("Can't start monitoring: {0}")]
     Monitor(String),
+    /// The profiling port cannot be opened.
+    #[error("error starting profiler: {0}")]
+    Profiler(String),
     /// JetStream cannot be started.
     #[error(transparent)]
     JetStream(#[from] JetStreamError),
@@ -329,6 +332,7 @@ impl Server {
 
     async fn open(&self) -> Result<(), StartError> {
         self.write_pid_file()?;
+        self.start_profiler().await?;
         self.start_monitor().await?;
         self.start_timers();
         self.find_accounts_on_disk().await;
@@ -414,8 +418,8 @@ fn check_system_account(options: &Options) -> Result<(), StartError> {
 /// Why an option will never be supported, if so.
 fn never(key: &str) -> &'static str {
     match key {
-        "prof_port" | "prof_block_rate" | "--profile" => {
-            ": the profiler is that of Go's runtime, which is not in this server"
+        "prof_block_rate" => {
+            ": only Go's runtime has a block profile; remove the key"
         }
         _ => "",
     }

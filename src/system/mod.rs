@@ -23,6 +23,7 @@ mod events;
 mod inbox;
 mod message;
 mod parameters;
+mod profile;
 mod requests;
 mod subscribers;
 mod turns;

@@ -145,6 +145,10 @@ pub(super) const IPQUEUESZ: Form = form(
     "IpqueueszEventOptions",
     &[field("all", "all", Kind::Switch), field("filter", "queues", Kind::Text)],
 );
+pub(super) const PROFILEZ: Form = form(
+    "ProfilezEventOptions",
+    &[field("name", "", Kind::Text), field("duration", "", Kind::Number)],
+);
 pub(super) const RAFTZ: Form = form(
     "RaftzEventOptions",
     &[field("account", "acc", Kind::Text), field("group", "group", Kind::Text)],

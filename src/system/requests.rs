@@ -45,6 +45,8 @@ pub(super) enum Kind {
     Told,
     /// Go runtime data (`PROFILEZ`, `EXPVARZ`), answered with an error.
     OfGo,
+    /// A profile of the process.
+    Profile,
 }
 
 /// A kind of request by the last token of its subject.
@@ -63,7 +65,7 @@ const OF_SERVERS: [Route; 15] = [
     ("ACCOUNTZ", Kind::Document(Document::Accountz), form::ACCOUNTZ),
     ("JSZ", Kind::Document(Document::Jsz), form::JSZ),
     ("HEALTHZ", Kind::Document(Document::Healthz), form::HEALTHZ),
-    ("PROFILEZ", Kind::OfGo, form::PLAIN),
+    ("PROFILEZ", Kind::Profile, form::PROFILEZ),
     ("EXPVARZ", Kind::OfGo, form::PLAIN),
     ("IPQUEUESZ", Kind::Document(Document::Ipqueuesz), form::IPQUEUESZ),
     ("RAFTZ", Kind::Document(Document::Raftz), form::RAFTZ),
@@ -306,6 +308,7 @@ impl System {
             Kind::Statsz if request.reply.is_empty() => self.tell_statsz(),
             Kind::Statsz => self.answer(request, self.statsz()),
             Kind::Connections => self.answer_connections(request, account.unwrap_or_default()),
+            Kind::Profile => self.answer_profile(request, said),
             Kind::Reload => self.reload(request),
             _ => {
                 if let Some(fields) = self.fields(*kind, request, &said, account) {
