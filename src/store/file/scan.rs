@@ -18,7 +18,6 @@ use super::layout;
 use super::record::{EVICTED_NS, Kind, Record};
 use super::recover::{Cause, Damage, IndexUse, Options, Recovered, Remedy};
 use super::state::{BlockState, Totals};
-use crate::base::duration::GoDuration;
 use crate::ds::seq_set::SeqSet;
 use crate::model::{DiscardPolicy, FileStreamInfo};
 use crate::store::message;
@@ -73,12 +72,12 @@ struct Limits {
     messages_max: u64,
     bytes_max: u64,
     per_subject_max: u64,
-    /// Messages before this time are too old.
-    oldest_ns: i64,
-    /// The current time, for messages with their own time to live.
-    ttl_now_ns: Option<i64>,
-    /// Messages can expire, but the current time is unknown.
-    is_age_unknown: bool,
+    age_max_ns: Option<i64>,
+    allows_ttl: bool,
+    /// Without the current time, nothing expires.
+    now_ns: Option<i64>,
+    /// When the stream last stored a message.
+    newest_ns: i64,
     messages: u64,
     bytes: u64,
     full: bool,
@@ -93,15 +92,14 @@ impl Limits {
         let config = &info.config;
         let discards_old = config.discard == DiscardPolicy::Old;
         let of = |configured| if discards_old { limit(configured) } else { u64::MAX };
-        let age_max = Some(config.max_age.0).filter(|age| *age > 0);
-        let oldest = now_ns.zip(age_max).map(|(now, age)| now.saturating_sub(age));
         Self {
             messages_max: of(config.max_msgs),
             bytes_max: of(config.max_bytes),
             per_subject_max: limit(config.max_msgs_per_subject),
-            oldest_ns: oldest.unwrap_or(i64::MIN),
-            ttl_now_ns: now_ns.filter(|_| config.allow_msg_ttl),
-            is_age_unknown: now_ns.is_none() && (age_max.is_some() || config.allow_msg_ttl),
+            age_max_ns: Some(config.max_age.0).filter(|age| *age > 0),
+            allows_ttl: config.allow_msg_ttl,
+            now_ns,
+            newest_ns: i64::MIN,
             messages: 0,
             bytes: 0,
             full: false,
@@ -111,6 +109,10 @@ impl Limits {
     /// Whether the limits on the whole stream keep this message, which is older than all previous
     /// ones. Counts it if so.
     fn leave(&mut self, record: &Record<'_>) -> bool {
+        // A message that expired before the last one came has left its room to the others.
+        if self.now_ns.is_some_and(|now| self.is_expired_at(record, now.min(self.newest_ns))) {
+            return false;
+        }
         self.full = self.is_full(record);
         if !self.full {
             self.messages += 1;
@@ -124,32 +126,31 @@ impl Limits {
         self.full
             || self.messages >= self.messages_max
             || self.bytes.saturating_add(record.len as u64) > self.bytes_max
-            || record.time_ns < self.oldest_ns
     }
 
     /// Whether the limits may have removed this message, which is older than all previous ones.
     fn may_have_removed(&self, record: &Record<'_>) -> bool {
-        self.is_age_unknown || self.is_full(record) || self.is_expired(record)
+        let is_age_unknown =
+            self.now_ns.is_none() && (self.age_max_ns.is_some() || self.allows_ttl);
+        is_age_unknown || self.is_full(record) || self.is_expired(record)
     }
 
     fn is_expired(&self, record: &Record<'_>) -> bool {
-        let Some(now) = self.ttl_now_ns else { return false };
-        let ttl_s = ttl_s(record.headers);
-        ttl_s.is_some_and(|ttl| {
-            record.time_ns.saturating_add(ttl.saturating_mul(1_000_000_000)) <= now
-        })
+        self.now_ns.is_some_and(|now| self.is_expired_at(record, now))
     }
-}
 
-/// The per-message TTL in seconds, if the headers set a finite one.
-fn ttl_s(block: &[u8]) -> Option<i64> {
-    let value = headers::value(block, b"Nats-TTL")?;
-    let text = std::str::from_utf8(value).ok()?;
-    let seconds = match text.parse::<i64>() {
-        Ok(seconds) => seconds,
-        Err(_) => GoDuration::parse(text).ok()?.0 / 1_000_000_000,
-    };
-    (seconds > 0).then_some(seconds)
+    /// `Nats-TTL: never` also exempts a message from the stream's limit on age.
+    fn is_expired_at(&self, record: &Record<'_>, at_ns: i64) -> bool {
+        let is_old = self.age_max_ns.is_some_and(|age| record.time_ns < at_ns.saturating_sub(age));
+        if record.headers.is_empty() || !is_old && !self.allows_ttl {
+            return is_old;
+        }
+        match message::ttl_s(record.headers) {
+            ..0 => false,
+            0 => is_old,
+            ttl_s => is_old || message::expiry_ns(record.time_ns, ttl_s) <= at_ns,
+        }
+    }
 }
 
 impl<'r> Scan<'r> {
@@ -225,6 +226,7 @@ impl<'r> Scan<'r> {
         if self.entries.is_empty() {
             (state.last_seq, state.last_ns) = newest_tombstone;
         }
+        self.limits.newest_ns = self.limits.newest_ns.max(state.last_ns);
         self.count(block, &mut state);
         if let Some(first) = self.entries.first() {
             self.next_seq = Some(first.seq.min(self.next_seq.unwrap_or(u64::MAX)));

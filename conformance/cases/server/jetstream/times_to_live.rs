@@ -11,6 +11,7 @@ crate::cases! {
     "server/jetstream_test.go",
     wire one_by_one => ["TestJetStreamMessageTTL", "TestJetStreamMessageTTLNotExpiring"],
     wire also_after_a_restart => ["TestJetStreamMessageTTLRestart", "TestJetStreamMessageTTLRecovered", "TestJetStreamExpireAllWhileServerDown"],
+    wire others_survive_a_kill => [],
     wire many_at_once => ["TestJetStreamTHWExpireTasksRace"],
     wire known_until_they_are_deleted => ["TestJetStreamRemoveTTLOnRemoveMsg"],
     wire not_every_time => ["TestJetStreamMessageTTLInvalid", "TestJetStreamMessageTTLDisabled"],
@@ -73,6 +74,29 @@ async fn also_after_a_restart(cx: Cx) {
     let server = cx.server(ON).await;
     let mut js = Js::new(&server).await;
     eventually(PATIENCE, async || js.extent("S").await == [0, 21, 20]).await;
+}
+
+/// Recovery from the records must not take a message along with its expired neighbours.
+async fn others_survive_a_kill(cx: Cx) {
+    let mut server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    js.create("AGE", json!({"allow_msg_ttl": true, "max_age": SECOND_NS})).await;
+    js.create("FULL", json!({"allow_msg_ttl": true, "max_msgs": 2})).await;
+    for (stream, headers) in [("AGE", String::new()), ("FULL", ttl("1s"))] {
+        js.publish(stream, &ttl("never"), "kept").await;
+        js.publish(stream, &headers, "expires").await;
+    }
+    for stream in ["AGE", "FULL"] {
+        eventually(PATIENCE, async || js.extent(stream).await == [1, 1, 2]).await;
+        js.publish(stream, &ttl("never"), "kept").await;
+    }
+    server.signal(rustix::process::Signal::KILL);
+    server.ended().await;
+    let server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    for stream in ["AGE", "FULL"] {
+        eventually(PATIENCE, async || js.extent(stream).await == [2, 1, 3]).await;
+    }
 }
 
 async fn many_at_once(cx: Cx) {
