@@ -13,6 +13,11 @@ fn refused(text: &str) -> String {
 }
 
 #[test]
+fn a_resolver_with_letters_that_grow_in_lower_case_causes_no_panic() {
+    assert_eq!(load("resolver: 'İurl'").is_ok(), load("resolver: 'Iurl'").is_ok());
+}
+
+#[test]
 fn numbers_are_as_wide_as_upstreams() {
     let large = 3_000_000_000;
     let options = load(&format!("ping_max: {large}, max_closed_clients: {large}")).unwrap();

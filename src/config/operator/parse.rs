@@ -142,7 +142,7 @@ pub(in crate::config) fn resolver(
 
 /// Finds `MEMORY`, `MEM` or `URL(...)` anywhere in the text.
 fn resolver_text(item: Item<'_>, text: &str) -> Result<Option<Resolver>, ConfigError> {
-    let lower = text.to_lowercase();
+    let lower = text.to_ascii_lowercase();
     if lower.contains("mem") {
         return Ok(Some(Resolver::Memory));
     }

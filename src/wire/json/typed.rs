@@ -145,13 +145,14 @@ impl<'a> Reader<'a> {
         known: impl Fn(&str) -> Option<&'static str>,
     ) -> Option<Vec<(String, Reader<'a>)>> {
         let mut found: Vec<(String, Reader<'a>)> = Vec::new();
+        let mut places = std::collections::BTreeMap::new();
         for (name, json) in members(self.json)? {
             let place = self.place.inside(&name, PlaceKind::Field);
             let value = Reader { json, place, decoder: self.decoder };
             let name = known(&name).map_or(name, str::to_owned);
-            match found.iter_mut().find(|(other, _)| *other == name) {
-                Some(earlier) => earlier.1 = value,
-                None => found.push((name, value)),
+            match *places.entry(name.clone()).or_insert(found.len()) {
+                earlier if earlier < found.len() => found[earlier].1 = value,
+                _ => found.push((name, value)),
             }
         }
         Some(found)
@@ -406,6 +407,15 @@ mod tests {
         }
         let lenient = Decoder { strict: false, ..DECODER };
         assert!(lenient.decode::<Outer>(br#"{"x":[{"y":1}]}"#).is_ok());
+    }
+
+    /// Comparing each name with all earlier ones would take minutes.
+    #[test]
+    fn an_object_may_have_very_many_members() {
+        let members: String = (0..200_000).map(|n| format!("\"{n}\":{n},")).collect();
+        let text = format!("{{{members}\"7\":1}}");
+        let map: std::collections::BTreeMap<String, u64> = DECODER.decode(text.as_bytes()).unwrap();
+        assert_eq!((map.len(), map["7"]), (200_000, 1));
     }
 
     proptest::proptest! {
