@@ -273,6 +273,34 @@ fn a_crash_at_any_operation_keeps_votes_and_synced_entries() {
     }
 }
 
+/// Trimming syncs nothing, so any of the removed blocks may come back.
+#[test]
+fn a_trimmed_log_keeps_the_entries_after_its_snapshot() {
+    for index in 1..=20 {
+        let mut group = Group::new(true);
+        group.options.block_len_max = Some(300);
+        let mut log = group.filled(20, 20);
+        let peers = PeerState { size: 1, peers: vec![peer(b'A')], ..Default::default() };
+        let snapshot = Snapshot { term: 2, index, peers, data: Bytes::new() };
+        log.save_snapshot(&snapshot, true, NOW).unwrap();
+        assert_eq!((log.state().first_seq, log.state().messages), (index + 1, 20 - index));
+        let check = |group: &Group, last: u64| {
+            let Opened { mut log, saved, findings, .. } = group.open();
+            assert_eq!((saved.terms.base().index, saved.terms.last().index), (index, last));
+            assert!(!saved.doubtful, "{index}: {findings:?}");
+            assert_eq!(log.state().messages, last - index);
+            log.append(&entry(last + 1, 3), NOW).unwrap();
+        };
+        (0..20).for_each(|seed| check(&group.after_power_loss(seed), 20));
+        log.append(&entry(21, 2), NOW).unwrap();
+        log.append(&entry(22, 2), NOW).unwrap();
+        log.truncate(index + 1, NOW).unwrap();
+        check(&Group { fs: group.fs.kill(), options: group.options.clone() }, index + 1);
+        log.stop().unwrap();
+        check(&group, index + 1);
+    }
+}
+
 #[test]
 fn entries_that_do_not_follow_the_snapshot_are_set_aside() {
     let group = Group::new(false);

@@ -298,8 +298,11 @@ impl Core {
     /// progress is cancelled.
     pub(super) fn miss_leader(&mut self, now: Mono) {
         let Some(catch_up) = self.catching_up() else { return self.campaign(now) };
-        if catch_up.progress.0 == self.last() {
+        let last = self.last();
+        if catch_up.progress.0 == last {
             self.end_catch_up();
+        } else if let Role::Follower(Following { catch_up: Some(catch_up), .. }) = &mut self.role {
+            catch_up.progress = (last, now);
         }
         self.reset_election(now, ELECTION_TIMEOUT);
     }

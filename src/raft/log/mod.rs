@@ -470,7 +470,11 @@ impl Log {
     ///
     /// # Errors
     /// If the file cannot be renamed.
-    pub fn name_snapshot(&mut self, writer: &SnapshotWriter, end: Position) -> Result<(), LogError> {
+    pub fn name_snapshot(
+        &mut self,
+        writer: &SnapshotWriter,
+        end: Position,
+    ) -> Result<(), LogError> {
         writer.publish(end)?;
         self.base = end;
         Ok(())

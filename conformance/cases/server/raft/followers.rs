@@ -23,6 +23,16 @@ crate::cases! {
     not_applicable "TestNRGResetWALClearsPendingAppendEntryCache" => "committed entries are read from the log; there is no second copy that could be outdated",
     not_applicable "TestNRGInstallSnapshotClearsPendingAppendEntryCache" => "committed entries are read from the log; there is no second copy that could be outdated",
     not_applicable "TestNRGCatchupFromSnapshotClearsPendingAppendEntryCache" => "committed entries are read from the log; there is no second copy that could be outdated",
+    library a_catch_up_ends_when_its_leader_dies => [],
+}
+
+fn a_catch_up_ends_when_its_leader_dies() {
+    let mut node = Node::among(&[NATS0, NATS1]);
+    node.live(&heartbeat((NATS0, 1, 0), (1, 5)));
+    node.caught_up(&super::node::again(&message((NATS0, 1, 0), (0, 0)), 1));
+    assert_eq!(node.last(), (1, 1));
+    (0..4).for_each(|_| node.pass(std::time::Duration::from_secs(10)));
+    assert!(node.core.term() > 1, "it campaigns");
 }
 
 fn old_leaders_are_refused() {
