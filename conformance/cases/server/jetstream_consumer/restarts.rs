@@ -14,6 +14,7 @@ crate::cases! {
     wire messages_are_lost => ["TestJetStreamConsumerReconcileConsumerAfterStreamDataLoss"],
     wire messages_are_removed => ["TestJetStreamConsumerPendingLowerThanStreamFirstSeq"],
     wire a_long_gap_before_the_last => ["TestJetStreamConsumerEfficientInterestStateCheck"],
+    wire a_long_nak_delay_goes_on => [],
     better its_state_is_damaged => "consumer-state-damaged",
     not_applicable "TestJetStreamConsumerWithCorruptStateIsDeleted" => "expects the consumer to be gone, which begins anew here (docs/deviations.md, consumer-state-damaged)",
     wire a_mirror_has_read_nothing_yet => ["TestJetStreamConsumerEOFBugNewFileStore"],
@@ -42,6 +43,20 @@ fn positions(info: &Value) -> [u64; 4] {
         "/ack_floor/consumer_seq",
     ]
     .map(|at| info.pointer(at).and_then(Value::as_u64).expect("a number"))
+}
+
+async fn a_long_nak_delay_goes_on(cx: Cx) {
+    let (mut server, mut js) = start(&cx).await;
+    js.stream("TEST", &["foo"], json!({})).await;
+    js.publish("foo", &["delayed", "due"]).await;
+    js.consumer("TEST", "C", json!({"ack_wait": SECOND})).await;
+    let delayed = js.fetch("TEST", "C", 2).await.remove(0);
+    js.ack(&delayed, "-NAK 1h").await;
+    server.stop().await;
+    let (_server, mut js) = start(&cx).await;
+    for _ in 0..3 {
+        assert_eq!(js.fetch("TEST", "C", 1).await[0].payload, "due");
+    }
 }
 
 async fn messages_are_lost(cx: Cx) {

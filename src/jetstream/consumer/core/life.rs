@@ -158,12 +158,11 @@ impl Core {
     pub fn state(&self, now: i64, wall_ns: i64) -> ConsumerState {
         let pending = self.pending.iter().map(|entry| {
             // Backdate messages queued for redelivery, so that they are due after a restart too.
-            let late = if entry.queued { self.ack_wait(entry.seq) } else { 0 };
-            let timestamp = entry
-                .time
-                .min(now.saturating_sub(late))
-                .saturating_sub(now)
-                .saturating_add(wall_ns);
+            let time = match entry.queued {
+                true => entry.time.min(now.saturating_sub(self.ack_wait(entry.seq))),
+                false => entry.time,
+            };
+            let timestamp = time.saturating_sub(now).saturating_add(wall_ns);
             (entry.seq, Pending { sequence: entry.consumer_seq, timestamp })
         });
         ConsumerState {
@@ -182,8 +181,8 @@ impl Core {
         self.redelivered.clone_from(&state.redelivered);
         for (seq, pending) in &state.pending {
             let time = pending.timestamp.saturating_sub(wall_ns).saturating_add(now);
-            // A clock that went back must not delay the redelivery.
-            let entry = super::Entry::new(*seq, pending.sequence, time.min(now));
+            // The time is in the future after a NAK whose delay exceeds the ack wait.
+            let entry = super::Entry::new(*seq, pending.sequence, time);
             self.pending.push(entry);
         }
         if self.delivered.stream_seq > last_seq {

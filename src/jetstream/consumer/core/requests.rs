@@ -206,7 +206,8 @@ impl Requests {
 
     /// The total number of messages that the requests still want.
     pub fn wanted(&self) -> u64 {
-        self.queue.iter().map(|request| u64::try_from(request.left).unwrap_or(0)).sum()
+        let wanted = self.queue.iter().map(|request| u64::try_from(request.left).unwrap_or(0));
+        wanted.fold(0, u64::saturating_add)
     }
 
     /// Appends a request, after the others of its priority if priorities apply.
