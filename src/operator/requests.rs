@@ -180,6 +180,10 @@ impl Operator {
         if jwt.is_empty() {
             return Err(FetchError::Missing);
         }
+        // The caller refuses a foreign JWT. On disk, it would hide the real one from later look-ups.
+        if !claims::decode::<Account>(&jwt).is_ok_and(|own| self.trust.keys.contains(&own.issuer)) {
+            return Ok(jwt);
+        }
         let (name, saved) = (name.to_owned(), jwt.clone());
         match self.on_disk(directory, move |d, env| d.save_if_newer(env, &name, &saved)).await {
             Some(Err(e)) => Err(e.into()),
