@@ -42,8 +42,13 @@ impl Rng {
 
     /// `n` random letters and digits.
     pub fn letters(&mut self, n: usize) -> String {
+        (0..n).map(|_| char::from(self.letter())).collect()
+    }
+
+    /// One random ASCII letter or digit.
+    pub fn letter(&mut self) -> u8 {
         const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-        (0..n).map(|_| char::from(DIGITS[self.below(62) as usize])).collect()
+        DIGITS[self.below(62) as usize]
     }
 
     /// Fills `buf` with random bytes.

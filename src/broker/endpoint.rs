@@ -268,14 +268,7 @@ impl Endpoint {
     /// trip time. `None` for a service.
     pub fn client_info(&self, share: bool) -> Option<ClientInfo> {
         let owner = self.owner()?;
-        if !share {
-            return Some(owner.public_info());
-        }
-        let hub = self.out.hub();
-        let server = hub.server_name.get().cloned().unwrap_or_default();
-        let cluster = String::clone(&hub.cluster.load());
-        let alternates = Vec::clone(&hub.other_clusters.load());
-        Some(ClientInfo { server, cluster, alternates, ..owner.info() })
+        Some(if share { self.out.hub().locate(owner.info()) } else { owner.public_info() })
     }
 
     /// How log lines name the connection.

@@ -8,6 +8,7 @@ use super::rounds::Rounds;
 use crate::base::tasks::TaskScope;
 use crate::base::{Env, Rng};
 use crate::logging::Logger;
+use crate::model::ClientInfo;
 use arc_swap::ArcSwap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{OnceLock, Weak};
@@ -108,6 +109,13 @@ impl Hub {
     /// A random generator for one thread.
     pub fn rng(&self) -> Rng {
         self.env.rng()
+    }
+
+    /// Adds this server and its cluster to the description of a requester.
+    pub(super) fn locate(&self, info: ClientInfo) -> ClientInfo {
+        let server = self.server_name.get().cloned().unwrap_or_default();
+        let cluster = String::clone(&self.cluster.load());
+        ClientInfo { server, cluster, alternates: Vec::clone(&self.other_clusters.load()), ..info }
     }
 }
 

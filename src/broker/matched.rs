@@ -42,6 +42,8 @@ pub struct Matched {
     /// Bytes at the end of the subject in which other subjects with this result may differ
     /// ([`super::family`]); 0 if the result is for one subject.
     pub(super) free_tail: usize,
+    /// The last batch that found a responder behind a service import.
+    pub(super) import_responds: Cell<u64>,
 }
 
 /// Whether a subject may be published to.
@@ -163,6 +165,7 @@ impl Matched {
         self.draw = false;
         self.imported_twice = false;
         self.free_tail = 0;
+        self.import_responds.set(0);
     }
 
     /// The subject that `target` sees instead of the published one.

@@ -40,7 +40,9 @@ impl Monitor {
         let seconds = match Query::parse(uri.query().unwrap_or("")).uint("seconds") {
             Ok(0) | Err(_) => SECONDS_DEFAULT,
             Ok(seconds @ ..=SECONDS_MAX) => seconds,
-            Ok(_) => return Reply::bad_request(&format!("seconds must be at most {SECONDS_MAX}\n")),
+            Ok(_) => {
+                return Reply::bad_request(&format!("seconds must be at most {SECONDS_MAX}\n"));
+            }
         };
         match self.cpu_profile(Duration::from_secs(seconds)).await {
             Ok(profile) => Reply::binary(profile),

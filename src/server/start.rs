@@ -418,9 +418,7 @@ fn check_system_account(options: &Options) -> Result<(), StartError> {
 /// Why an option will never be supported, if so.
 fn never(key: &str) -> &'static str {
     match key {
-        "prof_block_rate" => {
-            ": only Go's runtime has a block profile; remove the key"
-        }
+        "prof_block_rate" => ": only Go's runtime has a block profile; remove the key",
         _ => "",
     }
 }

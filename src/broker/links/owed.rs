@@ -24,6 +24,9 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(10);
 /// The part of a reply subject that identifies the request.
 type Token = [u8; TOKEN_LEN];
 
+/// The reply subject that a service sees.
+pub(super) type Reply = smallvec::SmallVec<[u8; 32]>;
+
 /// A pending response.
 #[derive(Clone, Debug)]
 pub(super) struct Owed {
@@ -75,9 +78,8 @@ impl State {
 
     fn new_token(&mut self) -> Token {
         loop {
-            if let Ok(token) = Token::try_from(self.rng.letters(TOKEN_LEN).as_bytes())
-                && !self.owed.contains_key(&token)
-            {
+            let token = std::array::from_fn(|_| self.rng.letter());
+            if !self.owed.contains_key(&token) {
                 return token;
             }
         }
@@ -98,9 +100,12 @@ impl Debts {
     }
 
     /// The reply subject that the service sees.
-    fn reply(&self, token: Token, owed: &Owed) -> Vec<u8> {
+    fn reply(&self, token: Token, owed: &Owed) -> Reply {
         let suffix = owed.measured.as_ref().map_or("", |measured| &measured.suffix);
-        [self.prefix.as_bytes(), &token, suffix.as_bytes()].concat()
+        let mut reply = Reply::from_slice(self.prefix.as_bytes());
+        reply.extend_from_slice(&token);
+        reply.extend_from_slice(suffix.as_bytes());
+        reply
     }
 
     fn token(&self, reply: &[u8]) -> Option<Token> {
@@ -110,7 +115,7 @@ impl Debts {
 
     /// Adds a pending response. Returns the reply subject for the responder and, unless an earlier
     /// timer is already set, when to call [`Debts::sweep`].
-    pub(super) fn add(&self, owed: Owed) -> (Vec<u8>, Option<Mono>) {
+    pub(super) fn add(&self, owed: Owed) -> (Reply, Option<Mono>) {
         let state = &mut *self.state.lock();
         let sweep = Some(owed.due()).filter(|due| state.sweep.is_none_or(|sweep| *due < sweep));
         state.sweep = sweep.or(state.sweep);
@@ -124,12 +129,20 @@ impl Debts {
         (reply, sweep)
     }
 
+    /// Removes and returns the entry, if it expects a single response and measures no latency.
+    pub(super) fn take_plain(&self, reply: &[u8]) -> Option<Owed> {
+        let (token, state) = (self.token(reply)?, &mut *self.state.lock());
+        let Owed { terms, measured, .. } = state.owed.get(&token)?;
+        let is_plain = terms.response == ServiceResponse::Singleton && measured.is_none();
+        is_plain.then(|| state.remove(token))?
+    }
+
     pub(super) fn get(&self, reply: &[u8]) -> Option<Owed> {
         self.state.lock().owed.get(&self.token(reply)?).cloned()
     }
 
     /// All pending responses, with the reply subjects that responders see.
-    pub(super) fn all(&self) -> Vec<(Vec<u8>, Owed)> {
+    pub(super) fn all(&self) -> Vec<(Reply, Owed)> {
         let state = self.state.lock();
         state.owed.iter().map(|(token, owed)| (self.reply(*token, owed), owed.clone())).collect()
     }

@@ -14,7 +14,8 @@ use super::super::sub::Subscription;
 use super::super::sublist::Collect;
 use super::super::trace::Trace;
 use super::latency::{Measured, Metric, Outcome};
-use super::owed::{Debts, Owed};
+use super::owed::{Debts, Owed, Reply};
+use super::request_info::RequestInfo;
 use super::{ExportId, Terms};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Mono, json};
@@ -33,12 +34,6 @@ const RELAYED_MAX: usize = 32;
 
 /// How long the responder's server has to send its part of a measurement.
 const REMOTE_LATENCY_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The header that identifies the requester to a service.
-const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
-
-/// Suffix of fast-batch reply subjects, which encode a message's position in the batch.
-const FAST_BATCH: &[u8] = b".$FI";
 
 /// Prefix of JetStream ack subjects, which work from any account.
 const ACK: &[u8] = b"$JS.ACK.";
@@ -80,6 +75,25 @@ pub(super) struct Relay {
     exporters: ArcSwap<Vec<Weak<Account>>>,
     pub(super) debts: Debts,
     listening: Once,
+}
+
+/// What consecutive requests of one publisher through one import have in common.
+struct Hop {
+    import: Arc<ServiceImport>,
+    account: Arc<Account>,
+    exporter: Arc<Account>,
+    passed: Arc<[ExportId]>,
+    info: RequestInfo,
+    /// The subject in the exporting account, and whether it has a responder.
+    to: Vec<u8>,
+    has_responder: bool,
+}
+
+impl Hop {
+    fn aim(&mut self, subject: &[u8]) {
+        self.to = self.import.subjects.target(subject);
+        self.has_responder = reaches(&self.exporter, &self.to, &self.passed);
+    }
 }
 
 impl Relay {
@@ -153,49 +167,59 @@ impl Relay {
         self.imports.lock().get(&id(sub)?).cloned()
     }
 
-    /// Relays a request to the exporting account. Returns whether it may have a responder.
+    /// Prepares requests that matched `sub`; `None` if they are not relayed.
+    fn hop(&self, sub: &Subscription, by: &Publisher<'_>) -> Option<Hop> {
+        // The requester's own server has relayed them already.
+        if matches!(by.endpoint.kind, Kind::Route | Kind::Gateway) {
+            return None;
+        }
+        let (import, account) = (self.import(sub)?, self.account.upgrade()?);
+        Some(Hop {
+            exporter: import.exporter.upgrade()?,
+            passed: passes(by.scope.relayed, import.terms.export)?,
+            info: RequestInfo::new(by, &account.name, import.share),
+            to: Vec::new(),
+            has_responder: false,
+            import,
+            account,
+        })
+    }
+
+    /// Forwards a request. Returns whether it may have a responder.
     fn request(
-        self: &Arc<Self>,
+        &self,
         arrival: &Arrival<'_>,
         by: &Publisher<'_>,
-        requester: &mut Requester,
+        hop: &Hop,
         posts: &mut Posts,
     ) -> bool {
-        // The requester's own server has relayed it already.
-        if matches!(by.endpoint.kind, Kind::Route | Kind::Gateway) {
-            return false;
-        }
-        let Some(import) = self.import(arrival.sub) else { return false };
+        let Hop { import, account, exporter, to, .. } = hop;
         let trace = posts.trace();
-        let Some(exporter) = import.exporter.upgrade() else { return false };
         // Clients choose reply subjects, so they could aim a server's reply at an API they may not
         // call, such as stream deletion. Other servers would take it for a real request.
         if exporter.is_system && arrival.is_answer(by) {
             return false;
         }
-        let Some(account) = self.account.upgrade() else { return false };
-        let Some(passed) = passes(by.scope.relayed, import.terms.export) else { return false };
         let mut measured = match &import.terms.latency {
             Some(latency) => Measured::new(latency, arrival.headers, by, import.share),
             None => None,
         };
         let mut tell = |measured: &Measured, outcome| {
             let report = measured.report(&self.hub, outcome, None);
-            post_metric(posts, &exporter, measured, &report);
+            post_metric(posts, exporter, measured, &report);
         };
         if arrival.reply.is_empty()
             && let Some(measured) = measured.take()
         {
             tell(&measured, Outcome::BadRequest);
         }
-        let to = import.subjects.target(arrival.to);
         if let Some(trace) = &trace {
-            trace.import_service(by.endpoint, &exporter.name, arrival.to, &to);
+            trace.import_service(by.endpoint, &exporter.name, arrival.to, to);
             if trace.only && !import.terms.allow_trace {
                 return false;
             }
         }
-        if !reaches(&exporter, &to, &passed) {
+        if !hop.has_responder {
             if let Some(measured) = &measured {
                 tell(measured, Outcome::Unavailable);
             }
@@ -203,11 +227,11 @@ impl Relay {
         }
         let reply = match arrival.reply {
             // Ack subjects stay unchanged, so that consumers work through an import.
-            reply if reply.is_empty() || reply.starts_with(ACK) => reply.to_vec(),
-            _ if trace.as_ref().is_some_and(|trace| trace.only) => Vec::new(),
+            reply if reply.is_empty() || reply.starts_with(ACK) => Reply::from_slice(reply),
+            _ if trace.as_ref().is_some_and(|trace| trace.only) => Reply::new(),
             reply => {
                 let owed = Owed {
-                    requester: Arc::downgrade(&account),
+                    requester: Arc::downgrade(account),
                     reply: reply.into(),
                     terms: import.terms.clone(),
                     since: by.now,
@@ -215,41 +239,41 @@ impl Relay {
                 };
                 let reply = exporter.relay(&self.hub).owe(owed);
                 if let Some(measured) = measured {
-                    measured.expect_remote(&exporter, &reply);
+                    measured.expect_remote(exporter, &reply);
                 }
                 reply
             }
         };
-        let mut headers = requester.headers(arrival, &account, import.share, by);
+        let mut headers = hop.info.headers(arrival, &account.name, by);
         let allowed = trace.as_ref().filter(|_| import.terms.allow_trace);
         if trace.is_some() {
             let dest = allowed.map(|trace| exporter.relay(&self.hub).owe_trace(trace, by));
             let dest = dest.as_deref().unwrap_or(headers::TRACE_DEST_DISABLED);
-            headers::replace(&mut headers, headers::TRACE_DEST, dest);
+            headers::replace(headers.to_mut(), headers::TRACE_DEST, dest);
         }
         let post = Post {
-            account: &exporter,
-            to: &to,
-            subject: &to,
+            account: exporter,
+            to: to,
+            subject: to,
             reply: &reply,
             headers: &headers,
             payload: arrival.payload,
         };
         // The hub sends a request to each server of a leaf node cluster, so do not route it on.
         let from = if by.scope.from == Kind::Hub { Kind::Hub } else { Kind::Client };
-        posts.relay(&post, passed, from, allowed.cloned());
+        posts.relay(&post, hop.passed.clone(), from, allowed.cloned());
         let keeper = exporter.keeper().filter(|_| trace.is_none_or(|trace| !trace.only));
         if let Some(keeper) = keeper {
             let mappings = exporter.mappings();
-            let mapped = mappings.and_then(|all| all.select(&to, &mut self.hub.rng()));
-            keeper.keep(mapped.as_deref().unwrap_or(&to), &headers, arrival.payload, posts);
+            let mapped = mappings.and_then(|all| all.select(to, &mut self.hub.rng()));
+            keeper.keep(mapped.as_deref().unwrap_or(to), &headers, arrival.payload, posts);
         }
         true
     }
 
     /// Creates a subject in this account that relays other servers' reports to the trace's
     /// destination.
-    fn owe_trace(self: &Arc<Self>, trace: &Trace, by: &Publisher<'_>) -> Vec<u8> {
+    fn owe_trace(self: &Arc<Self>, trace: &Trace, by: &Publisher<'_>) -> Reply {
         let terms = Terms { response: ServiceResponse::Stream, ..Terms::default() };
         self.owe(Owed {
             requester: Arc::downgrade(&trace.account),
@@ -261,13 +285,43 @@ impl Relay {
     }
 
     /// Adds a pending response and returns the reply subject for the responder.
-    fn owe(self: &Arc<Self>, owed: Owed) -> Vec<u8> {
+    fn owe(self: &Arc<Self>, owed: Owed) -> Reply {
         self.listening.call_once(|| self.listen());
         let (reply, sweep) = self.debts.add(owed);
         if let Some(at) = sweep {
             self.sweep_from(at);
         }
         reply
+    }
+
+    /// Forwards responses to the requesters' accounts. Most end their request and need no further
+    /// attention, so they skip the check for a recipient.
+    fn answer_all(
+        self: &Arc<Self>,
+        arrivals: &[Arrival<'_>],
+        by: &Publisher<'_>,
+        posts: &mut Posts,
+    ) {
+        let is_traced = posts.trace().is_some();
+        let mut passed: Option<Arc<[ExportId]>> = None;
+        for arrival in arrivals {
+            let Arrival { to, subject, reply, headers, payload, .. } = *arrival;
+            let is_plain = !is_traced && reply.is_empty() && to == subject;
+            let Some(owed) = is_plain.then(|| self.debts.take_plain(to)).flatten() else {
+                if !self.answer(arrival, by, posts) {
+                    posts.reached_nobody();
+                }
+                continue;
+            };
+            if passed.as_ref().and_then(|all| all.last()) != Some(&owed.terms.export) {
+                passed = passes(by.scope.relayed, owed.terms.export);
+            }
+            if let (Some(account), Some(passed)) = (&owed.requester.upgrade(), passed.clone()) {
+                let (to, subject) = (&*owed.reply, &*owed.reply);
+                let post = Post { account, to, subject, reply, headers, payload };
+                posts.relay(&post, passed, Kind::Client, None);
+            }
+        }
     }
 
     /// Relays a response to the requester's account. Returns whether it has a recipient there.
@@ -302,7 +356,7 @@ impl Relay {
         }
         let Some(passed) = passed.filter(|_| reached) else { return false };
         let reply = match arrival.reply {
-            reply if reply.is_empty() || reply.starts_with(ACK) => reply.to_vec(),
+            reply if reply.is_empty() || reply.starts_with(ACK) => Reply::from_slice(reply),
             // The response is itself a request, so map its reply subject in the other direction.
             reply => {
                 let terms = Terms { latency: None, ..owed.terms.clone() };
@@ -399,59 +453,21 @@ impl Relay {
     }
 }
 
-/// The publisher of one read as JSON, without and with details. Each is encoded once.
-#[derive(Default)]
-struct Requester([Option<Vec<u8>>; 2]);
-
-impl Requester {
-    /// The headers of a request, with the one that names the requester.
-    fn headers(
-        &mut self,
-        arrival: &Arrival<'_>,
-        account: &Account,
-        share: bool,
-        by: &Publisher<'_>,
-    ) -> Vec<u8> {
-        // Trust the header only if another import wrote it.
-        let known =
-            headers::value(arrival.headers, REQUEST_INFO).filter(|_| !by.scope.relayed.is_empty());
-        let known = known.and_then(|info| with_field(info, "svc", account.name.as_bytes()));
-        let describe = || match by.endpoint.client_info(share) {
-            Some(info) => json::compact(&info),
-            None => json::compact(&serde_json::json!({ "acc": account.name })),
-        };
-        let info: &[u8] = match &known {
-            Some(known) => known,
-            None => self.0[usize::from(share)].get_or_insert_with(describe),
-        };
-        // A stream has to know the reply subject of a fast batch.
-        let batch =
-            arrival.reply.ends_with(FAST_BATCH).then(|| with_field(info, "reply", arrival.reply));
-        let mut block =
-            Vec::with_capacity(arrival.headers.len() + info.len() + 2 * REQUEST_INFO.len());
-        block.extend_from_slice(arrival.headers);
-        headers::replace(&mut block, REQUEST_INFO, batch.flatten().as_deref().unwrap_or(info));
-        block
-    }
-}
-
-/// Sets a string field in a JSON object.
-fn with_field(object: &[u8], name: &str, text: &[u8]) -> Option<Vec<u8>> {
-    let mut fields: serde_json::Map<_, _> = json::from_slice(object).ok()?;
-    fields.insert(name.to_owned(), String::from_utf8_lossy(text).into());
-    Some(json::compact(&fields))
-}
-
 impl Service for Relay {
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
-        let mut requester = Requester::default();
-        for arrival in arrivals {
-            let reached = match arrival.sub.sid() {
-                ANSWERS => self.answer(arrival, by, posts),
-                _ => self.request(arrival, by, &mut requester, posts),
-            };
-            if !reached {
-                posts.reached_nobody();
+        for arrivals in arrivals.chunk_by(|one, next| Arc::ptr_eq(one.sub, next.sub)) {
+            if arrivals[0].sub.sid() == ANSWERS {
+                self.answer_all(arrivals, by, posts);
+                continue;
+            }
+            let mut hop = self.hop(arrivals[0].sub, by);
+            for arrivals in arrivals.chunk_by(|one, next| one.to == next.to) {
+                hop.iter_mut().for_each(|hop| hop.aim(arrivals[0].to));
+                for arrival in arrivals {
+                    if !hop.as_ref().is_some_and(|hop| self.request(arrival, by, hop, posts)) {
+                        posts.reached_nobody();
+                    }
+                }
             }
         }
     }
@@ -492,6 +508,35 @@ impl Account {
     /// stopped listening. The relay's own subscription still matches such a subject.
     pub fn is_abandoned_reply(self: &Arc<Self>, subject: &[u8]) -> bool {
         subject.starts_with(b"_R_.") && !reaches(self, subject, &[])
+    }
+
+    /// Whether `sub` is that of a service import, and any number of requests to `subject` are
+    /// certain to have a responder in the exporting account.
+    pub(in crate::broker) fn import_responds(&self, sub: &Subscription, subject: &[u8]) -> bool {
+        struct Found(bool);
+        impl Collect for Found {
+            fn plain(&mut self, subs: &[Arc<Subscription>]) {
+                let is_final = |to: Arc<Endpoint>| to.flags() & flag::RELAY == 0;
+                self.0 |= subs.iter().any(|sub| {
+                    sub.max() == 0
+                        && !sub.is_closed()
+                        && sub.endpoint().upgrade().is_some_and(is_final)
+                });
+            }
+            fn group(&mut self, subs: &[Arc<Subscription>]) {
+                self.plain(subs);
+            }
+        }
+        let mut found = Found(false);
+        if let Some(relay) = self.links.relay.get()
+            && std::ptr::eq(sub.endpoint().as_ptr(), Arc::as_ptr(&relay.endpoint))
+            && let Some(import) = relay.import(sub)
+            && let Some(exporter) = import.exporter.upgrade()
+            && exporter.mappings().is_none()
+        {
+            exporter.sublist.collect(&import.subjects.target(subject), &mut found);
+        }
+        found.0
     }
 }
 

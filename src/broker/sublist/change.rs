@@ -60,8 +60,10 @@ impl Sublist {
                 if change.comes {
                     index.insert(change.literal, change.sub.clone());
                     inserted += 1;
+                } else if index.remove(change.literal, &change.sub) {
+                    removed += 1;
                 } else {
-                    removed += u64::from(index.remove(change.literal, &change.sub));
+                    continue;
                 }
                 for interest in &index.interests {
                     if let Some(key) = interest.key(&change.sub) {

@@ -74,7 +74,7 @@ impl Caller {
             self.ok(batch);
         }
         let wants_responders = state.no_responders && !p.reply.is_empty();
-        if !wants_responders || result.reaches_somebody(self.endpoint.id) {
+        if !wants_responders || batch.has_responder(by, p.subject, &result) {
             batch.deliver(by, p, result);
         } else if !batch.deliver_now(by, p, result.clone(), data) {
             self.nobody_responds(batch, result.delivered_as(p.subject), p.reply);

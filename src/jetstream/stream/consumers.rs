@@ -94,11 +94,9 @@ impl Stream {
 
     /// A name that no consumer has.
     pub(in crate::jetstream) fn free_name(&self) -> String {
-        const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
         let mut rng = self.ctx.hub.rng();
         loop {
-            let digit = |_| char::from(DIGITS[rng.below(DIGITS.len() as u64) as usize]);
-            let name: String = (0..NAME_LEN).map(digit).collect();
+            let name = rng.letters(NAME_LEN);
             if self.consumer(&name).is_err() {
                 return name;
             }

@@ -4,6 +4,7 @@ use super::assets::{ask_at, in_site, insist, placed, refusal};
 use super::sites::{ACCOUNTS, Link, Sites, formed, launch, login, remotes};
 use crate::Cx;
 use crate::cases::leafs::{joined, told};
+use crate::cases::mqtt::{Hello, try_connect};
 use crate::cases::server::jetstream_cluster::cluster::{Cluster, ELECTION, name};
 use crate::cases::server::jetstream_cluster::js::{Js, consumer, next, next_json, stream};
 use crate::kit::{Server, eventually, free_port};
@@ -13,6 +14,7 @@ crate::cases! {
     "server/jetstream_leafnode_test.go",
     cluster once_the_system_account_connects => ["TestJetStreamLeafNodeClusterExtensionWithSystemAccount"],
     cluster through_a_server_without_jetstream => ["TestJetStreamLeafNodeClusterMixedModeExtensionWithSystemAccount"],
+    cluster mqtt_stays_in_its_leaf_cluster => ["server/mqtt_test.go::TestMQTTClusterPlacement"],
     cluster of_a_supercluster => ["server/jetstream_super_cluster_test.go::TestJetStreamSuperClusterLeafNodesWithSharedSystemAccountAndSameDomain", "server/jetstream_super_cluster_test.go::TestJetStreamSuperClusterSingleLeafNodeWithSharedSystemAccount", "server/jetstream_cluster_2_test.go::TestJetStreamClusterSystemAccountDomainAPIExtended"],
     cluster not_across_domains => ["server/jetstream_super_cluster_test.go::TestJetStreamSuperClusterLeafNodesWithSharedSystemAccountAndDifferentDomain": "the leaf cluster has its own meta group and cannot place a stream in the hub", "server/jetstream_cluster_2_test.go::TestJetStreamClusterSystemAccountDomainAPIIsolated": "operators reach the other meta leader only by its domain", "server/jetstream_super_cluster_test.go::TestJetStreamSuperClusterGetNextRewrite": "messages pulled from the leaf's domain through a gateway keep their subject", "server/jetstream_cluster_3_test.go::TestJetStreamClusterDomainAdvisory": "the advisory of a new meta leader names it, its cluster and its domain"],
 }
@@ -83,6 +85,27 @@ async fn through_a_server_without_jetstream(cx: Cx) {
         }
         servers.stop_all().await;
         (1..4).for_each(|at| std::fs::remove_dir_all(servers.store(at)).unwrap());
+    }
+}
+
+async fn mqtt_stays_in_its_leaf_cluster(cx: Cx) {
+    let mut sites = Sites::default();
+    sites.site("H", 2, "domain: one", "", ACCOUNTS);
+    let links = remotes(sites.leaf_ports[0], &["a", "sys"]);
+    let more = format!("{ACCOUNTS}mqtt {{ listen: '127.0.0.1:-1', stream_replicas: 1 }}");
+    sites.site("L", 2, "domain: one", &links, &more);
+    let mut servers = sites.unstarted(&cx);
+    launch(&mut servers, 0..2).await;
+    formed(&servers, 0..2).await;
+    launch(&mut servers, 2..4).await;
+    formed(&servers, 0..4).await;
+    let (leaf, hello) = (servers.server(2), Hello::new("device"));
+    places(leaf, "L", &["L"]).await;
+    leaf.allow_errors("unable to connect");
+    eventually(ELECTION, async || try_connect(leaf, &hello).await.is_some()).await;
+    let js = servers.js(2).await;
+    for stream in ["$MQTT_sess", "$MQTT_msgs", "$MQTT_rmsgs"] {
+        assert_eq!(js.info(stream).await["cluster"]["name"], "L", "{stream}");
     }
 }
 
