@@ -16,7 +16,7 @@
 //! line that the case did not allow.
 
 pub(crate) mod container;
-mod http;
+pub(crate) mod http;
 mod launch;
 mod log;
 mod raw;

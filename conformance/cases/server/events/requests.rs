@@ -19,7 +19,6 @@ crate::cases! {
     not_applicable "TestSysSubscribeRace" => "subscribes by a function that only Go code inside of the server can call",
     not_applicable "TestSendInternalAccountMsgWithReplyDoesNotMutateHeaderSlice" => "checks the spare capacity of a Go slice",
     not_applicable "TestEventsResetChSendNoPanicAfterShutdownEventing" => "sends to a closed Go channel",
-    not_applicable "TestServerEventsProfileZNotBlockingRecvQ" => "profiles the Go runtime",
     not_applicable "TestServerEventsStatszMaxProcsMemLimit" => "sets limits of the Go runtime by calls",
 }
 

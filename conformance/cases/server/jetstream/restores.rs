@@ -22,6 +22,7 @@ crate::cases! {
         "TestJetStreamRestoreV2StagesStreamIngressAndSources",
         "TestJetStreamRestoreV2StagesConsumerActivation",
     ],
+    wire consumers_take_their_first_ack => [],
     wire run_no_schedule_meanwhile => ["TestJetStreamRestoreV2DefersSchedulesUntilReady"],
     wire as_large_as_the_account_allows => ["TestJetStreamSnapshotV2RestoreAtAccountReservationLimit"],
     wire keep_what_has_expired_used_up => ["TestJetStreamRestoreSkipsExpiredLastSeq"],
@@ -99,6 +100,30 @@ impl Restoring {
         assert_eq!(answer["error"], Value::Null);
         answer
     }
+}
+
+/// The first consumer must not deliver while its acks would find no stream yet.
+async fn consumers_take_their_first_ack(cx: Cx) {
+    let server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    js.keep_folder().await;
+    js.create("S", json!({})).await;
+    publish(&mut js, "S", 1).await;
+    for n in 0..50 {
+        let config = json!({"durable_name": format!("c{n}"), "deliver_subject": "out", "ack_policy": "explicit"});
+        js.ask(&format!("CONSUMER.CREATE.S.c{n}"), json!({"stream_name": "S", "config": config}))
+            .await;
+    }
+    let saved = backup(&server, "S", json!({})).await;
+    js.ask("STREAM.DELETE.S", Value::Null).await;
+    let (client, mut listener) = (server.client().await, server.raw_connected().await);
+    listener.send("SUB out 1\r\n").await;
+    listener.flush().await;
+    let acknowledge = async {
+        let reply = listener.read_msg().await.reply.expect("an ack subject");
+        client.request(reply, "+ACK".into()).await.expect("a confirmation");
+    };
+    tokio::join!(restore(&server, "S", &saved), acknowledge);
 }
 
 async fn take_nothing_else_meanwhile(cx: Cx) {

@@ -6,6 +6,7 @@ mod endpoints;
 mod healthz;
 mod jsz;
 mod operators;
+mod profiles;
 mod seen;
 mod servers;
 mod sorted;
@@ -19,6 +20,7 @@ crate::collect! {
     healthz,
     jsz,
     operators,
+    profiles,
     servers,
     sorted,
     subsz,

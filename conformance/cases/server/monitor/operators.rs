@@ -16,7 +16,7 @@ crate::cases! {
     wire users_by_how_they_came => ["TestMonitorAuthorizedUsers"],
     wire the_operator => ["TestMonitorOpJWT"],
     wire who_signed_an_account => ["TestMonitorAccountzAccountIssuerUpdate"],
-    not_applicable "TestMonitorProfilez" => "asks for profiles of Go's runtime; a Rust server has none (docs/deviations.md)",
+    not_applicable "TestMonitorProfilez" => "asks for Go's profiles of heap, goroutines and locks; this server has only a CPU profile (docs/deviations.md)",
     wire streams_of_accounts => ["TestMonitorJszOperatorMode"],
     wire exports_and_imports => ["TestMonitorAccountszMappingOrderReporting"],
 }

@@ -52,11 +52,8 @@ async fn there_is_no_go_runtime(cx: Cx) {
     let server = cx.server(&with_system("")).await;
     let mut sys = Asker::user(&server, "sys", "sys").await;
     for to in ["PING", &sys.server.clone()] {
-        for name in ["PROFILEZ", "EXPVARZ"] {
-            let answer =
-                sys.ask(&format!("$SYS.REQ.SERVER.{to}.{name}"), r#"{"name":"heap"}"#).await;
-            assert_eq!(answer["data"].is_object(), cx.on_upstream());
-            assert_eq!(answer["error"].to_string().contains("Go runtime"), !cx.on_upstream());
-        }
+        let answer = sys.ask(&format!("$SYS.REQ.SERVER.{to}.EXPVARZ"), "").await;
+        assert_eq!(answer["data"].is_object(), cx.on_upstream());
+        assert_eq!(answer["error"].to_string().contains("Go runtime"), !cx.on_upstream());
     }
 }

@@ -19,9 +19,12 @@ async fn messages_are_counted(cx: Cx) {
         client.publish(0, "foo", payload).await;
         client.message("foo", payload).await;
     }
-    let shown = &server.connz("mqtt_client=me").await["connections"][0];
-    assert_eq!(shown["in_msgs"], 2);
-    assert_eq!(shown["out_msgs"], if cx.on_upstream() { 0 } else { 2 });
+    // The counters follow the write.
+    eventually(PATIENCE, async || {
+        let shown = &server.connz("mqtt_client=me").await["connections"][0];
+        shown["in_msgs"] == 2 && shown["out_msgs"] == if cx.on_upstream() { 0 } else { 2 }
+    })
+    .await;
 }
 
 async fn retained_messages_of_the_server_are_hidden(cx: Cx) {

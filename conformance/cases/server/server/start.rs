@@ -31,8 +31,6 @@ crate::cases! {
     wire a_comment_on_the_last_line => ["TestServerConfigLastLineComments"],
     wire users_of_the_system_account_do_not_open_the_door => ["TestServerAuthBlockAndSysAccounts"],
     not_applicable "TestVersionMatchesTag" => "compares a constant with the tag in the environment of upstream's CI job, and is skipped wherever that is not set",
-    not_applicable "TestStartProfiler" => "starts the profiler of Go's runtime; there is none here, and prof_port is refused at start",
-    not_applicable "TestProfilingNoTimeout" => "reads the time limits of the HTTP server of Go's profiler; there is none here, and prof_port is refused at start",
     not_applicable "TestCustomClientAuthentication" => "passes a Go object to Go's embedding API; tests/auth_hooks.rs tests this server's hooks",
     not_applicable "TestCustomRouterAuthentication" => "passes a Go object to Go's embedding API; tests/auth_hooks.rs tests this server's hooks",
     not_applicable "TestServerClientURL" => "tests a method of Go's embedding API that joins two options to a text; nothing the server says or does shows it",

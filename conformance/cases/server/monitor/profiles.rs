@@ -1,0 +1,87 @@
+//! CPU profiles, by request and on the profiling port.
+
+use super::super::events::Asker;
+use crate::Cx;
+use crate::cases::sites::with_system;
+use crate::kit::http;
+use data_encoding::BASE64;
+use std::io::Read;
+
+crate::cases! {
+    "server/server_test.go",
+    wire name_the_busy_functions => ["server/events_test.go::TestServerEventsProfileZNotBlockingRecvQ"],
+    wire wrong_requests_are_explained => [],
+    wire on_their_own_port => ["TestStartProfiler"],
+    not_applicable "TestProfilingNoTimeout" => "reads the timeout fields of Go's HTTP server object",
+    better only_of_the_cpu => "profiler",
+}
+
+const PROFILEZ: &str = "$SYS.REQ.SERVER.PING.PROFILEZ";
+
+async fn name_the_busy_functions(cx: Cx) {
+    crate::exercises!("events", "$SYS.REQ.SERVER.PING.PROFILEZ");
+    let server = cx.server(&with_system("")).await;
+    let mut sys = Asker::user(&server, "sys", "sys").await;
+    let mut busy = Asker::user(&server, "sys", "sys").await;
+    let mut answered = 0;
+    let load = async {
+        loop {
+            busy.ask("$SYS.REQ.SERVER.PING.SUBSZ", r#"{"subscriptions":true}"#).await;
+            busy.ask("$SYS.REQ.SERVER.PING.IDZ", "").await;
+            answered += 1;
+        }
+    };
+    let answer = tokio::select! {
+        answer = sys.ask(PROFILEZ, r#"{"name":"cpu","duration":1000000000}"#) => answer,
+        () = load => unreachable!(),
+    };
+    assert!(answered > 2, "other requests do not wait for the profile");
+    assert_eq!(answer["data"]["error"], "");
+    let packed = BASE64.decode(answer["data"]["profile"].as_str().unwrap().as_bytes()).unwrap();
+    let mut profile = Vec::new();
+    flate2::read::GzDecoder::new(&packed[..]).read_to_end(&mut profile).unwrap();
+    let text = String::from_utf8_lossy(&profile);
+    assert!(text.contains("nanoseconds"));
+    assert!(text.contains(if cx.on_upstream() { "runtime." } else { "::" }), "{text}");
+}
+
+async fn wrong_requests_are_explained(cx: Cx) {
+    crate::exercises!("events", "$SYS.REQ.SERVER.<id>.PROFILEZ");
+    let server = cx.server(&with_system("")).await;
+    let mut sys = Asker::user(&server, "sys", "sys").await;
+    let subject = format!("$SYS.REQ.SERVER.{}.PROFILEZ", sys.server);
+    for (request, error) in [
+        ("", "Profile name not specified"),
+        (r#"{"name":"other"}"#, "Profile \"other\" not found"),
+        (r#"{"name":"cpu"}"#, "Duration 0s should be between 0s and 15s"),
+        (r#"{"name":"cpu","duration":16000000000}"#, "Duration 16s should be between 0s and 15s"),
+    ] {
+        let data = &sys.ask(&subject, request).await["data"];
+        assert!(data["error"].as_str().unwrap().starts_with(error), "{data}");
+        assert!(data["profile"].is_null());
+    }
+}
+
+async fn on_their_own_port(cx: Cx) {
+    crate::exercises!("config_keys", "top|prof_port");
+    let server = cx.server("prof_port: -1").await;
+    let port = server.port_of("profile");
+    server.log_line(&format!("profiling port: {port}")).await;
+    let get = |path| http::get(([127, 0, 0, 1], port).into(), None, path, "");
+    let path = "/debug/pprof/profile?seconds=2";
+    let mut both: [_; 2] = tokio::join!(get(path), get(path)).into();
+    both.sort_by_key(|answer| answer.status);
+    assert_eq!((both[0].status, both[1].status), (200, 500));
+    assert_eq!(both[0].header("content-type"), Some("application/octet-stream"));
+    assert!(both[1].body.contains("already in use"));
+    assert_eq!(get("/debug/pprof/profile?seconds=1").await.status, 200);
+    assert_eq!((get("/varz").await.status, server.get(path).await.status), (404, 404));
+}
+
+async fn only_of_the_cpu(cx: Cx) {
+    let server = cx.server(&with_system("")).await;
+    let mut sys = Asker::user(&server, "sys", "sys").await;
+    let data = &sys.ask(PROFILEZ, r#"{"name":"heap"}"#).await["data"];
+    assert_eq!(data["profile"].is_string(), cx.on_upstream());
+    assert_eq!(data["error"].as_str().unwrap().contains("only \"cpu\""), !cx.on_upstream());
+}
