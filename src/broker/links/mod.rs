@@ -167,7 +167,7 @@ impl Account {
     /// The pending responses from this account's services to other accounts.
     pub fn pending_responses(&self) -> Vec<PendingResponse> {
         let text = |subject: &[u8]| String::from_utf8_lossy(subject).into_owned();
-        let pending = |(reply, owed): (Vec<u8>, owed::Owed)| {
+        let pending = |(reply, owed): (owed::Reply, owed::Owed)| {
             Some(PendingResponse {
                 local_subject: text(&reply),
                 account: owed.requester.upgrade()?.name.clone(),

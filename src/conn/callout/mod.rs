@@ -266,7 +266,7 @@ impl Inbox {
         let reply = format!("{}{}", self.prefix, hub.rng().letters(12));
         let (answer, answered) = oneshot::channel();
         self.waiting.lock().insert(reply.as_bytes().into(), answer);
-        let _waiting = Waiting(self, &reply);
+        let _waiting = Outstanding(self, &reply);
         let subject = CALLOUT_SUBJECT.as_bytes();
         service::publish(hub, self.endpoint.get()?, |posts| {
             posts.post(&Post {
@@ -283,9 +283,9 @@ impl Inbox {
 }
 
 /// Forgets a reply subject when its request ends, also if the connection closes first.
-struct Waiting<'a>(&'a Inbox, &'a str);
+struct Outstanding<'a>(&'a Inbox, &'a str);
 
-impl Drop for Waiting<'_> {
+impl Drop for Outstanding<'_> {
     fn drop(&mut self) {
         self.0.waiting.lock().remove(self.1.as_bytes());
     }
