@@ -265,7 +265,9 @@ impl Consumer {
         }
         if let Some(stream) = stream {
             stream.lock().readers.update(self.id, config.clone());
-            if config::filters(&old).ne(config::filters(&config)) {
+            // A work queue keeps the messages that the old filters skipped: nobody acked them.
+            let by_interest = stream.config().retention == RetentionPolicy::Interest;
+            if by_interest && config::filters(&old).ne(config::filters(&config)) {
                 retention::tidy(&stream);
             }
         }

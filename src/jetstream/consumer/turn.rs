@@ -9,6 +9,7 @@ use super::outlet::Out;
 use super::{Consumer, State};
 use crate::broker::{Endpoint, Posts, Work};
 use crate::jetstream::stream::{Stream, retention};
+use crate::model::PriorityPolicy;
 use crate::store::stream::StoredMessage;
 use std::sync::{Arc, Weak};
 
@@ -104,7 +105,9 @@ impl Consumer {
                 true => Rest::CaughtUp,
                 false => state.core.deliver(&mut source, now, wall_ns, &mut out),
             };
-            if matches!(rest, Rest::CaughtUp | Rest::AckPending) && !state.listed {
+            // Overflow requests may wait for more messages than there are.
+            let overflows = state.core.config().priority_policy == PriorityPolicy::Overflow;
+            if (overflows || matches!(rest, Rest::CaughtUp | Rest::AckPending)) && !state.listed {
                 state.listed = true;
                 messages.readers.sleep(self.id, self.steps.woken.clone());
             }

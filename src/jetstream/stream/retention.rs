@@ -177,20 +177,11 @@ impl State {
 impl Stream {
     /// Removes messages that no consumer needs. A replicated stream proposes the removals instead.
     fn remove_done(self: &Arc<Self>, seqs: &[u64], posts: &mut Posts) {
-        let (mut effects, is_replicated) = (Effects::default(), self.is_replicated());
         for seqs in seqs.chunks(AT_ONCE) {
-            if is_replicated {
-                self.propose_removals(seqs, posts);
-                continue;
+            match self.is_replicated() {
+                true => self.propose_removals(seqs, posts),
+                false => self.remove_now(seqs, posts),
             }
-            let mut state = self.lock();
-            for seq in seqs {
-                if let Err(e) = state.store.get_mut().remove(*seq) {
-                    let name = &self.name;
-                    self.ctx.hub.log.error(format_args!("Stream {name} keeps message {seq}: {e}"));
-                }
-            }
-            state.take_effects(&mut effects);
         }
     }
 }

@@ -96,7 +96,7 @@ fn is_whole(body: &[u8], state: &ConsumerState) -> Option<bool> {
     }
     let redelivered = cursor.uvarint()?;
     skip(&mut cursor, redelivered.checked_mul(2)?)?;
-    // Decoding drops redelivery entries with a zero offset or count, so the state may have fewer.
+    // Decoding drops redelivery entries with a zero sequence or count, so the state may have fewer.
     let entries =
         pending == state.pending.len() as u64 && redelivered >= state.redelivered.len() as u64;
     Some(entries && cursor.is_empty())
@@ -161,9 +161,10 @@ fn read_pending(version: u8, cursor: &mut Cursor<'_>, state: &mut ConsumerState)
 fn read_redelivered(cursor: &mut Cursor<'_>, state: &mut ConsumerState) -> Option<()> {
     for _ in 0..count(cursor)? {
         let (seq, deliveries) = (cursor.uvarint()?, cursor.uvarint()?);
-        // Old servers wrote meaningless entries with a zero offset or count.
+        // A message that reached `max_deliver` may be at the ack floor, or below it.
+        let seq = seq.wrapping_add(state.ack_floor.stream_seq);
         if seq > 0 && deliveries > 0 {
-            state.redelivered.insert(seq.wrapping_add(state.ack_floor.stream_seq), deliveries);
+            state.redelivered.insert(seq, deliveries);
         }
     }
     Some(())

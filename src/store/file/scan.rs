@@ -74,6 +74,8 @@ struct Limits {
     per_subject_max: u64,
     age_max_ns: Option<i64>,
     allows_ttl: bool,
+    /// Messages that expired while no server ran stay, so that the stream writes their markers.
+    leaves_markers: bool,
     /// Without the current time, nothing expires.
     now_ns: Option<i64>,
     /// When the stream last stored a message.
@@ -98,6 +100,7 @@ impl Limits {
             per_subject_max: limit(config.max_msgs_per_subject),
             age_max_ns: Some(config.max_age.0).filter(|age| *age > 0),
             allows_ttl: config.allow_msg_ttl,
+            leaves_markers: config.subject_delete_marker_ttl.0 > 0,
             now_ns,
             newest_ns: i64::MIN,
             messages: 0,
@@ -118,7 +121,7 @@ impl Limits {
             self.messages += 1;
             self.bytes += record.len as u64;
         }
-        !self.full && !self.is_expired(record)
+        !self.full && (self.leaves_markers || !self.is_expired(record))
     }
 
     /// Whether there is no room for this message, which is older than all previous ones.

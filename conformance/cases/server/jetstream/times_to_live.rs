@@ -12,6 +12,7 @@ crate::cases! {
     wire one_by_one => ["TestJetStreamMessageTTL", "TestJetStreamMessageTTLNotExpiring"],
     wire also_after_a_restart => ["TestJetStreamMessageTTLRestart", "TestJetStreamMessageTTLRecovered", "TestJetStreamExpireAllWhileServerDown"],
     wire others_survive_a_kill => [],
+    wire with_a_marker_after_a_kill => [],
     wire many_at_once => ["TestJetStreamTHWExpireTasksRace"],
     wire known_until_they_are_deleted => ["TestJetStreamRemoveTTLOnRemoveMsg"],
     wire not_every_time => ["TestJetStreamMessageTTLInvalid", "TestJetStreamMessageTTLDisabled"],
@@ -97,6 +98,20 @@ async fn others_survive_a_kill(cx: Cx) {
     for stream in ["AGE", "FULL"] {
         eventually(PATIENCE, async || js.extent(stream).await == [2, 1, 3]).await;
     }
+}
+
+async fn with_a_marker_after_a_kill(cx: Cx) {
+    let mut server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    js.create("S", json!({"max_age": SECOND_NS, "subject_delete_marker_ttl": SECOND_NS})).await;
+    js.publish("S", "", "").await;
+    server.signal(rustix::process::Signal::KILL);
+    server.ended().await;
+    // The message expires while no server runs.
+    tokio::time::sleep(Duration::from_millis(1100)).await;
+    let server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    eventually(PATIENCE, async || js.extent("S").await[2] == 2).await;
 }
 
 async fn many_at_once(cx: Cx) {

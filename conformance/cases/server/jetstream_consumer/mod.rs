@@ -16,6 +16,7 @@ mod removals;
 mod requests;
 mod restarts;
 mod retention;
+mod survivors;
 
 crate::collect! {
     acks,
@@ -33,4 +34,5 @@ crate::collect! {
     requests,
     restarts,
     retention,
+    survivors,
 }

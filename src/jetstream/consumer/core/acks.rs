@@ -67,7 +67,7 @@ impl Core {
         match self.config.ack_policy {
             AckPolicy::None => return false,
             AckPolicy::Explicit => {
-                self.redelivered.remove(&seq);
+                let was_redelivered = self.redelivered.remove(&seq).is_some();
                 self.tell(Update::Acked { consumer_seq, seq });
                 if let Some(entry) = self.take_pending(seq) {
                     if sampled {
@@ -75,6 +75,9 @@ impl Core {
                             (entry.consumer_seq, now.saturating_sub(entry.time));
                         out.event(Event::Acked { seq, consumer_seq, deliveries, delay });
                     }
+                    self.is_done(seq);
+                } else if was_redelivered {
+                    // The ack came after the last delivery had timed out.
                     self.is_done(seq);
                 }
             }
@@ -105,7 +108,7 @@ impl Core {
             self.pending.remove(seq);
             self.is_done(seq);
         }
-        self.redelivered = self.redelivered.split_off(&(seq + 1));
+        self.redelivered = self.redelivered.split_off(&seq.saturating_add(1));
         // The client supplies these numbers, so cap them at the last delivery.
         self.floor.stream_seq = seq.min(self.delivered.stream_seq);
         self.floor.consumer_seq = consumer_seq.min(self.delivered.consumer_seq);

@@ -99,7 +99,9 @@ impl Core {
         let purged = self.lag.known && gone != self.lag.gone;
         self.next = self.next.max(state.first_seq);
         let left = source.store.num_pending(self.next, self.filters.get(), false)?.0;
-        if purged {
+        let there = |source: &mut Source<'_>, seq: u64| seq >= state.first_seq && source.holds(seq);
+        self.first.retain(|seq| there(source, *seq));
+        if purged && self.first.is_empty() {
             // No message is left to deliver, so move past the removed ones.
             if left == 0 {
                 self.next = self.next.max(state.last_seq + 1);
@@ -110,7 +112,6 @@ impl Core {
                 self.changed = true;
             }
         }
-        let there = |source: &mut Source<'_>, seq: u64| seq >= state.first_seq && source.holds(seq);
         let delivered: Vec<u64> = self.pending.iter().map(|entry| entry.seq).collect();
         for seq in delivered {
             if !there(source, seq)
@@ -120,7 +121,6 @@ impl Core {
                 self.tell(super::Update::Acked { consumer_seq: entry.consumer_seq, seq });
             }
         }
-        self.first.retain(|seq| there(source, *seq));
         let again = self.redelivered.len();
         self.redelivered.retain(|seq, _| there(source, *seq));
         self.changed |= again != self.redelivered.len();

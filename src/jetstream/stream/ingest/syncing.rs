@@ -101,6 +101,23 @@ impl Stream {
         changed
     }
 
+    /// Removes messages and writes their tombstones, without waiting for a sync.
+    pub(in crate::jetstream::stream) fn remove_now(
+        self: &Arc<Self>,
+        seqs: &[u64],
+        posts: &mut Posts,
+    ) {
+        self.turn(posts, |turn| {
+            turn.is_changed = true;
+            for seq in seqs {
+                if let Err(e) = turn.store.remove(*seq) {
+                    let name = &self.name;
+                    self.ctx.hub.log.error(format_args!("Stream {name} keeps message {seq}: {e}"));
+                }
+            }
+        });
+    }
+
     /// Drops the parked acknowledgements, since their messages may be lost.
     fn sync_failed(&self, error: &io::Error) {
         {

@@ -35,6 +35,8 @@ pub(super) struct MessageBlock {
     pub unsynced: bool,
     /// Whether rewriting the block would not make it smaller.
     pub compact: bool,
+    /// Its length when it was last found empty, but kept for its tombstones.
+    pub kept_at: u64,
     /// The store's count of reads when the block was last read.
     pub used: u64,
     /// Whether records can be appended to the file as it is.
@@ -70,6 +72,7 @@ impl MessageBlock {
         state.deleted.iter().for_each(|seq| _ = deleted.insert(seq));
         Self {
             index: state.index,
+            kept_at: 0,
             messages: state.messages,
             bytes: state.bytes,
             first: (state.first_seq, state.first_ns),

@@ -91,10 +91,10 @@ impl FileStore {
         let begin = self.blocks.partition_point(|block| block.index < first_block);
         let end = self.blocks.partition_point(|block| block.index <= last_block);
         if at.saturating_sub(begin) < end.saturating_sub(at + 1) {
-            let before = self.count_of(&both, begin, at + 1, |found| found < seq)?;
+            let before = self.count_of(&both, begin, at + 1, 0..seq)?;
             return Ok(messages + either.saturating_sub(before));
         }
-        Ok(messages + self.count_of(&both, at, end, |found| found >= seq)?)
+        Ok(messages + self.count_of(&both, at, end, seq..u64::MAX)?)
     }
 
     /// Counts the messages of these subjects in these blocks.
@@ -103,7 +103,7 @@ impl FileStore {
         ids: &HashSet<SubjectId>,
         begin: usize,
         end: usize,
-        counts: impl Fn(u64) -> bool,
+        seqs: std::ops::Range<u64>,
     ) -> Result<u64, StoreError> {
         let mut messages = 0;
         for at in begin..end.min(self.blocks.len()) {
@@ -113,10 +113,10 @@ impl FileStore {
             self.load_postings(at)?;
             let Some(block) = self.blocks.get(at) else { continue };
             let Some(postings) = &block.postings else { continue };
-            let here = |seq: &u64| counts(*seq) && block.holds(*seq);
+            let here = |seq: &u64| seqs.contains(seq) && block.holds(*seq);
             messages += match ids.len() {
                 ..=1024 => {
-                    let of = |id: &SubjectId| postings.from(*id, 0).filter(here).count();
+                    let of = |id: &SubjectId| postings.from(*id, seqs.start).filter(here).count();
                     ids.iter().map(of).sum::<usize>()
                 }
                 _ => postings.all().filter(|(id, seq)| ids.contains(id) && here(seq)).count(),

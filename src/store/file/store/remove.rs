@@ -198,9 +198,14 @@ impl FileStore {
         let lost = std::mem::take(&mut block.bytes);
         self.totals.bytes = self.totals.bytes.saturating_sub(lost);
         self.effects.bytes -= lost as i64;
-        let (len, last_seq) = (block.len(), block.last.0);
+        let (len, last_seq, kept_at) = (block.len(), block.last.0, block.kept_at);
         let is_last = at + 1 == self.blocks.len();
-        if (is_last && len < SPENT_LEN) || !self.needed_tombstones(at)?.is_empty() {
+        // Every ack may empty a work queue's last block, so scan it again only when it has doubled.
+        if is_last && len < SPENT_LEN.max(2 * kept_at) {
+            return Ok(false);
+        }
+        if !self.needed_tombstones(at)?.is_empty() {
+            self.blocks[at].kept_at = len;
             return Ok(false);
         }
         if is_last {
