@@ -99,6 +99,7 @@ impl Connection {
         let before = {
             let mut state = session.lock();
             state.clean = connect.clean;
+            state.inflight.end_retained();
             state.routes = Default::default();
             std::mem::replace(&mut state.holder, Arc::downgrade(&self.client)).upgrade()
         };

@@ -169,10 +169,12 @@ impl Connection {
                 Turn::Settle => Box::pin(self.settle()).await,
                 Turn::Reloaded => {
                     Box::pin(self.inner.take_over_settings()).await;
+                    self.suspend_forbidden();
                     Ok(())
                 }
                 Turn::Review => {
                     self.inner.review();
+                    self.suspend_forbidden();
                     Ok(())
                 }
                 Turn::Stall(target) => {
@@ -201,7 +203,9 @@ impl Connection {
         }
         let hub = self.inner.who.hub.clone();
         for _ in 0..BATCHES_PER_TURN {
-            if let Some(reason) = self.client.endpoint.closing() {
+            // A client may close right after its DISCONNECT. Packets that were read still count.
+            let ends = |reason: &_| !self.resume || *reason != CloseReason::WriteError;
+            if let Some(reason) = self.client.endpoint.closing().filter(ends) {
                 return Poll::Ready(Turn::End(Ended(reason, None)));
             }
             let turn =

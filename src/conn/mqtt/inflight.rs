@@ -121,6 +121,14 @@ impl Inflight {
         tables.messages.retain(|_, waiting| &*waiting.consumer != consumer);
     }
 
+    /// Forgets retained messages. They are not redelivered, so no later connection would ack them.
+    pub(super) fn end_retained(&mut self) {
+        let Some(tables) = &mut self.tables else { return };
+        for (_, waiting) in tables.messages.extract_if(|_, waiting| waiting.ack.is_empty()) {
+            tables.identifiers.remove(&(waiting.consumer, waiting.seq));
+        }
+    }
+
     /// Forgets everything.
     pub(super) fn clear(&mut self) {
         *self = Self::default();

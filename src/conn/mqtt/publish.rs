@@ -149,6 +149,7 @@ impl Connection {
         }
         let Some(Link { sessions, session }) = &self.link else { return Ok(()) };
         let to = format!("{}{}.{}", UNRELEASED.1, session.id, message.identifier);
+        session.lock().unreleased += 1;
         let then = Then::Answer(answer::about(kind::PUBREC, message.identifier));
         let stored = Stored { client: self.client.clone(), then };
         let (api, posts) = (&sessions.api, &mut self.posts);
@@ -190,6 +191,7 @@ impl Connection {
         if self.client.endpoint.closing().is_none() {
             let deleted = sessions.api.delete(UNRELEASED.0, kept.seq).await;
             unless(deleted, ApiError::NO_SEQUENCE).map_err(|e| e.to_string())?;
+            session.lock().released();
             self.client.send(&answer);
         }
         Ok(())

@@ -227,6 +227,9 @@ impl Index {
             match message {
                 // A delete marker that the index has not seen yet.
                 Ok(message) if message.data.is_empty() => {}
+                // JetStream read a `*` or `>` in the topic as a wildcard, and found another topic.
+                Ok(message)
+                    if message.subject.as_bytes().get(RETAINED.1.len()..) != Some(subject) => {}
                 Ok(message) => loaded.push((subject.clone(), message)),
                 Err(e) => {
                     if e.is(ApiError::NO_MESSAGE) {

@@ -1,8 +1,8 @@
 //! A client's session: its subscriptions, their consumers, and the stored record of both.
 
-use super::api::{Api, ApiError, kind, unless};
+use super::api::{Api, ApiError, Nothing, kind, unless};
 use super::inflight::Inflight;
-use super::names::{MESSAGES, RELEASES, SESSIONS};
+use super::names::{MESSAGES, RELEASES, SESSIONS, UNRELEASED};
 use super::receiver::Receiver;
 use crate::base::json::{self, is_zero};
 use crate::base::lock::{Guard, Mutex, Rank};
@@ -41,6 +41,8 @@ pub(super) struct State {
     pub(super) releases: Option<Box<ConsumerConfig>>,
     /// Packets that the client has not acked.
     pub(super) inflight: Inflight,
+    /// Above 0 if QoS 2 messages of the client may wait for their PUBREL.
+    pub(super) unreleased: usize,
     /// How messages for each subscription of the connection reach the client, by subscription id.
     pub(super) routes: HashMap<Box<[u8]>, Route>,
 }
@@ -106,6 +108,8 @@ impl Session {
         {
             let mut state = session.lock();
             (state.record, state.clean, state.subs) = (seq, record.clean, record.subs);
+            // The record does not say how many there are.
+            state.unreleased = u16::MAX.into();
             let consumers = record.cons.into_iter();
             state.consumers = consumers.filter_map(|(sid, config)| Some((sid, config?))).collect();
             state.releases = record.pubrel;
@@ -150,8 +154,22 @@ impl Session {
         Ok(())
     }
 
+    /// Removes QoS 2 messages that got no PUBREL. The next session reuses their packet identifiers,
+    /// and its messages would count as duplicates.
+    async fn purge_unreleased(&self, api: &Api) {
+        if std::mem::take(&mut self.lock().unreleased) == 0 || self.id.contains(['*', '>']) {
+            return;
+        }
+        let (stream, prefix) = UNRELEASED;
+        let request = serde_json::json!({ "filter": format!("{prefix}{}.*", self.id) });
+        let subject = format!("STREAM.PURGE.{stream}");
+        // A failure must not keep the client out.
+        let _ = api.request::<Nothing>(kind::DELETE, &subject, &request).await;
+    }
+
     /// Deletes the session's consumers and record; awaits JetStream's responses only if `waits`.
     pub(super) async fn clear(&self, api: &Api, waits: bool) -> Result<(), String> {
+        self.purge_unreleased(api).await;
         let (consumers, releases, record) = {
             let mut state = self.lock();
             state.inflight.clear();
@@ -197,6 +215,10 @@ pub(super) enum Unusable {
 }
 
 impl State {
+    pub(super) fn released(&mut self) {
+        self.unreleased = self.unreleased.saturating_sub(1);
+    }
+
     pub(super) fn is_held_by(&self, client: &Arc<Receiver>) -> bool {
         std::ptr::eq(self.holder.as_ptr(), Arc::as_ptr(client))
     }

@@ -125,8 +125,12 @@ impl Connection {
                 let done = self.listen(&session, subject, &sid, one.qos, &loaded)
                     && self.consume(&session, api, &options, subject, &sid, one.qos).await;
                 if !done {
+                    let is_stored = session.lock().subs.contains_key(&one.subject);
                     for (_, sid) in all_of(&one.subject) {
-                        self.end(&session, api, &sid).await;
+                        match is_stored {
+                            true => self.suspend(&session, &sid),
+                            false => self.end(&session, api, &sid).await,
+                        }
                     }
                     one.qos = SUBACK_FAILURE;
                     break;
@@ -257,7 +261,10 @@ impl Connection {
                 self.end_consumer(session, api, sid).await;
                 return true;
             }
-            (Some(config), _) => config,
+            (Some(config), _) => {
+                self.revive(api, MESSAGES.0, &config).await;
+                config
+            }
             (None, _) => {
                 let name = format!("{}_{}", session.hash, api.unique());
                 let config = ConsumerConfig {
@@ -318,13 +325,26 @@ impl Connection {
         created.map(drop).map_err(|e| e.to_string())
     }
 
+    /// Creates a session's consumer again, if a restart or inactivity may have ended it.
+    async fn revive(&self, api: &Api, stream: &str, config: &ConsumerConfig) {
+        if (config.mem_storage || config.inactive_threshold.0 > 0)
+            && let Err(problem) = self.create(api, stream, config, 0).await
+        {
+            let name = &config.durable_name;
+            self.inner
+                .who
+                .client
+                .log_warn(&format!("Unable to restore consumer {name:?}: {problem}"));
+        }
+    }
+
     /// Sets up the consumer that delivers PUBRELs, which QoS 2 needs.
     async fn receive_releases(&self, session: &Session, api: &Api, options: &MqttOptions) -> bool {
         let inbox = format!("{DELIVER_RELEASES}{}", session.hash);
         let (known, pending, subscribed) = {
             let state = session.lock();
             let subscribed = state.routes.contains_key(inbox.as_bytes());
-            (state.releases.is_some(), state.max_ack_pending(), subscribed)
+            (state.releases.clone(), state.max_ack_pending(), subscribed)
         };
         let name = format!("$MQTT_PUBREL_{}", session.hash);
         if !subscribed {
@@ -334,7 +354,8 @@ impl Connection {
                 return false;
             }
         }
-        if known {
+        if let Some(config) = known {
+            self.revive(api, RELEASES.0, &config).await;
             return true;
         }
         let config = ConsumerConfig {
@@ -379,6 +400,28 @@ impl Connection {
         }
         self.client.send(&unsuback(identifier));
         Ok(())
+    }
+
+    /// Stops the deliveries of a subscription. Its consumer and messages stay with the session.
+    fn suspend(&self, session: &Session, sid: &str) {
+        let inbox = session.lock().consumers.get(sid).map(|config| config.deliver_subject.clone());
+        for sid in inbox.as_deref().into_iter().chain([sid]) {
+            self.inner.who.unsubscribe_from(sid.as_bytes());
+            session.lock().routes.remove(sid.as_bytes());
+        }
+    }
+
+    /// Stops the QoS 1 and 2 deliveries of subscriptions that new permissions have removed.
+    pub(super) fn suspend_forbidden(&self) {
+        let Some(Link { session, .. }) = &self.link else { return };
+        let sids: Vec<String> = match session.lock() {
+            state if state.is_held_by(&self.client) => state.consumers.keys().cloned().collect(),
+            _ => return,
+        };
+        let (endpoint, seed) = (&self.client.endpoint, self.inner.who.hub.seed);
+        for sid in sids.iter().filter(|sid| endpoint.sub(seed, sid.as_bytes()).is_none()) {
+            self.suspend(session, sid);
+        }
     }
 
     /// Ends a subscription and its consumer.

@@ -16,6 +16,7 @@ mod permissions;
 mod qos2;
 mod retained;
 mod retained_old;
+mod returns;
 mod sessions;
 mod sparkplug;
 mod topics;
@@ -37,6 +38,7 @@ crate::collect! {
     pending,
     permissions,
     qos2,
+    returns,
     retained,
     retained_old,
     sessions,
