@@ -84,7 +84,7 @@ async fn the_hook_decides_about_clients_before_and_after_a_reload() {
             .write_all(b"PUB secret 0\r\n\r\nSUB me 1\r\nPUB $SYS.REQ.USER.INFO me 0\r\n\r\n")
             .await
             .unwrap();
-        assert!(line(&client).await.starts_with("-ERR 'Permissions Violation"));
+        assert_eq!(line(&client).await, "-ERR 'Permissions Violation for Publish to \"secret\"'");
         assert!(line(&client).await.starts_with("MSG me 1"));
         assert!(line(&client).await.contains(r#""user":"renamed","account":"A""#));
         server.reload().await.unwrap();

@@ -255,6 +255,13 @@ fn cluster(old: &ClusterOptions, new: &ClusterOptions) -> Compared {
     }
     let mut lines = fixed("cluster host")(&old.host, &new.host)?;
     fixed("cluster port")(&old.port, &new.port)?;
+    let advertise = &new.advertise;
+    if !advertise.is_empty()
+        && let Err(e) = crate::base::text::parse_host_port(advertise, 0)
+    {
+        let text = format!("invalid Cluster.Advertise value of {advertise}, err={e}");
+        return Err(ReloadError::Invalid(text));
+    }
     if old.name != new.name && !new.name.is_empty() {
         lines.push(format!("Cluster name updated to {}", new.name));
     }

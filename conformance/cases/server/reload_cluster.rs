@@ -28,6 +28,9 @@ async fn the_cluster_port_stays(cx: Cx) {
     let server = cx.server(&config(port)).await;
     let line = server.reload_refused(&config(other)).await;
     assert!(line.contains("cluster port: old="), "{line}");
+    let line =
+        server.reload_refused(&config(port).replace("name:", "advertise: 'a:XX', name:")).await;
+    assert!(line.contains("invalid Cluster.Advertise value"), "{line}");
     server.reload(&config(port)).await;
 }
 

@@ -161,6 +161,11 @@ impl Leaf {
             cluster: own.cluster.clone(),
             client_id: self.lid(),
             nonce: self.ctl().nonce.clone(),
+            // A reload may have changed the listener's mode.
+            compression: match self.remote {
+                None => compression::told(&self.compression_options()),
+                Some(_) => told.compression.clone(),
+            },
             ..ServerInfo::clone(&told)
         }
     }

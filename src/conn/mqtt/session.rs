@@ -232,7 +232,7 @@ impl State {
 /// Deletes a consumer if it is there.
 pub(super) async fn delete_consumer(api: &Api, stream: &str, name: &str) -> Result<(), ApiError> {
     let subject = format!("CONSUMER.DELETE.{stream}.{name}");
-    let deleted = api.request::<super::api::Nothing>(kind::DELETE_CONSUMER, &subject, &()).await;
+    let deleted = api.request::<Nothing>(kind::DELETE_CONSUMER, &subject, &()).await;
     unless(deleted, ApiError::NO_CONSUMER).map(drop)
 }
 

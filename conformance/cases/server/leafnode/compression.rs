@@ -14,6 +14,7 @@ crate::cases! {
     cluster slow_connections_are_compressed_more => ["TestLeafNodeCompressionAuto"],
     cluster compression_follows_a_reload => ["server/reload_test.go::TestConfigReloadLeafNodeCompression"],
     cluster agreeing_takes_no_time_from_the_login => ["TestLeafNodeCompressionAuthTimeout"],
+    cluster new_leaf_nodes_get_the_reloaded_mode => [],
     wire frames_that_explode_end_their_connection => [],
 }
 
@@ -57,6 +58,17 @@ async fn mode(server: &Server, account: &str) -> String {
     let leafs = leafs(server).await;
     let leaf = leafs.iter().find(|leaf| leaf["account"] == account);
     leaf.map(|leaf| leaf["compression"].as_str().unwrap_or_default().to_owned()).unwrap_or_default()
+}
+
+async fn new_leaf_nodes_get_the_reloaded_mode(cx: Cx) {
+    let port = crate::kit::free_port();
+    let config = |mode| format!("leafnodes {{ listen: '127.0.0.1:{port}', compression: {mode} }}");
+    let hub = cx.server(&config("s2_fast")).await;
+    hub.reload(&config("off")).await;
+    let remote = format!("{{url: 'nats://127.0.0.1:{port}', compression: s2_fast}}");
+    let node = node(&cx, &remote, "").await;
+    joined(&hub, 1).await;
+    eventually(PATIENCE, async || mode(&node, "$G").await == "off").await;
 }
 
 async fn each_side_chooses_for_itself(cx: Cx) {
