@@ -6,7 +6,7 @@ use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::stream::Stream;
 use crate::jetstream::stream::replica::{self, Delete, Purge};
 use crate::model::Time;
-use crate::store::stream::{Filter, StoredMessage};
+use crate::store::stream::{Filter, StoreError, StoredMessage};
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 
@@ -74,6 +74,10 @@ pub(super) fn delete(call: &Call<'_>) -> Answer {
     let denied = errors::stream_msg_delete_failed("message delete not permitted");
     check_open(&stream, stream.config().deny_delete, denied)?;
     if stream.is_replicated() {
+        // In the log, the request could hit a later message when it is replayed.
+        if request.seq > stream.state().last_seq {
+            return Err(errors::stream_msg_delete_failed(StoreError::Eof));
+        }
         let delete = Delete {
             client: Some(call.requester().for_proposal()),
             stream: stream.name.clone(),

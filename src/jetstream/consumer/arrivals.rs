@@ -171,7 +171,7 @@ impl Consumer {
         if !state.confirm.is_empty() {
             self.save_soon(&mut state);
         }
-        self.replicate(&mut state, mark, posts);
+        self.replicate(&mut state, mark, true, posts);
         self.after_change(&mut state);
         drop(state);
         if wake {
@@ -269,7 +269,7 @@ pub fn flow_control(account: &Arc<JsAccount>, arrival: &Arrival<'_>, posts: &mut
             state.core.flow_ack(token, now, &mut out);
         }
         consumer.tell_done(&stream, &mut state, posts);
-        consumer.replicate(&mut state, mark, posts);
+        consumer.replicate(&mut state, mark, false, posts);
         consumer.after_change(&mut state);
     }
     posts.later(consumer);

@@ -124,7 +124,7 @@ impl Consumer {
             posts.later(self.steps.delivered.clone());
         }
         self.tell_done(&stream, state, posts);
-        self.replicate(state, mark, posts);
+        self.replicate(state, mark, false, posts);
         self.after_change(state);
     }
 

@@ -32,6 +32,7 @@ mod schedules;
 mod snapshots;
 mod sources;
 mod streams;
+mod uncommon;
 mod upkeep;
 
 crate::collect! {
@@ -65,4 +66,5 @@ crate::collect! {
     sources,
     streams,
     upkeep,
+    uncommon,
 }

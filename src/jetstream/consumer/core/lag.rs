@@ -2,6 +2,7 @@
 
 use super::{Core, Event, Outlet, Source};
 use crate::jetstream::stream::removals::gone;
+use crate::model::AckPolicy;
 use crate::store::stream::{Filter, StoreError};
 
 /// Up to this many new messages are matched one by one; the store counts larger ranges.
@@ -118,7 +119,7 @@ impl Core {
                 && let Some(entry) = self.take_pending(seq)
             {
                 self.changed = true;
-                self.tell(super::Update::Acked { consumer_seq: entry.consumer_seq, seq });
+                self.tell_removed(entry.consumer_seq, seq);
             }
         }
         let again = self.redelivered.len();
@@ -138,13 +139,21 @@ impl Core {
         Ok(())
     }
 
+    /// Replicates the removal of a pending message as an ack, unless that would cover earlier ones.
+    fn tell_removed(&mut self, consumer_seq: u64, seq: u64) {
+        let was_first = self.pending.first().is_none_or(|first| first.seq > seq);
+        if was_first || self.config.ack_policy == AckPolicy::Explicit {
+            self.tell(super::Update::Acked { consumer_seq, seq });
+        }
+    }
+
     /// Forgets a delivered message that the stream removed, which frees its place in
     /// `max_ack_pending`.
     pub(super) fn vanished(&mut self, seq: u64, out: &mut dyn Outlet) {
         let deliveries = self.redelivered.remove(&seq).unwrap_or(0) + 1;
         self.changed = true;
         if let Some(entry) = self.take_pending(seq) {
-            self.tell(super::Update::Acked { consumer_seq: entry.consumer_seq, seq });
+            self.tell_removed(entry.consumer_seq, seq);
             out.event(Event::Terminated {
                 seq,
                 consumer_seq: entry.consumer_seq,

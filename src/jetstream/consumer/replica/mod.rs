@@ -114,7 +114,9 @@ impl Consumer {
         let is_alone = !assignment.group.is_replicated() && assignment.state.is_none() && !is_new;
         let kept = self.kept.lock().as_deref().and_then(keep::state);
         let kept = kept.filter(|kept| is_alone || kept.delivered.consumer_seq > 0);
-        let states = assignment.state.clone().into_iter().chain(kept);
+        // An R1 consumer's own file is the latest state, also if a reset has moved it back.
+        let is_latest = kept.is_some() && !assignment.group.is_replicated() && !is_new;
+        let states = assignment.state.clone().filter(|_| !is_latest).into_iter().chain(kept);
         let state = states.max_by_key(|state| state.delivered.consumer_seq);
         let agreed = Agreed::new(&self.config(), state);
         let replica = Arc::new(Replica {

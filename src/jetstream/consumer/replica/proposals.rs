@@ -75,11 +75,13 @@ impl Proposals {
 }
 
 impl Consumer {
-    /// Proposes what has changed. Holds back what was posted since `mark` until that is committed.
+    /// Proposes what has changed. Holds back what was posted since `mark` until that is committed;
+    /// always if it `confirms` acks.
     pub(in crate::jetstream::consumer) fn replicate(
         &self,
         state: &mut State,
         mark: Mark,
+        confirms: bool,
         posts: &mut Posts,
     ) {
         let Some(proposals) = &mut state.proposals else { return };
@@ -94,7 +96,7 @@ impl Consumer {
         // A repeated acknowledgement has no entry, and must not be confirmed before the first one.
         let before = proposals.parked.back().filter(|_| !output.is_empty());
         match index.or(before.map(|(index, _)| *index)) {
-            Some(index) if state.core.waits_for_agreement() => {
+            Some(index) if confirms || state.core.waits_for_agreement() => {
                 proposals.parked.push_back((index, output))
             }
             _ => posts.append(output),

@@ -9,6 +9,7 @@ use super::answers::More;
 use super::asks::{Asks, given};
 use super::check::{Checked, Origin, asked_ttl_s};
 use super::counters::Counter;
+use crate::base::Rng;
 use crate::broker::Posts;
 use crate::jetstream::stream::replica::{Body, Delete, Entry, Gap, Message, Purge};
 use crate::jetstream::stream::{Stream, retention};
@@ -262,7 +263,9 @@ impl Turn<'_> {
             }
             return Ok(());
         }
-        let subject = self.rules.subject(message.subject, &mut self.intake.rng);
+        // All replicas must draw the same number for a `random()` transform.
+        let mut rng = Rng::from_seed(message.last_seq ^ message.time_ns as u64);
+        let subject = self.rules.subject(message.subject, &mut rng);
         let mut checked = Checked::new(subject, message.headers, message.payload, &asks);
         checked.time_ns = Some(message.time_ns);
         checked.ttl_s = asked_ttl_s(&asks).unwrap_or(0);
@@ -311,6 +314,10 @@ impl Turn<'_> {
 
     fn apply_purge(&mut self, purge: &Purge) {
         self.is_changed = true;
+        // A log that begins with a purge has told no position yet.
+        if let Some(pipeline) = &mut self.intake.pipeline {
+            pipeline.position.get_or_insert(purge.last_seq);
+        }
         let mut request = purge.request.clone().unwrap_or_default();
         // Keep messages stored after the leader accepted the request.
         if request.seq == 0 && request.keep == 0 {
