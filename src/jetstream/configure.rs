@@ -143,6 +143,12 @@ impl JsAccount {
     /// # Errors
     /// If the name is taken; the restored stream is then deleted.
     pub(super) fn adopt(&self, stream: &Arc<Stream>) -> Result<(), ApiError> {
+        // Other streams may have been created while the archive arrived.
+        let others: Vec<_> = self.streams().iter().map(|other| other.config()).collect();
+        if config::overlaps(&stream.config().subjects, &stream.name, &others) {
+            stream.delete()?;
+            return Err(errors::stream_restore(errors::STREAM_SUBJECT_OVERLAP));
+        }
         let taken = match self.streams.lock().entry(stream.name.clone()) {
             Entry::Occupied(_) => true,
             Entry::Vacant(free) => {

@@ -63,6 +63,16 @@ pub fn ttl_s(block: &[u8]) -> i64 {
     headers::value(block, b"Nats-TTL").and_then(parse_ttl_s).unwrap_or(0)
 }
 
+/// Id and position of a message in an atomic batch, unless it is the commit. Sourced messages
+/// were committed in their origin.
+pub fn uncommitted(block: &[u8]) -> Option<(&[u8], u64)> {
+    let value = |key: &str| headers::value(block, key.as_bytes());
+    let id = value("Nats-Batch-Id").filter(|id| !id.is_empty())?;
+    let others = ["Nats-Batch-Commit", "Nats-Stream-Source"];
+    let seq = text::parse_u64(value("Nats-Batch-Sequence")?).filter(|seq| *seq > 0)?;
+    others.into_iter().all(|key| value(key).is_none()).then_some((id, seq))
+}
+
 /// When a message with its own time to live expires, if it was stored at `time_ns`.
 pub fn expiry_ns(time_ns: i64, ttl_s: i64) -> i64 {
     time_ns.saturating_add(ttl_s.saturating_mul(SECOND_NS))

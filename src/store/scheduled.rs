@@ -64,6 +64,8 @@ fn make(
     headers::remove_prefix(&mut block, b"Nats-Schedule");
     // These headers could prevent the message from being stored.
     headers::remove_prefix(&mut block, b"Nats-Expected-");
+    // Recovery would take the message for a batch that was cut short.
+    headers::remove_prefix(&mut block, b"Nats-Batch-");
     for key in [&b"Nats-Msg-Id"[..], b"Nats-TTL", b"Nats-Rollup"] {
         headers::remove(&mut block, key);
     }

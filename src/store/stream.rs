@@ -279,6 +279,15 @@ pub trait StreamStore: Send {
     fn skip_many(&mut self, seq: u64, count: u64, now_ns: i64) -> Result<(), StoreError>;
     /// Writes all buffered data.
     fn flush(&mut self) -> Result<(), StoreError>;
+    /// Lets new messages exceed the limits until [`StreamStore::resume_limits`]. Returns false,
+    /// and does nothing, if the store does not outlive a crash.
+    fn defer_limits(&mut self) -> bool {
+        false
+    }
+    /// Removes the messages that exceed the limits after [`StreamStore::defer_limits`].
+    fn resume_limits(&mut self) -> Result<(), StoreError> {
+        Ok(())
+    }
 
     /// Reads message `seq`.
     fn load(&mut self, seq: u64, out: &mut StoredMessage) -> Result<(), StoreError>;

@@ -58,8 +58,7 @@ fn find(account: &JsAccount, name: &[u8]) -> Option<Arc<Stream>> {
     own.or_else(|| {
         account.streams().into_iter().find(|stream| {
             let config = stream.config();
-            let origin = config.mirror.as_ref().filter(|mirror| mirror.external.is_none());
-            config.mirror_direct && origin.is_some_and(|origin| origin.name == name)
+            config.mirror_direct && config.mirror.as_ref().is_some_and(|origin| origin.name == name)
         })
     })
 }

@@ -230,11 +230,22 @@ impl<'r> Scan<'r> {
             (state.last_seq, state.last_ns) = newest_tombstone;
         }
         self.limits.newest_ns = self.limits.newest_ns.max(state.last_ns);
+        if self.next_seq.is_none() && self.ends_within_batch(block) {
+            // The store removes the batch when it opens, and applies the limits to what is left.
+            let limits = &mut self.limits;
+            [limits.messages_max, limits.bytes_max, limits.per_subject_max] = [u64::MAX; 3];
+        }
         self.count(block, &mut state);
         if let Some(first) = self.entries.first() {
             self.next_seq = Some(first.seq.min(self.next_seq.unwrap_or(u64::MAX)));
         }
         self.out.blocks.push(state);
+    }
+
+    fn ends_within_batch(&self, block: &Block<'_>) -> bool {
+        let last = self.entries.last().filter(|_| self.out.info.config.allow_atomic);
+        let last = last.and_then(|last| Record::decode_unverified(&block.records[last.at..]).ok());
+        last.is_some_and(|last| message::uncommitted(last.headers).is_some())
     }
 
     /// Compares the last sequence of a block with the one in a sound index.

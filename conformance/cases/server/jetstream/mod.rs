@@ -12,6 +12,7 @@ mod consumer_pushes;
 mod consumer_queues;
 mod consumer_redeliveries;
 mod copies;
+mod copies_go_on;
 mod counters;
 mod crowds;
 mod damaged;
@@ -60,6 +61,7 @@ crate::collect! {
     consumer_queues,
     consumer_redeliveries,
     copies,
+    copies_go_on,
     counters,
     crowds,
     damaged,

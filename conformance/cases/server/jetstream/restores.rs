@@ -23,6 +23,7 @@ crate::cases! {
         "TestJetStreamRestoreV2StagesConsumerActivation",
     ],
     wire consumers_take_their_first_ack => [],
+    wire not_onto_subjects_that_were_taken_meanwhile => [],
     wire run_no_schedule_meanwhile => ["TestJetStreamRestoreV2DefersSchedulesUntilReady"],
     wire as_large_as_the_account_allows => ["TestJetStreamSnapshotV2RestoreAtAccountReservationLimit"],
     wire keep_what_has_expired_used_up => ["TestJetStreamRestoreSkipsExpiredLastSeq"],
@@ -124,6 +125,21 @@ async fn consumers_take_their_first_ack(cx: Cx) {
         client.request(reply, "+ACK".into()).await.expect("a confirmation");
     };
     tokio::join!(restore(&server, "S", &saved), acknowledge);
+}
+
+async fn not_onto_subjects_that_were_taken_meanwhile(cx: Cx) {
+    let server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    let config = json!({"name": "S", "subjects": ["s"], "storage": "file"});
+    let restoring = Restoring::begin(&server, config).await;
+    js.create("X", json!({"subjects": ["s"]})).await;
+    let mut answer =
+        restoring.send(archive(vec![document("state.json", &json!({}))], 1).concat()).await;
+    if answer.is_empty() {
+        answer = restoring.send(Vec::new()).await;
+    }
+    assert!(answer.contains("subjects overlap"), "{answer}");
+    assert_eq!(js.ask("STREAM.NAMES", Value::Null).await["streams"], json!(["X"]));
 }
 
 async fn take_nothing_else_meanwhile(cx: Cx) {

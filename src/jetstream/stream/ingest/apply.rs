@@ -23,6 +23,26 @@ impl Turn<'_> {
         )
     }
 
+    /// Stores an atomic batch and returns its last sequence. Recovery removes a batch that was cut
+    /// short, so nothing that the batch replaces may go before all of it is written.
+    pub(super) fn apply_together(&mut self, all: &mut [Checked<'_>]) -> Result<u64, StoreError> {
+        if !self.store.defer_limits() {
+            return all.iter().try_fold(0, |_, checked| self.apply(checked));
+        }
+        let store = |checked: &mut Checked<'_>| {
+            let replaces = (checked.rollup.take(), std::mem::take(&mut checked.ends));
+            let seq = self.apply(checked);
+            (checked.rollup, checked.ends) = replaces;
+            seq
+        };
+        let seqs: Result<Vec<u64>, _> = all.iter_mut().map(store).collect();
+        let replaced = seqs.and_then(|seqs| {
+            self.store.flush()?;
+            all.iter().zip(seqs).try_for_each(|(checked, seq)| self.replace(checked, seq, 0))
+        });
+        replaced.and(self.store.resume_limits()).map(|()| self.store.last_seq())
+    }
+
     /// As [`Turn::apply`]. A message that no consumer wants only uses up its sequence.
     pub(super) fn apply_if(
         &mut self,
@@ -36,7 +56,7 @@ impl Turn<'_> {
             let seq = self.store.skip(0, self.now_ns, true)?;
             self.removals.skipped();
             self.remember(checked.id, seq, self.now_ns);
-            self.replace(checked, 0)?;
+            self.replace(checked, 0, 0)?;
             return Ok(seq);
         }
         let target = self.republished_to(checked);
@@ -48,7 +68,7 @@ impl Turn<'_> {
         self.store.store_raw(checked.new_message(), 0, time_ns, false)?;
         let seq = self.store.last_seq();
         self.remember(checked.id, seq, self.now_ns);
-        self.replace(checked, 1)?;
+        self.replace(checked, 0, 1)?;
         self.plan_for(checked);
         if let Some(target) = target
             && self.speaks()
@@ -70,11 +90,11 @@ impl Turn<'_> {
         }
     }
 
-    /// Applies a rollup, keeping the last `keep` messages. A stream that forbids rollups may still
-    /// source such messages, and stores them as ordinary ones.
-    fn replace(&mut self, checked: &Checked<'_>, keep: u64) -> Result<(), StoreError> {
+    /// Applies a rollup to the messages before `end` (0 for all) but the last `keep`. A stream that
+    /// forbids rollups may still source such messages, and stores them as ordinary ones.
+    fn replace(&mut self, checked: &Checked<'_>, end: u64, keep: u64) -> Result<(), StoreError> {
         let config = &self.rules.config;
-        if !config.allow_rollup_hdrs || config.deny_purge {
+        if !config.allow_rollup_hdrs || config.deny_purge || end == 1 {
             return Ok(());
         }
         let filter = match checked.rollup {
@@ -84,10 +104,10 @@ impl Turn<'_> {
             None => None,
         };
         if let Some(filter) = filter {
-            self.store.purge_ex(filter, 0, keep)?;
+            self.store.purge_ex(filter, end, keep)?;
         }
         if !checked.ends.is_empty() {
-            self.store.purge_ex(Filter::Literal(checked.ends), 0, 0)?;
+            self.store.purge_ex(Filter::Literal(checked.ends), end, 0)?;
         }
         Ok(())
     }

@@ -16,7 +16,6 @@ use super::{Incoming, Turn};
 use crate::base::text;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
-use crate::store::stream::{StoredMessage, StreamStore};
 use crate::wire::headers;
 use std::collections::HashMap;
 
@@ -225,30 +224,10 @@ impl Turn<'_> {
             }
             return Ok(());
         }
-        let mut last_seq = 0;
-        for checked in &all {
-            match self.apply(checked) {
-                Ok(seq) => last_seq = seq,
-                Err(e) => {
-                    self.store_failed(e);
-                    return Ok(());
-                }
-            }
+        match self.apply_together(&mut all) {
+            Ok(last_seq) => self.acknowledge(reply, last_seq, More::Batch(&id, all.len() as u64)),
+            Err(e) => self.store_failed(e),
         }
-        self.acknowledge(reply, last_seq, More::Batch(&id, all.len() as u64));
         Ok(())
     }
-}
-
-/// If the stream ends with an uncommitted batch, the last sequence before that batch.
-pub(super) fn unfinished(store: &mut dyn StreamStore) -> Option<u64> {
-    let mut last = StoredMessage::default();
-    store.load(store.last_seq(), &mut last).ok()?;
-    let asks = Asks::read(last.headers());
-    // Sourced messages were committed in their origin.
-    if given(asks.batch_id).is_none() || asks.batch_commit.is_some() || asks.source.is_some() {
-        return None;
-    }
-    let seq = given(asks.batch_seq).and_then(text::parse_u64)?;
-    last.seq.checked_sub(seq)
 }

@@ -140,6 +140,10 @@ impl Turn<'_> {
             }
             headers::remove(block.to_mut(), b"Nats-Required-Api-Level");
         }
+        // Recovery would take the message for an atomic batch that was cut short.
+        if asks.batch_id.is_some() {
+            headers::remove_prefix(block.to_mut(), b"Nats-Batch-");
+        }
         let ends_ns = self.batch_ends_ns();
         // Take the batch out of the table while working on it; it returns unless it ends.
         let Some(mut batch) = self.intake.fast.0.remove(&place.id) else { return };

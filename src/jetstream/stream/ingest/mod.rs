@@ -351,10 +351,6 @@ impl Intake {
             answer: Vec::new(),
             effects: Effects::default(),
         };
-        // Ignore a failed truncation: the next write reports the error.
-        if let Some(last_seq) = atomic::unfinished(store) {
-            let _ = store.truncate(last_seq, ctx.now_ns());
-        }
         intake.recover(store, ctx.now_ns());
         intake
     }

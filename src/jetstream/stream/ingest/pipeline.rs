@@ -224,7 +224,12 @@ impl Stream {
 
     /// Holds back what was posted since `mark` until the messages taken so far are committed.
     pub(in crate::jetstream::stream) fn park(&self, mark: Mark, posts: &mut Posts) {
-        self.lock().intake.park(mark, posts);
+        let intake = &mut self.lock().intake;
+        match intake.written.parked.back_mut() {
+            // With `sync_interval: always`, the last messages wait for their sync.
+            Some((_, parked)) => parked.append(posts.split_off(mark)),
+            None => intake.park(mark, posts),
+        }
     }
 
     /// Stores only committed messages from now on. Published ones wait for the first election.

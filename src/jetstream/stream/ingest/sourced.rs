@@ -8,6 +8,8 @@ use super::counters::{Counter, Integer};
 use crate::broker::Posts;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::stream::Stream;
+use crate::model::DiscardPolicy;
+use crate::store::stream::StoreError;
 use crate::wire::headers;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -82,6 +84,15 @@ impl Turn<'_> {
         let checked = match self.check(incoming, &asks, Origin::Other) {
             Ok(checked) => Checked { time_ns: place.map(|(_, time_ns)| time_ns), ..checked },
             Err(Refusal::Duplicate(_)) => return Ok(()),
+            // It would never fit, and would hold up all later messages.
+            Err(Refusal::Error(error))
+                if self.rules.config.discard == DiscardPolicy::Old
+                    && error == errors::stream_store_failed(StoreError::MaxBytes) =>
+            {
+                let (log, name) = (&self.stream.ctx.hub.log, &self.stream.name);
+                log.warn(format_args!("Stream {name} skips a sourced message above its max_bytes"));
+                return Ok(());
+            }
             Err(Refusal::Error(error)) => return Err(error),
         };
         self.put(incoming, &checked, b"").map(drop).map_err(|e| {

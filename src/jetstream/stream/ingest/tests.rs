@@ -60,13 +60,17 @@ impl Bench {
     }
 
     fn publish(&self, subject: &str, reply: &str, payload: &[u8]) {
+        self.publish_with(subject, reply, "", payload);
+    }
+
+    fn publish_with(&self, subject: &str, reply: &str, headers: &str, payload: &[u8]) {
         service::publish(&self.hub, &self.publisher, |posts| {
             posts.post(&Post {
                 account: &self.account.account,
                 to: subject.as_bytes(),
                 subject: subject.as_bytes(),
                 reply: reply.as_bytes(),
-                headers: b"",
+                headers: headers.as_bytes(),
                 payload,
             });
         });
@@ -114,7 +118,10 @@ async fn nothing_is_acknowledged_before_it_is_durable() {
 #[tokio::test]
 async fn a_batch_that_was_cut_short_is_removed() {
     let bench = Bench::new(CrashFs::default(), false);
-    let stream = bench.account.create_stream(config(), false).unwrap();
+    let stream = bench
+        .account
+        .create_stream(StreamConfig { allow_atomic: true, ..config() }, false)
+        .unwrap();
     let of = |seq: u64, commit: &str| {
         format!("NATS/1.0\r\nNats-Batch-Id: b\r\nNats-Batch-Sequence: {seq}\r\n{commit}\r\n")
     };
@@ -139,6 +146,40 @@ async fn a_batch_that_was_cut_short_is_removed() {
     assert_eq!(last_seq(&bench), 2);
     store(&stream, &of(3, "Nats-Batch-Commit: 1\r\n"));
     assert_eq!(last_seq(&bench), 5);
+    store(&stream, &of(4, ""));
+    assert_eq!(last_seq(&bench), 6, "the messages before it are not of its batch");
+}
+
+#[tokio::test]
+async fn a_kill_within_a_batch_keeps_all_old_values_or_all_new_ones() {
+    let atomic = StreamConfig { allow_atomic: true, subjects: vec!["k.*".into()], ..config() };
+    for (config, rollup) in [
+        (StreamConfig { max_msgs_per_subject: 1, ..atomic.clone() }, ""),
+        (StreamConfig { max_msgs: 4, ..atomic.clone() }, ""),
+        (StreamConfig { allow_rollup_hdrs: true, ..atomic }, "Nats-Rollup: sub\r\n"),
+    ] {
+        for operation in 1.. {
+            let bench = Bench::new(CrashFs::default(), false);
+            bench.account.create_stream(config.clone(), false).unwrap();
+            (1..=4).for_each(|key| bench.publish(&format!("k.{key}"), "", b"old"));
+            bench.fs.fail_at(operation, Fault::Freeze);
+            for key in 1..=4 {
+                let (commit, reply) =
+                    if key == 4 { ("Nats-Batch-Commit: 1\r\n", "_R.1") } else { ("", "") };
+                let headers = format!(
+                    "NATS/1.0\r\nNats-Batch-Id: b\r\nNats-Batch-Sequence: {key}\r\n{rollup}{commit}\r\n"
+                );
+                bench.publish_with(&format!("k.{key}"), reply, &headers, &vec![0; 300_000]);
+            }
+            let state = Bench::new(bench.fs.kill(), false).account.stream("S").unwrap().state();
+            assert!(state.messages >= 4 && [4, 8].contains(&state.last_seq), "{state:?}");
+            if bench.answers.0.lock().iter().any(|(_, answer)| answer.contains("\"seq\":8")) {
+                assert_eq!((state.first_seq, state.last_seq), (5, 8));
+                break;
+            }
+            assert!(operation < 100, "the batch is accepted");
+        }
+    }
 }
 
 #[tokio::test]

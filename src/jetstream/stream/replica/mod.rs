@@ -349,7 +349,7 @@ impl Replica {
         if config.allow_direct {
             names.push(config.name.clone());
         }
-        let origin = config.mirror.as_ref().filter(|mirror| mirror.external.is_none());
+        let origin = config.mirror.as_ref().filter(|mirror| !names.contains(&mirror.name));
         names.extend(origin.filter(|_| config.mirror_direct).map(|mirror| mirror.name.clone()));
         // Tolerate some lag, since a follower under load is always a little behind. A replica that
         // already serves direct gets continues even without a leader.

@@ -189,6 +189,8 @@ impl Asker<'_> {
         }
         let mut filters: Vec<String> =
             source.subject_transforms.iter().map(|transform| transform.src.clone()).collect();
+        // A transform without a source takes every subject.
+        filters.retain(|filter| !filter.is_empty());
         if !source.filter_subject.is_empty() {
             filters = vec![source.filter_subject.clone()];
         }

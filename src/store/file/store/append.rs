@@ -88,8 +88,12 @@ impl FileStore {
         self.dirty = true;
         self.effects.messages += 1;
         self.effects.bytes += len as i64;
-        self.enforce_subject(new.subject)?;
-        self.enforce_totals()?;
+        if let Some(subjects) = &mut self.deferred {
+            subjects.push(new.subject.into());
+        } else {
+            self.enforce_subject(new.subject)?;
+            self.enforce_totals()?;
+        }
         self.note(new, seq, time_ns);
         Ok(())
     }

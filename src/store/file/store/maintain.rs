@@ -306,7 +306,7 @@ impl FileStore {
         }
     }
 
-    fn replace(&self, path: &Path, content: &[u8]) -> Result<(), StoreError> {
+    pub(super) fn replace(&self, path: &Path, content: &[u8]) -> Result<(), StoreError> {
         Ok(self.disk.env.fs().replace(path, content, FILE_MODE)?)
     }
 

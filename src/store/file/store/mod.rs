@@ -108,6 +108,8 @@ pub struct FileStore {
     schedules: Option<Schedules>,
     sources: Sources,
     effects: Effects,
+    /// While limits are deferred, the subjects that got messages.
+    deferred: Option<Vec<Box<[u8]>>>,
     /// Whether the directory may have an index.
     indexed: bool,
     /// Incremented by every change that invalidates a checkpoint in progress.

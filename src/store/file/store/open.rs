@@ -22,7 +22,7 @@ use crate::store::message;
 use crate::store::proposals::Proposals;
 use crate::store::schedules::Schedules;
 use crate::store::sources::{SourceState, Sources};
-use crate::store::stream::{Effects, StoreError};
+use crate::store::stream::{Effects, StoreError, StoredMessage, StreamStore};
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -206,6 +206,7 @@ impl FileStore {
             schedules: config.allow_msg_schedules.then(Schedules::new),
             sources: Sources::default(),
             effects: Effects::default(),
+            deferred: None,
             indexed: true,
             epoch: 0,
             leaves_spent: false,
@@ -223,6 +224,9 @@ impl FileStore {
         // A sound index was written after everything was durable.
         store.take_blocks(blocks, index != IndexUse::Sound)?;
         store.recover_derived(now_ns)?;
+        if let Some(last_seq) = store.unfinished_batch() {
+            store.truncate(last_seq, now_ns)?;
+        }
         store.enforce_totals()?;
         store.enforce_subjects()?;
         // Subject delete markers need the running stream, so defer expiry if they are on.
@@ -231,6 +235,24 @@ impl FileStore {
         }
         store.effects = Effects::default();
         Ok(Opened { store, fixes: repaired.fixes, purge: repaired.purge, converted })
+    }
+
+    /// If the stream ends with an atomic batch that lacks its commit, the sequence before it.
+    fn unfinished_batch(&mut self) -> Option<u64> {
+        let (mut last, mut other) = (StoredMessage::default(), StoredMessage::default());
+        self.config.allow_atomic.then(|| self.load(self.totals.last_seq, &mut last))?.ok()?;
+        let (id, count) = message::uncommitted(last.headers())?;
+        let before = last.seq.checked_sub(count)?;
+        // Clients write these headers, so the earlier messages must confirm them.
+        let mut next = self.next_held(before + 1);
+        while let Some(seq) = next {
+            self.load(seq, &mut other).ok()?;
+            if message::uncommitted(other.headers()) != Some((id, seq - before)) {
+                return None;
+            }
+            next = self.next_held(seq + 1);
+        }
+        Some(before)
     }
 
     /// Takes over the recovered blocks, and also empty ones that recovery left out, because their

@@ -37,6 +37,14 @@ impl FileStore {
         }
         // All records before a durable block must be durable, too.
         self.sync_now()?;
+        // The messages may be the only record of how far the sources were read.
+        let sources = self.known_sources();
+        if !sources.0.is_empty() && self.totals.last_seq > 0 {
+            self.replace(
+                &self.dir.join(layout::SOURCES),
+                &sources.encode(self.totals.last_seq + 1),
+            )?;
+        }
         let before = self.totals.last_seq;
         self.totals.last_seq = last_seq;
         let made = self.make_last();

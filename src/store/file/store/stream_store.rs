@@ -125,6 +125,19 @@ impl StreamStore for FileStore {
         self.writing(Self::flush_last)
     }
 
+    fn defer_limits(&mut self) -> bool {
+        self.deferred = Some(Vec::new());
+        true
+    }
+
+    fn resume_limits(&mut self) -> Result<(), StoreError> {
+        let subjects = self.deferred.take().unwrap_or_default();
+        self.writing(|store| {
+            subjects.iter().try_for_each(|subject| store.enforce_subject(subject))?;
+            store.enforce_totals()
+        })
+    }
+
     fn load(&mut self, seq: u64, out: &mut StoredMessage) -> Result<(), StoreError> {
         self.check_open()?;
         if self.read(seq, out)? {
