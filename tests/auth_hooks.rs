@@ -80,11 +80,10 @@ async fn the_hook_decides_about_clients_before_and_after_a_reload() {
         for user in ["invalid", "configured", "lost", "panic"] {
             log_in(&env, 4222, user, REFUSED).await;
         }
-        client
-            .write_all(b"PUB secret 0\r\n\r\nSUB me 1\r\nPUB $SYS.REQ.USER.INFO me 0\r\n\r\n")
-            .await
-            .unwrap();
+        client.write_all(b"PUB secret 0\r\n\r\n").await.unwrap();
         assert_eq!(line(&client).await, "-ERR 'Permissions Violation for Publish to \"secret\"'");
+        // Sent only now, since a reply from another thread may overtake the error.
+        client.write_all(b"SUB me 1\r\nPUB $SYS.REQ.USER.INFO me 0\r\n\r\n").await.unwrap();
         assert!(line(&client).await.starts_with("MSG me 1"));
         assert!(line(&client).await.contains(r#""user":"renamed","account":"A""#));
         server.reload().await.unwrap();
