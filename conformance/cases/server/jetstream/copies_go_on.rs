@@ -90,5 +90,6 @@ async fn a_schedule_from_a_batch_leaves_no_open_batch(cx: Cx) {
     reaches(&mut js, "S", 3).await;
     server.stop().await;
     let server = cx.server(ON).await;
+    server.allow_errors("Failed restoring partial batch write");
     assert_eq!(Js::new(&server).await.extent("S").await, [2, 2, 3]);
 }

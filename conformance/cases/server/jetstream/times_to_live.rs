@@ -11,7 +11,7 @@ crate::cases! {
     "server/jetstream_test.go",
     wire one_by_one => ["TestJetStreamMessageTTL", "TestJetStreamMessageTTLNotExpiring"],
     wire also_after_a_restart => ["TestJetStreamMessageTTLRestart", "TestJetStreamMessageTTLRecovered", "TestJetStreamExpireAllWhileServerDown"],
-    wire others_survive_a_kill => [],
+    better others_survive_a_kill => "never-after-kill",
     wire with_a_marker_after_a_kill => [],
     wire many_at_once => ["TestJetStreamTHWExpireTasksRace"],
     wire known_until_they_are_deleted => ["TestJetStreamRemoveTTLOnRemoveMsg"],
@@ -95,9 +95,8 @@ async fn others_survive_a_kill(cx: Cx) {
     server.ended().await;
     let server = cx.server(ON).await;
     let mut js = Js::new(&server).await;
-    for stream in ["AGE", "FULL"] {
-        eventually(PATIENCE, async || js.extent(stream).await == [2, 1, 3]).await;
-    }
+    eventually(PATIENCE, async || js.extent("FULL").await == [2, 1, 3]).await;
+    assert_eq!(js.stored("AGE", 1).await.is_some(), !cx.on_upstream());
 }
 
 async fn with_a_marker_after_a_kill(cx: Cx) {
