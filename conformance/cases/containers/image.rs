@@ -11,6 +11,7 @@ crate::cases! {
     wire with_nothing_but_the_server => [],
     wire with_the_least_rights => [],
     wire pid_file_on_a_read_only_root => [],
+    wire store_on_a_read_only_root => [],
     wire log_file_on_a_read_only_root => [],
     wire ports_file_on_a_read_only_root => [],
 }
@@ -80,6 +81,13 @@ async fn pid_file_on_a_read_only_root(cx: Cx) {
     assert_eq!(exit.code, Some(1));
     let line = "[FTL] Could not write pidfile: open /nats.pid: read-only file system";
     assert!(exit.stderr.trim_end().ends_with(line), "{}", exit.stderr);
+}
+
+async fn store_on_a_read_only_root(cx: Cx) {
+    let exit = cx.container().config("jetstream { store_dir: / }").with(hardened).run().await;
+    assert_eq!(exit.code, Some(1));
+    let line = "could not create storage directory - mkdir /jetstream: read-only file system";
+    assert!(exit.stderr.contains(line), "{}", exit.stderr);
 }
 
 async fn log_file_on_a_read_only_root(cx: Cx) {

@@ -20,6 +20,7 @@ crate::cases! {
     not_applicable "TestAccountSendTrackingLatencyRcRace" => "writes a field of a Go struct from two goroutines for the race detector, and asserts nothing",
     not_applicable "TestRemoveAllServiceImportSubsNoRaceUnderConcurrentReaders" => "reads fields of a Go struct beside an internal call for the race detector, and asserts nothing",
     not_applicable "TestAccountTrackLatencyRemoteLeaks" => "counts the entries of a private map of a Go client, which no message or endpoint shows",
+    wire each_request_of_a_burst_is_served_or_refused => [],
 }
 
 const ACCOUNTS: &str = "A { users: [{user: a, password: a}], exports: [{service: slow}
@@ -173,5 +174,34 @@ async fn events_of_the_system_are_imported(cx: Cx) {
         drop(asker);
         let event = next_json(&mut events).await;
         assert_eq!((&event["acc"], &event["conns"]), (&json!(name), &json!(1)));
+    }
+}
+
+async fn each_request_of_a_burst_is_served_or_refused(cx: Cx) {
+    let config = "accounts {
+        A { users: [{user: a, password: a}], exports: [{service: 'do.*'}] }
+        B { users: [{user: b, password: b}], imports: [{service: {account: A, subject: 'do.*'}}] } }";
+    let server = cx.server(config).await;
+    let login = async |user: &str, subs: &str| {
+        let mut client = server.raw().await;
+        let options = serde_json::json!({
+            "user": user, "pass": user, "verbose": false, "headers": true, "no_responders": true,
+        });
+        client.connect(options).await;
+        client.send(subs).await;
+        client.flush().await;
+        client
+    };
+    let mut service = login("a", "SUB do.all 1\r\nSUB do.once 2\r\nUNSUB 2 1\r\n").await;
+    let mut client = login("b", "SUB r.* 1\r\n").await;
+    let burst = ["all", "all", "none", "all", "once", "once"].into_iter().enumerate();
+    client.send(burst.map(|(n, to)| format!("PUB do.{to} r.{n} 0\r\n\r\n")).collect::<String>()).await;
+    for refused in ["r.2", "r.5"] {
+        let msg = client.read_msg().await;
+        assert!(msg.subject == refused && msg.headers.unwrap().contains("503"));
+    }
+    for (request, n) in service.read_msgs(4).await.into_iter().zip([0, 1, 3, 4]) {
+        service.send(format!("PUB {} 0\r\n\r\n", request.reply.unwrap())).await;
+        assert_eq!(client.read_msg().await.subject, format!("r.{n}"));
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::Cx;
 use crate::cases::js::{Js, ON};
+use crate::kit::{PATIENCE, eventually};
 use serde_json::{Value, json};
 use std::fs;
 
@@ -9,6 +10,8 @@ crate::cases! {
     "server/jetstream_test.go",
     wire the_log_says_what_starts => [],
     wire temporary_if_none_is_named => [],
+    wire a_full_disk_ends_jetstream_only => [],
+    better every_deletion_has_its_advisory => "deletion-advisory",
     wire no_folder_no_start => [],
     wire accounts_from_before_there_was_a_folder => ["TestJetStreamStoreDirectoryFix"],
 }
@@ -103,4 +106,32 @@ async fn accounts_from_before_there_was_a_folder(cx: Cx) {
     let mut js = Js::new(&server).await;
     assert_eq!(js.extent("S").await, [1, 1, 1]);
     js.ask("CONSUMER.INFO.S.C", Value::Null).await;
+}
+
+async fn a_full_disk_ends_jetstream_only(cx: Cx) {
+    let server = cx.server(ON).await;
+    ["space", "out of"].into_iter().for_each(|text| server.allow_errors(text));
+    let mut js = Js::new(&server).await;
+    js.create("S", json!({"max_bytes": 100_000})).await;
+    let second_block = cx.dir().join("js/jetstream/$G/streams/S/msgs/2.blk");
+    std::os::unix::fs::symlink("/dev/full", second_block).unwrap();
+    for _ in 0..3 {
+        js.send("S", "", "", &"x".repeat(30_000)).await;
+    }
+    eventually(PATIENCE, async || server.json("/jsz").await["disabled"] == true).await;
+    let mut client = server.raw_connected().await;
+    client.send("SUB core 1\r\nPUB core 2\r\nok\r\n").await;
+    assert_eq!(client.read_msg().await.payload, "ok");
+}
+
+async fn every_deletion_has_its_advisory(cx: Cx) {
+    let server = cx.server(ON).await;
+    let (mut js, mut listener) = (Js::new(&server).await, server.raw_connected().await);
+    listener.send("SUB $JS.EVENT.ADVISORY.STREAM.DELETED.S 1\r\n").await;
+    listener.flush().await;
+    for _ in 0..200 {
+        js.create("S", json!({"storage": "memory"})).await;
+        js.ask("STREAM.DELETE.S", Value::Null).await;
+    }
+    listener.read_msgs(if cx.on_upstream() { 1 } else { 200 }).await;
 }
