@@ -15,6 +15,8 @@ crate::cases! {
     "",
     cluster three_with_each_leading => [],
     cluster five_with_each_leading => [],
+    cluster one_among_four_of_upstream => [],
+    cluster a_chosen_mix => [],
     cluster every_kind_of_entry => [],
     cluster replacing_2_12 => [],
     cluster replacing_2_14 => [],
@@ -38,6 +40,19 @@ async fn three_with_each_leading(cx: Cx) {
 async fn five_with_each_leading(cx: Cx) {
     crate::exercises!("gap_areas", "2.7");
     with_each_leading(&cx, &["", "2.15.1", "", "2.12.8", "2.14.6"]).await;
+}
+
+async fn one_among_four_of_upstream(cx: Cx) {
+    crate::exercises!("gap_areas", "2.7");
+    with_each_leading(&cx, &["2.14.6", "2.14.6", "2.15.1", "2.15.1", ""]).await;
+}
+
+/// One more sample, unless `scripts/mixes` names the servers.
+async fn a_chosen_mix(cx: Cx) {
+    crate::exercises!("gap_areas", "8.4");
+    let mix = std::env::var("CONFORMANCE_MIX").unwrap_or_else(|_| "2.12.8 ours ours".to_owned());
+    let versions = mix.split_whitespace().map(|word| if word == "ours" { "" } else { word });
+    with_each_leading(&cx, &Vec::from_iter(versions)).await;
 }
 
 /// Each release proposes each kind of entry, and all store the same.

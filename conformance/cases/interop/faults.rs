@@ -1,211 +1,191 @@
-//! Mixed clusters whose servers die, are cut off, retire and are replaced.
+//! Each story of `mishaps.rs` and `rolling.rs` with each supported release of upstream.
 
-use super::messaging::{all_pairs, queue_group, user_of};
-use super::site::Build::{self, Release, UnderTest};
-use super::site::{Site, clustered};
+use super::mishaps::{
+    every_mix_of_three_and_five, killed_servers, lame_ducks, partitions, slow_consumers,
+};
+use super::rolling::rolling_replacement;
 use crate::Cx;
-use crate::cases::traffic::{barrier, crossing, received};
-use crate::kit::target::ORACLE_VERSION;
-use crate::kit::{LanHost, PATIENCE, Raw, eventually};
-use async_nats::{ConnectOptions, Event};
-use futures_util::StreamExt;
-use serde_json::json;
-use std::cell::Cell;
-use std::time::Duration;
 
 crate::cases! {
     "test/cluster_test.go",
-    cluster every_mix_of_five_with_2_15_1 => [],
+    cluster every_mix_of_three_and_five_with_2_10_26 => [],
+    cluster every_mix_of_three_and_five_with_2_11_11 => [],
+    cluster every_mix_of_three_and_five_with_2_12_8 => [],
+    cluster every_mix_of_three_and_five_with_2_14_6 => [],
+    cluster every_mix_of_three_and_five_with_2_15_1 => [],
+    cluster killed_servers_with_2_10_26 => [],
+    cluster killed_servers_with_2_11_11 => [],
+    cluster killed_servers_with_2_12_8 => [],
+    cluster killed_servers_with_2_14_6 => [],
     cluster killed_servers_with_2_15_1 => [],
+    cluster partitions_with_2_10_26 => [],
+    cluster partitions_with_2_11_11 => [],
+    cluster partitions_with_2_12_8 => [],
+    cluster partitions_with_2_14_6 => [],
     cluster partitions_with_2_15_1 => [],
+    cluster slow_consumers_with_2_10_26 => [],
+    cluster slow_consumers_with_2_11_11 => [],
+    cluster slow_consumers_with_2_12_8 => [],
+    cluster slow_consumers_with_2_14_6 => [],
     cluster slow_consumers_with_2_15_1 => [],
+    cluster lame_ducks_with_2_10_26 => [],
+    cluster lame_ducks_with_2_11_11 => [],
+    cluster lame_ducks_with_2_12_8 => [],
+    cluster lame_ducks_with_2_14_6 => [],
     cluster lame_ducks_with_2_15_1 => [],
+    cluster rolling_replacement_with_2_10_26 => [],
+    cluster rolling_replacement_with_2_11_11 => [],
+    cluster rolling_replacement_with_2_12_8 => [],
+    cluster rolling_replacement_with_2_14_6 => [],
     cluster rolling_replacement_with_2_15_1 => [],
 }
 
-/// The configuration of a host that connects to all hosts before it.
-fn member(site: &Site, number: usize, more: &str) -> String {
-    site.cluster("C", &(0..number).collect::<Vec<_>>()) + more
-}
-
-async fn cluster_of(site: &Site, builds: &[Build], more: &str) -> Vec<LanHost> {
-    // One after the other: upstream's servers may leave a pool incomplete if all start at once.
-    let mut hosts = Vec::new();
-    for (at, build) in builds.iter().enumerate() {
-        hosts.push(site.host(at, *build, &member(site, at, more)).await);
-        clustered(&hosts).await;
-    }
-    hosts
-}
-
-async fn replace(site: &Site, hosts: &mut Vec<LanHost>, number: usize, build: Build) {
-    hosts.remove(number).stop().await;
-    hosts.insert(number, site.host(number, build, &member(site, number, "")).await);
-    clustered(hosts).await;
-}
-
-async fn every_mix_of_five_with_2_15_1(cx: Cx) {
+async fn every_mix_of_three_and_five_with_2_10_26(cx: Cx) {
     crate::exercises!("gap_areas", "13.5");
-    let site = Site::new(&cx, ORACLE_VERSION).await;
-    let mut hosts = cluster_of(&site, &[UnderTest, Release, Release, Release, Release], "").await;
-    for number in 0..4 {
-        if number > 0 {
-            replace(&site, &mut hosts, number, UnderTest).await;
-        }
-        all_pairs(&hosts).await;
-        queue_group(&hosts[number], &hosts, &[0, 1, 2, 3, 4]).await;
-    }
+    every_mix_of_three_and_five(&cx, "2.10.26").await;
+}
+
+async fn every_mix_of_three_and_five_with_2_11_11(cx: Cx) {
+    crate::exercises!("gap_areas", "13.5");
+    every_mix_of_three_and_five(&cx, "2.11.11").await;
+}
+
+async fn every_mix_of_three_and_five_with_2_12_8(cx: Cx) {
+    crate::exercises!("gap_areas", "13.5");
+    every_mix_of_three_and_five(&cx, "2.12.8").await;
+}
+
+async fn every_mix_of_three_and_five_with_2_14_6(cx: Cx) {
+    crate::exercises!("gap_areas", "13.5");
+    every_mix_of_three_and_five(&cx, "2.14.6").await;
+}
+
+async fn every_mix_of_three_and_five_with_2_15_1(cx: Cx) {
+    crate::exercises!("gap_areas", "13.5");
+    every_mix_of_three_and_five(&cx, "2.15.1").await;
+}
+
+async fn killed_servers_with_2_10_26(cx: Cx) {
+    crate::exercises!("gap_areas", "13.5");
+    killed_servers(&cx, "2.10.26").await;
+}
+
+async fn killed_servers_with_2_11_11(cx: Cx) {
+    crate::exercises!("gap_areas", "13.5");
+    killed_servers(&cx, "2.11.11").await;
+}
+
+async fn killed_servers_with_2_12_8(cx: Cx) {
+    crate::exercises!("gap_areas", "13.5");
+    killed_servers(&cx, "2.12.8").await;
+}
+
+async fn killed_servers_with_2_14_6(cx: Cx) {
+    crate::exercises!("gap_areas", "13.5");
+    killed_servers(&cx, "2.14.6").await;
 }
 
 async fn killed_servers_with_2_15_1(cx: Cx) {
     crate::exercises!("gap_areas", "13.5");
-    let site = Site::new(&cx, ORACLE_VERSION).await;
-    let hosts = cluster_of(&site, &[UnderTest, UnderTest, Release], "").await;
-    for (victim, others) in [(&hosts[0], &hosts[1..]), (&hosts[2], &hosts[..2])] {
-        victim.signal("KILL").await;
-        victim.ended().await;
-        clustered(others).await;
-        all_pairs(others).await;
-        victim.restart().await;
-        clustered(&hosts).await;
-        all_pairs(&hosts).await;
-    }
+    killed_servers(&cx, "2.15.1").await;
+}
+
+async fn partitions_with_2_10_26(cx: Cx) {
+    crate::exercises!("gap_areas", "13.5");
+    partitions(&cx, "2.10.26").await;
+}
+
+async fn partitions_with_2_11_11(cx: Cx) {
+    crate::exercises!("gap_areas", "13.5");
+    partitions(&cx, "2.11.11").await;
+}
+
+async fn partitions_with_2_12_8(cx: Cx) {
+    crate::exercises!("gap_areas", "13.5");
+    partitions(&cx, "2.12.8").await;
+}
+
+async fn partitions_with_2_14_6(cx: Cx) {
+    crate::exercises!("gap_areas", "13.5");
+    partitions(&cx, "2.14.6").await;
 }
 
 async fn partitions_with_2_15_1(cx: Cx) {
     crate::exercises!("gap_areas", "13.5");
-    let site = Site::new(&cx, ORACLE_VERSION).await;
-    let pings = |config: String| config.replace("port:", "ping_interval: '1s', port:");
-    let all = [(0, UnderTest), (1, Release), (2, Release)];
-    let hosts = site.hosts(&all.map(|(at, build)| (build, pings(member(&site, at, ""))))).await;
-    hosts.iter().for_each(|host| host.allow_errors("Stale Connection"));
-    clustered(&hosts).await;
-    for (lost, others) in [(&hosts[..1], &hosts[1..]), (&hosts[2..], &hosts[..2])] {
-        let (mut inside, mut outside) =
-            (user_of(&lost[0], "a").await, user_of(&others[0], "a").await);
-        inside.send("SUB before 1\r\n").await;
-        barrier(&mut outside, &mut inside).await;
-        site.lan.partition(&lost[0]).await;
-        clustered(lost).await;
-        clustered(others).await;
-        inside.send("SUB during 2\r\n").await;
-        outside.send("SUB inbox 1\r\nPUB before inbox 0\r\n\r\n").await;
-        assert!(outside.read_msg().await.headers.unwrap().starts_with("NATS/1.0 503"));
-        all_pairs(others).await;
-        site.lan.heal(&lost[0]).await;
-        clustered(&hosts).await;
-        let subjects = ["before", "during"];
-        assert_eq!(crossing(&mut outside, &mut inside, &subjects).await, subjects);
-    }
+    partitions(&cx, "2.15.1").await;
 }
 
-/// The server of a subscriber that does not read closes it. The route and its other users go on.
+async fn slow_consumers_with_2_10_26(cx: Cx) {
+    crate::exercises!("config_keys", "top|max_pending");
+    slow_consumers(&cx, "2.10.26").await;
+}
+
+async fn slow_consumers_with_2_11_11(cx: Cx) {
+    crate::exercises!("config_keys", "top|max_pending");
+    slow_consumers(&cx, "2.11.11").await;
+}
+
+async fn slow_consumers_with_2_12_8(cx: Cx) {
+    crate::exercises!("config_keys", "top|max_pending");
+    slow_consumers(&cx, "2.12.8").await;
+}
+
+async fn slow_consumers_with_2_14_6(cx: Cx) {
+    crate::exercises!("config_keys", "top|max_pending");
+    slow_consumers(&cx, "2.14.6").await;
+}
+
 async fn slow_consumers_with_2_15_1(cx: Cx) {
     crate::exercises!("config_keys", "top|max_pending");
-    let site = Site::new(&cx, ORACLE_VERSION).await;
-    let hosts = cluster_of(&site, &[UnderTest, Release], "max_pending: 2MB").await;
-    let publish = format!("PUB big 262144\r\n{}\r\n", "x".repeat(262_144));
-    for (from, to) in [(&hosts[0], &hosts[1]), (&hosts[1], &hosts[0])] {
-        let mut publisher = user_of(from, "a").await;
-        let (mut stalled, mut reading) = (user_of(to, "a").await, user_of(to, "a").await);
-        for subscriber in [&mut stalled, &mut reading] {
-            subscriber.send("SUB big 1\r\n").await;
-            barrier(&mut publisher, subscriber).await;
-        }
-        eventually(3 * PATIENCE, async || {
-            publisher.send(publish.repeat(4)).await;
-            reading.read_msgs(4).await;
-            to.varz().await["slow_consumers"] == 1
-        })
-        .await;
-        to.closed_for("Slow Consumer (Pending Bytes)").await;
-        assert_eq!(from.varz().await["slow_consumer_stats"]["routes"], 0);
-    }
-    all_pairs(&hosts).await;
+    slow_consumers(&cx, "2.15.1").await;
+}
+
+async fn lame_ducks_with_2_10_26(cx: Cx) {
+    crate::exercises!("config_keys", "top|lame_duck_grace_period");
+    lame_ducks(&cx, "2.10.26").await;
+}
+
+async fn lame_ducks_with_2_11_11(cx: Cx) {
+    crate::exercises!("config_keys", "top|lame_duck_grace_period");
+    lame_ducks(&cx, "2.11.11").await;
+}
+
+async fn lame_ducks_with_2_12_8(cx: Cx) {
+    crate::exercises!("config_keys", "top|lame_duck_grace_period");
+    lame_ducks(&cx, "2.12.8").await;
+}
+
+async fn lame_ducks_with_2_14_6(cx: Cx) {
+    crate::exercises!("config_keys", "top|lame_duck_grace_period");
+    lame_ducks(&cx, "2.14.6").await;
 }
 
 async fn lame_ducks_with_2_15_1(cx: Cx) {
     crate::exercises!("config_keys", "top|lame_duck_grace_period");
-    let site = Site::new(&cx, ORACLE_VERSION).await;
-    let more = "lame_duck_grace_period: '100s'";
-    let hosts = cluster_of(&site, &[UnderTest, Release, UnderTest], more).await;
-    for pair in hosts.windows(2) {
-        let mut clients = Vec::new();
-        let url = json!(pair[0].addr().await.to_string());
-        for host in pair {
-            let mut client = Raw::tcp(host.addr().await).await;
-            client
-                .connect(json!({"verbose": false, "protocol": 1, "user": "a", "pass": "a"}))
-                .await;
-            assert!(client.last_info()["connect_urls"].as_array().unwrap().contains(&url));
-            // The first PONG is followed by an INFO.
-            received(&mut client).await;
-            received(&mut client).await;
-            clients.push(client);
-        }
-        pair[0].signal("USR2").await;
-        for (client, is_lame) in clients.iter_mut().zip([true, false]) {
-            let info = client.expect_re("^INFO .*").await.remove(0);
-            assert!(!info.contains(&url.to_string()), "{info}");
-            assert_eq!(info.contains("\"ldm\":true"), is_lame, "{info}");
-        }
-        let [leaving, staying] = clients.get_disjoint_mut([0, 1]).unwrap();
-        barrier(leaving, staying).await;
-    }
+    lame_ducks(&cx, "2.15.1").await;
 }
 
-/// Replaces one server by its like, then all by the one under test, and all back. Clients of the
-/// other servers lose nothing in any round, and a client of the replaced one only reconnects.
+async fn rolling_replacement_with_2_10_26(cx: Cx) {
+    crate::exercises!("gap_areas", "13.5");
+    rolling_replacement(&cx, "2.10.26").await;
+}
+
+async fn rolling_replacement_with_2_11_11(cx: Cx) {
+    crate::exercises!("gap_areas", "13.5");
+    rolling_replacement(&cx, "2.11.11").await;
+}
+
+async fn rolling_replacement_with_2_12_8(cx: Cx) {
+    crate::exercises!("gap_areas", "13.5");
+    rolling_replacement(&cx, "2.12.8").await;
+}
+
+async fn rolling_replacement_with_2_14_6(cx: Cx) {
+    crate::exercises!("gap_areas", "13.5");
+    rolling_replacement(&cx, "2.14.6").await;
+}
+
 async fn rolling_replacement_with_2_15_1(cx: Cx) {
     crate::exercises!("gap_areas", "13.5");
-    let site = Site::new(&cx, ORACLE_VERSION).await;
-    let mut hosts = cluster_of(&site, &[Release; 3], "").await;
-    let (events, mut seen) = tokio::sync::mpsc::unbounded_channel();
-    let options = ConnectOptions::with_user_and_password("a".into(), "a".into())
-        .ignore_discovered_servers()
-        .connection_timeout(Duration::from_secs(1))
-        .event_callback(move |event| {
-            let _ = events.send(event);
-            async {}
-        });
-    let urls: Vec<_> = (0..3).map(|number| format!("{}:4222", site.lan.ip(number))).collect();
-    let roaming = options.connect(urls).await.unwrap();
-    let mut roamed = roaming.subscribe("count.*").await.unwrap();
-    let steps = [(Release, 0..1), (UnderTest, 0..3), (Release, 0..3)];
-    let steps = steps.into_iter().flat_map(|(build, numbers)| numbers.map(move |at| (build, at)));
-    for (step, (build, number)) in steps.enumerate() {
-        let mut publisher = user_of(&hosts[(number + 1) % 3], "a").await;
-        let mut subscriber = user_of(&hosts[(number + 2) % 3], "a").await;
-        subscriber.send(format!("SUB count.{step} 1\r\n")).await;
-        barrier(&mut publisher, &mut subscriber).await;
-        let sent = Cell::new(0);
-        let publishing = async {
-            loop {
-                let next = sent.get() + 1;
-                publisher.send(format!("PUB count.{step} 6\r\n{next:06}\r\n")).await;
-                sent.set(next);
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        let replacing = async {
-            replace(&site, &mut hosts, number, build).await;
-            let (subject, after) = (format!("count.{step}"), format!("{:06}", sent.get()));
-            while let Some(msg) = roamed.next().await
-                && (msg.subject.as_str() != subject || msg.payload <= after)
-            {}
-        };
-        tokio::select! {
-            () = publishing => {}
-            () = replacing => {}
-        }
-        let got = barrier(&mut publisher, &mut subscriber).await;
-        let numbers = got.iter().map(|msg| msg.payload.parse::<usize>().unwrap());
-        assert!(numbers.eq(1..=sent.get()), "{build:?}: {} of {}", got.len(), sent.get());
-    }
-    let events: Vec<_> = std::iter::from_fn(|| seen.try_recv().ok()).collect();
-    assert!(events.contains(&Event::Disconnected), "{events:?}");
-    let is_error = |event: &Event| {
-        matches!(event, Event::ServerError(_) | Event::SlowConsumer(_) | Event::Closed)
-    };
-    assert!(!events.iter().any(is_error), "{events:?}");
+    rolling_replacement(&cx, "2.15.1").await;
 }

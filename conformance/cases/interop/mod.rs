@@ -4,7 +4,9 @@
 
 mod faults;
 mod messaging;
+mod mishaps;
 mod releases;
+mod rolling;
 mod site;
 
 crate::collect! {
