@@ -158,7 +158,9 @@ pub trait Owner: Send + Sync + std::fmt::Debug {
     /// Ends a subscription of this account that reached its maximum of deliveries.
     fn sub_exhausted(&self, account: &Account, sub: &Arc<Subscription>);
     /// Traces a delivery: its line, and its payload with the CRLF.
-    fn trace_delivery(&self, line: &[u8], payload: &[u8], header_len: usize);
+    fn trace_delivery(&self, _line: &[u8], _payload: &[u8], _header_len: usize) {}
+    /// Traces whole operations that are sent to another server.
+    fn trace_output(&self, _: &[u8]) {}
     /// Whether a gateway in optimistic mode may have interest in a subject.
     fn may_want(&self, _: &Account, _: &[u8]) -> bool {
         false

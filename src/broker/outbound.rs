@@ -284,6 +284,9 @@ impl Outbound {
 
     /// Writes or queues `parts`, `len` bytes in all.
     pub fn send(&self, endpoint: &Arc<Endpoint>, parts: &[IoSlice<'_>], len: usize) -> Sent {
+        if endpoint.kind.is_server() && self.hub.log.trace_on() {
+            Self::trace(endpoint, parts);
+        }
         {
             let mut state = self.state.lock();
             if state.closed {
@@ -313,6 +316,14 @@ impl Outbound {
     pub fn flush_tls(&self, endpoint: &Arc<Endpoint>) {
         if self.tls().is_some_and(TlsSession::wants_write) {
             self.send(endpoint, &[], 0);
+        }
+    }
+
+    #[cold]
+    fn trace(endpoint: &Endpoint, parts: &[IoSlice<'_>]) {
+        if let Some(owner) = endpoint.owner() {
+            let parts: Vec<&[u8]> = parts.iter().map(|part| &**part).collect();
+            owner.trace_output(&parts.concat());
         }
     }
 

@@ -8,6 +8,7 @@ use super::options::{Options, auth_timeout, default_to};
 use super::read::{ConfigError, Cx, Item, Listen, entries, listen};
 use super::{Secret, Url, WriteTimeoutPolicy, tls, url};
 use crate::auth::users::User;
+use crate::base::duration::GoDuration;
 use crate::base::limits;
 use crate::conf::ValueKind;
 use crate::tls::TlsOptions;
@@ -190,7 +191,7 @@ fn field(entry: Item<'_>, options: &mut Options, cx: &mut Cx<'_>) -> Result<(), 
         "reconnect" | "reconnect_delay" | "reconnect_interval" => {
             leaf.reconnect_interval = cx.duration("reconnect", entry).to_std();
         }
-        "dial_timeout" => leaf.dial_timeout = cx.duration("dial_timeout", entry).to_std(),
+        "dial_timeout" => leaf.dial_timeout = dial_timeout(cx.duration("dial_timeout", entry)),
         "tls" => {
             (leaf.tls, leaf.tls_timeout) = tls::timed_block(entry, tls::Context::Client, cx)?;
         }
@@ -358,13 +359,18 @@ fn remote_field(
         "first_info_timeout" => {
             remote.first_info_timeout = cx.duration(entry.name, entry).to_std();
         }
-        "dial_timeout" => remote.dial_timeout = cx.duration(entry.name, entry).to_std(),
+        "dial_timeout" => remote.dial_timeout = dial_timeout(cx.duration(entry.name, entry)),
         "disabled" => remote.disabled = entry.boolean()?,
         "proxy" => proxy(entry, &mut remote.proxy, cx)?,
         "ignore_discovered_servers" => remote.ignore_discovered_servers = entry.boolean()?,
         _ => cx.unknown(entry),
     }
     Ok(())
+}
+
+/// A negative limit counts as none given, since no connection could meet it.
+fn dial_timeout(limit: GoDuration) -> Duration {
+    Duration::from_nanos(u64::try_from(limit.0).unwrap_or(0))
 }
 
 fn migrate(entry: Item<'_>, remote: &mut RemoteLeaf, cx: &mut Cx<'_>) -> Result<(), ConfigError> {

@@ -1,6 +1,7 @@
 //! The interface by which connections report events to the system account.
 
 use super::client::{Client, Snapshot};
+use super::peer::Activity;
 use crate::broker::{Account, CloseReason, Trace};
 use crate::model::ClientInfo;
 use crate::ocsp::Invalid;
@@ -15,6 +16,9 @@ pub trait Observer: Send + Sync + fmt::Debug {
 
     /// A client failed to authenticate and will be disconnected for `reason`.
     fn refused(&self, client: &Client, reason: CloseReason);
+
+    /// Another server did not authenticate. This is called during deliveries, too.
+    fn refused_server(&self, server: ClientInfo, activity: &Activity);
 
     /// A client was refused in this account, possibly by its auth callout service.
     fn refused_by(&self, client: &Client, account: &Arc<Account>, reason: &str);

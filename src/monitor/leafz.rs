@@ -36,6 +36,13 @@ struct Leaf {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     subscriptions_list: Vec<String>,
     compression: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    proxy: Option<Proxy>,
+}
+
+#[derive(Debug, Serialize)]
+struct Proxy {
+    key: String,
 }
 
 impl Leaf {
@@ -60,6 +67,7 @@ impl Leaf {
                 false => Vec::new(),
             },
             compression: s.compression.as_str(),
+            proxy: s.proxy_key.map(|key| Proxy { key }),
         }
     }
 }

@@ -49,11 +49,12 @@ impl Server {
         let Some(path) = self.ports_file(&self.options()) else { return };
         let addresses = self.0.addresses.lock().clone();
         let tls = self.0.ctx.info.load().tls_required;
+        let routes = if self.options().cluster.tls.is_some() { "tls" } else { "nats" };
         let ports = Ports {
             nats: self.urls(if tls { "tls" } else { "nats" }, addresses.client),
             monitoring: self
                 .urls(if addresses.monitor_tls { "https" } else { "http" }, addresses.monitor),
-            cluster: self.urls("nats", addresses.cluster),
+            cluster: self.urls(routes, addresses.cluster),
             profile: self.urls("http", addresses.profiler),
             websocket: self
                 .0

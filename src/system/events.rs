@@ -6,6 +6,7 @@ use crate::base::json;
 use crate::broker::links::remote_latency::SystemPublisher;
 use crate::broker::{Account, CloseReason, Trace};
 use crate::conn::client::Snapshot;
+use crate::conn::peer::Activity;
 use crate::conn::{Client, Observer};
 use crate::jetstream::events::unique_id;
 use crate::model::{ClientInfo, Time};
@@ -97,6 +98,19 @@ impl Observer for System {
         if self.is_wanted(&subject) {
             let last = Snapshot { stop_ns: Some(self.now_ns()), ..client.snapshot() };
             self.tell(&subject, "client_disconnect", &self.disconnect(&last, reason.as_str()));
+        }
+    }
+
+    fn refused_server(&self, server: ClientInfo, activity: &Activity) {
+        let subject = self.own_subject("CLIENT.AUTH.ERR");
+        if self.is_wanted(&subject) {
+            let event = Disconnect {
+                client: ClientInfo { stop: Some(Time::from_unix_ns(self.now_ns())), ..server },
+                sent: Traffic { msgs: activity.in_msgs, bytes: activity.in_bytes },
+                received: Traffic { msgs: activity.out_msgs, bytes: activity.out_bytes },
+                reason: CloseReason::AuthenticationViolation.as_str().to_owned(),
+            };
+            self.send_later(self.message(&subject, self.event("client_disconnect", &event)));
         }
     }
 

@@ -3,8 +3,8 @@
 use super::events::Asker;
 use crate::Cx;
 use crate::cases::jwt::{Operator, Signer};
-use crate::cases::peers::leaf_port;
-use crate::kit::{Raw, Server};
+use crate::cases::peers::{leaf_port, settle};
+use crate::kit::{PATIENCE, Raw, Server, eventually};
 use data_encoding::BASE64URL_NOPAD;
 use nats_server::auth::nkey::Kind;
 use serde_json::{Value, json};
@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 crate::cases! {
     "server/auth_test.go",
     wire no_way_past_the_proxy => ["TestAuthProxyRequired"],
+    wire keys_of_proxies => ["test/client_auth_test.go::TestProxyKeyVerification"],
 }
 
 const REQUIRED: &str = "proxy connection required";
@@ -118,4 +119,65 @@ async fn no_way_past_the_proxy(cx: Cx) {
     other.connect(options).await;
     other.expect_err("Authorization Violation").await;
     server.log_line(REQUIRED).await;
+}
+
+/// Connects with a proxy's signature, behind `damage`. Returns the connection if it is admitted.
+async fn through(mut c: Raw, proxy: &Signer, damage: &str) -> Option<Raw> {
+    let signature = proxy.signature(c.info().await["nonce"].as_str().unwrap().as_bytes());
+    let signature = format!("{damage}{}", BASE64URL_NOPAD.encode(&signature));
+    let fields = json!({"verbose": false, "name": proxy.key(), "user": "u", "pass": "p", "proxy_sig": signature});
+    c.send(format!("CONNECT {fields}\r\nPING\r\n")).await;
+    loop {
+        match c.read_line().await.as_str() {
+            "PONG" => return Some(c),
+            "-ERR 'Authorization Violation'" => return None,
+            _ => {}
+        }
+    }
+}
+
+async fn keys_of_proxies(cx: Cx) {
+    let [old, kept, new] = [(); 3].map(|()| Signer::new(Kind::User));
+    let hub = |more: &str| format!("leafnodes {{ listen: '127.0.0.1:-1', {more} }}");
+    let trusted = |first: &Signer| json!([{"key": first.key()}, {"key": kept.key()}]);
+    let users = "authorization { users: [{user: u, password: p}] }";
+    let config = |first| format!("{users}\n{}\nproxies {{ trusted: {} }}", hub(""), trusted(first));
+    for (path, list) in [("/connz", "connections"), ("/leafz", "leafs")] {
+        let server = cx.server(&config(&old)).await;
+        server.allow_errors("authentication error");
+        let connect = async |proxy: &Signer, damage: &str| {
+            let c = if list == "leafs" { leaf(&server).await } else { server.raw().await };
+            through(c, proxy, damage).await
+        };
+        let mut goes = connect(&old, "").await.expect("a trusted proxy");
+        assert_eq!(server.json(path).await[list][0]["proxy"]["key"], old.key());
+        let mut stays = connect(&kept, "").await.expect("a trusted proxy");
+        assert!(connect(&new, "").await.is_none() && connect(&kept, "*").await.is_none());
+        server.reload(&config(&new)).await;
+        goes.read_to_close().await;
+        settle(&mut stays).await;
+        assert!(connect(&old, "").await.is_none());
+        eventually(PATIENCE, async || {
+            let closed = server.connz("state=closed").await["connections"].take();
+            closed.as_array().unwrap().iter().filter(|c| c["reason"] == "Proxy Not Trusted").count()
+                == 4
+        })
+        .await;
+        assert!(connect(&new, "").await.is_some());
+        assert_eq!(server.varz().await["proxies"]["trusted"], trusted(&new));
+    }
+    // Without trusted proxies, a signature neither harms nor helps.
+    for required in [false, true] {
+        let users = format!(
+            "authorization {{ users: [{{user: u, password: p}}], proxy_required: {required} }}"
+        );
+        let server = cx.server(&hub(&users)).await;
+        server.allow_errors("authentication error");
+        for damage in ["", "*"] {
+            assert_eq!(through(leaf(&server).await, &old, damage).await.is_none(), required);
+        }
+        if required {
+            server.closed_for("Proxy Required").await;
+        }
+    }
 }

@@ -58,6 +58,8 @@ mod opts_operator;
 mod opts_served;
 mod parser;
 mod parser_fuzz;
+mod peer_dialing;
+mod peer_logs;
 mod peer_protocol;
 mod ping;
 mod pse;
@@ -148,6 +150,8 @@ crate::collect! {
     opts_served,
     parser,
     parser_fuzz,
+    peer_dialing,
+    peer_logs,
     peer_protocol,
     ping,
     pse,

@@ -35,6 +35,7 @@ pub use handshake::{serve, serve_upgraded};
 pub(in crate::conn) use leaf::LeafLogin;
 pub(in crate::conn) use session::{Session as Identified, read_error};
 pub use snapshot::Snapshot;
+pub(super) use trace::traced_payload;
 
 use super::context::Context;
 use super::websocket::Cookies;
@@ -315,7 +316,8 @@ impl Client {
         let log = &self.ctx.hub.log;
         let system = self.ctl().account.is_system;
         let on = log.trace_on() && (!system || log.trace_verbose_on());
-        self.endpoint.set_flag(flag::TRACE, on);
+        // A leaf node is a client only while it logs in, and its own connection traces it.
+        self.endpoint.set_flag(flag::TRACE, on && !self.endpoint.kind.is_server());
     }
 
     /// Applies the limits of new settings.

@@ -2,6 +2,7 @@
 
 use super::Client;
 use crate::base::text::quote;
+use crate::config::Options;
 
 impl Client {
     /// Traces an operation; `arrow` ends in a space.
@@ -34,23 +35,28 @@ impl Client {
     /// Traces a payload with its CRLF.
     pub(in crate::conn) fn trace_payload(&self, arrow: &str, payload: &[u8], header_len: usize) {
         use crate::broker::endpoint::Owner;
-        let settings = self.ctx.settings.load();
-        let (mut shown, mut end) = (payload, 2);
-        if settings.options.trace_headers {
-            if header_len == 0 || header_len > payload.len() {
-                return;
-            }
-            (shown, end) = (&payload[..header_len], 4);
+        let payload = &payload[..payload.len().saturating_sub(2)];
+        if let Some(text) = traced_payload(&self.ctx.settings.load().options, payload, header_len) {
+            let label = self.label();
+            self.ctx.hub.log.trace(format_args!("{label} - {arrow} MSG_PAYLOAD: [{text}]"));
         }
-        let Some(len) = shown.len().checked_sub(end).filter(|len| *len > 0) else { return };
-        let max = usize::try_from(settings.options.max_traced_msg_len).unwrap_or(0);
-        let text = if max > 0 && len > max {
-            let cut = quote(&shown[..max]);
-            format!("\"{}...\"", &cut[1..cut.len() - 1])
-        } else {
-            quote(&shown[..len])
-        };
-        let label = self.label();
-        self.ctx.hub.log.trace(format_args!("{label} - {arrow} MSG_PAYLOAD: [{text}]"));
     }
+}
+
+/// The part of a payload that `trace_headers` and `max_traced_msg_len` let the log show, in quotes.
+pub(in crate::conn) fn traced_payload(
+    options: &Options,
+    payload: &[u8],
+    header_len: usize,
+) -> Option<String> {
+    let shown = match options.trace_headers {
+        true => payload.get(..header_len.checked_sub("\r\n\r\n".len())?)?,
+        false => payload,
+    };
+    let max = usize::try_from(options.max_traced_msg_len).unwrap_or(0);
+    if max > 0 && shown.len() > max {
+        let cut = quote(&shown[..max]);
+        return Some(format!("\"{}...\"", &cut[1..cut.len() - 1]));
+    }
+    (!shown.is_empty()).then(|| quote(shown))
 }

@@ -22,7 +22,7 @@ impl Gateway {
         let urls = options.gateways.iter().flat_map(|remote| &remote.urls).collect();
         let rules = Admission { tls: options.tls.as_ref(), username, password, urls };
         if !self.meets(rules, &said.user, said.pass).await {
-            return Err(self.unauthorized());
+            return Err(self.refuse_login(&said.name, &said.user));
         }
         if said.gateway.is_empty() {
             self.send_err_and_log("attempted to connect to gateway port");

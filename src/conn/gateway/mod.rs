@@ -158,7 +158,9 @@ impl Owner for Gateway {
 
     fn sub_exhausted(&self, _: &Account, _: &Arc<Subscription>) {}
 
-    fn trace_delivery(&self, _: &[u8], _: &[u8], _: usize) {}
+    fn trace_output(&self, bytes: &[u8]) {
+        self.trace_sent(bytes);
+    }
 
     fn may_want(&self, account: &Account, subject: &[u8]) -> bool {
         self.wants.lock().may_want(&account.name, subject)

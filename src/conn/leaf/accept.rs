@@ -177,7 +177,13 @@ impl Leaf {
     async fn read_connect(&self) -> Result<(Vec<u8>, Vec<u8>), CloseReason> {
         let mut input = Vec::new();
         loop {
-            match parse(&input, NAMES) {
+            let step = parse(&input, NAMES);
+            if let Step::Op(op, _) = &step
+                && self.ctx.hub.log.trace_on()
+            {
+                self.trace_received(op, &input);
+            }
+            match step {
                 Step::Op(Op::Connect(json), len) => {
                     return Ok((json.to_vec(), input[len..].to_vec()));
                 }
@@ -197,6 +203,7 @@ impl Leaf {
                 Step::Incomplete { .. } => {}
                 Step::Op(..) | Step::Fail(_) => {
                     self.send_err_and_log("Authorization Violation");
+                    self.report_refusal("", "");
                     return Err(CloseReason::ProtocolViolation);
                 }
             }

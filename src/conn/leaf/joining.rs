@@ -126,8 +126,8 @@ impl Leaf {
         }
         if let Some(interest) = interest {
             account.sublist.forget(&interest);
-            self.list_as_closed();
         }
+        self.list_as_closed();
         if self.ctx.phase() != Phase::ShuttingDown {
             self.subs.end();
         }

@@ -36,12 +36,14 @@ impl Leaf {
         }
     }
 
-    /// Publishes the disconnect event and records the connection as closed.
+    /// Records the connection as closed, and publishes the disconnect event if it had joined.
     pub(super) fn list_as_closed(&self) {
-        let Some(open) = self.as_client() else { return };
+        let joined = self.as_client();
+        let observer = self.ctx.observer().filter(|_| joined.is_some());
+        let open = joined.unwrap_or_else(|| self.summary());
         let reason = self.endpoint.closing().or(Some(CloseReason::ClientClosed));
         let last = Snapshot { stop_ns: Some(self.ctx.hub.env.clock().wall_ns()), reason, ..open };
-        if let Some(observer) = self.ctx.observer() {
+        if let Some(observer) = observer {
             observer.ended(&last);
         }
         self.ctx.registry.remove(last.cid, Some(last));

@@ -301,5 +301,7 @@ impl Owner for Leaf {
 
     fn sub_exhausted(&self, _: &Account, _: &Arc<Subscription>) {}
 
-    fn trace_delivery(&self, _: &[u8], _: &[u8], _: usize) {}
+    fn trace_output(&self, bytes: &[u8]) {
+        self.trace_sent(bytes);
+    }
 }

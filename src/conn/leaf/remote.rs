@@ -25,13 +25,13 @@ impl Context {
         self.tasks.spawn(async move {
             let clock = ctx.hub.env.clock().clone();
             let (mut attempts, mut first) = (0_i64, true);
-            let mut urls = remote.urls.clone();
+            let mut urls = ctx.in_dial_order(&remote, remote.urls.clone());
             while ctx.phase() == Phase::Running && let Some(remote) = ctx.configured_hub(&remote) {
                 let pause = match ctx.connect_to_hub(&remote, &urls, attempts).await {
                     Ok((stream, url)) => {
                         (attempts, first) = (0, false);
                         let (pause, hubs) = ctx.clone().serve_hub(stream, &remote, &url).await;
-                        urls = all_urls(&remote, &hubs);
+                        urls = ctx.in_dial_order(&remote, all_urls(&remote, &hubs));
                         pause
                     }
                     Err((url, problem)) => {
@@ -69,6 +69,15 @@ impl Context {
         current.cloned().map(Arc::new)
     }
 
+    /// Shuffles the addresses of a hub, unless the remote forbids it. They are then tried in turn, so
+    /// that one round finds a hub that is up.
+    fn in_dial_order(&self, remote: &RemoteLeaf, mut urls: Vec<Url>) -> Vec<Url> {
+        if !remote.no_randomize {
+            urls.sort_by_cached_key(|_| self.hub.rng().next_u64());
+        }
+        urls
+    }
+
     /// Connects to the next address of a hub.
     async fn connect_to_hub(
         &self,
@@ -76,11 +85,7 @@ impl Context {
         urls: &[Url],
         attempts: i64,
     ) -> Result<(Stream, Url), (Url, String)> {
-        let count = urls.len().max(1);
-        let at = match remote.no_randomize {
-            true => usize::try_from(attempts).unwrap_or(0) % count,
-            false => self.hub.rng().below(count as u64) as usize,
-        };
+        let at = usize::try_from(attempts).unwrap_or(0) % urls.len().max(1);
         let url = urls.get(at).cloned().unwrap_or_default();
         let configured = self.settings.load().options.leafnode.dial_timeout;
         let longest = [remote.dial_timeout, configured, DIAL].into_iter().find(|t| !t.is_zero());

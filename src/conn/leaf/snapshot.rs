@@ -17,6 +17,8 @@ pub struct LeafSnapshot {
     pub is_isolated: bool,
     pub account: String,
     pub compression: Mode,
+    /// The key of the trusted proxy that the leaf node came through.
+    pub proxy_key: Option<String>,
     pub activity: Activity,
     pub subs: Vec<Arc<Subscription>>,
 }
@@ -35,6 +37,7 @@ impl Leaf {
             is_isolated: ctl.isolated,
             account: ctl.account.name.clone(),
             compression: Mode::of(&self.endpoint, ctl.compression.unwrap_or_default()),
+            proxy_key: ctl.login.proxy_key.clone(),
             activity,
             subs,
         })

@@ -6,19 +6,23 @@
 //! reader.rs   the read loop; each kind of connection brings its dialect
 //! foreign.rs  the other server's subscriptions
 //! pulse.rs    PING and PONG
+//! protocol_trace.rs  the protocol in the log
 //! ```
 
 pub(super) mod auth;
 pub(super) mod dial;
 mod foreign;
+mod protocol_trace;
 pub(super) mod pulse;
 pub(super) mod reader;
 
 use super::context::Context;
 use crate::base::Mono;
 use crate::base::lock::{Guard, Mutex, Rank};
+use crate::base::text::quote;
 use crate::broker::{CloseReason, Endpoint};
 use crate::config::WriteTimeoutPolicy;
+use crate::model::{ClientInfo, Time};
 use foreign::Foreign;
 use pulse::Pulse;
 use std::net::SocketAddr;
@@ -136,9 +140,34 @@ impl Connection {
 
     /// Refuses a server that did not authenticate, and returns the reason for closing.
     pub(super) fn unauthorized(&self) -> CloseReason {
+        self.refuse_login("", "")
+    }
+
+    /// As [`Connection::unauthorized`], for a server whose CONNECT had this name and user.
+    pub(super) fn refuse_login(&self, name: &str, user: &str) -> CloseReason {
         self.send_err("Authorization Violation");
-        self.log_error("authentication error");
+        match user {
+            "" => self.log_error("authentication error"),
+            _ => self.log_error(&format!("authentication error - User {}", quote(user.as_bytes()))),
+        }
+        self.report_refusal(name, user);
         CloseReason::AuthenticationViolation
+    }
+
+    /// Tells the system account that the other server did not authenticate.
+    pub(super) fn report_refusal(&self, name: &str, user: &str) {
+        let Some((observer, owner)) = self.ctx.observer().zip(self.endpoint.owner()) else {
+            return;
+        };
+        let server = ClientInfo {
+            start: Some(Time::from_unix_ns(self.start_wall_ns)),
+            host: self.peer.map(|peer| peer.ip().to_string()).unwrap_or_default(),
+            account: "N/A".to_owned(),
+            user: user.to_owned(),
+            name: name.to_owned(),
+            ..owner.info()
+        };
+        observer.refused_server(server, &self.activity());
     }
 
     /// How log lines name the connection.

@@ -183,6 +183,7 @@ impl Read<'_> {
         let max_line = max_line.saturating_mul(CONTROL_LINE_FACTOR);
         // No operation up to this length can break a limit.
         let short = rules.max_payload.map_or(max_line, |max| max.min(max_line));
+        let traces = connection.ctx.hub.log.trace_on();
         let (mut flushed, mut need, mut event) = (0, 0, None);
         while self.at < data.len() && event.is_none() {
             let rest = &data[self.at..];
@@ -204,6 +205,9 @@ impl Read<'_> {
                 event = self.check_length(len, &rules, max_line).err().map(Event::Close);
             }
             let (Some(op), None) = (op, &event) else { break };
+            if traces {
+                connection.trace_received(&op, rest);
+            }
             event = dialect.operation(&mut self, op);
             self.at += len;
             if self.batch.is_full() || self.at - flushed >= INPUT_PER_FLUSH {

@@ -22,7 +22,9 @@ impl Context {
             for route in routes.registered() {
                 self.tasks.spawn_abortable(async move {
                     if !route.is_admitted().await {
-                        route.endpoint.close(route.unauthorized());
+                        let name = route.ctl().said_id.clone();
+                        let user = route.ctl().login.as_ref().map(|login| login.user.clone());
+                        route.endpoint.close(route.refuse_login(&name, &user.unwrap_or_default()));
                     }
                 });
             }

@@ -64,6 +64,10 @@ impl Route {
                 return refuse(&format!("Invalid CONNECT: {e}"), CloseReason::ProtocolViolation);
             }
         };
+        self.ctl().login = Some(Login { user: said.user.clone(), pass: said.pass });
+        if !self.is_admitted().await {
+            return Err(self.refuse_login(&said.name, &said.user));
+        }
         if !said.lang.is_empty() {
             return refuse("attempted to connect to route port", CloseReason::WrongPort);
         }
@@ -71,10 +75,6 @@ impl Route {
             let text =
                 format!("Rejecting connection from gateway {:?} on the Route port", said.gateway);
             return refuse(&text, CloseReason::WrongGateway);
-        }
-        self.ctl().login = Some(Login { user: said.user, pass: said.pass });
-        if !self.is_admitted().await {
-            return Err(self.unauthorized());
         }
         let own = self.ctx.routes.as_ref().map(|routes| routes.info()).unwrap_or_default();
         if said.cluster != own.cluster {

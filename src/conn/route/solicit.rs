@@ -9,6 +9,7 @@ use crate::config::url::Url;
 use crate::conn::context::{Context, Phase};
 use crate::conn::peer::dial::{DIAL, PAUSE, PAUSE_MAX, is_reported};
 use crate::wire::server_info::ServerInfo;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 /// After this many collisions in a row, assume another cause and use the usual pause.
@@ -90,11 +91,24 @@ impl Context {
     async fn dial_route(&self, target: &Target) -> Result<Option<Stream>, String> {
         let mut addresses = self.resolve(&target.url).await?;
         addresses.retain(|at| !self.routes.as_ref().is_some_and(|routes| routes.is_excluded(at)));
+        // A name may stand for all servers. Dialing this one first would delay joining the others.
+        if target.url.host_and_port().is_some_and(|(host, _)| host.parse::<IpAddr>().is_err()) {
+            addresses.retain(|at| !self.accepts_routes_at(at));
+        }
         if addresses.is_empty() {
             return Ok(None);
         }
         addresses.sort_by_key(|address| Some(*address) != target.address);
         self.dial_any(&addresses, DIAL).await.map(Some)
+    }
+
+    fn accepts_routes_at(&self, address: &SocketAddr) -> bool {
+        let cluster = &self.settings.load().options.cluster;
+        cluster.port == i64::from(address.port())
+            && cluster.host.parse::<IpAddr>().is_ok_and(|own| match own.is_unspecified() {
+                true => self.hub.env.addresses().contains(&address.ip()),
+                false => own == address.ip(),
+            })
     }
 
     /// Whether `target` is still wanted: a reload may have removed its URL or unpinned its account.

@@ -12,13 +12,15 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use crate::cases::jwt::Operator;
 use crate::kit::tls::{Authority, TlsClient};
 
 crate::cases! {
     "server/client_test.go",
     library tls_is_there_for_who_wants_it => ["TestTLSClientHandshakeFirstAndInProcessConnection", "test/tls_test.go::TestTLSInProcessConnection"],
-    library users_confined_to_it => [],
+    library users_confined_to_it => ["TestInProcessAllowedConnectionType"],
     library without_a_listener => [],
+    library claims_confine_users_to_it => ["TestInProcessAllowedConnectionType"],
 }
 
 /// What this configuration says.
@@ -164,5 +166,22 @@ fn without_a_listener() {
         server.shutdown().await;
         assert_eq!(line(&mut subscriber).await, "");
         assert!(server.connect_in_process().is_err());
+    });
+}
+
+fn claims_confine_users_to_it() {
+    let operator = Operator::new();
+    let account = operator.account(json!({}));
+    with_server(configured(&operator.memory(&[&account])), async |server| {
+        for (kind, inside) in [("IN_PROCESS", true), ("STANDARD", false)] {
+            let user = account.user(json!({"nats": {"allowed_connection_types": [kind]}}));
+            let mut here = BufReader::new(server.connect_in_process().expect("it runs"));
+            let options = user.options(&info(&mut here).await);
+            assert_eq!(greet(&mut here, options).await == "PONG\r\n", inside);
+            let there = tokio::net::TcpStream::connect(server.client_addr().unwrap()).await;
+            let mut there = BufReader::new(there.unwrap());
+            let options = user.options(&info(&mut there).await);
+            assert_eq!(greet(&mut there, options).await == "PONG\r\n", !inside);
+        }
     });
 }

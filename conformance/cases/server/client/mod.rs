@@ -13,6 +13,7 @@ mod model;
 mod monitored;
 mod naming;
 mod permissions;
+mod restrictions;
 mod second_connect;
 pub(crate) mod slow;
 mod tls;
@@ -33,6 +34,7 @@ crate::collect! {
     monitored,
     naming,
     permissions,
+    restrictions,
     second_connect,
     slow,
     tls,

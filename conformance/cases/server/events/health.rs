@@ -2,12 +2,15 @@
 
 use super::Asker;
 use crate::Cx;
+use crate::cases::server::jetstream_cluster::cluster::{ELECTION, SYS, cluster_with};
+use crate::kit::eventually;
 use serde_json::{Value, json};
 
 crate::cases! {
     "server/events_test.go",
     wire of_streams_and_consumers => ["TestServerEventsHealthZSingleServer"],
     wire without_jetstream => ["TestServerEventsHealthZJetStreamNotEnabled"],
+    cluster in_a_cluster => ["TestServerEventsHealthZClustered"],
 }
 
 async fn of_streams_and_consumers(cx: Cx) {
@@ -25,7 +28,33 @@ async fn of_streams_and_consumers(cx: Cx) {
     let made = one.ask("$JS.API.CONSUMER.CREATE.test.cons", consumer).await;
     assert_eq!(made["error"], Value::Null);
 
-    let mut sys = Asker::user(&server, "admin", "s").await;
+    check_answers(Asker::user(&server, "admin", "s").await).await;
+}
+
+async fn in_a_cluster(cx: Cx) {
+    let accounts = format!(
+        "no_auth_user: one\naccounts {{ {SYS}, ONE {{ users: [{{user: one, pass: p}}], jetstream: enabled }} }}"
+    );
+    let cluster = cluster_with(&cx, 3, "max_file_store: 1GB", &accounts).await;
+    let js = cluster.js(0).await;
+    js.stream("test", 3, json!({})).await;
+    js.consumer("test", "cons", json!({})).await;
+    let mut sys = Asker::user(cluster.server(0), "sys", "sys").await;
+    eventually(ELECTION, async || {
+        let asked = r#"{"account":"ONE","stream":"test","consumer":"cons"}"#;
+        sys.send("$SYS.REQ.SERVER.PING.HEALTHZ", asked).await;
+        sys.raw.read_msgs(3).await.iter().all(|msg| msg.payload.contains(r#""status":"ok""#))
+    })
+    .await;
+    drop(sys);
+    for at in 0..3 {
+        cluster.healthy(at).await;
+        check_answers(Asker::user(cluster.server(at), "sys", "sys").await).await;
+    }
+}
+
+/// Asks a server that has the account `ONE`, its stream `test` and its consumer `cons`.
+async fn check_answers(mut sys: Asker) {
     let subject = format!("$SYS.REQ.SERVER.{}.HEALTHZ", sys.server);
     for fine in [
         json!({}),

@@ -16,6 +16,7 @@ crate::cases! {
     wire a_cluster_that_tells_all => ["TestGatewaySendAllSubs", "TestGatewayLogAccountInterestModeSwitch"],
     wire commands_without_an_account => ["TestGatewaySendAllSubsBadProtocol"],
     wire accounts_that_nobody_knows_yet => ["TestGatewayProcessRSubNoBlockingAccountFetch"],
+    wire gatewayz_follows_the_mode => ["server/monitor_test.go::TestMonitorGatewayzAccounts"],
 }
 
 /// A server with a client, and its connection to a cluster of an older one.
@@ -184,4 +185,29 @@ async fn accounts_that_nobody_knows_yet(cx: Cx) {
         .await;
     settle(&mut other).await;
     assert!(start.elapsed() < Duration::from_secs(1));
+}
+
+/// Only the outbound side: no released server accepts a gateway in the optimistic mode.
+async fn gatewayz_follows_the_mode(cx: Cx) {
+    let mut old = Old::new(&cx, "").await;
+    let [begin, end] = [2, 3].map(|step| command(step, Some("JEc=")));
+    let all = format!("INFO {begin}\r\nRS+ $G a\r\nRS+ $G b\r\nINFO {end}\r\n");
+    for (said, mode, counts) in [
+        ("A- $G\r\n", "Optimistic", [0, 0, 0]),
+        ("A+ $G\r\nRS+ $G jobs q 1\r\nRS- $G news\r\n", "Optimistic", [1, 1, 1]),
+        (&*all, "Interest-Only", [0, 1, 3]),
+    ] {
+        old.other.send(said).await;
+        settle(&mut old.other).await;
+        let accounts = async |query: &str| {
+            old.server.json(&format!("/gatewayz?{query}")).await["outbound_gateways"]["B"]["accounts"].take()
+        };
+        assert!(accounts("").await.is_null());
+        for query in ["accs=1", "gw_name=B&acc_name=$G"] {
+            let shown = &accounts(query).await[0];
+            assert_eq!(shown["interest_mode"], mode, "{said}");
+            let fields = ["no_interest_count", "num_queue_subs", "num_subs"];
+            assert_eq!(fields.map(|field| shown[field].as_u64().unwrap_or(0)), counts, "{shown}");
+        }
+    }
 }

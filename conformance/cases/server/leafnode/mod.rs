@@ -4,12 +4,15 @@ mod accounts;
 mod changes;
 mod clusters;
 mod compression;
+mod domains;
 mod greeting;
+mod imported_weights;
 mod operators;
 mod options;
 mod origins;
 mod permissions;
 mod proxy;
+mod reloads;
 mod roles;
 mod shares;
 mod slow;
@@ -23,12 +26,15 @@ crate::collect! {
     changes,
     clusters,
     compression,
+    domains,
     greeting,
+    imported_weights,
     operators,
     options,
     origins,
     permissions,
     proxy,
+    reloads,
     roles,
     shares,
     slow,

@@ -14,6 +14,7 @@ mod external;
 mod gateways;
 mod local;
 mod refused;
+mod replicas;
 pub(crate) mod servers;
 mod sharing;
 mod streams;
@@ -28,6 +29,7 @@ crate::collect! {
     gateways,
     local,
     refused,
+    replicas,
     servers,
     sharing,
     streams,
