@@ -24,6 +24,7 @@ pub(super) fn authenticator(
     let leaf = &options.leafnode;
     let account = (!leaf.account.is_empty()).then(|| leaf.account.clone());
     let mut users = leaf.users.clone();
+    users.iter_mut().for_each(|user| user.proxy_required |= leaf.proxy_required);
     if !leaf.username.is_empty() {
         users.push(User {
             username: leaf.username.clone(),

@@ -334,7 +334,7 @@ impl Session {
     }
 
     /// Whether the proxy through which the client came is not trusted any more.
-    fn lost_proxy(&self) -> bool {
+    pub(super) fn lost_proxy(&self) -> bool {
         let settings = self.who.ctx().settings.load();
         let proxy = self.who.client.ctl().proxy_key.clone();
         proxy.is_some_and(|key| !settings.authenticator.trusts_proxy(&key))

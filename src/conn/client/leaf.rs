@@ -3,7 +3,7 @@
 use super::handshake::Opened;
 use super::session::Session;
 use super::{Client, Snapshot};
-use crate::auth::authenticator::{Identity, UserLimits};
+use crate::auth::authenticator::{Identity, Refusal, UserLimits};
 use crate::auth::users::{ConnectionType, Permissions};
 use crate::base::Mono;
 use crate::base::secret::Secret;
@@ -48,6 +48,7 @@ impl LeafLogin {
         session.remember(&options);
         let proven = session.identify(&options, None).await?;
         client.ctl().who = proven.who.clone();
+        client.ctl().proxy_key = proven.proxy.clone();
         // Timers reach only registered clients, so the leaf connection watches the expiry itself.
         let expires = client.ctl().expiry_due;
         client.stop_timers();
@@ -75,6 +76,10 @@ impl LeafLogin {
 
     /// Checks the user again after a reload, or after its account's claims changed.
     pub(in crate::conn) async fn review(&mut self) -> Result<(), CloseReason> {
+        let mut session = session_of(&self.client, &self.nonce);
+        if session.lost_proxy() {
+            return Err(session.violation(&Refusal::ProxyNotTrusted, &self.options));
+        }
         let ctx = &self.client.ctx;
         if let Some((operator, member)) = ctx.operator.as_ref().zip(self.member.as_ref()) {
             let (text, reason) = match operator.review(member) {
@@ -98,7 +103,6 @@ impl LeafLogin {
             // The callout service admits users that are not in the configuration.
             return Ok(());
         }
-        let mut session = session_of(&self.client, &self.nonce);
         let proven = session.identify(&self.options, self.proof.clone()).await?;
         match account_of(&self.client, &proven).id == self.account.id {
             true => Ok(()),
