@@ -10,6 +10,10 @@ use crate::broker::{Endpoint, Hub};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+/// Pieces of work share one delivery up to this much output, so that the acks of many streams reach
+/// a client in one write.
+const SHARED_BYTES: usize = 16 * 1024;
+
 impl Batch {
     /// Delivers the messages that services posted and runs the work that they left, until neither
     /// is left.
@@ -25,9 +29,16 @@ impl Batch {
             posts.clear();
             // Deliver all posted answers before running any work, since clients wait for them.
             if self.posts.items.is_empty() {
-                match posts.works.pop_front().or_else(|| self.posts.works.pop_front()) {
-                    Some(work) => work.run(&mut posts),
-                    None => break,
+                posts.works.append(&mut self.posts.works);
+                if posts.works.is_empty() {
+                    break;
+                }
+                // Work that is added now waits for the delivery of the messages before it.
+                for _ in 0..posts.works.len() {
+                    match posts.works.pop_front_if(|_| posts.buffer.len() < SHARED_BYTES) {
+                        Some(work) => work.run(&mut posts),
+                        None => break,
+                    }
                 }
             } else {
                 let works = std::mem::take(&mut posts.works);

@@ -22,6 +22,24 @@ impl Group {
         now: Mono,
         posts: &mut Posts,
     ) -> Result<(), LogError> {
+        if state.sending {
+            return self.act_all(state, now);
+        }
+        // Use `posts` as the outbox, which saves a copy of each entry.
+        let (mark, before) = (posts.mark(), posts.bytes());
+        std::mem::swap(&mut state.outbox, posts);
+        let done = self.act_all(state, now);
+        std::mem::swap(&mut state.outbox, posts);
+        if done.is_err() {
+            posts.undo(mark);
+        } else if posts.bytes() > before {
+            state.sending = true;
+            posts.later(self.teller.sender());
+        }
+        done
+    }
+
+    fn act_all(&self, state: &mut State, now: Mono) -> Result<(), LogError> {
         let mut actions = Vec::new();
         loop {
             state.core.take_actions(&mut actions);
@@ -32,11 +50,6 @@ impl Group {
                 self.act(state, action, now)?;
             }
             self.report_saved(state, now)?;
-        }
-        if !state.outbox.is_empty() && !state.sending {
-            state.sending = true;
-            posts.append(std::mem::take(&mut state.outbox));
-            posts.later(self.teller.sender());
         }
         Ok(())
     }

@@ -195,7 +195,9 @@ async fn each_request_of_a_burst_is_served_or_refused(cx: Cx) {
     let mut service = login("a", "SUB do.all 1\r\nSUB do.once 2\r\nUNSUB 2 1\r\n").await;
     let mut client = login("b", "SUB r.* 1\r\n").await;
     let burst = ["all", "all", "none", "all", "once", "once"].into_iter().enumerate();
-    client.send(burst.map(|(n, to)| format!("PUB do.{to} r.{n} 0\r\n\r\n")).collect::<String>()).await;
+    client
+        .send(burst.map(|(n, to)| format!("PUB do.{to} r.{n} 0\r\n\r\n")).collect::<String>())
+        .await;
     for refused in ["r.2", "r.5"] {
         let msg = client.read_msg().await;
         assert!(msg.subject == refused && msg.headers.unwrap().contains("503"));

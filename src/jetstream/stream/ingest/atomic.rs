@@ -2,8 +2,7 @@
 //! `processJetStreamAtomicBatchMsg`.
 //!
 //! A batch stays in memory until its commit, since nothing is acked as stored before that. If the
-//! process dies before the commit is stored, the next start removes the batch's messages
-//! ([`unfinished`]).
+//! process dies before the commit is stored, the next start removes the batch's messages.
 
 use super::answers::More;
 use super::asks::{Asks, given};
