@@ -1,6 +1,7 @@
 //! Wall and monotonic time.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 /// A point of monotonic time, in nanoseconds since the clock was created.
@@ -28,7 +29,7 @@ pub struct Clock(Arc<Inner>);
 struct Inner {
     origin: tokio::time::Instant,
     /// Wall time at `origin` for a virtual clock; `None` for the machine's clock.
-    virtual_wall_ns: Option<i64>,
+    virtual_wall_ns: Option<AtomicI64>,
 }
 
 /// 2026-01-01T00:00:00Z, where virtual wall time starts.
@@ -44,7 +45,7 @@ impl Clock {
     pub fn simulated() -> Self {
         Self(Arc::new(Inner {
             origin: tokio::time::Instant::now(),
-            virtual_wall_ns: Some(VIRTUAL_EPOCH_NS),
+            virtual_wall_ns: Some(AtomicI64::new(VIRTUAL_EPOCH_NS)),
         }))
     }
 
@@ -55,11 +56,19 @@ impl Clock {
 
     /// The current wall time, nanoseconds since the Unix epoch.
     pub fn wall_ns(&self) -> i64 {
-        match self.0.virtual_wall_ns {
-            Some(base) => base + i64::try_from(self.now().0).unwrap_or(i64::MAX - base),
+        match &self.0.virtual_wall_ns {
+            Some(base) => base.load(Ordering::Relaxed).saturating_add_unsigned(self.now().0),
             None => std::time::SystemTime::now()
                 .duration_since(std::time::UNIX_EPOCH)
                 .map_or(0, |d| i64::try_from(d.as_nanos()).unwrap_or(i64::MAX)),
+        }
+    }
+
+    /// Steps virtual wall time forward or back. Monotonic time and the machine's clock never
+    /// change.
+    pub fn step_wall(&self, by_ns: i64) {
+        if let Some(base) = &self.0.virtual_wall_ns {
+            base.fetch_add(by_ns, Ordering::Relaxed);
         }
     }
 

@@ -72,6 +72,18 @@ impl Env {
         Self { inner: Arc::new(inner), fs }
     }
 
+    /// Another simulated machine on this one's network, with a clock and a disk of its own.
+    pub fn neighbour(&self, fs: Arc<dyn Fs>) -> Self {
+        let inner = Inner {
+            clock: Clock::simulated(),
+            net: self.net().clone(),
+            seeds: Mutex::new(Rank::Leaf, self.rng()),
+            simulated: Some(BTreeMap::new()),
+            sampler: OnceLock::new(),
+        };
+        Self { inner: Arc::new(inner), fs }
+    }
+
     /// The same environment, with all file operations limited by `gate`.
     pub fn gated(&self, gate: &Gate) -> Self {
         let fs = Arc::new(GatedFs::new(self.fs.clone(), gate.clone()));

@@ -10,7 +10,8 @@ use serde_json::Value;
 use std::sync::Arc;
 
 /// The age, in nanoseconds, from which a failed assignment is kept.
-const NEW_NS: i64 = 5_000_000_000;
+/// So is one from the future, whose age is unknown after a clock step.
+const NEW_NS: u64 = 5_000_000_000;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -40,7 +41,7 @@ impl Cluster {
         let Outcome { account, stream, consumer, .. } = outcome;
         let is_new = |created: i64| {
             !outcome.is_update.unwrap_or(!consumer.is_empty())
-                && self.ctx.now_ns().saturating_sub(created) < NEW_NS
+                && self.ctx.now_ns().abs_diff(created) < NEW_NS
         };
         let answers = [&outcome.create_response, &outcome.restore_response, &outcome.response];
         let Some(answer) = answers.into_iter().flatten().next() else { return };

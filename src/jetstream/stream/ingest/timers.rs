@@ -33,12 +33,17 @@ const TASKS: usize = 6;
 /// The least time between two runs of the timer, which takes the lock from publishers.
 const PAUSE_NS: i64 = 50_000_000;
 
+/// The least change between the two clocks that counts as a step of the wall clock.
+const STEP_NS: u64 = 1_000_000_000;
+
 /// The deadline of each task, in nanoseconds since the Unix epoch.
 #[derive(Debug, Default)]
 pub struct Agenda {
     due: [Option<i64>; TASKS],
     /// When the timer fires, on the wall and monotonic clocks.
     armed: Option<(i64, Mono)>,
+    /// Wall time less monotonic time. A step of the wall clock changes it.
+    offset_ns: Option<i64>,
 }
 
 impl Agenda {
@@ -56,6 +61,12 @@ impl Agenda {
     /// The time for a new timer, unless one is set early enough. `now` and `now_ns` are the
     /// monotonic and the wall clock.
     pub fn arm(&mut self, now: Mono, now_ns: i64) -> Option<Mono> {
+        let offset = now_ns.saturating_sub_unsigned(now.0);
+        if self.offset_ns.replace(offset).is_some_and(|old| old.abs_diff(offset) > STEP_NS) {
+            // Otherwise a step back would put off the next sync. A task that runs early plans anew.
+            self.due.iter_mut().flatten().for_each(|due| *due = now_ns);
+            self.armed = None;
+        }
         let next = self.due.into_iter().flatten().min()?;
         if self.armed.is_some_and(|(armed, _)| armed <= next) {
             return None;
