@@ -32,6 +32,8 @@ struct Snapshot {
     pending_entries: u64,
     pending_size: u64,
     last_time: Time,
+    #[serde(skip_serializing_if = "is_zero")]
+    last_duration: u64,
 }
 
 impl MetaCluster {
@@ -58,6 +60,7 @@ impl MetaCluster {
                 pending_entries: status.log.messages,
                 pending_size: status.log.bytes,
                 last_time: status.snapshot_at.map(Time::from_unix_ns).unwrap_or_default(),
+                last_duration: u64::try_from(status.snapshot_took.as_nanos()).unwrap_or(u64::MAX),
             },
         })
     }

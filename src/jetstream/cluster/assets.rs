@@ -36,16 +36,20 @@ struct Failure<'a> {
 impl StreamAssignment {
     /// Responds to the request behind this assignment. Returns the action for the advisory.
     pub fn answer(&self, account: &Arc<JsAccount>, stream: &Arc<Stream>) -> Action {
-        let asks = |what: &str| self.subject.starts_with(what);
-        if asks("$JS.API.STREAM.CREATE.") {
+        if self.subject.starts_with("$JS.API.STREAM.CREATE.") {
             self.request().send(account, "stream_create", Ok(api::streams::created(stream)));
             return Action::Create;
         }
+        self.request().send(account, self.update_kind(), Ok(json::compact(&stream.info())));
+        Action::Modify
+    }
+
+    /// The type of the response to a request that changes the stream.
+    pub(super) fn update_kind(&self) -> &'static str {
+        let asks = |what: &str| self.subject.starts_with(what);
         let cancels =
             asks("$JS.API.STREAM.CANCEL_MOVE.") || asks("$JS.API.ACCOUNT.STREAM.CANCEL_MOVE.");
-        let kind = if cancels { "stream_cancel_move" } else { "stream_update" };
-        self.request().send(account, kind, Ok(json::compact(&stream.info())));
-        Action::Modify
+        if cancels { "stream_cancel_move" } else { "stream_update" }
     }
 
     pub(super) fn request(&self) -> Later {
@@ -248,21 +252,21 @@ impl Cluster {
         }
         account.offline.lock().remove(name);
         let old = before.and_then(|before| before.stream.as_ref());
+        let takes_archive = assignment.restorer() == Some(&self.id.to_string());
         match account.stream(name) {
-            Err(_) if assignment.restore.is_some() && before.is_some() => {
-                self.restore(account, assigned)
-            }
+            Err(_) if takes_archive && old.is_some() => {}
+            Err(_) if takes_archive && before.is_some() => self.restore(account, assigned),
             // No client is sending an archive, and no finished restore is on disk to open.
             Err(_)
-                if assignment.restore.is_some()
+                if takes_archive
                     && self.ctx.hub.env.fs().metadata(&account.dir().join(name)).is_err() => {}
             Err(_) => {
-                let was_here =
-                    old.is_some_and(|old| old.group.has(self.id) && old.restore.is_none());
+                let was_here = old.is_some_and(|old| old.group.has(self.id));
                 let is_new = before.is_some() && !was_here;
                 if is_new {
                     self.check_capacity(assignment, None)?;
                 }
+                let assignment = &assignment.for_follower_of_restore();
                 let stream = self.open_stream(account, assignment, is_new)?;
                 account.streams.lock().insert(name.to_owned(), stream.clone());
                 stream.join(self, assignment, is_new).map_err(errors::stream_create)?;

@@ -163,7 +163,7 @@ impl RaftGroup {
 
     /// A single peer keeps no log. A new name keeps old logs on other servers out of its next
     /// group.
-    fn rename(&mut self, size: usize, stamp: &mut Stamp) {
+    pub(super) fn rename(&mut self, size: usize, stamp: &mut Stamp) {
         let kind = if self.name.starts_with('C') { 'C' } else { 'S' };
         self.name = group_name(kind, size, self.store, &mut stamp.rng);
     }
@@ -234,7 +234,7 @@ impl RaftGroup {
     }
 
     /// The group at its target.
-    fn arrived(&self, replicas: usize, stamp: &mut Stamp) -> Self {
+    pub(super) fn arrived(&self, replicas: usize, stamp: &mut Stamp) -> Self {
         let (peers, cluster) = self.target();
         let mut group = Self {
             name: self.name.clone(),

@@ -127,7 +127,7 @@ impl Cluster {
             let mut meta = self.meta.lock();
             let (Some(ahead), Some(group)) = (&mut meta.ahead, self.group()) else { return };
             outcome = decide(&ahead.table).and_then(|changes| {
-                for change in changes {
+                for change in self.for_legacy_servers(&ahead.table, changes) {
                     let batch = Batch::of(EntryKind::Normal, &change.encode());
                     let index = group.propose(ahead.term, batch, posts);
                     let index = index.map_err(|_| errors::CLUSTER_NOT_LEADER)?;
@@ -260,7 +260,7 @@ impl Cluster {
             self.heal();
         }
         for item in entry.entries().filter(|item| item.kind == EntryKind::Normal) {
-            let change = match Change::decode(item.data) {
+            let mut change = match Change::decode(item.data) {
                 Ok(change) => change,
                 Err(e) => {
                     self.fail(&e.to_string());
@@ -277,6 +277,7 @@ impl Cluster {
             }
             let (before, is_ready) = {
                 let mut meta = self.meta.lock();
+                change.mark_growth(&meta.table);
                 let before = Before::new(&meta.table, &change);
                 Arc::make_mut(&mut meta.table).apply(&change);
                 if let Some(ahead) = &mut meta.ahead
@@ -391,6 +392,10 @@ impl Owner for Cluster {
 
     fn save(&self) -> io::Result<()> {
         Ok(())
+    }
+
+    fn waits_for_snapshots(&self) -> bool {
+        self.ctx.options.load().meta_compact_sync
     }
 
     fn log_max(&self) -> (u64, u64) {

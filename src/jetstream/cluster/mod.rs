@@ -14,6 +14,7 @@
 //! | `desired.rs` | the target of a move or scaling |
 //! | `reconcile.rs` | the meta leader's part in a move or scaling |
 //! | `migration/` | the group leader's part in a move or scaling |
+//! | `legacy.rs` | moves and scaling among servers before 2.15 |
 //! | `orphans.rs` | streams on disk that the table does not assign to this server |
 //! | `usage.rs` | account usage on other servers |
 //! | `extension.rs` | a leaf node's part in the meta group of its hub |
@@ -30,6 +31,7 @@ pub mod assignment;
 mod desired;
 mod extension;
 mod info;
+mod legacy;
 mod meta;
 mod migration;
 mod orphans;

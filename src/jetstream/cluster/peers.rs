@@ -33,6 +33,8 @@ pub struct Peer {
     pub silence: Duration,
     /// The server announced its shutdown, so late statistics do not mark it online again.
     pub has_left: bool,
+    /// The server is older than 2.15, and knows no desired state.
+    pub is_legacy: bool,
 }
 
 /// A server's storage limits and usage.
@@ -65,6 +67,7 @@ struct Message {
 struct Server {
     name: String,
     id: String,
+    ver: String,
     cluster: String,
     domain: String,
     tags: Vec<String>,
@@ -124,7 +127,9 @@ impl Peers {
                 used: (stats.memory, stats.storage),
             })
         });
+        let mut version = server.ver.split('.').map_while(|part| part.parse::<u32>().ok());
         let peer = Peer {
+            is_legacy: version.next().zip(version.next()).is_some_and(|version| version < (2, 15)),
             id: server.id,
             cluster: server.cluster,
             domain: server.domain,

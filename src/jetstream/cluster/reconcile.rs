@@ -79,7 +79,11 @@ impl Cluster {
     }
 
     /// The changes that bring the consumers of `known` onto the peers that `stream` is heading for.
-    fn remap_consumers(&self, known: &Assigned, stream: &StreamAssignment) -> Vec<Change> {
+    pub(super) fn remap_consumers(
+        &self,
+        known: &Assigned,
+        stream: &StreamAssignment,
+    ) -> Vec<Change> {
         let remap = |consumer: &Arc<ConsumerAssignment>| {
             let group = self.consumer_group(consumer, stream, &[])?;
             let is_lost = among(&consumer.group.peers, &stream.group.peers).is_empty();
@@ -215,7 +219,7 @@ impl Cluster {
                     Vec::new()
                 }
             };
-            table.all().filter(|known| known.stream.restore.is_none()).flat_map(heal).collect()
+            table.all().filter(|known| !known.stream.awaits_archive()).flat_map(heal).collect()
         });
     }
 

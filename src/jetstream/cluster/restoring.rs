@@ -1,5 +1,9 @@
 //! Restores a stream in a cluster. The assignment's preferred server receives the archive, then
 //! lets the other peers join and proposes the archive's consumers.
+//!
+//! An upstream server only takes the archive once the group has elected it, so the others join at
+//! once. This server takes it alone and then scales up, so that no empty replica can lead in the
+//! meantime.
 
 use super::Cluster;
 use super::assignment::{
@@ -20,22 +24,52 @@ use std::time::Duration;
 /// retry a chunk after "no responders", so the interest gets this head start.
 const INTEREST_LEAD: Duration = Duration::from_millis(100);
 
+impl StreamAssignment {
+    /// The peer that takes the archive, if the stream comes from one.
+    pub(super) fn restorer(&self) -> Option<&String> {
+        self.restore.as_ref().map(|_| match &self.group.peers[..] {
+            [alone] => alone,
+            _ => &self.group.preferred,
+        })
+    }
+
+    /// Whether the other peers were left out until the archive is there.
+    pub(super) fn awaits_archive(&self) -> bool {
+        self.restore.is_some() && self.group.peers.len() == 1
+    }
+
+    /// The assignment for a peer that begins empty. In a restore, that neither leads first nor
+    /// answers.
+    pub(super) fn for_follower_of_restore(self: &Arc<Self>) -> Arc<Self> {
+        if self.restore.is_none() {
+            return self.clone();
+        }
+        let group = RaftGroup { scale_up: true, ..self.group.clone() };
+        Arc::new(Self { group, ..self.unasked() })
+    }
+}
+
 impl Cluster {
-    /// Starts receiving the archive, if this server is the preferred peer.
+    /// Starts receiving the archive.
     pub(super) fn restore(self: &Arc<Self>, account: &Arc<JsAccount>, assigned: &Assigned) {
         let assignment = assigned.stream.clone();
-        if assignment.group.preferred != self.id.to_string() {
-            return;
-        }
         let client = assignment.client.as_ref().map(Requester::for_advisory);
         let config = StreamConfig::clone(&assignment.config);
         let (answer, restore) =
             api::restore::begin(account, config, assignment.created, client.map(Asker::Elsewhere));
         let (cluster, account) = (self.clone(), account.clone());
         self.ctx.tasks.spawn_blocking(move || {
+            let mut done = StreamAssignment { restore: None, ..assignment.unasked() };
+            if assignment.group.is_replicated() {
+                let mut alone = assignment.unasked();
+                alone.group.peers = vec![cluster.id.to_string()];
+                cluster.forward(&Change::StreamUpdate(Arc::new(alone)));
+                done.group.rename(assignment.group.peers.len(), &mut cluster.stamp());
+                done.group.scale_up = true;
+            }
             cluster.ctx.hub.env.pause(INTEREST_LEAD);
             assignment.request().send(&account, "stream_restore", Ok(answer));
-            let done = Arc::new(StreamAssignment { restore: None, ..assignment.unasked() });
+            let done = Arc::new(done);
             let Some(stream) = restore.run() else {
                 return cluster.forward(&Change::StreamGone(done));
             };
@@ -53,8 +87,11 @@ impl Cluster {
     ) -> Vec<Change> {
         let assign = |consumer: Arc<Consumer>| {
             let config = ConsumerConfig::clone(&consumer.config());
-            let mut group =
-                RaftGroup { preferred: self.id.to_string(), ..assignment.group.clone() };
+            let mut group = RaftGroup {
+                preferred: self.id.to_string(),
+                scale_up: false,
+                ..assignment.group.clone()
+            };
             group.peers.sort_by_key(|peer| *peer != group.preferred);
             group.peers.truncate(consumer_replicas(&config, &assignment.config));
             group.name = group_name('C', group.peers.len(), group.store, &mut self.ctx.hub.rng());

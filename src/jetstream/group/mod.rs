@@ -131,6 +131,7 @@ struct State {
     leader_since: Option<i64>,
     /// When this process wrote the last snapshot, nanoseconds since the Unix epoch.
     snapshot_at: Option<i64>,
+    snapshot_took: std::time::Duration,
     subs: Vec<Arc<Subscription>>,
 }
 
@@ -209,6 +210,7 @@ impl Group {
                     inbox: None,
                     leader_since: None,
                     snapshot_at: None,
+                    snapshot_took: std::time::Duration::ZERO,
                     subs: Vec::new(),
                 },
             ),

@@ -80,6 +80,12 @@ pub trait Owner: Send + Sync + fmt::Debug {
 
     /// Entries and bytes of the log above which a snapshot is worth its cost.
     fn log_max(&self) -> (u64, u64);
+
+    /// Whether the next event waits until a snapshot is written. Only for an owner that finishes
+    /// every event on a blocking thread.
+    fn waits_for_snapshots(&self) -> bool {
+        false
+    }
 }
 
 /// A queued event.

@@ -38,14 +38,15 @@ impl Group {
         let Some(data) = owner.snapshot() else {
             return self.state.lock().core.abort_snapshot(&checkpoint);
         };
-        let group = self.clone();
-        self.ctx.tasks.spawn_blocking(move || {
+        let (group, waits) = (self.clone(), owner.waits_for_snapshots());
+        let write = move || {
             if let Err(e) = group.write_snapshot(&*owner, &checkpoint, &writer, data) {
                 group.state.lock().core.abort_snapshot(&checkpoint);
                 let log = &group.ctx.hub.log;
                 log.warn(format_args!("RAFT [{}] Snapshot was not written: {e}", group.name));
             }
-        });
+        };
+        if waits { write() } else { self.ctx.tasks.spawn_blocking(write) }
     }
 
     /// The snapshot that the log begins with. Blocks.
@@ -68,6 +69,8 @@ impl Group {
         writer: &SnapshotWriter,
         data: Vec<u8>,
     ) -> Result<(), LogError> {
+        let clock = self.ctx.hub.env.clock();
+        let begun = clock.now();
         // The owner's state must be durable before its entries are discarded.
         owner.save().map_err(StoreError::Io)?;
         let Checkpoint { end, peers, .. } = checkpoint;
@@ -76,6 +79,7 @@ impl Group {
         let mut state = self.state.lock();
         let wanted = state.core.finish_snapshot(checkpoint);
         state.snapshot_at = Some(self.ctx.now_ns());
+        state.snapshot_took = clock.now().since(begun);
         match &mut state.log {
             Some(log) if wanted => log.name_snapshot(writer, *end)?,
             _ => return Ok(writer.discard()?),

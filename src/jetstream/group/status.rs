@@ -30,6 +30,8 @@ pub struct Status {
     pub log: StreamState,
     /// When the last snapshot was written, nanoseconds since the Unix epoch.
     pub snapshot_at: Option<i64>,
+    /// How long writing that snapshot took.
+    pub snapshot_took: Duration,
     /// Whether this server leads.
     pub is_leader: bool,
     /// Whether this server has all that is committed, as far as it knows.
@@ -78,6 +80,7 @@ impl Group {
             changing: core.changing(),
             log,
             snapshot_at: state.snapshot_at,
+            snapshot_took: state.snapshot_took,
             id: core.id(),
             leader: core.leader(),
             leader_since: state.leader_since,

@@ -6,9 +6,11 @@ mod step;
 
 pub use step::Status;
 
-use super::assignment::{Assigned, RaftGroup, consumer_replicas};
+use super::assignment::{
+    Assigned, ConsumerAssignment, RaftGroup, StreamAssignment, consumer_replicas,
+};
 use super::desired::{Report, among, same, without};
-use super::table::Table;
+use super::table::{Change, Table};
 use super::{CONSUMER_RECONCILE, Cluster, STREAM_RECONCILE};
 use crate::base::Mono;
 use crate::base::json::{self, is_zero};
@@ -27,6 +29,8 @@ use tokio::sync::Notify;
 const ROUND: Duration = Duration::from_millis(25);
 /// The retry interval for reports and progress requests.
 const REPEAT: Duration = Duration::from_millis(200);
+/// The same for the end of a legacy move, where a needless repetition could undo a later change.
+const REPEAT_END: Duration = Duration::from_secs(2);
 
 /// A stream, or one of its consumers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -91,6 +95,8 @@ struct Migration {
     stored: Vec<String>,
     asked: Option<Mono>,
     reported: Option<(Report, Mono)>,
+    /// When the final assignment of a legacy move was proposed.
+    ended: Option<Mono>,
 }
 
 /// A group of this server at one moment.
@@ -101,7 +107,10 @@ struct Watched<'a> {
     replicas: usize,
     group: Arc<Group>,
     status: group::Status,
+    /// The last sequence that the stream has stored, or the consumer has delivered.
     last_seq: u64,
+    /// The group changes without a desired state, for the sake of servers before 2.15.
+    is_legacy: bool,
 }
 
 fn names(peers: &[PeerId]) -> Vec<String> {
@@ -138,9 +147,16 @@ impl Cluster {
                         .find(peer)
                         .map_or_else(|| format!("with id {peer}"), |peer| peer.name)
                 };
-                let (step, status) = self.view(&watched, migration, &mut progress).next(&name);
-                self.take_step(&watched, migration, step);
-                statuses.insert(watched.assigned.name.clone(), status);
+                let view = self.view(&watched, migration, &mut progress);
+                if !watched.is_legacy {
+                    let (step, status) = view.next(&name);
+                    self.take_step(&watched, migration, step);
+                    statuses.insert(watched.assigned.name.clone(), status);
+                } else if let Some(step) = view.next_legacy(&name) {
+                    self.take_step(&watched, migration, step);
+                } else {
+                    self.end_legacy_move(&watched, migration);
+                }
             } else if watched.status.leader.is_none() {
                 self.evict_removed(&watched);
             }
@@ -167,8 +183,13 @@ impl Cluster {
             || has_surplus
             || !same(&names(&group.peers()), &assigned.peers);
         (differs && group.name == assigned.name && assigned.has(self.id)).then(|| {
-            let (status, last_seq) = (group.status(), stream.state().last_seq);
-            Watched { asset, known, assigned, replicas, group, status, last_seq }
+            let status = group.status();
+            let last_seq = match stream.consumer(&asset.consumer).ok().and_then(|it| it.replica()) {
+                Some(consumer) => consumer.delivered_seq(),
+                None => stream.state().last_seq,
+            };
+            let is_legacy = assigned.desired.is_none() && self.is_legacy(&known.stream.group);
+            Watched { asset, known, assigned, replicas, group, status, last_seq, is_legacy }
         })
     }
 
@@ -188,9 +209,14 @@ impl Cluster {
             let name = peer.id.to_string();
             (peer.id != self.id, !live.contains(&name), !current.contains(&name), peer.lag)
         });
-        let (is_stream, target) = (asset.consumer.is_empty(), assigned.target().0);
+        let is_stream = asset.consumer.is_empty();
+        let hosts = match is_stream {
+            _ if watched.is_legacy => known.stream.consumer_hosts(),
+            true => assigned.target().0,
+            false => &known.stream.group.peers,
+        };
         let mut consumers = known.consumers.values().take_while(|_| is_stream);
-        let blocking = consumers.find(|one| !without(&one.group.peers, target).is_empty());
+        let blocking = consumers.find(|one| !without(&one.group.peers, hosts).is_empty());
         View {
             leader: self.id.to_string(),
             term: status.term,
@@ -200,7 +226,7 @@ impl Cluster {
             is_changing: status.changing.is_some(),
             live,
             current,
-            hosts: if is_stream { target } else { &known.stream.group.peers },
+            hosts,
             blocked_by: blocking.map(|one| &*one.name),
         }
     }
@@ -223,15 +249,19 @@ impl Cluster {
             status.peers.iter().filter(|peer| peer.id == self.id || peer.index >= migration.goal.0);
         let logged: Vec<_> =
             logged.map(|peer| peer.id.to_string()).filter(|peer| live.contains(peer)).collect();
-        if !asset.consumer.is_empty() {
+        // A server before 2.15 ignores a consumer's snapshot if it leads by the time that it
+        // applies it, so there the log is not enough.
+        if !asset.consumer.is_empty() && !watched.is_legacy {
             return match &known.stream.group.desired {
                 Some(desired) if !desired.members.is_empty() => among(&logged, &desired.members),
                 _ => logged,
             };
         }
         if migration.asked.is_none_or(|at| status.now.since(at) >= REPEAT) {
+            // A consumer may have been reset meanwhile.
+            let goal = migration.goal.1.min(watched.last_seq);
             for peer in without(&logged, &migration.stored) {
-                match progress.last_seq(self, &peer, asset) >= Some(migration.goal.1) {
+                match progress.last_seq(self, &peer, asset) >= Some(goal) {
                     true => migration.stored.push(peer),
                     false => migration.asked = Some(status.now),
                 }
@@ -274,14 +304,46 @@ impl Cluster {
         }
     }
 
+    /// Proposes the assignment that names only the target. Blocks.
+    fn end_legacy_move(&self, watched: &Watched<'_>, migration: &mut Migration) {
+        let Watched { asset, known, assigned, group, status, .. } = watched;
+        // The proposal replaces the whole assignment, so an outdated one would undo an update.
+        if !self.is_current() || migration.ended.is_some_and(|at| status.now.since(at) < REPEAT_END)
+        {
+            return;
+        }
+        migration.ended = Some(status.now);
+        if let Err(e) = group.save_owner() {
+            return self.ctx.hub.log.warn(format_args!("RAFT [{}] Error syncing: {e}", group.name));
+        }
+        let target = assigned.with_legacy_target(watched.replicas);
+        let group = RaftGroup {
+            preferred: self.id.to_string(),
+            cluster: self.ctx.identity.cluster.clone(),
+            ..target.arrived(watched.replicas, &mut self.stamp())
+        };
+        self.forward(&match known.consumers.get(&asset.consumer) {
+            Some(one) => Change::Consumer(Arc::new(ConsumerAssignment { group, ..one.unasked() })),
+            None => {
+                let stream = StreamAssignment { group, restore: None, ..known.stream.unasked() };
+                Change::StreamUpdate(Arc::new(stream))
+            }
+        });
+    }
+
     /// Gives a group its quorum back by dropping the peers that an operator has removed.
     fn evict_removed(&self, watched: &Watched<'_>) {
         let Watched { assigned, group, .. } = watched;
-        let Some(desired) = assigned.desired.as_ref().filter(|_| self.is_current()) else { return };
+        let was_removed = |peer: &PeerId| match &assigned.desired {
+            Some(desired) => desired.removed.contains(&peer.to_string()),
+            // Servers before 2.15 only leave the peer out.
+            None => watched.is_legacy,
+        };
         let mut removed = group.peers();
         removed.extend(watched.status.changing);
-        removed.retain(|peer| desired.removed.contains(&peer.to_string()) && !assigned.has(*peer));
+        removed.retain(|peer| was_removed(peer) && !assigned.has(*peer));
         if !removed.is_empty()
+            && self.is_current()
             && let Ok(evicted) = group.evict(&removed)
             && !evicted.is_empty()
         {

@@ -7,36 +7,45 @@ use crate::jetstream::cluster::Cluster;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Last sequences by peer and account, then by stream. One request serves all streams of a round.
+/// Last sequences by stream and consumer; a stream's own has an empty consumer.
+type Sequences = BTreeMap<(String, String), u64>;
+
+/// Responses by peer, account, and whether they include consumers. One request serves all assets
+/// of a round.
 #[derive(Default)]
-pub struct Progress(BTreeMap<(String, String), BTreeMap<String, u64>>);
+pub struct Progress(BTreeMap<(String, String, bool), Sequences>);
 
 impl Progress {
-    /// A stream's last sequence on a peer; `None` if the peer lacks it or does not respond. Blocks.
+    /// The last sequence that a stream has stored, or a consumer has delivered, according to a
+    /// peer; `None` if the peer lacks the asset or does not respond. Blocks.
     pub(super) fn last_seq(&mut self, cluster: &Cluster, peer: &str, asset: &Asset) -> Option<u64> {
-        let known = self.0.entry((peer.to_owned(), asset.account.clone()));
-        let streams =
-            known.or_insert_with(|| ask(cluster, peer, &asset.account).unwrap_or_default());
-        streams.get(&asset.stream).copied()
+        let Asset { account, stream, consumer } = asset;
+        let consumers = !consumer.is_empty();
+        let known = self.0.entry((peer.to_owned(), account.clone(), consumers));
+        let all =
+            known.or_insert_with(|| ask(cluster, peer, account, consumers).unwrap_or_default());
+        all.get(&(stream.clone(), consumer.clone())).copied()
     }
 }
 
-fn ask(cluster: &Cluster, peer: &str, account: &str) -> Option<BTreeMap<String, u64>> {
+fn ask(cluster: &Cluster, peer: &str, account: &str, consumers: bool) -> Option<Sequences> {
     let subject = format!("$SYS.REQ.SERVER.{}.JSZ", cluster.peers.find(peer)?.id);
-    let request = serde_json::json!({ "account": account, "streams": true });
+    let request = serde_json::json!({ "account": account, "streams": true, "consumer": consumers });
     let mut jsz = Value::Null;
     cluster.ask(&[subject], &json::compact(&request), |answer| {
         jsz = serde_json::from_slice(answer).unwrap_or_default();
         true
     });
-    let last = |stream: &Value| {
-        Some((stream["name"].as_str()?.to_owned(), stream["state"]["last_seq"].as_u64()?))
-    };
-    Some(
-        jsz["data"]["account_details"][0]["stream_detail"]
-            .as_array()?
-            .iter()
-            .filter_map(last)
-            .collect(),
-    )
+    let name = |asset: &Value| asset["name"].as_str().unwrap_or_default().to_owned();
+    let mut all = Sequences::new();
+    for stream in jsz["data"]["account_details"][0]["stream_detail"].as_array()? {
+        let mut note = |consumer, seq: &Value| {
+            all.extend(seq.as_u64().map(|seq| ((name(stream), consumer), seq)));
+        };
+        note(String::new(), &stream["state"]["last_seq"]);
+        for consumer in stream["consumer_detail"].as_array().into_iter().flatten() {
+            note(name(consumer), &consumer["delivered"]["stream_seq"]);
+        }
+    }
+    Some(all)
 }

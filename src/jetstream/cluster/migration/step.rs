@@ -62,7 +62,8 @@ impl View<'_> {
             )
         };
         match &self.assigned.desired {
-            // A meta leader before 2.15 changes the peers without a desired state.
+            // An earlier meta leader, older than 2.15, has changed the peers without a desired
+            // state.
             None => self.align(name).unwrap_or_else(request),
             Some(desired) if desired.term != self.term => request(),
             Some(desired) => self
@@ -70,6 +71,22 @@ impl View<'_> {
                 .or_else(|| self.expand(desired))
                 .unwrap_or_else(|| self.shrink(desired, name)),
         }
+    }
+
+    /// The next step where servers before 2.15 take part, so that nobody records a desired state.
+    /// `None` once the members are the target.
+    pub(super) fn next_legacy(self, name: &dyn Fn(&str) -> String) -> Option<Step> {
+        let assigned = self.assigned.with_legacy_target(self.replicas);
+        let (view, desired) = (View { assigned: &assigned, ..self }, assigned.desired.as_ref()?);
+        if let Some((step, _)) = view.align(name) {
+            return Some(step);
+        }
+        // The consumers of a stream that has just changed get their new peers in later entries.
+        let is_outdated = !without(&desired.peers, view.hosts).is_empty();
+        if desired.peers == assigned.peers || is_outdated || view.blocked_by.is_some() {
+            return Some(Step::Wait);
+        }
+        Some(view.shrink(desired, name).0).filter(|step| !matches!(step, Step::Report(_)))
     }
 
     fn report(&self) -> Report {

@@ -67,7 +67,8 @@ fn create_everywhere(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
         let stream = &*known.stream.config;
         let setting = Setting { stream, server: &options.limits, account: &limits, pedantic };
         let named = |(name, one): (&String, &Arc<ConsumerAssignment>)| {
-            (name.clone(), Arc::new(one.named_config()))
+            let is_named = !one.config.name.is_empty() || !one.config.durable_name.is_empty();
+            (name.clone(), if is_named { one.config.clone() } else { Arc::new(one.named_config()) })
         };
         let all: Vec<_> = known.consumers.iter().map(named).collect();
         let is_bound = |subject: &str| account.account.has_interest(subject.as_bytes());

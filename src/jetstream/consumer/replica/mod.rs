@@ -206,6 +206,11 @@ impl Replica {
         self.agreed.lock().core.state().clone()
     }
 
+    /// The last stream sequence whose delivery is committed.
+    pub fn delivered_seq(&self) -> u64 {
+        self.agreed.lock().core.state().delivered.stream_seq
+    }
+
     /// Whether the consumer still needs a message, according to the committed state.
     pub fn needs(&self, seq: u64) -> bool {
         let agreed = self.agreed.lock();

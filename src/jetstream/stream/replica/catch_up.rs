@@ -129,12 +129,15 @@ impl Replica {
     ) -> Result<(), &'static str> {
         let cluster = self.cluster.upgrade().ok_or("JetStream has stopped")?;
         let (inbox, clock) = (cluster.inbox("R").into_bytes(), stream.ctx.hub.env.clock());
-        let (ears, leader) = (cluster.listen(&inbox), group.leader());
+        let ears = cluster.listen(&inbox);
+        // The term counts, too: in a move, a server before 2.15 leads for half a second at a time.
+        let leadership = || (group.leader(), group.status().term);
+        let asked = leadership();
         cluster.send(self.assignment().sync.as_bytes(), &inbox, &json::compact(request));
         let mut deadline = clock.now().after(FIRST);
         while self.has(group) {
             let Ok(first) = ears.heard.recv_timeout(POLL) else {
-                if clock.now() > deadline || group.leader() != leader {
+                if clock.now() > deadline || leadership() != asked {
                     return Err("catchup stalled");
                 }
                 continue;

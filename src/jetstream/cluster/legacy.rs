@@ -1,0 +1,190 @@
+//! Moves and scaling among servers before 2.15, which ignore a desired state.
+//!
+//! For them, a group with more peers than replicas is moving to the last of its peers. The group's
+//! leader waits until those have caught up, and then proposes the final assignment itself.
+
+use super::Cluster;
+use super::assignment::{ConsumerAssignment, RaftGroup, StreamAssignment, consumer_replicas};
+use super::desired::{Desired, among, union, without};
+use super::table::{Change, Table};
+use crate::base::json;
+use serde_json::Value;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The meta leader asks a stream for its info at this interval, at most [`POLLS`] times.
+const POLL: Duration = Duration::from_millis(50);
+const POLLS: u32 = 200;
+
+impl RaftGroup {
+    /// The group with the desired state that its list of peers stands for.
+    pub(super) fn with_legacy_target(&self, replicas: usize) -> Self {
+        let peers = self.peers[self.peers.len().saturating_sub(replicas)..].to_vec();
+        Self { desired: Some(Desired { peers, ..Desired::default() }), ..self.clone() }
+    }
+
+    /// If the group has gained peers without a desired state, keeps the new ones from leading with
+    /// an empty store. Servers before 2.15 only do so when they scale up.
+    fn grown_from(&self, before: &Self) -> Option<Self> {
+        let kept = among(&self.peers, &before.peers);
+        let preferred = match &before.peers[..] {
+            [alone] => alone.clone(),
+            _ => String::new(),
+        };
+        (self.desired.is_none() && (1..self.peers.len()).contains(&kept.len())).then(|| Self {
+            scale_up: true,
+            preferred,
+            ..self.clone()
+        })
+    }
+}
+
+impl Change {
+    /// Marks a group that this change enlarges as growing.
+    pub(super) fn mark_growth(&mut self, table: &Table) {
+        let (account, name) = self.place();
+        let Some(known) = table.get(account, name) else { return };
+        match self {
+            Self::Stream(stream) | Self::StreamUpdate(stream) => {
+                if stream.created == known.stream.created
+                    && let Some(group) = stream.group.grown_from(&known.stream.group)
+                {
+                    Arc::make_mut(stream).group = group;
+                }
+            }
+            Self::Consumer(consumer) => {
+                if let Some(before) = known.consumers.get(&consumer.name)
+                    && consumer.created == before.created
+                    && let Some(group) = consumer.group.grown_from(&before.group)
+                {
+                    Arc::make_mut(consumer).group = group;
+                }
+            }
+            Self::StreamGone(_) | Self::ConsumerGone(_) => {}
+        }
+    }
+}
+
+impl Cluster {
+    /// Whether a server before 2.15 has a part in changing this stream's peers: as one of them, or
+    /// as the meta leader.
+    pub(super) fn is_legacy(&self, stream: &RaftGroup) -> bool {
+        let mut servers = stream.involved();
+        servers.extend(self.group().and_then(|meta| meta.leader()).map(|id| id.to_string()));
+        servers.iter().filter_map(|peer| self.peers.find(peer)).any(|peer| peer.is_legacy)
+    }
+
+    /// Rewrites the meta leader's changes where they would give servers before 2.15 a new desired
+    /// state.
+    pub(super) fn for_legacy_servers(&self, table: &Table, changes: Vec<Change>) -> Vec<Change> {
+        let mut rewritten = Vec::new();
+        // Changes of consumers follow that of their stream.
+        let mut moving: Option<Arc<StreamAssignment>> = None;
+        for mut change in changes {
+            let (account, name) = change.place();
+            let known = table.get(account, name).filter(|one| one.stream.group.desired.is_none());
+            let is_remapped = moving
+                .as_ref()
+                .is_some_and(|stream| (stream.account(), &*stream.config.name) == (account, name));
+            let mut consumers = Vec::new();
+            match (&mut change, known) {
+                (Change::Consumer(_) | Change::ConsumerGone(_), _) if is_remapped => continue,
+                (Change::Stream(stream) | Change::StreamUpdate(stream), Some(known)) => {
+                    if let Some(group) = self.legacy_form(&stream.group, stream.replicas())
+                        && self.is_legacy(&stream.group)
+                    {
+                        Arc::make_mut(stream).group = group;
+                        consumers = self.remap_consumers(known, stream);
+                        for change in &mut consumers {
+                            if let Change::Consumer(consumer) = change {
+                                self.rewrite_consumer(consumer, stream);
+                            }
+                        }
+                        moving = Some(stream.clone());
+                    }
+                }
+                (Change::Consumer(consumer), Some(known))
+                    if self.is_legacy(&known.stream.group) =>
+                {
+                    self.rewrite_consumer(consumer, &known.stream);
+                }
+                _ => {}
+            }
+            for mut change in std::iter::once(change).chain(consumers) {
+                change.mark_growth(table);
+                rewritten.push(self.keep_legacy_group(table, change));
+            }
+        }
+        rewritten
+    }
+
+    /// A server before 2.15 abandons a stream's running group at any update to one replica, however
+    /// many peers are left. It keeps the group if the stream is assigned anew, but then does not
+    /// respond.
+    fn keep_legacy_group(&self, table: &Table, change: Change) -> Change {
+        let Change::StreamUpdate(stream) = &change else { return change };
+        let before = table.get(stream.account(), &stream.config.name);
+        if stream.replicas() > 1
+            || stream.group.peers.len() == 1
+            || before.is_none_or(|known| known.stream.group.peers.len() == 1)
+            || !self.is_legacy(&stream.group)
+        {
+            return change;
+        }
+        if let Some(cluster) = self.ctx.cluster().filter(|_| !stream.reply.is_empty()) {
+            let asked = stream.clone();
+            self.ctx.tasks.spawn_blocking(move || cluster.respond_for_leader(&asked));
+        }
+        Change::Stream(Arc::new(stream.unasked()))
+    }
+
+    /// Responds to an update with the info of the stream's leader, once the update is committed.
+    /// Blocks.
+    fn respond_for_leader(&self, asked: &StreamAssignment) {
+        let (whose, name, env) = (asked.account(), &asked.config.name, &self.ctx.hub.env);
+        let Some(account) = self.account(whose) else { return };
+        let inbox = self.inbox("R").into_bytes();
+        let ears = self.listen(&inbox);
+        for _ in (0..POLLS).take_while(|_| !self.ctx.tasks.is_cancelled()) {
+            if self.stream(whose, name).is_some_and(|stream| stream.config == asked.config) {
+                self.send(format!("$JSC.SI.{whose}.{name}").as_bytes(), &inbox, b"");
+            }
+            env.pause(POLL);
+            let mut infos =
+                ears.heard.try_iter().flat_map(|it| serde_json::from_slice::<Value>(&it.payload));
+            if let Some(info) = infos.find(|info| info["config"]["num_replicas"] == 1) {
+                return asked.request().send(
+                    &account,
+                    asked.update_kind(),
+                    Ok(json::compact(&info)),
+                );
+            }
+        }
+    }
+
+    fn rewrite_consumer(&self, consumer: &mut Arc<ConsumerAssignment>, stream: &StreamAssignment) {
+        let replicas = consumer_replicas(&consumer.config, &stream.config);
+        if let Some(group) = self.legacy_form(&consumer.group, replicas) {
+            Arc::make_mut(consumer).group = group;
+        }
+    }
+
+    /// The group with its target at the end of its peers. Scaling down becomes a move, too, so that
+    /// no peer leaves before those that stay have the data. `None` without a desired state, or if a
+    /// leader is already working on it.
+    fn legacy_form(&self, group: &RaftGroup, replicas: usize) -> Option<RaftGroup> {
+        let desired = group.desired.as_ref().filter(|desired| desired.term == 0)?;
+        let mut target = union(&among(&group.peers, &desired.peers), &desired.peers);
+        if desired.scale_down {
+            // A server that was killed does not count as offline for minutes.
+            let answering = self.group()?.answering(&group.ids());
+            target.sort_by_cached_key(|peer| {
+                self.peers.all_offline([peer])
+                    || !answering.iter().any(|id| id.0 == peer.as_bytes())
+            });
+            target.truncate(replicas);
+        }
+        let peers = [without(&group.peers, &target), target].concat();
+        Some(RaftGroup { peers, desired: None, ..group.clone() })
+    }
+}
