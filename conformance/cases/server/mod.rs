@@ -14,6 +14,7 @@ mod avl_norace;
 mod client;
 mod client_proxyproto;
 mod closed_conns;
+mod cluster_loads;
 mod config_check;
 mod dirstore;
 mod errors;
@@ -106,6 +107,7 @@ crate::collect! {
     client,
     client_proxyproto,
     closed_conns,
+    cluster_loads,
     config_check,
     dirstore,
     errors,

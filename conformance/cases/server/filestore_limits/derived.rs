@@ -21,6 +21,7 @@ crate::cases! {
     library expiries_and_schedules_are_found_again => [
         "TestFileStoreRecoverTTLAndScheduleStateAndCounters",
     ],
+    library an_added_source_keeps_its_adopted_position => ["server/jetstream_test.go::TestJetStreamSourcesStateAddedSourceUsesAdoptedState"],
     library malformed_sources => ["TestFileStoreSourcesDecodeRejectsMalformed"],
     library sources_are_found_again => ["TestFileStoreSourcesRecovery"],
     library sources_that_are_not_read_any_more => ["TestFileStoreSourcesStaleConfig"],
@@ -290,4 +291,13 @@ fn sources_for_replicas() {
     // The configured one is still followed.
     put_from(&mut other, "ORIGIN1", 3, "");
     assert_eq!(other.store.sources_state().0.len(), 2);
+}
+
+/// A replica may get the leader's snapshot before the meta group adds a source that it covers.
+fn an_added_source_keeps_its_adopted_position() {
+    let mut files = sourcing(&["ORIGIN1"], 4096);
+    let adopted = sources(&[("ORIGIN2 > >", 12, "IDENT2")]);
+    files.store.apply_sources_state(&adopted);
+    files.store.track_sources(&[b"ORIGIN1 > >".to_vec(), b"ORIGIN2 > >".to_vec()]);
+    assert_eq!(files.store.sources_state(), adopted);
 }

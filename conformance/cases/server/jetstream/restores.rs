@@ -4,6 +4,8 @@ use super::reading::{holds, publish};
 use super::snapshots::{Backup, backup, restore};
 use crate::Cx;
 use crate::cases::js::{Js, ON, ack};
+use crate::cases::server::jetstream_cluster::cluster::cluster;
+use crate::cases::server::jetstream_cluster::replicas::restart_with_snapshots;
 use crate::kit::{PATIENCE, Server, eventually};
 use jiff::{SignedDuration, Timestamp};
 use nats_server::base::Env;
@@ -29,6 +31,7 @@ crate::cases! {
     wire keep_what_has_expired_used_up => ["TestJetStreamRestoreSkipsExpiredLastSeq"],
     wire keep_ephemeral_consumers_ephemeral => ["TestJetStreamSnapshotV2MemoryEphemeralConsumerRemainsEphemeral"],
     library no_consumer_is_ahead_of_its_stream => ["TestJetStreamSnapshotV2ClampsConsumerStateToStream"],
+    cluster without_api_levels_in_a_cluster => ["server/jetstream_versioning_test.go::TestJetStreamMetadataStreamRestoreAndRestartCluster"],
     wire of_servers_without_api_levels => ["server/jetstream_versioning_test.go::TestJetStreamMetadataStreamRestoreAndRestart"],
     not_applicable "TestJetStreamRestoreV2MalformedConsumerStateCompletesConsumer" => "looks at a stream of which a part was restored; here an archive is restored whole or not at all (docs/deviations.md, restore-verified)",
 }
@@ -345,4 +348,32 @@ async fn of_servers_without_api_levels(cx: Cx) {
         server.stop().await;
         server = cx.server(ON).await;
     }
+}
+
+async fn without_api_levels_in_a_cluster(cx: Cx) {
+    let mut cluster = cluster(&cx, 3).await;
+    let config = json!({"name": "S", "retention": "limits", "storage": "file", "num_replicas": 3});
+    let mut packer = Packer::new(Vec::new());
+    packer.write_all(&tar("meta.inf", config.to_string().as_bytes())).expect("written");
+    let js = cluster.js(0).await;
+    let mut answer = Value::Null;
+    // The leader places nothing on a server before it has its statistics.
+    eventually(PATIENCE, async || {
+        answer = js.try_ask("STREAM.RESTORE.S", json!({"config": config})).await;
+        answer["error"].is_null()
+    })
+    .await;
+    let to = answer["deliver_subject"].as_str().unwrap();
+    for chunk in [packer.finish().expect("packed"), Vec::new()] {
+        // The interest in the chunks may come after the answer.
+        eventually(PATIENCE, async || {
+            js.client.request(to.to_owned(), chunk.clone().into()).await.is_ok()
+        })
+        .await;
+    }
+    let metadata = json!({"_nats.ver": "2.15.1", "_nats.level": "5"});
+    let is_whole = |info: &Value| info["cluster"]["replicas"][1]["current"] == true;
+    assert_eq!(js.await_answer("STREAM.INFO.S", is_whole).await["config"]["metadata"], metadata);
+    let js = restart_with_snapshots(&mut cluster).await;
+    assert_eq!(js.await_answer("STREAM.INFO.S", is_whole).await["config"]["metadata"], metadata);
 }

@@ -5,6 +5,7 @@ mod advisories;
 mod at_once;
 mod buckets;
 mod catch_up;
+mod clock_steps;
 pub(crate) mod cluster;
 mod consumers;
 mod disks;
@@ -29,7 +30,7 @@ mod retention;
 mod rolling;
 mod scaling;
 mod schedules;
-mod snapshots;
+pub(crate) mod snapshots;
 mod sources;
 mod streams;
 mod uncommon;
@@ -41,6 +42,7 @@ crate::collect! {
     at_once,
     buckets,
     catch_up,
+    clock_steps,
     consumers,
     disks,
     internals,

@@ -9,6 +9,7 @@ use super::replicas::{
 use crate::Cx;
 use crate::kit::eventually;
 use async_nats::HeaderMap;
+use nats_server::jetstream::stream::replica::{Entry, Message, batch_head};
 use serde_json::{Value, json};
 
 crate::cases! {
@@ -16,6 +17,10 @@ crate::cases! {
     cluster only_whole_batches_are_applied => ["TestJetStreamAtomicBatchPublishProposeMultiple": "a batch over several entries, between plain messages, is stored only with its commit", "TestJetStreamAtomicBatchPublishProposeOnePartialBatch": "a batch without its first, middle or last message uses up no sequence", "TestJetStreamAtomicBatchPublishProposeMultiplePartialBatches": "a whole batch follows an open one of the same or another id", "TestJetStreamAtomicBatchPublishRejectPartialBatchOnLeaderChange": "all replicas drop an open batch at a leader change, and agree on the next sequence", "TestJetStreamAtomicBatchPublishContinuousBatchesStillMoveAppliedUp": "the applied index moves up to the start of the open batch"],
     cluster open_batches_end => ["TestJetStreamAtomicBatchPublishCleanup", "TestJetStreamAtomicBatchPublishProposeOne"],
     cluster a_batch_that_a_follower_stored_in_part => ["TestJetStreamAtomicBatchPublishPartiallyAppliedBatchOnRecovery"],
+    cluster duplicates_in_a_fast_batch => ["TestJetStreamFastBatchPublishDuplicatesCluster"],
+    library entries_of_a_batch => ["TestJetStreamAtomicBatchPublishEncode"],
+    not_applicable "TestJetStreamFastBatchPublishFlowControlOnLeaderChangeAfterFailedCommitProposal" => "sets two private fields of a Go batch and reads them after two elections; TestJetStreamFastBatchPublishFlowControlOnLeaderChange has what a client sees",
+    not_applicable "TestJetStreamAtomicBatchPublishPartialBatchInSharedAppendEntry" => "calls a private Go function and reads its offsets into a buffered entry; TestJetStreamAtomicBatchPublishProposeMultiplePartialBatches has what is stored",
     cluster fast_batches_outlive_their_leader => ["TestJetStreamFastBatchPublishFlowControlOnLeaderChange"],
 }
 
@@ -175,4 +180,57 @@ async fn fast_batches_outlive_their_leader(cx: Cx) {
         json!({"stream": "S", "seq": 7, "batch": "id", "count": 6})
     );
     replicas_hold(&cluster, "S", [7, 1, 7]).await;
+}
+
+/// The duplicates arrive while the first message is still being replicated.
+async fn duplicates_in_a_fast_batch(cx: Cx) {
+    let cluster = cluster(&cx, 3).await;
+    let js = cluster.js(0).await;
+    let mut answers = js.subscribe("fast.>").await;
+    stream_led_by_first(&js, "S", json!({"allow_batched": true})).await;
+    js.publish_with("S", &[("Nats-Msg-Id", "old")], "").await;
+    let send = async |seq: u64, operation: u8, id: &str| {
+        let (reply, mut headers) =
+            (format!("fast.id.4.fail.{seq}.{operation}.$FI"), HeaderMap::new());
+        headers.insert("Nats-Msg-Id", id);
+        js.client.publish_with_reply_and_headers("S", reply, headers, "".into()).await.unwrap();
+    };
+    send(1, 0, "new").await;
+    for seq in 2..=8 {
+        send(seq, 1, "old").await;
+    }
+    // One acknowledgement may stand for both windows.
+    while next_json(&mut answers).await != json!({"type": "ack", "seq": 8, "msgs": 4}) {}
+    send(9, 2, "old").await;
+    assert_eq!(
+        next_json(&mut answers).await,
+        json!({"stream": "S", "seq": 2, "batch": "id", "count": 9})
+    );
+    replicas_hold(&cluster, "S", [2, 1, 2]).await;
+}
+
+fn entries_of_a_batch() {
+    let message = Message {
+        last_seq: 7,
+        time_ns: 9,
+        subject: b"S",
+        reply: b"R",
+        headers: b"NATS/1.0\r\n\r\n",
+        payload: b"hi",
+        ..Message::default()
+    };
+    let mut plain = Vec::new();
+    message.encode(&mut plain);
+    // An S2 block of one literal: the length of the block, then that of the literal.
+    let packed = [&[plain.len() as u8, (plain.len() as u8 - 1) << 2], &plain[..]].concat();
+    for commits in [false, true] {
+        let head = batch_head(b"a", 3, commits);
+        assert_eq!(head, log_entry(0, ("a", 3, commits))[..6]);
+        for entry in [[&head[..], &plain].concat(), [&head[..5], &[14], &packed].concat()] {
+            let Some(Entry::Batched(b"a", 3, ends, body)) = Entry::decode(&entry) else {
+                panic!("not the batch: {entry:?}")
+            };
+            assert_eq!((ends, body.message(&mut Vec::new())), (commits, Some(message)));
+        }
+    }
 }

@@ -3,6 +3,7 @@
 use super::cluster::{Cluster, cluster};
 use super::js::{Js, MS, next, payloads, sequences, stream, with};
 use crate::Cx;
+use crate::kit::{PATIENCE, eventually};
 use serde_json::{Value, json};
 
 crate::cases! {
@@ -12,12 +13,12 @@ crate::cases! {
 }
 
 /// A backup, and the configuration and state that came with it.
-struct Backup {
+pub(crate) struct Backup {
     chunks: Vec<bytes::Bytes>,
     description: Value,
 }
 
-async fn backup(js: &Js, name: &str) -> Backup {
+pub(crate) async fn backup(js: &Js, name: &str) -> Backup {
     let inbox = js.client.new_inbox();
     let mut sub = js.subscribe(&inbox).await;
     let request = json!({"deliver_subject": inbox, "chunk_size": 1024});
@@ -36,13 +37,15 @@ async fn backup(js: &Js, name: &str) -> Backup {
     Backup { chunks, description: json!({"config": answer["config"], "state": answer["state"]}) }
 }
 
-async fn restore(js: &Js, name: &str, backup: &Backup, config: Value) -> Value {
+pub(crate) async fn restore(js: &Js, name: &str, backup: &Backup, config: Value) -> Value {
     let mut request = backup.description.clone();
     request["config"] = with(request["config"].take(), config);
     let answer = js.ask(&format!("STREAM.RESTORE.{name}"), request).await;
     let to = answer["deliver_subject"].as_str().unwrap().to_owned();
     for chunk in &backup.chunks {
-        js.client.request(to.clone(), chunk.clone()).await.unwrap();
+        // The interest in the chunks may come after the answer.
+        eventually(PATIENCE, async || js.client.request(to.clone(), chunk.clone()).await.is_ok())
+            .await;
     }
     let answer = js.client.request(to, "".into()).await.unwrap();
     let answer: Value = serde_json::from_slice(&answer.payload).unwrap();

@@ -4,13 +4,17 @@
 mod absences;
 mod accounts;
 mod assets;
+mod documents;
 mod domains;
 mod extension;
 mod gateways;
+mod loads;
 mod mixed;
 mod moves;
 mod outages;
 mod placement;
+mod releases;
+mod resolvers;
 mod scaling;
 mod sites;
 mod spokes;
@@ -20,13 +24,17 @@ mod tiers;
 crate::collect! {
     absences,
     accounts,
+    documents,
     domains,
     extension,
     gateways,
+    loads,
     mixed,
     moves,
     outages,
     placement,
+    releases,
+    resolvers,
     scaling,
     spokes,
     table,
