@@ -55,9 +55,13 @@ pub(super) fn prepare(env: &Env, dir: &Path) -> Result<(), StoreDirError> {
             let tried = fs.write(&probe, b"", 0o600).and_then(|()| fs.remove_file(&probe));
             tried.map_err(|_| StoreDirError::ReadOnly)
         }
-        Err(e) if e.kind() == ErrorKind::NotFound => fs
-            .create_dir_all(dir)
-            .map_err(|source| StoreDirError::Create { path: dir.to_owned(), source }),
+        Err(e) if e.kind() == ErrorKind::NotFound => {
+            let made = fs.create_dir_all(dir);
+            made.map_err(|source| StoreDirError::Create { path: dir.to_owned(), source })?;
+            // Make the new names durable. Folders further up may not be readable.
+            dir.ancestors().skip(1).for_each(|parent| _ = fs.sync_dir(parent));
+            Ok(())
+        }
         _ => Err(StoreDirError::NoDirectory),
     }
 }

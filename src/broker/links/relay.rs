@@ -253,7 +253,7 @@ impl Relay {
         }
         let post = Post {
             account: exporter,
-            to: to,
+            to,
             subject: to,
             reply: &reply,
             headers: &headers,

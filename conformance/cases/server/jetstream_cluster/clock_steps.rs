@@ -216,11 +216,6 @@ fn syncs_keep_their_interval() {
     simulate(async {
         let (asker, disk) = (Asker(Env::simulated(1)), CrashFs::default());
         let machine = asker.0.neighbour(Arc::new(disk.clone()));
-        // The operator has made the store directory long ago.
-        machine.fs().create_dir_all(Path::new("/js/jetstream/$G/streams")).unwrap();
-        for dir in Path::new("/js/jetstream/$G").ancestors() {
-            machine.fs().sync_dir(dir).unwrap();
-        }
         let server = start(&machine, 0, "").await;
         asker.insist("$JS.API.STREAM.CREATE.S", r#"{"name":"S"}"#).await;
         asker.insist("S", "precious").await;
