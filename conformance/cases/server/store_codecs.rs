@@ -72,12 +72,12 @@ fn pending_below_the_floor() {
 }
 
 fn an_odd_state() {
-    // Redelivered is a sequence at the floor, which says nothing.
+    // The redelivered message is at the ack floor, as one that reached `max_deliver` may be.
     let bytes = b"\x16\x02\x01\x01\x03\x02\x01\x98\xf4\x8a\x8a\x0c\x01\x03\x86\xfa\x0a\x01\x00\x01";
     let state = codec::decode(bytes).unwrap();
     assert_eq!((state.ack_floor, state.delivered), (pair(1, 1), pair(3, 2)));
     assert!(state.pending.iter().map(|(seq, pending)| (*seq, pending.sequence)).eq([(2, 4)]));
-    assert!(state.redelivered.is_empty());
+    assert_eq!(state.redelivered, [(1, 1)].into());
 }
 
 fn times_to_come() {

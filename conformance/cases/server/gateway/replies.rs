@@ -25,6 +25,7 @@ async fn new_subscriptions_have_a_way_back(cx: Cx) {
     let port = listener.local_addr().unwrap().port();
     let server = member(&cx, "A", &[("B", port)], "").await;
     let mut other = called(&listener, "B", json!({})).await;
+    connected(&server, 1, 0).await;
     let mut client = server.raw_connected().await;
     client.send("SUB inbox.* 1\r\nPUB foo inbox.1 2\r\nok\r\n").await;
     let mut request = async || loop {

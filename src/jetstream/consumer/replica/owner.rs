@@ -138,6 +138,8 @@ impl Replica {
                 match entries::decode(item.data) {
                     Some(Entry::Update(update)) => {
                         is_reset |= matches!(update, Update::Reset(_));
+                        // Until its start was committed, the consumer held back earlier messages.
+                        is_reset |= !agreed.is_in_log && matches!(update, Update::Begins(2..));
                         agreed.update(update, &mut done);
                     }
                     Some(Entry::Request(reply)) => _ = agreed.requests.insert(reply.into()),
