@@ -10,7 +10,7 @@ crate::cases! {
     "server/jetstream_test.go",
     wire the_log_says_what_starts => [],
     wire temporary_if_none_is_named => [],
-    wire a_full_disk_ends_jetstream_only => [],
+    better a_full_disk_ends_jetstream_only => "disk-failed",
     better every_deletion_has_its_advisory => "deletion-advisory",
     wire no_folder_no_start => [],
     wire accounts_from_before_there_was_a_folder => ["TestJetStreamStoreDirectoryFix"],
@@ -110,7 +110,7 @@ async fn accounts_from_before_there_was_a_folder(cx: Cx) {
 
 async fn a_full_disk_ends_jetstream_only(cx: Cx) {
     let server = cx.server(ON).await;
-    ["space", "out of"].into_iter().for_each(|text| server.allow_errors(text));
+    ["space", "out of", "stream '$G > S'"].into_iter().for_each(|text| server.allow_errors(text));
     let mut js = Js::new(&server).await;
     js.create("S", json!({"max_bytes": 100_000})).await;
     let second_block = cx.dir().join("js/jetstream/$G/streams/S/msgs/2.blk");
@@ -118,7 +118,11 @@ async fn a_full_disk_ends_jetstream_only(cx: Cx) {
     for _ in 0..3 {
         js.send("S", "", "", &"x".repeat(30_000)).await;
     }
-    eventually(PATIENCE, async || server.json("/jsz").await["disabled"] == true).await;
+    if cx.on_upstream() {
+        server.log_line("critical write error").await;
+    } else {
+        eventually(PATIENCE, async || server.json("/jsz").await["disabled"] == true).await;
+    }
     let mut client = server.raw_connected().await;
     client.send("SUB core 1\r\nPUB core 2\r\nok\r\n").await;
     assert_eq!(client.read_msg().await.payload, "ok");
