@@ -1,6 +1,6 @@
 //! Unacknowledged messages survive updates, purges and restarts; acknowledged ones do not.
 
-use super::client::{Js, SECOND, payloads, start};
+use super::client::{Js, SECOND, payloads, start, status};
 use crate::Cx;
 use crate::kit::{PATIENCE, Server, eventually};
 use rustix::process::Signal;
@@ -13,6 +13,7 @@ crate::cases! {
     wire finished_work_stays_gone_after_a_kill => [],
     wire a_purge_skips_no_last_message_of_another_subject => [],
     wire an_overflow_request_gets_the_backlog_once_it_is_long => [],
+    wire a_held_up_no_wait_request_ends_at_its_heartbeat => [],
     wire the_largest_numbers_do_no_harm => [],
 }
 
@@ -95,6 +96,16 @@ async fn an_overflow_request_gets_the_backlog_once_it_is_long(cx: Cx) {
     }
     other.send("PUB s.a 0\r\n\r\nPUB s.a 0\r\n\r\n").await;
     assert_eq!(js.msg().await.payload, "work");
+}
+
+async fn a_held_up_no_wait_request_ends_at_its_heartbeat(cx: Cx) {
+    let (_server, mut js) = work_queue(&cx, json!({"max_ack_pending": 1})).await;
+    js.publish("s.a", &["1", "2"]).await;
+    let request =
+        json!({"batch": 2, "no_wait": true, "expires": 5 * SECOND, "idle_heartbeat": SECOND / 2});
+    js.pull("S", "C", request).await;
+    assert_eq!(js.msg().await.payload, "1");
+    assert!(status(&js.msg().await).contains("404"));
 }
 
 async fn the_largest_numbers_do_no_harm(cx: Cx) {

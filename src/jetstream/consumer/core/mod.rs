@@ -587,7 +587,8 @@ impl Core {
         self.unpin_late(now, out);
         self.beat(now, out);
         if self.requests.next_due().is_some_and(|at| at <= now) {
-            self.requests.sweep(now, false, &self.idle(), out);
+            // As upstream, a heartbeat ends `no_wait` requests that `max_ack_pending` holds up.
+            self.requests.sweep(now, self.rest == Rest::AckPending, &self.idle(), out);
         }
     }
 }
