@@ -84,6 +84,7 @@ async fn pid_file_on_a_read_only_root(cx: Cx) {
 }
 
 async fn store_on_a_read_only_root(cx: Cx) {
+    crate::exercises!("config_keys", "jetstream|store");
     let exit = cx.container().config("jetstream { store_dir: / }").with(hardened).run().await;
     assert_eq!(exit.code, Some(1));
     let line = "could not create storage directory - mkdir /jetstream: read-only file system";

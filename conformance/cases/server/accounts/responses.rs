@@ -178,6 +178,7 @@ async fn events_of_the_system_are_imported(cx: Cx) {
 }
 
 async fn each_request_of_a_burst_is_served_or_refused(cx: Cx) {
+    crate::exercises!("gap_areas", "9.4");
     let config = "accounts {
         A { users: [{user: a, password: a}], exports: [{service: 'do.*'}] }
         B { users: [{user: b, password: b}], imports: [{service: {account: A, subject: 'do.*'}}] } }";

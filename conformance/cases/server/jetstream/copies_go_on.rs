@@ -20,6 +20,7 @@ async fn reaches(js: &mut Js, stream: &str, last_seq: u64) {
 }
 
 async fn after_a_purge_and_a_kill(cx: Cx) {
+    crate::exercises!("js_api", "$JS.API.STREAM.PURGE.*");
     let mut server = cx.server(ON).await;
     let mut js = Js::new(&server).await;
     js.create("S", json!({})).await;
@@ -38,6 +39,7 @@ async fn after_a_purge_and_a_kill(cx: Cx) {
 }
 
 async fn after_a_message_that_can_never_fit(cx: Cx) {
+    crate::exercises!("gap_areas", "4.2");
     let server = cx.server(ON).await;
     let mut js = Js::new(&server).await;
     js.create("S", json!({})).await;
@@ -49,6 +51,7 @@ async fn after_a_message_that_can_never_fit(cx: Cx) {
 }
 
 async fn with_a_transform_of_every_subject(cx: Cx) {
+    crate::exercises!("gap_areas", "4.1");
     let server = cx.server(ON).await;
     let mut js = Js::new(&server).await;
     js.create("S", json!({})).await;
@@ -60,6 +63,7 @@ async fn with_a_transform_of_every_subject(cx: Cx) {
 }
 
 async fn answering_direct_gets_for_another_account(cx: Cx) {
+    crate::exercises!("js_api", "$JS.API.DIRECT.GET.*");
     let accounts = "accounts {
         A { jetstream: on, users: [{user: a, password: a}], exports: [
             {service: '$JS.API.CONSUMER.>'}, {stream: 'to.>'}] }
@@ -78,6 +82,7 @@ async fn answering_direct_gets_for_another_account(cx: Cx) {
 }
 
 async fn a_schedule_from_a_batch_leaves_no_open_batch(cx: Cx) {
+    crate::exercises!("js_api", "$JS.API.STREAM.CREATE.*");
     let mut server = cx.server(ON).await;
     let mut js = Js::new(&server).await;
     let config = json!({"subjects": ["s.*"], "allow_atomic": true, "allow_msg_schedules": true});

@@ -108,6 +108,7 @@ impl Restoring {
 
 /// The first consumer must not deliver while its acks would find no stream yet.
 async fn consumers_take_their_first_ack(cx: Cx) {
+    crate::exercises!("gap_areas", "4.7");
     let server = cx.server(ON).await;
     let mut js = Js::new(&server).await;
     js.keep_folder().await;
@@ -131,6 +132,7 @@ async fn consumers_take_their_first_ack(cx: Cx) {
 }
 
 async fn not_onto_subjects_that_were_taken_meanwhile(cx: Cx) {
+    crate::exercises!("gap_areas", "4.7");
     let server = cx.server(ON).await;
     let mut js = Js::new(&server).await;
     let config = json!({"name": "S", "subjects": ["s"], "storage": "file"});

@@ -100,6 +100,7 @@ async fn others_survive_a_kill(cx: Cx) {
 }
 
 async fn with_a_marker_after_a_kill(cx: Cx) {
+    crate::exercises!("js_api", "$JS.API.STREAM.CREATE.*");
     let mut server = cx.server(ON).await;
     let mut js = Js::new(&server).await;
     js.create("S", json!({"max_age": SECOND_NS, "subject_delete_marker_ttl": SECOND_NS})).await;

@@ -19,6 +19,7 @@ async fn crash(servers: &mut Cluster) {
 }
 
 async fn a_replayed_purge_spares_later_messages(cx: Cx) {
+    crate::exercises!("js_api", "$JS.API.STREAM.PURGE.*");
     let mut servers = cluster(&cx, 3).await;
     let js = servers.js(0).await;
     js.stream("S", 3, json!({})).await;
@@ -32,6 +33,7 @@ async fn a_replayed_purge_spares_later_messages(cx: Cx) {
 }
 
 async fn acks_with_flow_control_need_a_quorum(cx: Cx) {
+    crate::exercises!("gap_areas", "3.5");
     let mut servers = cluster(&cx, 3).await;
     let js = servers.js(0).await;
     js.stream("S", 3, json!({})).await;

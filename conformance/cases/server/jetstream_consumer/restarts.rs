@@ -46,6 +46,7 @@ fn positions(info: &Value) -> [u64; 4] {
 }
 
 async fn a_long_nak_delay_goes_on(cx: Cx) {
+    crate::exercises!("gap_areas", "3.3");
     let (mut server, mut js) = start(&cx).await;
     js.stream("TEST", &["foo"], json!({})).await;
     js.publish("foo", &["delayed", "due"]).await;

@@ -29,6 +29,7 @@ async fn stored(js: &mut Js) -> Value {
 }
 
 async fn a_new_filter_removes_no_work(cx: Cx) {
+    crate::exercises!("gap_areas", "4.6");
     let (_server, mut js) = work_queue(&cx, json!({"filter_subject": "s.a"})).await;
     js.publish("s.b", &["1", "2", "3"]).await;
     js.pull("S", "C", json!({"batch": 1, "expires": SECOND / 10})).await;
@@ -38,6 +39,7 @@ async fn a_new_filter_removes_no_work(cx: Cx) {
 }
 
 async fn failed_work_stays_until_it_is_acked(cx: Cx) {
+    crate::exercises!("gap_areas", "3.9");
     let (mut server, mut js) = work_queue(&cx, json!({"max_deliver": 2})).await;
     js.publish("s.a", &["done", "late", "failed"]).await;
     let first = js.fetch("S", "C", 3).await;
@@ -55,6 +57,7 @@ async fn failed_work_stays_until_it_is_acked(cx: Cx) {
 }
 
 async fn finished_work_stays_gone_after_a_kill(cx: Cx) {
+    crate::exercises!("gap_areas", "4.6");
     let (mut server, mut js) = work_queue(&cx, json!({})).await;
     js.publish("s.a", &["1", "2", "3"]).await;
     for msg in js.fetch("S", "C", 2).await {
@@ -69,6 +72,7 @@ async fn finished_work_stays_gone_after_a_kill(cx: Cx) {
 }
 
 async fn a_purge_skips_no_last_message_of_another_subject(cx: Cx) {
+    crate::exercises!("js_api", "$JS.API.STREAM.PURGE.*");
     let (_server, mut js) = start(&cx).await;
     js.stream("S", &["s.*"], json!({})).await;
     for key in ["a", "b", "c", "z", "z"] {
@@ -86,6 +90,7 @@ async fn a_purge_skips_no_last_message_of_another_subject(cx: Cx) {
 }
 
 async fn an_overflow_request_gets_the_backlog_once_it_is_long(cx: Cx) {
+    crate::exercises!("gap_areas", "3.6");
     let config = json!({"priority_policy": "overflow", "priority_groups": ["G"]});
     let (server, mut js) = work_queue(&cx, config).await;
     js.pull("S", "C", json!({"batch": 1, "group": "G", "min_pending": 3})).await;
@@ -99,6 +104,7 @@ async fn an_overflow_request_gets_the_backlog_once_it_is_long(cx: Cx) {
 }
 
 async fn a_held_up_no_wait_request_ends_at_its_heartbeat(cx: Cx) {
+    crate::exercises!("js_api", "$JS.API.CONSUMER.MSG.NEXT.*.*");
     let (_server, mut js) = work_queue(&cx, json!({"max_ack_pending": 1})).await;
     js.publish("s.a", &["1", "2"]).await;
     let request =
@@ -109,6 +115,7 @@ async fn a_held_up_no_wait_request_ends_at_its_heartbeat(cx: Cx) {
 }
 
 async fn the_largest_numbers_do_no_harm(cx: Cx) {
+    crate::exercises!("js_api", "$JS.API.CONSUMER.MSG.NEXT.*.*");
     let (_server, mut js) = work_queue(&cx, json!({"max_ack_pending": 1})).await;
     js.publish("s.a", &["1", "2"]).await;
     js.fetch("S", "C", 1).await;

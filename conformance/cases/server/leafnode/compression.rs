@@ -61,6 +61,7 @@ async fn mode(server: &Server, account: &str) -> String {
 }
 
 async fn new_leaf_nodes_get_the_reloaded_mode(cx: Cx) {
+    crate::exercises!("config_keys", "leafnodes|compression");
     let port = crate::kit::free_port();
     let config = |mode| format!("leafnodes {{ listen: '127.0.0.1:{port}', compression: {mode} }}");
     let hub = cx.server(&config("s2_fast")).await;

@@ -35,6 +35,7 @@ async fn gets_if(client: &mut Client, gets: bool, payload: &str) {
 }
 
 async fn a_star_in_a_topic_reveals_no_retained_message(cx: Cx) {
+    crate::exercises!("gap_areas", "6.5");
     let server = cx.server(&users("a.secret")).await;
     let all = Hello::new("").user("all", "p");
     let (mut writer, _) = all.clone().connect(&server).await;
@@ -48,6 +49,7 @@ async fn a_star_in_a_topic_reveals_no_retained_message(cx: Cx) {
 }
 
 async fn a_refused_subscription_keeps_its_messages(cx: Cx) {
+    crate::exercises!("gap_areas", "6.1");
     let server = cx.server(&users("t")).await;
     server.allow_errors("ubscri");
     let device = |user| Hello::new("device").keep().user(user, "p").connect(&server);
@@ -61,6 +63,7 @@ async fn a_refused_subscription_keeps_its_messages(cx: Cx) {
 }
 
 async fn packets_before_a_quick_close_count(cx: Cx) {
+    crate::exercises!("mqtt_surface", "packet|PINGREQ");
     let server = broker(&cx, "").await;
     let mut reader = Client::connect(&server, "reader").await;
     reader.subscribe(&[("t", 0)]).await;

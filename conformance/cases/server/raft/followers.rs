@@ -27,6 +27,7 @@ crate::cases! {
 }
 
 fn a_catch_up_ends_when_its_leader_dies() {
+    crate::exercises!("raft_wire", "message|append entry");
     let mut node = Node::among(&[NATS0, NATS1]);
     node.live(&heartbeat((NATS0, 1, 0), (1, 5)));
     node.caught_up(&super::node::again(&message((NATS0, 1, 0), (0, 0)), 1));
