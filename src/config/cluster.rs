@@ -2,12 +2,11 @@
 
 use super::authorization::{self, Authorization, check_subjects};
 use super::go::{Plain, quote};
-use super::options::{Options, auth_timeout, default_to};
-use super::read::{ConfigError, Cx, Item, Listen, entries, listen};
-use super::{Secret, WriteTimeoutPolicy, tls, url};
+use super::options::{Options, default_to};
+use super::read::{ConfigError, Cx, Item, entries};
+use super::{Secret, WriteTimeoutPolicy, listener, tls, url};
 use crate::auth::users::{Permissions, SubjectPermission};
 use crate::base::duration::GoDuration;
-use crate::base::limits;
 use crate::conf::ValueKind;
 use crate::tls::TlsOptions;
 use std::time::Duration;
@@ -83,9 +82,12 @@ impl ClusterOptions {
         if self.port == 0 && self.listen_str.is_empty() {
             return;
         }
-        default_to(&mut self.host, limits::DEFAULT_HOST.to_owned());
-        default_to(&mut self.tls_timeout, limits::TLS_TIMEOUT);
-        default_to(&mut self.auth_timeout, auth_timeout(&self.tls, self.tls_timeout));
+        listener::fill_defaults(
+            &mut self.host,
+            &self.tls,
+            &mut self.tls_timeout,
+            &mut self.auth_timeout,
+        );
         default_to(&mut self.pool_size, 3);
         if let Some(name) = system_account
             && self.pool_size > 0
@@ -113,9 +115,7 @@ fn field(entry: Item<'_>, options: &mut Options, cx: &mut Cx<'_>) -> Result<(), 
     let cluster = &mut options.cluster;
     match entry.key().as_str() {
         "name" => cluster.name = entry.name_of("cluster")?,
-        "listen" => Listen { host: cluster.host, port: cluster.port } = listen(entry)?,
-        "port" => cluster.port = entry.integer()?,
-        "host" | "net" => cluster.host = entry.text()?,
+        _ if listener::read_address(entry, &mut cluster.host, &mut cluster.port)? => {}
         "authorization" => authorize(entry, cluster, cx)?,
         "routes" => options.routes = url::list(entry, "route", cx)?,
         "tls" => {

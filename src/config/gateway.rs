@@ -2,10 +2,8 @@
 
 use super::cluster::single_user;
 use super::go::Plain;
-use super::options::{auth_timeout, default_to};
-use super::read::{ConfigError, Cx, Item, Listen, entries, listen};
-use super::{Secret, Url, WriteTimeoutPolicy, tls, url};
-use crate::base::limits;
+use super::read::{ConfigError, Cx, Item, entries};
+use super::{Secret, Url, WriteTimeoutPolicy, listener, tls, url};
 use crate::tls::TlsOptions;
 use std::time::Duration;
 
@@ -63,9 +61,12 @@ impl GatewayOptions {
         if self.port == 0 {
             return;
         }
-        default_to(&mut self.host, limits::DEFAULT_HOST.to_owned());
-        default_to(&mut self.tls_timeout, limits::TLS_TIMEOUT);
-        default_to(&mut self.auth_timeout, auth_timeout(&self.tls, self.tls_timeout));
+        listener::fill_defaults(
+            &mut self.host,
+            &self.tls,
+            &mut self.tls_timeout,
+            &mut self.auth_timeout,
+        );
     }
 }
 
@@ -85,9 +86,7 @@ fn field(
 ) -> Result<(), ConfigError> {
     match entry.key().as_str() {
         "name" => gateway.name = entry.name_of("gateway")?,
-        "listen" => Listen { host: gateway.host, port: gateway.port } = listen(entry)?,
-        "port" => gateway.port = entry.integer()?,
-        "host" | "net" => gateway.host = entry.text()?,
+        _ if listener::read_address(entry, &mut gateway.host, &mut gateway.port)? => {}
         "authorization" => {
             let auth = single_user(entry, "Gateway", cx)?;
             gateway.username = auth.user;

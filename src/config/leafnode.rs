@@ -4,9 +4,9 @@ use super::authorization;
 use super::cluster::{CompressionOptions, compression};
 use super::go::{Plain, quote};
 use super::keys::{self, Role};
-use super::options::{Options, auth_timeout, default_to};
-use super::read::{ConfigError, Cx, Item, Listen, entries, listen};
-use super::{Secret, Url, WriteTimeoutPolicy, tls, url};
+use super::options::{Options, default_to};
+use super::read::{ConfigError, Cx, Item, entries};
+use super::{Secret, Url, WriteTimeoutPolicy, listener, tls, url};
 use crate::auth::users::User;
 use crate::base::duration::GoDuration;
 use crate::base::limits;
@@ -145,9 +145,12 @@ impl LeafNodeOptions {
     /// Sets default values.
     pub(super) fn fill_defaults(&mut self) {
         if self.port != 0 {
-            default_to(&mut self.host, limits::DEFAULT_HOST.to_owned());
-            default_to(&mut self.tls_timeout, limits::TLS_TIMEOUT);
-            default_to(&mut self.auth_timeout, auth_timeout(&self.tls, self.tls_timeout));
+            listener::fill_defaults(
+                &mut self.host,
+                &self.tls,
+                &mut self.tls_timeout,
+                &mut self.auth_timeout,
+            );
             default_to(&mut self.compression.mode, "s2_auto".to_owned());
         }
         for remote in &mut self.remotes {
@@ -173,9 +176,7 @@ pub(super) fn parse(
 fn field(entry: Item<'_>, options: &mut Options, cx: &mut Cx<'_>) -> Result<(), ConfigError> {
     let leaf = &mut options.leafnode;
     match entry.key().as_str() {
-        "listen" => Listen { host: leaf.host, port: leaf.port } = listen(entry)?,
-        "port" => leaf.port = entry.integer()?,
-        "host" | "net" => leaf.host = entry.text()?,
+        _ if listener::read_address(entry, &mut leaf.host, &mut leaf.port)? => {}
         "authorization" => {
             let auth = authorization::leaf_block(entry, cx)?;
             leaf.username = auth.user;

@@ -17,6 +17,7 @@ pub mod http_authorization;
 pub mod jetstream;
 mod keys;
 pub mod leafnode;
+pub(crate) mod listener;
 pub mod mqtt;
 pub mod operator;
 pub mod options;

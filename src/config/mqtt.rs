@@ -1,7 +1,7 @@
 //! The `mqtt {}` block.
 
-use super::read::{ConfigError, Cx, Item, Listen, listen};
-use super::{Secret, authorization, tls};
+use super::read::{ConfigError, Cx, Item};
+use super::{Secret, authorization, listener, tls};
 use crate::tls::TlsOptions;
 use std::time::Duration;
 
@@ -68,9 +68,7 @@ pub(super) fn parse(
 
 fn field(entry: Item<'_>, mqtt: &mut MqttOptions, cx: &mut Cx<'_>) -> Result<(), ConfigError> {
     match entry.key().as_str() {
-        "listen" => Listen { host: mqtt.host, port: mqtt.port } = listen(entry)?,
-        "port" => mqtt.port = entry.integer()?,
-        "host" | "net" => mqtt.host = entry.text()?,
+        _ if listener::read_address(entry, &mut mqtt.host, &mut mqtt.port)? => {}
         "tls" => {
             (mqtt.tls, mqtt.tls_timeout) = tls::timed_block(entry, tls::Context::Client, cx)?;
         }

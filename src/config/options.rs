@@ -346,14 +346,17 @@ impl Options {
 
     /// Sets upstream's defaults where nothing is configured. Go: setBaselineOptions.
     pub fn fill_defaults(&mut self) {
-        default_to(&mut self.host, limits::DEFAULT_HOST.to_owned());
+        super::listener::fill_defaults(
+            &mut self.host,
+            &self.tls,
+            &mut self.tls_timeout,
+            &mut self.auth_timeout,
+        );
         default_to(&mut self.http_host, self.host.clone());
         default_to(&mut self.port, i64::from(limits::DEFAULT_PORT));
         default_to(&mut self.max_conn, limits::MAX_CONNECTIONS as i64);
         default_to(&mut self.ping_interval, limits::PING_INTERVAL);
         default_to(&mut self.max_pings_out, limits::PING_MAX_OUT as i64);
-        default_to(&mut self.tls_timeout, limits::TLS_TIMEOUT);
-        default_to(&mut self.auth_timeout, auth_timeout(&self.tls, self.tls_timeout));
         default_to(&mut self.max_control_line, limits::MAX_CONTROL_LINE as i32);
         default_to(&mut self.max_payload, limits::MAX_PAYLOAD as i32);
         default_to(&mut self.max_pending, limits::MAX_PENDING as i64);
@@ -440,13 +443,5 @@ impl fmt::Debug for Options {
 pub(super) fn default_to<T: Default + PartialEq>(slot: &mut T, value: T) {
     if *slot == T::default() {
         *slot = value;
-    }
-}
-
-/// Default time to authenticate. With TLS it includes the handshake. Go: getDefaultAuthTimeout.
-pub(super) fn auth_timeout(tls: &Option<TlsOptions>, tls_timeout: Duration) -> Duration {
-    match tls {
-        Some(_) => tls_timeout + Duration::from_secs(1),
-        None => limits::AUTH_TIMEOUT,
     }
 }

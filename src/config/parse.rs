@@ -151,13 +151,9 @@ fn top_level(item: Item<'_>, options: &mut Options, cx: &mut Cx<'_>) -> Result<(
 /// Reads names, listeners and files.
 fn simple(key: &str, item: Item<'_>, options: &mut Options) -> Result<bool, ConfigError> {
     match key {
-        "listen" => {
-            Listen { host: options.host, port: options.port } = listen(item)?;
-        }
+        _ if super::listener::read_address(item, &mut options.host, &mut options.port)? => {}
         "client_advertise" => options.client_advertise = item.text()?,
-        "port" => options.port = item.integer()?,
         "server_name" => options.server_name = item.name_of("server")?,
-        "host" | "net" => options.host = item.text()?,
         "http" => {
             Listen { host: options.http_host, port: options.http_port } = listen(item)?;
         }

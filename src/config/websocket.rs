@@ -1,7 +1,7 @@
 //! The `websocket {}` block.
 
-use super::read::{ConfigError, Cx, Item, Listen, entries, listen};
-use super::{Secret, authorization, tls};
+use super::read::{ConfigError, Cx, Item, entries};
+use super::{Secret, authorization, listener, tls};
 use crate::base::duration::GoDuration;
 use crate::conf::ValueKind;
 use crate::tls::TlsOptions;
@@ -71,9 +71,7 @@ pub(super) fn parse(
 
 fn field(entry: Item<'_>, ws: &mut WebsocketOptions, cx: &mut Cx<'_>) -> Result<(), ConfigError> {
     match entry.key().as_str() {
-        "listen" => Listen { host: ws.host, port: ws.port } = listen(entry)?,
-        "port" => ws.port = entry.integer()?,
-        "host" | "net" => ws.host = entry.text()?,
+        _ if listener::read_address(entry, &mut ws.host, &mut ws.port)? => {}
         "advertise" => ws.advertise = entry.text()?,
         "no_tls" => ws.no_tls = entry.boolean()?,
         "tls" => ws.tls = Some(tls::block(entry, tls::Context::Client, cx)?),

@@ -4,6 +4,7 @@ use crate::auth::authenticator::Authenticator;
 use crate::auth::permissions::CheckerIds;
 use crate::auth::users::ConnectionType;
 use crate::config::accounts::AccountOptions;
+use crate::config::listener::ListenerKind;
 use crate::config::options::{Options, WriteTimeoutPolicy};
 use crate::tls::{ServerTls, TlsOptions};
 use crate::wire::info::Info;
@@ -87,12 +88,12 @@ impl Settings {
 
     /// The time that a connection of this type has to authenticate.
     pub fn auth_timeout_for(&self, connection: ConnectionType) -> Duration {
-        let own = match connection {
-            ConnectionType::Websocket => self.options.websocket.auth_timeout,
-            ConnectionType::Mqtt | ConnectionType::MqttWs => self.options.mqtt.auth_timeout,
-            _ => Duration::ZERO,
+        let kind = match connection {
+            ConnectionType::Websocket => ListenerKind::Websocket,
+            ConnectionType::Mqtt | ConnectionType::MqttWs => ListenerKind::Mqtt,
+            _ => ListenerKind::Client,
         };
-        if own.is_zero() { self.options.auth_timeout } else { own }
+        self.options.listener(kind).auth_timeout
     }
 
     /// The parser's limits for a connection with or without headers.

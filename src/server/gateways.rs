@@ -1,8 +1,9 @@
 //! The gateway listener and outbound gateways.
 
-use super::listeners::host_port;
+use super::listeners::{advertised, host_port};
 use super::{Server, StartError};
 use crate::broker::return_path::ReturnPath;
+use crate::config::listener::ListenerKind;
 use crate::config::options::Options;
 use crate::conn::gateway::{self, Gateways};
 use crate::conn::trace::PROTO;
@@ -24,9 +25,7 @@ impl Server {
         let gateway = &options.gateway;
         gateways.load_tls(&self.0.env, gateway)?;
         self.staple_gateways().await?;
-        let bound = self.listen(&gateway.host, gateway.port).await;
-        let (listener, addr) =
-            bound.map_err(|problem| StartError::Gateway { port: gateway.port, problem })?;
+        let (listener, addr) = self.bind(options.listener(ListenerKind::Gateway)).await?;
         let at = host_port(&gateway.host, addr.port());
         log.info(format_args!("Gateway name is {}", gateway.name));
         log.info(format_args!("Listening for gateways connections on {at}"));
@@ -57,14 +56,10 @@ impl Server {
     /// The INFO for other clusters.
     fn gateway_info(&self, options: &Options, port: i64) -> Result<ServerInfo, StartError> {
         let (client, gateway) = (self.0.ctx.info.load(), &options.gateway);
-        let (mut host, mut port) = (gateway.host.clone(), port);
-        if !gateway.advertise.is_empty() {
-            let told = crate::base::text::parse_host_port(&gateway.advertise, port);
-            (host, port) = told.map_err(|e| StartError::GatewayAdvertise {
-                text: gateway.advertise.clone(),
-                problem: e.to_string(),
-            })?;
-        } else if host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()) {
+        let (mut host, port) = advertised(options.listener(ListenerKind::Gateway), port)?;
+        if gateway.advertise.is_empty()
+            && host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
+        {
             match self.global_addresses().first() {
                 Some(ip) => host = ip.to_string(),
                 None => self.0.log.error(format_args!(

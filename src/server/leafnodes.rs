@@ -1,12 +1,13 @@
 //! The leaf node listener and outbound connections to hubs.
 
-use super::listeners::host_port;
+use super::listeners::{advertised, host_port};
 use super::{Server, StartError};
 use crate::auth::authenticator::{Authenticator, Policy};
 use crate::auth::directory::Directory;
 use crate::auth::permissions::CheckerIds;
 use crate::auth::users::{NkeyUser, User};
 use crate::config::leafnode::LeafNodeOptions;
+use crate::config::listener::ListenerKind;
 use crate::config::options::Options;
 use crate::conn::compression;
 use crate::conn::leaf;
@@ -62,16 +63,14 @@ impl Server {
         let (options, log) = (self.options(), &self.0.log);
         let leafnode = &options.leafnode;
         if leafnode.port != 0 {
-            let bound = self.listen(&leafnode.host, leafnode.port).await;
-            let (listener, addr) =
-                bound.map_err(|problem| StartError::Leafnode { port: leafnode.port, problem })?;
+            let (listener, addr) = self.bind(options.listener(ListenerKind::Leafnode)).await?;
             let at = host_port(&leafnode.host, addr.port());
             log.info(format_args!("Listening for leafnode connections on {at}"));
             if let Some(tls) = &leafnode.tls {
                 leafs.tls.store(Some(Arc::new(load_server_config(&self.0.env, tls)?)));
             }
             let _ = leafs.port.set(addr.port());
-            leafs.info.store(Arc::new(self.leafnode_info(leafnode, i64::from(addr.port()))?));
+            leafs.info.store(Arc::new(self.leafnode_info(&options, i64::from(addr.port()))?));
             self.accept_on(listener, "Leafnode", leaf::accept);
         }
         let blocks = leafnode.remotes.iter().filter_map(|remote| remote.tls.as_ref());
@@ -111,20 +110,12 @@ impl Server {
     }
 
     /// The INFO for leaf nodes.
-    fn leafnode_info(
-        &self,
-        leafnode: &LeafNodeOptions,
-        port: i64,
-    ) -> Result<ServerInfo, StartError> {
+    fn leafnode_info(&self, options: &Options, port: i64) -> Result<ServerInfo, StartError> {
         let client = self.0.ctx.info.load();
-        let (mut host, mut port) = (leafnode.host.clone(), port);
-        if !leafnode.advertise.is_empty() {
-            let told = crate::base::text::parse_host_port(&leafnode.advertise, port);
-            (host, port) = told.map_err(|e| StartError::LeafnodeAdvertise {
-                text: leafnode.advertise.clone(),
-                problem: e.to_string(),
-            })?;
-        } else if host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
+        let leafnode = &options.leafnode;
+        let (mut host, port) = advertised(options.listener(ListenerKind::Leafnode), port)?;
+        if leafnode.advertise.is_empty()
+            && host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
             && let Some(ip) = self.global_addresses().first()
         {
             host = ip.to_string();

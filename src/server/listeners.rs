@@ -4,8 +4,7 @@ use super::{Server, StartError};
 use crate::base::fs::reason;
 use crate::base::net::{Listener, Stream};
 use crate::base::tasks::panics;
-use crate::base::text::parse_host_port;
-use crate::config::options::Options;
+use crate::config::listener::{ListenerKind, ListenerOptions};
 use crate::conn::{Context, client, mqtt, websocket};
 use crate::monitor::Port;
 use crate::wire::info::Info;
@@ -30,17 +29,14 @@ impl Server {
         if options.dont_listen {
             return Ok(());
         }
-        let bound = self.listen(&options.host, options.port).await;
-        let (listener, addr) = bound.map_err(|problem| StartError::Listen {
-            hostport: host_port(&options.host, if options.port == -1 { 0 } else { options.port }),
-            problem,
-        })?;
+        let block = options.listener(ListenerKind::Client);
+        let (listener, addr) = self.bind(block).await?;
         self.0.monitor.set_accepting(true);
         self.announce(addr.port());
         let mut info = Info::clone(&self.0.ctx.info.load());
-        (info.host, info.port) = told_address(&options, i64::from(addr.port()))?;
-        if options.client_advertise.is_empty() && addr.ip().is_unspecified() {
-            self.list_addresses(&options.host);
+        (info.host, info.port) = advertised(block, i64::from(addr.port()))?;
+        if block.advertise.is_empty() && addr.ip().is_unspecified() {
+            self.list_addresses(block.host);
         }
         self.0.ctx.info.store(info.into());
         self.0.addresses.lock().client = Some(addr);
@@ -51,27 +47,25 @@ impl Server {
     /// Opens the port for WebSocket, if one is configured.
     pub(super) async fn listen_for_websocket(&self) -> Result<(), StartError> {
         let options = self.options();
-        let block = &options.websocket;
+        let block = options.listener(ListenerKind::Websocket);
         if block.port == 0 {
             return Ok(());
         }
-        let bound = self.listen(&block.host, block.port).await;
-        let (listener, addr) = bound.map_err(StartError::ListenWebsocket)?;
+        let (listener, addr) = self.bind(block).await?;
         let port = addr.port();
-        let (host, tls) = (block.host.clone(), block.tls.is_some());
+        let (host, tls) = (block.host.to_owned(), block.tls.is_some());
         let mut told = websocket::Listener { host, port, tls, connect_urls: Vec::new() };
-        let (log, at) = (&self.0.log, host_port(&block.host, port));
+        let (log, at) = (&self.0.log, host_port(block.host, port));
         log.info(format_args!("Listening for websocket clients on {}://{at}", told.scheme()));
         if !told.tls {
             let text = "Websocket not configured with TLS. DO NOT USE IN PRODUCTION!";
             log.warn(format_args!("{text}"));
         }
         told.connect_urls = if !block.advertise.is_empty() {
-            let (host, port) = parse_host_port(&block.advertise, i64::from(port))
-                .map_err(|e| StartError::AdvertiseWebsocket(e.to_string()))?;
+            let (host, port) = advertised(block, i64::from(port))?;
             vec![host_port(&host, port)]
         } else if addr.ip().is_unspecified() {
-            let ips = self.list_addresses(&block.host).into_iter();
+            let ips = self.list_addresses(block.host).into_iter();
             ips.map(|ip| SocketAddr::new(ip, port).to_string()).collect()
         } else {
             vec![at]
@@ -86,18 +80,36 @@ impl Server {
     /// Opens the port for MQTT, if one is configured.
     pub(super) async fn listen_for_mqtt(&self) -> Result<(), StartError> {
         let options = self.options();
-        let block = &options.mqtt;
+        let block = options.listener(ListenerKind::Mqtt);
         if block.port == 0 {
             return Ok(());
         }
-        let bound = self.listen(&block.host, block.port).await;
-        let (listener, addr) = bound.map_err(StartError::ListenMqtt)?;
+        let (listener, addr) = self.bind(block).await?;
         let scheme = if block.tls.is_some() { "tls" } else { "mqtt" };
-        let at = host_port(&block.host, addr.port());
+        let at = host_port(block.host, addr.port());
         self.0.log.info(format_args!("Listening for MQTT clients on {scheme}://{at}"));
         self.0.ctx.mqtt.opened_at(addr.port());
         self.accept_on(listener, "MQTT", mqtt::serve);
         Ok(())
+    }
+
+    /// Opens a listener; returns it with its address.
+    pub(super) async fn bind(
+        &self,
+        options: ListenerOptions<'_>,
+    ) -> Result<(Listener, SocketAddr), StartError> {
+        let ListenerOptions { kind, host, port, .. } = options;
+        self.listen(host, port).await.map_err(|problem| match kind {
+            ListenerKind::Client => {
+                let hostport = host_port(host, if port == -1 { 0 } else { port });
+                StartError::Listen { hostport, problem }
+            }
+            ListenerKind::Websocket => StartError::ListenWebsocket(problem),
+            ListenerKind::Mqtt => StartError::ListenMqtt(problem),
+            ListenerKind::Route => StartError::Cluster { port, problem },
+            ListenerKind::Gateway => StartError::Gateway { port, problem },
+            ListenerKind::Leafnode => StartError::Leafnode { port, problem },
+        })
     }
 
     /// Accepts connections from now on; `serve` serves each in a task of its own. Log lines call them
@@ -173,11 +185,7 @@ impl Server {
 
     /// Listens on a configured port; -1 lets the system choose one. Returns the listener and its
     /// address, or an error in upstream's words.
-    pub(super) async fn listen(
-        &self,
-        host: &str,
-        configured: i64,
-    ) -> Result<(Listener, SocketAddr), String> {
+    async fn listen(&self, host: &str, configured: i64) -> Result<(Listener, SocketAddr), String> {
         let wanted = match configured {
             -1 => 0,
             n => u16::try_from(n).map_err(|_| format!("listen tcp: address {n}: invalid port"))?,
@@ -258,14 +266,21 @@ impl Server {
     }
 }
 
-/// The address that INFO announces: `client_advertise`, or otherwise the host and the real port.
-pub(super) fn told_address(options: &Options, port: i64) -> Result<(String, i64), StartError> {
-    let text = &options.client_advertise;
-    if text.is_empty() {
-        return Ok((options.host.clone(), port));
-    }
-    parse_host_port(text, port)
-        .map_err(|e| StartError::Advertise { text: text.clone(), problem: e.to_string() })
+/// The address that INFO announces for a listener that is bound to `port`.
+pub(super) fn advertised(
+    options: ListenerOptions<'_>,
+    port: i64,
+) -> Result<(String, i64), StartError> {
+    options.advertised(port).map_err(|error| {
+        let (text, problem) = (options.advertise.to_owned(), error.to_string());
+        match options.kind {
+            ListenerKind::Client | ListenerKind::Mqtt => StartError::Advertise { text, problem },
+            ListenerKind::Websocket => StartError::AdvertiseWebsocket(problem),
+            ListenerKind::Route => StartError::ClusterAdvertise { text, problem },
+            ListenerKind::Gateway => StartError::GatewayAdvertise { text, problem },
+            ListenerKind::Leafnode => StartError::LeafnodeAdvertise { text, problem },
+        }
+    })
 }
 
 /// The resolver's error if no name server answers.

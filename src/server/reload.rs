@@ -4,6 +4,7 @@ use super::start::ListenersTls;
 use super::{Server, StartError, accounts, start};
 use crate::broker::CloseReason;
 use crate::config::diff::ReloadError as DiffError;
+use crate::config::listener::ListenerKind;
 use crate::config::options::Options;
 use crate::config::{self, ConfigErrors};
 use crate::conn::Settings;
@@ -190,7 +191,8 @@ impl Server {
         let before = self.0.ctx.info.load_full();
         let mut info = start::info(options, settings, &before.server_id, &before.server_name);
         let port = self.client_addr().map_or(before.port, |addr| i64::from(addr.port()));
-        (info.host, info.port) = super::listeners::told_address(options, port)?;
+        (info.host, info.port) =
+            super::listeners::advertised(options.listener(ListenerKind::Client), port)?;
         info.xkey.clone_from(&before.xkey);
         info.jetstream = before.jetstream;
         info.connect_urls.clone_from(&before.connect_urls);

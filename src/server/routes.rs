@@ -1,8 +1,9 @@
 //! The route listener and outbound routes.
 
-use super::listeners::host_port;
+use super::listeners::{advertised, host_port};
 use super::{Server, StartError};
 use crate::config::diff::ReloadError;
+use crate::config::listener::ListenerKind;
 use crate::config::options::Options;
 use crate::conn::route::{Audience, Routes};
 use crate::conn::trace;
@@ -45,9 +46,7 @@ impl Server {
                 "TLS certificate chain and hostname of solicited routes will not be verified. DO NOT USE IN PRODUCTION!"
             ));
         }
-        let bound = self.listen(&cluster.host, cluster.port).await;
-        let (listener, addr) =
-            bound.map_err(|problem| StartError::Cluster { port: cluster.port, problem })?;
+        let (listener, addr) = self.bind(options.listener(ListenerKind::Route)).await?;
         let at = host_port(&cluster.host, addr.port());
         log.info(format_args!("Listening for route connections on {at}"));
         self.0.addresses.lock().cluster = Some(addr);
@@ -111,15 +110,11 @@ impl Server {
         port: i64,
     ) -> Result<ServerInfo, StartError> {
         let cluster = &options.cluster;
-        let (mut host, mut port, mut ip) = (cluster.host.clone(), port, String::new());
-        if !cluster.advertise.is_empty() {
-            let told = crate::base::text::parse_host_port(&cluster.advertise, port);
-            (host, port) = told.map_err(|e| StartError::ClusterAdvertise {
-                text: cluster.advertise.clone(),
-                problem: e.to_string(),
-            })?;
-            ip = format!("nats-route://{}/", host_port(&host, port));
-        }
+        let (host, port) = advertised(options.listener(ListenerKind::Route), port)?;
+        let ip = match cluster.advertise.is_empty() {
+            true => String::new(),
+            false => format!("nats-route://{}/", host_port(&host, port)),
+        };
         let permissions = cluster.permissions.clone().unwrap_or_default();
         let (connect_urls, ws_connect_urls) = match cluster.no_advertise {
             true => (Vec::new(), Vec::new()),

@@ -43,6 +43,7 @@ use super::peer::pulse::Pulsing;
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::broker::endpoint::Owner;
 use crate::broker::{Account, CloseReason, Endpoint, Subscription};
+use crate::config::listener::ListenerKind;
 use crate::config::url::Url;
 use crate::model::ClientInfo;
 use crate::wire::server_info::ServerInfo;
@@ -99,8 +100,7 @@ impl Gateway {
         });
         let owner: Arc<dyn Owner> = gateway.clone();
         gateway.endpoint.set_owner(Arc::downgrade(&owner));
-        let block = &gateway.ctx.settings.load_full().options.gateway;
-        gateway.limit_output(block.write_deadline, block.write_timeout);
+        gateway.limit_output(ListenerKind::Gateway);
         gateway
     }
 

@@ -43,6 +43,7 @@ use crate::broker::interest::{Interest, Teller, Wish};
 use crate::broker::{Account, CloseReason, Endpoint, Kind, Subscription};
 use crate::config::cluster::CompressionOptions;
 use crate::config::leafnode::{LeafNodeOptions, RemoteLeaf};
+use crate::config::listener::ListenerKind;
 use crate::conn::client::Snapshot;
 use crate::model::ClientInfo;
 use crate::wire::server_info::{ServerInfo, line};
@@ -146,8 +147,7 @@ impl Leaf {
         });
         let owner: Arc<dyn Owner> = leaf.clone();
         leaf.endpoint.set_owner(Arc::downgrade(&owner));
-        let block = &leaf.ctx.settings.load_full().options.leafnode;
-        leaf.limit_output(block.write_deadline, block.write_timeout);
+        leaf.limit_output(ListenerKind::Leafnode);
         leaf
     }
 

@@ -22,6 +22,7 @@ use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::text::quote;
 use crate::broker::{CloseReason, Endpoint};
 use crate::config::WriteTimeoutPolicy;
+use crate::config::listener::ListenerKind;
 use crate::model::{ClientInfo, Time};
 use foreign::Foreign;
 use pulse::Pulse;
@@ -80,12 +81,13 @@ impl Connection {
         self.pulse.lock()
     }
 
-    /// Applies a block's `write_deadline` and `write_timeout`. Zero means the server's deadline.
-    pub(super) fn limit_output(&self, deadline: Duration, policy: WriteTimeoutPolicy) {
+    /// Applies a listener's `write_deadline` and `write_timeout`, also to outbound connections.
+    pub(super) fn limit_output(&self, kind: ListenerKind) {
         let options = &self.ctx.settings.load().options;
-        let deadline = if deadline.is_zero() { options.write_deadline } else { deadline };
+        let listener = options.listener(kind);
         let max_pending = usize::try_from(options.max_pending).unwrap_or(usize::MAX);
-        self.endpoint.out.configure(max_pending, deadline, policy != WriteTimeoutPolicy::Close);
+        let retries = listener.write_timeout != WriteTimeoutPolicy::Close;
+        self.endpoint.out.configure(max_pending, listener.write_deadline, retries);
     }
 
     /// Runs `serving`, closes the connection, and has `unregister` remove it from all tables, even

@@ -44,6 +44,7 @@ use crate::auth::permissions::Checker;
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::broker::endpoint::Owner;
 use crate::broker::{Account, CloseReason, Endpoint, Subscription};
+use crate::config::listener::ListenerKind;
 use crate::config::url::Url;
 use crate::model::ClientInfo;
 use crate::wire::server_info::ServerInfo;
@@ -132,8 +133,7 @@ impl Route {
         });
         let owner: Arc<dyn Owner> = route.clone();
         route.endpoint.set_owner(Arc::downgrade(&owner));
-        let block = &route.ctx.settings.load_full().options.cluster;
-        route.limit_output(block.write_deadline, block.write_timeout);
+        route.limit_output(ListenerKind::Route);
         route
     }
 
