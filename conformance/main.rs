@@ -19,7 +19,7 @@
 //! | `CONFORMANCE_TIMEOUT` | seconds that a case may take (default 90) |
 //! | `CONFORMANCE_FAULTS` | seed, number of faults and servers of a random schedule (`scripts/faults`) |
 //! | `CONFORMANCE_MIX` | the servers of a cluster with JetStream (`scripts/mixes`) |
-//! | `CONFORMANCE_TRIES` | a case fails only when it fails so many times in a row (default 1) |
+//! | `CONFORMANCE_TRIES` | a case fails only when it fails so many times in a row (default 1); further tries run alone, and are printed |
 //! | `CONFORMANCE_PART` | a number: of the slow cases that passed before run only a part, another one for the next number; `stale`: run only cases whose source changed since they passed |
 //! | `CONFORMANCE_RECORD` | append one line per case (name, outcome, passes, version, seconds) to this file |
 

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::io::Write;
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, RwLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -81,6 +81,8 @@ struct Plan {
     required: bool,
     times: u32,
     tries: u32,
+    /// Running cases share this; a case that is tried again holds it alone.
+    machine: RwLock<()>,
     record: Option<Mutex<std::fs::File>>,
 }
 
@@ -96,7 +98,14 @@ impl Plan {
         });
         let number = |name| var(name).and_then(|n| n.parse().ok()).unwrap_or(1);
         let (times, tries) = (number("CONFORMANCE_TIMES"), number("CONFORMANCE_TRIES"));
-        Self { target, required: var("CONFORMANCE_REQUIRE").is_some(), times, tries, record }
+        Self {
+            target,
+            required: var("CONFORMANCE_REQUIRE").is_some(),
+            times,
+            tries,
+            machine: RwLock::default(),
+            record,
+        }
     }
 
     /// As `CONFORMANCE_SERVER` has it.
@@ -119,13 +128,7 @@ impl Plan {
         };
         let began = Instant::now();
         for passes in 0..self.times {
-            let mut outcome = run_once(case, target);
-            for _ in 1..self.tries {
-                if matches!(outcome, Outcome::Failed(_)) {
-                    outcome = run_once(case, target);
-                }
-            }
-            match outcome {
+            match self.attempt(case, target) {
                 Outcome::Passed => {}
                 // A server that does nothing is in no container, whatever this machine has.
                 Outcome::Skipped(reason) if self.required && !target.is_fake() => {
@@ -145,6 +148,23 @@ impl Plan {
         }
         self.note(case, "passed", self.times, target, began.elapsed() / self.times);
         Ok(Completion::Completed)
+    }
+
+    /// Runs a case until it passes or has used its tries. Further tries have the machine to
+    /// themselves, since the load that made a cluster miss its deadlines would still be there.
+    fn attempt(&self, case: &Case, target: &Target) -> Outcome {
+        let mut outcome = {
+            let _shared = self.machine.read();
+            run_once(case, target)
+        };
+        for _ in 1..self.tries {
+            let Outcome::Failed(message) = &outcome else { break };
+            let reason: Vec<_> = message.lines().take(2).collect();
+            eprintln!("trying {} again: {}", case.name, reason.join(" "));
+            let _alone = self.machine.write();
+            outcome = run_once(case, target);
+        }
+        outcome
     }
 
     /// A suite of the differential mode, against the oracle's answers that are kept.

@@ -106,7 +106,9 @@ async fn messages_cross_routes(cx: Cx) {
 async fn a_message_crosses_one_route_once(cx: Cx) {
     let server = alone(&cx, "").await;
     let (mut one, mut two) = (route(&server, "one").await, route(&server, "two").await);
+    // Each may get gossip about the other, but only until both are registered.
     settle(&mut one).await;
+    settle(&mut two).await;
     for other in [&mut one, &mut two] {
         other.send("RS+ $G foo\r\nRS+ $G foo\r\nRS+ $G *\r\n").await;
         settle(other).await;
