@@ -9,11 +9,11 @@ use crate::kit::{LanHost, PATIENCE, Raw, eventually};
 use serde_json::json;
 
 /// The configuration of a host that connects to all hosts before it.
-fn member(site: &Site, number: usize, more: &str) -> String {
+pub(super) fn member(site: &Site, number: usize, more: &str) -> String {
     site.cluster("C", &(0..number).collect::<Vec<_>>()) + more
 }
 
-async fn cluster_of(site: &Site, builds: &[Build], more: &str) -> Vec<LanHost> {
+pub(super) async fn cluster_of(site: &Site, builds: &[Build], more: &str) -> Vec<LanHost> {
     // One after the other: upstream's servers may leave a pool incomplete if all start at once.
     let mut hosts = Vec::new();
     for (at, build) in builds.iter().enumerate() {
@@ -31,7 +31,7 @@ async fn replace(site: &Site, hosts: &mut Vec<LanHost>, number: usize, build: Bu
 
 /// The server under test is one of three, then one to four of five, then two of three.
 pub(super) async fn every_mix_of_three_and_five(cx: &Cx, version: &str) {
-    let site = Site::new(cx, version).await;
+    let site = Site::for_story(cx, version).await;
     let check = async |hosts: &[LanHost], publishing: usize| {
         all_pairs(hosts).await;
         queue_group(&hosts[publishing], hosts, &Vec::from_iter(0..hosts.len())).await;
@@ -54,7 +54,7 @@ pub(super) async fn every_mix_of_three_and_five(cx: &Cx, version: &str) {
 }
 
 pub(super) async fn killed_servers(cx: &Cx, version: &str) {
-    let site = Site::new(cx, version).await;
+    let site = Site::for_story(cx, version).await;
     let hosts = cluster_of(&site, &[UnderTest, UnderTest, Release], "").await;
     for (victim, others) in [(&hosts[0], &hosts[1..]), (&hosts[2], &hosts[..2])] {
         victim.signal("KILL").await;
@@ -68,7 +68,7 @@ pub(super) async fn killed_servers(cx: &Cx, version: &str) {
 }
 
 pub(super) async fn partitions(cx: &Cx, version: &str) {
-    let site = Site::new(cx, version).await;
+    let site = Site::for_story(cx, version).await;
     let pings = |config: String| config.replace("port:", "ping_interval: '1s', port:");
     let all = [(0, UnderTest), (1, Release), (2, Release)];
     let hosts = site.hosts(&all.map(|(at, build)| (build, pings(member(&site, at, ""))))).await;
@@ -95,7 +95,7 @@ pub(super) async fn partitions(cx: &Cx, version: &str) {
 
 /// The server of a subscriber that does not read closes it. The route and its other users go on.
 pub(super) async fn slow_consumers(cx: &Cx, version: &str) {
-    let site = Site::new(cx, version).await;
+    let site = Site::for_story(cx, version).await;
     let hosts = cluster_of(&site, &[UnderTest, Release], "max_pending: 2MB").await;
     let publish = format!("PUB big 262144\r\n{}\r\n", "x".repeat(262_144));
     for (from, to) in [(&hosts[0], &hosts[1]), (&hosts[1], &hosts[0])] {
@@ -118,7 +118,7 @@ pub(super) async fn slow_consumers(cx: &Cx, version: &str) {
 }
 
 pub(super) async fn lame_ducks(cx: &Cx, version: &str) {
-    let site = Site::new(cx, version).await;
+    let site = Site::for_story(cx, version).await;
     let more = "lame_duck_grace_period: '100s'";
     let hosts = cluster_of(&site, &[UnderTest, Release, UnderTest], more).await;
     for pair in hosts.windows(2) {

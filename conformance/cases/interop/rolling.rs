@@ -1,11 +1,11 @@
 //! Replaces the servers of a cluster one by one while clients publish.
-//!
-//! The servers are processes, since starting eighteen containers takes longer than a case may.
 
+use super::messaging::user_of;
+use super::mishaps::{cluster_of, member};
+use super::site::Build::{self, Release, UnderTest};
+use super::site::{Site, clustered};
 use crate::Cx;
-use crate::cases::peers::route_to;
-use crate::cases::traffic::{barrier, log_in, meshed};
-use crate::kit::{Server, Target, free_port};
+use crate::cases::traffic::barrier;
 use async_nats::{ConnectOptions, Event};
 use futures_util::StreamExt;
 use std::cell::Cell;
@@ -16,12 +16,12 @@ const PACE: Duration = Duration::from_millis(20);
 /// How many messages any server may fall behind because the machine is busy.
 const JITTER: usize = 5;
 
-/// Replaces a release by itself and back, then by the server under test and back. The second time
-/// must not lose more messages than the first.
+/// Replaces a release by itself twice, then by the server under test and back. The last two rounds
+/// must not lose more messages than the first two.
 pub(super) async fn rolling_replacement(cx: &Cx, version: &str) {
-    let release = Target::upstream_release(version);
-    let pure = losses(cx, &release, &release).await;
-    let mut mixed = losses(cx, &release, cx.target()).await;
+    let site = Site::for_story(cx, version).await;
+    let mut pure = losses(&site, &[Release, Release, UnderTest, Release]).await;
+    let mut mixed = pure.split_off(6);
     eprintln!("{version}: lost {mixed:?} with the server under test, {pure:?} without");
     let allowed = pure.iter().max().unwrap() + JITTER;
     for round in mixed.chunks_mut(3) {
@@ -31,44 +31,28 @@ pub(super) async fn rolling_replacement(cx: &Cx, version: &str) {
     }
 }
 
-/// Adds a server with this address for clients, and waits until it has all its routes.
-async fn join(cx: &Cx, servers: &mut Vec<Server>, target: &Target, address: &str) {
-    let config = format!(
-        "server_name: 's{address}'\nlisten: '{address}'\n\
-         cluster {{ name: C, listen: '127.0.0.1:{}', routes: [{}] }}",
-        free_port(),
-        servers.last().map(route_to).unwrap_or_default()
-    );
-    let server = cx.launch().config(&config).start_as(target).await;
-    for expected in ["Error trying to connect", "Error flushing", "read error"] {
-        server.allow_errors(expected);
-    }
-    servers.push(server);
-    meshed(servers, &vec![4 * (servers.len() - 1); servers.len()]).await;
-}
-
-/// Replaces three servers of `release` by `between` and back. Returns how many messages a subscriber
-/// of each replaced server had missed when its connection ended. Subscribers of the other servers
-/// must miss none, and a client library must reconnect without an error.
-async fn losses(cx: &Cx, release: &Target, between: &Target) -> Vec<usize> {
-    let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
-    let mut servers = Vec::new();
-    for address in &addresses {
-        join(cx, &mut servers, release, address).await;
-    }
+/// Replaces three servers by each of `rounds` in turn. Returns how many messages a subscriber of each
+/// replaced server had missed when its connection ended. Subscribers of the other servers must miss
+/// none, and a client library must reconnect without an error.
+async fn losses(site: &Site, rounds: &[Build]) -> Vec<usize> {
+    let addresses = [0, 1, 2].map(|number| format!("{}:4222", site.lan.ip(number)));
+    let mut servers = cluster_of(site, &[Release; 3], "").await;
     let (events, mut seen) = tokio::sync::mpsc::unbounded_channel();
-    let options = ConnectOptions::new().ignore_discovered_servers().event_callback(move |event| {
-        let _ = events.send(event);
-        async {}
-    });
+    let options = ConnectOptions::with_user_and_password("a".to_owned(), "a".to_owned())
+        .connection_timeout(Duration::from_secs(1))
+        .ignore_discovered_servers()
+        .event_callback(move |event| {
+            let _ = events.send(event);
+            async {}
+        });
     let roaming = options.connect(addresses.to_vec()).await.unwrap();
     let mut roamed = roaming.subscribe("count.*").await.unwrap();
     let mut losses = Vec::new();
-    for (step, target) in [[between; 3], [release; 3]].into_iter().flatten().enumerate() {
-        let (mut oldest, subject) = (servers.remove(0), format!("count.{step}"));
-        let mut publisher = log_in(servers[0].addr(), "").await;
-        let mut staying = log_in(servers[1].addr(), "").await;
-        let mut leaving = log_in(oldest.addr(), "").await;
+    for (step, build) in rounds.iter().flat_map(|build| [*build; 3]).enumerate() {
+        let (oldest, subject) = (servers.remove(0), format!("count.{step}"));
+        let mut publisher = user_of(&servers[0], "a").await;
+        let mut staying = user_of(&servers[1], "a").await;
+        let mut leaving = user_of(&oldest, "a").await;
         for subscriber in [&mut staying, &mut leaving] {
             subscriber.send(format!("SUB {subject} 1\r\n")).await;
             barrier(&mut publisher, subscriber).await;
@@ -90,8 +74,11 @@ async fn losses(cx: &Cx, release: &Target, between: &Target) -> Vec<usize> {
         };
         let replacing = async {
             tokio::join!(counting, oldest.stop());
-            meshed(&servers, &[4, 4]).await;
-            join(cx, &mut servers, target, &addresses[step % 3]).await;
+            drop(oldest);
+            clustered(&servers).await;
+            let number = step % 3;
+            servers.push(site.host(number, build, &member(site, number, "")).await);
+            clustered(&servers).await;
             let after = format!("{:06}", sent.get());
             while let Some(msg) = roamed.next().await
                 && (msg.subject.as_str() != subject || msg.payload <= after)

@@ -62,6 +62,18 @@ impl Site {
         }
     }
 
+    /// For a story that runs once with each release. The release decides the transport, so that the
+    /// story meets every transport, too.
+    pub(super) async fn for_story(cx: &Cx, version: &str) -> Self {
+        let (tls, compressed) = match version {
+            "2.11.11" => (true, false),
+            "2.12.8" => (false, true),
+            "2.14.6" => (false, false),
+            _ => (true, true),
+        };
+        Self { transport: Transport { tls, compressed }, ..Self::new(cx, version).await }
+    }
+
     pub(super) async fn host(&self, number: usize, build: Build, config: &str) -> LanHost {
         let target = match build {
             Build::UnderTest => &self.under_test,
@@ -70,9 +82,13 @@ impl Site {
         let config = format!("server_name: s{number}\n{ACCOUNTS}\n{config}");
         let host = self.lan.start_host(number, target, &config).await;
         // Other servers start later, or end sooner.
-        for expected in
-            ["Error trying to connect", "Error connecting to", "Error flushing", "read error"]
-        {
+        for expected in [
+            "Error trying to connect",
+            "Error connecting to",
+            "Error flushing",
+            "read error",
+            "TLS route handshake error",
+        ] {
             host.allow_errors(expected);
         }
         host
