@@ -1,5 +1,6 @@
 //! Wall and monotonic time.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -30,6 +31,19 @@ struct Inner {
     origin: tokio::time::Instant,
     /// Wall time at `origin` for a virtual clock; `None` for the machine's clock.
     virtual_wall_ns: Option<AtomicI64>,
+    /// See [`OFFSET_FILE`].
+    offset_file: Option<PathBuf>,
+}
+
+/// For fault tests, this variable names a file with seconds to add to the machine's wall clock. A
+/// container has no wall clock of its own, and a static executable preloads no library that could
+/// fake one. The file is read at every look at the clock.
+const OFFSET_FILE: &str = "NATS_TEST_CLOCK_OFFSET_FILE";
+
+#[cold]
+fn offset_ns(file: &Path) -> i64 {
+    let seconds = std::fs::read_to_string(file).ok().and_then(|text| text.trim().parse().ok());
+    seconds.unwrap_or(0_i64).saturating_mul(1_000_000_000)
 }
 
 /// 2026-01-01T00:00:00Z, where virtual wall time starts.
@@ -38,7 +52,11 @@ const VIRTUAL_EPOCH_NS: i64 = 1_767_225_600_000_000_000;
 impl Clock {
     /// The machine's clock.
     pub fn os() -> Self {
-        Self(Arc::new(Inner { origin: tokio::time::Instant::now(), virtual_wall_ns: None }))
+        Self(Arc::new(Inner {
+            origin: tokio::time::Instant::now(),
+            virtual_wall_ns: None,
+            offset_file: std::env::var_os(OFFSET_FILE).map(PathBuf::from),
+        }))
     }
 
     /// A clock that follows the paused time of the current runtime.
@@ -46,6 +64,7 @@ impl Clock {
         Self(Arc::new(Inner {
             origin: tokio::time::Instant::now(),
             virtual_wall_ns: Some(AtomicI64::new(VIRTUAL_EPOCH_NS)),
+            offset_file: None,
         }))
     }
 
@@ -60,7 +79,8 @@ impl Clock {
             Some(base) => base.load(Ordering::Relaxed).saturating_add_unsigned(self.now().0),
             None => std::time::SystemTime::now()
                 .duration_since(std::time::UNIX_EPOCH)
-                .map_or(0, |d| i64::try_from(d.as_nanos()).unwrap_or(i64::MAX)),
+                .map_or(0, |d| i64::try_from(d.as_nanos()).unwrap_or(i64::MAX))
+                .saturating_add(self.0.offset_file.as_deref().map_or(0, offset_ns)),
         }
     }
 

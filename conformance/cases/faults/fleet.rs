@@ -148,6 +148,19 @@ impl Fleet {
         if partitioned { lan.partition(host).await } else { lan.heal(host).await }
     }
 
+    /// Steps the wall clock of one of our servers, and checks that it reports that time.
+    pub(super) async fn step_clock(&self, at: usize, offset_s: i64) {
+        let (Some(lan), Node::Container(host)) = (&self.lan, &self.nodes[&at]) else {
+            panic!("only containers have clocks of their own");
+        };
+        lan.set_clock_offset(at, offset_s);
+        eventually(ELECTION, async || {
+            let own: jiff::Timestamp = host.varz().await["now"].as_str().unwrap().parse().unwrap();
+            own.as_second() - jiff::Timestamp::now().as_second() == offset_s
+        })
+        .await;
+    }
+
     async fn jsz(&self, at: usize) -> Value {
         let path = "/jsz?acc=$G&streams=true&consumers=true";
         match &self.nodes[&at] {

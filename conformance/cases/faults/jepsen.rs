@@ -14,6 +14,8 @@ crate::cases! {
     cluster flipped_bits => [],
     cluster cut_files => [],
     cluster a_wiped_minority => [],
+    cluster stepped_clocks => [],
+    cluster stepped_clocks_among_upstream => [],
     cluster a_chosen_schedule => [],
 }
 
@@ -55,6 +57,16 @@ async fn cut_files(cx: Cx) {
 async fn a_wiped_minority(cx: Cx) {
     crate::exercises!("field_statements", "J6");
     endure(&cx, &[""; 5], &[Fault::Wipe], 1).await;
+}
+
+async fn stepped_clocks(cx: Cx) {
+    crate::exercises!("field_statements", "J7");
+    endure(&cx, &[""; 3], &[Fault::StepClocks, Fault::Kill], 1).await;
+}
+
+async fn stepped_clocks_among_upstream(cx: Cx) {
+    crate::exercises!("field_statements", "J7");
+    endure(&cx, &["", "2.15.1", ""], &[Fault::StepClocks], 1).await;
 }
 
 /// A short schedule on a mixed cluster, unless `scripts/faults` asks for a random one.

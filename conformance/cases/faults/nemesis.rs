@@ -1,7 +1,4 @@
 //! The faults. Each ends with all servers running, connected and caught up.
-//!
-//! Clock steps are not among them: containers share the machine's wall clock, and a static executable
-//! takes no preloaded library that could fake it.
 
 use super::fleet::Fleet;
 use super::workload::{Workload, caught_up, progress};
@@ -31,10 +28,12 @@ pub(super) enum Fault {
     CutFiles,
     /// The disks are empty.
     Wipe,
+    /// The wall clocks of our servers jump apart, each server leads in turn, and they jump back.
+    StepClocks,
 }
 
 impl Fault {
-    pub(super) const ALL: [Self; 10] = [
+    pub(super) const ALL: [Self; 11] = [
         Self::Restart,
         Self::Kill,
         Self::KillAll,
@@ -45,6 +44,7 @@ impl Fault {
         Self::FlipBits,
         Self::CutFiles,
         Self::Wipe,
+        Self::StepClocks,
     ];
 
     pub(super) async fn strike(self, fleet: &mut Fleet, loads: &[Workload], rng: &mut Rng) {
@@ -70,6 +70,7 @@ impl Fault {
                 self.isolate(fleet, &behind, false).await;
                 fleet.start(leader).await;
             }
+            Self::StepClocks => step_clocks(fleet, loads, leader, rng).await,
             _ => self.take_down(fleet, loads, &victims, rng).await,
         }
         progress(loads).await;
@@ -127,6 +128,23 @@ impl Fault {
             _ => places.iter().for_each(|at| bytes[*at] ^= 1 << rng.below(8)),
         }
         fs::write(file, bytes).unwrap();
+    }
+}
+
+async fn step_clocks(fleet: &Fleet, loads: &[Workload], leader: usize, rng: &mut Rng) {
+    let all = (leader..leader + fleet.size()).map(|at| at % fleet.size());
+    let ours: Vec<_> = all.filter(|at| fleet.targets[*at].is_rust()).collect();
+    // Longer than an election timeout, but no more: a consumer's new leader delays redeliveries by as
+    // much as its predecessor's clock was ahead. `clock_steps.rs` simulates steps of up to a year.
+    let mut offset_s = if rng.below(2) == 0 { 10 } else { -10 };
+    for &at in &ours {
+        fleet.step_clock(at, offset_s).await;
+        offset_s = -offset_s;
+    }
+    progress(loads).await;
+    rotate_leaders(fleet, loads).await;
+    for &at in &ours {
+        fleet.step_clock(at, 0).await;
     }
 }
 

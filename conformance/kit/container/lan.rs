@@ -66,16 +66,28 @@ impl Lan {
         // Mounting the binary over the image's own saves an image for each release.
         let binary = Mount::bind_mount(binary.to_string_lossy(), "/nats-server");
         let user = format!("{}:{}", getuid().as_raw(), getgid().as_raw());
+        let clock = self.clock_file(number).to_string_lossy().into_owned();
         let launch = self.cx.container().config(&config.replace("{dir}", &dir));
         let launch = launch.network(&self.clients).with(move |request| {
             request
                 .with_mount(binary.with_access_mode(AccessMode::ReadOnly))
                 .with_mount(Mount::bind_mount(&dir, &dir))
                 .with_user(user)
+                .with_env_var("NATS_TEST_CLOCK_OFFSET_FILE", clock)
         });
         let host = LanHost { container: launch.start().await, number };
         self.heal(&host).await;
         host
+    }
+
+    /// Sets a host's wall clock so many seconds ahead of the machine's. Upstream's server ignores it.
+    pub(crate) fn set_clock_offset(&self, number: usize, seconds: i64) {
+        let written = self.cx.file("clock-new", &seconds.to_string());
+        std::fs::rename(written, self.clock_file(number)).expect("the case's folder is writable");
+    }
+
+    fn clock_file(&self, number: usize) -> std::path::PathBuf {
+        self.cx.dir().join(format!("clock-{number}"))
     }
 
     /// Cuts a host off from all other servers. Neither side gets a FIN or an RST.
