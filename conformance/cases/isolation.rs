@@ -20,6 +20,7 @@ crate::cases! {
     wire wildcards_end_at_the_account => [],
     wire inboxes_of_other_users => [],
     wire reply_subjects_stay_in_the_import => [],
+    better responses_obey_permissions => "foreign-reply",
     better answers_are_no_requests => "pull-into-api",
     wire bad_credentials_and_their_events => [],
     wire bad_activations => [],
@@ -114,7 +115,8 @@ async fn reply_subjects_stay_in_the_import(cx: Cx) {
 async fn answers_are_no_requests(cx: Cx) {
     let accounts = "A { users: [{user: a, password: a}], exports: [{service: work}] }
         B { jetstream: enabled, imports: [{service: {account: A, subject: work}}], users: [{user: b, password: b}
-            {user: limited, password: limited, permissions: {publish: {deny: '$JS.API.STREAM.>'}}}] }";
+            {user: limited, password: limited, permissions: {publish: {allow: [s, work, '$SYS.>', '$JS.API.INFO',
+                '$JS.API.CONSUMER.>', '$JS.API.DIRECT.>']}}}] }";
     let config = |name: &str| {
         format!(
             "server_name: {name}, jetstream {{ store_dir: '{{dir}}/{name}', domain: D }}\n{}",
@@ -448,5 +450,28 @@ async fn bearer_tokens_show_nowhere(cx: Cx) {
             (&json!(account.key()), &json!(["blue"]))
         );
         assert_eq!(all_it_shows(&realm.server).await.contains(&user.jwt), !hidden);
+    }
+}
+
+async fn responses_obey_permissions(cx: Cx) {
+    let config = "jetstream { store_dir: '{dir}/js' }
+        authorization { users: [{user: a, password: a}, {user: limited, password: limited, permissions: {
+            publish: {allow: '$JS.API.DIRECT.>', deny: [denied, '_INBOX.>']}, subscribe: {deny: hidden}}}] }";
+    let server = cx.server(config).await;
+    server.allow_errors("Publish Violation - Reply");
+    let mut js = Js::with(&server, json!({"user": "a", "pass": "a"})).await;
+    js.create("S", json!({"subjects": ["s"], "allow_direct": true})).await;
+    js.publish("s", "", "").await;
+    let replies = ["denied", "hidden", "_INBOX.own", "custom.inbox"];
+    let mut watcher = subscribed(enter(&server, "a").await, &replies).await;
+    let mut limited = enter(&server, "limited").await;
+    for (reply, is_allowed) in replies.into_iter().zip([false, false, true, true]) {
+        limited.send(format!("PUB $JS.API.DIRECT.GET.S.s {reply} 0\r\n\r\n")).await;
+        if is_allowed || cx.on_upstream() {
+            assert_eq!(watcher.read_msg().await.subject, reply);
+        } else {
+            let text = format!("Permissions Violation for Publish with Reply of {reply:?}");
+            limited.expect_err(&text).await;
+        }
     }
 }

@@ -66,7 +66,7 @@ impl Caller {
                 return;
             }
         };
-        if is_reserved_reply(p.reply) {
+        if is_forbidden_reply(by, p) {
             self.reply_denied(batch, p.reply);
             return;
         }
@@ -424,9 +424,22 @@ fn is_separator(b: u8) -> bool {
     matches!(b, b' ' | b'\t' | b'\r' | b'\n')
 }
 
+/// Whether the reply subject is reserved, or would have the server's own services publish where the
+/// user has no rights.
+#[inline]
+pub(super) fn is_forbidden_reply(by: &Publisher<'_>, p: &Publication<'_>) -> bool {
+    let asks_server = || p.subject.starts_with(b"$JS.") || p.subject.starts_with(b"$SYS.");
+    !p.reply.is_empty()
+        && (is_reserved_reply(p.reply)
+            || by
+                .scope
+                .permissions
+                .is_some_and(|user| asks_server() && !user.can_get_response(p.reply)))
+}
+
 /// Whether only servers may use this reply subject.
 #[inline]
-pub(super) fn is_reserved_reply(reply: &[u8]) -> bool {
+fn is_reserved_reply(reply: &[u8]) -> bool {
     const ACK: &[u8] = b"$JS.ACK.";
     matches!(reply.first(), Some(b'_' | b'$'))
         && (reply.starts_with(b"_R_.")

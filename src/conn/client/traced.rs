@@ -1,6 +1,6 @@
 //! Message tracing for messages that clients publish.
 
-use super::ops::is_reserved_reply;
+use super::ops::is_forbidden_reply;
 use super::session::{Caller, State};
 use crate::base::Mono;
 use crate::broker::batch::Publisher;
@@ -45,7 +45,7 @@ impl Caller {
             Err(result) => {
                 trace.refuse(&self.publish_denied(batch, result.delivered_as(p.subject)));
             }
-            Ok(_) if is_reserved_reply(p.reply) => {
+            Ok(_) if is_forbidden_reply(by, p) => {
                 trace.refuse(&self.reply_denied(batch, p.reply));
             }
             Ok(result) => {
