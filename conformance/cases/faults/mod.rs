@@ -7,6 +7,7 @@
 //! | `workload.rs`, `checker.rs` | the clients, and what must hold of their history |
 //! | `jepsen.rs` | the schedules of the Jepsen report on NATS 2.12.1 |
 //! | `releases.rs` | clusters that mix releases, and rolling replacements |
+//! | `reads.rs` | linearizable gets |
 //! | `endurance.rs` | upstream's long tests, at a small size |
 //! | `storage.rs` | single faults of disks, step by step |
 
@@ -15,6 +16,7 @@ mod endurance;
 mod fleet;
 mod jepsen;
 mod nemesis;
+mod reads;
 mod releases;
 mod storage;
 mod workload;
@@ -23,6 +25,7 @@ crate::collect! {
     checker,
     endurance,
     jepsen,
+    reads,
     releases,
     storage,
 }

@@ -7,6 +7,7 @@
 pub(in crate::jetstream) mod account;
 pub(in crate::jetstream) mod consumers;
 mod direct;
+mod linearizable;
 pub(in crate::jetstream) mod lists;
 mod messages;
 mod others;
@@ -46,7 +47,7 @@ pub struct Call<'a> {
     pub account: &'a Arc<JsAccount>,
     /// The request.
     pub request: &'a Request,
-    /// Header block of the answer, unless it is an error.
+    /// Header block of the answer.
     headers: RefCell<Vec<u8>>,
     /// Work to run after the response is sent.
     after: RefCell<Option<After>>,
@@ -131,7 +132,7 @@ const ROUTES: &[Route] = &[
     route(b"STREAM.SNAPSHOT.*", "stream_snapshot", snapshot::snapshot, Place::Stream(2)),
     route(b"STREAM.RESTORE.*", "stream_restore", restore::restore, Place::Meta(requests::restore)),
     route(b"STREAM.PURGE.*", "stream_purge", messages::purge, Place::Stream(2)),
-    route(b"STREAM.MSG.GET.*", MSG_GET, messages::get, Place::Stream(3)),
+    route(b"STREAM.MSG.GET.*", MSG_GET, linearizable::get, Place::Stream(3)),
     route(b"STREAM.MSG.DELETE.*", "stream_msg_delete", messages::delete, Place::Stream(3)),
     route(b"STREAM.DELETE.*", "stream_delete", streams::delete, Place::Meta(requests::delete)),
     route(b"CONSUMER.CREATE.*", CREATE, consumers::create, CREATES),
@@ -418,7 +419,7 @@ fn deliver(call: &Call<'_>, kind: &str, answer: Answer) {
     let Call { account, request, .. } = call;
     // As upstream, these get no audit advisory and count neither as requests nor as errors.
     let is_quiet = kind == MSG_GET && answer.is_ok() || kind == RESET;
-    let headers = if answer.is_ok() { call.headers.take() } else { Vec::new() };
+    let headers = if answer.is_ok() || kind == MSG_GET { call.headers.take() } else { Vec::new() };
     if !is_quiet {
         account.requests.count(answer.is_err() && !call.is_forgiven.get());
     }
@@ -543,7 +544,7 @@ impl Call<'_> {
         }
     }
 
-    /// Adds a header to the answer, unless that becomes an error.
+    /// Adds a header to the answer. Of errors, only those of a message get keep it.
     pub fn answer_with(&self, key: &str, value: &str) {
         headers::append(&mut self.headers.borrow_mut(), key.as_bytes(), value.as_bytes());
     }

@@ -1,6 +1,7 @@
 //! Carries out the actions of the Raft core.
 
 use super::mail::Subjects;
+use super::reads::{self, Reads};
 use super::{Event, Group, State};
 use crate::base::Mono;
 use crate::broker::{Posts, Work};
@@ -91,7 +92,11 @@ impl Group {
             }
             Action::Restore(snapshot) => state.telling.add(Event::Restore(snapshot)),
             Action::Commit { first, last } => state.telling.commit(first, last),
-            Action::Publish { entry, .. } => {
+            Action::Publish { entry, round: Some(round) } => {
+                let reply = reads::reply_subject(&subjects.answers, (entry.header.term, round));
+                self.post(&mut state.outbox, &subjects.entries, &reply, entry.bytes());
+            }
+            Action::Publish { entry, round: None } => {
                 let bytes = entry.bytes().clone();
                 self.post(&mut state.outbox, &subjects.entries, &subjects.answers, &bytes);
             }
@@ -122,13 +127,18 @@ impl Group {
                 self.send_entries(state, now, (peer, &to), (first, last), term)?;
             }
             Action::Leader { leader, leading, term } => {
+                state.reads = Reads::default();
                 state.leader_since = leader.map(|_| now_ns);
                 state.telling.add(Event::Leader { leader, leading, term });
             }
             Action::QuorumLost => state.telling.add(Event::QuorumLost),
             Action::Removed => state.telling.add(Event::Removed),
-            // This layer never starts a read round.
-            Action::Read { .. } => {}
+            // The commits up to the read's index are queued already.
+            Action::Read { round, .. } => {
+                while let Some(reader) = state.reads.pop_confirmed((state.core.term(), round)) {
+                    state.telling.add_read(reader);
+                }
+            }
         }
         Ok(())
     }

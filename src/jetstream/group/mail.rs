@@ -1,6 +1,6 @@
 //! A group's Raft subjects and the dispatch of incoming messages.
 
-use super::{Group, State};
+use super::{Group, State, reads};
 use crate::base::{Mono, Rng};
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Post, Posts, Service, Subscription};
@@ -15,6 +15,7 @@ const CANDIDATES: &[u8] = b"c";
 const PROPOSALS: &[u8] = b"p";
 const REMOVALS: &[u8] = b"r";
 const ANSWERS: &[u8] = b"a";
+pub const ROUNDS: &[u8] = b"n";
 const VOTES: &[u8] = b"v";
 const CATCH_UP: &[u8] = b"u";
 
@@ -125,10 +126,11 @@ impl State {
                     core.vote_request(now, request, reply());
                 }
             }
-            ANSWERS => {
+            sid @ (ANSWERS | ROUNDS) => {
                 if let Some(answer) = AppendEntryResponse::decode(payload) {
                     let inbox = Some(reply()).filter(|inbox| !inbox.is_empty());
-                    core.append_response(now, answer, inbox, None);
+                    let round = (sid == ROUNDS).then(|| reads::round_of(arrival.to, core.term()));
+                    core.append_response(now, answer, inbox, round.flatten());
                 }
             }
             VOTES => {

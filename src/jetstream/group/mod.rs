@@ -9,6 +9,7 @@
 //! | `mail.rs` | the group's subjects and incoming messages |
 //! | `control.rs` | operations for the meta layer |
 //! | `owner.rs` | delivering events to the owner, in order |
+//! | `reads.rs` | reads that a quorum confirms |
 //! | `snapshots.rs` | snapshots and log compaction |
 //! | `durability.rs` | syncing the log |
 //! | `recent.rs` | a cache of entries that the owner has not seen yet |
@@ -25,6 +26,7 @@ mod durability;
 mod mail;
 mod open;
 mod owner;
+mod reads;
 mod recent;
 mod running;
 mod snapshots;
@@ -48,6 +50,7 @@ use arc_swap::ArcSwap;
 use durability::Syncer;
 use mail::Subjects;
 use owner::{Teller, Telling};
+use reads::Reads;
 use recent::Recent;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -124,6 +127,7 @@ struct State {
     /// A thread is sending this group's messages.
     sending: bool,
     telling: Telling,
+    reads: Reads,
     /// The earliest deadline queued for this group.
     timer: Option<Mono>,
     /// The inbox of the current catch-up.
@@ -206,6 +210,7 @@ impl Group {
                     outbox: Posts::default(),
                     sending: false,
                     telling: Telling::beginning_with(opened.snapshot),
+                    reads: Reads::default(),
                     timer: None,
                     inbox: None,
                     leader_since: None,

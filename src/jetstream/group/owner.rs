@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::io;
 use std::sync::{Arc, Weak};
+use tokio::sync::oneshot;
 
 /// The maximum entries and bytes in one [`Event::Committed`].
 const AT_ONCE: (usize, usize) = (64, 1 << 20);
@@ -94,6 +95,8 @@ enum Waiting {
     Event(Event),
     /// Entries from the first to the last index.
     Commit(u64, u64),
+    /// A read that may start once the owner has finished the events before it.
+    Read(oneshot::Sender<()>),
 }
 
 /// Events that the owner has yet to get.
@@ -121,6 +124,10 @@ impl Telling {
 
     pub fn add(&mut self, event: Event) {
         self.waiting.push_back(Waiting::Event(event));
+    }
+
+    pub fn add_read(&mut self, reader: oneshot::Sender<()>) {
+        self.waiting.push_back(Waiting::Read(reader));
     }
 
     pub fn commit(&mut self, first: u64, last: u64) {
@@ -163,6 +170,11 @@ impl State {
         {
             event = match waiting {
                 Waiting::Event(event) => Some(event),
+                Waiting::Read(reader) => {
+                    // The reader may have given up.
+                    let _ = reader.send(());
+                    None
+                }
                 Waiting::Commit(first, last) => {
                     // A later entry brings the leader's snapshot, which covers the entries that the
                     // log no longer has.

@@ -223,7 +223,7 @@ impl Stream {
     }
 
     /// The Raft group, if the stream is replicated.
-    fn group(&self) -> Option<Arc<Group>> {
+    pub(super) fn group(&self) -> Option<Arc<Group>> {
         self.replica.load().as_ref()?.group()
     }
 

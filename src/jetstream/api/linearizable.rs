@@ -1,0 +1,47 @@
+//! `STREAM.MSG.GET` with the header `Nats-Read: linearizable`.
+//!
+//! A leader that is cut off answers ordinary gets until it notices, while another one may already
+//! acknowledge newer messages. With this header, it first has a quorum confirm that it still leads.
+
+use super::{Answer, Call, MSG_GET, deliver, messages};
+use crate::jetstream::errors;
+use crate::wire::headers;
+use std::time::Duration;
+
+const HEADER: &[u8] = b"Nats-Read";
+const LINEARIZABLE: &[u8] = b"linearizable";
+
+/// How long a quorum may take; less than the request timeout of clients.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// `STREAM.MSG.GET.<stream>`, with or without the header.
+pub(super) fn get(call: &Call<'_>) -> Answer {
+    match headers::value(&call.request.headers, HEADER) {
+        None => return messages::get(call),
+        Some(LINEARIZABLE) => {}
+        Some(_) => return Err(errors::BAD_REQUEST),
+    }
+    let Some(group) = call.account.stream(&call.name(3))?.group() else {
+        return get_confirmed(call);
+    };
+    let confirmed = group.confirm_read();
+    let (account, request) = (call.account.clone(), call.request.clone());
+    call.account.ctx.tasks.spawn_abortable(async move {
+        let confirmed = account.ctx.hub.env.clock().timeout(PATIENCE, confirmed).await;
+        account.ctx.tasks.clone().spawn_blocking(move || {
+            let call = Call::new(&account, &request);
+            let answer = match confirmed {
+                Some(Ok(())) => get_confirmed(&call),
+                _ => Err(errors::CLUSTER_NOT_AVAIL),
+            };
+            deliver(&call, MSG_GET, answer);
+        });
+    });
+    call.answer_later(true)
+}
+
+/// The response repeats the header, since an upstream leader ignores it.
+fn get_confirmed(call: &Call<'_>) -> Answer {
+    headers::append(&mut call.headers.borrow_mut(), HEADER, LINEARIZABLE);
+    messages::get(call)
+}
