@@ -1,6 +1,7 @@
 //! Deletes and purges messages on request.
 
 use super::Stream;
+use crate::model::StorageType;
 use crate::store::stream::{Filter, StoreError};
 use std::sync::Arc;
 
@@ -23,11 +24,12 @@ impl Stream {
     /// unrecoverable. Blocks. Do not call it from within a delivery.
     ///
     /// # Errors
-    /// If `seq` is outside the stream's range, or on an I/O error.
+    /// If `seq` is outside the range of a stream in files, or on an I/O error.
     pub fn delete_message(self: &Arc<Self>, seq: u64, erase: bool) -> Result<bool, StoreError> {
+        let in_files = self.config().storage == StorageType::File;
         self.change(|store| match seq {
-            _ if seq < store.fast_state().first_seq.max(1) => Err(StoreError::NotFound),
-            _ if seq > store.last_seq() => Err(StoreError::Eof),
+            _ if in_files && seq < store.fast_state().first_seq.max(1) => Err(StoreError::NotFound),
+            _ if in_files && seq > store.last_seq() => Err(StoreError::Eof),
             _ if erase => store.erase(seq),
             _ => store.remove(seq),
         })

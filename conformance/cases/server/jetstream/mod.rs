@@ -28,6 +28,7 @@ mod mirrors;
 mod origin_requests;
 mod origins;
 mod publishing;
+mod rare_errors;
 mod reading;
 mod recovered;
 mod recreated;
@@ -77,6 +78,7 @@ crate::collect! {
     origin_requests,
     origins,
     publishing,
+    rare_errors,
     recovered,
     recreated,
     remote_clients,
