@@ -297,7 +297,10 @@ impl Stream {
         self.ctx.reservations.change(None, Some(&self.config()));
         self.unsubscribe(true);
         let consumers = std::mem::take(&mut *self.consumers.lock());
-        consumers.into_values().try_for_each(|consumer| consumer.delete())?;
+        for consumer in consumers.into_values() {
+            // Files that a consumer fails to remove go with the stream's folder.
+            let _ = consumer.delete();
+        }
         if let Some(replica) = self.replica.swap(None) {
             replica.leave(true);
         }

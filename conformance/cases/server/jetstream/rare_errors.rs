@@ -12,6 +12,7 @@ crate::cases! {
     wire of_a_consumer_that_cannot_be_saved => [],
     wire of_an_account_name_with_a_path => [],
     wire of_deleting_a_missing_message => [],
+    wire a_damaged_consumer_does_not_keep_its_stream => [],
 }
 
 /// The error code of an API request, if it fails.
@@ -85,4 +86,21 @@ async fn of_deleting_a_missing_message(cx: Cx) {
             assert_eq!(found, expected, "{storage} {seq}");
         }
     }
+}
+
+async fn a_damaged_consumer_does_not_keep_its_stream(cx: Cx) {
+    crate::exercises!("js_api", "$JS.API.STREAM.DELETE.*");
+    let mut server = cx.server(ON).await;
+    server.allow_errors("ot a directory");
+    let mut js = Js::new(&server).await;
+    js.create("S", json!({})).await;
+    publish(&mut js, "S", 1).await;
+    consumer(&mut js, "S", "C", json!({})).await;
+    obstruct(&cx, "S/obs");
+    js.ask("STREAM.DELETE.S", Value::Null).await;
+    assert_eq!(js.ask("INFO", Value::Null).await["storage"], 0);
+    server.stop().await;
+    let server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    assert_eq!(code(&mut js, "STREAM.INFO.S", Value::Null).await, Some(10059));
 }
