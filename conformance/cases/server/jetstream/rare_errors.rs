@@ -1,8 +1,8 @@
 //! API errors that need unusual requests or a damaged store directory.
 
-use super::reading::{consumer, publish};
+use super::reading::{consumer, holds, publish};
 use crate::Cx;
-use crate::cases::js::{Js, ON};
+use crate::cases::js::{Js, ON, refusal};
 use serde_json::{Value, json};
 use std::fs;
 
@@ -13,6 +13,7 @@ crate::cases! {
     wire of_an_account_name_with_a_path => [],
     wire of_deleting_a_missing_message => [],
     wire a_damaged_consumer_does_not_keep_its_stream => [],
+    better of_a_batch_over_the_account_limit => "batch-over-limit",
 }
 
 /// The error code of an API request, if it fails.
@@ -103,4 +104,24 @@ async fn a_damaged_consumer_does_not_keep_its_stream(cx: Cx) {
     let server = cx.server(ON).await;
     let mut js = Js::new(&server).await;
     assert_eq!(code(&mut js, "STREAM.INFO.S", Value::Null).await, Some(10059));
+}
+
+async fn of_a_batch_over_the_account_limit(cx: Cx) {
+    let accounts =
+        "accounts { A { jetstream { max_file: 1000 }, users: [{user: a, password: a}] } }";
+    let server = cx.server(&format!("{ON}\n{accounts}")).await;
+    let mut js = Js::with(&server, json!({"user": "a", "pass": "a"})).await;
+    js.create("S", json!({"allow_atomic": true})).await;
+    let payload = "x".repeat(300);
+    let headers = |seq: u64| format!("Nats-Batch-Id: b\r\nNats-Batch-Sequence: {seq}\r\n");
+    for seq in 1..5 {
+        assert_eq!(js.publish("S", &headers(seq), &payload).await, "");
+    }
+    js.send("S", "_R.commit", &(headers(5) + "Nats-Batch-Commit: 1\r\n"), &payload).await;
+    if cx.on_upstream() {
+        return holds(&mut js, "S", [2, 1, 2]).await;
+    }
+    let refused = refusal("S", 400, 10002, "resource limits exceeded for account");
+    assert_eq!(js.answer_to("_R.commit").await.payload, refused);
+    assert_eq!(js.extent("S").await, [0, 0, 0]);
 }

@@ -163,7 +163,7 @@ impl Turn<'_> {
         }
         self.check_size(&checked)?;
         self.settle_ttl(asks, &mut checked)?;
-        self.check_fits(&checked)?;
+        self.check_fits(&checked, 0)?;
         self.store.admit(&checked.new_message()).map_err(errors::stream_store_failed)?;
         Ok(checked)
     }
@@ -315,24 +315,27 @@ impl Turn<'_> {
     }
 
     /// Refuses a message that alone exceeds the stream's limits. Returns its stored size.
-    pub(super) fn check_fits(&self, checked: &Checked<'_>) -> Result<u64, ApiError> {
+    /// `staged` counts the bytes of its batch's earlier messages, which are not stored yet.
+    pub(super) fn check_fits(&self, checked: &Checked<'_>, staged: u64) -> Result<u64, ApiError> {
         let (size, kind) = (self.store.size_of(&checked.new_message()), self.store.kind());
         if self.store.last_seq() >= seq_max(kind) {
             return Err(errors::stream_store_failed("the stream has no sequences left"));
         }
         let max = u64::try_from(self.rules.config.max_bytes).ok().filter(|max| *max > 0);
+        // Beyond `max_bytes`, a batch only displaces older messages.
+        let staged = max.map_or(staged, |max| staged.min(max.saturating_sub(self.store.bytes())));
         let is_long = size > RECORD_LEN_MAX || checked.subject.len() > usize::from(u16::MAX);
         let too_large = match max {
             Some(max) if size > max => StoreError::MaxBytes,
             _ if is_long && kind == StorageType::File => StoreError::TooLarge,
-            _ => return self.check_room(size).map(|()| size),
+            _ => return self.check_room(staged, size).map(|()| size),
         };
         Err(errors::stream_store_failed(too_large))
     }
 
-    /// Checks that `size` more bytes fit within the account and server limits.
-    fn check_room(&self, size: u64) -> Result<(), ApiError> {
-        let grown = self.store.bytes().saturating_sub(self.bytes_before);
+    /// Checks that `size` bytes on top of `staged` fit within the account and server limits.
+    fn check_room(&self, staged: u64, size: u64) -> Result<(), ApiError> {
+        let grown = self.store.bytes().saturating_sub(self.bytes_before) + staged;
         match grown.saturating_add(size) <= self.room {
             true => Ok(()),
             false => self.account.check_usage(&self.stream.config(), grown, size),

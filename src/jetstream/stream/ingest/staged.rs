@@ -141,7 +141,7 @@ impl Turn<'_> {
         is_schedule: bool,
         staged: &mut Staged,
     ) -> Result<(), ApiError> {
-        staged.bytes += self.check_fits(checked)?;
+        staged.bytes += self.check_fits(checked, staged.bytes)?;
         staged.messages += 1;
         let of_subject = staged.subjects.entry(checked.subject.to_vec()).or_default();
         of_subject.messages += 1;
