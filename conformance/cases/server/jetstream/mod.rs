@@ -23,6 +23,7 @@ mod external;
 mod features;
 mod files;
 mod kills;
+mod late_acks;
 mod limits;
 mod mirrors;
 mod origin_requests;
@@ -73,6 +74,7 @@ crate::collect! {
     features,
     files,
     kills,
+    late_acks,
     limits,
     mirrors,
     origin_requests,

@@ -106,9 +106,13 @@ impl Core {
         let seqs: Vec<u64> = up_to.map(|entry| entry.seq).collect();
         for seq in seqs {
             self.pending.remove(seq);
+            self.redelivered.remove(&seq);
             self.is_done(seq);
         }
-        self.redelivered = self.redelivered.split_off(&seq.saturating_add(1));
+        // A message that reached `max_deliver` stays in the stream until an ack names it.
+        if self.redelivered.remove(&seq).is_some() {
+            self.is_done(seq);
+        }
         // The client supplies these numbers, so cap them at the last delivery.
         self.floor.stream_seq = seq.min(self.delivered.stream_seq);
         self.floor.consumer_seq = consumer_seq.min(self.delivered.consumer_seq);
