@@ -95,6 +95,8 @@ pub struct Stream {
     endpoint: OnceLock<Arc<Endpoint>>,
     inbox: Inbox,
     sourcing: Sourcing,
+    /// Whether the stream, as a mirror, has caught up with its origin since it was opened.
+    caught_up: AtomicBool,
     /// Syncs a file store.
     syncs: OnceLock<CommitHandle>,
     /// The bytes currently charged to the account.
@@ -190,6 +192,7 @@ impl Stream {
             endpoint: OnceLock::new(),
             inbox: Inbox::default(),
             sourcing: Sourcing::default(),
+            caught_up: AtomicBool::new(false),
             syncs: OnceLock::new(),
             replica: ArcSwapOption::empty(),
         });
@@ -220,6 +223,12 @@ impl Stream {
     /// Stops ingesting, because another server leads.
     fn retire(&self) {
         self.unsubscribe(false);
+    }
+
+    /// Whether this mirror has caught up with its origin since it was opened. Until then it would
+    /// answer the origin's direct gets with old values.
+    pub fn has_caught_up(&self) -> bool {
+        self.caught_up.load(Ordering::Relaxed)
     }
 
     /// The Raft group, if the stream is replicated.

@@ -13,6 +13,7 @@ crate::cases! {
     wire with_a_transform_of_every_subject => [],
     wire answering_direct_gets_for_another_account => [],
     wire a_schedule_from_a_batch_leaves_no_open_batch => [],
+    wire no_direct_gets_before_catching_up => [],
 }
 
 async fn reaches(js: &mut Js, stream: &str, last_seq: u64) {
@@ -97,4 +98,14 @@ async fn a_schedule_from_a_batch_leaves_no_open_batch(cx: Cx) {
     let server = cx.server(ON).await;
     server.allow_errors("Failed restoring partial batch write");
     assert_eq!(Js::new(&server).await.extent("S").await, [2, 2, 3]);
+}
+
+async fn no_direct_gets_before_catching_up(cx: Cx) {
+    crate::exercises!("js_api", "$JS.API.DIRECT.GET.*");
+    let server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    js.create("M", json!({"mirror": {"name": "S"}, "mirror_direct": true})).await;
+    js.send("$JS.API.DIRECT.GET.S", "_R.get", "", r#"{"seq":1}"#).await;
+    let status = js.answer_to("_R.get").await.headers.unwrap();
+    assert!(status.starts_with("NATS/1.0 503"), "{status}");
 }

@@ -19,6 +19,7 @@ use crate::wire::headers;
 use crate::wire::transform::Transform;
 use serde::Deserialize;
 use std::borrow::Cow;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -40,6 +41,8 @@ const RESET_WITHIN: Duration = Duration::from_secs(5);
 const EARLY_MAX: usize = 64 << 20;
 /// After this many stalled heartbeats in a row, the flow control replies are presumed lost.
 const STALLED_AFTER: u32 = 3;
+/// A mirror with less lag counts as caught up, since a busy origin is always a little ahead.
+const CAUGHT_UP_LAG: u64 = 10;
 
 /// An origin of a stream.
 #[derive(Debug)]
@@ -108,6 +111,7 @@ struct Answer {
     error: Option<Refusal>,
     config: Option<ConsumerConfig>,
     delivered: SequencePair,
+    num_pending: u64,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -415,6 +419,7 @@ impl Origin {
                 && let Some(stream) = self.stream.upgrade()
             {
                 stream.skip_to(begins, posts);
+                stream.caught_up.fetch_or(answer.num_pending == 0, Ordering::Relaxed);
             }
         }
         let early = std::mem::take(&mut state.early);
@@ -581,6 +586,9 @@ impl Origin {
     ) {
         let (messages, before): (Vec<_>, Vec<_>) = gathered.drain(..).unzip();
         let Some(stream) = self.stream.upgrade().filter(|_| !messages.is_empty()) else { return };
+        if self.is_mirror && state.progress.lag < CAUGHT_UP_LAG {
+            stream.caught_up.store(true, Ordering::Relaxed);
+        }
         if let Err((at, error)) = stream.take_sourced(&messages, posts) {
             state.progress = before[at];
             let name = &stream.name;
