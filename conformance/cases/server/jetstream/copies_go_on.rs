@@ -14,6 +14,7 @@ crate::cases! {
     wire answering_direct_gets_for_another_account => [],
     wire a_schedule_from_a_batch_leaves_no_open_batch => [],
     wire no_direct_gets_before_catching_up => [],
+    wire after_removals_and_a_kill => [],
 }
 
 async fn reaches(js: &mut Js, stream: &str, last_seq: u64) {
@@ -108,4 +109,31 @@ async fn no_direct_gets_before_catching_up(cx: Cx) {
     js.send("$JS.API.DIRECT.GET.S", "_R.get", "", r#"{"seq":1}"#).await;
     let status = js.answer_to("_R.get").await.headers.unwrap();
     assert!(status.starts_with("NATS/1.0 503"), "{status}");
+}
+
+async fn after_removals_and_a_kill(cx: Cx) {
+    crate::exercises!("js_api", "$JS.API.STREAM.PURGE.*");
+    let mut server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    js.create("S", json!({"subjects": ["s.*"]})).await;
+    for subject in ["s.1", "s.2"] {
+        js.publish(subject, "", "").await;
+    }
+    for (name, verb, request) in [
+        ("P", "PURGE", json!({"filter": "s.2"})),
+        ("D", "MSG.DELETE", json!({"seq": 2, "no_erase": true})),
+    ] {
+        js.create(name, json!({"sources": [{"name": "S"}]})).await;
+        reaches(&mut js, name, 2).await;
+        js.ask(&format!("STREAM.{verb}.{name}"), request).await;
+    }
+    server.signal(Signal::KILL);
+    server.ended().await;
+    let server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    js.publish("s.3", "", "").await;
+    for name in ["P", "D"] {
+        eventually(PATIENCE, async || js.extent(name).await[2] >= 3).await;
+        assert_eq!(js.stored(name, 3).await.unwrap().subject, "s.3", "{name}");
+    }
 }

@@ -88,6 +88,13 @@ impl FileStore {
         self.dirty = true;
         self.effects.messages += 1;
         self.effects.bytes += len as i64;
+        // The position comes before the limits, since removing a block may save it.
+        if !self.sources.0.is_empty()
+            && let Some((name, state)) = message::source(new.headers)
+            && let Some(known) = self.sources.0.get_mut(&name)
+        {
+            *known = state;
+        }
         if let Some(subjects) = &mut self.deferred {
             subjects.push(new.subject.into());
         } else {
@@ -98,20 +105,13 @@ impl FileStore {
         Ok(())
     }
 
-    /// Updates expiries, schedules and sources for a stored message. Most streams have none of
-    /// them.
+    /// Updates expiries and schedules for a stored message. Most streams have neither.
     fn note(&mut self, new: &NewMessage<'_>, seq: u64, time_ns: i64) {
         if new.ttl_s > 0 && self.config.allow_msg_ttl && self.stays(seq).is_some() {
             self.expiries.add(seq, message::expiry_ns(time_ns, new.ttl_s));
         }
         if self.schedules.is_some() {
             self.note_schedule(new, seq, time_ns);
-        }
-        if !self.sources.0.is_empty()
-            && let Some((name, state)) = message::source(new.headers)
-            && let Some(known) = self.sources.0.get_mut(&name)
-        {
-            *known = state;
         }
     }
 

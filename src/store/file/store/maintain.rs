@@ -170,6 +170,31 @@ impl FileStore {
         Ok(())
     }
 
+    /// Saves the position in each source, if a block's records may be all that tells it. Call it
+    /// before records leave that block's file.
+    pub(super) fn keep_sources(&mut self, at: usize) -> Result<(), StoreError> {
+        if self.blocks.get(at).is_some_and(|block| block.last.0 >= self.sources_saved) {
+            self.save_sources()?;
+        }
+        Ok(())
+    }
+
+    /// Durably writes the position in each source.
+    pub(super) fn save_sources(&mut self) -> Result<(), StoreError> {
+        let (sources, last_seq) = (self.known_sources(), self.totals.last_seq);
+        self.sources_saved = 0;
+        if sources.0.is_empty() || last_seq == 0 {
+            return Ok(());
+        }
+        // A position ahead of the durable messages would skip some after a crash.
+        self.sync_now()?;
+        // A checkpoint in progress has older positions.
+        self.epoch += 1;
+        self.replace(&self.dir.join(layout::SOURCES), &sources.encode(last_seq + 1))?;
+        self.sources_saved = last_seq + 1;
+        Ok(())
+    }
+
     /// Durably removes the expiry and schedule files, which become invalid when sequences are
     /// reused.
     pub(super) fn drop_derived(&mut self) -> Result<(), StoreError> {

@@ -36,6 +36,8 @@
 //!   tombstone, written when anything else is removed.
 //! - A tombstone is dropped only after the record that it deletes is durably gone.
 //! - A block is removed only after a later sequence is durable in another block.
+//! - Recovery reads the position in each source from records, those of removed messages too. A
+//!   record therefore leaves its file only after `sources.db` covers it.
 
 mod append;
 mod body;
@@ -107,6 +109,8 @@ pub struct FileStore {
     proposals: Proposals,
     schedules: Option<Schedules>,
     sources: Sources,
+    /// `sources.db` is known to cover the messages below this sequence.
+    sources_saved: u64,
     effects: Effects,
     /// While limits are deferred, the subjects that got messages.
     deferred: Option<Vec<Box<[u8]>>>,

@@ -6,6 +6,7 @@ use super::super::convert::{ConvertError, Converted, Converter};
 use super::super::crypt::KeyRing;
 use super::super::files::{self, FileError};
 use super::super::layout;
+use super::super::record::{Kind, Record};
 use super::super::recover::{self, IndexUse, RecoverError, Recovered};
 use super::super::repair::{self, Fix, Purge};
 use super::super::state::{BlockState, Gaps};
@@ -205,6 +206,7 @@ impl FileStore {
             proposals: Proposals::default(),
             schedules: config.allow_msg_schedules.then(Schedules::new),
             sources: Sources::default(),
+            sources_saved: 0,
             effects: Effects::default(),
             deferred: None,
             indexed: true,
@@ -365,28 +367,41 @@ impl FileStore {
         read
     }
 
-    /// Recovers the position in each source from the messages after `high`.
+    /// Recovers the position in each source from the messages after `high`. Removed ones count,
+    /// too, or the source would deliver them again.
     fn read_sources(&mut self, high: u64) -> Result<(), StoreError> {
-        let mut sources = std::mem::take(&mut self.sources);
-        let configured = self.config.sources.clone();
-        let read = self.visit_headers(
-            high,
-            |_| true,
-            |_, _, _, headers| {
-                if let Some((name, state)) = message::source(headers) {
-                    sources.0.insert(name, state);
-                } else if let Some((stream, seq)) = message::source_stream(headers) {
+        let (last_seq, count) = (self.totals.last_seq, self.blocks.len());
+        if high >= last_seq {
+            return Ok(());
+        }
+        for (at, block) in self.blocks.iter_mut().enumerate() {
+            // An empty block loses its sequence range on restart, so it is always read.
+            if block.messages > 0 && block.last.0 <= high {
+                continue;
+            }
+            let records = block.records(&mut self.disk)?;
+            if at + 1 < count {
+                block.release();
+            }
+            let mut rest = &records[..];
+            while let Ok(record) = Record::decode_unverified(rest) {
+                rest = &rest[record.len..];
+                if record.kind != Kind::Message || !(high + 1..=last_seq).contains(&record.seq) {
+                    continue;
+                }
+                if let Some((name, state)) = message::source(record.headers) {
+                    self.sources.0.insert(name, state);
+                } else if let Some((stream, seq)) = message::source_stream(record.headers) {
                     // The header names only the stream, so it may be any source that reads that
                     // stream.
-                    for source in configured.iter().filter(|source| source.reads(stream)) {
+                    for source in self.config.sources.iter().filter(|source| source.reads(stream)) {
                         let state = SourceState { seq, ident: Vec::new() };
-                        sources.0.insert(source.index_name().into_bytes(), state);
+                        self.sources.0.insert(source.index_name().into_bytes(), state);
                     }
                 }
-            },
-        );
-        self.sources = sources;
-        read
+            }
+        }
+        Ok(())
     }
 
     /// Passes sequence, time, subject and headers of messages after `high` to `visit`, in the

@@ -38,13 +38,7 @@ impl FileStore {
         // All records before a durable block must be durable, too.
         self.sync_now()?;
         // The messages may be the only record of how far the sources were read.
-        let sources = self.known_sources();
-        if !sources.0.is_empty() && self.totals.last_seq > 0 {
-            self.replace(
-                &self.dir.join(layout::SOURCES),
-                &sources.encode(self.totals.last_seq + 1),
-            )?;
-        }
+        self.save_sources()?;
         let before = self.totals.last_seq;
         self.totals.last_seq = last_seq;
         let made = self.make_last();
@@ -181,6 +175,7 @@ impl FileStore {
     pub(super) fn rewrite_block(&mut self, at: usize) -> Result<(), StoreError> {
         let needed = self.needed_tombstones(at)?;
         self.drop_index()?;
+        self.keep_sources(at)?;
         // The file may be the only place that holds the block's last sequences.
         self.outlast(at)?;
         let last_seq = self.totals.last_seq;
@@ -303,6 +298,10 @@ impl FileStore {
         // Use a new counter: a sync in progress would report sequences that no longer exist.
         self.durable = Arc::new(AtomicU64::new(seq));
         self.settle_first();
+        // `sources.db` must not claim to cover the sequences that will be used again.
+        if self.sources_saved > seq + 1 {
+            self.save_sources()?;
+        }
         Ok(())
     }
 

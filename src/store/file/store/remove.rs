@@ -226,6 +226,7 @@ impl FileStore {
     /// Removes a block with all its content.
     pub(super) fn drop_block(&mut self, at: usize) -> Result<(), StoreError> {
         self.drop_index()?;
+        self.keep_sources(at)?;
         self.outlast(at)?;
         if let Some(block) = self.blocks.remove(at) {
             self.disk.remove_block(block.index)?;
@@ -291,6 +292,7 @@ impl FileStore {
         let wipe = self.disk.keys.is_none();
         if wipe {
             self.drop_index()?;
+            self.keep_sources(at)?;
             self.flush_last()?;
         }
         let index = self.blocks.get(at).map(|block| block.index);
