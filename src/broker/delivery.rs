@@ -52,6 +52,11 @@ impl Note {
         }
     }
 
+    /// The subject that another server routes by instead of the published one.
+    fn routed_as<'a>(&self, result: &'a Matched) -> Option<&'a [u8]> {
+        result.delivers_as(self.target_of(result).0)
+    }
+
     /// The subject that the target sees instead of the published one.
     fn delivers_as<'a>(&self, result: &'a Matched, target: &'a Target) -> Option<&'a [u8]> {
         match self.target & OWN_SUBJECT != 0 && target.import.is_some() {
@@ -128,7 +133,7 @@ impl<'a> Delivery<'a> {
     pub(super) fn send_to_server(&mut self, out: &mut Output, notes: &[Note], control: &[u8]) {
         let mut notes = notes;
         while let [note, rest @ ..] = notes {
-            notes = rest;
+            let all = std::mem::replace(&mut notes, rest);
             if note.result == CONTROL {
                 out.raw(&control[note.first as usize..][..note.count as usize]);
                 continue;
@@ -141,50 +146,61 @@ impl<'a> Delivery<'a> {
             {
                 continue;
             }
-            let result = &self.results[note.result as usize];
-            let picked = |note: &Note| result.members[note.index()].subs[0].clone();
-            let mut queues = SmallVec::<[Arc<Subscription>; 4]>::new();
-            if note.target & MEMBER != 0 {
-                queues.push(picked(note));
-            }
-            // All notes of a message with queue groups follow each other.
-            while let [next, rest @ ..] = notes
-                && next.result == note.result
-                && next.first == note.first
-            {
-                queues.push(picked(next));
-                notes = rest;
-            }
-            let (target, _) = note.target_of(result);
-            let deliver_as = note.delivers_as(result, target);
-            for message in &self.messages[note.first as usize..][..note.count as usize] {
-                // A consumer's delivery is addressed to its deliver subject, not its stored one.
-                let to = match self.sent_to[note.result as usize] {
-                    0 => deliver_as,
-                    _ if deliver_as.is_some_and(is_gateway_reply) => deliver_as,
-                    _ if target.import.is_some() => result.delivers_as(target),
-                    len => Some(self.source.before(message, len as usize)),
-                };
-                let subject = to.unwrap_or_else(|| self.source.subject(message));
-                if self.flags & flag::DENY_FILTER != 0
-                    && !self.endpoint.may_forward(subject, &queues)
-                {
+            // All notes of a message follow each other.
+            let is_same = |next: &&Note| next.result == note.result && next.first == note.first;
+            let more = rest.iter().take_while(is_same).count();
+            let same = &all[..=more];
+            notes = &rest[more..];
+            let results = self.results;
+            let result: &Matched = &results[note.result as usize];
+            for (at, note) in same.iter().enumerate() {
+                // Several imports may give a leaf node one message under several subjects.
+                let is_alike = |other: &Note| other.routed_as(result) == note.routed_as(result);
+                if same[..at].iter().any(is_alike) {
                     continue;
                 }
-                if remote_latency::is_measured(subject) {
-                    remote_latency::time_answer(self.by, subject);
+                let mut queues = SmallVec::<[Arc<Subscription>; 4]>::new();
+                for other in &same[at..] {
+                    if other.target & MEMBER != 0 && is_alike(other) {
+                        queues.push(result.members[other.index()].subs[0].clone());
+                    }
                 }
-                let own = self.sent_to[note.result as usize] != 0;
-                let path = self.return_path(message);
-                let address = Address { to, own, queues: &queues, origin: self.by.origin, path };
-                let account = self.by.scope.account.name.as_bytes();
-                out.send_to_server(&self.source, message, self.endpoint, account, &address);
-                if self.flags & flag::TRACK_REPLIES != 0 {
-                    self.after(message, &[]);
-                }
-                self.msgs += 1;
-                self.bytes += u64::from(message.size);
+                self.forward(out, note, &queues);
             }
+        }
+    }
+
+    /// Formats the messages of one note for another server, which was picked for `queues`.
+    #[inline]
+    fn forward(&mut self, out: &mut Output, note: &Note, queues: &[Arc<Subscription>]) {
+        let result = &self.results[note.result as usize];
+        let (target, _) = note.target_of(result);
+        let deliver_as = note.delivers_as(result, target);
+        for message in &self.messages[note.first as usize..][..note.count as usize] {
+            // A consumer's delivery is addressed to its deliver subject, not its stored one.
+            let to = match self.sent_to[note.result as usize] {
+                0 => deliver_as,
+                _ if deliver_as.is_some_and(is_gateway_reply) => deliver_as,
+                _ if target.import.is_some() => result.delivers_as(target),
+                len => Some(self.source.before(message, len as usize)),
+            };
+            let subject = to.unwrap_or_else(|| self.source.subject(message));
+            if self.flags & flag::DENY_FILTER != 0 && !self.endpoint.may_forward(subject, queues) {
+                continue;
+            }
+            if remote_latency::is_measured(subject) {
+                remote_latency::time_answer(self.by, subject);
+            }
+            let own = self.sent_to[note.result as usize] != 0;
+            let path = self.return_path(message);
+            let address = Address { to, own, queues, origin: self.by.origin, path };
+            let account = self.by.scope.account.name.as_bytes();
+            out.send_to_server(&self.source, message, self.endpoint, account, &address);
+            if self.flags & flag::TRACK_REPLIES != 0 {
+                self.after(message, &[]);
+            }
+            self.msgs += 1;
+            self.bytes += u64::from(message.size);
         }
     }
 

@@ -5,6 +5,7 @@ mod changes;
 mod clusters;
 mod compression;
 mod domains;
+mod forwarding;
 mod greeting;
 mod imported_weights;
 mod operators;
@@ -27,6 +28,7 @@ crate::collect! {
     clusters,
     compression,
     domains,
+    forwarding,
     greeting,
     imported_weights,
     operators,
