@@ -246,6 +246,17 @@ impl Batch {
         if alone {
             self.end_run();
         }
+        self.mark(key, own, marks);
+        self.deliver(by, publication, result);
+        if alone {
+            self.end_run();
+        }
+        (self.marks, self.to_len) = (0, 0);
+    }
+
+    /// Sets the marks of the next message; the arguments are those of [`Batch::forward`].
+    #[inline]
+    fn mark(&mut self, key: &[u8], own: bool, marks: u32) {
         self.marks = marks;
         if own {
             // Further servers and services need the deliver subject. They find it in front of the
@@ -254,11 +265,20 @@ impl Batch {
             self.side.extend_from_slice(to);
             (self.marks, self.to_len) = (marks | OWN_SUBJECT, to.len() as u32);
         }
-        self.deliver(by, publication, result);
-        if alone {
-            self.end_run();
-        }
-        (self.marks, self.to_len) = (0, 0);
+    }
+
+    /// The deliver subject of a traced message, if that is a consumer's delivery. A traced message
+    /// is alone in its batch, so `side` begins with the subject.
+    pub(super) fn traced_to(&self) -> Option<&[u8]> {
+        (self.to_len > 0).then(|| &self.side[..self.to_len as usize])
+    }
+
+    /// Adds a changed copy of a traced message, behind its deliver subject; returns its index.
+    pub(super) fn add_traced_copy(&mut self, publication: &Publication<'_>) -> u32 {
+        self.side.extend_from_within(..self.to_len as usize);
+        let message = self.message(publication);
+        self.messages.push(message);
+        self.messages.len() as u32 - 1
     }
 
     /// Finds a message's targets. A weighted mapping picks a destination per message.
@@ -275,6 +295,7 @@ impl Batch {
         by: &Publisher<'_>,
         key: &[u8],
         publication: &Publication<'_>,
+        own: bool,
         marks: u32,
         trace: &Arc<Trace>,
     ) {
@@ -282,9 +303,9 @@ impl Batch {
         self.in_bytes += publication.payload.len() as u64;
         by.origin.clone_into(&mut self.origin);
         let result = self.look_up(by, key);
-        self.marks = marks;
+        self.mark(key, own, marks);
         self.trace(by, publication, result, &[], trace);
-        self.marks = 0;
+        (self.marks, self.to_len) = (0, 0);
     }
 
     /// Adds an admitted message.

@@ -132,11 +132,11 @@ impl Batch {
     ) {
         let (message, from, marks) = homeward(by, message);
         let by = &Publisher { scope: Scope { from, ..by.scope }, ..*by };
-        let (publication, _) = publication(0, &message);
+        let (publication, own) = publication(0, &message);
         address(key, &message);
         self.flush(by, input);
         let publication = Publication { canonical: false, ..publication };
-        self.forward_traced(by, key, &publication, marks, trace);
+        self.forward_traced(by, key, &publication, own, marks, trace);
         self.deliver_answers(by);
     }
 }

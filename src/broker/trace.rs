@@ -378,7 +378,8 @@ impl Batch {
             return false;
         }
         let (flags, hop) = (endpoint.flags(), trace.next_hop());
-        let subject = result.delivers_as(target).unwrap_or(publication.subject);
+        let subject =
+            result.delivers_as(target).or(self.traced_to()).unwrap_or(publication.subject);
         let denied = flags & flag::DENY_FILTER != 0 && !endpoint.may_forward(subject, &target.subs);
         let (problem, goes) = match flags & flag::TRACES != 0 {
             _ if denied => (PUBLISH_DENIED, false),
@@ -404,9 +405,7 @@ impl Batch {
             canonical: false,
             ..*publication
         };
-        let message = self.message(&publication);
-        self.messages.push(message);
-        let at = self.messages.len() as u32 - 1;
+        let at = self.add_traced_copy(&publication);
         touched.notes.iter_mut().for_each(|note| note.first = at);
         true
     }

@@ -1,12 +1,15 @@
 //! Messages and interest that must cross leaf connections, or must not.
 
 use crate::Cx;
-use crate::cases::leafs::{hub, node, url};
+use crate::cases::js::{Js, ON};
+use crate::cases::leafs::{hub, node, told, url};
 use crate::cases::traffic::{crossing, log_in};
+use serde_json::json;
 
 crate::cases! {
     "server/leafnode_test.go",
     better a_message_that_is_imported_twice => "leaf-imports-twice",
+    cluster a_traced_delivery_keeps_its_deliver_subject => [],
 }
 
 const IMPORTS: &str = "accounts {
@@ -35,4 +38,25 @@ async fn a_message_that_is_imported_twice(cx: Cx) {
         }
         to.send("UNSUB 1\r\nUNSUB 2\r\n").await;
     }
+}
+
+async fn a_traced_delivery_keeps_its_deliver_subject(cx: Cx) {
+    crate::exercises!("gap_areas", "10.4");
+    let config = "leafnodes { listen: '127.0.0.1:-1' }
+        accounts { X { users: [{user: x, password: x}], msg_trace: {dest: traces} } }";
+    let hub = cx.server(config).await;
+    let remote = format!("{{url: '{}'}}", url(&hub, "x:x@").await);
+    let store = cx.server(&format!("{ON}\nleafnodes {{ remotes: [{remote}] }}")).await;
+    store.allow_errors("Error ");
+    let edge = node(&cx, &remote, "").await;
+    let mut js = Js::new(&store).await;
+    js.create("S", json!({"subjects": ["stored"]})).await;
+    let parent = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01";
+    js.publish("stored", &format!("traceparent: {parent}\r\n"), "hi").await;
+    let mut to = log_in(edge.addr(), "").await;
+    to.send("SUB deliver 1\r\n").await;
+    told(&store, "deliver", true).await;
+    let consumer = json!({"stream_name": "S", "config": {"deliver_subject": "deliver"}});
+    js.ask("CONSUMER.CREATE.S", consumer).await;
+    assert_eq!(to.read_msg().await.brief(), "stored 1 hi");
 }
