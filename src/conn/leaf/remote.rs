@@ -13,6 +13,17 @@ use crate::conn::peer::pulse::watch;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// What a connection to a hub leaves for the next attempt.
+#[derive(Default)]
+struct Ended {
+    /// Whether the handshake was completed.
+    was_admitted: bool,
+    /// The reconnect delay, if longer than usual.
+    pause: Option<Duration>,
+    /// The URLs that the hub advertised.
+    hubs: Vec<String>,
+}
+
 impl Context {
     /// Connects to a hub as long as the server runs and the configuration names it. Does nothing if
     /// a task does so already.
@@ -24,17 +35,27 @@ impl Context {
         let ctx = self.clone();
         self.tasks.spawn(async move {
             let clock = ctx.hub.env.clock().clone();
-            let (mut attempts, mut first) = (0_i64, true);
+            let (mut attempts, mut first, mut next) = (0_i64, true, 0_usize);
             let mut urls = ctx.in_dial_order(&remote, remote.urls.clone());
             while ctx.phase() == Phase::Running && let Some(remote) = ctx.configured_hub(&remote) {
-                let pause = match ctx.connect_to_hub(&remote, &urls, attempts).await {
-                    Ok((stream, url)) => {
+                let at = next % urls.len().max(1);
+                next = at + 1;
+                let url = urls.get(at).cloned().unwrap_or_default();
+                let pause = match ctx.connect_to_hub(&remote, &url).await {
+                    Ok(stream) => {
                         (attempts, first) = (0, false);
-                        let (pause, hubs) = ctx.clone().serve_hub(stream, &remote, &url).await;
-                        urls = ctx.in_dial_order(&remote, all_urls(&remote, &hubs));
-                        pause
+                        let ended = ctx.clone().serve_hub(stream, &remote, &url).await;
+                        let mut known = all_urls(&remote, &ended.hubs);
+                        if ended.was_admitted {
+                            (urls, next) = (ctx.in_dial_order(&remote, known), 0);
+                        } else {
+                            // The round goes on, or a failing hub would hide those after it.
+                            known.retain(|url| !urls.contains(url));
+                            urls.extend(known);
+                        }
+                        ended.pause
                     }
-                    Err((url, problem)) => {
+                    Err(problem) => {
                         attempts += 1;
                         let line = format!(
                             "Error trying to connect as leafnode to remote server {:?} (attempt {attempts}): {problem}",
@@ -78,32 +99,21 @@ impl Context {
         urls
     }
 
-    /// Connects to the next address of a hub.
-    async fn connect_to_hub(
-        &self,
-        remote: &RemoteLeaf,
-        urls: &[Url],
-        attempts: i64,
-    ) -> Result<(Stream, Url), (Url, String)> {
-        let at = usize::try_from(attempts).unwrap_or(0) % urls.len().max(1);
-        let url = urls.get(at).cloned().unwrap_or_default();
+    /// Connects to an address of a hub.
+    async fn connect_to_hub(&self, remote: &RemoteLeaf, url: &Url) -> Result<Stream, String> {
         let configured = self.settings.load().options.leafnode.dial_timeout;
         let longest = [remote.dial_timeout, configured, DIAL].into_iter().find(|t| !t.is_zero());
-        match self.dial(remote, &url, longest.unwrap_or(DIAL)).await {
-            Ok(stream) => Ok((stream, url)),
-            Err(problem) => Err((url, problem)),
-        }
+        self.dial(remote, url, longest.unwrap_or(DIAL)).await
     }
 
-    /// Serves a connection to a hub until it ends. Returns the reconnect delay, if longer than
-    /// usual, and the URLs that the hub advertised.
+    /// Serves a connection to a hub until it ends.
     async fn serve_hub(
         self: Arc<Self>,
         stream: Stream,
         remote: &Arc<RemoteLeaf>,
         url: &Url,
-    ) -> (Option<Duration>, Vec<String>) {
-        let Some(leafs) = self.leafs.clone() else { return (None, Vec::new()) };
+    ) -> Ended {
+        let Some(leafs) = self.leafs.clone() else { return Ended::default() };
         if let Some(operator) = &self.operator
             && let Err(e) = Box::pin(operator.account(&remote.local_account)).await
         {
@@ -117,7 +127,7 @@ impl Context {
                     self.hub.log.error(format_args!(
                         "Unable to lookup account {name} for solicited leafnode connection"
                     ));
-                    return (None, Vec::new());
+                    return Ended::default();
                 }
             },
         };
@@ -145,7 +155,11 @@ impl Context {
         };
         leaf.serve(serving, unregister).await;
         let mut ctl = leaf.ctl();
-        (ctl.pause, std::mem::take(&mut ctl.hubs))
+        Ended {
+            was_admitted: ctl.is_admitted,
+            pause: ctl.pause,
+            hubs: std::mem::take(&mut ctl.hubs),
+        }
     }
 }
 

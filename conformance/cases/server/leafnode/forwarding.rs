@@ -2,7 +2,7 @@
 
 use crate::Cx;
 use crate::cases::js::{Js, ON};
-use crate::cases::leafs::{hub, node, told, url};
+use crate::cases::leafs::{hub, joined, node, told, url};
 use crate::cases::traffic::{crossing, log_in};
 use serde_json::json;
 
@@ -10,6 +10,7 @@ crate::cases! {
     "server/leafnode_test.go",
     better a_message_that_is_imported_twice => "leaf-imports-twice",
     cluster a_traced_delivery_keeps_its_deliver_subject => [],
+    cluster a_hub_that_refuses_is_passed_over => [],
 }
 
 const IMPORTS: &str = "accounts {
@@ -59,4 +60,15 @@ async fn a_traced_delivery_keeps_its_deliver_subject(cx: Cx) {
     let consumer = json!({"stream_name": "S", "config": {"deliver_subject": "deliver"}});
     js.ask("CONSUMER.CREATE.S", consumer).await;
     assert_eq!(to.read_msg().await.brief(), "stored 1 hi");
+}
+
+async fn a_hub_that_refuses_is_passed_over(cx: Cx) {
+    crate::exercises!("gap_areas", "12.3");
+    let refusing = hub(&cx, "", "authorization { user: z, password: z }").await;
+    refusing.allow_errors("authentication error");
+    let open = hub(&cx, "", "").await;
+    let (first, second) = (url(&refusing, "").await, url(&open, "").await);
+    let remote = format!("{{no_randomize: true, urls: ['{first}', '{second}']}}");
+    let _edge = node(&cx, &remote, "").await;
+    joined(&open, 1).await;
 }
