@@ -47,7 +47,7 @@ use crate::config::listener::ListenerKind;
 use crate::conn::client::Snapshot;
 use crate::model::ClientInfo;
 use crate::wire::server_info::{ServerInfo, line};
-use crate::wire::subject::{is_internal, subset_match};
+use crate::wire::subject::{collide, is_internal};
 use arc_swap::ArcSwapOption;
 use std::net::SocketAddr;
 use std::ops::Deref;
@@ -262,7 +262,7 @@ fn may_send_to(permissions: &Checker, subject: &[u8]) -> bool {
     let allowed = permissions.listed().publish.iter().flat_map(|publish| &publish.allow);
     permissions.can_publish(subject)
         || !permissions.denies_publish(subject)
-            && allowed.flatten().any(|allowed| subset_match(allowed.as_bytes(), subject))
+            && allowed.flatten().any(|allowed| collide(allowed.as_bytes(), subject))
 }
 
 impl Pulsing for Leaf {

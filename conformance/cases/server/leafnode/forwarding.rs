@@ -11,6 +11,7 @@ crate::cases! {
     better a_message_that_is_imported_twice => "leaf-imports-twice",
     cluster a_traced_delivery_keeps_its_deliver_subject => [],
     cluster a_hub_that_refuses_is_passed_over => [],
+    cluster wildcards_that_overlap_a_permission => [],
 }
 
 const IMPORTS: &str = "accounts {
@@ -71,4 +72,21 @@ async fn a_hub_that_refuses_is_passed_over(cx: Cx) {
     let remote = format!("{{no_randomize: true, urls: ['{first}', '{second}']}}");
     let _edge = node(&cx, &remote, "").await;
     joined(&open, 1).await;
+}
+
+async fn wildcards_that_overlap_a_permission(cx: Cx) {
+    crate::exercises!("gap_areas", "12.2");
+    let users = "accounts { X { users: [
+        {user: x, password: x}
+        {user: l, password: l, permissions: {
+            publish: ['*.a', 'barrier.>'], subscribe: ['*.a', 'barrier.>']
+        }}
+    ] } }";
+    let hub = hub(&cx, "", users).await;
+    let edge = node(&cx, &format!("{{url: '{}'}}", url(&hub, "l:l@").await), "").await;
+    let (mut inner, mut outer) = (log_in(hub.addr(), "x").await, log_in(edge.addr(), "").await);
+    outer.send("SUB f.* 1\r\n").await;
+    assert_eq!(crossing(&mut inner, &mut outer, &["f.a", "f.b"]).await, ["f.a"]);
+    inner.send("SUB g.> 1\r\n").await;
+    assert_eq!(crossing(&mut outer, &mut inner, &["g.a", "g.b"]).await, ["g.a"]);
 }
