@@ -122,7 +122,9 @@ pub fn parse<'a>(buf: &'a [u8], names: Names) -> Step<'a> {
     };
     let line = buf[..end].strip_suffix(b"\r").unwrap_or(&buf[..end]);
     let verb_len = memchr(b' ', line).unwrap_or(line.len());
-    let (verb, args) = (&line[..verb_len], line[verb_len..].trim_ascii_start());
+    // Other white space, such as a form feed, belongs to the subject that a client published to.
+    let blanks = line[verb_len..].iter().take_while(|b| matches!(b, b' ' | b'\t')).count();
+    let (verb, args) = (&line[..verb_len], &line[verb_len + blanks..]);
     let mut upper = [0; 8];
     let upper = match upper.get_mut(..verb.len()) {
         Some(upper) => {

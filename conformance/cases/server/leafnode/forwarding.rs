@@ -3,6 +3,7 @@
 use crate::Cx;
 use crate::cases::js::{Js, ON};
 use crate::cases::leafs::{hub, joined, node, told, url};
+use crate::cases::peers::leaf;
 use crate::cases::traffic::{crossing, log_in};
 use serde_json::json;
 
@@ -12,6 +13,7 @@ crate::cases! {
     cluster a_traced_delivery_keeps_its_deliver_subject => [],
     cluster a_hub_that_refuses_is_passed_over => [],
     cluster wildcards_that_overlap_a_permission => [],
+    wire a_form_feed_stays_in_its_subject => [],
 }
 
 const IMPORTS: &str = "accounts {
@@ -89,4 +91,15 @@ async fn wildcards_that_overlap_a_permission(cx: Cx) {
     assert_eq!(crossing(&mut inner, &mut outer, &["f.a", "f.b"]).await, ["f.a"]);
     inner.send("SUB g.> 1\r\n").await;
     assert_eq!(crossing(&mut outer, &mut inner, &["g.a", "g.b"]).await, ["g.a"]);
+}
+
+async fn a_form_feed_stays_in_its_subject(cx: Cx) {
+    crate::exercises!("gap_areas", "12.2");
+    let hub = hub(&cx, "", "").await;
+    let mut to = log_in(hub.addr(), "").await;
+    to.send("SUB secret 1\r\n").await;
+    to.flush().await;
+    let mut from = leaf(&hub, json!({"name": "edge"})).await;
+    from.send("LMSG \x0csecret 2\r\nno\r\nLMSG \x0c 0\r\n\r\nLMSG secret 3\r\nyes\r\n").await;
+    assert_eq!(to.read_msg().await.payload, "yes");
 }
