@@ -55,11 +55,16 @@ impl Foreign {
         let mut changes = of_account.adopt(account);
         match of_account.subs.place(self.hash(sub.subject(), sub.queue()), |held| is(held, &sub)) {
             Place::Held(held) if held.weight() == sub.weight() => return Ok(changes),
-            // Replace the subscription, so that the new weight is announced to leaf nodes.
-            Place::Held(held) => changes.push(account.sublist.going(std::mem::replace(held, sub))),
-            Place::Free(free) => free.insert(sub),
+            // Replace the subscription, so that the new weight is announced to leaf nodes. The new
+            // one comes first, since messages would be lost while the group has no member.
+            Place::Held(held) => {
+                changes.extend([coming, account.sublist.going(std::mem::replace(held, sub))]);
+            }
+            Place::Free(free) => {
+                free.insert(sub);
+                changes.push(coming);
+            }
         }
-        changes.push(coming);
         Ok(changes)
     }
 

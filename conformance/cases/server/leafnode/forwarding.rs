@@ -3,7 +3,7 @@
 use crate::Cx;
 use crate::cases::js::{Js, ON};
 use crate::cases::leafs::{hub, joined, node, told, url};
-use crate::cases::peers::leaf;
+use crate::cases::peers::{leaf, leaf_lines, settle};
 use crate::cases::traffic::{crossing, log_in};
 use serde_json::json;
 
@@ -14,6 +14,7 @@ crate::cases! {
     cluster a_hub_that_refuses_is_passed_over => [],
     cluster wildcards_that_overlap_a_permission => [],
     wire a_form_feed_stays_in_its_subject => [],
+    wire a_new_weight_does_not_withdraw_interest => [],
 }
 
 const IMPORTS: &str = "accounts {
@@ -102,4 +103,20 @@ async fn a_form_feed_stays_in_its_subject(cx: Cx) {
     let mut from = leaf(&hub, json!({"name": "edge"})).await;
     from.send("LMSG \x0csecret 2\r\nno\r\nLMSG \x0c 0\r\n\r\nLMSG secret 3\r\nyes\r\n").await;
     assert_eq!(to.read_msg().await.payload, "yes");
+}
+
+async fn a_new_weight_does_not_withdraw_interest(cx: Cx) {
+    crate::exercises!("gap_areas", "12.2");
+    let hub = hub(&cx, "", IMPORTS).await;
+    let mut exporter = leaf(&hub, json!({"name": "x", "user": "x", "pass": "x"})).await;
+    let mut importer = leaf(&hub, json!({"name": "y", "user": "y", "pass": "y"})).await;
+    settle(&mut exporter).await;
+    importer.send("LS+ a.f.1 q 1\r\n").await;
+    assert_eq!(leaf_lines(&mut exporter, 1).await, ["LS+ f.1 q 1"]);
+    importer.send("LS+ a.f.1 q 2\r\nLS+ a.f.2\r\n").await;
+    let mut line = String::new();
+    while line != "LS+ f.2" {
+        line = exporter.read_line().await;
+        assert!(!line.starts_with("LS-"), "{line}");
+    }
 }
