@@ -14,7 +14,11 @@ use crate::base::Clock;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::text::same;
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
+
+/// On routes, the origin of interest from leaf nodes that belong to no cluster.
+pub const NO_CLUSTER: &[u8] = b"_";
 
 /// Interest in one subject, outside of queue groups or of one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +31,9 @@ pub struct Wish<'a> {
     pub origin: &'a [u8],
     /// Number of subscribers; 0 once the last is gone.
     pub weight: u32,
+    /// The weight for servers that do not know [`NO_CLUSTER`], which get that interest and the
+    /// clients' as one. `None` if they need no announcement.
+    pub merged: Option<u32>,
 }
 
 impl Wish<'_> {
@@ -65,6 +72,8 @@ pub struct Interest {
     except: Weak<Endpoint>,
     /// Whether the interest of leaf nodes is withheld.
     isolated: bool,
+    /// Whether any interest ever had the origin [`NO_CLUSTER`]. Saves a look-up if not.
+    merges: AtomicBool,
     wanted: Mutex<Table<Wanted>>,
     teller: Weak<dyn Teller>,
     /// Records recent subscriptions, which the peers may not know yet.
@@ -105,11 +114,6 @@ impl Wanted {
         Key { subject, queue, origin }
     }
 
-    fn wish(&self, to: Kind) -> Wish<'_> {
-        let Key { subject, queue, origin } = self.key();
-        Wish { subject, queue, origin, weight: self.weight(to) }
-    }
-
     fn is(&self, key: &Key<'_>) -> bool {
         let own = self.key();
         own.subject == key.subject && same(own.queue, key.queue) && same(own.origin, key.origin)
@@ -127,7 +131,8 @@ impl Interest {
     ) -> Self {
         let wanted = Mutex::new(Rank::Interest, Table::default());
         let (account, isolated, fresh) = (account.to_owned(), false, None);
-        Self { seed, account, to, except, isolated, wanted, teller, fresh }
+        let merges = AtomicBool::new(false);
+        Self { seed, account, to, except, isolated, merges, wanted, teller, fresh }
     }
 
     /// Records new subscriptions in `paths`, since a request may overtake their announcement.
@@ -155,11 +160,16 @@ impl Interest {
             let except = self.except.upgrade();
             !origin.is_empty() && except.is_some_and(|endpoint| endpoint.origin() == origin)
         };
-        let hidden = self.isolated && matches!(sub.kind(), Kind::Leaf | Kind::Hub);
+        let hidden =
+            self.isolated && (matches!(sub.kind(), Kind::Leaf | Kind::Hub) || !origin.is_empty());
         if hidden || !sub.kind().is_told_to(self.to) || sub.is_guess() || is_own || own_cluster() {
             return None;
         }
-        let origin = if self.to == Kind::Route { origin } else { &[] };
+        let origin: &[u8] = match self.to {
+            Kind::Route if origin.is_empty() && sub.kind() == Kind::Leaf => NO_CLUSTER,
+            Kind::Route => origin,
+            _ => &[],
+        };
         Some(Key { subject: sub.subject(), queue: sub.queue(), origin })
     }
 
@@ -169,9 +179,23 @@ impl Interest {
             ^ self.seed.hash(key.origin).rotate_left(2)
     }
 
+    /// The entry that `key` is merged with; see [`Wish::merged`].
+    fn twin<'a>(&self, wanted: &'a Table<Wanted>, key: &Key<'_>) -> Option<&'a Wanted> {
+        let origin: &[u8] = match key.origin {
+            [] if self.merges.load(Ordering::Relaxed) => NO_CLUSTER,
+            NO_CLUSTER => &[],
+            _ => return None,
+        };
+        let twin = Key { subject: key.subject, queue: key.queue, origin };
+        wanted.find(self.hash(&twin), |held| held.is(&twin))
+    }
+
     /// Counts an added subscription or, with a negative weight, a removed one.
     pub(super) fn count(&self, key: &Key<'_>, weight: i64) {
         let mut wanted = self.wanted.lock();
+        if key.origin == NO_CLUSTER {
+            self.merges.store(true, Ordering::Relaxed);
+        }
         match wanted.place(self.hash(key), |held| held.is(key)) {
             Place::Held(held) => held.count += weight,
             Place::Free(free) => free.insert(Wanted {
@@ -201,8 +225,11 @@ impl Interest {
                 wanted.remove(hash, |held| held.is(&key));
             }
             if told != weight {
+                let twin = self.twin(&wanted, &key).map_or(0, |twin| twin.told);
                 let Key { subject, queue, origin } = key;
-                wishes.push(Wish { subject, queue, origin, weight });
+                let is_news = twin == 0 || !queue.is_empty();
+                let merged = is_news.then_some(weight.saturating_add(twin));
+                wishes.push(Wish { subject, queue, origin, weight, merged });
             }
         }
         wanted.shrink();
@@ -234,7 +261,14 @@ impl Interest {
 
     /// All entries with a positive weight.
     fn wishes<'a>(&self, wanted: &'a Table<Wanted>) -> Vec<Wish<'a>> {
-        let wishes = wanted.iter().map(|wanted| wanted.wish(self.to));
+        let wishes = wanted.iter().map(|one| {
+            let (key, weight) = (one.key(), one.weight(self.to));
+            let twin = self.twin(wanted, &key).map_or(0, |twin| twin.weight(self.to));
+            let Key { subject, queue, origin } = key;
+            // The clients' entry stands for both twins.
+            let merged = (twin == 0 || origin.is_empty()).then_some(weight.saturating_add(twin));
+            Wish { subject, queue, origin, weight, merged }
+        });
         wishes.filter(|wish| wish.weight > 0).collect()
     }
 

@@ -75,6 +75,9 @@ pub struct ServerInfo {
     /// Whether the server also supports origin clusters in `LS-`.
     #[serde(skip_serializing_if = "is_default")]
     pub lnocu: bool,
+    /// Whether the server also supports the origin `_`, for leaf nodes without a cluster.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ln: bool,
     /// Whether the server answers a `CONNECT` with another `INFO`.
     #[serde(skip_serializing_if = "is_default")]
     pub info_on_connect: bool,
@@ -159,6 +162,8 @@ pub struct ServerConnect {
     pub lnoc: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub lnocu: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub ln: bool,
     /// The gateway name; set only by gateways.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub gateway: String,

@@ -4,6 +4,7 @@ use super::session::NAMES;
 use super::{Leaf, Leafs, MINIMUM_VERSION, SAME_CLUSTER};
 use crate::base::net::Stream;
 use crate::broker::endpoint::flag;
+use crate::broker::interest::NO_CLUSTER;
 use crate::broker::{CloseReason, Endpoint, Kind};
 use crate::conn::client::LeafLogin;
 use crate::conn::compression::{self, Mode};
@@ -236,6 +237,9 @@ impl Leaf {
         if said.cluster.contains(' ') {
             let text = "cluster name cannot contain spaces or special characters";
             return refuse(text, CloseReason::ProtocolViolation);
+        }
+        if said.cluster.as_bytes() == NO_CLUSTER {
+            return refuse("cluster name is reserved", CloseReason::ProtocolViolation);
         }
         let cluster = self.ctx.info.load().cluster.clone();
         if !said.cluster.is_empty() && said.cluster == cluster {

@@ -194,6 +194,7 @@ impl Route {
         let mut info = self.ctx.routes.as_ref().map(|routes| routes.info()).unwrap_or_default();
         info.route_pool_idx = i64::try_from(index).unwrap_or(0);
         info.gossip_mode = gossip;
+        info.ln = true;
         info.nonce = self.ctx.nonce();
         let settings = self.ctx.settings.load();
         let options = &settings.options.cluster.compression;
@@ -212,6 +213,7 @@ impl Route {
             accounts,
             permissions: self.apply_permissions(),
             omits_unsub_origin: info.omits_unsub_origin(),
+            marks_leafs: info.ln,
         };
         if let Some(routes) = &self.ctx.routes {
             routes.audience.add(link.clone());

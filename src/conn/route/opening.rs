@@ -64,6 +64,7 @@ impl Route {
                     cluster_dynamic: own.cluster_dynamic,
                     lnoc: true,
                     lnocu: true,
+                    ln: true,
                     ..ServerConnect::default()
                 };
                 self.send(&line("CONNECT", &connect));

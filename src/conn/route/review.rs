@@ -59,7 +59,10 @@ impl Route {
             let changed = |wish: &&Wish<'_>| before.allows(wish) != now.allows(wish);
             let changed: Vec<_> = wishes.iter().filter(changed).copied().collect();
             now.tell(account, &changed);
-            let gone: Vec<_> = changed.iter().map(|wish| Wish { weight: 0, ..*wish }).collect();
+            let gone: Vec<_> = changed
+                .iter()
+                .map(|wish| Wish { weight: 0, merged: wish.merged.and(Some(0)), ..*wish })
+                .collect();
             before.tell(account, &gone);
         });
     }

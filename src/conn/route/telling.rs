@@ -2,7 +2,7 @@
 
 use crate::auth::permissions::Checker;
 use crate::broker::Endpoint;
-use crate::broker::interest::{Teller, Wish};
+use crate::broker::interest::{NO_CLUSTER, Teller, Wish};
 use arc_swap::ArcSwap;
 use std::sync::Arc;
 
@@ -21,6 +21,8 @@ pub(super) struct Link {
     pub permissions: Option<Arc<Checker>>,
     /// Whether the other server expects no origin in `LS-`.
     pub omits_unsub_origin: bool,
+    /// Whether the other server knows the origin [`NO_CLUSTER`].
+    pub marks_leafs: bool,
 }
 
 /// The accounts with dedicated routes. All routes share the list, since it can change.
@@ -103,6 +105,12 @@ impl Link {
     pub(super) fn tell(&self, account: &str, wishes: &[Wish<'_>]) {
         let mut out = Vec::new();
         for wish in wishes.iter().filter(|wish| self.allows(wish)) {
+            let wish = match wish.merged {
+                _ if self.marks_leafs => *wish,
+                Some(weight) if wish.origin == NO_CLUSTER => Wish { origin: &[], weight, ..*wish },
+                Some(weight) => Wish { weight, ..*wish },
+                None => continue,
+            };
             out.extend_from_slice(match (wish.origin.is_empty(), wish.weight) {
                 (true, 1..) => b"RS+ ",
                 (true, 0) => b"RS- ",

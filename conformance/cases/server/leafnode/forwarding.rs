@@ -2,9 +2,10 @@
 
 use crate::Cx;
 use crate::cases::js::{Js, ON};
-use crate::cases::leafs::{hub, joined, node, told, url};
-use crate::cases::peers::{leaf, leaf_lines, settle};
-use crate::cases::traffic::{crossing, log_in};
+use crate::cases::leafs::{hub, is_told, joined, node, told, url};
+use crate::cases::peers::{cluster, introduce, leaf, leaf_lines, other_server, settle};
+use crate::cases::traffic::{barrier, crossing, log_in};
+use crate::kit::Raw;
 use serde_json::json;
 
 crate::cases! {
@@ -15,6 +16,8 @@ crate::cases! {
     cluster wildcards_that_overlap_a_permission => [],
     wire a_form_feed_stays_in_its_subject => [],
     wire a_new_weight_does_not_withdraw_interest => [],
+    cluster a_hub_cluster_tells_leaf_nodes_from_clients => [],
+    wire older_routes_get_leaf_interest_without_origin => [],
 }
 
 const IMPORTS: &str = "accounts {
@@ -118,5 +121,49 @@ async fn a_new_weight_does_not_withdraw_interest(cx: Cx) {
     while line != "LS+ f.2" {
         line = exporter.read_line().await;
         assert!(!line.starts_with("LS-"), "{line}");
+    }
+}
+
+async fn a_hub_cluster_tells_leaf_nodes_from_clients(cx: Cx) {
+    crate::exercises!("config_keys", "leafnodes|isolate_leafnode_interest");
+    let block = "leafnodes { listen: '127.0.0.1:-1', isolate_leafnode_interest: true }";
+    let hubs = cluster(&cx, 2, block).await;
+    hubs.iter().for_each(|hub| hub.allow_errors("Error "));
+    let far = node(&cx, &format!("{{url: '{}'}}", url(&hubs[0], "").await), "").await;
+    let near = node(&cx, &format!("{{url: '{}'}}", url(&hubs[1], "").await), "").await;
+    let mut outside = log_in(far.addr(), "").await;
+    let mut inside = log_in(hubs[1].addr(), "").await;
+    let mut from = log_in(hubs[1].addr(), "").await;
+    outside.send("SUB private 1\r\nSUB jobs q 2\r\n").await;
+    inside.send("SUB jobs q 1\r\n").await;
+    barrier(&mut from, &mut outside).await;
+    // Members of the hub cluster come before those of its leaf nodes.
+    assert_eq!(crossing(&mut from, &mut inside, &["jobs"; 40]).await.len(), 40);
+    barrier(&mut log_in(near.addr(), "").await, &mut inside).await;
+    assert!(!is_told(&near, "private").await);
+}
+
+/// The next line of a route about the subject `jobs`.
+async fn about_jobs(route: &mut Raw) -> String {
+    loop {
+        let line = route.read_line().await;
+        if line.contains(" jobs") {
+            return line;
+        }
+    }
+}
+
+async fn older_routes_get_leaf_interest_without_origin(cx: Cx) {
+    crate::exercises!("gap_areas", "12.6");
+    for (ln, comes, goes) in [(true, "LS+ _", "LS- _"), (false, "RS+", "RS-")] {
+        let hub = hub(&cx, "", "cluster { name: C, listen: '127.0.0.1:-1', pool_size: -1 }").await;
+        let mut route = other_server(&hub, "R").await;
+        introduce(&mut route, "R", json!({"lnoc": true, "lnocu": true, "ln": ln})).await;
+        settle(&mut route).await;
+        let mut edge = leaf(&hub, json!({"name": "edge"})).await;
+        edge.send("LS+ jobs q 2\r\n").await;
+        assert_eq!(about_jobs(&mut route).await, format!("{comes} $G jobs q 2"));
+        edge.send("LS- jobs q\r\n").await;
+        assert_eq!(about_jobs(&mut route).await, format!("{goes} $G jobs q"));
     }
 }
