@@ -24,6 +24,9 @@ use std::time::Duration;
 /// A server that is silent for this long counts as gone.
 const SILENCE_MAX: Duration = Duration::from_secs(150);
 
+/// The least time between two greetings of new servers.
+const GREETING_PAUSE: Duration = Duration::from_secs(1);
+
 const PATTERNS: [&str; 4] = [
     "$SYS.SERVER.ACCOUNT.*.CONNS",
     "$SYS.SERVER.*.STATSZ",
@@ -45,6 +48,7 @@ struct Counted {
 #[serde(default)]
 struct Server {
     id: String,
+    jetstream: bool,
 }
 
 /// A message to other servers about an account.
@@ -123,9 +127,11 @@ impl System {
         let now = self.ctx.hub.env.clock().now();
         let is_new = self.heard.lock().insert(id.clone(), now).is_none();
         if is_new {
-            // Introduce this server, whose next statistics may be seconds away.
-            self.tell_statsz();
-            self.ctx.accounts.all().iter().for_each(|account| self.ask_others(account));
+            // JetStream counts and picks servers by their statistics, so it must not wait for them.
+            if counted.server.jetstream || self.ctx.info.load().jetstream {
+                self.tell_statsz();
+            }
+            self.newcomer.notify_one();
         }
         // Ignore accounts that are not loaded; their counts are requested on first use.
         let account = self.ctx.accounts.get(&counted.acc).filter(|_| !counted.acc.is_empty());
@@ -133,6 +139,17 @@ impl System {
             let Counted { conns: clients, leafnodes: leafs, .. } = counted;
             account.elsewhere.set(id, Connections { clients, leafs });
             self.ctx.close_surplus(&account);
+        }
+    }
+
+    /// Introduces this server to new ones and asks for their counts, forever. Every server gets
+    /// these messages, so those that arrive together share one greeting.
+    pub(super) async fn greet_newcomers(&self) {
+        loop {
+            self.newcomer.notified().await;
+            self.tell_statsz();
+            self.ctx.accounts.all().iter().for_each(|account| self.ask_others(account));
+            self.ctx.hub.env.clock().sleep(GREETING_PAUSE).await;
         }
     }
 

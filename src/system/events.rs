@@ -262,8 +262,12 @@ impl System {
         }
     }
 
-    /// Publishes the server's statistics regularly, forever.
+    /// Publishes the server's statistics regularly and for new servers, forever.
     pub async fn repeat_statsz(&self) {
+        tokio::join!(self.beat(), self.greet_newcomers());
+    }
+
+    async fn beat(&self) {
         let mut interval = STATSZ_FIRST;
         loop {
             self.ctx.hub.env.clock().sleep(interval).await;

@@ -43,7 +43,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use turns::Turns;
 
 /// Capacity of each request queue. Further requests are dropped.
@@ -70,6 +70,8 @@ pub struct System {
     served: Mutex<BTreeMap<u32, Vec<Arc<Subscription>>>>,
     /// When each other server was last heard from, by id.
     heard: Mutex<BTreeMap<String, Mono>>,
+    /// Notified when a server is heard for the first time.
+    newcomer: Notify,
     /// Requests to other servers that wait for answers, by reply subject.
     asking: Mutex<BTreeMap<String, mpsc::UnboundedSender<Request>>>,
     /// Set once the shutdown event is queued; no further events follow.
@@ -98,6 +100,7 @@ impl System {
             slow: Turns::new(REQUESTS_MAX),
             served: Mutex::new(Rank::AccountRegistry, BTreeMap::new()),
             heard: Mutex::new(Rank::AccountRegistry, BTreeMap::new()),
+            newcomer: Notify::new(),
             asking: Mutex::new(Rank::Leaf, BTreeMap::new()),
             ended: AtomicBool::new(false),
         });

@@ -48,6 +48,7 @@ mod monitor;
 mod monitor_shapes;
 mod mqtt;
 pub(super) mod msgtrace;
+mod newcomers;
 mod nkey;
 mod norace_1;
 mod norace_1_stores;
@@ -141,6 +142,7 @@ crate::collect! {
     monitor_shapes,
     mqtt,
     msgtrace,
+    newcomers,
     nkey,
     norace_1,
     norace_1_stores,
