@@ -83,10 +83,7 @@ impl Sharings<'_> {
         else {
             return false;
         };
-        let remote = match (import.kind, import.to.as_str()) {
-            (Sharing::Service, to) if !to.is_empty() => to,
-            _ => &import.subject,
-        };
+        let remote = import.remote_subject();
         let covers = |export: &Export| {
             export.kind == import.kind
                 && subject::subset_match(remote.as_bytes(), export.subject.as_bytes())

@@ -6,6 +6,7 @@ use super::activation::Activation;
 use super::token::{Body, Claims, ClaimsError, Document, read};
 use super::user::{Grants, Limits as UserLimits, NO_LIMIT};
 use crate::auth::nkey::Kind;
+use crate::wire::subject::subset_match;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error};
 use std::collections::BTreeMap;
@@ -73,6 +74,16 @@ pub struct Import {
     pub share: bool,
     /// Message traces cross the import.
     pub allow_trace: bool,
+}
+
+impl Import {
+    /// The subject in the exporting account.
+    pub fn remote_subject(&self) -> &str {
+        match self.kind {
+            Sharing::Service if !self.to.is_empty() => &self.to,
+            _ => &self.subject,
+        }
+    }
 }
 
 /// Latency measurements of a service.
@@ -344,9 +355,10 @@ impl Claims<Account> {
             || token.body.issuer_account == self.subject
                 && self.signing_key(&token.issuer, strict).is_some();
         let expired = token.expires != 0 && token.expires <= now_s;
+        // The import selects the export, since a token may cover more than one.
         let revoked = self.body.exports.iter().any(|export| {
             export.kind == import.kind
-                && super::subjects::is_within(&token.body.subject, &export.subject)
+                && subset_match(import.remote_subject().as_bytes(), export.subject.as_bytes())
                 && is_revoked(&export.revocations, &token.subject, token.issued_at)
         });
         !issues.void_now() && by_account && !expired && !revoked

@@ -10,6 +10,7 @@ mod sharing;
 pub(crate) mod synced;
 mod system;
 mod users;
+mod withdrawals;
 
 pub(super) use resolvers::web;
 
@@ -24,4 +25,5 @@ crate::collect! {
     synced,
     system,
     users,
+    withdrawals,
 }

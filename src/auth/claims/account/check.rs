@@ -196,11 +196,7 @@ pub(super) fn activation(
         ));
     }
     token.check(issues);
-    let there = match import.kind {
-        Sharing::Service if !import.to.is_empty() => &import.to,
-        _ => &import.subject,
-    };
-    if !is_within(there, &token.body.subject) {
+    if !is_within(import.remote_subject(), &token.body.subject) {
         let allowed = quote(token.body.subject.as_bytes());
         issues.error(format!(
             "activation token import subject {allowed} doesn't match import {subject}"
