@@ -202,6 +202,11 @@ impl Operator {
                 self.respond(requests, &request.reply, &status);
             }
             (Ask::Merge, Some(directory)) => self.merge(directory, &request.payload).await,
+            (Ask::Delete, Some(directory)) => {
+                let jwt = String::from_utf8_lossy(&request.payload);
+                let status = self.delete(directory, &jwt).await;
+                self.respond(requests, &request.reply, &status);
+            }
             _ if request.reply.is_empty() => {}
             (Ask::LookUp, Some(directory)) => {
                 let jwt = directory.load(self.env(), account).unwrap_or_default();
@@ -220,11 +225,6 @@ impl Operator {
                     all.iter().map(|(name, jwt)| format!("{name}|{jwt}")).collect();
                 let lines = lines.iter().map(|line| line.as_bytes());
                 requests.send(self, &request.reply, b"", lines.chain([&b""[..]]));
-            }
-            (Ask::Delete, Some(directory)) => {
-                let jwt = String::from_utf8_lossy(&request.payload);
-                let status = self.delete(directory, &jwt).await;
-                self.respond(requests, &request.reply, &status);
             }
             (Ask::Found | Ask::Merge, _) | (_, None) => {}
         }
