@@ -84,6 +84,11 @@ impl LeafLogin {
         if let Some((operator, member)) = ctx.operator.as_ref().zip(self.member.as_ref()) {
             let (text, reason) = match operator.review(member) {
                 Standing::Member(member) => {
+                    let listed = member.permissions.as_ref().map(|p| p.listed().clone());
+                    if listed.unwrap_or_default() != self.permissions {
+                        // A leaf node learns its permissions only in the handshake.
+                        return Err(CloseReason::AuthenticationViolation);
+                    }
                     self.limits = UserLimits { subs: member.max_subs, payload: member.max_payload };
                     self.member = Some(member);
                     return Ok(());

@@ -49,7 +49,13 @@ impl Leaf {
                     return Err(CloseReason::AuthenticationExpired);
                 }
                 (Some(Event::Info(json)), _) => self.hear(&json),
-                (Some(Event::Review), Some(login)) => Box::pin(login.review()).await?,
+                (Some(Event::Review), Some(login)) => {
+                    Box::pin(login.review()).await?;
+                    if login.limits.subs.is_some_and(|max| self.subs.count() > max) {
+                        self.send_err_and_log("maximum subscriptions exceeded");
+                        return Err(CloseReason::MaxSubscriptionsExceeded);
+                    }
+                }
                 (Some(Event::Review | Event::Connect(_)), _) => {}
                 (Some(Event::Close(reason)), _) => return Err(reason),
             }

@@ -2,12 +2,15 @@
 
 use crate::Cx;
 use crate::cases::jwt::{Operator, Realm, now};
+use crate::cases::peers::{leaf, settle};
+use crate::kit::{PATIENCE, eventually};
 use serde_json::json;
 
 crate::cases! {
     "server/jwt_test.go",
     wire a_token_wider_than_its_export => [],
     wire a_deletion_without_a_reply_subject => [],
+    wire new_claims_reach_leaf_nodes => [],
 }
 
 async fn a_token_wider_than_its_export(cx: Cx) {
@@ -44,4 +47,25 @@ async fn a_deletion_without_a_reply_subject(cx: Cx) {
     let mut admin = realm.admin.connect(&realm.server).await;
     admin.send(format!("PUB $SYS.REQ.CLAIMS.DELETE {}\r\n{jwt}\r\n", jwt.len())).await;
     c.expect_err("Account Authentication Expired").await;
+}
+
+async fn new_claims_reach_leaf_nodes(cx: Cx) {
+    crate::exercises!("events", "$SYS.REQ.CLAIMS.UPDATE");
+    let realm = Realm::start(&cx, "leafnodes { listen: '127.0.0.1:-1', compression: off }").await;
+    realm.server.allow_errors("maximum subscriptions exceeded");
+    realm.server.allow_errors("Violation");
+    let denied = json!({"default_permissions": {"pub": {"deny": ["up"]}}});
+    for claims in [denied, json!({"limits": {"subs": 2}})] {
+        let account = realm.operator.account(json!({}));
+        realm.push(&account.jwt).await;
+        let user = account.user(json!({"nats": {"bearer_token": true}}));
+        let mut node = leaf(&realm.server, json!({"name": "L", "jwt": user.jwt})).await;
+        node.send("LS+ a\r\nLS+ b\r\nLS+ c\r\n").await;
+        settle(&mut node).await;
+        assert_eq!(realm.server.varz().await["leafnodes"], 1);
+        realm.update(&account, json!({"nats": claims})).await;
+        // The connection may be closed already.
+        let _ = node.try_send("LMSG up 1\r\nx\r\n").await;
+        eventually(PATIENCE, async || realm.server.varz().await["leafnodes"] == 0).await;
+    }
 }
