@@ -33,8 +33,8 @@ use crate::broker::Hub;
 use crate::config::accounts::AccountOptions;
 use crate::config::options::Options;
 use crate::logging::Logger;
-use arc_swap::ArcSwap;
-use resolver::directory::StoreError;
+use arc_swap::{ArcSwap, ArcSwapOption};
+use resolver::directory::{Directory, StoreError};
 use resolver::{FetchError, Resolver};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -173,7 +173,9 @@ pub struct Operator {
     pinned: ArcSwap<BTreeSet<String>>,
     /// Number of clients refused because their account is not pinned.
     pinned_fails: AtomicU64,
-    resolver: Option<Resolver>,
+    resolver: ArcSwapOption<Resolver>,
+    /// Restarts the timers of the resolver when a reload has replaced it.
+    resolver_replaced: Notify,
     accounts: Mutex<BTreeMap<String, Arc<Known>>>,
     /// Serializes account updates.
     changing: tokio::sync::Mutex<()>,
@@ -206,7 +208,8 @@ impl Operator {
             trust: Trust::new(options),
             pinned: ArcSwap::from_pointee(pinned(options)),
             pinned_fails: AtomicU64::new(0),
-            resolver,
+            resolver: ArcSwapOption::new(resolver.map(Arc::new)),
+            resolver_replaced: Notify::new(),
             accounts: Mutex::new(Rank::AccountRegistry, BTreeMap::new()),
             changing: tokio::sync::Mutex::new(()),
             changed: Notify::new(),
@@ -227,6 +230,11 @@ impl Operator {
 
     fn log(&self) -> &Logger {
         &self.hub.log
+    }
+
+    /// The directory of a full or cache resolver.
+    fn directory(&self) -> Option<Arc<Directory>> {
+        self.resolver.load_full().and_then(|resolver| resolver.directory().cloned())
     }
 
     fn now_s(&self) -> i64 {
@@ -271,7 +279,7 @@ impl Operator {
     }
 
     async fn fetch(&self, name: &str) -> Result<String, FetchError> {
-        let Some(resolver) = &self.resolver else { return Err(FetchError::NoResolver) };
+        let Some(resolver) = self.resolver.load_full() else { return Err(FetchError::NoResolver) };
         if PublicKey::parse_kind(name, Kind::Account).is_err() {
             return Err(FetchError::Name);
         }
@@ -435,7 +443,7 @@ impl Operator {
             Err(e) => e,
         };
         let [only] = &options.operator.operators[..] else { return Err(error) };
-        if self.resolver.as_ref().is_none_or(Resolver::is_memory) {
+        if self.resolver.load_full().is_none_or(|resolver| resolver.is_memory()) {
             return Err(error);
         }
         let mut claims = Claims::<Account> {
@@ -459,10 +467,41 @@ impl Operator {
         Ok(())
     }
 
-    /// Refreshes the loaded accounts after a configuration reload, which may have changed JWTs.
-    pub async fn reload(&self, options: &Options) {
+    /// Applies a reloaded configuration.
+    ///
+    /// # Errors
+    /// If it names another resolver that cannot be used; nothing changes then.
+    pub async fn reload(&self, options: &Options) -> Result<(), FetchError> {
+        if let Some(wanted) = &options.operator.resolver
+            && self.resolver.load_full().is_some_and(|resolver| !resolver.fits(wanted))
+        {
+            let resolver = Resolver::new(self.env(), wanted, &options.operator)?;
+            self.replace_resolver(resolver).await;
+        }
         self.pinned.store(Arc::new(pinned(options)));
-        let Some(resolver) = &self.resolver else { return };
+        self.refresh(options).await;
+        Ok(())
+    }
+
+    /// Switches to another resolver. Loaded accounts take the later JWTs of its directory.
+    async fn replace_resolver(&self, resolver: Resolver) {
+        self.resolver.store(Some(Arc::new(resolver)));
+        self.resolver_replaced.notify_one();
+        self.subscribe_requests();
+        let Some(directory) = self.directory() else { return };
+        let accounts = self.accounts.lock().clone();
+        for (name, known) in accounts {
+            let Ok(jwt) = directory.load(self.env(), &name) else { continue };
+            if self.verify(&name, &jwt).is_ok_and(|new| new.issued_at > known.claims.issued_at) {
+                // Fails only if the JWT has just expired; the account then stays as it was.
+                let _ = self.take_over(&name, &jwt).await;
+            }
+        }
+    }
+
+    /// Refreshes the loaded accounts after a configuration reload, which may have changed JWTs.
+    async fn refresh(&self, options: &Options) {
+        let Some(resolver) = self.resolver.load_full() else { return };
         let changed_names = match resolver.reload(self.env(), &options.operator) {
             Ok(changed) => changed,
             Err(e) => return self.log().error(format_args!("{e}")),
@@ -498,9 +537,24 @@ impl Operator {
         }
     }
 
+    /// Runs the timers of whichever resolver is configured. Never returns.
+    pub async fn run_resolver(&self) {
+        loop {
+            let timers = async {
+                tokio::join!(self.run_directory(), self.run_sync());
+                std::future::pending::<()>().await;
+            };
+            tokio::select! {
+                biased;
+                () = self.resolver_replaced.notified() => {}
+                () = timers => {}
+            }
+        }
+    }
+
     /// Removes expired files of a directory, forever.
-    pub async fn run_directory(&self) {
-        let Some(directory) = self.resolver.as_ref().and_then(Resolver::directory) else { return };
+    async fn run_directory(&self) {
+        let Some(directory) = self.directory() else { return };
         let which = if directory.options().full { "all" } else { "some" };
         let path = directory.path().display();
         self.log().info(format_args!("Managing {which} jwt in exclusive directory {path}"));
@@ -515,7 +569,7 @@ impl Operator {
     /// # Errors
     /// If a web server does not answer.
     pub async fn test_resolver(&self) -> Result<(), FetchError> {
-        match &self.resolver {
+        match self.resolver.load_full() {
             Some(resolver) => resolver.test(self.env()).await,
             None => Ok(()),
         }

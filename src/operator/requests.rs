@@ -14,8 +14,8 @@
 //! Go: `accounts.go DirAccResolver.Start`, `events.go accountClaimUpdate`.
 
 use super::Operator;
+use super::resolver::FetchError;
 use super::resolver::directory::Directory;
-use super::resolver::{FetchError, Resolver};
 use crate::auth::claims::{self, Account, Claims};
 use crate::auth::nkey::{Kind, PublicKey};
 use crate::base::Env;
@@ -35,18 +35,18 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 /// A subject, the queue group of the server's subscription, and what to do.
-type Route = (&'static [u8], &'static [u8], Ask);
+type Route<'a> = (&'a [u8], &'a [u8], Ask);
 
-const UPDATES: [Route; 2] = [
+const UPDATES: [Route<'static>; 2] = [
     (b"$SYS.ACCOUNT.*.CLAIMS.UPDATE", b"", Ask::UpdateOf),
     (b"$SYS.REQ.ACCOUNT.*.CLAIMS.UPDATE", b"", Ask::UpdateOf),
 ];
-const CACHE: [Route; 3] = [
+const CACHE: [Route<'static>; 3] = [
     (b"$SYS.REQ.CLAIMS.UPDATE", b"", Ask::Update),
     (b"$SYS.REQ.CLAIMS.LIST", b"", Ask::List),
     (b"$SYS.REQ.CLAIMS.DELETE", b"", Ask::Delete),
 ];
-const FULL: [Route; 2] = [
+const FULL: [Route<'static>; 2] = [
     (b"$SYS.REQ.ACCOUNT.*.CLAIMS.LOOKUP", b"", Ask::LookUp),
     (b"$SYS.REQ.CLAIMS.PACK", b"responder", Ask::Pack),
 ];
@@ -127,27 +127,10 @@ impl Operator {
         });
         let service: Weak<dyn Service> = Arc::<Requests>::downgrade(&requests) as _;
         let endpoint = requests.endpoint.get_or_init(|| service::endpoint(hub, service));
-        let directory = self.resolver.as_ref().and_then(Resolver::directory);
-        let is_full = directory.is_some_and(|directory| directory.options().full);
-        let routes = UPDATES
-            .iter()
-            .chain(CACHE.iter().filter(|_| directory.is_some()))
-            .chain(FULL.iter().filter(|_| is_full))
-            .map(|(subject, group, ask)| (subject.to_vec(), *group, *ask));
-        let found = (format!("{}*", requests.inbox).into_bytes(), &b""[..], Ask::Found);
-        let pack = (requests.pack_inbox().into_bytes(), &b""[..], Ask::Merge);
         // This server's own requests must go to another member of the queue group.
         endpoint.set_flag(flag::NO_ECHO, true);
-        for ((subject, group, ask), at) in routes.chain([found, pack]).zip(0..) {
-            // The first byte encodes the `Ask`; the second makes the sid unique.
-            let sid = [ask as u8, at];
-            let sub = Subscription::new(Arc::downgrade(endpoint), &subject, group, &sid);
-            let sub = Arc::new(sub);
-            if endpoint.add_sub(hub.seed, &sub).is_ok() {
-                system.sublist.insert(sub).expect("a valid subject");
-            }
-        }
         let _ = self.requests.set(requests.clone());
+        self.subscribe_requests();
         let operator = self.clone();
         hub.tasks.spawn_abortable(async move {
             while let Some(request) = waiting.recv().await {
@@ -156,10 +139,43 @@ impl Operator {
         });
     }
 
+    /// Subscribes to the requests that the resolver answers, and unsubscribes from the others.
+    pub(super) fn subscribe_requests(&self) {
+        let Some(requests) = self.requests.get() else { return };
+        let Some(endpoint) = requests.endpoint.get() else { return };
+        let full = self.directory().map(|directory| directory.options().full);
+        let (found, pack) = (format!("{}*", requests.inbox), requests.pack_inbox());
+        let inboxes: [Route<'_>; 2] =
+            [(found.as_bytes(), b"", Ask::Found), (pack.as_bytes(), b"", Ask::Merge)];
+        let all: [(&[Route<'_>], bool); 4] = [
+            (&UPDATES, true),
+            (&CACHE, full.is_some()),
+            (&FULL, full == Some(true)),
+            (&inboxes, true),
+        ];
+        let (seed, sublist) = (self.hub.seed, &requests.account.sublist);
+        for (routes, wanted) in all {
+            for (&(subject, group, ask), at) in routes.iter().zip(0..) {
+                // The first byte encodes the `Ask`; the second makes the sid unique.
+                let sid = [ask as u8, at];
+                if wanted {
+                    let sub = Subscription::new(Arc::downgrade(endpoint), subject, group, &sid);
+                    let sub = Arc::new(sub);
+                    if endpoint.add_sub(seed, &sub).is_ok() {
+                        sublist.insert(sub).expect("a valid subject");
+                    }
+                } else if let Some(sub) = endpoint.take_sub(seed, &sid) {
+                    sublist.remove(&sub);
+                    sub.close();
+                }
+            }
+        }
+    }
+
     /// Requests a JWT that the local directory lacks from the other servers.
     pub(super) async fn ask_others(&self, name: &str) -> Result<String, FetchError> {
-        let directory = self.resolver.as_ref().and_then(Resolver::directory);
-        let (Some(directory), Some(requests)) = (directory, self.requests.get()) else {
+        let directory = self.directory();
+        let (Some(directory), Some(requests)) = (directory.as_ref(), self.requests.get()) else {
             return Err(FetchError::Missing);
         };
         let subject = format!("$SYS.REQ.ACCOUNT.{name}.CLAIMS.LOOKUP");
@@ -192,7 +208,8 @@ impl Operator {
     }
 
     async fn answer(&self, requests: &Requests, request: Request) {
-        let directory = self.resolver.as_ref().and_then(Resolver::directory);
+        let directory = self.directory();
+        let directory = directory.as_ref();
         let account = request.subject.split('.').rev().nth(2).unwrap_or_default();
         match (request.ask, directory) {
             (Ask::Update | Ask::UpdateOf, _) => {

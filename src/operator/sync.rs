@@ -2,7 +2,6 @@
 //! the others, and merges the newer JWTs from the response.
 
 use super::Operator;
-use super::resolver::Resolver;
 use super::resolver::directory::Directory;
 use crate::auth::claims::{self, Account};
 use crate::auth::nkey::{Kind, PublicKey};
@@ -14,8 +13,8 @@ const INTERVAL: Duration = Duration::from_secs(60);
 
 impl Operator {
     /// Asks other servers for their JWTs, forever.
-    pub async fn run_sync(&self) {
-        let directory = self.resolver.as_ref().and_then(Resolver::directory);
+    pub(super) async fn run_sync(&self) {
+        let directory = self.directory();
         let full = directory.filter(|directory| directory.options().full);
         let (Some(directory), Some(requests)) = (full, self.requests.get()) else { return };
         let interval = directory.options().interval.filter(|interval| !interval.is_zero());

@@ -25,10 +25,8 @@ impl Server {
         }
         let expiries = operator.clone();
         self.0.listeners.spawn_abortable(async move { expiries.run_expiries().await });
-        let directory = operator.clone();
-        self.0.listeners.spawn_abortable(async move { directory.run_directory().await });
-        let syncing = operator.clone();
-        self.0.listeners.spawn_abortable(async move { syncing.run_sync().await });
+        let resolver = operator.clone();
+        self.0.listeners.spawn_abortable(async move { resolver.run_resolver().await });
         Ok(())
     }
 

@@ -131,7 +131,7 @@ impl Server {
         let settings = match &ctx.operator {
             None => settings,
             Some(operator) => {
-                operator.reload(&options).await;
+                operator.reload(&options).await.map_err(StartError::from)?;
                 settings.with_accounts(ctx.settings.load().options.accounts.clone())
             }
         };

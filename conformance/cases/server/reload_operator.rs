@@ -10,6 +10,8 @@ crate::cases! {
     "server/reload_test.go",
     wire the_operator_stays => ["TestConfigReloadTrustedOperatorAndTrustedKeysUnsupported"],
     wire another_default_jwt => ["TestConfigReloadDefaultSentinel"],
+    wire another_resolver => [],
+    better a_new_directory_answers => "reload-resolver",
 }
 
 async fn the_operator_stays(cx: Cx) {
@@ -43,4 +45,39 @@ async fn another_default_jwt(cx: Cx) {
     assert_eq!(who().await, first.signer.key());
     server.reload(&with(&second.jwt)).await;
     assert_eq!(who().await, second.signer.key());
+}
+
+const FULL: &str = "resolver: { type: full, dir: '{dir}/jwt' }";
+
+async fn another_resolver(cx: Cx) {
+    crate::exercises!("config_keys", "resolver|type");
+    let operator = Operator::new();
+    let [system, first, second] = [(); 3].map(|()| operator.account(json!({})));
+    let [with_first, with_second] = [&first, &second].map(|account| {
+        format!("{}system_account: {}\n", operator.memory(&[&system, account]), system.key())
+    });
+    let server = cx.server(&with_first).await;
+    server.allow_errors("authentication error");
+    let mut c = first.user(json!({})).connect(&server).await;
+    server.reload(&with_second.replace("resolver: MEMORY", FULL)).await;
+    c.flush().await;
+    second.user(json!({})).connect(&server).await;
+    server.reload(&with_first).await;
+    c.flush().await;
+    second.user(json!({})).refused(&server).await;
+}
+
+async fn a_new_directory_answers(cx: Cx) {
+    let operator = Operator::new();
+    let system = operator.account(json!({}));
+    let config = format!("{}system_account: {}\n", operator.memory(&[&system]), system.key());
+    let server = cx.server(&config).await;
+    server.reload(&config.replace("resolver: MEMORY", FULL)).await;
+    let mut c = server.raw().await;
+    let mut options = system.user(json!({})).options(&c.info().await);
+    options["headers"] = json!(true);
+    options["no_responders"] = json!(true);
+    c.connect(options).await;
+    c.send("SUB answer 1\r\nPUB $SYS.REQ.CLAIMS.LIST answer 0\r\n\r\n").await;
+    assert_eq!(c.read_msg().await.payload.contains(&system.key()), !cx.on_upstream());
 }

@@ -1,10 +1,9 @@
 //! Reload rules for operator mode.
 
 use super::{Compared, ReloadError};
-use crate::config::operator::{OperatorOptions, Resolver};
+use crate::config::operator::OperatorOptions;
 
-/// Trusted operators, trusted keys and the resolver type are fixed at startup. Preloaded accounts
-/// and the resolver URL may change.
+/// Trusted operators and keys are fixed at startup, and so is whether there is a resolver.
 pub(super) fn compare(old: &OperatorOptions, new: &OperatorOptions) -> Compared {
     if old.operators != new.operators {
         let names = |options: &OperatorOptions| {
@@ -18,13 +17,11 @@ pub(super) fn compare(old: &OperatorOptions, new: &OperatorOptions) -> Compared 
         let (old, new) = (keys(old), keys(new));
         return Err(ReloadError::Fixed { field: "TrustedKeys", old, new });
     }
-    let refused = |text: &str| Err(ReloadError::Invalid(text.to_owned()));
-    match (&old.resolver, &new.resolver) {
-        (old, new) if old == new => Ok(Vec::new()),
-        (Some(Resolver::Url(_)), Some(Resolver::Url(_))) => Ok(Vec::new()),
-        (Some(_), Some(_)) => refused("config reload does not support another account resolver"),
-        _ => refused("config reload does not support moving to or from an account resolver"),
+    if old.resolver.is_some() != new.resolver.is_some() {
+        let text = "config reload does not support moving to or from an account resolver";
+        return Err(ReloadError::Invalid(text.to_owned()));
     }
+    Ok(Vec::new())
 }
 
 fn list<'a>(items: impl Iterator<Item = &'a str>) -> String {

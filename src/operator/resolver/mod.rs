@@ -89,6 +89,15 @@ impl Resolver {
         Ok(())
     }
 
+    /// Whether [`Resolver::reload`] is enough to make this the `wanted` resolver.
+    pub fn fits(&self, wanted: &Wanted) -> bool {
+        match (self, wanted) {
+            (Self::Memory(_), Wanted::Memory) | (Self::Web(_), Wanted::Url(_)) => true,
+            (Self::Directory(directory), Wanted::Dir(wanted)) => directory.options() == wanted,
+            _ => false,
+        }
+    }
+
     /// Whether the configuration holds all JWTs.
     pub fn is_memory(&self) -> bool {
         matches!(self, Self::Memory(_))
