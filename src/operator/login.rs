@@ -209,6 +209,13 @@ impl Operator {
         }
     }
 
+    /// Whether the claims of the user's account have changed since the user was checked. An update
+    /// does not find a connection that is still on its way into the account.
+    pub fn is_outdated(&self, member: &Member) -> bool {
+        let known = self.known(&member.account.claims.subject);
+        known.is_none_or(|known| !Arc::ptr_eq(&known, &member.account))
+    }
+
     /// Revalidates a connected user against its account's latest claims.
     pub fn review(&self, member: &Member) -> Standing {
         let before = &member.account;

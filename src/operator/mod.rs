@@ -326,11 +326,26 @@ impl Operator {
             };
         }
         let claims = self.verify(name, jwt)?;
-        let known = self.remember(claims, jwt);
+        let known = self.remember_latest(claims, jwt);
         let mut changed = BTreeSet::from([name.to_owned()]);
         self.fetch_exporters(&known, &mut changed).await;
         self.tell(changed).await;
         Ok(known)
+    }
+
+    /// Loads an account, then looks for a JWT that was stored since `jwt` was fetched. An update
+    /// stores its JWT before it looks for the account, so one of the two sees the other.
+    fn remember_latest(&self, claims: Claims<Account>, jwt: &str) -> Arc<Known> {
+        let known = self.remember(claims, jwt);
+        let name = &known.claims.subject;
+        if let Some(directory) = self.directory()
+            && let Ok(stored) = directory.load(self.env(), name)
+            && stored != jwt
+            && let Ok(claims) = self.verify(name, &stored)
+        {
+            return self.remember(claims, &stored);
+        }
+        known
     }
 
     fn remember(&self, claims: Claims<Account>, jwt: &str) -> Arc<Known> {
@@ -370,7 +385,7 @@ impl Operator {
                 match found {
                     Ok((claims, jwt)) => {
                         changed.insert(import.account.clone());
-                        importers.push(self.remember(claims, &jwt));
+                        importers.push(self.remember_latest(claims, &jwt));
                     }
                     Err(e) => self.log().error(format_args!(
                         "Can't locate account [{}] for import of [{}] {} (err={e})",

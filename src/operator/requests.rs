@@ -269,8 +269,7 @@ impl Operator {
         if !self.trust.keys.contains(&claims.issuer) {
             return failed(account, "not signed by a trusted operator".to_owned());
         }
-        let is_known = self.known(account).is_some();
-        if !is_full && !is_known {
+        if !is_full && self.known(account).is_none() {
             return Status::done(account, format!("{what} skipped"));
         }
         let issues = claims.validate(self.now_s());
@@ -290,7 +289,10 @@ impl Operator {
                 return failed(account, e.to_string());
             }
         }
-        if is_known && let Err(e) = self.take_over(account, jwt).await {
+        // A login may have loaded the account while the file was written.
+        if self.known(account).is_some()
+            && let Err(e) = self.take_over(account, jwt).await
+        {
             match dir {
                 Some(_) => self.log().error(format_args!(
                     "DirResolver - Update for account {account:?} resulted in error {e}"

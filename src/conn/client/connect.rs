@@ -291,6 +291,11 @@ impl Session {
         }
         self.who.client.set_trace();
         self.apply_limits();
+        if let (Some(operator), Some(member)) = (&ctx.operator, &self.member)
+            && operator.is_outdated(member)
+        {
+            self.who.client.review();
+        }
         Ok(())
     }
 

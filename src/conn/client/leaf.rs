@@ -74,6 +74,12 @@ impl LeafLogin {
         self.client.snapshot()
     }
 
+    /// Whether its account's claims have changed since the user was checked.
+    pub(in crate::conn) fn is_outdated(&self) -> bool {
+        let by_jwt = self.client.ctx.operator.as_ref().zip(self.member.as_ref());
+        by_jwt.is_some_and(|(operator, member)| operator.is_outdated(member))
+    }
+
     /// Checks the user again after a reload, or after its account's claims changed.
     pub(in crate::conn) async fn review(&mut self) -> Result<(), CloseReason> {
         let mut session = session_of(&self.client, &self.nonce);

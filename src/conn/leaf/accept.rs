@@ -59,6 +59,9 @@ async fn run(ctx: Arc<Context>, endpoint: Arc<Endpoint>, peer: Option<SocketAddr
     let serving = async {
         let (rest, login) = until_closed(&endpoint, Box::pin(leaf.admit(&leafs))).await?;
         leaf.join();
+        if login.is_outdated() {
+            leaf.review();
+        }
         leaf.read(rest, Some(login)).await
     };
     let unregister = |reason: CloseReason| {

@@ -11,6 +11,7 @@ crate::cases! {
     wire a_token_wider_than_its_export => [],
     wire a_deletion_without_a_reply_subject => [],
     wire new_claims_reach_leaf_nodes => [],
+    wire a_revocation_during_the_first_login => [],
 }
 
 async fn a_token_wider_than_its_export(cx: Cx) {
@@ -67,5 +68,30 @@ async fn new_claims_reach_leaf_nodes(cx: Cx) {
         // The connection may be closed already.
         let _ = node.try_send("LMSG up 1\r\nx\r\n").await;
         eventually(PATIENCE, async || realm.server.varz().await["leafnodes"] == 0).await;
+    }
+}
+
+/// The first login loads the account while the update writes its file.
+async fn a_revocation_during_the_first_login(cx: Cx) {
+    crate::exercises!("events", "$SYS.REQ.CLAIMS.UPDATE");
+    let realm = Realm::start(&cx, "").await;
+    realm.server.allow_errors("authentication error");
+    let mut admin = realm.admin.connect(&realm.server).await;
+    admin.send("SUB done 1\r\n").await;
+    for _ in 0..30 {
+        let account = realm.operator.account(json!({}));
+        realm.push(&account.jwt).await;
+        let user = account.user(json!({}));
+        let jwt = realm.operator.sign(&account, json!({"nats": {"revocations": {"*": now()}}}));
+        let mut c = realm.server.raw().await;
+        let options = user.options(&c.info().await);
+        admin.send(format!("PUB $SYS.REQ.CLAIMS.UPDATE done {}\r\n{jwt}\r\n", jwt.len())).await;
+        // Upstream does not rule this race out, so its login comes after the update.
+        if cx.on_upstream() {
+            admin.read_msg().await;
+        }
+        c.connect(options).await;
+        c.read_to_close().await;
+        user.refused(&realm.server).await;
     }
 }
