@@ -30,9 +30,10 @@ use crate::broker::{
 use serde::Serialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 /// A subject, the queue group of the server's subscription, and what to do.
 type Route<'a> = (&'a [u8], &'a [u8], Ask);
@@ -83,6 +84,9 @@ impl Ask {
 /// The default timeout of a look-up.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_millis(1900);
 
+/// Most bytes of queued requests; further requests are dropped.
+const QUEUED_MAX: usize = 64 << 20;
+
 /// A queued request.
 #[derive(Debug)]
 struct Request {
@@ -90,6 +94,8 @@ struct Request {
     subject: String,
     reply: Vec<u8>,
     payload: Vec<u8>,
+    /// Its share of [`Requests::room`].
+    _room: OwnedSemaphorePermit,
 }
 
 /// The service that queues requests. One task answers them in order.
@@ -98,6 +104,12 @@ pub(super) struct Requests {
     account: Arc<BrokerAccount>,
     endpoint: OnceLock<Arc<Endpoint>>,
     queue: mpsc::UnboundedSender<Request>,
+    /// The bytes that the queue may still take.
+    room: Arc<Semaphore>,
+    /// Dropped requests that the log has not reported yet.
+    dropped: AtomicUsize,
+    /// Queued parts of a `PACK` response.
+    merges: AtomicUsize,
     /// The prefix of reply subjects; a look-up's number follows.
     inbox: String,
     /// Look-ups that wait for an answer, by number.
@@ -122,6 +134,9 @@ impl Operator {
             account: system.clone(),
             endpoint: OnceLock::new(),
             queue,
+            room: Arc::new(Semaphore::new(QUEUED_MAX)),
+            dropped: AtomicUsize::new(0),
+            merges: AtomicUsize::new(0),
             inbox: format!("$SYS._INBOX.{:016x}.", hub.rng().next_u64()),
             lookups: Mutex::new(Rank::Leaf, BTreeMap::new()),
         });
@@ -133,8 +148,21 @@ impl Operator {
         self.subscribe_requests();
         let operator = self.clone();
         hub.tasks.spawn_abortable(async move {
+            let mut reported = None;
             while let Some(request) = waiting.recv().await {
+                if request.ask == Ask::Merge {
+                    requests.merges.fetch_sub(1, Ordering::Relaxed);
+                }
                 operator.answer(&requests, request).await;
+                let second = Some(operator.now_s());
+                if (reported != second || waiting.is_empty())
+                    && let dropped @ 1.. = requests.dropped.swap(0, Ordering::Relaxed)
+                {
+                    reported = second;
+                    operator.log().warn(format_args!(
+                        "Dropped {dropped} claims requests: too many were waiting"
+                    ));
+                }
             }
         });
     }
@@ -457,6 +485,11 @@ impl Requests {
         format!("{}pack", self.inbox)
     }
 
+    /// Whether parts of a `PACK` response are still queued.
+    pub(super) fn is_merging(&self) -> bool {
+        self.merges.load(Ordering::Relaxed) > 0
+    }
+
     /// How many other servers will get a request on `subject`. Assumes `all` if a gateway or leaf
     /// node has interest, since any number may be behind it.
     fn others(&self, subject: &[u8], all: usize) -> usize {
@@ -531,12 +564,26 @@ impl Service for Requests {
                 self.found(arrival);
                 continue;
             }
+            let size = if ask == Ask::Merge {
+                // A `PACK` response takes no room, or the end of a large one would never arrive.
+                // This server asks for the next one only when it has merged the last.
+                self.merges.fetch_add(1, Ordering::Relaxed);
+                0
+            } else {
+                let subjects = arrival.subject.len() + arrival.reply.len();
+                (size_of::<Request>() + subjects + arrival.payload.len()).min(QUEUED_MAX)
+            };
+            let Ok(room) = self.room.clone().try_acquire_many_owned(size as u32) else {
+                self.dropped.fetch_add(1, Ordering::Relaxed);
+                continue;
+            };
             // Fails only at shutdown, when the task is gone.
             let _ = self.queue.send(Request {
                 ask,
                 subject: String::from_utf8_lossy(arrival.subject).into_owned(),
                 reply: arrival.reply.to_vec(),
                 payload: arrival.payload.to_vec(),
+                _room: room,
             });
         }
     }

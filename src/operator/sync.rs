@@ -21,6 +21,9 @@ impl Operator {
         let reply = requests.pack_inbox();
         loop {
             self.env().clock().sleep(interval.unwrap_or(INTERVAL)).await;
+            if requests.is_merging() {
+                continue;
+            }
             let hash = directory.hash();
             requests.send(self, b"$SYS.REQ.CLAIMS.PACK", reply.as_bytes(), [&hash[..]]);
         }
