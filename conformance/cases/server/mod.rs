@@ -6,6 +6,7 @@ mod archive;
 mod ats;
 mod auth;
 mod auth_callout;
+mod auth_callout_bounds;
 mod auth_callout_operator;
 mod auth_callout_protocols;
 mod auth_certificates;
@@ -100,6 +101,7 @@ crate::collect! {
     ats,
     auth,
     auth_callout,
+    auth_callout_bounds,
     auth_callout_operator,
     auth_callout_protocols,
     auth_certificates,

@@ -1,7 +1,7 @@
 //! Auth callout request and response claims.
 
 use super::token::{Body, ClaimsError, Document, read};
-use crate::auth::nkey::{KeyPair, Kind};
+use crate::auth::nkey::{KeyPair, Kind, PublicKey};
 use data_encoding::{BASE32_NOPAD, BASE64, BASE64URL_NOPAD};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha512_256};
@@ -164,6 +164,22 @@ pub struct Response {
     pub error: String,
     /// The callout service's account, if one of its signing keys signed the response.
     pub issuer_account: String,
+}
+
+impl super::Claims<Response> {
+    /// Why the response is invalid at the Unix second `now_s`, if it is.
+    pub fn problem(&self, now_s: i64) -> Option<&'static str> {
+        let account = &self.body.issuer_account;
+        if self.expires != 0 && self.expires <= now_s {
+            Some("claim is expired")
+        } else if self.not_before > now_s {
+            Some("claim is not yet valid")
+        } else if !account.is_empty() && PublicKey::parse_kind(account, Kind::Account).is_err() {
+            Some("issuer_account is not an account public key")
+        } else {
+            None
+        }
+    }
 }
 
 impl Body for Response {

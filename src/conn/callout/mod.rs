@@ -171,8 +171,10 @@ impl Callout {
         let text = String::from_utf8_lossy(opened.as_deref().unwrap_or(answer));
         let response: Claims<Response> =
             claims::decode(&text).map_err(|e| refused(e.to_string()))?;
-        if response.expires != 0 && response.expires <= now_s {
-            return Err(refused("authorization response had validation errors: claim is expired"));
+        if let Some(problem) = response.problem(now_s) {
+            return Err(refused(format!(
+                "authorization response had validation errors: {problem}"
+            )));
         }
         let violation = |what: &str| refused(format!("auth callout violation: {what}"));
         if response.subject != user {

@@ -3,10 +3,13 @@
 use super::REDACTED;
 use super::connect::closes;
 use super::session::Session;
-use crate::auth::authenticator::{Identity, Refusal};
+use crate::auth::authenticator::{Attempt, Identity, Refusal, Who};
 use crate::auth::claims::authorization::{self, Request, Tls, to_pem};
 use crate::auth::claims::{self, User};
+use crate::auth::users::ConnectionType;
+use crate::broker::account::GLOBAL_ACCOUNT;
 use crate::broker::{Account, CloseReason};
+use crate::config::options::Options;
 use crate::conn::callout::{Asking, Callout, decides};
 use crate::conn::input::until_closed;
 use crate::operator::{Member, Operator};
@@ -32,16 +35,38 @@ impl Session {
         options: &Connect,
     ) -> Result<Result<Box<Identity>, Refusal>, CloseReason> {
         let Some((service, account)) = callout.configured() else { return Ok(decided) };
-        let own = decided.as_ref().ok().and_then(|identity| identity.account.as_deref());
+        let (client, ctx) = (self.who.client.clone(), self.who.ctx());
+        let settings = ctx.settings.load_full();
+        let attempt = Attempt {
+            proxy_sig: &options.proxy_sig,
+            nonce: self.nonce.as_bytes(),
+            ..Attempt::anonymous(client.connection)
+        };
+        // Only the server can judge a proxy, also for users that it does not know.
+        let proxy = match settings.authenticator.check_proxy(&attempt) {
+            Ok(proxy) => proxy,
+            Err(refusal) => return Ok(Err(refusal)),
+        };
+        let is_leaf =
+            matches!(client.connection, ConnectionType::Leafnode | ConnectionType::LeafnodeWs);
+        if is_leaf && has_leaf_users(&settings.options) {
+            return Ok(decided);
+        }
+        let known = decided.as_ref().ok();
+        // `allowed_accounts` exempts no leaf node.
+        let own = known.filter(|_| !is_leaf).and_then(|identity| identity.account.as_deref());
         let user = claimed(options, "");
-        if !decides(service, user, own) {
+        // A CONNECT may name one of the `auth_users` beside the user that it proves to be.
+        let proven = match known.map(|identity| &identity.who) {
+            Some(Who::User(name) | Who::Nkey(name)) => name.as_str(),
+            _ => user,
+        };
+        if !decides(service, proven, own) {
             return Ok(decided.inspect_err(|refusal| {
                 self.tell_refused(account, closes(refusal).as_str());
             }));
         }
-        let (client, ctx) = (self.who.client.clone(), self.who.ctx());
         let needs_proxy = matches!(decided, Err(Refusal::ProxyRequired));
-        let proxy = decided.ok().and_then(|identity| identity.proxy);
         let asking = Asking {
             account,
             issuer: &service.issuer,
@@ -61,7 +86,10 @@ impl Session {
         });
         let admitted = until_closed(&client.endpoint, deciding).await?.and_then(|admitted| {
             let name = admitted.identity.account.as_deref().unwrap_or_default();
-            match ctx.accounts.get(name) {
+            // The broker keeps an account that a reload has removed.
+            let configured = name == GLOBAL_ACCOUNT
+                || ctx.settings.load().options.accounts.iter().any(|one| one.name == name);
+            match ctx.accounts.get(name).filter(|account| configured || account.is_system) {
                 Some(_) => Ok(admitted),
                 None => Err(Refusal::Claims {
                     detail: format!("no valid account {name:?} for auth callout response"),
@@ -195,6 +223,12 @@ impl Session {
             observer.refused_by(&self.who.client, account, reason);
         }
     }
+}
+
+/// Whether the `leafnodes` block has users of its own, which take the place of the callout.
+pub(super) fn has_leaf_users(options: &Options) -> bool {
+    let block = &options.leafnode;
+    !block.username.is_empty() || !block.nkey.is_empty() || !block.users.is_empty()
 }
 
 /// The identity that a client claims, without secrets; `key` is the user key in its JWT.

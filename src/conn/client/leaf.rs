@@ -1,5 +1,6 @@
 //! Leaf nodes authenticate as clients do.
 
+use super::callout::has_leaf_users;
 use super::handshake::Opened;
 use super::session::Session;
 use super::{Client, Snapshot};
@@ -110,7 +111,7 @@ impl LeafLogin {
             self.client.send_err(text);
             return Err(reason);
         }
-        if ctx.callout.get().is_some() {
+        if ctx.callout.get().is_some() && !has_leaf_users(&ctx.settings.load().options) {
             // The callout service admits users that are not in the configuration.
             return Ok(());
         }
