@@ -4,9 +4,10 @@
 //! triggers the callout, whose response holds the claims that the client actually gets.
 
 use super::Operator;
-use super::login::{Member, Verdict, refused};
+use super::login::{Member, Verdict, check_connection, refused};
 use crate::auth::claims::authorization::Response;
 use crate::auth::claims::{Claims, User};
+use crate::auth::users::ConnectionType;
 use crate::base::secret::Secret;
 use std::time::Duration;
 
@@ -50,6 +51,7 @@ impl Operator {
         user: &Claims<User>,
         jwt: Secret,
         in_range: Option<Duration>,
+        connection: ConnectionType,
     ) -> Verdict {
         let (name, target) = (&asked.account.claims.subject, user.account());
         let allowed = &asked.account.claims.body.authorization.allowed_accounts;
@@ -64,6 +66,8 @@ impl Operator {
             refused(format!("no valid account {target:?} {on}: {e}"))
         })?;
         let limits = self.limits(user, &known)?.without_zeros();
+        // A scoped signing key has connection types that the response does not show.
+        check_connection(&limits, connection)?;
         let until_expiry = user.left(self.env().clock().wall_ns());
         let valid_for = [in_range, until_expiry].into_iter().flatten().min().or(asked.valid_for);
         let mut member = self.member(user, jwt, known, &limits, valid_for)?;

@@ -299,7 +299,7 @@ fn decode(login: &Login<'_>) -> Result<(Secret, Claims<User>), Refusal> {
 
 /// Checks `allowed_connection_types`. Unknown names match nothing, so a list of only those refuses
 /// every connection.
-fn check_connection(limits: &Limits, connection: ConnectionType) -> Result<(), Refusal> {
+pub(super) fn check_connection(limits: &Limits, connection: ConnectionType) -> Result<(), Refusal> {
     let named = &limits.allowed_connection_types;
     let allowed = named.iter().filter_map(|name| ConnectionType::from_name(name));
     match named.is_empty() || allowed.clone().any(|allowed| allowed == connection) {

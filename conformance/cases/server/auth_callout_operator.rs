@@ -20,6 +20,7 @@ crate::cases! {
     wire questions_and_answers_may_be_encrypted => ["TestAuthCalloutOperatorModeEncryption"],
     wire admitted_users_are_revoked => ["TestOperatorModeUserRevocation"],
     wire the_service_proves_itself => ["TestAuthCalloutOperatorModeMismatchedCalloutCreds"],
+    better connection_types_of_a_scoped_key => "callout-limits",
 }
 
 /// An account whose service decides about its users, and users of it.
@@ -325,4 +326,20 @@ async fn the_service_proves_itself(cx: Cx) {
     let thief = User { signer: Signer::new(Kind::User), jwt: auth.service.jwt.clone() };
     thief.refused(&server).await;
     auth.service.connect(&server).await;
+}
+
+async fn connection_types_of_a_scoped_key(cx: Cx) {
+    let (operator, scoped) = (Operator::new(), Signer::new(Kind::Account));
+    let template = json!({"allowed_connection_types": ["MQTT"], "subs": -1, "payload": -1});
+    let scope = json!({"kind": "user_scope", "key": scoped.key(), "template": template});
+    let test = operator.account(json!({"nats": {"signing_keys": [scope]}}));
+    let auth = Auth::new(&operator, &[&test.key()], "");
+    let server = start(&cx, &operator, &[&test, &auth.account], "").await;
+    let mut callout = auth.callout(server).await;
+    let mut c = begin(&callout.server, &auth.guest, "scoped").await;
+    admit(&mut callout, &scoped, &test.key(), json!({})).await;
+    match cx.on_upstream() {
+        true => c.expect("PONG\r\n").await,
+        false => is_refused(c).await,
+    }
 }

@@ -10,7 +10,7 @@ use crate::auth::users::ConnectionType;
 use crate::broker::account::GLOBAL_ACCOUNT;
 use crate::broker::{Account, CloseReason};
 use crate::config::options::Options;
-use crate::conn::callout::{Asking, Callout, decides};
+use crate::conn::callout::{Asking, Callout, Named, decides};
 use crate::conn::input::until_closed;
 use crate::operator::{Member, Operator};
 use crate::wire::connect::Connect;
@@ -141,7 +141,9 @@ impl Session {
         let deciding = Box::pin(async {
             let signs = |answer: &_| operator.is_signed(&asked, answer);
             Ok(match callout.ask(&asking, signs, question).await {
-                Ok(named) => operator.admit(&asked, &named.claims, named.jwt, named.in_range).await,
+                Ok(Named { claims, jwt, in_range }) => {
+                    operator.admit(&asked, &claims, jwt, in_range, asking.connection).await
+                }
                 Err(refusal) => Err(refusal),
             })
         });
