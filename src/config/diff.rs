@@ -146,7 +146,7 @@ pub fn reload_diff(old: &Options, new: &Options, same_tls_files: bool) -> Compar
         // Compared with the block above.
         store_dir: ignored,
         prof_port: fixed("ProfPort"),
-        prof_block_rate: fixed("ProfBlockRate"),
+        prof_block_rate: told("prof_block_rate"),
         // The server logs this change when it has written the file.
         pid_file: ignored,
         ports_file_dir: told("ports_file_dir"),

@@ -345,8 +345,7 @@ fn server_tags(item: Item<'_>, options: &mut Options) -> Result<(), ConfigError>
     Ok(())
 }
 
-/// Reads blocks of features that are not supported, or not yet, and of JetStream. The server does
-/// not start if a block turns on an unsupported feature.
+/// Reads the keys of subsystems. Returns whether `key` is one of them.
 fn subsystem(
     key: &str,
     item: Item<'_>,
@@ -354,95 +353,44 @@ fn subsystem(
     cx: &mut Cx<'_>,
 ) -> Result<bool, ConfigError> {
     let operator = &mut options.operator;
-    let on = match key {
+    match key {
         "store_dir" | "storedir" => {
             if !options.store_dir.is_empty() {
                 return Err(item.error("Duplicate 'store_dir' configuration"));
             }
             options.store_dir = item.text()?;
-            false
         }
-        "jetstream" => {
-            jetstream::parse(item, options, cx)?;
-            false
-        }
-        "cluster" => {
-            cluster::parse(item, options, cx)?;
-            false
-        }
-        "gateway" => {
-            gateway::parse(item, &mut options.gateway, cx)?;
-            false
-        }
-        "leaf" | "leafnodes" => {
-            leafnode::parse(item, options, cx)?;
-            false
-        }
-        "websocket" | "ws" => {
-            websocket::parse(item, &mut options.websocket, cx)?;
-            false
-        }
-        "mqtt" => {
-            mqtt::parse(item, &mut options.mqtt, cx)?;
-            false
-        }
-        "default_js_domain" => {
-            default_js_domain(item, options, cx)?;
-            false
-        }
+        "jetstream" => jetstream::parse(item, options, cx)?,
+        "cluster" => cluster::parse(item, options, cx)?,
+        "gateway" => gateway::parse(item, &mut options.gateway, cx)?,
+        "leaf" | "leafnodes" => leafnode::parse(item, options, cx)?,
+        "websocket" | "ws" => websocket::parse(item, &mut options.websocket, cx)?,
+        "mqtt" => mqtt::parse(item, &mut options.mqtt, cx)?,
+        "default_js_domain" => default_js_domain(item, options, cx)?,
         "operator" | "operators" | "roots" | "root" | "root_operators" | "root_operator" => {
-            operator::operators(item, operator, cx);
-            false
+            operator::operators(item, operator, cx)
         }
         "resolver" | "account_resolver" | "accounts_resolver" => {
-            operator::resolver(item, operator, cx)?;
-            false
+            operator::resolver(item, operator, cx)?
         }
-        "resolver_tls" => {
-            operator.resolver_tls = Some(tls::block(item, tls::Context::Client, cx)?);
-            false
-        }
-        "resolver_pinned_accounts" => {
-            operator::pinned(item, operator, cx);
-            false
-        }
-        "resolver_preload" => {
-            operator::preload(item, operator, cx)?;
-            false
-        }
-        "trusted" | "trusted_keys" => {
-            operator::trusted(item, operator, cx);
-            false
-        }
-        "proxies" => {
-            options.proxies = Some(operator::proxies(item, cx)?);
-            false
-        }
-        "ocsp" => {
-            options.ocsp = Some(operator::ocsp(item, cx)?);
-            false
-        }
+        "resolver_tls" => operator.resolver_tls = Some(tls::block(item, tls::Context::Client, cx)?),
+        "resolver_pinned_accounts" => operator::pinned(item, operator, cx),
+        "resolver_preload" => operator::preload(item, operator, cx)?,
+        "trusted" | "trusted_keys" => operator::trusted(item, operator, cx),
+        "proxies" => options.proxies = Some(operator::proxies(item, cx)?),
+        "ocsp" => options.ocsp = Some(operator::ocsp(item, cx)?),
         // Without a block that checks peers by OCSP, the cache has no effect.
-        "ocsp_cache" => {
-            options.ocsp_cache = Some(operator::ocsp_cache(item)?);
-            false
-        }
-        "prof_port" => {
-            options.prof_port = item.integer()?;
-            false
-        }
+        "ocsp_cache" => options.ocsp_cache = Some(operator::ocsp_cache(item)?),
+        "prof_port" => options.prof_port = item.integer()?,
         "prof_block_rate" => {
             options.prof_block_rate = item.integer()?;
-            options.prof_block_rate != 0
+            if options.prof_block_rate > 0 {
+                let text = "prof_block_rate has no effect: only Go's runtime has a block profile";
+                options.noted.push(text.to_owned());
+            }
         }
-        "default_sentinel" => {
-            options.default_sentinel = item.string()?.into();
-            false
-        }
+        "default_sentinel" => options.default_sentinel = item.string()?.into(),
         _ => return Ok(false),
-    };
-    if on {
-        cx.unsupported(key, item);
     }
     Ok(true)
 }

@@ -18,7 +18,7 @@ use crate::broker::account::{Accounts, GLOBAL_ACCOUNT};
 use crate::broker::{CloseReason, Hub};
 use crate::config::accounts::ImportError;
 use crate::config::diff::not_supported;
-use crate::config::options::{Options, Unsupported};
+use crate::config::options::Options;
 use crate::config::validate::InvalidOptions;
 use crate::conn::callout::Callout;
 use crate::conn::context::Servers;
@@ -399,8 +399,7 @@ fn refuse_unsupported(options: &Options) -> Result<(), StartError> {
     if unsupported.is_empty() {
         return Ok(());
     }
-    let text = |u: &Unsupported| format!("{}{}", not_supported(u), never(&u.key));
-    let texts: Vec<String> = unsupported.iter().map(text).collect();
+    let texts: Vec<String> = unsupported.iter().map(not_supported).collect();
     Err(StartError::Unsupported(texts.join("\n")))
 }
 
@@ -412,14 +411,6 @@ fn check_system_account(options: &Options) -> Result<(), StartError> {
     match by_jwt || name.is_empty() || name == GLOBAL_ACCOUNT || configured {
         true => Ok(()),
         false => Err(StartError::SystemAccount),
-    }
-}
-
-/// Why an option will never be supported, if so.
-fn never(key: &str) -> &'static str {
-    match key {
-        "prof_block_rate" => ": only Go's runtime has a block profile; remove the key",
-        _ => "",
     }
 }
 

@@ -14,6 +14,7 @@ crate::cases! {
     wire on_their_own_port => ["TestStartProfiler"],
     not_applicable "TestProfilingNoTimeout" => "reads the timeout fields of Go's HTTP server object",
     better only_of_the_cpu => "profiler",
+    wire the_block_rate_is_accepted => [],
 }
 
 const PROFILEZ: &str = "$SYS.REQ.SERVER.PING.PROFILEZ";
@@ -84,4 +85,11 @@ async fn only_of_the_cpu(cx: Cx) {
     let data = &sys.ask(PROFILEZ, r#"{"name":"heap"}"#).await["data"];
     assert_eq!(data["profile"].is_string(), cx.on_upstream());
     assert_eq!(data["error"].as_str().unwrap().contains("only \"cpu\""), !cx.on_upstream());
+}
+
+async fn the_block_rate_is_accepted(cx: Cx) {
+    crate::exercises!("config_keys", "top|prof_block_rate");
+    let server = cx.server("prof_block_rate: 1").await;
+    server.reload("prof_block_rate: 2").await;
+    server.log_line("Reloaded: prof_block_rate = 2").await;
 }
