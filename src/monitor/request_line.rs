@@ -36,8 +36,12 @@ enum Part {
     Value { known: bool },
     /// After a CR in the headers: only LF may follow.
     Return { in_value: Option<bool> },
-    /// A body. Everything from here on passes unchanged, to preserve its length.
-    Body,
+    /// A body, or a chunk with its line end. It passes unchanged, to preserve its length.
+    Body { left: u64 },
+    /// The line before a chunk; `in_size` until its digits end.
+    Chunk { size: u64, in_size: bool },
+    /// A line after the last chunk; an empty one ends the request.
+    Trailer { empty: bool },
     /// After a malformed request: further input is ignored.
     Refused,
 }
@@ -46,8 +50,12 @@ enum Part {
 #[derive(Debug)]
 pub struct RequestLines {
     part: Part,
-    /// The start of the request line, enough to identify the method.
-    method: Vec<u8>,
+    /// Whether the request line has begun; empty lines may precede it.
+    begun: bool,
+    /// The request's `Content-Length`.
+    length: u64,
+    /// Whether the request's body comes in chunks.
+    chunked: bool,
     /// The current header, buffered while it is or may turn out to be in [`KNOWN`].
     header: Vec<u8>,
     /// Whether the previous header was in [`KNOWN`]; `None` before the first header.
@@ -58,8 +66,15 @@ pub struct RequestLines {
 
 impl RequestLines {
     pub fn new() -> Self {
-        let (method, header) = (Vec::new(), Vec::new());
-        Self { part: Part::Line, method, header, last: None, size: 0 }
+        Self {
+            part: Part::Line,
+            begun: false,
+            length: 0,
+            chunked: false,
+            header: Vec::new(),
+            last: None,
+            size: 0,
+        }
     }
 
     /// Rewrites the connection's next bytes for hyper. The output may be empty.
@@ -74,7 +89,10 @@ impl RequestLines {
     fn push(&mut self, byte: u8, out: &mut Vec<u8>) {
         match self.part {
             Part::Line => self.push_line(byte, out),
-            Part::Body => out.push(byte),
+            Part::Body { .. } | Part::Chunk { .. } | Part::Trailer { .. } => {
+                out.push(byte);
+                self.follow_body(byte);
+            }
             Part::Refused => {}
             _ => self.push_header(byte, out),
         }
@@ -83,13 +101,12 @@ impl RequestLines {
     fn push_line(&mut self, byte: u8, out: &mut Vec<u8>) {
         self.size += 1;
         match byte {
-            b'\n' if !self.method.is_empty() => (self.part, self.last) = (Part::Start, None),
+            b'\n' if self.begun => (self.part, self.last) = (Part::Start, None),
             b'"' | b'#' | b'<' | b'>' | b'`' | 0x80.. => {
                 return out.extend(format!("%{byte:02X}").as_bytes());
             }
             b'\r' | b'\n' => {}
-            byte if self.method.len() < 5 => self.method.push(byte),
-            _ => {}
+            _ => self.begun = true,
         }
         out.push(byte);
     }
@@ -145,20 +162,52 @@ impl RequestLines {
     /// Finishes the previous header and forwards it if it is known.
     fn end_header(&mut self, out: &mut Vec<u8>) {
         if self.last == Some(true) {
+            let header = String::from_utf8_lossy(&self.header).to_ascii_lowercase();
+            // hyper refuses invalid lengths and other encodings, and closes the connection.
+            match header.split_once(':') {
+                Some(("content-length", value)) => self.length = value.trim().parse().unwrap_or(0),
+                Some(("transfer-encoding", _)) => self.chunked = true,
+                _ => {}
+            }
             out.extend(&self.header);
             out.extend(b"\r\n");
         }
         self.header.clear();
     }
 
-    /// Finishes the head. Expects another request after GET or HEAD, otherwise a body.
+    /// Finishes the head. Expects the body that it announced, or another request.
     fn end_head(&mut self, out: &mut Vec<u8>) {
         self.end_header(out);
         out.extend(b"\r\n");
-        let bodiless = self.method.starts_with(b"GET ") || self.method.starts_with(b"HEAD ");
-        self.part = if bodiless { Part::Line } else { Part::Body };
-        self.method.clear();
-        self.size = 0;
+        match (self.chunked, self.length) {
+            (true, _) => self.part = Part::Chunk { size: 0, in_size: true },
+            (false, 0) => *self = Self::new(),
+            (false, left) => self.part = Part::Body { left },
+        }
+    }
+
+    /// Finds the end of the body, where the next request begins.
+    fn follow_body(&mut self, byte: u8) {
+        self.part = match (self.part, byte) {
+            (Part::Body { left: 1 }, _) if self.chunked => Part::Chunk { size: 0, in_size: true },
+            (Part::Body { left: 1 }, _) | (Part::Trailer { empty: true }, b'\n') => {
+                *self = Self::new();
+                return;
+            }
+            (Part::Body { left }, _) => Part::Body { left: left - 1 },
+            (Part::Chunk { size: 0, .. } | Part::Trailer { .. }, b'\n') => {
+                Part::Trailer { empty: true }
+            }
+            (Part::Chunk { size, .. }, b'\n') => Part::Body { left: size.saturating_add(2) },
+            (Part::Chunk { size, in_size: true }, _) => match char::from(byte).to_digit(16) {
+                Some(digit) => {
+                    Part::Chunk { size: size.saturating_mul(16) | u64::from(digit), in_size: true }
+                }
+                None => Part::Chunk { size, in_size: false },
+            },
+            (Part::Trailer { .. }, _) if byte != b'\r' => Part::Trailer { empty: false },
+            (part, _) => part,
+        };
     }
 }
 
@@ -190,7 +239,18 @@ mod tests {
             "GET /> HTTP/1.1\r\nhost: >\r\n\r\n\r\nHEAD /< HTTP/1.1\n\n",
             "GET /%3E HTTP/1.1\r\nhost: >\r\n\r\n\r\nHEAD /%3C HTTP/1.1\n\r\n",
         );
-        check("POST /> HTTP/1.1\r\n\r\n>\r\n>", "POST /%3E HTTP/1.1\r\n\r\n>\r\n>");
+    }
+
+    #[test]
+    fn bodies_pass_unchanged() {
+        for rest in [
+            "Content-Length: 4\r\n\r\n>\r\n>",
+            "Content-Length: 0\r\n\r\n",
+            "Transfer-Encoding: chunked\r\n\r\nA;b\r\n>>>>\r\n\r\n>>\r\n0\r\nA: >\r\n\r\n",
+        ] {
+            let first = format!("GET / HTTP/1.1\r\n{rest}");
+            check(&format!("{first}GET />"), &format!("{first}GET /%3E"));
+        }
     }
 
     #[test]

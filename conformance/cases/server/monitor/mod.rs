@@ -1,5 +1,6 @@
 //! The cases of `server/monitor_test.go`, by topic.
 
+mod bodies;
 mod closed;
 mod connz;
 mod endpoints;
@@ -14,6 +15,7 @@ mod subsz;
 mod system;
 
 crate::collect! {
+    bodies,
     closed,
     connz,
     endpoints,
