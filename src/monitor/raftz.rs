@@ -21,6 +21,10 @@ struct Raftz {
     quorum_needed: usize,
     #[serde(skip_serializing_if = "is_zero")]
     observer: bool,
+    #[serde(skip_serializing_if = "is_zero")]
+    overrun: bool,
+    #[serde(skip_serializing_if = "is_zero")]
+    overrun_count: u64,
     committed: u64,
     applied: u64,
     #[serde(skip_serializing_if = "is_zero")]
@@ -101,6 +105,8 @@ fn describe(cluster: &Cluster, group: &Group) -> Raftz {
         size: status.size,
         quorum_needed: status.quorum,
         observer: status.is_observer,
+        overrun: status.is_overrun,
+        overrun_count: status.overruns,
         committed: status.commit,
         applied: status.applied,
         catching_up: status.catches_up,

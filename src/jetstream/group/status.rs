@@ -62,6 +62,10 @@ pub struct Status {
     pub is_observer: bool,
     /// Whether this member is catching up.
     pub catches_up: bool,
+    /// Whether this member ignores its leader until its backlog has shrunk.
+    pub is_overrun: bool,
+    /// How often a backlog made this member step down or ignore its leader.
+    pub overruns: u64,
 }
 
 impl Group {
@@ -99,6 +103,8 @@ impl Group {
             peers: core.peer_infos(now),
             is_observer: core.is_observer(),
             catches_up: core.catching_up().is_some(),
+            is_overrun: core.is_overrun(),
+            overruns: core.overruns(),
         }
     }
 

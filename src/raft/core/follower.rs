@@ -175,6 +175,7 @@ impl Core {
     /// Whether the owner applies entries fast enough to take more.
     fn keeps_up(&mut self) -> bool {
         let backlog = self.commit.saturating_sub(self.applied.max(self.snapshot().index));
+        self.overruns += u64::from(!self.overrun && backlog > BACKLOG_MAX);
         self.overrun = backlog > if self.overrun { BACKLOG_LOW } else { BACKLOG_MAX };
         !self.overrun
     }

@@ -92,6 +92,7 @@ impl Core {
         let uncommitted = self.last().index - self.commit;
         let error =
             if uncommitted > BACKLOG_MAX || self.commit.saturating_sub(applied) > BACKLOG_MAX {
+                self.overruns += 1;
                 ProposeError::Overrun
             } else if self.has_lost_quorum(now) {
                 ProposeError::QuorumLost

@@ -188,6 +188,8 @@ pub struct Core {
     paused: bool,
     /// Whether this member ignores its leader, since its owner is far behind.
     overrun: bool,
+    /// How often a backlog made this member step down or ignore its leader.
+    overruns: u64,
     told: (Option<PeerId>, bool, u64),
 
     /// Counts snapshots; `checkpoint` is the one that the owner is making.
@@ -248,6 +250,7 @@ impl Core {
             applied: 0,
             paused: false,
             overrun: false,
+            overruns: 0,
             told: (None, false, 0),
             snapshots: 0,
             checkpoint: None,

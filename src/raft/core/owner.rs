@@ -91,6 +91,16 @@ impl Core {
         self.observer = observer;
     }
 
+    /// Whether this member ignores its leader, since its owner is far behind.
+    pub fn is_overrun(&self) -> bool {
+        self.overrun
+    }
+
+    /// How often a backlog made this member step down or ignore its leader.
+    pub fn overruns(&self) -> u64 {
+        self.overruns
+    }
+
     /// Whether this member never campaigns.
     pub fn is_observer(&self) -> bool {
         self.observer
