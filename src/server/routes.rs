@@ -161,6 +161,7 @@ impl Server {
             },
             lnoc: true,
             lnocu: true,
+            ln: true,
             route_pool_size: cluster.pool_size.max(0),
             ..ServerInfo::default()
         })

@@ -132,7 +132,8 @@ pub(super) fn replace(
     // Set the exporters first, so that a concurrent subscription invalidates their caches.
     let before = account.sublist.set_exporters(exporters);
     let (subs, now) = (account.sublist.all(), account.sublist.exporters());
-    for (exporters, comes) in [(&before, false), (&now, true)] {
+    // The new imports come first, so that interest which stays is never withdrawn.
+    for (exporters, comes) in [(&now, true), (&before, false)] {
         if let Some(exporters) = exporters {
             exporters.tell(subs.iter().map(|sub| (&**sub, comes)));
         }

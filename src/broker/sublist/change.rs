@@ -74,6 +74,12 @@ impl Sublist {
             interests.clone_from(&index.interests);
         }
         let changed = inserted + removed > 0;
+        if changed {
+            // Before the announcement, or a peer's first message could meet a stale cached match.
+            self.invalidate();
+            self.stats.inserts.fetch_add(inserted, Ordering::Relaxed);
+            self.stats.removes.fetch_add(removed, Ordering::Relaxed);
+        }
         if changed && let Some(exporters) = &*self.exporters.load() {
             exporters.invalidate(changes.iter().map(|change| change.sub.subject()));
             let gone = changes.iter().filter(|change| !change.comes);
@@ -85,11 +91,6 @@ impl Sublist {
         }
         // Drop the subscriptions after unlocking, since this may free them.
         changes.clear();
-        if changed {
-            self.invalidate();
-            self.stats.inserts.fetch_add(inserted, Ordering::Relaxed);
-            self.stats.removes.fetch_add(removed, Ordering::Relaxed);
-        }
         (inserted, removed)
     }
 

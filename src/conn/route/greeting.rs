@@ -194,7 +194,6 @@ impl Route {
         let mut info = self.ctx.routes.as_ref().map(|routes| routes.info()).unwrap_or_default();
         info.route_pool_idx = i64::try_from(index).unwrap_or(0);
         info.gossip_mode = gossip;
-        info.ln = true;
         info.nonce = self.ctx.nonce();
         let settings = self.ctx.settings.load();
         let options = &settings.options.cluster.compression;

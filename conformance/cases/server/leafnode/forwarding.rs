@@ -116,6 +116,9 @@ async fn a_new_weight_does_not_withdraw_interest(cx: Cx) {
     settle(&mut exporter).await;
     importer.send("LS+ a.f.1 q 1\r\n").await;
     assert_eq!(leaf_lines(&mut exporter, 1).await, ["LS+ f.1 q 1"]);
+    // Nor does a reload, which replaces the imports.
+    hub.signal(rustix::process::Signal::HUP);
+    hub.log_line("Reloaded server configuration").await;
     importer.send("LS+ a.f.1 q 2\r\nLS+ a.f.2\r\n").await;
     let mut line = String::new();
     while line != "LS+ f.2" {
