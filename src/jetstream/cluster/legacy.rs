@@ -112,10 +112,24 @@ impl Cluster {
             }
             for mut change in std::iter::once(change).chain(consumers) {
                 change.mark_growth(table);
+                let change = self.share_legacy_store(table, change);
                 rewritten.push(self.keep_legacy_group(table, change));
             }
         }
         rewritten
+    }
+
+    /// A server before 2.15 that has a stream alone only sends its messages to new peers after an
+    /// update. If the stream is assigned anew, it hands over to a peer that is still empty.
+    fn share_legacy_store(&self, table: &Table, change: Change) -> Change {
+        let Change::Stream(stream) = &change else { return change };
+        let before = table.get(stream.account(), &stream.config.name);
+        let grows = stream.group.peers.len() > 1
+            && before.is_some_and(|known| known.stream.group.peers.len() == 1);
+        match grows && self.is_legacy(&stream.group) {
+            true => Change::StreamUpdate(stream.clone()),
+            false => change,
+        }
     }
 
     /// A server before 2.15 abandons a stream's running group at any update to one replica, however

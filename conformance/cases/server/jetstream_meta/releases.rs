@@ -20,6 +20,8 @@ crate::cases! {
     better led_by_2_14 => "moves-before-2-15",
     better leading_2_12 => "moves-before-2-15",
     better leading_2_14 => "moves-before-2-15",
+    better evacuating_2_12 => "moves-before-2-15",
+    better evacuating_2_14 => "moves-before-2-15",
     cluster restores_among_2_14 => [],
     cluster restores_among_2_15 => [],
 }
@@ -110,6 +112,30 @@ async fn moves_and_scales(cx: &Cx, release: &str, meta_leader: usize) {
     let leader = js.stream_leader("S").await;
     update(2, tags(&[&format!("!{}", name(leader))])).await;
     arrives([2, 2], &|at| at != leader).await;
+}
+
+async fn evacuating_2_12(cx: Cx) {
+    evacuates(&cx, "2.12.8").await;
+}
+
+async fn evacuating_2_14(cx: Cx) {
+    evacuates(&cx, "2.14.6").await;
+}
+
+/// The only copy of a stream leaves an older server.
+async fn evacuates(cx: &Cx, release: &str) {
+    let (servers, js) = among(cx, release, 0).await;
+    placed(&js, "S", 1, tags(&[&name(1)])).await;
+    insist(&js, "STREAM.UPDATE.S", stream("S", 1, json!({}))).await;
+    js.publish_many("S", 20).await;
+    js.ask("STREAM.PEER.EVACUATE.S", json!({"peer": name(1)})).await;
+    if cx.on_upstream() {
+        return never(Duration::from_secs(2), async || {
+            servers[1].json("/jsz").await["messages"] == 0
+        })
+        .await;
+    }
+    assert_eq!(settled(&js, "S", 1, |at| at != 1).await["state"]["messages"], 20);
 }
 
 /// Waits until so many servers have these messages, and the others have none.
