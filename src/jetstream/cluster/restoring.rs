@@ -70,13 +70,41 @@ impl Cluster {
             cluster.ctx.hub.env.pause(INTEREST_LEAD);
             assignment.request().send(&account, "stream_restore", Ok(answer));
             let done = Arc::new(done);
-            let Some(stream) = restore.run() else {
-                return cluster.forward(&Change::StreamGone(done));
-            };
-            let consumers = cluster.assign_consumers(&done, &stream);
-            cluster.forward(&Change::StreamUpdate(done));
-            consumers.iter().for_each(|change| cluster.forward(change));
+            let changes = cluster.end_restore(&account, done, restore.run());
+            changes.iter().for_each(|change| cluster.forward(change));
         });
+    }
+
+    /// The changes that start the `restored` stream, or withdraw its assignment. They apply by
+    /// name, so there are none if a client has deleted or replaced the stream meanwhile. Blocks.
+    fn end_restore(
+        &self,
+        account: &JsAccount,
+        done: Arc<StreamAssignment>,
+        restored: Option<Arc<Stream>>,
+    ) -> Vec<Change> {
+        let _assigned = self.settling.lock();
+        let whose = &account.account.name;
+        let own = self.stream(whose, &done.config.name).filter(|now| now.created == done.created);
+        match (restored, own) {
+            (Some(stream), Some(_)) => {
+                let mut changes = self.assign_consumers(&done, &stream);
+                changes.insert(0, Change::StreamUpdate(done));
+                changes
+            }
+            (Some(stream), None) => {
+                if stream.replica().is_none()
+                    && account.stream(&stream.name).is_ok_and(|open| Arc::ptr_eq(&open, &stream))
+                    && let Err(e) = account.delete_stream(&stream.name)
+                {
+                    self.warn(whose, &stream.name, &e);
+                }
+                Vec::new()
+            }
+            // After an update, the stream runs without the archive.
+            (None, Some(own)) if own.restore.is_some() => vec![Change::StreamGone(done)],
+            (None, _) => Vec::new(),
+        }
     }
 
     /// Builds assignments, with state, for the consumers of a restored or adopted stream.

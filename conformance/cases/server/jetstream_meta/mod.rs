@@ -16,6 +16,7 @@ mod placement;
 mod releases;
 mod resolvers;
 mod scaling;
+mod setbacks;
 mod sites;
 mod spokes;
 mod table;
@@ -36,6 +37,7 @@ crate::collect! {
     releases,
     resolvers,
     scaling,
+    setbacks,
     spokes,
     table,
     tiers,

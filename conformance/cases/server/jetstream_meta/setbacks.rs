@@ -1,0 +1,42 @@
+//! Restores, moves and evacuations that meet an obstacle.
+
+use super::assets::{placed, tags};
+use super::sites::lead_meta;
+use crate::Cx;
+use crate::cases::server::jetstream_cluster::cluster::{Cluster, cluster_with};
+use crate::cases::server::jetstream_cluster::js::{Js, stream};
+use crate::kit::never;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+crate::cases! {
+    "server/jetstream_cluster_3_test.go",
+    cluster an_abandoned_restore_spares_its_successor => [],
+}
+
+/// Three servers with their names as tags, and a client of server 0, which leads.
+async fn three(cx: &Cx) -> (Cluster, Js) {
+    let servers = cluster_with(cx, 3, "max_file_store: 100MB", "server_tags: ['{name}']").await;
+    lead_meta(&servers, 0).await;
+    let js = servers.js(0).await;
+    // The leader places nothing on a server before it has its statistics.
+    placed(&js, "probe", 3, json!({})).await;
+    js.ask("STREAM.DELETE.probe", Value::Null).await;
+    (servers, js)
+}
+
+async fn an_abandoned_restore_spares_its_successor(cx: Cx) {
+    crate::exercises!("gap_areas", "7.4");
+    let (servers, js) = three(&cx).await;
+    let request = json!({"config": stream("S", 1, tags(&["S-0"])), "state": {}});
+    let begun = js.ask("STREAM.RESTORE.S", request).await;
+    js.ask("STREAM.DELETE.S", Value::Null).await;
+    placed(&js, "S", 1, tags(&["S-0"])).await;
+    js.publish_many("S", 10).await;
+    // A chunk without a reply subject ends the restore sooner than its timeout does.
+    let chunks = begun["deliver_subject"].as_str().unwrap().to_owned();
+    js.client.publish(chunks, "chunk".into()).await.unwrap();
+    js.client.flush().await.unwrap();
+    never(Duration::from_secs(1), async || servers.copy(0, "S").await.is_null()).await;
+    assert_eq!(js.publish("S", "").await, 11);
+}
