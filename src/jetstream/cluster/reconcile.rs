@@ -12,6 +12,7 @@ use super::table::{Change, Table};
 use crate::base::json;
 use crate::jetstream::stream::Offline;
 use crate::model::{ConsumerConfig, StreamConfig, Time};
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// How a peer leaves a group.
@@ -21,6 +22,18 @@ pub(super) enum Leaving {
     Removed,
     /// When its replacement has caught up.
     Evacuated,
+}
+
+/// Collects the changes for each stream. `decide` gets the table with the changes so far, so that
+/// placement does not give the same free room to all streams.
+fn in_turn(table: &Table, decide: impl Fn(&Table, &Assigned) -> Vec<Change>) -> Vec<Change> {
+    let (mut ahead, mut all) = (Cow::Borrowed(table), Vec::new());
+    for known in table.all() {
+        let changes = decide(&ahead, known);
+        changes.iter().for_each(|change| ahead.to_mut().apply(change));
+        all.extend(changes);
+    }
+    all
 }
 
 impl Cluster {
@@ -194,8 +207,10 @@ impl Cluster {
     pub(super) fn evacuate(&self, peer: &str) {
         let old = [peer.to_owned()];
         self.propose(|table| {
-            let here = table.all().filter(|known| known.stream.group.target().0.contains(&old[0]));
-            here.flat_map(|known| self.refill(table, known, &old, Leaving::Evacuated)).collect()
+            in_turn(table, |table, known| match known.stream.group.target().0.contains(&old[0]) {
+                true => self.refill(table, known, &old, Leaving::Evacuated),
+                false => Vec::new(),
+            })
         });
     }
 
@@ -208,18 +223,19 @@ impl Cluster {
         let mut members = self.members();
         members.extend(changing.map(|peer| peer.to_string()));
         self.propose(|table| {
-            let heal = |known: &Assigned| {
+            in_turn(table, |table, known| {
                 let stream = &*known.stream;
                 let gone = without(&stream.group.involved(), &members);
-                if !gone.is_empty() || stream.group.target().0.len() < stream.replicas() {
+                if stream.awaits_archive() {
+                    Vec::new()
+                } else if !gone.is_empty() || stream.group.target().0.len() < stream.replicas() {
                     self.refill(table, known, &gone, Leaving::Removed)
                 } else if stream.group.desired.is_some() && !stream.group.is_scaling_down() {
                     self.remap_consumers(known, stream)
                 } else {
                     Vec::new()
                 }
-            };
-            table.all().filter(|known| !known.stream.awaits_archive()).flat_map(heal).collect()
+            })
         });
     }
 

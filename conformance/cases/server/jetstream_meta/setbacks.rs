@@ -1,10 +1,10 @@
 //! Restores, moves and evacuations that meet an obstacle.
 
-use super::assets::{placed, tags};
+use super::assets::{placed, settled, tags, update};
 use super::sites::lead_meta;
 use crate::Cx;
 use crate::cases::server::jetstream_cluster::cluster::{Cluster, cluster_with};
-use crate::cases::server::jetstream_cluster::js::{Js, stream};
+use crate::cases::server::jetstream_cluster::js::{Js, stream, with};
 use crate::kit::never;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -12,6 +12,7 @@ use std::time::Duration;
 crate::cases! {
     "server/jetstream_cluster_3_test.go",
     cluster an_abandoned_restore_spares_its_successor => [],
+    cluster an_evacuation_that_fits_no_single_server => [],
 }
 
 /// Three servers with their names as tags, and a client of server 0, which leads.
@@ -39,4 +40,22 @@ async fn an_abandoned_restore_spares_its_successor(cx: Cx) {
     js.client.flush().await.unwrap();
     never(Duration::from_secs(1), async || servers.copy(0, "S").await.is_null()).await;
     assert_eq!(js.publish("S", "").await, 11);
+}
+
+async fn an_evacuation_that_fits_no_single_server(cx: Cx) {
+    crate::exercises!("gap_areas", "2.8");
+    let (servers, js) = three(&cx).await;
+    let size = |megabytes: u64| json!({"max_bytes": megabytes << 20});
+    placed(&js, "X", 1, with(size(50), tags(&["S-0"]))).await;
+    placed(&js, "Y", 1, with(size(51), tags(&["S-1"]))).await;
+    let names = ["A", "B", "C", "D"];
+    for name in names {
+        placed(&js, name, 1, with(size(20), tags(&["S-2"]))).await;
+        update(&js, name, 1, size(20)).await;
+        js.publish(name, "").await;
+    }
+    servers.sys(0).await.ask("SERVER.EVACUATE", json!({"peer": "S-2"})).await;
+    for name in names {
+        assert_eq!(settled(&js, name, 1, |at| at < 2).await["state"]["messages"], 1);
+    }
 }
