@@ -168,12 +168,14 @@ impl RaftGroup {
         self.name = group_name(kind, size, self.store, &mut stamp.rng);
     }
 
-    /// Takes peers out of a changing group at once. If none is left, the target begins without
-    /// data.
+    /// Takes peers out of a changing group at once. If none with the data is left, the group begins
+    /// without it.
     pub(super) fn remove(&mut self, peers: &[String]) {
         let Some(desired) = &mut self.desired else { return };
         self.peers = without(&self.peers, peers);
+        let knew_members = !desired.members.is_empty();
         desired.members = without(&desired.members, peers);
+        let is_lost = self.peers.is_empty() || knew_members && desired.members.is_empty();
         desired.removed = without(&union(&desired.removed, peers), &desired.peers);
         for preferred in [&mut self.preferred, &mut desired.preferred] {
             if peers.contains(preferred) {
@@ -183,7 +185,9 @@ impl RaftGroup {
         if self.peers.is_empty() {
             self.peers.clone_from(&desired.peers);
             self.cluster.clone_from(&desired.cluster);
-            desired.members.clone_from(&desired.peers);
+        }
+        if is_lost {
+            desired.members.clone_from(&self.peers);
             // The new group counts its terms from the start.
             (desired.term, self.scale_up) = (0, false);
         }

@@ -1,11 +1,11 @@
 //! Restores, moves and evacuations that meet an obstacle.
 
-use super::assets::{placed, settled, tags, update};
+use super::assets::{insist, placed, settled, tags, update};
 use super::sites::lead_meta;
 use crate::Cx;
-use crate::cases::server::jetstream_cluster::cluster::{Cluster, cluster_with};
+use crate::cases::server::jetstream_cluster::cluster::{Cluster, ELECTION, cluster_with};
 use crate::cases::server::jetstream_cluster::js::{Js, stream, with};
-use crate::kit::never;
+use crate::kit::{eventually, never};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ crate::cases! {
     "server/jetstream_cluster_3_test.go",
     cluster an_abandoned_restore_spares_its_successor => [],
     cluster an_evacuation_that_fits_no_single_server => [],
+    cluster the_source_of_a_move_is_removed => [],
 }
 
 /// Three servers with their names as tags, and a client of server 0, which leads.
@@ -58,4 +59,25 @@ async fn an_evacuation_that_fits_no_single_server(cx: Cx) {
     for name in names {
         assert_eq!(settled(&js, name, 1, |at| at < 2).await["state"]["messages"], 1);
     }
+}
+
+async fn the_source_of_a_move_is_removed(cx: Cx) {
+    crate::exercises!("gap_areas", "2.4");
+    let (mut servers, js) = three(&cx).await;
+    placed(&js, "S", 1, tags(&["S-1"])).await;
+    js.publish("S", "").await;
+    // A killed server still counts as online, so it becomes the target and gets no message.
+    servers.kill(2);
+    update(&js, "S", 1, tags(&["S-2"])).await;
+    js.await_answer("STREAM.INFO.S", |info| {
+        info["cluster"]["desired"]["status"]["type"] == "quorum"
+    })
+    .await;
+    servers.kill(1);
+    servers.start(2).await;
+    servers.leader().await;
+    eventually(ELECTION, async || !servers.copy(2, "S").await.is_null()).await;
+    insist(&js, "STREAM.PEER.REMOVE.S", json!({"peer": "S-1"})).await;
+    settled(&js, "S", 1, |at| at == 2).await;
+    assert_eq!(js.publish_at_last("S", "").await, 1);
 }

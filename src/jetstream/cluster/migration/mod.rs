@@ -352,6 +352,10 @@ impl Cluster {
                 .hub
                 .log
                 .info(format_args!("JetStream cluster evicted peers [{evicted}] for group {name}"));
+            // A new peer only observes until it has data, which nobody is left to send.
+            if watched.status.last.1 == 0 && (!assigned.scale_up || assigned.peers.len() == 1) {
+                group.set_observer(false);
+            }
             group.campaign();
         }
     }
