@@ -109,7 +109,7 @@ pub(super) fn delete(kept: &mut FileConsumerStore) -> Result<(), StoreError> {
 
 impl Consumer {
     /// Writes its state. Blocks.
-    pub(super) fn save_now(&self) -> Result<(), StoreError> {
+    pub(in crate::jetstream) fn save_now(&self) -> Result<(), StoreError> {
         match &mut *self.kept.lock() {
             Some(kept) => write(kept, &self.snapshot()),
             None => Ok(()),

@@ -20,6 +20,7 @@ use crate::raft::wire::PeerId;
 use progress::Progress;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use step::{Step, View};
@@ -288,7 +289,7 @@ impl Cluster {
                 // A single peer gives up its log, so its store has to be durable first.
                 if report.matches
                     && report.meta_peers.len() == 1
-                    && let Err(e) = group.save_owner()
+                    && let Err(e) = self.save_asset(watched)
                 {
                     self.ctx.hub.log.warn(format_args!("RAFT [{}] Error syncing: {e}", group.name));
                 } else {
@@ -304,6 +305,17 @@ impl Cluster {
         }
     }
 
+    /// Saves what only the group's log holds. A server that restarts with the final assignment of
+    /// a single peer never reads that log. Blocks.
+    fn save_asset(&self, watched: &Watched<'_>) -> io::Result<()> {
+        let Asset { account, stream, consumer } = watched.asset;
+        let stream = self.account(account).and_then(|account| account.stream(stream).ok());
+        match stream.and_then(|stream| stream.consumer(consumer).ok()) {
+            Some(consumer) => consumer.save_now().map_err(io::Error::other),
+            None => watched.group.save_owner(),
+        }
+    }
+
     /// Proposes the assignment that names only the target. Blocks.
     fn end_legacy_move(&self, watched: &Watched<'_>, migration: &mut Migration) {
         let Watched { asset, known, assigned, group, status, .. } = watched;
@@ -313,7 +325,7 @@ impl Cluster {
             return;
         }
         migration.ended = Some(status.now);
-        if let Err(e) = group.save_owner() {
+        if let Err(e) = self.save_asset(watched) {
             return self.ctx.hub.log.warn(format_args!("RAFT [{}] Error syncing: {e}", group.name));
         }
         let target = assigned.with_legacy_target(watched.replicas);
