@@ -74,6 +74,26 @@ impl Cluster {
         servers.iter().filter_map(|peer| self.peers.find(peer)).any(|peer| peer.is_legacy)
     }
 
+    /// Remaps the consumers that are heading for other peers than their stream. The final
+    /// assignment that a group's leader proposes may overwrite a later one, such as a cancellation.
+    pub(super) fn recall_consumers(&self, (account, stream): (&str, &str)) {
+        self.propose(|table| {
+            let known = table.get(account, stream).filter(|one| one.stream.group.desired.is_none());
+            let Some(mut strays) = known.filter(|one| self.is_legacy(&one.stream.group)).cloned()
+            else {
+                return Vec::new();
+            };
+            let stream = strays.stream.clone();
+            strays.consumers.retain(|_, one| {
+                let replicas = consumer_replicas(&one.config, &stream.config);
+                let mut target = one.group.peers.iter().rev().take(replicas);
+                one.group.desired.is_none()
+                    && target.any(|peer| !stream.consumer_hosts().contains(peer))
+            });
+            self.remap_consumers(&strays, &stream)
+        });
+    }
+
     /// Rewrites the meta leader's changes where they would give servers before 2.15 a new desired
     /// state.
     pub(super) fn for_legacy_servers(&self, table: &Table, changes: Vec<Change>) -> Vec<Change> {

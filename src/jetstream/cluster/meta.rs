@@ -275,6 +275,7 @@ impl Cluster {
                 // new.
                 self.fetch_account(stream.account());
             }
+            let mut is_forwarded = false;
             let (before, is_ready) = {
                 let mut meta = self.meta.lock();
                 change.mark_growth(&meta.table);
@@ -284,6 +285,7 @@ impl Cluster {
                     && !ahead.own.remove(&index)
                 {
                     ahead.table.apply(&change);
+                    is_forwarded = true;
                 }
                 if !meta.is_ready
                     && let Change::StreamGone(gone) = &change
@@ -294,6 +296,9 @@ impl Cluster {
             };
             if is_ready {
                 self.settle(&change, &before);
+            }
+            if is_forwarded && matches!(change, Change::Consumer(_) | Change::StreamUpdate(_)) {
+                self.recall_consumers(change.place());
             }
         }
         self.end_replay(index);

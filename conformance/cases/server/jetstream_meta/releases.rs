@@ -1,11 +1,11 @@
 //! Moves, scaling and restores among servers of upstream's releases. Server 0 is the one under
 //! test.
 
-use super::assets::{insist, placed, settled, tags};
+use super::assets::{insist, peers_of, placed, settled, tags};
 use super::sites::{ACCOUNTS, Sites, hand_meta_to, login};
 use crate::Cx;
 use crate::cases::server::jetstream_cluster::cluster::{ELECTION, name};
-use crate::cases::server::jetstream_cluster::js::{Js, consumer, sequences, stream};
+use crate::cases::server::jetstream_cluster::js::{Js, consumer, next, sequences, stream};
 use crate::cases::server::jetstream_cluster::replicas::hand_lead;
 use crate::cases::server::jetstream_cluster::snapshots::{backup, restore};
 use crate::kit::target::{ORACLE_VERSION, Target};
@@ -22,6 +22,7 @@ crate::cases! {
     better leading_2_14 => "moves-before-2-15",
     better evacuating_2_12 => "moves-before-2-15",
     better evacuating_2_14 => "moves-before-2-15",
+    better a_late_cancellation => "moves-before-2-15",
     cluster restores_among_2_14 => [],
     cluster restores_among_2_15 => [],
 }
@@ -136,6 +137,34 @@ async fn evacuates(cx: &Cx, release: &str) {
         .await;
     }
     assert_eq!(settled(&js, "S", 1, |at| at != 1).await["state"]["messages"], 20);
+}
+
+/// A move is cancelled while an older server proposes the final assignments of its consumers.
+async fn a_late_cancellation(cx: Cx) {
+    let (servers, js) = among(&cx, "2.14.6", 0).await;
+    placed(&js, "S", 2, tags(&["!S-2"])).await;
+    js.publish_at_last("S", "").await;
+    for n in 0..12 {
+        js.consumer("S", &format!("c{n}"), json!({})).await;
+        hand_lead(&js, &format!("S.c{n}"), 1).await;
+    }
+    copies(&servers, 2, 1).await;
+    let sys = login(&servers[0], "sys").await;
+    let mut proposals = sys.subscribe("$NRG.P._meta_").await;
+    js.ask("STREAM.UPDATE.S", stream("S", 2, tags(&["!S-0"]))).await;
+    if cx.on_upstream() {
+        return never(Duration::from_secs(2), async || {
+            servers[0].json("/jsz").await["messages"] == 0
+        })
+        .await;
+    }
+    next(&mut proposals).await;
+    // Whether or not the cancellation is in time, the consumers end where their stream does.
+    js.soon("STREAM.CANCEL_MOVE.S", Value::Null).await;
+    let peers = peers_of(&settled(&js, "S", 2, |_| true).await);
+    for n in 0..12 {
+        settled(&js, &format!("S.c{n}"), 2, |at| peers.contains(&at)).await;
+    }
 }
 
 /// Waits until so many servers have these messages, and the others have none.
