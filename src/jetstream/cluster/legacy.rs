@@ -8,6 +8,7 @@ use super::assignment::{ConsumerAssignment, RaftGroup, StreamAssignment, consume
 use super::desired::{Desired, among, union, without};
 use super::table::{Change, Table};
 use crate::base::json;
+use crate::model::RetentionPolicy;
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,6 +73,22 @@ impl Cluster {
         let mut servers = stream.involved();
         servers.extend(self.group().and_then(|meta| meta.leader()).map(|id| id.to_string()));
         servers.iter().filter_map(|peer| self.peers.find(peer)).any(|peer| peer.is_legacy)
+    }
+
+    /// Whether the consumers of a moving stream have to stay on its old peers for now. A server
+    /// before 2.15 drops an interest stream's messages when their consumer leaves it, even if no
+    /// new peer has them yet. It hands the stream over without waiting for consumers.
+    pub(super) fn holds_interest(&self, stream: &StreamAssignment) -> bool {
+        if stream.config.retention != RetentionPolicy::Interest || !stream.is_moving() {
+            return false;
+        }
+        let open =
+            self.account(stream.account()).and_then(|it| it.stream(&stream.config.name).ok());
+        let replica = open.and_then(|open| open.replica()).filter(|it| !it.is_catching_up());
+        replica.and_then(|replica| replica.group()?.leader()).is_none_or(|leader| {
+            !stream.consumer_hosts().contains(&leader.to_string())
+                && self.peers.get(leader).is_none_or(|peer| peer.is_legacy)
+        })
     }
 
     /// Remaps the consumers that are heading for other peers than their stream. The final

@@ -218,6 +218,7 @@ impl Cluster {
         };
         let mut consumers = known.consumers.values().take_while(|_| is_stream);
         let blocking = consumers.find(|one| !without(&one.group.peers, hosts).is_empty());
+        let awaits_stream = watched.is_legacy && !is_stream && self.holds_interest(&known.stream);
         View {
             leader: self.id.to_string(),
             term: status.term,
@@ -228,7 +229,7 @@ impl Cluster {
             live,
             current,
             hosts,
-            blocked_by: blocking.map(|one| &*one.name),
+            blocked_by: blocking.map(|one| &*one.name).or(awaits_stream.then_some(&*asset.stream)),
         }
     }
 

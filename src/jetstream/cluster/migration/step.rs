@@ -23,7 +23,8 @@ pub struct View<'a> {
     pub current: Vec<String>,
     /// Where the group may run: a consumer needs its stream there.
     pub hosts: &'a [String],
-    /// A consumer that still needs a peer which this stream is to leave.
+    /// A consumer that still needs a peer which this stream is to leave, or the stream that has
+    /// to move before this consumer.
     pub blocked_by: Option<&'a str>,
 }
 
