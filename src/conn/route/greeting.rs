@@ -77,7 +77,7 @@ impl Route {
         })?;
         self.ctl().compression = Some(mode);
         let Mode::On(level) = mode else { return Ok(false) };
-        let info = self.introduction(0, USUAL);
+        let info = self.introduction(own, 0, USUAL);
         compression::begin(&self.endpoint, level, &info, called, input.take_rest()).await?;
         Ok(true)
     }
@@ -135,13 +135,15 @@ impl Route {
         trace::note_proto(&self.endpoint, info.proto);
         let info = Arc::new(info);
         self.ctl().remote = Some(info.clone());
-        match routes.add(self, &info) {
-            Added::Yes { first, index, carries, more } => {
-                if solicited {
-                    self.introduce(index, gossip);
-                }
-                let one = !account.is_empty();
-                self.endpoint.set_flag(flag::ONE_ACCOUNT, one);
+        let one = !account.is_empty();
+        let prepare = |own: &ServerInfo, index| {
+            if solicited {
+                self.send(&self.introduction(own.clone(), index, gossip));
+            }
+            self.endpoint.set_flag(flag::ONE_ACCOUNT, one);
+        };
+        match routes.add(self, &info, prepare) {
+            Added::Yes { first, carries, more, .. } => {
                 self.ctl().takes_over = one;
                 let id = &info.server_id;
                 match one {
@@ -187,11 +189,11 @@ impl Route {
 
     /// Sends this server's INFO.
     pub(super) fn introduce(&self, index: usize, gossip: u8) {
-        self.send(&self.introduction(index, gossip));
+        let own = self.ctx.routes.as_ref().map(|routes| routes.info()).unwrap_or_default();
+        self.send(&self.introduction(own, index, gossip));
     }
 
-    fn introduction(&self, index: usize, gossip: u8) -> Vec<u8> {
-        let mut info = self.ctx.routes.as_ref().map(|routes| routes.info()).unwrap_or_default();
+    fn introduction(&self, mut info: ServerInfo, index: usize, gossip: u8) -> Vec<u8> {
         info.route_pool_idx = i64::try_from(index).unwrap_or(0);
         info.gossip_mode = gossip;
         info.nonce = self.ctx.nonce();

@@ -183,82 +183,21 @@ impl Routes {
     }
 
     /// Registers a connection to the server that sent `info`.
-    pub(super) fn add(&self, route: &Arc<Route>, info: &Arc<ServerInfo>) -> Added {
+    ///
+    /// If the route is added, `prepare` gets this server's INFO and the pool index before other
+    /// threads can find the route. A peer would take their gossip for this server's own first INFO.
+    pub(super) fn add(
+        &self,
+        route: &Arc<Route>,
+        info: &Arc<ServerInfo>,
+        prepare: impl FnOnce(&ServerInfo, usize),
+    ) -> Added {
         let mut state = self.state();
-        if state.ended {
-            return Added::Ending;
+        let added = state.add(route, info);
+        if let Added::Yes { index, .. } = added {
+            prepare(&state.info, index);
         }
-        let account = route.ctl().account.clone();
-        let solicited = route.is_solicited();
-        let wanted = usize::try_from(info.route_pool_size).unwrap_or(0);
-        let most = state.pool_size.max(ROUTE_POOL_MAX);
-        if wanted > most {
-            return Added::Refused(format!("Route pool size {wanted} is above {most}"));
-        }
-        let pools = wanted > 0 && state.pool_size > 0;
-        if !account.is_empty() {
-            return match pools {
-                true => state.add_own(route, info, account),
-                false => Added::Refused(format!(
-                    "Not possible to have a dedicated route for account {account:?} between those servers"
-                )),
-            };
-        }
-        let size = if pools { state.pool_size.max(wanted) } else { 1 };
-        let asked = usize::try_from(info.route_pool_idx).ok().filter(|index| *index < size);
-        if pools && solicited && info.route_pool_idx != 0 {
-            let index = info.route_pool_idx;
-            return Added::Refused(format!(
-                "Route pool index should not be set but is set to {index}"
-            ));
-        }
-        let Some(asked) = asked.or((!pools).then_some(0)) else {
-            let index = info.route_pool_idx;
-            return Added::Refused(format!(
-                "Invalid route pool index: {index} - pool size is {wanted}"
-            ));
-        };
-        let first = !state.servers.contains_key(&info.server_id);
-        let server = state.servers.entry(info.server_id.clone()).or_insert_with(|| Server {
-            info: info.clone(),
-            hash: short_hash(&info.server_id),
-            pool: Vec::new(),
-        });
-        // A reload may have made the pool smaller.
-        if server.pool.iter().skip(size).all(Option::is_none) {
-            server.pool.resize(size, None);
-        }
-        let free = |index: &usize| server.pool[*index].is_none();
-        let index = match solicited {
-            true => (0..size).find(free),
-            false => Some(asked).filter(free),
-        };
-        let Some(index) = index else {
-            server.pool.iter().flatten().for_each(|other| other.learn_from(route));
-            return Added::Duplicate;
-        };
-        // Share the target within the pool, so that the same side reconnects any broken route.
-        if solicited {
-            server.pool.iter().flatten().for_each(|other| other.learn_from(route));
-        } else if let Some(other) = server.pool.iter().flatten().find(|other| other.is_solicited())
-        {
-            route.learn_from(other);
-        }
-        server.pool[index] = Some(route.clone());
-        let more = pools && solicited && server.pool[..size].iter().any(Option::is_none);
-        {
-            let mut ctl = route.ctl();
-            (ctl.index, ctl.alone) = (Some(index), !pools);
-        }
-        let carries = match pools {
-            true => {
-                let pinned = state.pinned.clone();
-                Carries::Pool { index, size: state.pool_size, pinned }
-            }
-            false => Carries::All,
-        };
-        state.opening.remove(&route.rid());
-        Added::Yes { first, index, carries, more }
+        added
     }
 
     /// Removes a connection. Returns the other server if that was the last one to it.
@@ -338,6 +277,83 @@ impl Routes {
 }
 
 impl State {
+    fn add(&mut self, route: &Arc<Route>, info: &Arc<ServerInfo>) -> Added {
+        if self.ended {
+            return Added::Ending;
+        }
+        let account = route.ctl().account.clone();
+        let solicited = route.is_solicited();
+        let wanted = usize::try_from(info.route_pool_size).unwrap_or(0);
+        let most = self.pool_size.max(ROUTE_POOL_MAX);
+        if wanted > most {
+            return Added::Refused(format!("Route pool size {wanted} is above {most}"));
+        }
+        let pools = wanted > 0 && self.pool_size > 0;
+        if !account.is_empty() {
+            return match pools {
+                true => self.add_own(route, info, account),
+                false => Added::Refused(format!(
+                    "Not possible to have a dedicated route for account {account:?} between those servers"
+                )),
+            };
+        }
+        let size = if pools { self.pool_size.max(wanted) } else { 1 };
+        let asked = usize::try_from(info.route_pool_idx).ok().filter(|index| *index < size);
+        if pools && solicited && info.route_pool_idx != 0 {
+            let index = info.route_pool_idx;
+            return Added::Refused(format!(
+                "Route pool index should not be set but is set to {index}"
+            ));
+        }
+        let Some(asked) = asked.or((!pools).then_some(0)) else {
+            let index = info.route_pool_idx;
+            return Added::Refused(format!(
+                "Invalid route pool index: {index} - pool size is {wanted}"
+            ));
+        };
+        let first = !self.servers.contains_key(&info.server_id);
+        let server = self.servers.entry(info.server_id.clone()).or_insert_with(|| Server {
+            info: info.clone(),
+            hash: short_hash(&info.server_id),
+            pool: Vec::new(),
+        });
+        // A reload may have made the pool smaller.
+        if server.pool.iter().skip(size).all(Option::is_none) {
+            server.pool.resize(size, None);
+        }
+        let free = |index: &usize| server.pool[*index].is_none();
+        let index = match solicited {
+            true => (0..size).find(free),
+            false => Some(asked).filter(free),
+        };
+        let Some(index) = index else {
+            server.pool.iter().flatten().for_each(|other| other.learn_from(route));
+            return Added::Duplicate;
+        };
+        // Share the target within the pool, so that the same side reconnects any broken route.
+        if solicited {
+            server.pool.iter().flatten().for_each(|other| other.learn_from(route));
+        } else if let Some(other) = server.pool.iter().flatten().find(|other| other.is_solicited())
+        {
+            route.learn_from(other);
+        }
+        server.pool[index] = Some(route.clone());
+        let more = pools && solicited && server.pool[..size].iter().any(Option::is_none);
+        {
+            let mut ctl = route.ctl();
+            (ctl.index, ctl.alone) = (Some(index), !pools);
+        }
+        let carries = match pools {
+            true => {
+                let pinned = self.pinned.clone();
+                Carries::Pool { index, size: self.pool_size, pinned }
+            }
+            false => Carries::All,
+        };
+        self.opening.remove(&route.rid());
+        Added::Yes { first, index, carries, more }
+    }
+
     fn add_own(&mut self, route: &Arc<Route>, info: &ServerInfo, account: String) -> Added {
         if !self.pinned.load().contains(&account) {
             return Added::Refused(format!("No route for account {account:?}"));
