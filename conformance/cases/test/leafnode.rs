@@ -208,6 +208,9 @@ async fn pass(from: &Server, to: &Server) {
     client.connect(options).await;
     client.send("HPUB foo reply 12 14\r\nNATS/1.0\r\n\r\nok\r\nPUB foo 2\r\nok\r\n").await;
     sub.expect("HMSG foo 22 reply 12 14\r\nNATS/1.0\r\n\r\nok\r\nMSG foo 22 2\r\nok\r\n").await;
+    // A member that lingers would take the messages of the other direction.
+    sub.send("UNSUB 22\r\n").await;
+    sub.flush().await;
 }
 
 async fn headers_pass(cx: Cx) {

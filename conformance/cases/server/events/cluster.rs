@@ -313,7 +313,9 @@ async fn some_servers_answer(cx: Cx) {
 }
 
 async fn each_event_comes_once(cx: Cx) {
-    let servers = servers(&cx, [ACCOUNTS, ACCOUNTS]).await;
+    // Closed connections count for a moment longer.
+    let accounts = ACCOUNTS.replace("max_connections: 4", "max_connections: 10");
+    let servers = servers(&cx, [accounts.as_str(); 2]).await;
     let mut sys = Asker::system(&servers[0]).await;
     sys.raw.send("SUB $SYS.ACCOUNT.*.DISCONNECT group 1\r\n").await;
     sys.raw.flush().await;
