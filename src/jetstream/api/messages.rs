@@ -76,7 +76,8 @@ pub(super) fn delete(call: &Call<'_>) -> Answer {
     if stream.is_replicated() {
         // In the log, the request could hit a later message when it is replayed.
         if request.seq > stream.state().last_seq {
-            return Err(errors::stream_msg_delete_failed(StoreError::Eof));
+            stream.out_of_range(StoreError::Eof).map_err(errors::stream_msg_delete_failed)?;
+            return Err(errors::sequence_not_found(request.seq));
         }
         let delete = Delete {
             client: Some(call.requester().for_proposal()),

@@ -26,12 +26,21 @@ impl Stream {
     /// # Errors
     /// If `seq` is outside the range of a stream in files, or on an I/O error.
     pub fn delete_message(self: &Arc<Self>, seq: u64, erase: bool) -> Result<bool, StoreError> {
-        let in_files = self.config().storage == StorageType::File;
         self.change(|store| match seq {
-            _ if in_files && seq < store.fast_state().first_seq.max(1) => Err(StoreError::NotFound),
-            _ if in_files && seq > store.last_seq() => Err(StoreError::Eof),
+            _ if seq < store.fast_state().first_seq.max(1) => {
+                self.out_of_range(StoreError::NotFound)
+            }
+            _ if seq > store.last_seq() => self.out_of_range(StoreError::Eof),
             _ if erase => store.erase(seq),
             _ => store.remove(seq),
         })
+    }
+
+    /// The outcome of deleting a sequence outside the stream's range.
+    ///
+    /// # Errors
+    /// As upstream, only a stream in files fails with `error`.
+    pub fn out_of_range(&self, error: StoreError) -> Result<bool, StoreError> {
+        if self.config().storage == StorageType::File { Err(error) } else { Ok(false) }
     }
 }

@@ -18,6 +18,7 @@ mod monitoring;
 mod peers;
 mod placement;
 mod redeliveries;
+mod replica_answers;
 pub(crate) mod replica_batches;
 mod replica_checks;
 mod replica_consumers;
@@ -53,6 +54,7 @@ crate::collect! {
     peers,
     placement,
     redeliveries,
+    replica_answers,
     replica_batches,
     replica_checks,
     replica_consumers,

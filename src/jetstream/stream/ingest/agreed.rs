@@ -357,8 +357,12 @@ impl Turn<'_> {
         self.is_changed = true;
         let seq = delete.seq;
         let removed = match seq {
-            _ if seq < self.store.fast_state().first_seq.max(1) => Err(StoreError::NotFound),
-            _ if seq > self.replayed_seq().unwrap_or(self.store.last_seq()) => Err(StoreError::Eof),
+            _ if seq < self.store.fast_state().first_seq.max(1) => {
+                self.stream.out_of_range(StoreError::NotFound)
+            }
+            _ if seq > self.replayed_seq().unwrap_or(self.store.last_seq()) => {
+                self.stream.out_of_range(StoreError::Eof)
+            }
             _ if delete.no_erase => self.store.remove(seq),
             _ => self.store.erase(seq),
         };
