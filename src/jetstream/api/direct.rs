@@ -58,9 +58,7 @@ fn find(account: &JsAccount, name: &[u8]) -> Option<Arc<Stream>> {
     own.or_else(|| {
         account.streams().into_iter().find(|stream| {
             let config = stream.config();
-            // In a cluster, the replica's subscriptions decide which requests arrive.
-            let is_ready = stream.has_caught_up() || stream.replica().is_some();
-            is_ready
+            stream.has_caught_up()
                 && config.mirror_direct
                 && config.mirror.as_ref().is_some_and(|origin| origin.name == name)
         })

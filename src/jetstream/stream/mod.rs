@@ -231,6 +231,16 @@ impl Stream {
         self.caught_up.load(Ordering::Relaxed)
     }
 
+    /// Lets this mirror answer its origin's direct gets from now on.
+    fn note_caught_up(&self) {
+        if !self.caught_up.swap(true, Ordering::Relaxed)
+            && self.config().mirror_direct
+            && let Some(replica) = self.replica()
+        {
+            replica.answer_direct_soon();
+        }
+    }
+
     /// The Raft group, if the stream is replicated.
     pub(super) fn group(&self) -> Option<Arc<Group>> {
         self.replica.load().as_ref()?.group()

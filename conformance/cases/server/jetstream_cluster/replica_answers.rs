@@ -1,13 +1,22 @@
 //! What replicas answer when a message is missing, damaged, late or too much.
 
-use super::cluster::cluster;
+use super::cluster::{ELECTION, cluster};
+use super::js::leader_of;
 use crate::Cx;
-use serde_json::json;
+use crate::kit::eventually;
+use async_nats::RequestErrorKind;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::time::timeout;
 
 crate::cases! {
     "",
     cluster deleting_outside_the_range => [],
+    cluster a_mirror_answers_once_it_has_caught_up => [],
 }
+
+/// How long one of many tries waits for its answer.
+const TRY: Duration = Duration::from_secs(1);
 
 async fn deleting_outside_the_range(cx: Cx) {
     crate::exercises!("js_errors", "400|10043");
@@ -23,4 +32,25 @@ async fn deleting_outside_the_range(cx: Cx) {
             assert_eq!(answer["error"]["err_code"], code, "{storage} {seq}: {answer}");
         }
     }
+}
+
+async fn a_mirror_answers_once_it_has_caught_up(cx: Cx) {
+    crate::exercises!("js_api", "$JS.API.DIRECT.GET.*");
+    let cluster = cluster(&cx, 3).await;
+    let js = cluster.js(0).await;
+    let orphan = json!({"mirror": {"name": "GONE"}, "mirror_direct": true});
+    let host = cluster.js(leader_of(&js.stream("M", 1, orphan).await)).await;
+    let got = host.client.request("$JS.API.DIRECT.GET.GONE", r#"{"seq":1}"#.into()).await;
+    assert_eq!(got.unwrap_err().kind(), RequestErrorKind::NoResponders);
+
+    js.stream("S", 1, json!({"allow_direct": true})).await;
+    js.publish("S", "value").await;
+    js.stream("N", 1, json!({"mirror": {"name": "S"}, "mirror_direct": true})).await;
+    js.holds("N", 1).await;
+    js.ask("STREAM.DELETE.S", Value::Null).await;
+    eventually(ELECTION, async || {
+        let asked = js.client.request("$JS.API.DIRECT.GET.S", r#"{"seq":1}"#.into());
+        matches!(timeout(TRY, asked).await, Ok(Ok(got)) if got.payload == "value")
+    })
+    .await;
 }

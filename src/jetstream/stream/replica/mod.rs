@@ -337,6 +337,11 @@ impl Replica {
         })
     }
 
+    /// Soon rechecks which direct gets this replica serves.
+    pub(super) fn answer_direct_soon(self: &Arc<Self>) {
+        self.soon(|replica| &replica.awaits_direct, Self::answer_direct);
+    }
+
     /// Subscribes to direct gets, if the configuration allows them and this replica has caught up.
     fn answer_direct(self: &Arc<Self>) {
         let stream = self.stream.upgrade().filter(|stream| stream.replica().is_some());
@@ -350,7 +355,7 @@ impl Replica {
             names.push(config.name.clone());
         }
         let origin = config.mirror.as_ref().filter(|mirror| !names.contains(&mirror.name));
-        names.extend(origin.filter(|_| config.mirror_direct).map(|mirror| mirror.name.clone()));
+        let origin = origin.filter(|_| config.mirror_direct);
         // Tolerate some lag, since a follower under load is always a little behind. A replica that
         // already serves direct gets continues even without a leader.
         let answers = !self.direct.lock().is_empty();
@@ -358,9 +363,19 @@ impl Replica {
             let status = group.status();
             status.leader.is_none() || status.catches_up || status.applied < status.commit / 10 * 9
         });
-        if !names.is_empty() && (lags || self.is_catching_up()) {
+        if (config.allow_direct || origin.is_some()) && (lags || self.is_catching_up()) {
             names.clear();
-            self.soon(|replica| &replica.awaits_direct, Self::answer_direct);
+            self.answer_direct_soon();
+        } else if let Some(origin) = origin {
+            // Only the leader knows a mirror's lag behind its origin. As upstream, a follower
+            // answers once it is current with the leader.
+            let leader = self.group().and_then(|group| group.leader());
+            if leader.is_some_and(|leader| leader != stream.ctx.peer_id()) {
+                stream.caught_up.store(true, Ordering::Relaxed);
+            }
+            if stream.has_caught_up() {
+                names.push(origin.name.clone());
+            }
         }
         let subjects = names.iter().flat_map(|name| {
             [format!("$JS.API.DIRECT.GET.{name}"), format!("$JS.API.DIRECT.GET.{name}.>")]

@@ -19,7 +19,6 @@ use crate::wire::headers;
 use crate::wire::transform::Transform;
 use serde::Deserialize;
 use std::borrow::Cow;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -419,7 +418,9 @@ impl Origin {
                 && let Some(stream) = self.stream.upgrade()
             {
                 stream.skip_to(begins, posts);
-                stream.caught_up.fetch_or(answer.num_pending == 0, Ordering::Relaxed);
+                if answer.num_pending == 0 {
+                    stream.note_caught_up();
+                }
             }
         }
         let early = std::mem::take(&mut state.early);
@@ -587,7 +588,7 @@ impl Origin {
         let (messages, before): (Vec<_>, Vec<_>) = gathered.drain(..).unzip();
         let Some(stream) = self.stream.upgrade().filter(|_| !messages.is_empty()) else { return };
         if self.is_mirror && state.progress.lag < CAUGHT_UP_LAG {
-            stream.caught_up.store(true, Ordering::Relaxed);
+            stream.note_caught_up();
         }
         if let Err((at, error)) = stream.take_sourced(&messages, posts) {
             state.progress = before[at];
