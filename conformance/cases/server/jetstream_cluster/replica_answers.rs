@@ -1,7 +1,8 @@
 //! What replicas answer when a message is missing, damaged, late or too much.
 
 use super::cluster::{ELECTION, cluster};
-use super::js::leader_of;
+use super::js::{MS, leader_of, take};
+use super::replicas::{consumer_led_by_first, hand_lead};
 use crate::Cx;
 use crate::kit::eventually;
 use async_nats::RequestErrorKind;
@@ -13,6 +14,7 @@ crate::cases! {
     "",
     cluster deleting_outside_the_range => [],
     cluster a_mirror_answers_once_it_has_caught_up => [],
+    cluster the_floor_after_a_late_ack_outlives_its_leader => [],
 }
 
 /// How long one of many tries waits for its answer.
@@ -53,4 +55,22 @@ async fn a_mirror_answers_once_it_has_caught_up(cx: Cx) {
         matches!(timeout(TRY, asked).await, Ok(Ok(got)) if got.payload == "value")
     })
     .await;
+}
+
+async fn the_floor_after_a_late_ack_outlives_its_leader(cx: Cx) {
+    crate::exercises!("js_api", "$JS.API.CONSUMER.LEADER.STEPDOWN.*.*");
+    let cluster = cluster(&cx, 3).await;
+    let js = cluster.js(0).await;
+    let mut exceeded = js.subscribe("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.>").await;
+    js.stream("S", 3, json!({})).await;
+    let config = json!({"ack_policy": "all", "max_deliver": 1, "ack_wait": 200 * MS});
+    consumer_led_by_first(&js, "S", config).await;
+    js.publish_many("S", 3).await;
+    let messages = js.fetch("S", "C", 3).await;
+    take(&mut exceeded, 3).await;
+    js.ack(&messages[1]).await;
+    // Upstream ignores this ack. Either way, the floor never falls.
+    let floor = |info: Value| info["ack_floor"]["stream_seq"].as_u64().unwrap();
+    let before = floor(js.consumer_info("S", "C").await);
+    assert_eq!(floor(hand_lead(&js, "S.C", 1).await), before);
 }
