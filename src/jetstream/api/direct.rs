@@ -27,6 +27,8 @@ const BATCH_BYTES: u64 = 64 << 20;
 /// Bytes and messages that are sent in one turn.
 const TURN_BYTES: usize = 256 << 10;
 const TURN_MESSAGES: usize = 256;
+/// The status of a read that found damage. A 404 would deny a message that other replicas have.
+const DAMAGED: &str = "500 Replica Damaged";
 
 /// Handles a direct get. `names` is the rest of its subject: `<stream>[.<subject>]`.
 pub(super) fn get(account: &Arc<JsAccount>, names: &[u8], request: &Request, posts: &mut Posts) {
@@ -170,6 +172,7 @@ fn one_or_more(stream: &Arc<Stream>, request: GetRequest, to: To, posts: &mut Po
             };
             drop(state);
             return match loaded {
+                Err(error) if stream.repair_after(&error) => to.status(posts, DAMAGED),
                 Err(_) => to.status(posts, "404 Message Not Found"),
                 Ok(()) if request.no_hdr => to.send(posts, b"", found.payload()),
                 Ok(()) => to.message(posts, stream, &found, None),
@@ -222,7 +225,10 @@ impl Work for Batch {
                 true => Err(StoreError::Eof),
                 false => store.load_next(filter, next.seq, &mut found),
             };
-            if loaded.is_err() {
+            if let Err(error) = loaded {
+                if stream.repair_after(&error) {
+                    return to.status(posts, DAMAGED);
+                }
                 if next.sent == 0 && most > 0 {
                     return to.status(posts, "404 Message Not Found");
                 }
@@ -299,6 +305,7 @@ fn multi(stream: &Arc<Stream>, request: &GetRequest, to: To, posts: &mut Posts) 
             Arc::new(Multi { stream: stream.clone(), to, rest }).run(posts);
         }
         Err(StoreError::TooManyResults) => to.status(posts, "413 Too Many Results"),
+        Err(error) if stream.repair_after(&error) => to.status(posts, DAMAGED),
         Err(_) => to.status(posts, "404 Message Not Found"),
     }
 }

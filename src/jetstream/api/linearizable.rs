@@ -42,6 +42,12 @@ pub(super) fn get(call: &Call<'_>) -> Answer {
 
 /// The response repeats the header, since an upstream leader ignores it.
 fn get_confirmed(call: &Call<'_>) -> Answer {
+    let stream = call.account.stream(&call.name(3))?;
+    let answer = messages::get(call);
+    // Check after the read: a replica that has stepped down may have emptied its store to repair it.
+    if stream.is_damaged() || !stream.leads() {
+        return Err(errors::CLUSTER_NOT_AVAIL);
+    }
     headers::append(&mut call.headers.borrow_mut(), HEADER, LINEARIZABLE);
-    messages::get(call)
+    answer
 }

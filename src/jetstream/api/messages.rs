@@ -173,7 +173,11 @@ pub(super) fn get(call: &Call<'_>) -> Answer {
             store.load_last(Filter::of(request.last_by_subj.as_bytes()), &mut found)
         }
     };
-    loaded.map_err(|_| errors::NO_MESSAGE_FOUND)?;
+    loaded.map_err(|error| match stream.repair_after(&error) {
+        // The message may exist, and the next leader can read it.
+        true => errors::CLUSTER_NOT_AVAIL,
+        false => errors::NO_MESSAGE_FOUND,
+    })?;
     let headers: &[u8] = if request.no_hdr { b"" } else { found.headers() };
     Ok(json::compact(&Got {
         message: Message {

@@ -2,11 +2,13 @@
 
 use super::cluster::{ELECTION, cluster};
 use super::js::{MS, leader_of, take};
-use super::replicas::{consumer_led_by_first, hand_lead};
+use super::replicas::{consumer_led_by_first, hand_lead, messages_dir, stream_led_by_first};
 use crate::Cx;
 use crate::kit::eventually;
 use async_nats::RequestErrorKind;
 use serde_json::{Value, json};
+use std::fs;
+use std::os::unix::fs::FileExt;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -15,6 +17,7 @@ crate::cases! {
     cluster deleting_outside_the_range => [],
     cluster a_mirror_answers_once_it_has_caught_up => [],
     cluster the_floor_after_a_late_ack_outlives_its_leader => [],
+    better a_get_that_finds_damage => "replica-repair",
 }
 
 /// How long one of many tries waits for its answer.
@@ -73,4 +76,28 @@ async fn the_floor_after_a_late_ack_outlives_its_leader(cx: Cx) {
     let floor = |info: Value| info["ack_floor"]["stream_seq"].as_u64().unwrap();
     let before = floor(js.consumer_info("S", "C").await);
     assert_eq!(floor(hand_lead(&js, "S.C", 1).await), before);
+}
+
+async fn a_get_that_finds_damage(cx: Cx) {
+    let cluster = cluster(&cx, 3).await;
+    let js = cluster.js(0).await;
+    stream_led_by_first(&js, "S", json!({})).await;
+    js.publish("S", "value").await;
+    // This pushes the first message out of memory.
+    js.publish("S", &"x".repeat(900_000)).await;
+    let block = messages_dir(&cluster, 0, "S").join("1.blk");
+    let offset = || fs::read(&block).ok()?.windows(5).position(|part| part == b"value");
+    eventually(ELECTION, async || offset().is_some()).await;
+    let file = fs::File::options().write(true).open(&block).unwrap();
+    file.write_all_at(b"V", offset().unwrap() as u64).unwrap();
+
+    let got = js.try_ask("STREAM.MSG.GET.S", json!({"seq": 1})).await;
+    if cx.on_upstream() {
+        // Upstream denies the message once its block has left the cache.
+        cluster.server(0).allow_errors("[ERR]");
+        return assert!(got["message"]["seq"] == 1 || got["error"]["err_code"] == 10037, "{got}");
+    }
+    assert_eq!(got["error"]["err_code"], 10008, "{got}");
+    eventually(ELECTION, async || js.poll("STREAM.MSG.GET.S", json!({"seq": 1})).await.is_some())
+        .await;
 }
