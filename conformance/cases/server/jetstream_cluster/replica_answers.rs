@@ -1,11 +1,11 @@
 //! What replicas answer when a message is missing, damaged, late or too much.
 
-use super::cluster::{ELECTION, cluster};
+use super::cluster::{ELECTION, SYS, cluster, cluster_with};
 use super::js::{MS, leader_of, take};
 use super::replicas::{consumer_led_by_first, hand_lead, messages_dir, stream_led_by_first};
 use crate::Cx;
 use crate::kit::eventually;
-use async_nats::RequestErrorKind;
+use async_nats::{ConnectOptions, HeaderMap, RequestErrorKind};
 use serde_json::{Value, json};
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -18,6 +18,7 @@ crate::cases! {
     cluster a_mirror_answers_once_it_has_caught_up => [],
     cluster the_floor_after_a_late_ack_outlives_its_leader => [],
     better a_get_that_finds_damage => "replica-repair",
+    better a_batch_over_the_account_limit => "batch-over-limit",
 }
 
 /// How long one of many tries waits for its answer.
@@ -100,4 +101,26 @@ async fn a_get_that_finds_damage(cx: Cx) {
     assert_eq!(got["error"]["err_code"], 10008, "{got}");
     eventually(ELECTION, async || js.poll("STREAM.MSG.GET.S", json!({"seq": 1})).await.is_some())
         .await;
+}
+
+async fn a_batch_over_the_account_limit(cx: Cx) {
+    let limited = "A { jetstream { max_mem: 30000 }, users: [{user: a, password: a}] }";
+    let accounts = format!("accounts {{ {SYS}, {limited} }}");
+    let cluster = cluster_with(&cx, 3, "max_memory_store: 2GB", &accounts).await;
+    let js = cluster.js_as(0, ConnectOptions::with_user_and_password("a".into(), "a".into())).await;
+    js.stream("S", 3, json!({"storage": "memory", "allow_atomic": true})).await;
+    js.publish("S", "").await;
+    let mut first = HeaderMap::new();
+    first.insert("Nats-Batch-Id", "b");
+    first.insert("Nats-Batch-Sequence", "1");
+    // Three copies of one message fit, but not those of both.
+    let payload = "x".repeat(8000);
+    js.client.request_with_headers("S", first, payload.clone().into()).await.unwrap();
+    let last = [("Nats-Batch-Id", "b"), ("Nats-Batch-Sequence", "2"), ("Nats-Batch-Commit", "1")];
+    let answer = js.publish_with("S", &last, &payload).await;
+    if cx.on_upstream() {
+        return assert_eq!(answer["count"], 2, "{answer}");
+    }
+    assert_eq!(answer["error"]["err_code"], 10002, "{answer}");
+    assert_eq!(js.publish("S", "").await, 2);
 }

@@ -142,6 +142,7 @@ async fn off_a_server(cx: Cx) {
 }
 
 async fn cancelled(cx: Cx) {
+    crate::exercises!("js_errors", "400|10124");
     let mut servers = supercluster(&cx, &[(3, ""), (2, "")]).await;
     let (js, sys) = (servers.js(1).await, servers.sys(2).await);
     let own = "STREAM.CANCEL_MOVE.S";

@@ -109,6 +109,7 @@ async fn with_other_changes(cx: Cx) {
 }
 
 async fn retention_waits_for_consumers(cx: Cx) {
+    crate::exercises!("js_errors", "400|10123", "400|10226");
     let mut servers = cluster(&cx, 4).await;
     let js = servers.js(0).await;
     js.stream("S", 3, in_site("C")).await;
