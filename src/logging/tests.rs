@@ -169,10 +169,14 @@ impl Pipe {
 /// Without the log's own thread, the caller would hang here.
 #[test]
 fn a_stuck_log_holds_nobody_up_and_tells_what_is_missing() {
-    let Pipe { _dir, reader, log } = Pipe::new();
+    let Pipe { _dir, mut reader, log } = Pipe::new();
     let (logged, mut count) = (log.clone(), 0);
     let (tell, told) = std::sync::mpsc::channel();
     let talker = std::thread::Builder::new().spawn(move || {
+        // The log's thread must be stuck first, or it could empty the queue after the first loss.
+        // It is once it has begun a line that is longer than the pipe.
+        logged.info(format_args!("{}", "y".repeat(2 << 20)));
+        std::io::Read::read_exact(&mut reader, &mut [0]).unwrap();
         while logged.lost() == 0 {
             logged.info(format_args!("{count} {}", "x".repeat(1000)));
             count += 1;
@@ -181,11 +185,13 @@ fn a_stuck_log_holds_nobody_up_and_tells_what_is_missing() {
             logged.info(format_args!("lost"));
         }
         tell.send(count - 1).unwrap();
+        reader
     });
     let kept: usize = told.recv_timeout(std::time::Duration::from_secs(60)).expect("it hangs");
-    talker.unwrap().join().unwrap();
+    let reader = talker.unwrap().join().unwrap();
     assert_eq!(log.lost(), 10);
     let mut lines = std::io::BufRead::lines(std::io::BufReader::new(reader));
+    assert!(lines.next().unwrap().unwrap().ends_with("yyy"));
     for i in 0..kept {
         let line = lines.next().unwrap().unwrap();
         assert!(line.starts_with(&format!("[INF] {i} xxx")), "{i}: {line}");

@@ -96,6 +96,10 @@ async fn nothing_is_acknowledged_before_it_is_durable() {
         if n % 20 != 0 {
             continue;
         }
+        // The sync thread may get no turn during this loop, which would then check nothing.
+        while n == 200 && bench.answered().is_empty() {
+            tokio::task::yield_now().await;
+        }
         // Simulate a power loss: every acked message must survive.
         let answered = bench.answered();
         let crashed = Bench::new(bench.fs.crash(n), true);
