@@ -176,9 +176,21 @@ impl Plan {
             Ok(target) if !target.is_rust() => {
                 Ok(Completion::ignored_with("these answers are the oracle's own"))
             }
-            Ok(target) => differential::compare_with_golden(suite, target.binary())
-                .map(|()| Completion::Completed)
-                .map_err(Failed::from),
+            Ok(target) => {
+                let compare = || differential::compare_with_golden(suite, target.binary());
+                let mut outcome = {
+                    let _shared = self.machine.read();
+                    compare()
+                };
+                // Scripts take silence for an answer, so a stalled server looks like a difference.
+                for _ in 1..self.tries {
+                    let Err(message) = &outcome else { break };
+                    eprintln!("trying differential::{} again: {message}", suite.name);
+                    let _alone = self.machine.write();
+                    outcome = compare();
+                }
+                outcome.map(|()| Completion::Completed).map_err(Failed::from)
+            }
             Err(reason) if self.required => Err(Failed::from(reason.clone())),
             Err(reason) => Ok(Completion::ignored_with(reason.clone())),
         }
