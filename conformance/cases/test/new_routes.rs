@@ -201,7 +201,7 @@ async fn messages_name_their_queue_groups(cx: Cx) {
         other.send(format!("{interest}\r\n")).await;
         other.flush().await;
         client.send(format!("PUB {published} 2\r\nok\r\n")).await;
-        let line = other.read_line().await;
+        let line = other.expect_re("^RMSG .*").await.remove(0);
         // The groups come in any order.
         let sorted = |text: &str| {
             let mut words: Vec<_> = text.split(' ').map(str::to_owned).collect();

@@ -196,6 +196,8 @@ async fn leaf_nodes_answer_where_they_may(cx: Cx) {
     };
     let gateway = crate::cases::superclusters::gateway;
     let us = cx.server(&format!("{}{}", accounts(""), gateway("US", &[], ""))).await;
+    // EU ends first, and US may call it again at once.
+    us.allow_errors("Error connecting to implicit gateway");
     let remotes = [("US", port(&us).await)];
     let eu = format!(
         "leafnodes {{ listen: '127.0.0.1:-1' }}\n{}{}",
@@ -217,6 +219,8 @@ async fn leaf_nodes_answer_where_they_may(cx: Cx) {
     client.flush().await;
     knows(&eu, "US", "L", "bar", true).await;
     knows(&eu, "US", "L", "baz", true).await;
+    // EU passes the interest on only after it shows it, so a request could overtake it.
+    crate::cases::leafs::told(&leaf, "bar", true).await;
     for (reply, gets_it) in [("bar", true), ("baz", false), ("bar", true)] {
         client.send(format!("PUB foo {reply} 2\r\nhi\r\n")).await;
         let request = service.read_msg().await;

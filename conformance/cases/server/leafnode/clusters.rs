@@ -312,6 +312,8 @@ async fn an_announced_address_is_used(cx: Cx) {
 async fn weights_are_told(cx: Cx) {
     let hub = crate::cases::leafs::hub(&cx, "", "").await;
     let mut node = leaf(&hub, json!({})).await;
+    // A subscription that comes while the leaf node joins may be announced twice.
+    crate::cases::peers::settle(&mut node).await;
     let mut subs = Vec::new();
     for weight in 1..=2 {
         let mut sub = client(&hub, "").await;
