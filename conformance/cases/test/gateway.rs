@@ -243,9 +243,9 @@ async fn time_to_say_who_one_is(cx: Cx) {
     for (more, least) in [("", 1900), ("authorization: { timeout: 0.25 }", 200)] {
         let server = cx.server(&format!("no_sys_acc: true\n{}", gateway("B", &[], more))).await;
         server.allow_errors("Authentication Timeout");
+        let start = std::time::Instant::now();
         let mut raw = Raw::tcp(([127, 0, 0, 1], port(&server).await).into()).await;
         raw.info().await;
-        let start = std::time::Instant::now();
         raw.expect_err("Authentication Timeout").await;
         assert!(start.elapsed() >= Duration::from_millis(least));
         raw.expect_closed().await;

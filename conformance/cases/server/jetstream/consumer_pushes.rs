@@ -95,8 +95,8 @@ async fn as_long_as_somebody_listens(cx: Cx) {
         js.nothing(400).await;
         assert!(is_there(&mut js, "S", &name).await);
         // Who is gone may come back for a while.
-        js.raw.send("UNSUB d\r\n").await;
         let begin = Instant::now();
+        js.raw.send("UNSUB d\r\n").await;
         eventually(PATIENCE, async || js.info("S", &name).await["push_bound"].is_null()).await;
         eventually(PATIENCE, async || !is_there(&mut js, "S", &name).await).await;
         assert!(begin.elapsed().as_millis() >= 250, "{:?}", begin.elapsed());

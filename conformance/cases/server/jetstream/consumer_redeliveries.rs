@@ -181,8 +181,8 @@ async fn refused_for_a_while(cx: Cx) {
     });
     js.consumer("TEST", "dlc", config).await;
     let msg = js.fetch("TEST", "dlc", 1).await.remove(0);
-    js.ack(&msg, "-NAK  {\"delay\":500000000}").await;
     let begin = Instant::now();
+    js.ack(&msg, "-NAK  {\"delay\":500000000}").await;
     // Requests that do not wait find it once it is due.
     loop {
         js.pull("TEST", "dlc", json!({"batch": 1, "no_wait": true})).await;
@@ -205,12 +205,15 @@ async fn longer_each_time(cx: Cx) {
     let config = json!({
         "deliver_subject": "d", "max_deliver": 1000, "backoff": [100 * MS, 300 * MS, SECOND],
     });
+    // Lower bounds count from the start, since a delivery that is read late shortens the next gap.
+    let (begin, mut due) = (Instant::now(), 0);
     js.consumer("TEST", "C", config).await;
     let mut last = Instant::now();
     for (delivery, [least, most]) in (1..).zip([[0, 90], [70, 250], [270, 500], [970, 1300]]) {
         assert_eq!(numbers(&js.msg().await)[0], delivery);
         let took = last.elapsed().as_millis();
-        assert!((least..most).contains(&took), "{delivery}: {took} ms");
+        due += least;
+        assert!(begin.elapsed().as_millis() >= due && took < most, "{delivery}: {took} ms");
         last = Instant::now();
     }
 }

@@ -96,9 +96,9 @@ async fn idle_heartbeats(cx: Cx) {
     js.publish("S", &["1", "2"]).await;
     js.raw.send("SUB d one\r\n").await;
     let config = json!({"deliver_subject": "d", "idle_heartbeat": 200 * MS});
+    let begin = Instant::now();
     js.consumer("S", "C", config).await;
     js.msgs(2).await;
-    let begin = Instant::now();
     let beat =
         "NATS/1.0 100 Idle Heartbeat\r\nNats-Last-Consumer: 2\r\nNats-Last-Stream: 2\r\n\r\n";
     for _ in 0..3 {

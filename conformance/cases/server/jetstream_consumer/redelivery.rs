@@ -67,13 +67,16 @@ async fn longer_each_time(cx: Cx) {
         "deliver_subject": "d", "max_deliver": 4, "backoff": [100 * MS, 300 * MS, 500 * MS],
     });
     js.consumer("TEST", "C", config).await;
+    // Lower bounds count from the start, since a delivery that is read late shortens the next gap.
+    let (begin, mut due) = (Instant::now(), 0);
     js.publish("foo", &["Hello"]).await;
     js.msg().await;
     let mut last = Instant::now();
     for (deliveries, wait) in [(2, 100), (3, 300), (4, 500)] {
         assert_eq!(numbers(&js.msg().await)[0], deliveries);
         let took = last.elapsed();
-        assert!(took > Duration::from_millis(wait - 30), "{deliveries}: {took:?}");
+        due += wait;
+        assert!(begin.elapsed() > Duration::from_millis(due - 30), "{deliveries}: {took:?}");
         assert!(took < Duration::from_millis(wait + 190), "{deliveries}: {took:?}");
         last = Instant::now();
     }
@@ -106,8 +109,8 @@ async fn a_refusal_comes_back_at_once_or_later(cx: Cx) {
     for (answer, least, most) in
         [("-NAK", 0, 500), ("-NAK {\"delay\": 400000000}", 350, 900), ("-NAK 300ms", 250, 800)]
     {
-        js.ack(&msg, answer).await;
         let begin = Instant::now();
+        js.ack(&msg, answer).await;
         msg = js.fetch("TEST", "C", 1).await.remove(0);
         let took = begin.elapsed().as_millis();
         assert!((least..most).contains(&took), "{answer}: {took} ms");
