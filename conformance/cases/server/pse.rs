@@ -15,6 +15,16 @@ fn proc_file(server: &Server, name: &str) -> String {
     std::fs::read_to_string(format!("/proc/{}/{name}", server.pid())).expect("Linux")
 }
 
+/// The time since `begin`, but at most the processor time that the server has used since it started.
+/// A limit on this holds on a busy machine too, where the server waits for a core.
+pub(super) fn worked(server: &Server, begin: Instant) -> Duration {
+    let stat = proc_file(server, "stat");
+    let fields = stat.rsplit_once(')').unwrap().1.split_whitespace();
+    // Hundredths of a second in user mode and in the kernel.
+    let ticks: u64 = fields.skip(11).take(2).map(|ticks| ticks.parse::<u64>().unwrap()).sum();
+    begin.elapsed().min(Duration::from_millis(10 * ticks))
+}
+
 async fn resident_memory(cx: Cx) {
     let server = cx.server("").await;
     eventually(PATIENCE, async || {

@@ -141,9 +141,10 @@ async fn a_long_gap_before_the_last(cx: Cx) {
     server.stop().await;
     // A server that starts looks which messages its consumers still need.
     let begin = Instant::now();
-    let (_server, mut js) = start(&cx).await;
+    let (server, mut js) = start(&cx).await;
     let info = js.ok("STREAM.INFO.TEST", Value::Null).await;
-    assert!(begin.elapsed().as_secs() < 5, "{:?}", begin.elapsed());
+    let took = crate::cases::server::pse::worked(&server, begin);
+    assert!(took.as_secs() < 5, "{took:?}");
     assert_eq!((&info["state"]["messages"], &info["state"]["first_seq"]), (&json!(2), &json!(2)));
     assert_eq!(js.info("TEST", "C").await["num_ack_pending"], 2);
 }
