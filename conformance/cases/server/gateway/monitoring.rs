@@ -153,6 +153,8 @@ async fn events_name_the_cluster(cx: Cx) {
     let accounts = "system_account: SYS\naccounts {
         SYS { users: [{user: sys, password: sys}] }, F { users: [{user: f, password: f}] } }";
     let b = cx.server(&format!("{accounts}\n{}", gateway("B", &[], ""))).await;
+    // A ends first, and B may call it again at once.
+    b.allow_errors("Error connecting to implicit gateway");
     let remotes = [("B", port(&b).await)];
     let a = cx.server(&format!("{accounts}\n{}", gateway("A", &remotes, ""))).await;
     connected(&a, 1, 1).await;

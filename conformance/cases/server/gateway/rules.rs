@@ -49,6 +49,8 @@ async fn a_password_between_clusters(cx: Cx) {
     let secret = "authorization: { user: me, password: pwd }";
     let b = cx.server(&format!("no_sys_acc: true\n{}", gateway("B", &[], secret))).await;
     b.allow_errors("authentication error");
+    // A ends first, and B may call it again at once.
+    b.allow_errors("Error connecting to implicit gateway");
     let port = port(&b).await;
     let with = |login: &str, more: &str| {
         let more =
@@ -132,6 +134,8 @@ async fn all_interfaces(cx: Cx) {
     };
     let b = cx.server(&any("B", &[])).await;
     b.allow_errors("Could not find any non-local IP");
+    // A ends first, and B may call it again at once.
+    b.allow_errors("Error connecting to implicit gateway");
     let a = cx.server(&any("A", &[("B", port(&b).await)])).await;
     a.allow_errors("Could not find any non-local IP");
     for server in [&a, &b] {

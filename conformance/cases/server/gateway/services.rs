@@ -92,6 +92,8 @@ async fn events_of_other_clusters(cx: Cx) {
     let accounts = "system_account: SYS\naccounts {
         SYS { users: [{user: sys, password: sys}] }, F { users: [{user: f, password: f}] } }";
     let b = cx.server(&format!("{accounts}\n{}", gateway("B", &[], ""))).await;
+    // A ends first, and B may call it again at once.
+    b.allow_errors("Error connecting to implicit gateway");
     let remotes = [("B", port(&b).await)];
     let a = cx.server(&format!("{accounts}\n{}", gateway("A", &remotes, ""))).await;
     for server in [&a, &b] {
