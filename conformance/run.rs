@@ -128,7 +128,7 @@ impl Plan {
         };
         let began = Instant::now();
         for passes in 0..self.times {
-            match self.attempt(case, target) {
+            match self.attempt(&case.name, || run_once(case, target)) {
                 Outcome::Passed => {}
                 // A server that does nothing is in no container, whatever this machine has.
                 Outcome::Skipped(reason) if self.required && !target.is_fake() => {
@@ -150,19 +150,19 @@ impl Plan {
         Ok(Completion::Completed)
     }
 
-    /// Runs a case until it passes or has used its tries. Further tries have the machine to
-    /// themselves, since the load that made a cluster miss its deadlines would still be there.
-    fn attempt(&self, case: &Case, target: &Target) -> Outcome {
+    /// Repeats `run` until it passes or has used its tries. Further tries have the machine to
+    /// themselves, since the load that made a server miss its deadlines would still be there.
+    fn attempt(&self, name: &str, run: impl Fn() -> Outcome) -> Outcome {
         let mut outcome = {
             let _shared = self.machine.read();
-            run_once(case, target)
+            run()
         };
         for _ in 1..self.tries {
             let Outcome::Failed(message) = &outcome else { break };
             let reason: Vec<_> = message.lines().take(2).collect();
-            eprintln!("trying {} again: {}", case.name, reason.join(" "));
+            eprintln!("trying {name} again: {}", reason.join(" "));
             let _alone = self.machine.write();
-            outcome = run_once(case, target);
+            outcome = run();
         }
         outcome
     }
@@ -177,19 +177,15 @@ impl Plan {
                 Ok(Completion::ignored_with("these answers are the oracle's own"))
             }
             Ok(target) => {
-                let compare = || differential::compare_with_golden(suite, target.binary());
-                let mut outcome = {
-                    let _shared = self.machine.read();
-                    compare()
+                let compare = || {
+                    differential::compare_with_golden(suite, target.binary())
+                        .map_or_else(Outcome::Failed, |()| Outcome::Passed)
                 };
                 // Scripts take silence for an answer, so a stalled server looks like a difference.
-                for _ in 1..self.tries {
-                    let Err(message) = &outcome else { break };
-                    eprintln!("trying differential::{} again: {message}", suite.name);
-                    let _alone = self.machine.write();
-                    outcome = compare();
+                match self.attempt(&format!("differential::{}", suite.name), compare) {
+                    Outcome::Failed(message) => Err(Failed::from(message)),
+                    _ => Ok(Completion::Completed),
                 }
-                outcome.map(|()| Completion::Completed).map_err(Failed::from)
             }
             Err(reason) if self.required => Err(Failed::from(reason.clone())),
             Err(reason) => Ok(Completion::ignored_with(reason.clone())),

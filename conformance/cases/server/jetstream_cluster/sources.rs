@@ -69,6 +69,7 @@ async fn changed_filters(cx: Cx) {
 }
 
 async fn they_go_on_after_restarts(cx: Cx) {
+    crate::exercises!("field_statements", "F20");
     let mut cluster = cluster(&cx, 3).await;
     let js = cluster.js(0).await;
     js.stream("TEST", 2, json!({"subjects": ["foo", "bar"]})).await;
