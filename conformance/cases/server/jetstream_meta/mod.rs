@@ -13,6 +13,7 @@ mod mixed;
 mod moves;
 mod outages;
 mod placement;
+mod purge;
 mod releases;
 mod resolvers;
 mod scaling;
@@ -34,6 +35,7 @@ crate::collect! {
     moves,
     outages,
     placement,
+    purge,
     releases,
     resolvers,
     scaling,
