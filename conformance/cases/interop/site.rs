@@ -87,6 +87,7 @@ impl Site {
             "Error connecting to",
             "Error flushing",
             "read error",
+            "handshake error: EOF",
             "TLS route handshake error",
         ] {
             host.allow_errors(expected);

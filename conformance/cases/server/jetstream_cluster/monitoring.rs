@@ -138,8 +138,9 @@ async fn health(cx: Cx) {
             "account=$G&stream=R3",
             "account=$G&stream=R3&consumer=d",
         ] {
-            let healthz = cluster.server(at).json(&format!("/healthz?{query}")).await;
-            assert_eq!(healthz["status"], "ok", "{query}");
+            // A replica that has just returned may still learn that it is behind.
+            let (server, path) = (cluster.server(at), format!("/healthz?{query}"));
+            eventually(ELECTION, async || server.get(&path).await.json()["status"] == "ok").await;
         }
     }
     let healthz = cluster.server(0).get("/healthz?account=$G&stream=none").await;

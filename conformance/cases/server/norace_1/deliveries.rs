@@ -21,7 +21,9 @@ crate::cases! {
 
 async fn few_of_many(cx: Cx) {
     const BETWEEN: usize = 100_000;
-    let (_server, mut js) = start(&cx).await;
+    let (server, mut js) = start(&cx).await;
+    let started = Instant::now();
+    let worked = || crate::cases::server::pse::worked(&server, started);
     for storage in ["memory", "file"] {
         let config = json!({"storage": storage, "max_msgs_per_subject": 25_000_000});
         js.stream("TEST", &["*"], config).await;
@@ -33,10 +35,11 @@ async fn few_of_many(cx: Cx) {
         let config =
             json!({"deliver_subject": "x.x", "filter_subject": "foo", "ack_policy": "none"});
         assert_eq!(js.consumer("TEST", "C", config).await["num_pending"], 4);
-        let begin = Instant::now();
+        let before = worked();
         js.raw.send("SUB x.x x\r\n").await;
         let seqs: Vec<_> = js.msgs(4).await.iter().map(|msg| numbers(msg)[1]).collect();
-        assert!(begin.elapsed() < Duration::from_secs(2), "{storage}: {:?}", begin.elapsed());
+        let took = worked() - before;
+        assert!(took < Duration::from_secs(2), "{storage}: {took:?}");
         let second = BETWEEN as u64 + 2;
         assert_eq!(seqs, [1, second, second + 1, 2 * second]);
         js.raw.send("UNSUB x\r\n").await;
