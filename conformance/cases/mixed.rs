@@ -264,7 +264,14 @@ async fn uses_jetstream(own: &Server) {
         ..Default::default()
     };
     let consumer = stream.create_consumer(pull).await.unwrap();
-    // A pull has no responders until this server knows the subscription of the consumer's leader.
+    // A pull gets no answer until this server knows the subscription of the consumer's leader.
+    // A malformed one finds that out without taking a message.
+    let client = own.client().await;
+    eventually(PATIENCE, async || {
+        let asked = client.request("$JS.API.CONSUMER.MSG.NEXT.S.d", "{".into());
+        matches!(tokio::time::timeout(Duration::from_secs(1), asked).await, Ok(Ok(_)))
+    })
+    .await;
     let mut got = 0;
     eventually(PATIENCE, async || {
         let mut messages = consumer.fetch().max_messages(10).messages().await.unwrap();
