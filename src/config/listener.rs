@@ -24,7 +24,6 @@ pub(crate) enum ListenerKind {
 /// The options of one listener, with the server's values where its block has none.
 #[derive(Clone, Copy)]
 pub(crate) struct ListenerOptions<'a> {
-    pub kind: ListenerKind,
     pub host: &'a str,
     /// 0 is off, -1 random.
     pub port: i64,
@@ -42,7 +41,6 @@ impl Options {
         macro_rules! read {
             ($block:ident, advertise: $advertise:expr, writes_as: $writes:ident) => {
                 ListenerOptions {
-                    kind,
                     host: &$block.host,
                     port: $block.port,
                     advertise: $advertise,

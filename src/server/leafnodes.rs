@@ -63,7 +63,10 @@ impl Server {
         let (options, log) = (self.options(), &self.0.log);
         let leafnode = &options.leafnode;
         if leafnode.port != 0 {
-            let (listener, addr) = self.bind(options.listener(ListenerKind::Leafnode)).await?;
+            let (listener, addr) = self
+                .bind(options.listener(ListenerKind::Leafnode))
+                .await
+                .map_err(|problem| StartError::Leafnode { port: leafnode.port, problem })?;
             let at = host_port(&leafnode.host, addr.port());
             log.info(format_args!("Listening for leafnode connections on {at}"));
             if let Some(tls) = &leafnode.tls {
@@ -113,7 +116,10 @@ impl Server {
     fn leafnode_info(&self, options: &Options, port: i64) -> Result<ServerInfo, StartError> {
         let client = self.0.ctx.info.load();
         let leafnode = &options.leafnode;
-        let (mut host, port) = advertised(options.listener(ListenerKind::Leafnode), port)?;
+        let (mut host, port) =
+            advertised(options.listener(ListenerKind::Leafnode), port, |text, problem| {
+                StartError::LeafnodeAdvertise { text, problem }
+            })?;
         if leafnode.advertise.is_empty()
             && host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
             && let Some(ip) = self.global_addresses().first()

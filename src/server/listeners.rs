@@ -30,11 +30,16 @@ impl Server {
             return Ok(());
         }
         let block = options.listener(ListenerKind::Client);
-        let (listener, addr) = self.bind(block).await?;
+        let (listener, addr) = self.bind(block).await.map_err(|problem| StartError::Listen {
+            hostport: host_port(block.host, if block.port == -1 { 0 } else { block.port }),
+            problem,
+        })?;
         self.0.monitor.set_accepting(true);
         self.announce(addr.port());
         let mut info = Info::clone(&self.0.ctx.info.load());
-        (info.host, info.port) = advertised(block, i64::from(addr.port()))?;
+        (info.host, info.port) = advertised(block, i64::from(addr.port()), |text, problem| {
+            StartError::Advertise { text, problem }
+        })?;
         if block.advertise.is_empty() && addr.ip().is_unspecified() {
             self.list_addresses(block.host);
         }
@@ -51,7 +56,7 @@ impl Server {
         if block.port == 0 {
             return Ok(());
         }
-        let (listener, addr) = self.bind(block).await?;
+        let (listener, addr) = self.bind(block).await.map_err(StartError::ListenWebsocket)?;
         let port = addr.port();
         let (host, tls) = (block.host.to_owned(), block.tls.is_some());
         let mut told = websocket::Listener { host, port, tls, connect_urls: Vec::new() };
@@ -62,7 +67,9 @@ impl Server {
             log.warn(format_args!("{text}"));
         }
         told.connect_urls = if !block.advertise.is_empty() {
-            let (host, port) = advertised(block, i64::from(port))?;
+            let (host, port) = advertised(block, i64::from(port), |_, problem| {
+                StartError::AdvertiseWebsocket(problem)
+            })?;
             vec![host_port(&host, port)]
         } else if addr.ip().is_unspecified() {
             let ips = self.list_addresses(block.host).into_iter();
@@ -84,7 +91,7 @@ impl Server {
         if block.port == 0 {
             return Ok(());
         }
-        let (listener, addr) = self.bind(block).await?;
+        let (listener, addr) = self.bind(block).await.map_err(StartError::ListenMqtt)?;
         let scheme = if block.tls.is_some() { "tls" } else { "mqtt" };
         let at = host_port(block.host, addr.port());
         self.0.log.info(format_args!("Listening for MQTT clients on {scheme}://{at}"));
@@ -93,23 +100,12 @@ impl Server {
         Ok(())
     }
 
-    /// Opens a listener; returns it with its address.
+    /// Opens a listener; returns it with its address, or an error in upstream's words.
     pub(super) async fn bind(
         &self,
         options: ListenerOptions<'_>,
-    ) -> Result<(Listener, SocketAddr), StartError> {
-        let ListenerOptions { kind, host, port, .. } = options;
-        self.listen(host, port).await.map_err(|problem| match kind {
-            ListenerKind::Client => {
-                let hostport = host_port(host, if port == -1 { 0 } else { port });
-                StartError::Listen { hostport, problem }
-            }
-            ListenerKind::Websocket => StartError::ListenWebsocket(problem),
-            ListenerKind::Mqtt => StartError::ListenMqtt(problem),
-            ListenerKind::Route => StartError::Cluster { port, problem },
-            ListenerKind::Gateway => StartError::Gateway { port, problem },
-            ListenerKind::Leafnode => StartError::Leafnode { port, problem },
-        })
+    ) -> Result<(Listener, SocketAddr), String> {
+        self.listen(options.host, options.port).await
     }
 
     /// Accepts connections from now on; `serve` serves each in a task of its own. Log lines call them
@@ -266,21 +262,14 @@ impl Server {
     }
 }
 
-/// The address that INFO announces for a listener that is bound to `port`.
+/// The address that INFO announces for a listener that is bound to `port`. `error` gets the
+/// configured text and what is wrong with it.
 pub(super) fn advertised(
     options: ListenerOptions<'_>,
     port: i64,
+    error: fn(String, String) -> StartError,
 ) -> Result<(String, i64), StartError> {
-    options.advertised(port).map_err(|error| {
-        let (text, problem) = (options.advertise.to_owned(), error.to_string());
-        match options.kind {
-            ListenerKind::Client | ListenerKind::Mqtt => StartError::Advertise { text, problem },
-            ListenerKind::Websocket => StartError::AdvertiseWebsocket(problem),
-            ListenerKind::Route => StartError::ClusterAdvertise { text, problem },
-            ListenerKind::Gateway => StartError::GatewayAdvertise { text, problem },
-            ListenerKind::Leafnode => StartError::LeafnodeAdvertise { text, problem },
-        }
-    })
+    options.advertised(port).map_err(|e| error(options.advertise.to_owned(), e.to_string()))
 }
 
 /// The resolver's error if no name server answers.

@@ -191,8 +191,11 @@ impl Server {
         let before = self.0.ctx.info.load_full();
         let mut info = start::info(options, settings, &before.server_id, &before.server_name);
         let port = self.client_addr().map_or(before.port, |addr| i64::from(addr.port()));
-        (info.host, info.port) =
-            super::listeners::advertised(options.listener(ListenerKind::Client), port)?;
+        (info.host, info.port) = super::listeners::advertised(
+            options.listener(ListenerKind::Client),
+            port,
+            |text, problem| StartError::Advertise { text, problem },
+        )?;
         info.xkey.clone_from(&before.xkey);
         info.jetstream = before.jetstream;
         info.connect_urls.clone_from(&before.connect_urls);

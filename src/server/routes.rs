@@ -46,7 +46,10 @@ impl Server {
                 "TLS certificate chain and hostname of solicited routes will not be verified. DO NOT USE IN PRODUCTION!"
             ));
         }
-        let (listener, addr) = self.bind(options.listener(ListenerKind::Route)).await?;
+        let (listener, addr) = self
+            .bind(options.listener(ListenerKind::Route))
+            .await
+            .map_err(|problem| StartError::Cluster { port: cluster.port, problem })?;
         let at = host_port(&cluster.host, addr.port());
         log.info(format_args!("Listening for route connections on {at}"));
         self.0.addresses.lock().cluster = Some(addr);
@@ -110,7 +113,10 @@ impl Server {
         port: i64,
     ) -> Result<ServerInfo, StartError> {
         let cluster = &options.cluster;
-        let (host, port) = advertised(options.listener(ListenerKind::Route), port)?;
+        let (host, port) =
+            advertised(options.listener(ListenerKind::Route), port, |text, problem| {
+                StartError::ClusterAdvertise { text, problem }
+            })?;
         let ip = match cluster.advertise.is_empty() {
             true => String::new(),
             false => format!("nats-route://{}/", host_port(&host, port)),
