@@ -160,7 +160,6 @@ async fn events_name_the_cluster(cx: Cx) {
     connected(&a, 1, 1).await;
     let mut system = enter(&a, "sys").await;
     system.send("SUB $SYS.ACCOUNT.F.CONNECT 1\r\nSUB $SYS.SERVER.*.STATSZ 2\r\n").await;
-    system.flush().await;
     knows(&b, "A", "SYS", "$SYS.ACCOUNT.F.CONNECT", true).await;
     let _client = enter(&b, "f").await;
     let next = async |system: &mut crate::kit::Raw, sid: &str| loop {
