@@ -42,13 +42,20 @@ impl Rng {
 
     /// `n` random letters and digits.
     pub fn letters(&mut self, n: usize) -> String {
-        (0..n).map(|_| char::from(self.letter())).collect()
+        (0..n).map(|_| char::from(self.few_letters::<1>()[0])).collect()
     }
 
-    /// One random ASCII letter or digit.
-    pub fn letter(&mut self) -> u8 {
+    /// Up to eight random letters and digits, from one draw.
+    #[inline]
+    pub fn few_letters<const N: usize>(&mut self) -> [u8; N] {
         const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-        DIGITS[self.below(62) as usize]
+        const { assert!(N <= 8) };
+        let mut fraction = self.next_u64();
+        std::array::from_fn(|_| {
+            let scaled = u128::from(fraction) * 62;
+            fraction = scaled as u64;
+            DIGITS[(scaled >> 64) as usize]
+        })
     }
 
     /// Fills `buf` with random bytes.

@@ -6,7 +6,7 @@
 
 use super::account::Account;
 use super::kind::Kind;
-use super::links::ExportId;
+use super::links::{ExportId, Passed};
 use super::trace::Trace;
 use std::collections::VecDeque;
 use std::fmt;
@@ -44,6 +44,7 @@ pub struct Posts {
     /// the payload.
     pub(super) buffer: Vec<u8>,
     pub(super) items: Vec<Item>,
+    pub(super) envelopes: Vec<Envelope>,
     /// Work to run, oldest first.
     pub(super) works: VecDeque<Arc<dyn Work>>,
     /// See [`Posts::reached_nobody`].
@@ -57,13 +58,42 @@ pub struct Posts {
 pub struct Mark {
     buffer: usize,
     items: usize,
+    envelopes: usize,
     works: usize,
 }
 
-/// A message, as the lengths of its parts in the order in which the buffer holds them.
+/// What consecutive messages have in common. Sharing it spares each the reference counts.
 #[derive(Clone, Debug)]
-pub(super) struct Item {
+pub(super) struct Envelope {
     pub account: Arc<Account>,
+    /// The exports of services that the messages passed; empty for most.
+    pub relayed: Passed,
+    /// The kind of connection that the messages arrived on.
+    pub from: Kind,
+    /// A traced message has an envelope of its own.
+    pub trace: Option<Arc<Trace>>,
+}
+
+impl Envelope {
+    /// Whether an untraced message with these properties can be delivered with this envelope's.
+    #[inline]
+    fn fits(&self, account: &Arc<Account>, relayed: &[ExportId], from: Kind) -> bool {
+        Arc::ptr_eq(&self.account, account)
+            && *self.relayed == *relayed
+            && self.from == from
+            && self.trace.is_none()
+    }
+
+    pub(super) fn goes_with(&self, next: &Self) -> bool {
+        next.trace.is_none() && self.fits(&next.account, &next.relayed, next.from)
+    }
+}
+
+/// A message, as the lengths of its parts in the order in which the buffer holds them.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Item {
+    /// Index into [`Posts::envelopes`].
+    pub envelope: usize,
     pub at: usize,
     pub to: usize,
     pub subject: usize,
@@ -73,12 +103,6 @@ pub(super) struct Item {
     pub payload: usize,
     /// Length of the header block at the start of the payload.
     pub headers: usize,
-    /// The exports of services that the message passed; `None` for most.
-    pub relayed: Option<Arc<[ExportId]>>,
-    /// The kind of connection that the message arrived on.
-    pub from: Kind,
-    /// The message's trace, if it is traced.
-    pub trace: Option<Arc<Trace>>,
 }
 
 /// The parts of a message in the buffer.
@@ -113,23 +137,29 @@ impl Item {
 impl Posts {
     /// Adds a message.
     pub fn post(&mut self, post: &Post<'_>) {
-        self.add(post, None, Kind::Client, None);
+        self.relay(post, &[], Kind::Client, None);
     }
 
     /// Adds a message of a Raft group, whose subjects are reserved outside of the system account.
     pub fn post_internal(&mut self, post: &Post<'_>) {
-        self.add(post, None, Kind::Internal, None);
+        self.relay(post, &[], Kind::Internal, None);
     }
 
     /// Adds a message that passed these exports of services.
+    #[inline]
     pub(super) fn relay(
         &mut self,
         post: &Post<'_>,
-        passed: Arc<[ExportId]>,
+        passed: &[ExportId],
         from: Kind,
         trace: Option<Arc<Trace>>,
     ) {
-        self.add(post, Some(passed), from, trace);
+        let fits = |last: &Envelope| last.fits(post.account, passed, from);
+        if trace.is_some() || !self.envelopes.last().is_some_and(fits) {
+            let (account, relayed) = (post.account.clone(), Passed::from_slice(passed));
+            self.envelopes.push(Envelope { account, relayed, from, trace });
+        }
+        self.add(post);
     }
 
     /// The trace of the message that a service gets, if it is traced.
@@ -137,13 +167,8 @@ impl Posts {
         self.trace.clone()
     }
 
-    fn add(
-        &mut self,
-        post: &Post<'_>,
-        relayed: Option<Arc<[ExportId]>>,
-        from: Kind,
-        trace: Option<Arc<Trace>>,
-    ) {
+    /// Adds a message to the last envelope.
+    fn add(&mut self, post: &Post<'_>) {
         let at = self.buffer.len();
         let len = post.headers.len() + post.payload.len();
         let (mut header_digits, mut digits) = (itoa::Buffer::new(), itoa::Buffer::new());
@@ -166,7 +191,7 @@ impl Posts {
         self.buffer.extend_from_slice(post.payload);
         self.buffer.extend_from_slice(b"\r\n");
         self.items.push(Item {
-            account: post.account.clone(),
+            envelope: self.envelopes.len() - 1,
             at,
             to: post.to.len(),
             subject: post.subject.len(),
@@ -175,9 +200,6 @@ impl Posts {
             size: size.len(),
             payload: len,
             headers: post.headers.len(),
-            relayed,
-            from,
-            trace,
         });
     }
 
@@ -194,23 +216,37 @@ impl Posts {
 
     /// The current position, for [`Posts::undo`].
     pub fn mark(&self) -> Mark {
-        Mark { buffer: self.buffer.len(), items: self.items.len(), works: self.works.len() }
+        Mark {
+            buffer: self.buffer.len(),
+            items: self.items.len(),
+            envelopes: self.envelopes.len(),
+            works: self.works.len(),
+        }
     }
 
     /// Removes everything that was added after `mark`.
     pub fn undo(&mut self, mark: Mark) {
         self.buffer.truncate(mark.buffer);
         self.items.truncate(mark.items);
+        self.envelopes.truncate(mark.envelopes);
         self.works.truncate(mark.works);
     }
 
     /// Takes out everything that was added after `mark`.
     #[must_use]
     pub fn split_off(&mut self, mark: Mark) -> Self {
-        let items = self.items.split_off(mark.items);
-        let items = items.into_iter().map(|item| Item { at: item.at - mark.buffer, ..item });
+        // The first message may share its envelope with one that stays.
+        let first = self.items.get(mark.items).map_or(mark.envelopes, |item| item.envelope);
+        let envelopes = self.envelopes[first..].to_vec();
+        self.envelopes.truncate(mark.envelopes);
+        let moved = |item: Item| Item {
+            at: item.at - mark.buffer,
+            envelope: item.envelope - first,
+            ..item
+        };
         Self {
-            items: items.collect(),
+            items: self.items.drain(mark.items..).map(moved).collect(),
+            envelopes,
             buffer: self.buffer.split_off(mark.buffer),
             works: self.works.split_off(mark.works),
             lost: 0,
@@ -220,9 +256,11 @@ impl Posts {
 
     /// Adds the messages and the work of `others`, in their order.
     pub fn append(&mut self, mut others: Self) {
-        let at = self.buffer.len();
+        let (at, first) = (self.buffer.len(), self.envelopes.len());
+        let moved = |item: Item| Item { at: item.at + at, envelope: item.envelope + first, ..item };
         self.buffer.extend_from_slice(&others.buffer);
-        self.items.extend(others.items.into_iter().map(|item| Item { at: item.at + at, ..item }));
+        self.items.extend(others.items.into_iter().map(moved));
+        self.envelopes.append(&mut others.envelopes);
         self.works.append(&mut others.works);
     }
 
@@ -243,7 +281,14 @@ impl Posts {
             let parts = item.parts(&self.buffer);
             let (headers, payload) = parts.payload.split_at(item.headers);
             let Parts { to, subject, reply, .. } = parts;
-            Post { account: &item.account, to, subject, reply, headers, payload }
+            Post {
+                account: &self.envelopes[item.envelope].account,
+                to,
+                subject,
+                reply,
+                headers,
+                payload,
+            }
         })
     }
 
@@ -251,6 +296,7 @@ impl Posts {
     pub(super) fn clear(&mut self) {
         const KEEP: usize = 512 * 1024;
         self.items.clear();
+        self.envelopes.clear();
         self.buffer.clear();
         self.buffer.shrink_to(KEEP);
     }
@@ -293,6 +339,12 @@ mod tests {
         let twice = all.iter().chain(all.iter().rev());
         assert!(posts.iter().map(|each| text(&each)).eq(twice.map(text)));
         posts.undo(mark);
+        posts.post(&all[0]);
+        posts.post_internal(&all[1]);
+        let taken = posts.split_off(mark);
+        assert!(taken.iter().map(|each| text(&each)).eq(all[..2].iter().map(text)));
+        let kinds = taken.items.iter().map(|item| taken.envelopes[item.envelope].from);
+        assert!(kinds.eq([Kind::Client, Kind::Internal]));
         assert!(posts.iter().map(|each| text(&each)).eq(all.iter().map(text)));
     }
 }

@@ -4,7 +4,7 @@ use super::{Batch, Publication, Publisher};
 use crate::base::Mono;
 use crate::broker::cache::Scope;
 use crate::broker::delivery::OWN_SUBJECT;
-use crate::broker::posts::{Item, Posts};
+use crate::broker::posts::{Envelope, Item, Posts};
 use crate::broker::return_path::{SERVICES, answer_targets};
 use crate::broker::{Endpoint, Hub};
 use std::sync::Arc;
@@ -54,20 +54,18 @@ impl Batch {
 
     fn deliver_items(&mut self, hub: &Arc<Hub>, poster: &Arc<Endpoint>, now: Mono, posts: &Posts) {
         let together = |one: &Item, next: &Item| {
-            Arc::ptr_eq(&one.account, &next.account)
-                && one.relayed == next.relayed
-                && one.from == next.from
-                && one.trace.is_none()
-                && next.trace.is_none()
+            one.envelope == next.envelope
+                || posts.envelopes[one.envelope].goes_with(&posts.envelopes[next.envelope])
         };
         for items in posts.items.chunk_by(together) {
+            let Envelope { account, relayed, from, trace } = &posts.envelopes[items[0].envelope];
             let scope = Scope {
                 seed: hub.seed,
-                account: &items[0].account,
+                account,
                 permissions: None,
-                from: items[0].from,
+                from: *from,
                 uncached: hub.no_match_cache.load(Ordering::Relaxed),
-                relayed: items[0].relayed.as_deref().unwrap_or_default(),
+                relayed,
             };
             let by = Publisher { hub, endpoint: poster, scope, origin: &[], now };
             let mut last: &[u8] = &[];
@@ -83,12 +81,12 @@ impl Batch {
                     at: parts.at,
                     canonical: true,
                 };
-                if items[0].account.return_paths.may_answer()
+                if account.return_paths.may_answer()
                     && let Some(back) = answer_targets(&by, SERVICES, parts.to)
                 {
                     result = back;
                 }
-                if let Some(trace) = &item.trace {
+                if let Some(trace) = trace {
                     self.trace(&by, &publication, result, &posts.buffer, trace);
                     continue;
                 }

@@ -51,6 +51,9 @@ pub struct Links {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExportId(u64);
 
+/// The exports of services that a message has passed, in order.
+pub(super) type Passed = smallvec::SmallVec<[ExportId; 2]>;
+
 /// The response settings of a service export.
 #[derive(Clone, Debug)]
 struct Terms {

@@ -6,11 +6,12 @@
 use super::super::account::Account;
 use super::Terms;
 use super::latency::Measured;
-use crate::base::lock::{Mutex, Rank};
+use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::{Mono, Rng};
 use crate::config::accounts::ServiceResponse;
 use crate::wire::subject;
 use hashbrown::HashMap;
+use hashbrown::hash_map::Entry;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -18,14 +19,17 @@ use std::time::Duration;
 /// Letters and digits in each of the two random tokens of a reply subject.
 const TOKEN_LEN: usize = 6;
 
+/// Length of `_R_.<relay>.`.
+const PREFIX_LEN: usize = 4 + TOKEN_LEN + 1;
+
 /// Deadlines within this time are handled together.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The part of a reply subject that identifies the request.
-type Token = [u8; TOKEN_LEN];
+/// The part of a reply subject that identifies the request: its letters, as the low bytes.
+type Token = u64;
 
-/// The reply subject that a service sees.
-pub(super) type Reply = smallvec::SmallVec<[u8; 32]>;
+/// A reply subject. Those of the official clients fit without an allocation.
+pub(super) type Reply = smallvec::SmallVec<[u8; 64]>;
 
 /// A pending response.
 #[derive(Clone, Debug)]
@@ -33,7 +37,7 @@ pub(super) struct Owed {
     /// The requester's account.
     pub requester: Weak<Account>,
     /// The reply subject in that account.
-    pub reply: Arc<[u8]>,
+    pub reply: Reply,
     /// The export's response settings.
     pub terms: Terms,
     /// The time of the request, or of the latest part of the response.
@@ -46,12 +50,21 @@ impl Owed {
     fn due(&self) -> Mono {
         self.since.after(self.terms.threshold)
     }
+
+    /// Whether it expects a single response and measures no latency.
+    pub(super) fn is_plain(&self) -> bool {
+        self.terms.response == ServiceResponse::Singleton && self.measured.is_none()
+    }
+
+    pub(super) fn is_to(&self, requester: &Arc<Account>) -> bool {
+        std::ptr::eq(self.requester.as_ptr(), Arc::as_ptr(requester))
+    }
 }
 
 /// All pending responses of one account.
 #[derive(Debug)]
 pub(super) struct Debts {
-    prefix: String,
+    prefix: [u8; PREFIX_LEN],
     state: Mutex<State>,
 }
 
@@ -59,7 +72,7 @@ pub(super) struct Debts {
 struct State {
     owed: HashMap<Token, Owed>,
     /// Index by the requester's reply subject, used when a requester unsubscribes.
-    by_reply: BTreeSet<(Arc<[u8]>, Token)>,
+    by_reply: BTreeSet<(Reply, Token)>,
     /// Tokens that are not in `by_reply` yet. Most are answered before anybody unsubscribes.
     unindexed: Vec<Token>,
     /// When the timer next looks for overdue answers; `None` if no timer runs.
@@ -68,6 +81,7 @@ struct State {
 }
 
 impl State {
+    #[inline]
     fn remove(&mut self, token: Token) -> Option<Owed> {
         let owed = self.owed.remove(&token)?;
         if !self.by_reply.is_empty() {
@@ -75,20 +89,61 @@ impl State {
         }
         Some(owed)
     }
+}
 
-    fn new_token(&mut self) -> Token {
+/// The locked table, for a series of requests or responses.
+pub(super) struct Pending<'a> {
+    debts: &'a Debts,
+    state: Guard<'a, State>,
+    /// Set if a new response is due before the timer runs.
+    sweep: Option<Mono>,
+}
+
+impl Pending<'_> {
+    /// Adds a pending response and returns the reply subject for the responder.
+    #[inline]
+    pub(super) fn add(&mut self, owed: Owed) -> Reply {
+        let (state, due) = (&mut *self.state, owed.due());
+        if state.sweep.is_none_or(|sweep| due < sweep) {
+            (state.sweep, self.sweep) = (Some(due), Some(due));
+        }
+        if state.unindexed.len() > 2 * state.owed.len() {
+            state.unindexed.retain(|token| state.owed.contains_key(token));
+        }
         loop {
-            let token = std::array::from_fn(|_| self.rng.letter());
-            if !self.owed.contains_key(&token) {
-                return token;
+            let token = token_of(state.rng.few_letters());
+            if let Entry::Vacant(entry) = state.owed.entry(token) {
+                state.unindexed.push(token);
+                return self.debts.reply(token, entry.insert(owed));
             }
         }
     }
+
+    pub(super) fn get(&self, reply: &[u8]) -> Option<&Owed> {
+        self.state.owed.get(&self.debts.token(reply)?)
+    }
+
+    /// Removes the response if it is pending and `settle` returns true; tells whether it did.
+    #[inline]
+    pub(super) fn remove_if(&mut self, reply: &[u8], settle: impl FnOnce(&Owed) -> bool) -> bool {
+        let Some(token) = self.debts.token(reply) else { return false };
+        self.state.owed.get(&token).is_some_and(settle) && self.state.remove(token).is_some()
+    }
+
+    /// Returns when to call [`Debts::sweep`], unless an earlier timer is already set.
+    pub(super) fn unlock(self) -> Option<Mono> {
+        self.sweep
+    }
+}
+
+fn token_of(letters: [u8; TOKEN_LEN]) -> Token {
+    letters.iter().rev().fold(0, |token, letter| token << 8 | Token::from(*letter))
 }
 
 impl Debts {
     pub(super) fn new(mut rng: Rng) -> Self {
         let prefix = format!("_R_.{}.", rng.letters(TOKEN_LEN));
+        let prefix = prefix.as_bytes().try_into().expect("a prefix of that length");
         let (owed, by_reply, unindexed) = Default::default();
         let state = State { owed, by_reply, unindexed, sweep: None, rng };
         Self { prefix, state: Mutex::new(Rank::Leaf, state) }
@@ -96,49 +151,34 @@ impl Debts {
 
     /// Matches every reply subject of this account's services.
     pub(super) fn pattern(&self) -> String {
-        format!("{}>", self.prefix)
+        format!("{}>", self.prefix.escape_ascii())
     }
 
     /// The reply subject that the service sees.
+    #[inline]
     fn reply(&self, token: Token, owed: &Owed) -> Reply {
-        let suffix = owed.measured.as_ref().map_or("", |measured| &measured.suffix);
-        let mut reply = Reply::from_slice(self.prefix.as_bytes());
-        reply.extend_from_slice(&token);
-        reply.extend_from_slice(suffix.as_bytes());
+        let mut plain = [0; PREFIX_LEN + TOKEN_LEN];
+        plain[..PREFIX_LEN].copy_from_slice(&self.prefix);
+        plain[PREFIX_LEN..].copy_from_slice(&token.to_le_bytes()[..TOKEN_LEN]);
+        let mut reply = Reply::from_slice(&plain);
+        if let Some(measured) = &owed.measured {
+            reply.extend_from_slice(measured.suffix.as_bytes());
+        }
         reply
     }
 
+    #[inline]
     fn token(&self, reply: &[u8]) -> Option<Token> {
-        let rest = reply.strip_prefix(self.prefix.as_bytes())?;
-        rest.split(|b| *b == b'.').next()?.try_into().ok()
+        let (letters, suffix) = reply.strip_prefix(&self.prefix)?.split_first_chunk()?;
+        matches!(suffix, [] | [b'.', ..]).then(|| token_of(*letters))
     }
 
-    /// Adds a pending response. Returns the reply subject for the responder and, unless an earlier
-    /// timer is already set, when to call [`Debts::sweep`].
-    pub(super) fn add(&self, owed: Owed) -> (Reply, Option<Mono>) {
-        let state = &mut *self.state.lock();
-        let sweep = Some(owed.due()).filter(|due| state.sweep.is_none_or(|sweep| *due < sweep));
-        state.sweep = sweep.or(state.sweep);
-        if state.unindexed.len() > 2 * state.owed.len() {
-            state.unindexed.retain(|token| state.owed.contains_key(token));
-        }
-        let token = state.new_token();
-        let reply = self.reply(token, &owed);
-        state.unindexed.push(token);
-        state.owed.insert(token, owed);
-        (reply, sweep)
-    }
-
-    /// Removes and returns the entry, if it expects a single response and measures no latency.
-    pub(super) fn take_plain(&self, reply: &[u8]) -> Option<Owed> {
-        let (token, state) = (self.token(reply)?, &mut *self.state.lock());
-        let Owed { terms, measured, .. } = state.owed.get(&token)?;
-        let is_plain = terms.response == ServiceResponse::Singleton && measured.is_none();
-        is_plain.then(|| state.remove(token))?
+    pub(super) fn lock(&self) -> Pending<'_> {
+        Pending { debts: self, state: self.state.lock(), sweep: None }
     }
 
     pub(super) fn get(&self, reply: &[u8]) -> Option<Owed> {
-        self.state.lock().owed.get(&self.token(reply)?).cloned()
+        self.lock().get(reply).cloned()
     }
 
     /// All pending responses, with the reply subjects that responders see.
@@ -169,7 +209,7 @@ impl Debts {
         found.into_iter().filter_map(|(_, token)| self.state.lock().remove(token)).collect()
     }
 
-    fn matching(&self, requester: &Arc<Account>, pattern: &[u8]) -> Vec<(Arc<[u8]>, Token)> {
+    fn matching(&self, requester: &Arc<Account>, pattern: &[u8]) -> Vec<(Reply, Token)> {
         let State { owed, by_reply, unindexed, .. } = &mut *self.state.lock();
         let entry = |token: Token| Some((owed.get(&token)?.reply.clone(), token));
         by_reply.extend(unindexed.drain(..).filter_map(entry));
@@ -177,12 +217,11 @@ impl Debts {
             return Vec::new();
         }
         let literal = &pattern[..memchr::memchr2(b'*', b'>', pattern).unwrap_or(pattern.len())];
-        let is_own = |owed: &Owed| std::ptr::eq(owed.requester.as_ptr(), Arc::as_ptr(requester));
         by_reply
-            .range((Arc::from(literal), Token::default())..)
+            .range((Reply::from_slice(literal), Token::default())..)
             .take_while(|(reply, _)| reply.starts_with(literal))
             .filter(|(reply, _)| subject::matches(reply, pattern))
-            .filter(|(_, token)| owed.get(token).is_some_and(is_own))
+            .filter(|(_, token)| owed.get(token).is_some_and(|owed| owed.is_to(requester)))
             .cloned()
             .collect()
     }
@@ -219,8 +258,9 @@ mod tests {
     fn requests_in_turn_share_one_timer_and_leave_nothing() {
         let debts = Debts::new(Rng::from_seed(1));
         for request in 0..100 {
-            let (reply, sweep) = debts.add(owed(120));
-            assert_eq!(sweep.is_some(), request == 0);
+            let mut pending = debts.lock();
+            let reply = pending.add(owed(120));
+            assert_eq!(pending.unlock().is_some(), request == 0);
             debts.answered(&reply, false, Mono(0));
         }
         assert!(debts.all().is_empty());

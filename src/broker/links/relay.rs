@@ -14,9 +14,9 @@ use super::super::sub::Subscription;
 use super::super::sublist::Collect;
 use super::super::trace::Trace;
 use super::latency::{Measured, Metric, Outcome};
-use super::owed::{Debts, Owed, Reply};
+use super::owed::{Debts, Owed, Pending, Reply};
 use super::request_info::RequestInfo;
-use super::{ExportId, Terms};
+use super::{ExportId, Passed, Terms};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Mono, json};
 use crate::config::accounts::{Import, ImportedSubjects, ServiceResponse};
@@ -82,7 +82,8 @@ struct Hop {
     import: Arc<ServiceImport>,
     account: Arc<Account>,
     exporter: Arc<Account>,
-    passed: Arc<[ExportId]>,
+    passed: Passed,
+    from: Kind,
     info: RequestInfo,
     /// The subject in the exporting account, and whether it has a responder.
     to: Vec<u8>,
@@ -93,6 +94,25 @@ impl Hop {
     fn aim(&mut self, subject: &[u8]) {
         self.to = self.import.subjects.target(subject);
         self.has_responder = reaches(&self.exporter, &self.to, &self.passed);
+    }
+
+    /// Whether requests need no more than a new reply subject and the header.
+    fn is_plain(&self) -> bool {
+        self.has_responder
+            && self.import.terms.latency.is_none()
+            && self.exporter.keeper().is_none()
+    }
+
+    /// The response that a request with this reply subject waits for.
+    #[inline]
+    fn owed(&self, reply: &[u8], now: Mono) -> Owed {
+        Owed {
+            requester: Arc::downgrade(&self.account),
+            reply: Reply::from_slice(reply),
+            terms: self.import.terms.clone(),
+            since: now,
+            measured: None,
+        }
     }
 }
 
@@ -177,12 +197,44 @@ impl Relay {
         Some(Hop {
             exporter: import.exporter.upgrade()?,
             passed: passes(by.scope.relayed, import.terms.export)?,
+            // The hub sends a request to each server of a leaf node cluster, so do not route it on.
+            from: if by.scope.from == Kind::Hub { Kind::Hub } else { Kind::Client },
             info: RequestInfo::new(by, &account.name, import.share),
             to: Vec::new(),
             has_responder: false,
             import,
             account,
         })
+    }
+
+    /// Forwards requests to one subject. Usually none needs attention of its own, and all become
+    /// pending under one lock.
+    fn request_all(
+        &self,
+        arrivals: &[Arrival<'_>],
+        by: &Publisher<'_>,
+        hop: &Hop,
+        posts: &mut Posts,
+    ) {
+        let all_ask = arrivals.iter().all(|arrival| is_mapped(arrival.reply));
+        if !all_ask || posts.trace.is_some() || !hop.is_plain() {
+            for arrival in arrivals {
+                if !self.request(arrival, by, hop, posts) {
+                    posts.reached_nobody();
+                }
+            }
+            return;
+        }
+        let (account, to) = (&hop.exporter, &*hop.to);
+        account.relay(&self.hub).owe_all(|pending| {
+            for arrival in arrivals {
+                let reply = &pending.add(hop.owed(arrival.reply, by.now));
+                let headers = &hop.info.headers(arrival, &hop.account.name, by);
+                let post =
+                    Post { account, to, subject: to, reply, headers, payload: arrival.payload };
+                posts.relay(&post, &hop.passed, hop.from, None);
+            }
+        });
     }
 
     /// Forwards a request. Returns whether it may have a responder.
@@ -226,17 +278,10 @@ impl Relay {
             return false;
         }
         let reply = match arrival.reply {
-            // Ack subjects stay unchanged, so that consumers work through an import.
-            reply if reply.is_empty() || reply.starts_with(ACK) => Reply::from_slice(reply),
+            reply if !is_mapped(reply) => Reply::from_slice(reply),
             _ if trace.as_ref().is_some_and(|trace| trace.only) => Reply::new(),
             reply => {
-                let owed = Owed {
-                    requester: Arc::downgrade(account),
-                    reply: reply.into(),
-                    terms: import.terms.clone(),
-                    since: by.now,
-                    measured: measured.clone(),
-                };
+                let owed = Owed { measured: measured.clone(), ..hop.owed(reply, by.now) };
                 let reply = exporter.relay(&self.hub).owe(owed);
                 if let Some(measured) = measured {
                     measured.expect_remote(exporter, &reply);
@@ -259,9 +304,7 @@ impl Relay {
             headers: &headers,
             payload: arrival.payload,
         };
-        // The hub sends a request to each server of a leaf node cluster, so do not route it on.
-        let from = if by.scope.from == Kind::Hub { Kind::Hub } else { Kind::Client };
-        posts.relay(&post, hop.passed.clone(), from, allowed.cloned());
+        posts.relay(&post, &hop.passed, hop.from, allowed.cloned());
         let keeper = exporter.keeper().filter(|_| trace.is_none_or(|trace| !trace.only));
         if let Some(keeper) = keeper {
             let mappings = exporter.mappings();
@@ -286,42 +329,67 @@ impl Relay {
 
     /// Adds a pending response and returns the reply subject for the responder.
     fn owe(self: &Arc<Self>, owed: Owed) -> Reply {
-        self.listening.call_once(|| self.listen());
-        let (reply, sweep) = self.debts.add(owed);
-        if let Some(at) = sweep {
-            self.sweep_from(at);
-        }
-        reply
+        self.owe_all(|pending| pending.add(owed))
     }
 
-    /// Forwards responses to the requesters' accounts. Most end their request and need no further
-    /// attention, so they skip the check for a recipient.
+    /// Lets `add`, which must take no lock, add pending responses.
+    fn owe_all<T>(self: &Arc<Self>, add: impl FnOnce(&mut Pending<'_>) -> T) -> T {
+        self.listening.call_once(|| self.listen());
+        let mut pending = self.debts.lock();
+        let added = add(&mut pending);
+        if let Some(at) = pending.unlock() {
+            self.sweep_from(at);
+        }
+        added
+    }
+
+    /// Forwards responses to the requesters' accounts.
     fn answer_all(
         self: &Arc<Self>,
-        arrivals: &[Arrival<'_>],
+        mut arrivals: &[Arrival<'_>],
         by: &Publisher<'_>,
         posts: &mut Posts,
     ) {
-        let is_traced = posts.trace().is_some();
-        let mut passed: Option<Arc<[ExportId]>> = None;
-        for arrival in arrivals {
-            let Arrival { to, subject, reply, headers, payload, .. } = *arrival;
-            let is_plain = !is_traced && reply.is_empty() && to == subject;
-            let Some(owed) = is_plain.then(|| self.debts.take_plain(to)).flatten() else {
-                if !self.answer(arrival, by, posts) {
-                    posts.reached_nobody();
-                }
-                continue;
-            };
-            if passed.as_ref().and_then(|all| all.last()) != Some(&owed.terms.export) {
-                passed = passes(by.scope.relayed, owed.terms.export);
+        while let Some(first) = arrivals.first() {
+            let done = self.answer_plain(arrivals, by, posts).unwrap_or(0);
+            if done == 0 && !self.answer(first, by, posts) {
+                posts.reached_nobody();
             }
-            if let (Some(account), Some(passed)) = (&owed.requester.upgrade(), passed.clone()) {
-                let (to, subject) = (&*owed.reply, &*owed.reply);
-                let post = Post { account, to, subject, reply, headers, payload };
-                posts.relay(&post, passed, Kind::Client, None);
-            }
+            arrivals = &arrivals[done.max(1)..];
         }
+    }
+
+    /// Forwards the leading responses that end their request and go the same way as the first, and
+    /// counts them. Nothing depends on whether they have a recipient, so that is not checked.
+    fn answer_plain(
+        &self,
+        arrivals: &[Arrival<'_>],
+        by: &Publisher<'_>,
+        posts: &mut Posts,
+    ) -> Option<usize> {
+        // Declared first, so that the last reference to an account is not dropped under the lock.
+        let account;
+        let mut pending = self.debts.lock();
+        let first = pending.get(arrivals.first()?.to).filter(|_| posts.trace.is_none())?;
+        let export = first.terms.export;
+        let passed = passes(by.scope.relayed, export)?;
+        account = first.requester.upgrade()?;
+        let forwarded = arrivals.iter().take_while(|arrival| {
+            let Arrival { to, subject, reply, headers, payload, .. } = **arrival;
+            reply.is_empty()
+                && to == subject
+                && pending.remove_if(to, |owed| {
+                    let goes =
+                        owed.is_plain() && owed.is_to(&account) && owed.terms.export == export;
+                    if goes {
+                        let (account, to) = (&account, &*owed.reply);
+                        let post = Post { account, to, subject: to, reply, headers, payload };
+                        posts.relay(&post, &passed, Kind::Client, None);
+                    }
+                    goes
+                })
+        });
+        Some(forwarded.count())
     }
 
     /// Relays a response to the requester's account. Returns whether it has a recipient there.
@@ -356,7 +424,7 @@ impl Relay {
         }
         let Some(passed) = passed.filter(|_| reached) else { return false };
         let reply = match arrival.reply {
-            reply if reply.is_empty() || reply.starts_with(ACK) => Reply::from_slice(reply),
+            reply if !is_mapped(reply) => Reply::from_slice(reply),
             // The response is itself a request, so map its reply subject in the other direction.
             reply => {
                 let terms = Terms { latency: None, ..owed.terms.clone() };
@@ -384,7 +452,7 @@ impl Relay {
             headers: &headers,
             payload: arrival.payload,
         };
-        posts.relay(&post, passed, Kind::Client, None);
+        posts.relay(&post, &passed, Kind::Client, None);
         true
     }
 
@@ -460,14 +528,13 @@ impl Service for Relay {
                 self.answer_all(arrivals, by, posts);
                 continue;
             }
-            let mut hop = self.hop(arrivals[0].sub, by);
+            let Some(mut hop) = self.hop(arrivals[0].sub, by) else {
+                arrivals.iter().for_each(|_| posts.reached_nobody());
+                continue;
+            };
             for arrivals in arrivals.chunk_by(|one, next| one.to == next.to) {
-                hop.iter_mut().for_each(|hop| hop.aim(arrivals[0].to));
-                for arrival in arrivals {
-                    if !hop.as_ref().is_some_and(|hop| self.request(arrival, by, hop, posts)) {
-                        posts.reached_nobody();
-                    }
-                }
+                hop.aim(arrivals[0].to);
+                self.request_all(arrivals, by, &hop, posts);
             }
         }
     }
@@ -475,6 +542,12 @@ impl Service for Relay {
     fn takes_traces(&self) -> bool {
         true
     }
+}
+
+/// Whether a reply subject is replaced in the other account. Ack subjects stay unchanged, so that
+/// consumers work through an import.
+fn is_mapped(reply: &[u8]) -> bool {
+    !reply.is_empty() && !reply.starts_with(ACK)
 }
 
 /// The id of the import that a subscription is for.
@@ -490,7 +563,7 @@ fn post_metric(posts: &mut Posts, account: &Arc<Account>, measured: &Measured, r
 
 /// Adds an export to those that a message has passed. `None` for a cycle: an account that imports
 /// all subjects of another would otherwise send it the answers, too.
-fn passes(passed: &[ExportId], export: ExportId) -> Option<Arc<[ExportId]>> {
+fn passes(passed: &[ExportId], export: ExportId) -> Option<Passed> {
     let fresh = !passed.contains(&export) && passed.len() < RELAYED_MAX;
     fresh.then(|| passed.iter().copied().chain([export]).collect())
 }
