@@ -1,7 +1,7 @@
 //! Who must stay out, and what must stay secret.
 
 use crate::Cx;
-use crate::cases::js::Js;
+use crate::cases::js::{Js, ack};
 use crate::cases::jwt::{Account, Operator, Realm, Signer, User, now};
 use crate::cases::ocsp::{Authority, Extras, Word};
 use crate::cases::server::accounts::{Asker, answer, enter};
@@ -21,6 +21,8 @@ crate::cases! {
     wire inboxes_of_other_users => [],
     wire reply_subjects_stay_in_the_import => [],
     better responses_obey_permissions => "foreign-reply",
+    better acks_obey_permissions => "foreign-ack",
+    wire replies_that_stay_allowed => [],
     better answers_are_no_requests => "pull-into-api",
     wire bad_credentials_and_their_events => [],
     wire bad_activations => [],
@@ -111,12 +113,11 @@ async fn reply_subjects_stay_in_the_import(cx: Cx) {
     service.flush().await;
 }
 
-/// A user who may not delete a stream names that request as the reply subject of allowed ones.
+/// A user names a stream's deletion as the reply subject of requests. It is unrestricted,
+/// because permissions would stop most of them earlier.
 async fn answers_are_no_requests(cx: Cx) {
     let accounts = "A { users: [{user: a, password: a}], exports: [{service: work}] }
-        B { jetstream: enabled, imports: [{service: {account: A, subject: work}}], users: [{user: b, password: b}
-            {user: limited, password: limited, permissions: {publish: {allow: [s, work, '$SYS.>', '$JS.API.INFO',
-                '$JS.API.CONSUMER.>', '$JS.API.DIRECT.>']}}}] }";
+        B { jetstream: enabled, imports: [{service: {account: A, subject: work}}], users: [{user: b, password: b}] }";
     let config = |name: &str| {
         format!(
             "server_name: {name}, jetstream {{ store_dir: '{{dir}}/{name}', domain: D }}\n{}",
@@ -129,6 +130,12 @@ async fn answers_are_no_requests(cx: Cx) {
         return;
     }
 
+    let servers = pair(&cx, config).await;
+    try_to_delete(&cx, &servers[0], &servers[1]).await;
+}
+
+/// A healthy cluster of two. `config` gives the configuration for a server's name.
+async fn pair(cx: &Cx, config: impl Fn(&str) -> String) -> Vec<Server> {
     let ports = [free_port(), free_port()];
     let mut servers = Vec::new();
     for (own, other) in [(ports[0], ports[1]), (ports[1], ports[0])] {
@@ -142,7 +149,7 @@ async fn answers_are_no_requests(cx: Cx) {
     for server in &servers {
         eventually(3 * PATIENCE, async || server.get("/healthz").await.status == 200).await;
     }
-    try_to_delete(&cx, &servers[0], &servers[1]).await;
+    servers
 }
 
 /// The user tries at both servers, since either may lead the cluster.
@@ -157,15 +164,14 @@ async fn try_to_delete(cx: &Cx, one: &Server, other: &Server) {
     for (server, api) in
         [(one, "$JS.API"), (one, "$JS.D.API"), (other, "$JS.API"), (other, "$JS.D.API")]
     {
-        let mut limited = enter(server, "limited").await;
+        let mut user = enter(server, "b").await;
         for (subject, body) in [
             ("$JS.API.CONSUMER.MSG.NEXT.S.C", r#"{"batch":2,"no_wait":true}"#),
             ("$JS.API.DIRECT.GET.S", r#"{"seq":9}"#),
             ("$SYS.REQ.USER.INFO", ""),
             ("work", ""),
         ] {
-            limited
-                .send(format!("PUB {subject} {api}.STREAM.DELETE.S {}\r\n{body}\r\n", body.len()))
+            user.send(format!("PUB {subject} {api}.STREAM.DELETE.S {}\r\n{body}\r\n", body.len()))
                 .await;
         }
         let request = service.read_msg().await;
@@ -453,25 +459,142 @@ async fn bearer_tokens_show_nowhere(cx: Cx) {
     }
 }
 
+/// The configuration of a server whose user `limited` reaches streams, the API and services:
+/// directly, by mappings and by imports.
+fn with_limited(name: &str) -> String {
+    let accounts = "A { jetstream: enabled, users: [{user: a, password: a}]
+            exports: [{service: t}, {service: work}, {service: '$JS.API.INFO'}] }
+        B { jetstream: enabled
+            mappings: {'mapped.s': s, 'mapped.info': '$JS.API.INFO', 'open.alias': denied}
+            imports: [{service: {account: A, subject: t}, to: 'far.t'}
+                {service: {account: A, subject: work}, to: 'far.work'}
+                {service: {account: A, subject: '$JS.API.INFO'}, to: 'far.info'}]
+            users: [{user: b, password: b}, {user: limited, password: limited, permissions: {
+                publish: {allow: [s, work, 'far.*', 'open.*', '$KV.>', '$O.>', '$JS.API.INFO', '$JS.API.DIRECT.>']
+                    deny: [denied, '_INBOX.>']}
+                subscribe: {deny: hidden}, allow_responses: true}}] }";
+    format!(
+        "server_name: {name}, jetstream {{ store_dir: '{{dir}}/{name}' }}\n{}",
+        with_system(accounts)
+    )
+}
+
+async fn js_of(server: &Server, user: &str) -> Js {
+    Js::with(server, json!({"user": user, "pass": user})).await
+}
+
 async fn responses_obey_permissions(cx: Cx) {
-    let config = "jetstream { store_dir: '{dir}/js' }
-        authorization { users: [{user: a, password: a}, {user: limited, password: limited, permissions: {
-            publish: {allow: '$JS.API.DIRECT.>', deny: [denied, '_INBOX.>']}, subscribe: {deny: hidden}}}] }";
-    let server = cx.server(config).await;
+    const GET: &str = "$JS.API.DIRECT.GET.S.s";
+    let server = cx.server(&with_limited("alone")).await;
     server.allow_errors("Publish Violation - Reply");
-    let mut js = Js::with(&server, json!({"user": "a", "pass": "a"})).await;
-    js.create("S", json!({"subjects": ["s"], "allow_direct": true})).await;
+    let mut js = js_of(&server, "b").await;
+    js.create("S", json!({"subjects": ["s", "stored"], "allow_direct": true})).await;
     js.publish("s", "", "").await;
-    let replies = ["denied", "hidden", "_INBOX.own", "custom.inbox"];
-    let mut watcher = subscribed(enter(&server, "a").await, &replies).await;
-    let mut limited = enter(&server, "limited").await;
-    for (reply, is_allowed) in replies.into_iter().zip([false, false, true, true]) {
-        limited.send(format!("PUB $JS.API.DIRECT.GET.S.s {reply} 0\r\n\r\n")).await;
-        if is_allowed || cx.on_upstream() {
+    let watched = ["denied", "hidden", "victim.>", "stored"];
+    let mut watcher = subscribed(enter(&server, "b").await, &watched).await;
+    let mut limited = subscribed(enter(&server, "limited").await, &["denied", "stored"]).await;
+    for (subject, reply) in [
+        (GET, "denied"),
+        (GET, "hidden"),
+        (GET, "victim.1"),
+        (GET, "stored"),
+        ("mapped.info", "victim.2"),
+        ("far.info", "victim.3"),
+        ("s", "victim.batch.10.ok.1.0.$FI"),
+    ] {
+        limited.send(format!("PUB {subject} {reply} 0\r\n\r\n")).await;
+        if cx.on_upstream() {
             assert_eq!(watcher.read_msg().await.subject, reply);
         } else {
             let text = format!("Permissions Violation for Publish with Reply of {reply:?}");
             limited.expect_err(&text).await;
         }
+    }
+    // Upstream applies no mappings to its responses.
+    if !cx.on_upstream() {
+        limited.send(format!("PUB {GET} open.alias 0\r\n\r\n")).await;
+        limited.expect_err("Permissions Violation for Publish with Reply of \"open.alias\"").await;
+    }
+    watcher.flush().await;
+}
+
+async fn acks_obey_permissions(cx: Cx) {
+    let server = cx.server(&with_limited("alone")).await;
+    aim_acks(&cx, &[&server]).await;
+    if !cx.on_upstream() {
+        let servers = pair(&cx, with_limited).await;
+        aim_acks(&cx, &[&servers[0], &servers[1]]).await;
+    }
+}
+
+/// The user publishes at each server; only one of them has the stream.
+async fn aim_acks(cx: &Cx, servers: &[&Server]) {
+    for (user, subjects) in [("a", json!(["t"])), ("b", json!(["s", "$KV.K.>", "$O.O.>"]))] {
+        let config = json!({"subjects": subjects, "allow_atomic": true});
+        js_of(servers[0], user).await.create("S", config).await;
+        sites::settle(servers, user).await;
+    }
+    let batch = "Nats-Batch-Id: b\r\nNats-Batch-Sequence: 1\r\nNats-Batch-Commit: 1\r\n";
+    let mut stored = [0, 0];
+    for server in servers {
+        let mut watcher = subscribed(enter(server, "b").await, &["victim", "open.ack"]).await;
+        let mut limited = js_of(server, "limited").await;
+        sites::settle(servers, "b").await;
+        for (subject, headers) in [
+            ("s", ""),
+            ("s", batch),
+            ("s", "Nats-Trace-Dest: open.trace\r\n"),
+            ("$KV.K.key", ""),
+            ("$O.O.C.1", ""),
+            ("mapped.s", ""),
+            ("far.t", ""),
+        ] {
+            limited.send(subject, "victim", headers, "").await;
+            if cx.on_upstream() {
+                assert_eq!(watcher.read_msg().await.subject, "victim");
+            }
+            // Acks come in order, and the next one shows that the stream has both messages.
+            limited.send(subject, "open.ack", "", "").await;
+            let seq = &mut stored[usize::from(subject == "far.t")];
+            *seq += 2;
+            assert_eq!(watcher.read_msg().await.payload, ack("S", *seq), "{subject} {headers}");
+        }
+        limited.raw.flush().await;
+    }
+}
+
+async fn replies_that_stay_allowed(cx: Cx) {
+    crate::exercises!("config_keys", "authorization.users[].permissions.subscribe|deny");
+    let servers = pair(&cx, with_limited).await;
+    let servers = [&servers[0], &servers[1]];
+    let mut js = js_of(servers[0], "b").await;
+    js.create("S", json!({"subjects": ["s"]})).await;
+    js.create("LOG", json!({"subjects": ["work"], "no_ack": true})).await;
+    let mut near = subscribed(enter(servers[0], "b").await, &["work"]).await;
+    let mut far = subscribed(enter(servers[0], "a").await, &["work"]).await;
+    let mut third = subscribed(enter(servers[0], "b").await, &["hidden"]).await;
+    sites::settle(&servers, "a").await;
+    for server in servers {
+        let own = ["_INBOX.own.*", "custom.*", "job"];
+        let mut limited = subscribed(enter(server, "limited").await, &own).await;
+        sites::settle(&servers, "b").await;
+        for subject in ["s", "$JS.API.INFO"] {
+            for inbox in ["_INBOX.own.1", "custom.1"] {
+                limited.send(format!("PUB {subject} {inbox} 0\r\n\r\n")).await;
+                assert_eq!(limited.read_msg().await.subject, inbox);
+            }
+        }
+        // Clients may respond to a third party.
+        for (subject, service) in [("work", &mut near), ("far.work", &mut far)] {
+            limited.send(format!("PUB {subject} hidden 0\r\n\r\n")).await;
+            let request = service.read_msg().await;
+            answer(service, &request, subject).await;
+            assert_eq!(third.read_msg().await.payload, subject);
+        }
+        // A service lets the stream's ack be its response.
+        third.send("PUB job hidden 0\r\n\r\n").await;
+        limited.read_msg().await;
+        limited.send("PUB s hidden 0\r\n\r\n").await;
+        assert_eq!(next_json(&mut third).await["stream"], "S");
     }
 }

@@ -140,6 +140,14 @@ impl Mappings {
         }
     }
 
+    /// One subject for each destination that a message may get; `None` if no mapping applies.
+    pub fn destinations(&self, published: &[u8]) -> Option<Vec<Vec<u8>>> {
+        let all = &self.entry(published)?.destinations;
+        let unmapped = all.iter().all(|(weight, _)| *weight < 100).then(|| published.to_vec());
+        let mapped = all.iter().map(|(_, to)| to.apply(published, &mut Rng::from_seed(0)));
+        Some(mapped.chain(unmapped).collect())
+    }
+
     /// Picks a destination for one message. `None` keeps the published subject, which happens when
     /// the weights add up to less than 100.
     pub fn select(&self, published: &[u8], rng: &mut Rng) -> Option<Vec<u8>> {

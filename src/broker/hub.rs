@@ -5,11 +5,12 @@ use super::kind::ByKind;
 use super::links::remote_latency::SystemPublisher;
 use super::return_path::ReturnPath;
 use super::rounds::Rounds;
+use super::service::ClusterStreams;
 use crate::base::tasks::TaskScope;
 use crate::base::{Env, Rng};
 use crate::logging::Logger;
 use crate::model::ClientInfo;
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{OnceLock, Weak};
 
@@ -43,6 +44,8 @@ pub struct Hub {
     pub return_path: OnceLock<ReturnPath>,
     /// Publishes in the system account, if there is one.
     pub system: OnceLock<Weak<dyn SystemPublisher>>,
+    /// The streams of all servers, if JetStream is clustered.
+    pub cluster_streams: ArcSwapOption<Weak<dyn ClusterStreams>>,
     services: AtomicU64,
 }
 
@@ -97,6 +100,7 @@ impl Hub {
             other_clusters: ArcSwap::default(),
             return_path: OnceLock::new(),
             system: OnceLock::new(),
+            cluster_streams: ArcSwapOption::empty(),
             services: AtomicU64::new(SERVICE_IDS),
         }
     }
@@ -104,6 +108,12 @@ impl Hub {
     /// An id for the endpoint of a service.
     pub(super) fn next_service_id(&self) -> u64 {
         self.services.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// See [`ClusterStreams::acknowledge`].
+    pub fn cluster_acknowledges(&self, account: &str, to: &[u8]) -> bool {
+        let streams = self.cluster_streams.load().as_deref().and_then(Weak::upgrade);
+        streams.is_some_and(|streams| streams.acknowledge(account, to))
     }
 
     /// A random generator for one thread.

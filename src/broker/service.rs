@@ -46,6 +46,17 @@ pub trait Service: Send + Sync + fmt::Debug {
     fn takes_traces(&self) -> bool {
         false
     }
+
+    /// Whether the service is a stream that acknowledges messages on their reply subjects.
+    fn acknowledges(&self) -> bool {
+        false
+    }
+}
+
+/// The streams of a cluster. On other servers, their subscriptions look like those of clients.
+pub trait ClusterStreams: Send + Sync + fmt::Debug {
+    /// Whether a stream of `account` acknowledges messages to `to`.
+    fn acknowledge(&self, account: &str, to: &[u8]) -> bool;
 }
 
 /// Publishes from a timer, a task or a thread of the server, on behalf of the service of endpoint

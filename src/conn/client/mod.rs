@@ -4,6 +4,7 @@
 //! handshake.rs   from accept to the first byte of protocol: INFO, PROXY header, TLS
 //! session.rs     the reader: a turn reads, parses and delivers; owns what only it needs
 //! ops.rs         what each operation does
+//! replies.rs     which reply subjects the server responds on
 //! connect.rs     CONNECT: options, authentication, account
 //! callout.rs     authentication by auth callout
 //! member.rs      clients with a JWT
@@ -26,6 +27,7 @@ mod leaf;
 mod member;
 mod mqtt;
 mod ops;
+mod replies;
 mod session;
 mod snapshot;
 mod trace;

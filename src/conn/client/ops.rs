@@ -1,15 +1,17 @@
 //! Handles the operations of a client, except CONNECT.
 
+use super::replies::{Reply, without_reply};
 use super::session::{Caller, State};
 use crate::base::Mono;
 use crate::base::text::quote;
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::sublist::Collect;
-use crate::broker::{Batch, CloseReason, Publication, Subscription};
+use crate::broker::{Batch, CloseReason, Matched, Publication, Subscription};
 use crate::wire::parser::{Op, Pub, parse_size, split_args};
 use crate::wire::{headers, subject};
 use std::ops::ControlFlow;
+use std::rc::Rc;
 use std::sync::Arc;
 
 /// Queue group that only the server's own services may use.
@@ -66,9 +68,13 @@ impl Caller {
                 return;
             }
         };
-        if is_forbidden_reply(by, p) {
-            self.reply_denied(batch, p.reply);
-            return;
+        match self.check_reply(p, &result, by.now) {
+            Reply::Keep => {}
+            Reply::Remove => return self.publish_without_reply(state, batch, by, p, result),
+            Reply::Refuse => {
+                self.reply_denied(batch, p.reply);
+                return;
+            }
         }
         if state.verbose {
             self.ok(batch);
@@ -79,6 +85,21 @@ impl Caller {
         } else if !batch.deliver_now(by, p, result.clone(), data) {
             self.nobody_responds(batch, result.delivered_as(p.subject), p.reply);
         }
+    }
+
+    #[cold]
+    fn publish_without_reply(
+        &self,
+        state: &State,
+        batch: &mut Batch,
+        by: &Publisher<'_>,
+        p: &Publication<'_>,
+        result: Rc<Matched>,
+    ) {
+        if state.verbose {
+            self.ok(batch);
+        }
+        batch.deliver(by, &without_reply(p), result);
     }
 
     /// Reports a publish permissions violation; returns the error text.
@@ -422,27 +443,4 @@ impl Refused {
 
 fn is_separator(b: u8) -> bool {
     matches!(b, b' ' | b'\t' | b'\r' | b'\n')
-}
-
-/// Whether the reply subject is reserved, or would have the server's own services publish where the
-/// user has no rights.
-#[inline]
-pub(super) fn is_forbidden_reply(by: &Publisher<'_>, p: &Publication<'_>) -> bool {
-    let asks_server = || p.subject.starts_with(b"$JS.") || p.subject.starts_with(b"$SYS.");
-    !p.reply.is_empty()
-        && (is_reserved_reply(p.reply)
-            || by
-                .scope
-                .permissions
-                .is_some_and(|user| asks_server() && !user.can_get_response(p.reply)))
-}
-
-/// Whether only servers may use this reply subject.
-#[inline]
-fn is_reserved_reply(reply: &[u8]) -> bool {
-    const ACK: &[u8] = b"$JS.ACK.";
-    matches!(reply.first(), Some(b'_' | b'$'))
-        && (reply.starts_with(b"_R_.")
-            || reply.len() > ACK.len() && reply.starts_with(ACK)
-            || subject::is_gateway_reply(reply))
 }

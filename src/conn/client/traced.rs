@@ -1,6 +1,6 @@
 //! Message tracing for messages that clients publish.
 
-use super::ops::is_forbidden_reply;
+use super::replies::{Reply, without_reply};
 use super::session::{Caller, State};
 use crate::base::Mono;
 use crate::broker::batch::Publisher;
@@ -41,14 +41,16 @@ impl Caller {
             }
             Asked::Traced(trace) => trace,
         };
-        match batch.admit(by, p) {
+        match batch.admit(by, p).map(|result| (self.check_reply(p, &result, by.now), result)) {
             Err(result) => {
                 trace.refuse(&self.publish_denied(batch, result.delivered_as(p.subject)));
             }
-            Ok(_) if is_forbidden_reply(by, p) => {
+            Ok((Reply::Refuse, _)) => {
                 trace.refuse(&self.reply_denied(batch, p.reply));
             }
-            Ok(result) => {
+            Ok((reply, result)) => {
+                let bare = without_reply(p);
+                let p = if reply == Reply::Remove { &bare } else { p };
                 if state.verbose {
                     self.ok(batch);
                 }

@@ -55,6 +55,7 @@ use crate::broker::{Account, Arrival, Endpoint, Post, Posts, Service, Subscripti
 use crate::model::StorageType;
 use crate::raft::log::LogError;
 use crate::raft::wire::{Extension, PeerId, PeerState};
+use crate::wire::subject;
 use ask::Questions;
 use meta::Meta;
 use migration::Migrations;
@@ -169,6 +170,8 @@ impl Cluster {
         let service: Weak<dyn Service> = Arc::<Self>::downgrade(&cluster) as _;
         cluster.endpoint.get_or_init(|| service::endpoint(&ctx.hub, service));
         ctx.join(&cluster);
+        let streams: Weak<dyn service::ClusterStreams> = Arc::<Self>::downgrade(&cluster) as _;
+        ctx.hub.cluster_streams.store(Some(Arc::new(streams)));
         let known: Vec<_> = cluster.peers.all().into_iter().map(|(id, _)| id).collect();
         let expected = known.len().max(cluster.setting.expected).max(2);
         let size = u32::try_from(expected).unwrap_or(u32::MAX);
@@ -329,6 +332,16 @@ impl Cluster {
         if let Some(group) = self.group.get() {
             group.stop();
         }
+    }
+}
+
+impl service::ClusterStreams for Cluster {
+    fn acknowledge(&self, account: &str, to: &[u8]) -> bool {
+        let table = self.table();
+        let mut configs = table.of_account(account).map(|one| &one.stream.config);
+        configs.any(|config| {
+            !config.no_ack && config.subjects.iter().any(|own| subject::matches(to, own.as_bytes()))
+        })
     }
 }
 

@@ -157,6 +157,10 @@ impl Service for Stream {
     fn takes_traces(&self) -> bool {
         true
     }
+
+    fn acknowledges(&self) -> bool {
+        !self.config().no_ack
+    }
 }
 
 impl Stream {

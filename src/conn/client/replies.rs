@@ -1,0 +1,190 @@
+//! Keeps a client from using a reply subject to have the server publish where its user may not.
+//!
+//! Only the client's own server knows the user, so it decides before the message leaves.
+//! docs/operations.md, "Reply subjects", has the rules.
+
+use super::session::Caller;
+use crate::auth::permissions::Checker;
+use crate::base::Mono;
+use crate::broker::endpoint::flag;
+use crate::broker::sublist::Collect;
+use crate::broker::{Account, Endpoint, Matched, Publication, Subscription};
+use crate::config::accounts::{Import, ImportKind, ImportedSubjects};
+use crate::wire::subject;
+use smallvec::SmallVec;
+use std::sync::Arc;
+
+/// Prefixes of the requests that servers answer.
+const APIS: [&[u8]; 3] = [b"$JS.", b"$JSC.", b"$SYS."];
+/// Prefixes of key-value and object stores, which are streams wherever they are.
+const BUCKETS: [&[u8]; 2] = [b"$KV.", b"$O."];
+/// The end of a fast batch's reply subjects. They control the batch, so they cannot be dropped.
+const FAST_BATCH: &[u8] = b".$FI";
+/// Most service imports to follow for one message.
+const IMPORTS_MAX: usize = 64;
+
+/// What to do about the reply subject of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reply {
+    /// Deliver the message as it is.
+    Keep,
+    /// Deliver the message without it, so that a publisher that ignores acks loses nothing.
+    Remove,
+    /// Refuse the message.
+    Refuse,
+}
+
+/// Who responds to a message. Of several responders, the greatest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Responder {
+    /// Clients, if anybody. Their own permissions apply.
+    Clients,
+    Stream,
+    Api,
+}
+
+/// The subscribers of a subject.
+struct Subscribers<'a> {
+    caller: &'a Arc<Endpoint>,
+    has_caller: bool,
+    has_servers: bool,
+    services: SmallVec<[Arc<Endpoint>; 2]>,
+}
+
+impl Collect for Subscribers<'_> {
+    fn plain(&mut self, subs: &[Arc<Subscription>]) {
+        for sub in subs {
+            if std::ptr::eq(sub.endpoint().as_ptr(), Arc::as_ptr(self.caller)) {
+                self.has_caller = true;
+            } else if sub.kind().is_server() {
+                self.has_servers = true;
+            } else {
+                self.services.extend(sub.endpoint().upgrade().filter(|to| to.service().is_some()));
+            }
+        }
+    }
+
+    fn group(&mut self, subs: &[Arc<Subscription>]) {
+        self.plain(subs);
+    }
+}
+
+impl Caller {
+    /// Checks the reply subject of an admitted message.
+    #[inline]
+    pub(super) fn check_reply(&self, p: &Publication<'_>, result: &Matched, now: Mono) -> Reply {
+        if p.reply.is_empty() {
+            return Reply::Keep;
+        }
+        if is_reserved(p.reply) {
+            return Reply::Refuse;
+        }
+        match &self.permissions {
+            Some(user) if !self.may_get_response(user, p.reply) => {
+                self.check_foreign_reply(result.delivered_as(p.subject), p.reply, now)
+            }
+            _ => Reply::Keep,
+        }
+    }
+
+    /// Whether the server may publish to `reply` for this user.
+    fn may_get_response(&self, user: &Checker, reply: &[u8]) -> bool {
+        // Nearly all requests end here.
+        if reply.starts_with(b"_INBOX") && user.can_subscribe(reply, None) {
+            return true;
+        }
+        let allows = |to: &[u8]| user.can_publish(to) || user.can_be_inbox(to) && self.is_inbox(to);
+        match destinations(&self.account, reply) {
+            Some(mapped) => mapped.iter().all(|to| allows(to.as_slice())),
+            None => allows(reply),
+        }
+    }
+
+    /// Whether this connection subscribes to `reply`, and no stream or API does.
+    fn is_inbox(&self, reply: &[u8]) -> bool {
+        let found = self.subscribers(&self.account, reply);
+        found.has_caller
+            && self.responder(&self.account, reply, &found, &mut 0) == Responder::Clients
+    }
+
+    /// Checks a message to `to` whose reply subject the user has no rights to.
+    #[cold]
+    fn check_foreign_reply(&self, to: &[u8], reply: &[u8], now: Mono) -> Reply {
+        let found = self.subscribers(&self.account, to);
+        match self.responder(&self.account, to, &found, &mut 0) {
+            Responder::Clients => Reply::Keep,
+            Responder::Api => Reply::Refuse,
+            Responder::Stream if reply.ends_with(FAST_BATCH) => Reply::Refuse,
+            // A service with `allow_responses` may let the ack be its response.
+            Responder::Stream if self.endpoint.reply_allowed(reply, now) => Reply::Keep,
+            Responder::Stream => Reply::Remove,
+        }
+    }
+
+    fn subscribers(&self, account: &Account, to: &[u8]) -> Subscribers<'_> {
+        let (caller, services) = (&self.endpoint, SmallVec::new());
+        let mut found = Subscribers { caller, has_caller: false, has_servers: false, services };
+        account.sublist.collect(to, &mut found);
+        found
+    }
+
+    /// Who responds to the mapped subject `to`, whose subscribers are `found`. `followed` counts the
+    /// imports so far.
+    fn responder(
+        &self,
+        account: &Account,
+        to: &[u8],
+        found: &Subscribers<'_>,
+        followed: &mut usize,
+    ) -> Responder {
+        if *followed > IMPORTS_MAX || APIS.iter().any(|api| to.starts_with(api)) {
+            return Responder::Api;
+        }
+        let mut services = found.services.iter().filter_map(|one| one.service()?.upgrade());
+        let is_stream = BUCKETS.iter().any(|bucket| to.starts_with(bucket))
+            || services.any(|service| service.acknowledges())
+            || found.has_servers && self.hub.cluster_acknowledges(&account.name, to);
+        let mut responder = if is_stream { Responder::Stream } else { Responder::Clients };
+        if found.services.iter().any(|one| one.flags() & flag::RELAY != 0) {
+            for import in account.imports().iter() {
+                let Some((exporter, target)) = self.follow(import, to) else { continue };
+                *followed += 1;
+                for to in destinations(&exporter, &target).unwrap_or_else(|| vec![target]) {
+                    let found = self.subscribers(&exporter, &to);
+                    responder = responder.max(self.responder(&exporter, &to, &found, followed));
+                }
+            }
+        }
+        responder
+    }
+
+    /// The account and subject that `import` relays a request to, if it covers the subject `to`.
+    fn follow(&self, import: &Import, to: &[u8]) -> Option<(Arc<Account>, Vec<u8>)> {
+        let ImportKind::Service { .. } = import.kind else { return None };
+        let subjects = ImportedSubjects::new(import).ok()?;
+        if !subject::matches(to, subjects.here.as_bytes()) {
+            return None;
+        }
+        Some((self.ctx().accounts.get(&import.account)?, subjects.target(to)))
+    }
+}
+
+/// The subjects that the account's mappings may turn `to` into; `None` if none applies.
+fn destinations(account: &Account, to: &[u8]) -> Option<Vec<Vec<u8>>> {
+    account.mappings()?.destinations(to)
+}
+
+/// The message without its reply subject.
+pub(super) fn without_reply<'a>(p: &Publication<'a>) -> Publication<'a> {
+    Publication { reply: b"", canonical: false, ..*p }
+}
+
+/// Whether only servers may use this reply subject.
+#[inline]
+fn is_reserved(reply: &[u8]) -> bool {
+    const ACK: &[u8] = b"$JS.ACK.";
+    matches!(reply.first(), Some(b'_' | b'$'))
+        && (reply.starts_with(b"_R_.")
+            || reply.len() > ACK.len() && reply.starts_with(ACK)
+            || subject::is_gateway_reply(reply))
+}
