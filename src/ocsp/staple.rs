@@ -145,10 +145,7 @@ impl Staple {
                 self.tls.staple(response);
                 answer
             }
-            None => self.renew().await.map_err(|problem| {
-                let cert = self.name.clone();
-                StapleError::NoAnswer { cert, problem }
-            })?,
+            None => self.renew().await.or_else(|problem| self.inherited(problem))?,
         };
         if self.must_be_good && answer.status != Status::Good {
             return Err(StapleError::NotGood { cert: self.name.clone(), status: answer.status });
@@ -156,6 +153,18 @@ impl Staple {
         self.log.info(format_args!("OCSP Stapling enabled for {} connections", self.kind));
         self.report("Found", " at", &answer);
         Ok(answer)
+    }
+
+    /// Falls back on the staple from before a reload, if it is still valid. `problem` is why there
+    /// is no new one.
+    fn inherited(&self, problem: String) -> Result<Answer, StapleError> {
+        let error = StapleError::NoAnswer { cert: self.name.clone(), problem };
+        let answer = self.tls.stapled().and_then(|response| self.judge(&response).ok());
+        match answer {
+            Some(_) => self.log.warn(format_args!("The former OCSP staple stays: {error}")),
+            None => self.tls.unstaple(),
+        }
+        answer.ok_or(error)
     }
 
     /// Refreshes the staple periodically. Returns if the mode requires a good status and the

@@ -3,6 +3,7 @@
 use super::{Server, StartError};
 use crate::base::lock::{Mutex, Rank};
 use crate::config::Options;
+use crate::conn::Settings;
 use crate::ocsp::{Listener, Staple};
 use crate::tls::{ServerTls, TlsOptions};
 use tokio::sync::oneshot;
@@ -12,6 +13,19 @@ pub(crate) type Stapling = Mutex<Vec<oneshot::Sender<()>>>;
 
 pub(super) fn stapling() -> Stapling {
     Mutex::new(Rank::Leaf, Vec::new())
+}
+
+/// Passes the staples of the client listeners on to the settings of a reload.
+pub(super) fn inherit_staples(new: &Settings, former: &Settings) {
+    for pair in [
+        (&new.tls, &former.tls),
+        (&new.websocket.tls, &former.websocket.tls),
+        (&new.mqtt.tls, &former.mqtt.tls),
+    ] {
+        if let (Some(new), Some(former)) = pair {
+            new.inherit_staple(former);
+        }
+    }
 }
 
 impl Server {
@@ -66,10 +80,12 @@ impl Server {
     ) -> Result<(), StartError> {
         let (Some(block), Some(loaded)) = (block, loaded) else { return Ok(()) };
         let listener = Listener { kind, block, loaded };
-        let Some(staple) = Staple::wanted(&self.0.env, &self.0.log, &self.options(), listener)?
-        else {
-            return Ok(());
-        };
+        let wanted = Staple::wanted(&self.0.env, &self.0.log, &self.options(), listener);
+        if !matches!(wanted, Ok(Some(_))) {
+            // No task would renew a staple from before a reload.
+            loaded.unstaple();
+        }
+        let Some(staple) = wanted? else { return Ok(()) };
         let first = Box::pin(staple.start()).await?;
         let (keep, replaced) = oneshot::channel();
         self.0.stapling.lock().push(keep);

@@ -1,7 +1,7 @@
 //! Configuration reload, with clients staying connected.
 
 use super::start::ListenersTls;
-use super::{Server, StartError, accounts, start};
+use super::{Server, StartError, accounts, ocsp, start};
 use crate::broker::CloseReason;
 use crate::config::diff::ReloadError as DiffError;
 use crate::config::listener::ListenerKind;
@@ -138,6 +138,7 @@ impl Server {
         let options = settings.options.clone();
         // Nothing can fail from here on.
         self.apply(&options, accounts);
+        ocsp::inherit_staples(&settings, &running);
         ctx.settings.store(Arc::new(settings));
         ctx.info.store(Arc::new(info));
         self.follow(&running, &changes, new_log);

@@ -88,6 +88,26 @@ impl ServerTls {
             self.own.stapled.store(Some(Arc::new(stapled)));
         }
     }
+
+    /// The stapled OCSP response.
+    pub fn stapled(&self) -> Option<Vec<u8>> {
+        self.own.stapled.load_full().and_then(|key| key.ocsp.clone())
+    }
+
+    /// Removes the stapled response.
+    pub fn unstaple(&self) {
+        self.own.stapled.store(None);
+    }
+
+    /// Takes over the staple of `former` if the certificate is the same, so that handshakes during
+    /// a reload have one.
+    pub fn inherit_staple(&self, former: &Self) {
+        if let Some(response) = former.stapled()
+            && self.own_chain() == former.own_chain()
+        {
+            self.staple(response);
+        }
+    }
 }
 
 /// Whether a certificate demands OCSP stapling (RFC 7633).

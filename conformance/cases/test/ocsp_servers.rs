@@ -8,7 +8,7 @@ use crate::cases::server::accounts::enter;
 use crate::cases::sites::{self, next_json, with_system};
 use crate::cases::superclusters::{self, connections};
 use crate::kit::tls::TlsClient;
-use crate::kit::{Server, free_port};
+use crate::kit::{PATIENCE, Server, eventually, free_port};
 use data_encoding::BASE64;
 use serde_json::json;
 use std::time::Duration;
@@ -27,6 +27,7 @@ crate::cases! {
     wire varz_shows_every_tls_block => ["test/ocsp_peer_test.go::TestOCSPPeerMonitor", "server/monitor_test.go::TestMonitorConnzTLSCfg", "server/monitor_test.go::TestMonitorVarzTLSCertEndDate"],
     wire websocket_and_mqtt_are_stapled => [],
     wire requests_in_urls_and_statuses_in_words => ["server/certidp/ocsp_responder_test.go::TestEncodeOCSPRequest", "server/certidp/certidp_test.go::TestGetStatusAssertionStr"],
+    better staples_outlive_a_reload => "reload-staple",
 }
 
 /// A certificate of this machine that demands a staple.
@@ -324,5 +325,27 @@ async fn requests_in_urls_and_statuses_in_words(cx: Cx) {
         assert!(text.contains('%') && !text.contains(['+', '/', '=']), "{text}");
         let text = text.replace("%2B", "+").replace("%2F", "/").replace("%3D", "=");
         x509_ocsp::OcspRequest::from_der(&BASE64.decode(text.as_bytes()).unwrap()).unwrap();
+    }
+}
+
+async fn staples_outlive_a_reload(cx: Cx) {
+    let ca = Authority::new(cx.dir(), "ca").await;
+    let tls = tls(&ca, Some(&issue(&ca, Word::Good)), "");
+    for (link, path) in [(Link::Route, "/routez"), (Link::Gateway, "/gatewayz")] {
+        let config = link.block("A", None, &tls).await + &tls;
+        let server = start(&cx, &config).await;
+        ca.answer_so(|manner| manner.answers = false);
+        server.reload(&config).await;
+        ca.answer_so(|manner| manner.answers = true);
+        if cx.on_upstream() {
+            assert_eq!(stapled(&server).await, None);
+            continue;
+        }
+        assert_eq!(stapled(&server).await, Some(Word::Good));
+        // An upstream server only connects to a peer that shows a staple.
+        let upstream = Cx::new(cx.target().other().unwrap());
+        let joining = start(&upstream, &link.block("B", Some(&server), &tls).await).await;
+        let id = server.varz().await["server_id"].to_string();
+        eventually(PATIENCE, async || joining.json(path).await.to_string().contains(&id)).await;
     }
 }

@@ -80,6 +80,9 @@ impl Gateways {
             };
             remote.set_tls(tls, timeout);
         }
+        if let Some((new, former)) = tls.as_ref().zip(self.tls()) {
+            new.accepts.inherit_staple(&former.accepts);
+        }
         self.tls.store(tls.map(Arc::new));
         Ok(())
     }

@@ -87,6 +87,9 @@ impl Routes {
 
     /// Sets the TLS configuration for new routes; `None` disables TLS.
     pub fn set_tls(&self, tls: Option<PeerTls>) {
+        if let Some((new, former)) = tls.as_ref().zip(self.tls()) {
+            new.accepts.inherit_staple(&former.accepts);
+        }
         self.tls.store(tls.map(Arc::new));
     }
 
