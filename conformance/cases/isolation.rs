@@ -22,6 +22,7 @@ crate::cases! {
     wire reply_subjects_stay_in_the_import => [],
     better responses_obey_permissions => "foreign-reply",
     better acks_obey_permissions => "foreign-ack",
+    better acks_stay_in_the_import => "imported-ack",
     wire replies_that_stay_allowed => [],
     better answers_are_no_requests => "pull-into-api",
     wire bad_credentials_and_their_events => [],
@@ -561,6 +562,23 @@ async fn aim_acks(cx: &Cx, servers: &[&Server]) {
         }
         limited.raw.flush().await;
     }
+}
+
+async fn acks_stay_in_the_import(cx: Cx) {
+    let config = "jetstream { store_dir: '{dir}/js' }
+        accounts {
+            A { users: [{user: a, password: a}]
+                exports: [{stream: news}], imports: [{stream: {account: B, subject: 'acks.*'}}] }
+            B { users: [{user: b, password: b}], jetstream: enabled
+                exports: [{stream: 'acks.*'}], imports: [{stream: {account: A, subject: news}}] }
+        }";
+    let server = cx.server(config).await;
+    js_of(&server, "b").await.create("S", json!({"subjects": ["news"]})).await;
+    let mut b = subscribed(enter(&server, "b").await, &["private", "acks.*"]).await;
+    let mut a = subscribed(enter(&server, "a").await, &["acks.*"]).await;
+    a.send("PUB news private 0\r\n\r\nPUB news acks.1 0\r\n\r\n").await;
+    assert_eq!(a.read_msg().await.payload, ack("S", 2));
+    assert_eq!(b.read_msg().await.subject, if cx.on_upstream() { "private" } else { "acks.1" });
 }
 
 async fn replies_that_stay_allowed(cx: Cx) {
