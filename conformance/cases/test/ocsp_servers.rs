@@ -28,6 +28,9 @@ crate::cases! {
     wire websocket_and_mqtt_are_stapled => [],
     wire requests_in_urls_and_statuses_in_words => ["server/certidp/ocsp_responder_test.go::TestEncodeOCSPRequest", "server/certidp/certidp_test.go::TestGetStatusAssertionStr"],
     better staples_outlive_a_reload => "reload-staple",
+    cluster a_remote_with_a_certificate_without_status => ["TestOCSPSuperCluster"],
+    cluster gateways_connect_between_reloads => ["server/gateway_test.go::TestGatewayOCSPMissingPeerStapleIssue"],
+    cluster upstream_servers_that_do_not_staple => [],
 }
 
 /// A certificate of this machine that demands a staple.
@@ -347,5 +350,73 @@ async fn staples_outlive_a_reload(cx: Cx) {
         let joining = start(&upstream, &link.block("B", Some(&server), &tls).await).await;
         let id = server.varz().await["server_id"].to_string();
         eventually(PATIENCE, async || joining.json(path).await.to_string().contains(&id)).await;
+    }
+}
+
+/// D shows C a certificate that names no responder, so of D's gateways only that to A connects.
+async fn a_remote_with_a_certificate_without_status(cx: Cx) {
+    let ca = Authority::new(cx.dir(), "ca").await;
+    let good = tls(&ca, Some(&issue(&ca, Word::Good)), "");
+    let common = format!("ocsp {{ mode: always }}\nallow_non_tls: true\n{good}");
+    let in_a = Link::Gateway.block("A", None, &good).await + &common;
+    let a1 = start(&cx, &(Link::Route.block("A", None, &good).await + &in_a)).await;
+    let a2 = start(&cx, &(Link::Route.block("A", Some(&a1), &good).await + &in_a)).await;
+    all_talk(&[&a1, &a2]).await;
+    let c = start(&cx, &(Link::Gateway.block("C", Some(&a1), &good).await + &common)).await;
+    all_talk(&[&a1, &a2, &c]).await;
+    for server in [&a1, &a2, &c] {
+        assert_eq!(stapled(server).await, Some(Word::Good));
+    }
+    let bare = ca.issue("127.0.0.1", Extras { without_responder: true, ..Extras::default() });
+    let config = format!(
+        "gateway {{ name: D, listen: '127.0.0.1:-1'\n{good} gateways: [
+            {{ name: A, url: 'nats://127.0.0.1:{}'\n{good} }}
+            {{ name: C, url: 'nats://127.0.0.1:{}'\n{} }}
+        ] }}",
+        superclusters::port(&a1).await,
+        superclusters::port(&c).await,
+        tls(&ca, Some(&bare), "")
+    );
+    let d = start(&cx, &config).await;
+    c.log_line("OCSP Staple").await;
+    all_talk(&[&a1, &d]).await;
+    assert_eq!(connections(&d).await.0, 1);
+}
+
+async fn gateways_connect_between_reloads(cx: Cx) {
+    let ca = Authority::new(cx.dir(), "ca").await;
+    let certs = [(); 2].map(|()| issue(&ca, Word::Good));
+    let tls = tls(&ca, Some(&certs[0]), "");
+    let a = start(&cx, &Link::Gateway.block("A", None, &tls).await).await;
+    let b = start(&cx, &Link::Gateway.block("B", Some(&a), &tls).await).await;
+    all_talk(&[&a, &b]).await;
+    for (name, old, new) in [("C", 0, 1), ("D", 1, 0)] {
+        let joining = start(&cx, &Link::Gateway.block(name, Some(&a), &tls).await).await;
+        for server in [&a, &b] {
+            sites::amend(server, &files(&certs[old]), &files(&certs[new])).await;
+        }
+        all_talk(&[&a, &b, &joining]).await;
+        for server in [&a, &b, &joining] {
+            assert!(!server.log().contains("OCSP Staple"), "{}", server.log());
+        }
+    }
+}
+
+/// The advice of docs/operations.md for networks with both implementations.
+async fn upstream_servers_that_do_not_staple(cx: Cx) {
+    crate::exercises!("config_keys", "ocsp|mode");
+    let other = Cx::new(cx.target().other().unwrap());
+    let ca = Authority::new(cx.dir(), "ca").await;
+    let tls = tls(&ca, Some(&issue(&ca, Word::Good)), "");
+    let mode = |cx: &Cx| match cx.on_upstream() {
+        true => "ocsp { mode: never }",
+        false => "ocsp { mode: always }",
+    };
+    for link in [Link::Route, Link::Gateway] {
+        for (first, second) in [(&cx, &other), (&other, &cx)] {
+            let a = start(first, &(link.block("A", None, &tls).await + mode(first))).await;
+            let b = start(second, &(link.block("B", Some(&a), &tls).await + mode(second))).await;
+            all_talk(&[&a, &b]).await;
+        }
     }
 }
