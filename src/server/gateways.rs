@@ -96,15 +96,16 @@ impl Server {
         })
     }
 
-    /// Applies new certificates. Nothing else of the block can change in a running server.
+    /// Applies new certificates and the server's `write_deadline`. Nothing else of gateways can
+    /// change in a running server.
     pub(super) fn follow_gateways(&self, options: &Options) {
         let Some(gateways) = &self.0.ctx.gateways else { return };
         if let Err(e) = gateways.load_tls(&self.0.env, &options.gateway) {
             self.0.log.error(format_args!("The former TLS of gateways stays: {e}"));
         }
-        gateways
-            .all()
-            .iter()
-            .for_each(|gateway| gateway.check_pinned(options.gateway.tls.as_ref()));
+        for gateway in gateways.all() {
+            gateway.check_pinned(options.gateway.tls.as_ref());
+            gateway.limit_output(ListenerKind::Gateway);
+        }
     }
 }

@@ -107,6 +107,7 @@ impl Server {
         for leaf in self.0.ctx.leafs.iter().flat_map(|leafs| leafs.all()) {
             leaf.follow(&options.leafnode);
             leaf.follow_compression(&before.leafnode);
+            leaf.limit_output(ListenerKind::Leafnode);
             leaf.follow_mappings();
             leaf.review();
         }

@@ -96,7 +96,10 @@ impl Server {
             Ok(info) => routes.introduce(info),
             Err(e) => self.0.log.error(format_args!("{e}")),
         }
-        routes.all().iter().for_each(|route| route.check_pinned(tls));
+        for route in routes.all() {
+            route.check_pinned(tls);
+            route.limit_output(ListenerKind::Route);
+        }
         self.0.ctx.change_pools(&before.cluster, &options.cluster);
         self.0.ctx.change_routes(&before.routes, options);
         if before.cluster.compression != options.cluster.compression {

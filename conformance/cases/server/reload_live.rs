@@ -1,7 +1,9 @@
 //! Reloaded options take effect on connections that were there before.
 
 use super::accounts::{Asker, enter};
+use super::client::slow::flood;
 use crate::Cx;
+use crate::cases::peers::{CLUSTER, leaf, route, settle};
 use crate::cases::sites::{amend, next_json, subscribed, with_system};
 use crate::kit::tls::{Authority, Identity};
 use crate::kit::{PATIENCE, eventually, free_port};
@@ -14,6 +16,7 @@ crate::cases! {
     wire tags_traces_and_default_permissions => [],
     wire a_broken_certificate_of_any_block_changes_nothing => [],
     cluster mappings_beside_jetstream => ["TestConfigReloadGlobalAccountWithMappingAndJetStream"],
+    better write_deadline => "reload-write-deadline",
 }
 
 async fn pings(cx: Cx) {
@@ -149,5 +152,26 @@ async fn mappings_beside_jetstream(cx: Cx) {
         [&next_json(&mut sys.raw).await["data"], &servers[0].json("/raftz?group=_meta_").await]
     {
         assert_eq!(raftz["$SYS"]["_meta_"]["size"], 3, "{raftz}");
+    }
+}
+
+async fn write_deadline(cx: Cx) {
+    crate::exercises!("config_keys", "top|write_deadline");
+    let config =
+        format!("{CLUSTER}leafnodes {{ listen: '127.0.0.1:-1' }}\nwrite_deadline: '700ms'");
+    for interest in ["SUB foo 1", "RS+ $G foo", "LS+ foo"] {
+        let server = cx.server(&config).await;
+        server.allow_errors("Error ");
+        let mut stalled = match interest {
+            "SUB foo 1" => server.raw_connected().await,
+            "LS+ foo" => leaf(&server, json!({"name": "leaf"})).await,
+            _ => route(&server, "other").await,
+        };
+        stalled.send(format!("{interest}\r\n")).await;
+        settle(&mut stalled).await;
+        amend(&server, "700ms", "300ms").await;
+        flood(&server).await;
+        let line = server.log_line("WriteDeadline of").await;
+        assert!(line.contains(if cx.on_upstream() { "700ms" } else { "300ms" }), "{line}");
     }
 }
