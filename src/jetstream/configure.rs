@@ -13,7 +13,24 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
+/// A leading dot marks a stream that a server had begun to create, restore or delete.
+fn is_leftover(dir: &Path) -> bool {
+    dir.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
+}
+
 impl JsAccount {
+    /// Removes the unfinished stream folders that a crash left. Blocks.
+    pub(super) fn remove_leftovers(&self) {
+        let (fs, log) = (self.ctx.hub.env.fs(), &self.ctx.hub.log);
+        for dir in fs.read_dir(&self.dir()).unwrap_or_default() {
+            if is_leftover(&dir)
+                && let Err(e) = fs.remove_dir_all(&dir)
+            {
+                log.warn(format_args!("{} cannot be removed: {e}", dir.display()));
+            }
+        }
+    }
+
     /// Opens the streams that are on disk. Blocks.
     pub(super) fn recover(self: &Arc<Self>) {
         let (log, account) = (&self.ctx.hub.log, &self.account.name);
@@ -25,7 +42,7 @@ impl JsAccount {
                 return;
             }
         };
-        for dir in found {
+        for dir in found.into_iter().filter(|dir| !is_leftover(dir)) {
             if let Err(problem) = self.recover_stream(&dir) {
                 let name = dir.file_name().unwrap_or_default().to_string_lossy();
                 log.warn(format_args!("  Error recreating stream {name:?}: {problem}"));
@@ -34,10 +51,6 @@ impl JsAccount {
     }
 
     fn recover_stream(self: &Arc<Self>, dir: &Path) -> Result<(), String> {
-        if dir.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".")) {
-            // A leading dot marks a stream that upstream had begun to delete.
-            return self.ctx.hub.env.fs().remove_dir_all(dir).map_err(|e| e.to_string());
-        }
         if let Some(offline) = Offline::look(self, dir) {
             let (account, name) = (&self.account.name, &offline.config.name);
             let reason = &offline.reason;

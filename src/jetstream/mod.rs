@@ -76,6 +76,7 @@ impl JetStream {
     /// Enables JetStream for an account, and opens its streams from disk. Blocks.
     pub fn enable(&self, account: &Arc<Account>, limits: AccountJetStream) -> Arc<JsAccount> {
         let enabled = JsAccount::new(&self.ctx, account, limits);
+        enabled.remove_leftovers();
         self.accounts.lock().insert(account.name.clone(), enabled.clone());
         drop(self.others.lock().remove(&account.name));
         match self.ctx.cluster() {

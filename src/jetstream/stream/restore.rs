@@ -91,7 +91,12 @@ impl JsAccount {
             message: ctx.max_payload.load(Ordering::Relaxed) as u64,
             stream: self.room(config),
         };
-        restore::restore(place, &info, limits, now_ns, input)?;
+        restore::restore(place, &info, limits, now_ns, input).map_err(|e| {
+            match self.stream(&config.name) {
+                Ok(_) => Failure::Taken(errors::STREAM_NAME_EXIST_RESTORE_FAILED),
+                Err(_) => Failure::Restore(e),
+            }
+        })?;
         let stream = match config.storage {
             StorageType::File => Stream::recover(self, &dir).map_err(Failure::Recover)?,
             StorageType::Memory => Stream::load(self, &dir, config)?,

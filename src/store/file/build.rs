@@ -123,6 +123,25 @@ impl<'a> Builder<'a> {
     /// If the directory exists already ([`ErrorKind::AlreadyExists`]), or the system reports an
     /// error.
     pub fn new(place: Place<'a>, info: &'a FileStreamInfo) -> Result<Self, BuildError> {
+        Self::staged_as(place, info, "load")
+    }
+
+    /// Like [`Builder::new`], with a staging directory that no other builder uses. While an archive
+    /// arrives, clients may create or restore the same stream; the first to finish gets the name.
+    pub(super) fn for_restore(
+        place: Place<'a>,
+        info: &'a FileStreamInfo,
+    ) -> Result<Self, BuildError> {
+        let mut id = [0_u8; 8];
+        (place.entropy)(&mut id);
+        Self::staged_as(place, info, &format!("restore-{:x}", u64::from_le_bytes(id)))
+    }
+
+    fn staged_as(
+        place: Place<'a>,
+        info: &'a FileStreamInfo,
+        what: &str,
+    ) -> Result<Self, BuildError> {
         let dir = place.dir;
         match place.fs.metadata(dir) {
             Ok(_) => return Err(io_error(dir)(ErrorKind::AlreadyExists.into())),
@@ -130,7 +149,7 @@ impl<'a> Builder<'a> {
             Err(e) => return Err(io_error(dir)(e)),
         }
         let name = &info.config.name;
-        let aside = layout::beside(dir, "load");
+        let aside = layout::beside(dir, what);
         match place.fs.remove_dir_all(&aside) {
             Err(e) if e.kind() != ErrorKind::NotFound => return Err(io_error(&aside)(e)),
             _ => {}

@@ -193,7 +193,7 @@ fn entries<R: BufRead>(
         return Err(RestoreError::StreamTooLarge);
     }
     let Place { fs, dir, keys, entropy } = place;
-    let mut builder = Builder::new(Place { fs, dir, keys, entropy }, info)?;
+    let mut builder = Builder::for_restore(Place { fs, dir, keys, entropy }, info)?;
     let mut consumers = BTreeMap::new();
     for _ in 0..state.consumer_count {
         let entry = archive.next_entry()?.ok_or(RestoreError::Truncated)?;
@@ -355,7 +355,7 @@ fn files<R: Read>(
     let info =
         FileStreamInfo { created: created.unwrap_or(info.created), config: info.config.clone() };
     let Place { fs, dir, keys, entropy } = place;
-    let mut builder = Builder::new(Place { fs, dir, keys, entropy }, &info)?;
+    let mut builder = Builder::for_restore(Place { fs, dir, keys, entropy }, &info)?;
     let mut consumers: BTreeMap<String, ConsumerFiles> = BTreeMap::new();
     let mut seen = BTreeSet::new();
     let mut bytes = 0_u64;

@@ -26,6 +26,7 @@ crate::cases! {
     ],
     wire consumers_take_their_first_ack => [],
     wire not_onto_subjects_that_were_taken_meanwhile => [],
+    wire two_at_once_do_not_mix => [],
     wire run_no_schedule_meanwhile => ["TestJetStreamRestoreV2DefersSchedulesUntilReady"],
     wire as_large_as_the_account_allows => ["TestJetStreamSnapshotV2RestoreAtAccountReservationLimit"],
     wire keep_what_has_expired_used_up => ["TestJetStreamRestoreSkipsExpiredLastSeq"],
@@ -145,6 +146,33 @@ async fn not_onto_subjects_that_were_taken_meanwhile(cx: Cx) {
     }
     assert!(answer.contains("subjects overlap"), "{answer}");
     assert_eq!(js.ask("STREAM.NAMES", Value::Null).await["streams"], json!(["X"]));
+}
+
+async fn two_at_once_do_not_mix(cx: Cx) {
+    crate::exercises!("gap_areas", "4.7");
+    let server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    // With this limit, the messages fill three blocks.
+    let config = json!({"name": "S", "storage": "file", "max_bytes": 100_000});
+    let state = json!({"messages": 80, "first_seq": 1, "last_seq": 80});
+    let mut entries = vec![document("state.json", &state)];
+    entries.extend((1..=80).map(|seq| message(seq, "S", "", &"x".repeat(1000))));
+    let first = Restoring::begin(&server, config.clone()).await;
+    let second = Restoring::begin(&server, config).await;
+    let [most, rest] = archive(entries.clone(), 70);
+    let [little, _] = archive(entries, 2);
+    assert_eq!(first.send(most).await, "");
+    // Upstream answers a chunk before it has created the stream.
+    eventually(PATIENCE, async || {
+        !cx.on_upstream() || js.try_ask("STREAM.INFO.S", Value::Null).await["error"].is_null()
+    })
+    .await;
+    second.send(little).await;
+    assert_eq!(first.send(rest).await, "");
+    first.end().await;
+    assert_eq!(js.extent("S").await, [80, 1, 80]);
+    let answer = second.send(Vec::new()).await;
+    assert!(answer.contains("10130"), "{answer}");
 }
 
 async fn take_nothing_else_meanwhile(cx: Cx) {
