@@ -75,6 +75,7 @@ impl Gateways {
         let usual = tls.as_ref().map(|tls| tls.connects.clone());
         for remote in self.remotes() {
             let (tls, timeout) = match own.remove(remote.name.as_str()) {
+                Some((tls, timeout)) if timeout.is_zero() => (Some(tls), options.tls_timeout),
                 Some((tls, timeout)) => (Some(tls), timeout),
                 None => (usual.clone(), options.tls_timeout),
             };

@@ -1,6 +1,7 @@
 //! TLS between clusters.
 
 use crate::Cx;
+use crate::cases::leafs::Relay;
 use crate::cases::superclusters::{connected, connections, gateway, port};
 use crate::kit::tls::{Authority, Identity};
 use crate::kit::{Server, free_port, never};
@@ -16,6 +17,7 @@ crate::cases! {
     cluster a_reload_brings_certificates => ["TestGatewayTLSConfigReload", "TestGatewayTLSConfigReloadForRemote"],
     cluster a_reload_counts_for_learned_clusters => ["TestGatewayTLSConfigReloadForImplicitRemote"],
     cluster pinned_certificates => ["TestGatewayTLSPinnedCertsReloadDisconnectsPeers"],
+    cluster a_remote_without_a_timeout_has_the_gateways => [],
 }
 
 /// A `tls` block with a certificate for these names. It trusts `ca`.
@@ -186,4 +188,21 @@ async fn pinned_certificates(cx: Cx) {
             connected(server, 1, 1).await;
         }
     }
+}
+
+async fn a_remote_without_a_timeout_has_the_gateways(cx: Cx) {
+    crate::exercises!("config_keys", "gateway.gateways[].tls|timeout");
+    let authority = Authority::new(cx.dir(), "ca");
+    let block = tls(&authority, &authority, &["127.0.0.1"], "");
+    let b = start(&cx, &gateway("B", &[], &block)).await;
+    let relay = Relay::to(port(&b).await).await;
+    relay.set_rtt(Duration::from_millis(50));
+    let config = format!(
+        "gateway {{ name: A, listen: '127.0.0.1:-1', {block}
+            gateways: [{{ name: B, url: 'nats://127.0.0.1:{}', {} }}] }}",
+        relay.port,
+        block.replace("timeout: 5,", "")
+    );
+    let a = start(&cx, &config).await;
+    connected(&a, 1, 1).await;
 }
