@@ -449,7 +449,7 @@ impl RemoteLeaf {
         let urls: Vec<String> = self
             .urls
             .iter()
-            .map(|url| quote(&if redacted { url.redacted() } else { url.with_secrets() }))
+            .map(|url| quote(&if redacted { url.without_secrets() } else { url.with_secrets() }))
             .collect();
         let account = match self.local_account.as_str() {
             "" => "$G",
@@ -499,7 +499,7 @@ impl RemoteLeaf {
                 "proxy is configured but remote URL {} requires TLS and no TLS configuration is \
                  provided. When using proxy with TLS endpoints, ensure TLS is properly configured \
                  for the leafnode remote",
-                url.with_secrets()
+                url.without_secrets()
             ));
         }
         Ok(())

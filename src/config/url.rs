@@ -81,6 +81,16 @@ impl Url {
         self.text(self.password.as_ref().map(|_| "xxxxx"))
     }
 
+    /// Like [`Url::redacted`], and also hides a user name without a password, which may be a token.
+    pub fn without_secrets(&self) -> String {
+        match (&self.username, &self.password) {
+            (Some(_), None) => {
+                Self { username: Some("xxxxx".to_owned()), ..self.clone() }.text(None)
+            }
+            _ => self.redacted(),
+        }
+    }
+
     /// The URL including its password.
     pub fn with_secrets(&self) -> String {
         self.text(self.password.as_deref())

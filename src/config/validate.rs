@@ -253,7 +253,7 @@ impl Options {
             let count = remote.urls.iter().filter(|url| url.is_websocket()).count();
             if count != 0 && count != remote.urls.len() {
                 let urls: Vec<String> =
-                    remote.urls.iter().map(|url| quote(&url.redacted())).collect();
+                    remote.urls.iter().map(|url| quote(&url.without_secrets())).collect();
                 return Err(format!(
                     "remote leaf node configuration cannot have a mix of websocket and \
                      non-websocket urls: [{}]",

@@ -30,7 +30,7 @@ impl Web {
 
     pub(super) async fn fetch(&self, env: &Env, name: &str) -> Result<String, FetchError> {
         let failed = |problem: String| {
-            let url = format!("{}{name}", self.url.redacted());
+            let url = format!("{}{name}", self.url.without_secrets());
             FetchError::Web { url, problem }
         };
         let request =

@@ -2,11 +2,12 @@
 
 use crate::Cx;
 use crate::cases::leafs::{hub, joined, leafs, url};
-use crate::kit::{PATIENCE, eventually};
+use crate::kit::{PATIENCE, eventually, free_port};
 
 crate::cases! {
     "server/reload_test.go",
     cluster each_kind_of_difference => ["TestConfigReloadGetLeafNodeOptionsChanges"],
+    better secrets_in_urls => "secrets-in-traces",
 }
 
 async fn each_kind_of_difference(cx: Cx) {
@@ -52,4 +53,21 @@ async fn each_kind_of_difference(cx: Cx) {
         })
         .await;
     }
+}
+
+async fn secrets_in_urls(cx: Cx) {
+    let host = format!("127.0.0.1:{}", free_port());
+    let config = |start: &str, more: &str| {
+        format!("leafnodes {{ remotes: [{{url: '{start}@{host}', {more}}}] }}")
+    };
+    let node = cx.server(&config("nats://s3cr3t", "hub: false")).await;
+    node.allow_errors("Error ");
+    node.allow_errors("Failed to reload");
+    let proxy = format!("proxy {{ url: 'http://{host}' }}");
+    for refused in [config("nats://s3cr3t", "hub: true"), config("wss://u:s3cr3t", &proxy)] {
+        let line = node.reload_refused(&refused).await;
+        assert_eq!(line.contains("s3cr3t"), cx.on_upstream(), "{line}");
+    }
+    node.reload(&config("nats://s3cr3t", "disabled: true")).await;
+    assert_eq!(node.log().contains("s3cr3t"), cx.on_upstream());
 }
