@@ -18,6 +18,9 @@ pub trait Event: Serialize {
     /// Its type, after `io.nats.jetstream.`.
     const TYPE: &'static str;
 
+    /// Whether the system account gets a copy that names the event's account.
+    const COPIED_TO_SYSTEM: bool = false;
+
     /// The subject after `$JS.EVENT.`.
     fn subject(&self) -> String;
 }
@@ -28,6 +31,8 @@ struct Envelope<'a, T> {
     r#type: String,
     id: String,
     timestamp: Time,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    account: &'a str,
     #[serde(flatten)]
     event: &'a T,
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -35,20 +40,28 @@ struct Envelope<'a, T> {
 }
 
 /// Adds an event for an account's subscribers to `posts`.
-pub fn publish(ctx: &Context, account: &Arc<Account>, posts: &mut Posts, event: &impl Event) {
+pub fn publish<E: Event>(ctx: &Context, account: &Arc<Account>, posts: &mut Posts, event: &E) {
     let subject = format!("$JS.EVENT.{}", event.subject());
-    if !account.has_interest(subject.as_bytes()) {
-        return;
+    let mut post = |account: &Arc<Account>, named: &str| {
+        if !account.has_interest(subject.as_bytes()) {
+            return;
+        }
+        let text = encode(ctx, named, event);
+        posts.post(&Post {
+            account,
+            to: subject.as_bytes(),
+            subject: subject.as_bytes(),
+            reply: b"",
+            headers: b"",
+            payload: &text,
+        });
+    };
+    post(account, "");
+    if E::COPIED_TO_SYSTEM
+        && let Some(system) = &ctx.system
+    {
+        post(system, &account.name);
     }
-    let text = encode(ctx, event);
-    posts.post(&Post {
-        account,
-        to: subject.as_bytes(),
-        subject: subject.as_bytes(),
-        reply: b"",
-        headers: b"",
-        payload: &text,
-    });
 }
 
 /// Like [`publish`], but delivers the event before returning, and may block. Do not call it from
@@ -59,11 +72,12 @@ pub fn tell(account: &JsAccount, event: &impl Event) {
     });
 }
 
-fn encode<E: Event>(ctx: &Context, event: &E) -> Vec<u8> {
+fn encode<E: Event>(ctx: &Context, account: &str, event: &E) -> Vec<u8> {
     json::compact(&Envelope {
         r#type: format!("io.nats.jetstream.{}", E::TYPE),
         id: unique_id(&mut ctx.hub.rng()),
         timestamp: Time::from_unix_ns(ctx.now_ns()),
+        account,
         event,
         domain: &ctx.options.load().domain,
     })
@@ -156,6 +170,7 @@ pub struct StreamLeader<'a> {
 
 impl Event for StreamLeader<'_> {
     const TYPE: &'static str = "advisory.v1.stream_leader_elected";
+    const COPIED_TO_SYSTEM: bool = true;
 
     fn subject(&self) -> String {
         format!("ADVISORY.STREAM.LEADER_ELECTED.{}", self.stream)
@@ -173,6 +188,7 @@ pub struct StreamQuorumLost<'a> {
 
 impl Event for StreamQuorumLost<'_> {
     const TYPE: &'static str = "advisory.v1.stream_quorum_lost";
+    const COPIED_TO_SYSTEM: bool = true;
 
     fn subject(&self) -> String {
         format!("ADVISORY.STREAM.QUORUM_LOST.{}", self.stream)
@@ -194,6 +210,7 @@ pub struct ConsumerLeader<'a> {
 
 impl Event for ConsumerLeader<'_> {
     const TYPE: &'static str = "advisory.v1.consumer_leader_elected";
+    const COPIED_TO_SYSTEM: bool = true;
 
     fn subject(&self) -> String {
         format!("ADVISORY.CONSUMER.LEADER_ELECTED.{}.{}", self.stream, self.consumer)

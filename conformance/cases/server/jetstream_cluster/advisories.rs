@@ -1,8 +1,9 @@
 //! What a cluster tells of its streams and consumers, and what it does not tell again.
 
-use super::cluster::cluster;
+use super::cluster::{ELECTION, cluster};
 use super::js::{next_json, stream, take};
 use crate::Cx;
+use crate::cases::sites::settle;
 use futures_util::StreamExt;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -14,6 +15,7 @@ crate::cases! {
     cluster of_changes => ["TestJetStreamClusterStreamAdvisories": "making, changing and deleting a stream, and its leader", "TestJetStreamClusterR1ConsumerAdvisory": "consumers with one copy are told of, too", "server/jetstream_cluster_1_test.go::TestJetStreamClusterCreateResponseAdvisoriesHaveSubject": "each request to the API, with its subject"],
     cluster none_for_restarts => ["TestJetStreamClusterNoRestartAdvisories"],
     cluster pauses => ["server/jetstream_cluster_4_test.go::TestJetStreamClusterConsumerPauseAdvisories": "each pause and its end are told once, but not a new leader", "server/jetstream_cluster_4_test.go::TestJetStreamClusterConsumerPauseViaEndpoint": "nothing is delivered until the pause ends", "server/jetstream_cluster_4_test.go::TestJetStreamClusterConsumerPauseResumeViaEndpoint": "INFO tells of the pause until it is taken back", "server/jetstream_cluster_4_test.go::TestJetStreamClusterConsumerPauseTimerFollowsLeader": "a pause ends in time under another leader", "server/jetstream_cluster_4_test.go::TestJetStreamClusterConsumerPauseHeartbeats": "a paused consumer sends its heartbeats"],
+    cluster the_system_account_gets_copies => [],
 }
 
 async fn of_changes(cx: Cx) {
@@ -152,4 +154,43 @@ async fn pauses(cx: Cx) {
     }
     let more = tokio::time::timeout(Duration::from_millis(50), told.next()).await;
     assert!(more.is_err(), "{more:?}");
+}
+
+async fn the_system_account_gets_copies(cx: Cx) {
+    crate::exercises!(
+        "events",
+        "$JS.EVENT.ADVISORY.STREAM.LEADER_ELECTED.<stream>",
+        "$JS.EVENT.ADVISORY.STREAM.QUORUM_LOST.<stream>",
+        "$JS.EVENT.ADVISORY.CONSUMER.LEADER_ELECTED.<stream>.<consumer>",
+        "$JS.EVENT.ADVISORY.CONSUMER.QUORUM_LOST.<stream>.<consumer>"
+    );
+    let mut cluster = cluster(&cx, 3).await;
+    let (js, sys) = (cluster.js(0).await, cluster.sys(0).await);
+    let mut copies = sys.subscribe("$JS.EVENT.ADVISORY.*.*.>").await;
+    settle(&[0, 1, 2].map(|at| cluster.server(at)), "sys").await;
+    let mut expect = async |kinds: &[&str]| {
+        let mut missing = kinds.to_vec();
+        while !missing.is_empty() {
+            let copy = tokio::time::timeout(ELECTION, copies.next()).await;
+            let copy = copy.unwrap_or_else(|_| panic!("no {missing:?}")).unwrap();
+            let advisory: Value = serde_json::from_slice(&copy.payload).unwrap();
+            assert_eq!((&advisory["account"], &advisory["stream"]), (&json!("$G"), &json!("S")));
+            missing.retain(|kind| !copy.subject.as_str().contains(*kind));
+        }
+    };
+    js.stream("S", 3, json!({"allow_atomic": true})).await;
+    js.consumer("S", "C", json!({})).await;
+    expect(&["STREAM.LEADER_ELECTED", "CONSUMER.LEADER_ELECTED"]).await;
+    js.publish_at_last("S", "").await;
+    let mut publisher = cluster.server(0).raw().await;
+    publisher.connect(json!({"verbose": false, "headers": true})).await;
+    for sequence in [1, 3] {
+        let block =
+            format!("NATS/1.0\r\nNats-Batch-Id: b\r\nNats-Batch-Sequence: {sequence}\r\n\r\n");
+        publisher.send(format!("HPUB S {0} {0}\r\n{block}\r\n", block.len())).await;
+    }
+    expect(&["STREAM.BATCH_ABANDONED"]).await;
+    cluster.kill(1);
+    cluster.kill(2);
+    expect(&["STREAM.QUORUM_LOST", "CONSUMER.QUORUM_LOST"]).await;
 }

@@ -114,6 +114,7 @@ struct QuorumLost<'a> {
 
 impl events::Event for QuorumLost<'_> {
     const TYPE: &'static str = "advisory.v1.consumer_quorum_lost";
+    const COPIED_TO_SYSTEM: bool = true;
 
     fn subject(&self) -> String {
         format!("ADVISORY.CONSUMER.QUORUM_LOST.{}.{}", self.stream, self.consumer)

@@ -14,6 +14,7 @@ struct BatchAbandoned<'a> {
 
 impl Event for BatchAbandoned<'_> {
     const TYPE: &'static str = "advisory.v1.stream_batch_abandoned";
+    const COPIED_TO_SYSTEM: bool = true;
 
     fn subject(&self) -> String {
         format!("ADVISORY.STREAM.BATCH_ABANDONED.{}", self.stream)
