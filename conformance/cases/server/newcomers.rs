@@ -1,12 +1,18 @@
-//! What a server publishes when it hears of new servers.
+//! What a server publishes when it hears of new servers, and when it forgets them.
 
 use crate::Cx;
 use crate::cases::traffic::log_in;
+use nats_server::Server;
+use nats_server::base::Env;
+use nats_server::config::{Command, parse_args};
 use serde_json::{Value, json};
+use std::path::Path;
+use std::time::Duration;
 
 crate::cases! {
     "server/events_test.go",
     wire new_servers_share_a_greeting => [],
+    library a_silent_servers_connections_stop_counting => ["TestSystemAccountConnectionLimitsServerShutdownForced"],
 }
 
 async fn new_servers_share_a_greeting(cx: Cx) {
@@ -31,4 +37,48 @@ async fn new_servers_share_a_greeting(cx: Cx) {
         }
     }
     panic!("the server greets each new server apart");
+}
+
+/// Logs in to a simulated server and sends `lines`. Returns all up to the PONG or the end.
+async fn visit(env: &Env, user: &str, lines: &str) -> String {
+    let stream = env.net().connect("127.0.0.1", 4222).await.unwrap();
+    let login = json!({"verbose": false, "user": user, "pass": user});
+    stream.write_all(format!("CONNECT {login}\r\n{lines}PING\r\n").as_bytes()).await.unwrap();
+    let (mut seen, mut chunk) = (String::new(), [0; 1024]);
+    while !seen.contains("PONG\r\n") {
+        let Ok(len @ 1..) = stream.read(&mut chunk).await else { break };
+        seen.push_str(&String::from_utf8_lossy(&chunk[..len]));
+    }
+    seen
+}
+
+/// On simulated time, since a server is only forgotten after minutes.
+fn a_silent_servers_connections_stop_counting() {
+    let config = "port: 4222, cluster { name: C, port: 6222 }, system_account: S
+        accounts {
+            S { users: [{user: s, password: s}] }
+            A { users: [{user: a, password: a}], limits { max_connections: 2 } }
+        }";
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .start_paused(true)
+        .build()
+        .unwrap();
+    runtime.block_on(async {
+        let env = Env::simulated(1);
+        env.fs().write(Path::new("/server.conf"), config.as_bytes(), 0o644).unwrap();
+        let command = parse_args(&env, &["-c".to_owned(), "/server.conf".to_owned()]);
+        let Ok(Command::Run { mut options, .. }) = command else { panic!("{command:?}") };
+        options.no_log = true;
+        let server = Box::pin(Server::start_in(env.clone(), *options)).await.unwrap();
+        let event = json!({"server": {"id": "other"}, "acc": "A", "conns": 2}).to_string();
+        let last = format!("PUB $SYS.SERVER.ACCOUNT.A.CONNS {}\r\n{event}\r\n", event.len());
+        visit(&env, "s", &last).await;
+        for answer in ["maximum account active connections exceeded", "PONG\r\n"] {
+            env.clock().sleep(Duration::from_secs(100)).await;
+            let seen = visit(&env, "a", "").await;
+            assert!(seen.contains(answer), "{seen}");
+        }
+        server.shutdown().await;
+    });
 }

@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use nats_server::base::Env;
 use nats_server::config::{Command, parse_args};
 use nats_server::{InProcess, Options, Server};
@@ -21,6 +22,7 @@ crate::cases! {
     library users_confined_to_it => ["TestInProcessAllowedConnectionType"],
     library without_a_listener => [],
     library claims_confine_users_to_it => ["TestInProcessAllowedConnectionType"],
+    library it_runs_until_it_is_shut_down => ["server/service_test.go::TestRun"],
 }
 
 /// What this configuration says.
@@ -183,5 +185,16 @@ fn claims_confine_users_to_it() {
             let options = user.options(&info(&mut there).await);
             assert_eq!(greet(&mut there, options).await == "PONG\r\n", !inside);
         }
+    });
+}
+
+fn it_runs_until_it_is_shut_down() {
+    with_server(configured(""), async |server| {
+        let mut ended = std::pin::pin!(server.wait_for_shutdown());
+        let stream = tokio::net::TcpStream::connect(server.client_addr().unwrap()).await.unwrap();
+        info(&mut BufReader::new(stream)).await;
+        assert!(ended.as_mut().now_or_never().is_none());
+        server.shutdown().await;
+        tokio::time::timeout(crate::kit::PATIENCE, ended).await.expect("it ends");
     });
 }

@@ -1,9 +1,9 @@
 //! What each server of a cluster tells about itself.
 
-use super::cluster::{ELECTION, cluster};
+use super::cluster::{ELECTION, SYS, cluster};
 use super::js::{followers_of, named};
 use crate::Cx;
-use crate::kit::eventually;
+use crate::kit::{eventually, free_port};
 use serde_json::{Value, json};
 
 crate::cases! {
@@ -11,6 +11,8 @@ crate::cases! {
     cluster leaders_and_groups => ["TestJetStreamClusterJszRaftLeaderReporting": "each server counts what it leads", "server/jetstream_cluster_3_test.go::TestJetStreamClusterMetaReplicasInJsz": "each server lists the others of the cluster", "TestJetStreamClusterInfoRaftGroup": "INFO and the disk have the same names of groups", "server/jetstream_cluster_2_test.go::TestJetStreamClusterVarzReporting": "a server counts its own copy, the account all of them"],
     cluster consumers_of_followers => ["TestJetStreamClusterConsumerDeliveredSyncReporting", "TestJetStreamClusterConsumerAckSyncReporting", "server/jetstream_cluster_3_test.go::TestJetStreamClusterConsumerInfoForJszForFollowers"],
     cluster health => ["server/jetstream_cluster_2_test.go::TestJetStreamClusterNewHealthz"],
+    wire the_expected_size => ["server/raft_test.go::TestNRGBootstrapExpectedClusterSize"],
+    cluster groups_leave_no_subscriptions => ["server/raft_test.go::TestNRGSystemClientCleanupFromAccount"],
 }
 
 async fn leaders_and_groups(cx: Cx) {
@@ -146,4 +148,44 @@ async fn health(cx: Cx) {
     let healthz = cluster.server(0).get("/healthz?account=$G&stream=none").await;
     assert_eq!((healthz.status, &healthz.json()["status"]), (404, &json!("unavailable")));
     assert_eq!(cluster.same("R3", 3).await["messages"], 30);
+}
+
+/// Each URL of a route or of another cluster counts as one server, however many addresses it has.
+async fn the_expected_size(cx: Cx) {
+    let urls =
+        |host: &str| Value::from_iter((0..3).map(|_| format!("nats://{host}:{}", free_port())));
+    for (host, clusters) in [("127.0.0.1", 2), ("localhost", 2), ("localhost", 3)] {
+        let gateways = Value::from_iter(
+            (0..clusters).map(|n| json!({"name": format!("C{n}"), "urls": urls(host)})),
+        );
+        let config = format!(
+            "server_name: S, jetstream {{ store_dir: '{{dir}}/{host}-{clusters}' }}, accounts {{ {SYS} }}
+            cluster {{ name: C0, listen: '127.0.0.1:-1', routes: {} }}
+            gateway {{ name: C0, listen: '127.0.0.1:-1', gateways: {gateways} }}",
+            urls("127.0.0.1")
+        );
+        let server = cx.server(&config).await;
+        server.allow_errors("Error ");
+        assert_eq!(server.json("/jsz").await["meta_cluster"]["cluster_size"], 3 * clusters);
+    }
+}
+
+async fn groups_leave_no_subscriptions(cx: Cx) {
+    let cluster = cluster(&cx, 3).await;
+    let js = cluster.js(0).await;
+    js.stream("S", 3, json!({})).await;
+    js.stream_leader("S").await;
+    let group = js.info("S").await["cluster"]["raft_group"].as_str().unwrap().to_owned();
+    for exists in [true, false] {
+        if !exists {
+            js.ask("STREAM.DELETE.S", Value::Null).await;
+        }
+        for at in 0..3 {
+            eventually(ELECTION, async || {
+                let subsz = cluster.server(at).subsz("subs=1&acc=$SYS").await;
+                subsz.to_string().contains(&group) == exists
+            })
+            .await;
+        }
+    }
 }

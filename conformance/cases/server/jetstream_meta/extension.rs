@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 crate::cases! {
     "server/jetstream_leafnode_test.go",
-    cluster once_the_system_account_connects => ["TestJetStreamLeafNodeClusterExtensionWithSystemAccount"],
+    cluster once_the_system_account_connects => ["TestJetStreamLeafNodeClusterExtensionWithSystemAccount": "streams can be placed in both sites once the system account connects", "server/raft_test.go::TestNRGReset": "a meta group with a leader and a log of its own gives both up and follows the hub's"],
     cluster through_a_server_without_jetstream => ["TestJetStreamLeafNodeClusterMixedModeExtensionWithSystemAccount"],
     cluster mqtt_stays_in_its_leaf_cluster => ["server/mqtt_test.go::TestMQTTClusterPlacement"],
     cluster of_a_supercluster => ["server/jetstream_super_cluster_test.go::TestJetStreamSuperClusterLeafNodesWithSharedSystemAccountAndSameDomain", "server/jetstream_super_cluster_test.go::TestJetStreamSuperClusterSingleLeafNodeWithSharedSystemAccount", "server/jetstream_cluster_2_test.go::TestJetStreamClusterSystemAccountDomainAPIExtended"],

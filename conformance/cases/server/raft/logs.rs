@@ -28,6 +28,7 @@ crate::cases! {
     library the_size_of_a_log => ["TestNRGSizeAndApplied"],
     library snapshots_are_written_beside_each_other => ["TestNRGCheckpointInstallSnapshotAbortDuringWrite", "TestNRGDirectInstallSnapshotWaitsForInFlightWrite", "TestNRGCheckpointInstallSnapshotWaitsForInFlightWrite"],
     not_applicable "TestNRGMultipleStopsDontPanic" => "stopping a log consumes it; the compiler refuses a second time",
+    not_applicable "TestNRGKeepRunningOnServerShutdown" => "clears a flag of Go's server struct and checks that a goroutine does not end by it; a member has no loop of its own and knows no server",
 }
 
 const NOW: i64 = 1_795_478_400_000_000_000;
