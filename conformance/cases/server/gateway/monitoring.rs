@@ -18,6 +18,7 @@ crate::cases! {
 }
 
 async fn connections_of_gateways(cx: Cx) {
+    crate::exercises!("http_endpoints", "/gatewayz|gw_name");
     crate::exercises!("gap_areas", "11.7");
     let cluster =
         |routes: &str| format!("cluster {{ listen: '127.0.0.1:-1', routes: [{routes}] }}");
@@ -46,6 +47,7 @@ async fn connections_of_gateways(cx: Cx) {
 }
 
 async fn interest_of_accounts(cx: Cx) {
+    crate::exercises!("http_endpoints", "/gatewayz|accs", "/gatewayz|acc_name", "/gatewayz|subs");
     let accounts = "accounts {
         A { users: [{user: a, password: a}] }, B { users: [{user: b, password: b}] } }";
     let b = member(&cx, "B", &[], accounts).await;

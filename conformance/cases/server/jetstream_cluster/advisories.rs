@@ -103,6 +103,7 @@ async fn none_for_restarts(cx: Cx) {
 }
 
 async fn pauses(cx: Cx) {
+    crate::exercises!("events", "$JS.EVENT.ADVISORY.CONSUMER.PAUSE.<stream>.<consumer>");
     let cluster = cluster(&cx, 3).await;
     let js = cluster.js(0).await;
     js.stream("TEST", 3, json!({"subjects": ["foo"]})).await;

@@ -16,6 +16,7 @@ crate::cases! {
 }
 
 async fn leaders_and_groups(cx: Cx) {
+    crate::exercises!("http_endpoints", "/raftz|acc");
     let cluster = cluster(&cx, 3).await;
     let js = cluster.js(0).await;
     js.stream("TEST", 3, json!({})).await;

@@ -105,6 +105,7 @@ async fn remove(cluster: &Cluster, request: Value) -> Value {
 }
 
 async fn one_leaves_the_cluster(cx: Cx) {
+    crate::exercises!("events", "$JS.EVENT.ADVISORY.SERVER.REMOVED");
     let mut cluster = cluster(&cx, 5).await;
     let meta = cluster.leader().await;
     let js = cluster.js(meta).await;

@@ -28,6 +28,7 @@ async fn rescue(sys: &Js, request: &str, count: usize) -> Vec<Value> {
 }
 
 async fn two_of_five(cx: Cx) {
+    crate::exercises!("events", "$JS.EVENT.ADVISORY.SERVER.META_RESCUE");
     let mut cluster = cluster(&cx, 5).await;
     let leader = cluster.leader().await;
     let survivors = cluster.others(leader)[..2].to_vec();

@@ -112,6 +112,7 @@ async fn subjects_of_acknowledgements(cx: Cx) {
 }
 
 async fn acknowledgements_are_sampled(cx: Cx) {
+    crate::exercises!("events", "$JS.EVENT.METRIC.CONSUMER.ACK.<stream>.<consumer>");
     crate::exercises!("gap_areas", "3.11");
     let (_server, mut js) = start(&cx).await;
     js.stream("TEST", &["foo"], json!({})).await;
@@ -150,6 +151,11 @@ async fn acknowledgements_are_sampled(cx: Cx) {
 }
 
 async fn a_delivery_is_refused_for_good(cx: Cx) {
+    crate::exercises!(
+        "events",
+        "$JS.EVENT.ADVISORY.CONSUMER.MSG_NAKED.<stream>.<consumer>",
+        "$JS.EVENT.ADVISORY.CONSUMER.MSG_TERMINATED.<stream>.<consumer>"
+    );
     crate::exercises!("gap_areas", "3.3");
     let (_server, mut js) = start(&cx).await;
     js.stream("TEST", &["foo"], json!({})).await;

@@ -38,6 +38,11 @@ fn pin(msg: &Msg) -> String {
 }
 
 async fn one_client_is_pinned(cx: Cx) {
+    crate::exercises!(
+        "events",
+        "$JS.EVENT.ADVISORY.CONSUMER.PINNED.<stream>.<consumer>",
+        "$JS.EVENT.ADVISORY.CONSUMER.UNPINNED.<stream>.<consumer>"
+    );
     crate::exercises!("gap_areas", "3.6");
     let (_server, mut js) = start(&cx).await;
     consumer(&mut js, "pinned_client", json!({"priority_timeout": SECOND})).await;

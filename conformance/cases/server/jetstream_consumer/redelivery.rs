@@ -21,6 +21,7 @@ crate::cases! {
 }
 
 async fn as_often_as_allowed(cx: Cx) {
+    crate::exercises!("events", "$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.<stream>.<consumer>");
     crate::exercises!("gap_areas", "3.9");
     let (_server, mut js) = start(&cx).await;
     js.stream("TEST", &["foo"], json!({})).await;

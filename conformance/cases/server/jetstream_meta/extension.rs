@@ -152,6 +152,7 @@ async fn of_a_supercluster(cx: Cx) {
 }
 
 async fn not_across_domains(cx: Cx) {
+    crate::exercises!("events", "$JS.EVENT.ADVISORY.DOMAIN.LEADER_ELECTED");
     crate::exercises!("gap_areas", "7.6");
     let (mut sites, links) = hubs();
     sites.site("L", 3, "domain: leaf", &links, ACCOUNTS);

@@ -2,6 +2,8 @@
 
 use crate::Cx;
 use crate::cases::js::{Js, ON};
+use crate::cases::server::accounts::enter;
+use crate::cases::sites::{next_json, subscribed};
 use crate::kit::{PATIENCE, eventually};
 use serde_json::{Value, json};
 use std::fs;
@@ -109,7 +111,11 @@ async fn accounts_from_before_there_was_a_folder(cx: Cx) {
 }
 
 async fn a_full_disk_ends_jetstream_only(cx: Cx) {
-    let server = cx.server(ON).await;
+    crate::exercises!("events", "$JS.EVENT.ADVISORY.SERVER.OUT_OF_STORAGE");
+    let accounts = "accounts { $SYS { users: [{user: sys, password: sys}] } }";
+    let server = cx.server(&format!("{ON}\n{accounts}")).await;
+    let subject = "$JS.EVENT.ADVISORY.SERVER.OUT_OF_STORAGE";
+    let mut sys = subscribed(enter(&server, "sys").await, &[subject]).await;
     ["space", "out of", "stream '$G > S'"].into_iter().for_each(|text| server.allow_errors(text));
     let mut js = Js::new(&server).await;
     js.create("S", json!({"max_bytes": 100_000})).await;
@@ -121,6 +127,7 @@ async fn a_full_disk_ends_jetstream_only(cx: Cx) {
     if cx.on_upstream() {
         server.log_line("critical write error").await;
     } else {
+        assert_eq!(next_json(&mut sys).await["stream"], "S");
         eventually(PATIENCE, async || server.json("/jsz").await["disabled"] == true).await;
     }
     let mut client = server.raw_connected().await;

@@ -16,6 +16,7 @@ crate::cases! {
 }
 
 async fn open_closed_and_all(cx: Cx) {
+    crate::exercises!("http_endpoints", "/connz|state");
     crate::exercises!("gap_areas", "10.1");
     let server = cx.server(QUIET).await;
     let mut open = Vec::new();

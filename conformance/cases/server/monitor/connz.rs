@@ -53,6 +53,7 @@ async fn connz_shows_a_connection(cx: Cx) {
 }
 
 async fn connz_with_subscriptions(cx: Cx) {
+    crate::exercises!("http_endpoints", "/connz|subs");
     let server = cx.server(QUIET).await;
     let mut c = active(&server).await;
     c.send("SUB hello.foo workers 7\r\nUNSUB 7 3\r\n").await;
@@ -74,6 +75,7 @@ async fn connz_with_subscriptions(cx: Cx) {
 }
 
 async fn connz_of_one_connection(cx: Cx) {
+    crate::exercises!("http_endpoints", "/connz|cid");
     let server = cx.server(QUIET).await;
     let mut clients = several(&server, 10).await;
     clients[4].send("SUB hello.foo 2\r\nSUB hello.bar 3\r\n").await;
@@ -136,6 +138,7 @@ async fn last_activity(cx: Cx) {
 }
 
 async fn connz_by_pages(cx: Cx) {
+    crate::exercises!("http_endpoints", "/connz|offset", "/connz|limit");
     let server = cx.server(QUIET).await;
     assert_eq!(server.connz("offset=1&limit=1").await["connections"], json!([]));
     let connz = server.connz("offset=-1&limit=-1").await;
@@ -201,6 +204,7 @@ async fn peer_certificates(cx: Cx) {
 }
 
 async fn connz_of_an_account(cx: Cx) {
+    crate::exercises!("http_endpoints", "/connz|auth", "/connz|user");
     crate::exercises!("gap_areas", "10.2");
     let server = cx.server(ACCOUNTS).await;
     let a = active_as(&server, json!({"user": "a", "pass": "a"})).await;

@@ -146,6 +146,7 @@ async fn the_index_links_to_the_rest(cx: Cx) {
 }
 
 async fn many_ask_at_once(cx: Cx) {
+    crate::exercises!("http_endpoints", "(all endpoints)");
     let server = cx.server(QUIET).await;
     let ask = async |path: &str| {
         for _ in 0..20 {
@@ -259,6 +260,7 @@ async fn accounts(cx: Cx) {
 }
 
 async fn healthy(cx: Cx) {
+    crate::exercises!("http_endpoints", "/healthz|js-enabled");
     let server = cx.server(QUIET).await;
     for query in [
         "",

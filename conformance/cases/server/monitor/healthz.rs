@@ -44,6 +44,7 @@ fn well() -> [(u16, Value); 2] {
 }
 
 async fn what_is_there_is_healthy(cx: Cx) {
+    crate::exercises!("http_endpoints", "/healthz|js-meta-only");
     crate::exercises!(
         "http_endpoints",
         "/healthz|js-enabled-only",

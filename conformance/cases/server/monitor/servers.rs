@@ -20,6 +20,7 @@ crate::cases! {
 }
 
 async fn connections_and_routes(cx: Cx) {
+    crate::exercises!("http_endpoints", "/routez|subs");
     let servers = cluster(&cx, 2, "").await;
     let [first, second] = &servers[..] else { panic!("two servers") };
     let connz = first.connz("").await;
@@ -214,6 +215,7 @@ async fn leaf_nodes_as_configured(cx: Cx) {
 }
 
 async fn leaf_connections(cx: Cx) {
+    crate::exercises!("http_endpoints", "/leafz|subs");
     let users = "accounts { A { users: [{ user: a, password: a }] }, B { users: [{ user: b, password: b }] } }";
     let hub = cx
         .server(&format!(

@@ -74,6 +74,7 @@ async fn sorted_by_pending(cx: Cx) {
 }
 
 async fn sorted_by_time(cx: Cx) {
+    crate::exercises!("http_endpoints", "/connz|sort");
     crate::exercises!("gap_areas", "10.3");
     let server = cx.server(QUIET).await;
     let mut clients = several(&server, 4).await;

@@ -15,6 +15,7 @@ crate::cases! {
 }
 
 async fn subsz_counts(cx: Cx) {
+    crate::exercises!("http_endpoints", "/subscriptionsz");
     let server = cx.server(QUIET).await;
     let _c = active(&server).await;
     for path in ["/subsz", "/subscriptionsz"] {
@@ -31,6 +32,7 @@ async fn subsz_counts(cx: Cx) {
 const THREE_SUBS: &str = "SUB foo.* 2\r\nSUB foo.bar 3\r\nSUB foo.foo 4\r\n";
 
 async fn subsz_lists(cx: Cx) {
+    crate::exercises!("http_endpoints", "/subsz|subs", "/subsz|test");
     let server = cx.server(QUIET).await;
     let mut c = active(&server).await;
     c.send(THREE_SUBS).await;
@@ -74,6 +76,7 @@ async fn subsz_page(server: &Server, total: u64) {
 }
 
 async fn subsz_by_pages(cx: Cx) {
+    crate::exercises!("http_endpoints", "/subsz|offset", "/subsz|limit");
     let server = cx.server(QUIET).await;
     let mut c = active(&server).await;
     subscribe_many(&mut c, 200).await;
@@ -87,6 +90,7 @@ async fn subsz_by_pages(cx: Cx) {
 }
 
 async fn subsz_by_account(cx: Cx) {
+    crate::exercises!("http_endpoints", "/subsz|acc");
     crate::exercises!("gap_areas", "10.2");
     let server = cx.server(ACCOUNTS).await;
     let mut clients = Vec::new();

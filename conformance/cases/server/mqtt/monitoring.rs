@@ -16,6 +16,7 @@ crate::cases! {
 }
 
 async fn clients_have_their_id(cx: Cx) {
+    crate::exercises!("http_endpoints", "/connz|mqtt_client");
     crate::exercises!("http_fields", "/connz|connections[].mqtt_client");
     let accounts = "accounts {
         MQTT { jetstream: enabled, users: [{user: mqtt, password: pwd}] }
