@@ -6,6 +6,10 @@
 //! old or converted, and the next call continues. Encryption is never removed: like upstream, the
 //! converter refuses an encrypted directory if no key is configured.
 //!
+//! A half-converted stream needs both keys: with one alone, recovery treats the other blocks as
+//! damaged. `meta.key` is converted last and so requires the old key; [`layout::CONVERTING`] is
+//! written first and requires the new one.
+//!
 //! Go: server/filestore.go convertCipher, convertToEncrypted, recoverAEK, setupAEK;
 //! server/jetstream.go decryptMeta.
 
@@ -75,19 +79,30 @@ fn crypt_error(path: &Path) -> impl FnOnce(CryptError) -> ConvertError {
     |source| FileError::Crypt { path, source }.into()
 }
 
+/// Refuses a half-converted stream if `keys` lacks the key that it was being converted to.
+pub(super) fn check_interrupted(
+    fs: &dyn Fs,
+    dir: &Path,
+    keys: Option<&KeyRing>,
+) -> Result<(), FileError> {
+    let name = super::recover::name(dir);
+    files::asset_key(fs, &dir.join(layout::CONVERTING), &name, keys).map(drop)
+}
+
 impl Converter<'_> {
     /// Converts the stream in `dir`: first its blocks and consumers, then its configuration.
     ///
     /// # Errors
     ///
-    /// If the stream's own files cannot be converted. Problems with blocks and consumers are part
-    /// of the result.
+    /// If the stream's own files cannot be converted, or the disk fails at a block. Damaged blocks
+    /// and problems with consumers are part of the result.
     pub fn stream(&mut self, dir: &Path) -> Result<Converted, ConvertError> {
         let name = dir.file_name().map(|name| name.to_string_lossy().into_owned());
         let name = name.unwrap_or_default();
         let mut done = Converted::default();
         // Fail on a wrong key before changing anything.
         files::asset_key(self.fs, &dir.join(layout::META_KEY), &name, self.keys)?;
+        check_interrupted(self.fs, dir, self.keys)?;
         for folder in [layout::MESSAGES, layout::NEW_MESSAGES] {
             self.blocks(&dir.join(folder), &name, &mut done)?;
         }
@@ -116,6 +131,11 @@ impl Converter<'_> {
             Ok(Some(file))
         })?;
         done.add(converted);
+        let marker = dir.join(layout::CONVERTING);
+        if replace::is_there(self.fs, &marker).map_err(io_error(&marker))? {
+            self.fs.remove_file(&marker).map_err(io_error(&marker))?;
+            self.fs.sync_dir(dir).map_err(io_error(dir))?;
+        }
         Ok(done)
     }
 
@@ -209,6 +229,8 @@ impl Converter<'_> {
         for index in paths.iter().filter_map(|path| layout::block_index(path)) {
             match self.block(folder, stream, index, keys) {
                 Ok(converted) => done.assets += usize::from(converted),
+                // The block still needs the old key, so the stream must not look converted.
+                Err(e @ ConvertError::File(FileError::Io { .. })) => return Err(e),
                 Err(e) => done.refused.push(e),
             }
         }
@@ -233,6 +255,11 @@ impl Converter<'_> {
             Some(key) => key.apply(0, &mut content),
             None if is_plain(&content, stream, index) => {}
             None => return Err(ConvertError::NotPlain(path)),
+        }
+        let marker = folder.with_file_name(layout::CONVERTING);
+        if !replace::is_there(self.fs, &marker).map_err(io_error(&marker))? {
+            let (_, file) = keys.create(stream, self.entropy);
+            self.fs.replace(&marker, &file, 0).map_err(io_error(&marker))?;
         }
         let (new, key_file) = keys.create(&asset, self.entropy);
         new.apply(0, &mut content);

@@ -8,6 +8,7 @@
 //!     [sources.db]                              how far the stream's sources were read
 //!     obs/<consumer>/meta.inf meta.sum [meta.key] o.dat
 //!     msgs/<N>.blk.damaged [<N>.key.damaged]    damaged blocks; further ones end in .2 and so on
+//!     converting.key                            a change of key or cipher under way
 //!     __new_msgs__/                             a purge under way: blocks here replace msgs/
 //!     __msgs__/                                 what a purge removes
 //! ```
@@ -31,6 +32,8 @@ pub const META: &str = "meta.inf";
 pub const META_SUM: &str = "meta.sum";
 /// The key file for the configuration.
 pub const META_KEY: &str = "meta.key";
+/// A key file under the new key, while a stream's blocks are being converted to that key.
+pub const CONVERTING: &str = "converting.key";
 /// The state of a stream.
 pub const INDEX: &str = "index.db";
 /// When messages expire; in the folder of blocks.

@@ -14,6 +14,7 @@ crate::cases! {
     wire another_cipher => ["TestJetStreamServerCipherConvert"],
     wire another_key => ["TestJetStreamServerReencryption"],
     better consumers_under_another_key => "consumers-key-rotation",
+    better a_half_converted_stream_needs_both_keys => "key-change-interrupted",
     wire without_its_key_a_stream_waits => [],
 }
 
@@ -175,4 +176,61 @@ async fn without_its_key_a_stream_waits(cx: Cx) {
     server.stop().await;
     let (_server, mut js) = start(&cx, "key: first").await;
     assert_eq!(seen(&mut js).await, expected());
+}
+
+async fn a_half_converted_stream_needs_both_keys(cx: Cx) {
+    let messages = cx.dir().join("js/jetstream/$G/streams/STREAM/msgs");
+    for (old, new) in [("key: first", "key: second, prev_key: first"), ("", "key: third")] {
+        let (mut server, mut js) = start(&cx, old).await;
+        js.create("STREAM", json!({"max_bytes": 100_000})).await;
+        for _ in 0..80 {
+            js.publish("STREAM", "", &"x".repeat(1000)).await;
+        }
+        server.stop().await;
+        let stream = messages.parent().unwrap();
+        if cx.on_upstream() {
+            // Upstream cannot be stopped at a chosen block, so put back all but the first one.
+            let names = [
+                "meta.inf",
+                "meta.sum",
+                "meta.key",
+                "msgs/2.blk",
+                "msgs/2.key",
+                "msgs/3.blk",
+                "msgs/3.key",
+            ];
+            let saved = names.map(|name| (stream.join(name), fs::read(stream.join(name))));
+            let (mut server, _) = start(&cx, new).await;
+            server.stop().await;
+            for (path, content) in saved {
+                match content {
+                    Ok(content) => fs::write(path, content).unwrap(),
+                    Err(_) => fs::remove_file(path).unwrap(),
+                }
+            }
+        } else {
+            // Writing the second block's key fails, as on a full disk.
+            let obstacle = messages.join("new.2.key.part.tmp");
+            fs::create_dir(&obstacle).unwrap();
+            let (mut server, _) = start(&cx, new).await;
+            server.stop().await;
+            fs::remove_dir(obstacle).unwrap();
+        }
+        // Without an index, as after a kill, the server reads all blocks.
+        fs::remove_file(messages.join("index.db")).unwrap();
+        for incomplete in ["key: second", old] {
+            if cx.on_upstream() && incomplete != old {
+                continue;
+            }
+            let (mut server, mut js) = start(&cx, incomplete).await;
+            let answer = js.try_ask("STREAM.INFO.STREAM", Value::Null).await;
+            assert_eq!(answer["error"].is_null(), cx.on_upstream(), "{incomplete}: {answer}");
+            server.stop().await;
+        }
+        let (mut server, mut js) = start(&cx, new).await;
+        let extent = if cx.on_upstream() { [49, 32, 80] } else { [80, 1, 80] };
+        assert_eq!(js.extent("STREAM").await, extent, "{new}");
+        server.stop().await;
+        fs::remove_dir_all(stream).unwrap();
+    }
 }

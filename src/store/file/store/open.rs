@@ -2,7 +2,7 @@
 
 use super::super::adopt;
 use super::super::build::{self, BuildError, Builder, Place};
-use super::super::convert::{ConvertError, Converted, Converter};
+use super::super::convert::{self, ConvertError, Converted, Converter};
 use super::super::crypt::KeyRing;
 use super::super::files::{self, FileError};
 use super::super::layout;
@@ -174,6 +174,8 @@ impl FileStore {
         if keys.is_some() {
             let mut converter = Converter { fs: env.fs(), keys, entropy: &mut entropy };
             converted = converter.stream(dir)?;
+        } else {
+            convert::check_interrupted(env.fs(), dir, None)?;
         }
         let mut place = Place { fs: env.fs(), dir, keys, entropy: &mut entropy };
         let repaired = repair::repair(&mut place, false, Some(now_ns))?;
