@@ -360,7 +360,7 @@ impl Consumer {
         }
         self.close();
         match self.kept.lock().take() {
-            Some(mut kept) => keep::delete(&mut kept).map_err(errors::consumer_store_failed),
+            Some(mut kept) => keep::delete(&mut kept).map_err(errors::stream_general_error),
             None => Ok(()),
         }
     }

@@ -330,13 +330,11 @@ impl ConsumerStore for FileConsumerStore {
     }
 
     fn delete(&mut self) -> Result<(), StoreError> {
-        let (Some(obs), Some(name)) = (self.dir.parent(), self.dir.file_name()) else {
-            return Err(StoreError::Closed);
-        };
+        let obs = self.dir.parent().ok_or(StoreError::Closed)?;
         self.core = None;
-        let mut deleted = std::ffi::OsString::from(DELETED);
-        deleted.push(name);
-        let deleted = obs.with_file_name(deleted);
+        // The consumer's name may already be as long as a file name can be.
+        let hash = KeyedHash::named(&self.name).hex(b"");
+        let deleted = obs.with_file_name(format!("{DELETED}{hash}"));
         remove_all(&*self.fs, &deleted)?;
         match self.fs.rename(&self.dir, &deleted) {
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
@@ -381,6 +379,7 @@ pub fn set_state_aside(fs: &dyn Fs, stream_dir: &Path, consumer: &str) -> io::Re
 
 fn remove_all(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
     match fs.remove_dir_all(dir) {
+        Err(e) if e.kind() == ErrorKind::NotADirectory => fs.remove_file(dir),
         Err(e) if e.kind() != ErrorKind::NotFound => Err(e),
         _ => Ok(()),
     }

@@ -10,6 +10,7 @@ crate::cases! {
     "server/jetstream_test.go",
     wire of_consumer_configurations => [],
     wire of_a_consumer_that_cannot_be_saved => [],
+    wire of_deleting_consumers => [],
     wire of_an_account_name_with_a_path => [],
     wire of_deleting_a_missing_message => [],
     wire a_damaged_consumer_does_not_keep_its_stream => [],
@@ -63,6 +64,24 @@ async fn of_a_consumer_that_cannot_be_saved(cx: Cx) {
     obstruct(&cx, "S/obs/C");
     let pause = json!({"pause_until": "2099-01-01T00:00:00Z"});
     assert_eq!(code(&mut js, "CONSUMER.PAUSE.S.C", pause).await, Some(10104));
+}
+
+async fn of_deleting_consumers(cx: Cx) {
+    crate::exercises!("js_errors", "500|10051");
+    let server = cx.server(ON).await;
+    server.allow_errors("ot a directory");
+    let mut js = Js::new(&server).await;
+    js.create("S", json!({})).await;
+    let longest = "c".repeat(255);
+    for name in [longest.as_str(), "C", "D"] {
+        consumer(&mut js, "S", name, json!({})).await;
+    }
+    js.ask(&format!("CONSUMER.DELETE.S.{longest}"), Value::Null).await;
+    obstruct(&cx, "S/obs/C");
+    js.ask("CONSUMER.DELETE.S.C", Value::Null).await;
+    fs::remove_dir_all(cx.dir().join("moved")).unwrap();
+    obstruct(&cx, "S/obs");
+    assert_eq!(code(&mut js, "CONSUMER.DELETE.S.D", Value::Null).await, Some(10051));
 }
 
 async fn of_an_account_name_with_a_path(cx: Cx) {
