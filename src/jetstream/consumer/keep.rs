@@ -9,11 +9,14 @@ use crate::jetstream::stream::Stream;
 use crate::model::{ConsumerConfig, ConsumerState, FileConsumerInfo, StorageType};
 use crate::store::consumer::ConsumerStore;
 use crate::store::consumer::core::validate;
-use crate::store::file::consumer_store::{self, FileConsumerStore, OpenError, Place};
+use crate::store::file::consumer_store::{self, FileConsumerStore, Place};
 use crate::store::file::consumers::{self, ConsumerError};
 use crate::store::file::layout;
 use crate::store::stream::StoreError;
 use std::sync::Arc;
+
+/// Name of a damaged configuration that was set aside.
+const DAMAGED_META: &str = "damaged.meta.inf";
 
 /// Whether a consumer lives in memory, without files.
 pub(super) fn is_volatile(stream: &Stream, config: &ConsumerConfig) -> bool {
@@ -36,21 +39,30 @@ pub(super) fn open(stream: &Stream, info: &FileConsumerInfo) -> Result<FileConsu
             durable: stream.ctx.options.load().sync_always,
         }
     };
-    let problem = match FileConsumerStore::open(place(), info) {
-        Err(OpenError::Consumer(ConsumerError::State { source, .. })) => source.to_string(),
+    let folder = layout::consumer(&dir, &info.name);
+    let opened = match FileConsumerStore::open(place(), info) {
+        // The consumer is being created again: `info` replaces the file, and the state stays.
+        Err(e) if e.is_damage_in(layout::META) => {
+            let renamed = env.fs().rename(&folder.join(layout::META), &folder.join(DAMAGED_META));
+            renamed.map_err(|e| e.to_string())?;
+            FileConsumerStore::open(place(), info)
+        }
+        opened => opened,
+    };
+    let problem = match opened {
+        Err(e) if e.is_damage_in(layout::CONSUMER_STATE) => e.to_string(),
         Err(e) => return Err(e.to_string()),
         // The file has no checksum, so damage may only show as a state that contradicts itself.
         Ok(kept) => match kept.core().and_then(|core| validate(core.state())) {
             Ok(()) => return Ok(kept),
-            Err(e) => e.to_string(),
+            Err(e) => format!("{}: {e}", folder.join(layout::CONSUMER_STATE).display()),
         },
     };
     // Start over without the damaged state: redelivering is better than never delivering.
     let aside = consumer_store::set_state_aside(env.fs(), &dir, &info.name);
     let aside = aside.map_err(|e| e.to_string())?;
     stream.ctx.hub.log.error(format_args!(
-        "{}: {problem}. Consumer '{} > {}' begins anew, and the file is kept as {}",
-        aside.with_file_name(layout::CONSUMER_STATE).display(),
+        "{problem}. Consumer '{} > {}' begins anew, and the file is kept as {}",
         stream.name,
         info.name,
         aside.display()
@@ -79,7 +91,7 @@ pub(super) fn find(stream: &Stream) -> Vec<(String, Result<FileConsumerInfo, Str
         _ if !stream.ctx.is_clustered() => false,
         Err(ConsumerError::Meta { path, source }) => {
             log.warn(format_args!("{}: {source}", path.display()));
-            fs.rename(path, &path.with_file_name("damaged.meta.inf")).is_ok()
+            fs.rename(path, &path.with_file_name(DAMAGED_META)).is_ok()
         }
         other => matches!(other, Err(ConsumerError::File(e)) if e.is_not_found()),
     };

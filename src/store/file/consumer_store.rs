@@ -67,6 +67,23 @@ pub enum OpenError {
     Convert(#[from] ConvertError),
 }
 
+impl OpenError {
+    /// Whether the content of the consumer's file of this name is damaged.
+    pub fn is_damage_in(&self, file: &str) -> bool {
+        match self {
+            Self::Consumer(
+                ConsumerError::Meta { path, .. }
+                | ConsumerError::State { path, .. }
+                | ConsumerError::File(FileError::Crypt { path, .. }),
+            )
+            | Self::Convert(
+                ConvertError::NotPlain(path) | ConvertError::File(FileError::Crypt { path, .. }),
+            ) => path.ends_with(file),
+            _ => false,
+        }
+    }
+}
+
 fn io_error(path: &Path) -> impl FnOnce(io::Error) -> OpenError {
     let error = FileError::io(path);
     |source| ConsumerError::File(error(source)).into()

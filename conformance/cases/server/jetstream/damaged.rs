@@ -17,6 +17,7 @@ crate::cases! {
         "TestJetStreamRecoversStreamFirstSeqWhenEmpty",
     ],
     wire cut_down_to_a_byte => ["TestJetStreamFileStoreErrorOpeningBlockAfterTruncate"],
+    wire a_consumer_with_an_empty_file_goes_on => [],
 }
 
 fn folder(cx: &Cx, stream: &str) -> PathBuf {
@@ -135,4 +136,33 @@ async fn cut_down_to_a_byte(cx: Cx) {
     let mut js = Js::new(&server).await;
     assert_eq!(js.publish("foo", "", "").await, ack("S", 1));
     assert_eq!(js.extent("S").await, [1, 1, 1]);
+}
+
+async fn a_consumer_with_an_empty_file_goes_on(cx: Cx) {
+    crate::exercises!("config_keys", "jetstream|key");
+    let encrypted = "jetstream { store_dir: '{dir}/js', key: secret }";
+    for (before, after, file, next) in [
+        (encrypted, encrypted, "o.dat", "1"),
+        (ON, encrypted, "o.dat", "1"),
+        (ON, ON, "meta.inf", "2"),
+    ] {
+        let mut server = cx.server(before).await;
+        let mut js = Js::new(&server).await;
+        js.create("S", json!({})).await;
+        consumer(&mut js, "S", "C", json!({})).await;
+        publish(&mut js, "S", 2).await;
+        let first = fetch(&mut js, "S", "C", 1).await.remove(0);
+        acknowledge(&mut js, &first).await;
+        server.stop().await;
+        cut(&folder(&cx, "S").join("obs/C").join(file), 0);
+        let mut server = cx.server(after).await;
+        server.allow_errors(file);
+        let mut js = Js::new(&server).await;
+        if file == "meta.inf" {
+            consumer(&mut js, "S", "C", json!({})).await;
+        }
+        assert_eq!(fetch(&mut js, "S", "C", 1).await[0].payload, next, "{file}");
+        server.stop().await;
+        fs::remove_dir_all(folder(&cx, "S")).expect("a folder");
+    }
 }
