@@ -13,6 +13,7 @@ use crate::store::file::consumer_store::{self, FileConsumerStore, Place};
 use crate::store::file::consumers::{self, ConsumerError};
 use crate::store::file::layout;
 use crate::store::stream::StoreError;
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 /// Name of a damaged configuration that was set aside.
@@ -76,9 +77,12 @@ pub(super) fn state(kept: &FileConsumerStore) -> Option<ConsumerState> {
     Some(core.state().clone())
 }
 
-/// The consumers that a stream has on disk, by name. Blocks.
-pub(super) fn find(stream: &Stream) -> Vec<(String, Result<FileConsumerInfo, String>)> {
-    let Some(account) = stream.account.upgrade() else { return Vec::new() };
+/// A consumer's name, and its configuration or why that is unreadable.
+type Found = (String, Result<FileConsumerInfo, String>);
+
+/// The consumers that a stream has on disk; `None` if they cannot be listed. Blocks.
+pub(super) fn find(stream: &Stream) -> Option<Vec<Found>> {
+    let account = stream.account.upgrade()?;
     let (fs, log) = (stream.ctx.hub.env.fs(), &stream.ctx.hub.log);
     let dir = account.dir().join(&stream.name);
     if let Err(e) = consumer_store::remove_deleted(fs, &dir) {
@@ -95,15 +99,25 @@ pub(super) fn find(stream: &Stream) -> Vec<(String, Result<FileConsumerInfo, Str
         }
         other => matches!(other, Err(ConsumerError::File(e)) if e.is_not_found()),
     };
+    // A crash while a consumer is being created leaves a folder without these files.
+    let is_unfinished = |found: &consumers::Consumer| {
+        let folder = layout::consumer(&dir, &found.name);
+        let lacks = |file: &str| {
+            fs.metadata(&folder.join(file)).is_err_and(|e| e.kind() == ErrorKind::NotFound)
+        };
+        found.info.is_err() && lacks(layout::META) && lacks(layout::CONSUMER_STATE)
+    };
     match consumers::consumers(fs, &dir, &stream.name, keys.as_deref()) {
-        Ok(found) => found
-            .into_iter()
-            .filter(|found| !is_replaced(found))
-            .map(|found| (found.name, found.info.map_err(|e| e.to_string())))
-            .collect(),
+        Ok(found) => Some(
+            found
+                .into_iter()
+                .filter(|found| !is_unfinished(found) && !is_replaced(found))
+                .map(|found| (found.name, found.info.map_err(|e| e.to_string())))
+                .collect(),
+        ),
         Err(e) => {
             log.error(format_args!("Consumers of stream '{}' cannot be read: {e}", stream.name));
-            Vec::new()
+            None
         }
     }
 }

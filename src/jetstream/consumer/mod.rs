@@ -137,7 +137,8 @@ impl Consumer {
 
     /// Opens a stream's consumers from disk. Also returns whether all of them opened. Blocks.
     pub fn recover_all(stream: &Arc<Stream>) -> (Vec<Arc<Self>>, bool) {
-        let (found, log) = (keep::find(stream), &stream.ctx.hub.log);
+        let Some(found) = keep::find(stream) else { return (Vec::new(), false) };
+        let log = &stream.ctx.hub.log;
         let count = found.len();
         let mut consumers = Vec::with_capacity(count);
         for (name, info) in found {

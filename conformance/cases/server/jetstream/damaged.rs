@@ -1,6 +1,6 @@
 //! Streams whose files were damaged while no server ran.
 
-use super::reading::{acknowledge, consumer, fetch, publish};
+use super::reading::{acknowledge, consumer, fetch, holds, publish};
 use super::stream_configs::{error, made};
 use crate::Cx;
 use crate::cases::js::{Js, ON, ack};
@@ -18,6 +18,8 @@ crate::cases! {
     ],
     wire cut_down_to_a_byte => ["TestJetStreamFileStoreErrorOpeningBlockAfterTruncate"],
     wire a_consumer_with_an_empty_file_goes_on => [],
+    wire an_unfinished_consumer_holds_no_message => [],
+    better unreadable_consumers_miss_no_message => "consumers-unreadable",
 }
 
 fn folder(cx: &Cx, stream: &str) -> PathBuf {
@@ -165,4 +167,45 @@ async fn a_consumer_with_an_empty_file_goes_on(cx: Cx) {
         server.stop().await;
         fs::remove_dir_all(folder(&cx, "S")).expect("a folder");
     }
+}
+
+/// Leaves an interest stream with a consumer and a message. Returns the folder of its consumers.
+async fn with_interest(cx: &Cx) -> PathBuf {
+    let mut server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    js.create("S", json!({"retention": "interest"})).await;
+    consumer(&mut js, "S", "C", json!({})).await;
+    publish(&mut js, "S", 1).await;
+    server.stop().await;
+    folder(cx, "S").join("obs")
+}
+
+async fn an_unfinished_consumer_holds_no_message(cx: Cx) {
+    crate::exercises!("gap_areas", "4.6");
+    fs::create_dir(with_interest(&cx).await.join("UNFINISHED")).expect("a folder");
+    let server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    let first = fetch(&mut js, "S", "C", 1).await.remove(0);
+    acknowledge(&mut js, &first).await;
+    holds(&mut js, "S", [0, 2, 1]).await;
+}
+
+async fn unreadable_consumers_miss_no_message(cx: Cx) {
+    let (consumers, moved) = (with_interest(&cx).await, cx.dir().join("moved"));
+    fs::rename(&consumers, &moved).expect("a folder");
+    fs::write(&consumers, "").expect("written");
+    let mut server = cx.server(ON).await;
+    server.allow_errors("cannot be read");
+    let answer = Js::new(&server).await.publish("S", "", "meanwhile").await;
+    server.stop().await;
+    if cx.on_upstream() {
+        assert!(!folder(&cx, "S").exists());
+        return;
+    }
+    assert_eq!(answer, ack("S", 2));
+    fs::remove_file(&consumers).expect("a file");
+    fs::rename(&moved, &consumers).expect("a folder");
+    let server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    assert_eq!(fetch(&mut js, "S", "C", 2).await[1].payload, "meanwhile");
 }
