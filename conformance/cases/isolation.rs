@@ -329,8 +329,11 @@ async fn hashing_holds_up_nobody(cx: Cx) {
     // A check of this cost takes minutes, and ends with the server.
     let hash = "$2a$22$Q1PPVZwJOWkZvRsPJrQpJuoqOhApjKonakjjAaGPMDjnbDBr5mhZG";
     let users = format!("{{user: a, password: a}}, {{user: hashed, password: '{hash}'}}");
-    let server =
-        cx.server(&format!("trace: true, authorization {{ timeout: 60, users: [{users}] }}")).await;
+    let cluster = "cluster { name: C, listen: '127.0.0.1:-1', authorization { user: r, password: r, timeout: 60 } }";
+    let config =
+        format!("trace: true, authorization {{ timeout: 60, users: [{users}] }}\n{cluster}");
+    let server = cx.server(&config).await;
+    server.allow_errors("authentication error");
     let mut established = subscribed(enter(&server, "a").await, &["echo"]).await;
     let mut waiting = Vec::new();
     for _ in 0..8 {
@@ -341,6 +344,10 @@ async fn hashing_holds_up_nobody(cx: Cx) {
     eventually(PATIENCE, async || server.log().matches(r#""user":"hashed""#).count() == 8).await;
     is_served(&mut established).await;
     enter(&server, "a").await;
+    // The check of another server's password does not wait either.
+    let mut route = Raw::tcp(([127, 0, 0, 1], server.port_of("cluster")).into()).await;
+    route.connect(json!({"user": "r", "pass": "wrong", "name": "other"})).await;
+    route.expect_err("Authorization Violation").await;
     waiting[0].expect_nothing(Duration::from_millis(1)).await;
 }
 

@@ -1,7 +1,7 @@
 //! TLS and passwords between servers.
 
 use super::Connection;
-use crate::auth::password::verify;
+use crate::auth::password::{needs_hashing, verify};
 use crate::base::secret::Secret;
 use crate::broker::CloseReason;
 use crate::config::url::Url;
@@ -78,7 +78,11 @@ impl Connection {
         let stored = rules.password.clone();
         rules.username.is_empty()
             || rules.username == user
-                && self.ctx.compute(move || verify(&stored, &pass)).await == Some(true)
+                && match needs_hashing(&stored) {
+                    true => self.ctx.compute(move || verify(&stored, &pass)).await == Some(true),
+                    // A clear password must not wait behind the hashes that any client can cause.
+                    false => verify(&stored, &pass),
+                }
     }
 }
 
