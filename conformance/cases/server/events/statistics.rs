@@ -25,7 +25,8 @@ async fn come_by_themselves(cx: Cx) {
     crate::exercises!("events", "$SYS.SERVER.<id>.STATSZ");
     let server = cx.server(CONFIG).await;
     let mut sys = Asker::system(&server).await;
-    sys.listen(&["$SYS.SERVER.*.STATSZ"]).await;
+    // No flush: statistics may come before its PONG.
+    sys.raw.send("SUB $SYS.SERVER.*.STATSZ statsz\r\n").await;
     let (subject, event) = sys.event().await;
     assert_eq!(subject, format!("$SYS.SERVER.{}.STATSZ", sys.server));
     assert_eq!(event["server"]["name"], "one");
@@ -36,7 +37,8 @@ async fn come_by_themselves(cx: Cx) {
 async fn come_at_once_when_asked_for(cx: Cx) {
     let server = cx.server(CONFIG).await;
     let mut sys = Asker::system(&server).await;
-    sys.listen(&["$SYS.SERVER.*.STATSZ"]).await;
+    // No flush: statistics may come before its PONG.
+    sys.raw.send("SUB $SYS.SERVER.*.STATSZ statsz\r\n").await;
     // Without a reply subject, each request has them published.
     for _ in 0..3 {
         sys.raw.send("PUB $SYS.REQ.SERVER.PING.STATSZ 0\r\n\r\n").await;
