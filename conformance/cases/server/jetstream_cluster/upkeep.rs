@@ -20,10 +20,19 @@ async fn changed_filters(cx: Cx) {
     let cluster = cluster(&cx, 3).await;
     let js = cluster.js(0).await;
     js.stream("TEST", 3, json!({"subjects": ["foo.*"], "retention": "interest"})).await;
-    let filter = async |subjects: [&str; 2]| {
-        js.consumer("TEST", "c", json!({"filter_subjects": subjects})).await;
+    // Each of upstream's replicas decides by the filters that it knows when a message arrives.
+    let filter = async |name: &str, key: &str, value: Value| {
+        js.consumer("TEST", name, json!({key: value})).await;
+        for at in 0..3 {
+            crate::kit::eventually(super::cluster::ELECTION, async || {
+                let copy = cluster.copy(at, "TEST").await;
+                let mut consumers = copy["consumer_detail"].as_array().into_iter().flatten();
+                consumers.any(|one| one["name"] == name && one["config"][key] == value)
+            })
+            .await;
+        }
     };
-    filter(["foo.a", "foo.c"]).await;
+    filter("c", "filter_subjects", json!(["foo.a", "foo.c"])).await;
     for (subject, seq) in [("foo.a", 1), ("foo.b", 2)] {
         assert_eq!(js.publish(subject, "x").await, seq);
         let state = cluster.same("TEST", 3).await;
@@ -32,23 +41,16 @@ async fn changed_filters(cx: Cx) {
         assert_eq!(messages[0].subject.as_str(), subject);
         js.ack_all(&messages).await;
         js.holds("TEST", 0).await;
-        filter(["foo.b", "foo.c"]).await;
-        // All servers have to know it before the next message comes.
-        for at in 0..3 {
-            crate::kit::eventually(super::cluster::ELECTION, async || {
-                let copy = cluster.copy(at, "TEST").await;
-                copy["consumer_detail"][0]["config"]["filter_subjects"] == json!(["foo.b", "foo.c"])
-            })
-            .await;
-        }
+        filter("c", "filter_subjects", json!(["foo.b", "foo.c"])).await;
     }
     // What no consumer wants any more goes.
-    js.consumer("TEST", "wide", json!({"filter_subject": "foo.>"})).await;
+    filter("wide", "filter_subject", json!("foo.>")).await;
     for n in 0..10 {
         js.publish(&format!("foo.{n}"), "x").await;
     }
     js.holds("TEST", 10).await;
-    js.consumer("TEST", "wide", json!({"filter_subject": "foo.1"})).await;
+    assert_eq!(cluster.same("TEST", 3).await["messages"], 10);
+    filter("wide", "filter_subject", json!("foo.1")).await;
     js.holds("TEST", 1).await;
     assert_eq!(cluster.same("TEST", 3).await["messages"], 1);
 }
