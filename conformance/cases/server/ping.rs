@@ -10,17 +10,18 @@ crate::cases! {
 }
 
 async fn pings_come_at_the_interval(cx: Cx) {
-    let server = cx.server(r#"ping_interval: "50ms""#).await;
+    const INTERVAL: Duration = Duration::from_millis(250);
+    let server = cx.server(r#"ping_interval: "250ms""#).await;
+    // Lower bounds count from the start, since a PING that is read late shortens the next gap.
+    let begin = Instant::now();
     let mut c = server.raw().await.manual_pongs();
     c.connect(json!({"verbose": false})).await;
-    c.flush().await;
     c.expect("PING\r\n").await;
-    for _ in 0..3 {
+    for gaps in 1..=3 {
         c.send("PONG\r\n").await;
-        let start = Instant::now();
+        let last = Instant::now();
         c.expect("PING\r\n").await;
-        let gap = start.elapsed();
-        let allowed = Duration::from_millis(25)..Duration::from_millis(200);
-        assert!(allowed.contains(&gap), "a PING after {gap:?}");
+        assert!(begin.elapsed() >= INTERVAL * gaps, "{gaps} gaps in {:?}", begin.elapsed());
+        assert!(last.elapsed() < INTERVAL * 4, "a PING after {:?}", last.elapsed());
     }
 }

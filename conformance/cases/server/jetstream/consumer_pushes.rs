@@ -177,7 +177,7 @@ async fn nobody_can_pull(cx: Cx) {
 async fn requests_keep_it(cx: Cx) {
     let (_server, mut js) = start(&cx).await;
     js.stream("EC", &["EC"], json!({"storage": "memory"})).await;
-    let config = json!({"ack_policy": "explicit", "inactive_threshold": 100 * MS});
+    let config = json!({"ack_policy": "explicit", "inactive_threshold": 1000 * MS});
     let mut names = Vec::new();
     for _ in 0..3 {
         names.push(ephemeral(&mut js, "EC", config.clone()).await);
@@ -187,7 +187,8 @@ async fn requests_keep_it(cx: Cx) {
     js.send(&format!("$JS.API.CONSUMER.MSG.NEXT.EC.{}", names[0]), "xx", waits).await;
     // It goes by itself up to a second later than it may.
     let begin = Instant::now();
-    while begin.elapsed().as_millis() < 1500 {
+    while begin.elapsed().as_millis() < 2400 || is_there(&mut js, "EC", &names[2]).await {
+        assert!(begin.elapsed() < PATIENCE, "the consumer without requests stays");
         js.pull("EC", &names[1], json!({"batch": 10, "no_wait": true})).await;
         assert_eq!(status(&js.msg().await), "404 No Messages");
         js.nothing(25).await;

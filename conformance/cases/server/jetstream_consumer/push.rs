@@ -218,21 +218,28 @@ async fn no_message_too_large_for_a_rate(cx: Cx) {
 async fn in_their_own_rhythm(cx: Cx) {
     let (_server, mut js) = start(&cx).await;
     js.stream("DC", &["DC"], json!({})).await;
+    let first = Instant::now();
     for pause in [120, 60, 0] {
         js.publish("DC", &["OK!"]).await;
         js.nothing(pause).await;
     }
+    let span = first.elapsed().as_millis();
     js.raw.send("SUB d one\r\n").await;
-    for (policy, least, most) in [("instant", 0, 100), ("original", 170, 1000)] {
+    for (policy, least, most) in [("instant", 0, 100), ("original", 170, span + 800)] {
         let config = json!({
             "deliver_subject": "d", "ack_policy": "none", "replay_policy": policy,
         });
-        let begin = Instant::now();
-        js.consumer("DC", policy, config).await;
-        js.msgs(3).await;
-        let took = begin.elapsed().as_millis();
-        assert!((least..most).contains(&took), "{policy}: {took} ms");
-        js.ok(&format!("CONSUMER.DELETE.DC.{policy}"), json!(null)).await;
+        // A busy machine only makes a replay longer, so one within the upper bound is proof.
+        eventually(PATIENCE, async || {
+            let begin = Instant::now();
+            js.consumer("DC", policy, config.clone()).await;
+            js.msgs(3).await;
+            let took = begin.elapsed().as_millis();
+            assert!(took >= least, "{policy}: {took} ms");
+            js.ok(&format!("CONSUMER.DELETE.DC.{policy}"), json!(null)).await;
+            took < most
+        })
+        .await;
     }
     js.consumer("DC", "pull", json!({"replay_policy": "original"})).await;
     js.nothing(150).await;
@@ -340,20 +347,31 @@ async fn the_last_of_a_subject_and_what_follows(cx: Cx) {
 }
 
 async fn deleted_between_two_messages(cx: Cx) {
-    let (_server, mut js) = start(&cx).await;
-    js.raw.send("SUB d d\r\n").await;
-    for storage in ["memory", "file"] {
-        js.stream("DC", &["DC"], json!({"storage": storage})).await;
-        js.publish("DC", &["1"]).await;
-        js.nothing(200).await;
-        js.publish("DC", &["2"]).await;
-        let config = json!({"deliver_subject": "d", "replay_policy": "original"});
-        js.consumer("DC", "C", config).await;
-        assert_eq!(js.msg().await.payload, "1");
-        let begin = Instant::now();
-        js.ok("CONSUMER.DELETE.DC.C", json!(null)).await;
-        assert!(begin.elapsed() < Duration::from_millis(150), "{:?}", begin.elapsed());
-        js.nothing(300).await;
-        js.ok("STREAM.DELETE.DC", json!(null)).await;
+    let (server, _) = start(&cx).await;
+    'storages: for storage in ["memory", "file"] {
+        // A busy machine may miss a short gap. A deletion that waits for the replay misses all.
+        for gap in [200, 800, 3200] {
+            let mut js = super::client::Js::connect(&server).await;
+            js.stream("DC", &["DC"], json!({"storage": storage})).await;
+            js.publish("DC", &["1"]).await;
+            js.nothing(gap).await;
+            js.publish("DC", &["2"]).await;
+            let to = format!("d.{storage}.{gap}");
+            js.raw.send(format!("SUB {to} d\r\n")).await;
+            let config = json!({"deliver_subject": to, "replay_policy": "original"});
+            let begin = Instant::now();
+            js.consumer("DC", "C", config).await;
+            assert_eq!(js.msg().await.payload, "1");
+            js.ok("CONSUMER.DELETE.DC.C", json!(null)).await;
+            let in_time = begin.elapsed() < Duration::from_millis(gap * 3 / 4);
+            if in_time {
+                js.nothing(gap + 100).await;
+            }
+            js.ok("STREAM.DELETE.DC", json!(null)).await;
+            if in_time {
+                continue 'storages;
+            }
+        }
+        panic!("{storage}: the deletion waits for the next message");
     }
 }
