@@ -314,7 +314,7 @@ impl Operator {
     /// Verifies and applies an account's JWT, and fetches the accounts that it imports from.
     ///
     /// # Errors
-    /// If the JWT cannot be trusted; the account then stays as it was.
+    /// If the JWT cannot be trusted or was deleted; the account then stays as it was.
     pub async fn take_over(&self, name: &str, jwt: &str) -> Result<Arc<Known>, AccountError> {
         let _one_at_a_time = self.changing.lock().await;
         if let Some(known) = self.known(name).filter(|known| known.jwt == jwt && !known.removed) {
@@ -324,6 +324,10 @@ impl Operator {
                 true => Err(AccountError::Expired),
                 false => Ok(known),
             };
+        }
+        // A deletion since `jwt` was read may have found no account to lock out.
+        if self.directory().is_some_and(|directory| directory.is_deleted(self.env(), name)) {
+            return Err(FetchError::Missing.into());
         }
         let claims = self.verify(name, jwt)?;
         let known = self.remember_latest(claims, jwt);

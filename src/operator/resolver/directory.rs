@@ -81,6 +81,8 @@ struct Item {
 struct Index {
     items: BTreeMap<String, Item>,
     uses: u64,
+    /// Accounts that were deleted, and not stored again.
+    deleted: BTreeSet<String>,
 }
 
 /// A directory of JWTs.
@@ -147,6 +149,8 @@ impl Directory {
         let names = index.items.keys().chain(before.items.keys());
         let changed = names.filter(|name| hash(&index, name) != hash(&before, name));
         let changed = changed.cloned().collect();
+        index.deleted = std::mem::take(&mut before.deleted);
+        index.deleted.retain(|name| !index.items.contains_key(name));
         *before = index;
         Ok(changed)
     }
@@ -161,6 +165,7 @@ impl Directory {
                 .map(|claims| claims.expires.saturating_mul(1_000_000_000)),
         };
         let hash = Sha256::digest(jwt.as_bytes()).into();
+        index.deleted.remove(name);
         index.items.insert(name.to_owned(), Item { hash, expires_ns, used: index.uses });
     }
 
@@ -252,11 +257,19 @@ impl Directory {
         match done {
             Ok(()) => {
                 index.items.remove(name);
+                index.deleted.insert(name.to_owned());
                 Ok(true)
             }
             Err(e) if e.kind() == ErrorKind::NotFound => Ok(false),
             Err(e) => Err(disk(operation, &path)(e)),
         }
+    }
+
+    /// Whether an account's JWT is gone by [`Directory::delete`], rather than evicted or expired.
+    pub fn is_deleted(&self, env: &Env, name: &str) -> bool {
+        let was_deleted = self.index.lock().deleted.contains(name);
+        // An administrator may have put the file back.
+        was_deleted && self.load(env, name).is_err()
     }
 
     /// All accounts with their JWTs, except expired ones.

@@ -12,6 +12,7 @@ crate::cases! {
     wire a_deletion_without_a_reply_subject => [],
     wire new_claims_reach_leaf_nodes => [],
     wire a_revocation_during_the_first_login => [],
+    wire a_deletion_during_the_first_login => [],
 }
 
 async fn a_token_wider_than_its_export(cx: Cx) {
@@ -93,5 +94,34 @@ async fn a_revocation_during_the_first_login(cx: Cx) {
         c.connect(options).await;
         c.read_to_close().await;
         user.refused(&realm.server).await;
+    }
+}
+
+/// The first login reads the account's file while the deletion removes it.
+async fn a_deletion_during_the_first_login(cx: Cx) {
+    crate::exercises!("events", "$SYS.REQ.CLAIMS.DELETE");
+    let resolver = "type: full, allow_delete: true, timeout: '50ms'";
+    let realm = Realm::with(&cx, Operator::new(), resolver, "").await;
+    realm.server.allow_errors("authentication error");
+    let mut admin = realm.admin.connect(&realm.server).await;
+    admin.send("SUB done 1\r\n").await;
+    for _ in 0..10 {
+        let (account, signer) = (realm.operator.account(json!({})), &realm.operator.signer);
+        realm.push(&account.jwt).await;
+        let user = account.user(json!({}));
+        let nats = json!({"type": "generic", "version": 2, "accounts": [account.key()]});
+        let jwt = signer.sign(json!({"sub": signer.key(), "nats": nats}));
+        let mut c = realm.server.raw().await;
+        let options = user.options(&c.info().await);
+        admin.send(format!("PUB $SYS.REQ.CLAIMS.DELETE done {}\r\n{jwt}\r\n", jwt.len())).await;
+        // Upstream does not rule this race out, so its login comes after the deletion.
+        if cx.on_upstream() {
+            admin.read_msg().await;
+        }
+        c.connect(options).await;
+        c.read_to_close().await;
+        user.refused(&realm.server).await;
+        realm.push(&account.jwt).await;
+        user.connect(&realm.server).await;
     }
 }
