@@ -23,6 +23,8 @@ use std::time::Duration;
 /// The response and the interest in the chunk subject travel on different routes. Clients do not
 /// retry a chunk after "no responders", so the interest gets this head start.
 const INTEREST_LEAD: Duration = Duration::from_millis(100);
+/// How long a forwarded change may take to apply before it counts as lost.
+const FORWARD_AGAIN: Duration = Duration::from_secs(2);
 
 impl StreamAssignment {
     /// The peer that takes the archive, if the stream comes from one.
@@ -72,7 +74,44 @@ impl Cluster {
             let done = Arc::new(done);
             let changes = cluster.end_restore(&account, done, restore.run());
             changes.iter().for_each(|change| cluster.forward(change));
+            let tasks = cluster.ctx.tasks.clone();
+            tasks.spawn_abortable(cluster.repeat_end(account, changes));
         });
+    }
+
+    /// Forwards the changes that end a restore until they apply. They get lost while the meta group
+    /// has no leader.
+    async fn repeat_end(self: Arc<Self>, account: Arc<JsAccount>, mut changes: Vec<Change>) {
+        while !changes.is_empty() {
+            self.ctx.hub.env.clock().sleep(FORWARD_AGAIN).await;
+            // An outdated table may hide that a client has replaced the stream.
+            if self.is_current() {
+                changes.retain(|change| self.restore_awaits(&account, change));
+                changes.iter().for_each(|change| self.forward(change));
+            }
+        }
+    }
+
+    /// Whether a change that ends a restore is neither applied nor overtaken by a client's request.
+    fn restore_awaits(&self, account: &JsAccount, change: &Change) -> bool {
+        let (whose, name) = change.place();
+        let Some(now) = self.stream(whose, name) else { return false };
+        match change {
+            Change::StreamUpdate(done) | Change::StreamGone(done) => {
+                now.created == done.created && now.restore.is_some()
+            }
+            // The table also lacks a consumer that was assigned and then deleted.
+            Change::Consumer(new) => {
+                let waits = |own: &Arc<Consumer>| {
+                    *own.name == *new.name && own.created == new.created && own.replica().is_none()
+                };
+                self.consumer(whose, name, &new.name).is_none()
+                    && account
+                        .stream(name)
+                        .is_ok_and(|own| own.client_consumers().iter().any(waits))
+            }
+            Change::Stream(_) | Change::ConsumerGone(_) => false,
+        }
     }
 
     /// The changes that start the `restored` stream, or withdraw its assignment. They apply by

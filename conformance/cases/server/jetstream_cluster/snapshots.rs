@@ -1,6 +1,6 @@
 //! Backups of streams, made and restored on a cluster.
 
-use super::cluster::{Cluster, cluster};
+use super::cluster::{Cluster, cluster, cluster_with};
 use super::js::{Js, MS, next, payloads, sequences, stream, with};
 use crate::Cx;
 use crate::kit::{PATIENCE, eventually};
@@ -10,6 +10,7 @@ crate::cases! {
     "server/jetstream_cluster_1_test.go",
     cluster with_consumers => ["TestJetStreamClusterUserSnapshotAndRestore"],
     cluster with_another_configuration => ["TestJetStreamClusterUserSnapshotAndRestoreConfigChanges", "server/jetstream_cluster_3_test.go::TestJetStreamClusterStreamRestoreNameMismatch", "server/jetstream_cluster_3_test.go::TestJetStreamClusterSnapshotAndRestoreWithHealthz"],
+    cluster the_meta_leader_dies_during_a_restore => [],
 }
 
 /// A backup, and the configuration and state that came with it.
@@ -122,4 +123,30 @@ async fn with_another_configuration(cx: Cx) {
         }
         js.ask("STREAM.DELETE.TEST", Value::Null).await;
     }
+}
+
+async fn the_meta_leader_dies_during_a_restore(cx: Cx) {
+    crate::exercises!("gap_areas", "7.4");
+    let mut cluster = cluster_with(&cx, 3, "max_file_store: 1GB", "server_tags: ['{name}']").await;
+    let leader = cluster.leader().await;
+    let restorer = cluster.others(leader)[0];
+    let js = cluster.js(restorer).await;
+    let config = stream("S", 1, json!({"placement": {"tags": [super::cluster::name(restorer)]}}));
+    // The leader places nothing on a server before it has its statistics.
+    eventually(PATIENCE, async || js.poll("STREAM.CREATE.S", config.clone()).await.is_some()).await;
+    js.publish("S", "old").await;
+    js.consumer("S", "c", json!({})).await;
+    let backup = backup(&js, "S").await;
+    js.ask("STREAM.DELETE.S", Value::Null).await;
+    let begun = js.ask("STREAM.RESTORE.S", backup.description).await;
+    let to = begun["deliver_subject"].as_str().unwrap().to_owned();
+    for chunk in backup.chunks {
+        js.client.request(to.clone(), chunk).await.unwrap();
+    }
+    cluster.kill(leader);
+    js.client.request(to, "".into()).await.unwrap();
+    assert_eq!(js.stream_leader("S").await, restorer);
+    assert_eq!(js.consumer_leader("S", "c").await, restorer);
+    assert_eq!(js.publish("S", "new").await, 2);
+    assert_eq!(payloads(&js.fetch("S", "c", 2).await), ["old", "new"]);
 }
