@@ -28,11 +28,26 @@ fn look_up_names_without_modules() {
     unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) };
 }
 
+/// Blocks or unblocks the server's signals in this thread. The kernel keeps blocked ones pending.
+#[allow(unsafe_code)]
+fn block_signals(blocked: bool) {
+    let how = if blocked { libc::SIG_BLOCK } else { libc::SIG_UNBLOCK };
+    // SAFETY: zeros are a valid `sigset_t`, and the pointer for the old mask may be null.
+    unsafe {
+        let mut set: libc::sigset_t = std::mem::zeroed();
+        libc::sigemptyset(&mut set);
+        for signal in [libc::SIGINT, libc::SIGTERM, libc::SIGHUP, libc::SIGUSR1, libc::SIGUSR2] {
+            libc::sigaddset(&mut set, signal);
+        }
+        libc::pthread_sigmask(how, &set, std::ptr::null_mut());
+    }
+}
+
 fn main() -> ExitCode {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     look_up_names_without_modules();
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let env = nats_server::base::Env::os();
+    let env = nats_server::base::Env::os().with_signal_mask(block_signals);
     #[cfg(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64")))]
     let env = env.with_sampler(sampler::SAMPLER);
     nats_server::server::cli::run_in(env, &args)

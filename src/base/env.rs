@@ -4,6 +4,7 @@ use super::fs::{Fs, Gate, GatedFs, MemFs, PipesKept};
 use super::lock::{Mutex, Rank};
 use super::net::Net;
 use super::sampler::Sampler;
+use super::signals::SignalMask;
 use super::{Clock, Rng};
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -25,6 +26,7 @@ struct Inner {
     clock: Clock,
     net: Net,
     sampler: OnceLock<Sampler>,
+    signal_mask: OnceLock<SignalMask>,
     seeds: Mutex<Rng>,
     /// The environment variables of a simulated machine. `None` uses the real machine's environment
     /// and entropy.
@@ -40,6 +42,7 @@ impl Env {
             clock: Clock::os(),
             net: Net::os(),
             sampler: OnceLock::new(),
+            signal_mask: OnceLock::new(),
             seeds: Mutex::new(Rank::Leaf, Rng::from_seed(u64::from_le_bytes(seed))),
             simulated: None,
         };
@@ -66,6 +69,7 @@ impl Env {
             clock: Clock::simulated(),
             net: Net::mem(),
             sampler: OnceLock::new(),
+            signal_mask: OnceLock::new(),
             seeds: Mutex::new(Rank::Leaf, Rng::from_seed(seed)),
             simulated: Some(vars),
         };
@@ -80,6 +84,7 @@ impl Env {
             seeds: Mutex::new(Rank::Leaf, self.rng()),
             simulated: Some(BTreeMap::new()),
             sampler: OnceLock::new(),
+            signal_mask: OnceLock::new(),
         };
         Self { inner: Arc::new(inner), fs }
     }
@@ -108,6 +113,19 @@ impl Env {
     /// The network.
     pub fn net(&self) -> &Net {
         &self.inner.net
+    }
+
+    /// Lets the command line program block signals while it installs their handlers.
+    pub fn with_signal_mask(self, mask: SignalMask) -> Self {
+        self.inner.signal_mask.get_or_init(|| mask);
+        self
+    }
+
+    /// Blocks or unblocks the server's signals in this thread, if the program has a [`SignalMask`].
+    pub fn block_signals(&self, blocked: bool) {
+        if let Some(mask) = self.inner.signal_mask.get() {
+            mask(blocked);
+        }
     }
 
     /// Lets servers on this machine take CPU profiles.

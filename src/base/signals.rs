@@ -39,6 +39,10 @@ impl Signal {
     }
 }
 
+/// Blocks (`true`) or unblocks every [`Signal`] in the calling thread, whose new threads inherit
+/// that. The program supplies it, since it takes `unsafe`.
+pub type SignalMask = fn(bool);
+
 /// Receives the signals of this process.
 #[derive(Debug)]
 pub struct Signals {
@@ -52,6 +56,9 @@ pub struct Signals {
 impl Signals {
     /// Catches the server's signals from now on, and ignores the meaningless ones. Only signals
     /// that are meant to end a process, or report a fault in it, still do.
+    ///
+    /// tokio installs each handler before its action and its receiver, and drops a signal that
+    /// arrives in between. So all threads should block the signals meanwhile ([`SignalMask`]).
     pub fn catch() -> io::Result<Self> {
         for number in MEANINGLESS.into_iter().flatten() {
             // A signal that was caught once never has its default effect again. Ignore errors: they

@@ -97,6 +97,8 @@ fn flush_at_panics(log: Logger) {
 
 fn serve(env: &Env, options: Options) -> ExitCode {
     env.raise_open_files_limit();
+    // Before the runtime starts its threads, so that none takes a signal during `Signals::catch`.
+    env.block_signals(true);
     let runtime = match crate::base::tasks::runtime() {
         Ok(runtime) => runtime,
         Err(e) => return fail(env, &e),
@@ -107,6 +109,7 @@ fn serve(env: &Env, options: Options) -> ExitCode {
             Ok(signals) => signals,
             Err(e) => return fail(&env, &e),
         };
+        env.block_signals(false);
         let no_signals = options.no_sigs;
         let server = match Box::pin(Server::start_in(env.clone(), options)).await {
             Ok(server) => server,

@@ -24,6 +24,7 @@ crate::cases! {
     wire gateways_are_complete => ["TestServerValidateGatewaysOptions"],
     wire names_have_no_spaces => ["TestServerClusterAndGatewayNameNoSpace"],
     wire a_signal_while_starting => ["TestServerShutdownDuringStart"],
+    wire a_signal_as_its_handler_appears => [],
     wire ports_the_system_chose => ["TestRandomPorts"],
     wire everywhere_is_ipv6_too => [],
     wire no_monitoring_unless_asked_for => ["TestNilMonitoringPort"],
@@ -270,6 +271,30 @@ async fn a_signal_while_starting(cx: Cx) {
     }
     // Nothing is left behind that keeps the next one from starting.
     serves(&cx.server_args(&["-a", "127.0.0.1", "-p", &port.to_string()]).await).await;
+}
+
+/// The signal comes as soon as the kernel lists it as caught.
+async fn a_signal_as_its_handler_appears(cx: Cx) {
+    crate::exercises!("signals", "SIGINT", "SIGTERM");
+    for signal in [Signal::INT, Signal::TERM].repeat(30) {
+        let mut command = cx.target().command();
+        command.args(["-a", "127.0.0.1", "-p", "-1"]).stdout(Stdio::null()).stderr(Stdio::null());
+        let mut child = Guard(command.spawn().unwrap());
+        let pid = child.0.id();
+        let is_caught = || {
+            let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("Linux");
+            let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:")).unwrap();
+            u64::from_str_radix(mask.trim(), 16).unwrap() & (1 << (signal.as_raw() - 1)) != 0
+        };
+        // No pause between the looks: the moment lasts microseconds.
+        let end = Instant::now() + crate::kit::patience(PATIENCE);
+        while !is_caught() {
+            assert!(Instant::now() < end, "no handler for {signal:?}");
+        }
+        kill_process(Pid::from_raw(pid as i32).unwrap(), signal).unwrap();
+        crate::kit::eventually(PATIENCE, async || child.0.try_wait().unwrap().is_some()).await;
+    }
+    serves(&cx.server("").await).await;
 }
 
 /// A message goes through the server.
