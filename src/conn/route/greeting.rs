@@ -249,7 +249,7 @@ impl Route {
             return;
         }
         let configured = target.as_ref().is_some_and(|target| target.configured);
-        for other in routes.one_each() {
+        for other in routes.one_each_for(&info.route_account) {
             let (id, is_configured, alone) = {
                 let ctl = other.ctl();
                 let id = ctl.remote.as_ref().map(|remote| remote.server_id.clone());

@@ -255,6 +255,22 @@ impl Routes {
             .collect()
     }
 
+    /// As [`Routes::one_each`], but prefers the dedicated routes of `account`. A server that is
+    /// joining may have no other route yet.
+    pub(super) fn one_each_for(&self, account: &str) -> Vec<Arc<Route>> {
+        let state = self.state();
+        let mut chosen: BTreeMap<&String, &Arc<Route>> = BTreeMap::new();
+        for (id, server) in &state.servers {
+            chosen.extend(server.pool.iter().flatten().next().map(|route| (id, route)));
+        }
+        for ((name, id), route) in &state.own {
+            if name == account {
+                chosen.insert(id, route);
+            }
+        }
+        chosen.into_values().cloned().collect()
+    }
+
     /// The connection that carries an account to the server that `path` leads to.
     pub(in crate::conn) fn towards(&self, path: &ReturnPath, account: &str) -> Option<Arc<Route>> {
         let state = self.state();

@@ -1,7 +1,7 @@
 //! Many servers that start at the same time, and servers without pools among others.
 
 use crate::Cx;
-use crate::cases::peers::{formed, knows, route_to};
+use crate::cases::peers::{formed, introduce, knows, other_server, route_to, settle};
 use crate::kit::{PATIENCE, Server, eventually, free_port, never};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ crate::cases! {
     cluster a_server_without_pools_gets_them => ["TestRoutePerAccountGossipWorksWithOldServerSeed"],
     cluster pauses_become_longer => ["TestRouteReconnectExponentialBackoff"],
     cluster clients_on_both_servers => ["TestServerRoutesWithClients"],
+    wire dedicated_routes_come_before_the_pools => [],
 }
 
 async fn member(cx: &Cx, name: &str, port: &str, routes: &str, block: &str) -> Server {
@@ -179,4 +180,26 @@ async fn clients_on_both_servers(cx: Cx) {
     crate::cases::leafs::client(&servers[0], "a").await.send("PUB foo 1\r\n2\r\n").await;
     sub.expect("MSG foo 2 1\r\n2\r\n").await;
     sub.flush().await;
+}
+
+/// Two servers join at once. The first must hear of the second, or the account gets no route
+/// between them.
+async fn dedicated_routes_come_before_the_pools(cx: Cx) {
+    crate::exercises!("config_keys", "cluster|accounts");
+    let config = "accounts { A {} }\ncluster { name: C, listen: '127.0.0.1:-1', accounts: [A] }";
+    let seed = cx.server(config).await;
+    let mut joining = Vec::new();
+    for id in ["ONE", "TWO"] {
+        let mut raw = other_server(&seed, id).await;
+        let dedicated = serde_json::json!({"route_pool_size": 3, "route_account": "A"});
+        introduce(&mut raw, id, dedicated).await;
+        settle(&mut raw).await;
+        joining.push(raw);
+    }
+    let gossip: serde_json::Value = loop {
+        if let Some(json) = joining[0].read_line().await.strip_prefix("INFO ") {
+            break serde_json::from_str(json).unwrap();
+        }
+    };
+    assert!(gossip["server_id"] == "TWO" && gossip["route_account"] == "A", "{gossip}");
 }
