@@ -137,6 +137,12 @@ async fn of_a_supercluster(cx: Cx) {
     launch(&mut servers, 4..7).await;
     let leader = formed(&servers, 0..7).await;
     assert!(leader < 4);
+    // The meta group needs only the system account's connections; account A has its own.
+    joined(servers.server(0), 6).await;
+    for at in 0..6 {
+        let server = servers.server(at);
+        eventually(ELECTION, async || server.json("/routez").await["num_routes"] == 4).await;
+    }
     let js = servers.js(4).await;
     for (site, config) in [("L", json!({})), ("B", in_site("B"))] {
         assert_eq!(placed(&js, site, 2, config).await, site);
