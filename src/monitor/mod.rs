@@ -50,6 +50,7 @@ mod subsz;
 mod transport;
 mod varz;
 
+pub use ipqueuesz::{QueueLength, SystemQueues};
 pub use serve::Port;
 
 use crate::base::fs::Gate;
@@ -62,8 +63,8 @@ use arc_swap::ArcSwapOption;
 use json::Time;
 use process::Usage;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 
 /// The server state that the monitoring endpoints read. Clones share everything but `over_http`.
 #[derive(Clone, Debug)]
@@ -75,6 +76,8 @@ pub struct Monitor {
     accepting: Arc<AtomicBool>,
     /// JetStream, while it is on.
     jetstream: Arc<ArcSwapOption<JetStream>>,
+    /// The system account's queues, once it is served.
+    system: Arc<OnceLock<Weak<dyn SystemQueues>>>,
     /// The concurrency limiter for JetStream's disk I/O.
     disk: Gate,
     base_path: String,
@@ -102,6 +105,7 @@ impl Monitor {
             start_wall_ns,
             accepting: Arc::default(),
             jetstream,
+            system: Arc::default(),
             disk,
             base_path,
             usage: Arc::default(),
@@ -113,6 +117,11 @@ impl Monitor {
     /// Records whether the server accepts clients, for `/healthz`.
     pub fn set_accepting(&self, accepting: bool) {
         self.accepting.store(accepting, Ordering::Release);
+    }
+
+    /// Adds the system account's queues to `/ipqueuesz`.
+    pub fn show_queues(&self, system: Weak<dyn SystemQueues>) {
+        self.system.get_or_init(|| system);
     }
 
     fn clock(&self) -> &Clock {

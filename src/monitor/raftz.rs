@@ -41,7 +41,7 @@ struct Raftz {
     pindex: u64,
     system_account: bool,
     traffic_account: String,
-    /// The `ipq_*` fields are always 0; they exist for tools written against upstream.
+    /// This field and the next two are always 0; they exist for tools written against upstream.
     ipq_proposal_len: usize,
     ipq_entry_len: usize,
     ipq_resp_len: usize,
@@ -122,7 +122,7 @@ fn describe(cluster: &Cluster, group: &Group) -> Raftz {
         ipq_proposal_len: 0,
         ipq_entry_len: 0,
         ipq_resp_len: 0,
-        ipq_apply_len: 0,
+        ipq_apply_len: group.queued_entries(),
         wal: status.log.clone(),
         peers: status.peers.iter().filter(|one| one.id != status.id).map(peer).collect(),
     }

@@ -35,8 +35,8 @@ use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Service, Subscription, service};
 use crate::conn::{Context, Observer};
-use crate::monitor::Monitor;
 use crate::monitor::links::SYSTEM_SERVICES;
+use crate::monitor::{Monitor, QueueLength, SystemQueues};
 use message::Message;
 use requests::Request;
 use std::collections::BTreeMap;
@@ -112,6 +112,7 @@ impl System {
         system.listen();
         let observer: Weak<dyn Observer> = Arc::<Self>::downgrade(&system) as _;
         ctx.observe(observer);
+        monitor.show_queues(Arc::<Self>::downgrade(&system) as _);
         ctx.hub.system.get_or_init(|| Arc::<Self>::downgrade(&system) as _);
         Some(system)
     }
@@ -176,5 +177,15 @@ impl System {
 
     fn now_ns(&self) -> i64 {
         self.ctx.hub.env.clock().wall_ns()
+    }
+}
+
+impl SystemQueues for System {
+    fn lengths(&self) -> Vec<(&'static str, QueueLength)> {
+        vec![
+            ("System sendQ", self.outbox.length()),
+            ("System recvQ", self.slow.length()),
+            ("System recvQ Pings", self.quick.length()),
+        ]
     }
 }

@@ -1,6 +1,7 @@
 //! A queue without a dedicated worker: the caller that adds to an idle queue drains it.
 
 use crate::base::lock::{Mutex, Rank};
+use crate::monitor::QueueLength;
 use std::collections::VecDeque;
 
 /// The outcome of a push.
@@ -25,12 +26,14 @@ pub struct Turns<T> {
 struct Waiting<T> {
     items: VecDeque<T>,
     busy: bool,
+    /// The worker has taken an item.
+    taken: bool,
 }
 
 impl<T> Turns<T> {
     /// An empty queue in which up to `max` items may wait.
     pub fn new(max: usize) -> Self {
-        let waiting = Waiting { items: VecDeque::new(), busy: false };
+        let waiting = Waiting { items: VecDeque::new(), busy: false, taken: false };
         Self { waiting: Mutex::new(Rank::Leaf, waiting), max }
     }
 
@@ -52,7 +55,14 @@ impl<T> Turns<T> {
         let mut waiting = self.waiting.lock();
         let next = waiting.items.pop_front();
         waiting.busy = next.is_some();
+        waiting.taken = next.is_some();
         next
+    }
+
+    /// How many items wait, and how many are in progress.
+    pub fn length(&self) -> QueueLength {
+        let waiting = self.waiting.lock();
+        QueueLength { pending: waiting.items.len(), in_progress: usize::from(waiting.taken) }
     }
 
     /// Whether the queue is empty and no thread is draining it.
@@ -72,8 +82,10 @@ mod tests {
         assert_eq!(turns.push(1), Pushed::MustWork);
         assert_eq!(turns.push(2), Pushed::Waits);
         assert_eq!(turns.push(3), Pushed::Refused);
+        assert_eq!(turns.length(), QueueLength { pending: 2, in_progress: 0 });
         assert_eq!((turns.pop(), turns.pop()), (Some(1), Some(2)));
         assert!(!turns.is_idle(), "the second is still worked on");
+        assert_eq!(turns.length(), QueueLength { pending: 0, in_progress: 1 });
         assert_eq!((turns.push(4), turns.pop(), turns.pop()), (Pushed::Waits, Some(4), None));
         assert_eq!(turns.push(5), Pushed::MustWork);
     }

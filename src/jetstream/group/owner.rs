@@ -241,6 +241,15 @@ impl Work for Teller {
 }
 
 impl Group {
+    /// The number of committed entries that the owner has yet to get.
+    pub fn queued_entries(&self) -> usize {
+        let entries = |waiting: &Waiting| match waiting {
+            Waiting::Commit(first, last) => (last + 1).saturating_sub(*first) as usize,
+            Waiting::Event(_) | Waiting::Read(_) => 0,
+        };
+        self.state.lock().telling.waiting.iter().map(entries).sum()
+    }
+
     /// Delivers one event.
     fn tell(self: &Arc<Self>, posts: &mut Posts) {
         let event = {

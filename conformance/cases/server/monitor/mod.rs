@@ -5,6 +5,7 @@ mod closed;
 mod connz;
 mod endpoints;
 mod healthz;
+mod internals;
 mod jsz;
 mod operators;
 mod profiles;
@@ -20,6 +21,7 @@ crate::collect! {
     connz,
     endpoints,
     healthz,
+    internals,
     jsz,
     operators,
     profiles,

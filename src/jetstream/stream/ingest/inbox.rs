@@ -113,6 +113,11 @@ impl Inbox {
         waiting.is_busy.then(|| std::mem::take(&mut waiting.letters))
     }
 
+    /// The number of queued messages.
+    pub fn queued(&self) -> usize {
+        self.0.lock().letters.len()
+    }
+
     /// Releases the stream after the ingesting thread panicked, even if messages are queued.
     pub fn give_up(&self) {
         self.0.lock().is_busy = false;

@@ -217,6 +217,17 @@ impl Intake {
 }
 
 impl Stream {
+    /// The number of messages that wait to be stored or proposed.
+    pub fn queued_messages(&self) -> usize {
+        let in_inbox = self.inbox.queued();
+        // A standalone server has no pipeline, so it need not wait for a stream that is writing.
+        if self.replica.load().is_none() {
+            return in_inbox;
+        }
+        let state = self.state.lock();
+        in_inbox + state.intake.pipeline.as_ref().map_or(0, |pipeline| pipeline.waiting.messages)
+    }
+
     /// Like [`Stream::turn`], for callers outside a delivery.
     pub(super) fn turn_alone(self: &Arc<Self>, work: impl FnOnce(&mut Turn<'_>)) {
         service::publish(&self.ctx.hub, self.endpoint(), |posts| self.turn(posts, work));
