@@ -5,6 +5,7 @@ use super::lock::{Mutex, Rank};
 use super::net::Net;
 use super::sampler::Sampler;
 use super::signals::SignalMask;
+use super::secret::Secret;
 use super::{Clock, Rng};
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -27,6 +28,7 @@ struct Inner {
     net: Net,
     sampler: OnceLock<Sampler>,
     signal_mask: OnceLock<SignalMask>,
+    command_line: OnceLock<Vec<Secret>>,
     seeds: Mutex<Rng>,
     /// The environment variables of a simulated machine. `None` uses the real machine's environment
     /// and entropy.
@@ -43,6 +45,7 @@ impl Env {
             net: Net::os(),
             sampler: OnceLock::new(),
             signal_mask: OnceLock::new(),
+            command_line: OnceLock::new(),
             seeds: Mutex::new(Rank::Leaf, Rng::from_seed(u64::from_le_bytes(seed))),
             simulated: None,
         };
@@ -70,6 +73,7 @@ impl Env {
             net: Net::mem(),
             sampler: OnceLock::new(),
             signal_mask: OnceLock::new(),
+            command_line: OnceLock::new(),
             seeds: Mutex::new(Rank::Leaf, Rng::from_seed(seed)),
             simulated: Some(vars),
         };
@@ -85,6 +89,7 @@ impl Env {
             simulated: Some(BTreeMap::new()),
             sampler: OnceLock::new(),
             signal_mask: OnceLock::new(),
+            command_line: OnceLock::new(),
         };
         Self { inner: Arc::new(inner), fs }
     }
@@ -137,6 +142,19 @@ impl Env {
     /// The sampler for CPU profiles, if the program has one.
     pub fn sampler(&self) -> Option<Sampler> {
         self.inner.sampler.get().copied()
+    }
+
+    /// Records the server's arguments (without the program's name), for monitoring.
+    pub fn with_arguments(self, args: &[String]) -> Self {
+        let all = std::iter::once(self.program()).chain(args.iter().cloned());
+        self.inner.command_line.get_or_init(|| all.map(Secret::from).collect());
+        self
+    }
+
+    /// The program's name and the recorded arguments. Empty for an embedded server, since the
+    /// process's arguments belong to its host.
+    pub fn command_line(&self) -> &[Secret] {
+        self.inner.command_line.get().map(Vec::as_slice).unwrap_or_default()
     }
 
     /// Creates a random generator, seeded from this machine's seed.

@@ -2,8 +2,8 @@
 
 use super::raftz;
 use super::{
-    Monitor, accountz, accstatz, connz, gatewayz, healthz, ipqueuesz, jsz, leafz, query, reply,
-    routez, statsz, subsz, varz,
+    Monitor, accountz, accstatz, connz, expvar, gatewayz, healthz, ipqueuesz, jsz, leafz, query,
+    reply, routez, statsz, subsz, varz,
 };
 use crate::broker::Account;
 pub use query::Query;
@@ -23,6 +23,7 @@ pub enum Document {
     Accountz,
     Jsz,
     Healthz,
+    Expvarz,
     Ipqueuesz,
     Raftz,
     /// One account in detail.
@@ -54,6 +55,7 @@ impl Monitor {
             Document::Accountz => accountz::handle(self, query),
             Document::Jsz => jsz::handle(self, query),
             Document::Healthz => healthz::handle(self, query),
+            Document::Expvarz => expvar::handle(self, query),
             Document::Ipqueuesz => ipqueuesz::handle(self, query),
             Document::Raftz => raftz::handle(self, query),
             Document::Account => accountz::ask(self, query),

@@ -8,7 +8,7 @@ use crate::base::limits::COMPATIBLE_VERSION;
 /// Where the source of this server is.
 const SOURCE: &str = env!("CARGO_PKG_NAME");
 
-const LINKS: [(&str, &str); 12] = [
+const LINKS: [(&str, &str); 13] = [
     ("General", "/varz"),
     ("JetStream", "/jsz"),
     ("Connections", "/connz"),
@@ -20,6 +20,7 @@ const LINKS: [(&str, &str); 12] = [
     ("Gateways", "/gatewayz"),
     ("Raft Groups", "/raftz"),
     ("Health Probe", "/healthz"),
+    ("Expvar", "/debug/vars"),
     ("Prometheus", "/metrics"),
 ];
 

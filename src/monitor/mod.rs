@@ -24,6 +24,7 @@ mod blocks;
 mod cluster_health;
 mod connz;
 pub mod documents;
+mod expvar;
 mod gatewayz;
 mod guard;
 mod healthz;

@@ -54,6 +54,14 @@ fn cpu_ticks(env: &Env) -> Option<u64> {
     Some(user + system)
 }
 
+/// Bytes that the process has mapped for its heap and thread stacks, resident or not.
+pub fn data_bytes(env: &Env) -> Option<u64> {
+    let status = env.fs().read_to_string(Path::new("/proc/self/status")).ok()?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmData:"))?;
+    let kilobytes: u64 = line.split_whitespace().next()?.parse().ok()?;
+    Some(kilobytes * 1024)
+}
+
 /// Resident memory and the number of usable cores; zero if unavailable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Resources {

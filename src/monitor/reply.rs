@@ -46,6 +46,12 @@ impl Reply {
         Self::new(StatusCode::OK, JSON, json::pretty(value))
     }
 
+    /// Like [`Reply::json`], but browsers do not let pages of other sites read it.
+    pub fn same_origin_json(value: &impl Serialize) -> Self {
+        let headers: Headers = &[("content-type", "application/json; charset=utf-8")];
+        Self::new(StatusCode::OK, headers, json::pretty(value))
+    }
+
     /// Single-line JSON with the given status.
     pub fn json_line(status: StatusCode, value: &impl Serialize) -> Self {
         Self::new(status, JSON, json::compact(value))

@@ -3,8 +3,8 @@
 use super::query::{Query, unescape};
 use super::reply::{Refusal, Reply};
 use super::{
-    Monitor, accountz, accstatz, connz, gatewayz, healthz, index, ipqueuesz, jsz, leafz, metrics,
-    raftz, routez, subsz, varz,
+    Monitor, accountz, accstatz, connz, expvar, gatewayz, healthz, index, ipqueuesz, jsz, leafz,
+    metrics, raftz, routez, subsz, varz,
 };
 use hyper::Method;
 
@@ -25,6 +25,7 @@ const ENDPOINTS: &[(&str, Endpoint)] = &[
     ("/healthz", healthz::handle),
     ("/ipqueuesz", ipqueuesz::handle),
     ("/raftz", raftz::handle),
+    ("/debug/vars", expvar::handle),
     ("/metrics", metrics::handle),
 ];
 

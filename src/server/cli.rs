@@ -62,7 +62,7 @@ pub fn run_in(env: Env, args: &[String]) -> ExitCode {
             for warning in warnings {
                 env.print_error(&format!("{warning}\n"));
             }
-            serve(&env, *options)
+            serve(&env.with_arguments(args), *options)
         }
     }
 }

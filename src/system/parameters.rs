@@ -54,6 +54,7 @@ const fn form(go_type: &'static str, fields: &'static [Field]) -> Form {
 pub(super) const PLAIN: Form = form("EventFilterOptions", &[]);
 pub(super) const STATSZ: Form = form("StatszEventOptions", &[]);
 pub(super) const VARZ: Form = form("VarzEventOptions", &[]);
+pub(super) const EXPVARZ: Form = form("ExpvarzEventOptions", &[]);
 pub(super) const ACCOUNT: Form = form("AccInfoEventOptions", &[]);
 pub(super) const CLIENT: Form = form("KickClientReq", &[field("cid", "", Kind::Id)]);
 pub(super) const CONNS: Form = form("accNumConnsReq", &[field("acc", "", Kind::Text)]);

@@ -43,8 +43,6 @@ pub(super) enum Kind {
     SendAway,
     /// An event or response from another server; it gets no reply.
     Told,
-    /// Go runtime data (`PROFILEZ`, `EXPVARZ`), answered with an error.
-    OfGo,
     /// A profile of the process.
     Profile,
 }
@@ -66,7 +64,7 @@ const OF_SERVERS: [Route; 15] = [
     ("JSZ", Kind::Document(Document::Jsz), form::JSZ),
     ("HEALTHZ", Kind::Document(Document::Healthz), form::HEALTHZ),
     ("PROFILEZ", Kind::Profile, form::PROFILEZ),
-    ("EXPVARZ", Kind::OfGo, form::PLAIN),
+    ("EXPVARZ", Kind::Document(Document::Expvarz), form::EXPVARZ),
     ("IPQUEUESZ", Kind::Document(Document::Ipqueuesz), form::IPQUEUESZ),
     ("RAFTZ", Kind::Document(Document::Raftz), form::RAFTZ),
 ];
@@ -344,7 +342,8 @@ impl System {
             Kind::User => data(&self.user(request)),
             Kind::Kick => done(self.kick(said)),
             Kind::SendAway => done(self.send_away(said)),
-            _ => problem(FAILED, "only the Go runtime has this, which is not in this server"),
+            // `respond` answers the other kinds itself.
+            _ => return None,
         })
     }
 

@@ -24,7 +24,6 @@ crate::cases! {
     wire no_cache_of_matches => ["TestSublistNoCacheConfigOnAccounts"],
     wire described_by_its_options => [],
     wire blocks_that_switch_nothing_on => [],
-    not_applicable "TestRedactArgs" => "redacts what Go's expvar shows of the command line at /debug/vars, which this server does not have (docs/deviations.md, expvar)",
 }
 
 async fn queue_groups_of_subscriptions(cx: Cx) {

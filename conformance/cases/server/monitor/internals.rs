@@ -3,12 +3,14 @@
 use super::super::events::Asker;
 use crate::Cx;
 use crate::cases::sites::with_system;
-use crate::kit::{PATIENCE, eventually};
+use crate::kit::{PATIENCE, eventually, free_port};
 use serde_json::json;
 
 crate::cases! {
     "server/monitor_test.go",
     wire queues_by_name => [],
+    wire command_line_and_memory => [],
+    wire the_command_line_hides_secrets => ["server/opts_test.go::TestRedactArgs"],
 }
 
 async fn queues_by_name(cx: Cx) {
@@ -40,4 +42,39 @@ async fn queues_by_name(cx: Cx) {
 
     a.ask("$JS.API.STREAM.DELETE.S", "").await;
     eventually(PATIENCE, async || server.json(path).await == json!({})).await;
+}
+
+async fn command_line_and_memory(cx: Cx) {
+    crate::exercises!("http_endpoints", "/debug/vars");
+    crate::exercises!("events", "$SYS.REQ.SERVER.PING.EXPVARZ", "$SYS.REQ.SERVER.<id>.EXPVARZ");
+    let server = cx.server(&with_system("")).await;
+    assert!(server.get("/").await.body.contains("href=./debug/vars"));
+    let response = server.get("/debug/vars").await;
+    assert_eq!(response.header("access-control-allow-origin"), None);
+    let vars = response.json();
+    assert_eq!(vars["cmdline"][1], "-c");
+    assert!(vars["memstats"]["Sys"].as_u64() > Some(1 << 20), "{vars}");
+    let mut sys = Asker::user(&server, "sys", "sys").await;
+    for to in ["PING", &sys.server.clone()] {
+        let answer = sys.ask(&format!("$SYS.REQ.SERVER.{to}.EXPVARZ"), "").await;
+        assert_eq!(answer["data"]["cmdline"], vars["cmdline"]);
+        assert!(answer["data"]["memstats"]["Sys"].is_u64(), "{answer}");
+    }
+}
+
+async fn the_command_line_hides_secrets(cx: Cx) {
+    let check = async |args: &[&str], expected: &str| {
+        let server = cx.launch().config("").args(args).start().await;
+        server.allow_errors("Error trying to connect to route");
+        let shown: Vec<String> =
+            serde_json::from_value(server.json("/debug/vars").await["cmdline"].take()).unwrap();
+        assert!(shown.join(" ").contains(&expected.replace('#', "[REDACTED]")), "{shown:?}");
+    };
+    check(&["--user", "al", "-pass=two words"], "--user # -pass=#").await;
+    check(&["-auth", "tok"], "-auth #").await;
+    check(&["-cluster_listen=nats://a:pw@127.0.0.1:-1"], "=nats://#@127.0.0.1:-1").await;
+    let to = format!("127.0.0.1:{}", free_port());
+    let routes = format!("--routes=nats://a:pw@{to}, nats://b:pw@{to},nats://{to}");
+    let shown = format!("nats://#@127.0.0.1:-1 --routes=nats://#@{to},nats://#@{to},nats://{to}");
+    check(&["--cluster", "nats://a,b:pw@127.0.0.1:-1", &routes], &shown).await;
 }

@@ -10,7 +10,6 @@ crate::cases! {
     "server/monitor_test.go",
     wire the_server_names_itself => ["TestMonitorServerIDZRequest"],
     wire parts_of_the_server_are_no_clients => [],
-    better there_is_no_go_runtime => "system-requests",
 }
 
 async fn the_server_names_itself(cx: Cx) {
@@ -46,14 +45,4 @@ async fn parts_of_the_server_are_no_clients(cx: Cx) {
     assert_eq!(a.ask("$SYS.DEBUG.SUBSCRIBERS", "s").await, 0);
     assert_eq!(server.subsz("subs=1&acc=A&test=s").await["total"], 1);
     assert_eq!(server.connz("state=all").await["total"], 2);
-}
-
-async fn there_is_no_go_runtime(cx: Cx) {
-    let server = cx.server(&with_system("")).await;
-    let mut sys = Asker::user(&server, "sys", "sys").await;
-    for to in ["PING", &sys.server.clone()] {
-        let answer = sys.ask(&format!("$SYS.REQ.SERVER.{to}.EXPVARZ"), "").await;
-        assert_eq!(answer["data"].is_object(), cx.on_upstream());
-        assert_eq!(answer["error"].to_string().contains("Go runtime"), !cx.on_upstream());
-    }
 }
