@@ -48,7 +48,7 @@ pub(crate) const ACCEPTED: &[Accepted] = &[
     row("hmsg-from-client", "log::operations", "state=41: proto='\"NATS/1.0", "state=18: "),
     row("first-line-break", "log::operations", "[PUB ", "[PUB]"),
     row("index-page", "monitor::", "<html lang=\"en\">", "<html"),
-    row("stacksz", "monitor::", "HTTP/1.1 200 OK", "HTTP/1.1 404 Not Found"),
+    row("stacksz", "monitor::", "application/json", "WAITS IN"),
     row("places-in-errors", "flags::alone", "missing port in address", "missing port in address"),
     row("places-in-errors", "keys::", "interface conversion", "interface conversion"),
     row("places-in-errors", "damage::", "interface conversion", "interface conversion"),

@@ -34,6 +34,11 @@ pub fn workers() -> usize {
     tokio::runtime::Handle::current().metrics().num_workers()
 }
 
+/// Number of unfinished tasks on the current runtime.
+pub fn alive() -> usize {
+    tokio::runtime::Handle::current().metrics().num_alive_tasks()
+}
+
 /// Runs `task`; returns whether it panicked.
 pub async fn panics(task: impl Future<Output = ()>) -> bool {
     let mut task = pin!(task);

@@ -46,6 +46,7 @@ mod request_line;
 mod router;
 mod routez;
 mod serve;
+mod stacksz;
 mod statsz;
 mod subsz;
 mod transport;

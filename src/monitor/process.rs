@@ -8,7 +8,7 @@ use std::time::Duration;
 /// CPU time sampling interval.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Kernel clock ticks per second.
-const TICKS: u64 = 100;
+pub const TICKS: u64 = 100;
 
 /// Recent CPU usage.
 #[derive(Debug, Default)]
@@ -46,7 +46,11 @@ pub fn cpu_seconds(env: &Env) -> Option<f64> {
 }
 
 fn cpu_ticks(env: &Env) -> Option<u64> {
-    let stat = env.fs().read_to_string(Path::new("/proc/self/stat")).ok()?;
+    ticks_in(&env.fs().read_to_string(Path::new("/proc/self/stat")).ok()?)
+}
+
+/// The CPU time in the `stat` file of a process or thread.
+pub fn ticks_in(stat: &str) -> Option<u64> {
     // The second field, the command name, may contain spaces and parentheses.
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_whitespace().skip(11);

@@ -4,7 +4,7 @@ use super::query::{Query, unescape};
 use super::reply::{Refusal, Reply};
 use super::{
     Monitor, accountz, accstatz, connz, expvar, gatewayz, healthz, index, ipqueuesz, jsz, leafz,
-    metrics, raftz, routez, subsz, varz,
+    metrics, raftz, routez, stacksz, subsz, varz,
 };
 use hyper::Method;
 
@@ -19,6 +19,7 @@ const ENDPOINTS: &[(&str, Endpoint)] = &[
     ("/leafz", leafz::handle),
     ("/subsz", subsz::handle),
     ("/subscriptionsz", subsz::handle),
+    ("/stacksz", stacksz::handle),
     ("/accountz", accountz::handle),
     ("/accstatz", accstatz::handle),
     ("/jsz", jsz::handle),

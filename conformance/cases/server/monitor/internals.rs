@@ -11,6 +11,7 @@ crate::cases! {
     wire queues_by_name => [],
     wire command_line_and_memory => [],
     wire the_command_line_hides_secrets => ["server/opts_test.go::TestRedactArgs"],
+    better threads_instead_of_goroutines => "stacksz",
 }
 
 async fn queues_by_name(cx: Cx) {
@@ -77,4 +78,19 @@ async fn the_command_line_hides_secrets(cx: Cx) {
     let routes = format!("--routes=nats://a:pw@{to}, nats://b:pw@{to},nats://{to}");
     let shown = format!("nats://#@127.0.0.1:-1 --routes=nats://#@{to},nats://#@{to},nats://{to}");
     check(&["--cluster", "nats://a,b:pw@127.0.0.1:-1", &routes], &shown).await;
+}
+
+async fn threads_instead_of_goroutines(cx: Cx) {
+    crate::exercises!("http_endpoints", "/stacksz");
+    let server = cx.server("").await;
+    let page = server.get("/stacksz").await;
+    assert_eq!(page.status, 200);
+    assert_eq!(page.body.contains("goroutine"), cx.on_upstream());
+    if !cx.on_upstream() {
+        let tasks = page.body.lines().find_map(|line| line.strip_prefix("tasks: ")).unwrap();
+        assert!(tasks.parse::<usize>().unwrap() > 0);
+        // The thread that writes the page is running.
+        let runs = |line: &str| line.contains(" net ") && line.contains(" running ");
+        assert!(page.body.lines().any(runs), "{}", page.body);
+    }
 }
