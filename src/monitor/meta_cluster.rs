@@ -41,8 +41,12 @@ impl MetaCluster {
     pub fn of(jetstream: &JetStream) -> Option<Self> {
         let cluster = jetstream.context().cluster()?;
         let status = cluster.group()?.status();
-        let others = status.peers.iter().filter(|peer| peer.id != cluster.id);
-        let replicas = others.map(|peer| cluster.peer_info(peer.id, &status)).collect();
+        // As upstream, a server lists itself only while there is no leader.
+        let listed =
+            status.peers.iter().filter(|peer| peer.id != cluster.id || status.leader.is_none());
+        let mut replicas: Vec<PeerInfo> =
+            listed.map(|peer| cluster.peer_info(peer.id, &status)).collect();
+        replicas.sort_by(|a, b| a.name.cmp(&b.name));
         let waiting = jetstream.accounts().into_iter().map(|account| account.requests.waiting());
         let (requests, infos) = waiting.fold((0, 0), |all, one| (all.0 + one.0, all.1 + one.1));
         Some(Self {

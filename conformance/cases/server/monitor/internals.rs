@@ -11,6 +11,7 @@ crate::cases! {
     wire queues_by_name => [],
     wire command_line_and_memory => [],
     wire the_command_line_hides_secrets => ["server/opts_test.go::TestRedactArgs"],
+    wire a_server_without_a_leader_lists_itself => [],
     better threads_instead_of_goroutines => "stacksz",
 }
 
@@ -93,4 +94,20 @@ async fn threads_instead_of_goroutines(cx: Cx) {
         let runs = |line: &str| line.contains(" net ") && line.contains(" running ");
         assert!(page.body.lines().any(runs), "{}", page.body);
     }
+}
+
+async fn a_server_without_a_leader_lists_itself(cx: Cx) {
+    crate::exercises!("http_endpoints", "/ipqueuesz|all");
+    let config = format!(
+        "server_name: a, jetstream {{ store_dir: '{{dir}}/js' }}
+        cluster {{ name: c, listen: '127.0.0.1:-1', routes: ['nats://127.0.0.1:{}'] }}",
+        free_port()
+    );
+    let server = cx.server(&config).await;
+    server.allow_errors("Error trying to connect to route");
+    let itself = async || server.json("/jsz").await["meta_cluster"]["replicas"][0].take();
+    eventually(PATIENCE, async || itself().await["name"] == "a").await;
+    assert_eq!(itself().await["current"], true);
+    let queues = server.json("/ipqueuesz?all=1").await;
+    assert_eq!(queues["[ACC:$SYS] RAFT '_meta_' committedEntry"]["pending"], 0);
 }
