@@ -26,6 +26,8 @@ pub struct Env {
 struct Inner {
     clock: Clock,
     net: Net,
+    /// The file system without any gate.
+    fs: Arc<dyn Fs>,
     sampler: OnceLock<Sampler>,
     signal_mask: OnceLock<SignalMask>,
     command_line: OnceLock<Vec<Secret>>,
@@ -40,16 +42,18 @@ impl Env {
     pub fn os() -> Self {
         let mut seed = [0; 8];
         os_entropy(&mut seed);
+        let fs: Arc<dyn Fs> = Arc::new(PipesKept::default());
         let inner = Inner {
             clock: Clock::os(),
             net: Net::os(),
+            fs: fs.clone(),
             sampler: OnceLock::new(),
             signal_mask: OnceLock::new(),
             command_line: OnceLock::new(),
             seeds: Mutex::new(Rank::Leaf, Rng::from_seed(u64::from_le_bytes(seed))),
             simulated: None,
         };
-        Self { inner: Arc::new(inner), fs: Arc::new(PipesKept::default()) }
+        Self { inner: Arc::new(inner), fs }
     }
 
     /// A machine in memory that depends only on `seed`. Create it on the runtime that uses it.
@@ -71,6 +75,7 @@ impl Env {
         let inner = Inner {
             clock: Clock::simulated(),
             net: Net::mem(),
+            fs: fs.clone(),
             sampler: OnceLock::new(),
             signal_mask: OnceLock::new(),
             command_line: OnceLock::new(),
@@ -85,6 +90,7 @@ impl Env {
         let inner = Inner {
             clock: Clock::simulated(),
             net: self.net().clone(),
+            fs: fs.clone(),
             seeds: Mutex::new(Rank::Leaf, self.rng()),
             simulated: Some(BTreeMap::new()),
             sampler: OnceLock::new(),
@@ -98,6 +104,11 @@ impl Env {
     pub fn gated(&self, gate: &Gate) -> Self {
         let fs = Arc::new(GatedFs::new(self.fs.clone(), gate.clone()));
         Self { inner: self.inner.clone(), fs }
+    }
+
+    /// The same environment without a gate, for reads that must not wait for a stuck disk.
+    pub fn ungated(&self) -> Self {
+        Self { inner: self.inner.clone(), fs: self.inner.fs.clone() }
     }
 
     /// The clock.

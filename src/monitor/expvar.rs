@@ -22,7 +22,7 @@ struct MemStats {
 }
 
 pub fn handle(monitor: &Monitor, _: &Query) -> Result<Reply, Refusal> {
-    let env = &monitor.ctx.hub.env;
+    let env = &monitor.ctx.hub.env.ungated();
     let memstats = MemStats { sys: process::data_bytes(env) };
     Ok(Reply::same_origin_json(&Vars { cmdline: redact(env.command_line()), memstats }))
 }

@@ -11,7 +11,7 @@ use hyper::StatusCode;
 use std::path::Path;
 
 pub fn handle(monitor: &Monitor, _: &Query) -> Result<Reply, Refusal> {
-    let env = &monitor.ctx.hub.env;
+    let env = &monitor.ctx.hub.env.ungated();
     let mut text = format!("tasks: {}\nworkers: {}\n\n", tasks::alive(), tasks::workers());
     match env.fs().read_dir(Path::new("/proc/self/task")) {
         Ok(threads) => {
