@@ -18,7 +18,7 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The refresh interval if the response has no `NextUpdate`.
 const INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
-/// The refresh interval once `NextUpdate` has passed.
+/// The refresh interval once `NextUpdate` has passed, and the longest pause between retries.
 const OVERDUE_INTERVAL: Duration = Duration::from_secs(2 * 60);
 /// The shortest refresh interval.
 const INTERVAL_MIN: Duration = Duration::from_millis(500);
@@ -165,6 +165,28 @@ impl Staple {
             None => self.tls.unstaple(),
         }
         answer.ok_or(error)
+    }
+
+    /// Asks again after [`Staple::start`] has failed, until a response has a status that the mode
+    /// allows. A responder may not know a new certificate yet.
+    pub async fn retry(&self) -> Answer {
+        let (name, mut pause) = (&self.name, INTERVAL_MIN);
+        loop {
+            self.env.clock().sleep(pause).await;
+            pause = OVERDUE_INTERVAL.min(2 * pause);
+            let problem = match self.renew().await {
+                Ok(answer) if !self.must_be_good || answer.status == Status::Good => {
+                    self.report("Received", "", &answer);
+                    return answer;
+                }
+                Ok(answer) => answer.status.as_str().to_owned(),
+                Err(problem) => problem,
+            };
+            self.log.warn(format_args!(
+                "Bad OCSP status update for certificate '{name}': {problem}, trying again in {}",
+                go_duration(pause)
+            ));
+        }
     }
 
     /// Refreshes the staple periodically. Returns if the mode requires a good status and the

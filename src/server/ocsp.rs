@@ -86,19 +86,29 @@ impl Server {
             loaded.unstaple();
         }
         let Some(staple) = wanted? else { return Ok(()) };
-        let first = Box::pin(staple.start()).await?;
+        let started = Box::pin(staple.start()).await;
+        let first = started.as_ref().ok().copied();
         let (keep, replaced) = oneshot::channel();
         self.0.stapling.lock().push(keep);
         let server = self.clone();
         self.0.listeners.spawn_abortable(async move {
+            let renewing = Box::pin(async {
+                let first = match first {
+                    Some(first) => first,
+                    // The failure ends a server that is starting, but not one that reloads.
+                    None => staple.retry().await,
+                };
+                staple.keep_new(first).await;
+            });
             tokio::select! {
-                () = staple.keep_new(first) => {
+                () = renewing => {
                     let ending = server.clone();
                     server.0.endings.spawn(async move { ending.shutdown().await });
                 }
                 _ = replaced => {}
             }
         });
+        started?;
         Ok(())
     }
 

@@ -272,7 +272,8 @@ impl Server {
         }));
         server.apply(&options, accounts::compile(&options)?);
         Box::pin(server.open_accounts(&options)).await?;
-        Box::pin(server.start_ocsp()).await?;
+        // Renewal tasks must not outlive a failed start.
+        Box::pin(server.start_ocsp()).await.inspect_err(|_| server.0.stapling.lock().clear())?;
         server.say_hello();
         server.warn(&tls_warnings);
         if let Err(e) = Box::pin(server.open()).await {

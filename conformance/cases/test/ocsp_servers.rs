@@ -31,6 +31,7 @@ crate::cases! {
     cluster a_remote_with_a_certificate_without_status => ["TestOCSPSuperCluster"],
     cluster gateways_connect_between_reloads => ["server/gateway_test.go::TestGatewayOCSPMissingPeerStapleIssue"],
     cluster upstream_servers_that_do_not_staple => [],
+    better a_new_certificate_is_stapled_later => "reload-staple",
 }
 
 /// A certificate of this machine that demands a staple.
@@ -418,5 +419,22 @@ async fn upstream_servers_that_do_not_staple(cx: Cx) {
             let b = start(second, &(link.block("B", Some(&a), &tls).await + mode(second))).await;
             all_talk(&[&a, &b]).await;
         }
+    }
+}
+
+async fn a_new_certificate_is_stapled_later(cx: Cx) {
+    let ca = Authority::new(cx.dir(), "ca").await;
+    let config = |cert: &Cert| tls(&ca, Some(cert), "") + "ocsp { mode: always }";
+    // The responder is down, or does not know the certificate yet.
+    for answers in [false, true] {
+        let server = start(&cx, &config(&issue(&ca, Word::Good))).await;
+        let new = issue(&ca, Word::Unknown);
+        ca.answer_so(|manner| manner.answers = answers);
+        server.reload(&config(&new)).await;
+        server.log_line("Can't restart OCSP features").await;
+        ca.say(&new, Word::Good);
+        ca.answer_so(|manner| manner.answers = true);
+        let shown = (!cx.on_upstream()).then_some(Word::Good);
+        eventually(PATIENCE, async || stapled(&server).await == shown).await;
     }
 }
