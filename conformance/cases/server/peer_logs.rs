@@ -19,6 +19,7 @@ crate::cases! {
     wire refused_servers_are_events => ["TestTypeString"],
     wire each_kind_has_its_prefix => ["TestClientConnectionName"],
     wire names_of_known_servers => ["server/auth_test.go::TestDNSAltNameMatching"],
+    wire silent_peers_do_not_fill_the_log => [],
 }
 
 /// A server whose three ports for other servers want a password, and these ports.
@@ -172,4 +173,30 @@ async fn names_of_known_servers(cx: Cx) {
         let answer = if known.contains(&name) { "PONG" } else { "-ERR 'Authorization Violation'" };
         assert_eq!(peer.read_line().await, answer, "{name}");
     }
+}
+
+async fn silent_peers_do_not_fill_the_log(cx: Cx) {
+    crate::exercises!("gap_areas", "10.5");
+    let block = "listen: '127.0.0.1:-1', authorization { user: u, password: p, timeout: 0.2 }";
+    let config = format!(
+        "debug: true\n{}{}cluster {{ name: A, {block} }}\nleafnodes {{ {block} }}",
+        accounts(),
+        gateway("A", &[], block),
+    );
+    let mut server = cx.server(&config).await;
+    let ports = [server.port_of("cluster"), port(&server).await, leaf_port(&server).await];
+    let (start, mut silent) = (std::time::Instant::now(), Vec::new());
+    for port in ports.repeat(5) {
+        silent.push(Raw::tcp(([127, 0, 0, 1], port).into()).await);
+    }
+    for mut peer in silent {
+        assert!(peer.read_to_close().await.contains("-ERR 'Authentication Timeout'"));
+    }
+    let seconds = usize::try_from(start.elapsed().as_secs()).unwrap();
+    let line = server.log_line(" - Authentication Timeout").await;
+    assert!(line.contains("[DBG]"), "{line}");
+    server.stop().await;
+    // One line a second at most for each kind of connection.
+    let log = server.log();
+    assert!(log.matches(" - Authentication Timeout").count() <= 3 * (seconds + 1), "{log}");
 }

@@ -71,7 +71,7 @@ impl Gateway {
             match &gateway.target {
                 _ if introduced => {}
                 None => {
-                    gateway.send_err_and_log("Authentication Timeout");
+                    gateway.send_auth_timeout();
                     gateway.end(CloseReason::AuthenticationTimeout, false);
                 }
                 Some(_) => {

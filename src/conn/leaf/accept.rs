@@ -48,7 +48,7 @@ async fn run(ctx: Arc<Context>, endpoint: Arc<Endpoint>, peer: Option<SocketAddr
     let timeout = ctx.settings.load().options.leafnode.auth_timeout;
     watch(&leaf, Some(timeout), |leaf: &Leaf| {
         if leaf.ctl().interest.is_none() {
-            leaf.send_err_and_log("Authentication Timeout");
+            leaf.send_auth_timeout();
             leaf.endpoint.close(CloseReason::AuthenticationTimeout);
         }
     });

@@ -140,6 +140,16 @@ impl Connection {
         self.log_error(text);
     }
 
+    /// Tells the peer that its CONNECT is overdue. Any idle connection causes this, so the log gets
+    /// only a debug line, at most once a second for all connections.
+    pub(super) fn send_auth_timeout(&self) {
+        let text = "Authentication Timeout";
+        self.send_err(text);
+        if self.ctx.first_in_a_while(text) {
+            self.log_debug(text);
+        }
+    }
+
     /// Refuses a server that did not authenticate, and returns the reason for closing.
     pub(super) fn unauthorized(&self) -> CloseReason {
         self.refuse_login("", "")

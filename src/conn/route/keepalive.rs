@@ -16,7 +16,7 @@ impl Route {
     pub(super) fn keep_alive(self: &Arc<Self>, auth_timeout: Option<Duration>) {
         watch(self, auth_timeout, |route: &Self| {
             if route.ctl().said_id.is_empty() {
-                route.send_err_and_log("Authentication Timeout");
+                route.send_auth_timeout();
                 route.end(CloseReason::AuthenticationTimeout, false);
             }
         });
