@@ -71,7 +71,7 @@ pub(super) fn compare(old: &Options, new: &Options) -> Compared {
     if old.limits != *limits {
         lines.push("Reloaded: JetStream limits".to_owned());
     }
-    fixed("JetStreamTpm")(&old.tpm.keys_file, &tpm.keys_file)?;
+    fixed("JetStreamTpm")(&old.tpm, tpm)?;
     fixed("JetStreamMaxCatchup")(&old.max_catchup, max_catchup)?;
     fixed("JetStreamRequestQueueLimit")(&old.request_queue_limit, request_queue_limit)?;
     fixed("JetStreamInfoQueueLimit")(&old.info_queue_limit, info_queue_limit)?;

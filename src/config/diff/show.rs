@@ -2,7 +2,7 @@
 
 use crate::base::duration::GoDuration;
 use crate::base::secret::Secret;
-use crate::config::jetstream::StoreCipher;
+use crate::config::jetstream::{StoreCipher, TpmOptions};
 use crate::config::operator::AuthCallout;
 use crate::config::options::WriteTimeoutPolicy;
 use std::collections::BTreeMap;
@@ -53,6 +53,13 @@ impl Show for WriteTimeoutPolicy {
 impl Show for Secret {
     fn show(&self) -> String {
         if self.is_empty() { String::new() } else { format!("{self:?}") }
+    }
+}
+
+impl Show for TpmOptions {
+    fn show(&self) -> String {
+        let Self { keys_file, key_password, srk_password, pcr } = self;
+        format!("{{{keys_file} {} {} {pcr}}}", key_password.show(), srk_password.show())
     }
 }
 

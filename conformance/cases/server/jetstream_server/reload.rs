@@ -12,6 +12,7 @@ crate::cases! {
     wire health_tells_that_it_does_not_start => ["server/jetstream_test.go::TestJetStreamDisabledHealthz"],
     wire the_rest_takes_a_restart => ["server/jetstream_test.go::TestJetStreamReloadMetaCompact"],
     wire streams_stay_under_reloads => ["server/jetstream_test.go::TestJetStreamServerReload", "server/jetstream_test.go::TestJetStreamConfigReloadWithGlobalAccount"],
+    wire the_tpm_block_takes_a_restart => [],
 }
 
 /// A configuration for the port that the server has; `more` is in the block of JetStream.
@@ -149,5 +150,14 @@ no_auth_user: anonymous";
         js.publish("s", "", "hello").await;
         assert_eq!(js.extent("S").await, [2, 1, 2]);
         js.create("T", json!({"subjects": ["t"]})).await;
+    }
+}
+
+async fn the_tpm_block_takes_a_restart(cx: Cx) {
+    crate::exercises!("gap_areas", "14.6");
+    let server = cx.server("jetstream { store_dir: '{dir}/js' }").await;
+    for option in ["pcr: 3", "srk_password: x", "encryption_password: x"] {
+        let line = server.reload_refused(&config(&server, &format!("tpm {{ {option} }}"))).await;
+        assert!(line.contains("not supported for JetStreamTpm: old={   0}, new={"), "{line}");
     }
 }
