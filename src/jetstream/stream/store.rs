@@ -78,8 +78,9 @@ impl Store {
 
     /// Logs the damage that recovery found.
     fn opened(ctx: &Context, dir: &Path, opened: Opened) -> Self {
+        let name = &opened.store.config().name;
         for fix in &opened.fixes {
-            ctx.hub.log.warn(format_args!("Stream {}: {fix:?}", dir.display()));
+            ctx.hub.log.warn(format_args!("Stream '{name}' has damage in {fix}"));
         }
         super::replica::mark_holes(ctx, dir, &opened.fixes, opened.store.last_seq());
         Self::file(opened.store)

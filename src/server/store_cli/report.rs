@@ -261,19 +261,7 @@ fn deleted(found: &Recovered) -> String {
 }
 
 fn damage_text(damage: &Damage) -> String {
-    let seqs = match damage.seqs {
-        Some((first, last)) if first == last => format!(", sequence {first}"),
-        Some((first, last)) => format!(", sequences {first} to {last}"),
-        None => String::new(),
-    };
-    format!(
-        "{} at byte {}, {} bytes{seqs}: {}; {}",
-        damage.file.display(),
-        damage.offset,
-        damage.len,
-        damage.cause,
-        remedy_sentence(damage.remedy)
-    )
+    format!("{damage}; {}", remedy_sentence(damage.remedy))
 }
 
 fn consumer_text(consumer: &Consumer, out: &mut dyn Write) -> io::Result<()> {

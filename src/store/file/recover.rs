@@ -30,6 +30,7 @@ use crate::store::message::Malformed;
 use crate::store::schedules::Schedules;
 use crate::store::sources::Sources;
 use crate::wire::subject;
+use std::fmt;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
@@ -61,6 +62,18 @@ pub struct Damage {
     pub cause: Cause,
     /// The repair that the damage needs.
     pub remedy: Remedy,
+}
+
+impl fmt::Display for Damage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} at byte {}, {} bytes", self.file.display(), self.offset, self.len)?;
+        match self.seqs {
+            Some((first, last)) if first == last => write!(f, ", sequence {first}")?,
+            Some((first, last)) => write!(f, ", sequences {first} to {last}")?,
+            None => {}
+        }
+        write!(f, ": {}", self.cause)
+    }
 }
 
 /// The kinds of damage.

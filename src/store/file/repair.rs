@@ -37,6 +37,7 @@ use super::recover::{self, Cause, Damage, Options, RecoverError, Recovered, Reme
 use crate::base::fs::{Fs, OpenMode};
 use crate::model::StoreCompression;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
@@ -58,6 +59,24 @@ pub struct Fix {
     pub damage: Damage,
     /// The repair.
     pub done: Done,
+}
+
+impl fmt::Display for Fix {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}. ", self.damage)?;
+        match &self.done {
+            Done::Cut { bytes } => write!(f, "The last {bytes} bytes were cut off"),
+            Done::SetAside { kept, records } => write!(
+                f,
+                "{records} records were saved, and the damaged file is kept as {}",
+                kept.display()
+            ),
+            Done::Rewritten => f.write_str("The file was rewritten"),
+            Done::Removed => f.write_str("The file was removed"),
+            Done::Remembered => f.write_str("These sequences were recorded as removed"),
+            Done::Nothing => f.write_str("This cannot be repaired"),
+        }
+    }
 }
 
 /// The kinds of repairs.

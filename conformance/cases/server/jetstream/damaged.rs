@@ -20,6 +20,7 @@ crate::cases! {
     wire a_consumer_with_an_empty_file_goes_on => [],
     wire an_unfinished_consumer_holds_no_message => [],
     better unreadable_consumers_miss_no_message => "consumers-unreadable",
+    wire repairs_are_logged_in_words => [],
 }
 
 fn folder(cx: &Cx, stream: &str) -> PathBuf {
@@ -208,4 +209,21 @@ async fn unreadable_consumers_miss_no_message(cx: Cx) {
     let server = cx.server(ON).await;
     let mut js = Js::new(&server).await;
     assert_eq!(fetch(&mut js, "S", "C", 2).await[1].payload, "meanwhile");
+}
+
+async fn repairs_are_logged_in_words(cx: Cx) {
+    crate::exercises!("config_keys", "jetstream|store");
+    let mut server = cx.server(ON).await;
+    let mut js = Js::new(&server).await;
+    js.create("TORN", json!({})).await;
+    publish(&mut js, "TORN", 2).await;
+    server.stop().await;
+    let block = blocks(&cx, "TORN").remove(0);
+    cut(&block, fs::metadata(&block).expect("a file").len() - 1);
+    let server = cx.server(ON).await;
+    server.log_line("Server is ready").await;
+    let log = server.log();
+    let warnings: Vec<_> = log.lines().filter(|line| line.contains("[WRN]")).collect();
+    assert!(warnings.iter().any(|line| line.contains("TORN")), "{log}");
+    assert!(!warnings.iter().any(|line| line.contains('{')), "{log}");
 }
