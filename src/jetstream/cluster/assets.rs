@@ -481,8 +481,12 @@ impl Cluster {
 
     fn remove_consumer(&self, account: &Arc<JsAccount>, gone: &ConsumerAssignment) {
         let consumer = account.stream(&gone.stream).and_then(|stream| {
-            let consumer = stream.consumer(&gone.name)?;
-            Ok((stream, consumer))
+            let consumer = stream.consumer(&gone.name);
+            if consumer.is_err() {
+                // A consumer that could not be opened still has files, and holds messages back.
+                stream.delete_consumer(&gone.name)?;
+            }
+            Ok((stream, consumer?))
         });
         let (speaks, deleted) = match consumer {
             Ok((stream, consumer)) => (

@@ -135,12 +135,12 @@ impl Consumer {
         Self::open(stream, info, kept).map_err(errors::consumer_store_failed)
     }
 
-    /// Opens a stream's consumers from disk. Also returns whether all of them opened. Blocks.
-    pub fn recover_all(stream: &Arc<Stream>) -> (Vec<Arc<Self>>, bool) {
-        let Some(found) = keep::find(stream) else { return (Vec::new(), false) };
+    /// Opens a stream's consumers from disk. Also returns the names of those that did not open.
+    /// `None` if they cannot be listed. Blocks.
+    pub fn recover_all(stream: &Arc<Stream>) -> Option<(Vec<Arc<Self>>, Vec<String>)> {
+        let found = keep::find(stream)?;
         let log = &stream.ctx.hub.log;
-        let count = found.len();
-        let mut consumers = Vec::with_capacity(count);
+        let (mut consumers, mut unopened) = (Vec::with_capacity(found.len()), Vec::new());
         for (name, info) in found {
             let opened = info.and_then(|info| {
                 let kept = keep::open(stream, &info)?;
@@ -148,14 +148,16 @@ impl Consumer {
             });
             match opened {
                 Ok(consumer) => consumers.push(consumer),
-                Err(e) => log.error(format_args!(
-                    "Consumer '{} > {name}' is not there until this is mended: {e}",
-                    stream.name
-                )),
+                Err(e) => {
+                    log.error(format_args!(
+                        "Consumer '{} > {name}' is not there until this is mended: {e}",
+                        stream.name
+                    ));
+                    unopened.push(name);
+                }
             }
         }
-        let are_all = consumers.len() == count;
-        (consumers, are_all)
+        Some((consumers, unopened))
     }
 
     /// Creates a consumer, or opens it from its files. A memory consumer restored from an archive

@@ -1,12 +1,14 @@
 //! Creates and updates the consumers of a stream.
 
-use super::Stream;
+use super::{Stream, retention};
 use crate::jetstream::consumer::Consumer;
 use crate::jetstream::consumer::config::{self, Plan, Setting};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::{self, Action};
 use crate::model::{ConsumerAction, ConsumerConfig, Time};
+use crate::store::file::{consumer_store, layout};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// The length of a generated consumer name.
 const NAME_LEN: usize = 8;
@@ -73,8 +75,37 @@ impl Stream {
         if let Some(replaced) = replaced {
             self.lock().readers.remove(&replaced);
         }
+        if self.forget_unopened(&consumer.name) {
+            retention::tidy(self);
+        }
         consumer.start();
         Ok(consumer)
+    }
+
+    /// Deletes the files of a consumer that could not be opened. Blocks.
+    pub(super) fn delete_unopened(self: &Arc<Self>, name: &str) -> Result<(), ApiError> {
+        let is_unopened = self.unopened.lock().iter().any(|other| other == name);
+        let dir = self.dir().filter(|_| is_unopened).ok_or(errors::CONSUMER_NOT_FOUND)?;
+        let (fs, durable) = (self.ctx.hub.env.fs(), self.ctx.options.load().sync_always);
+        consumer_store::delete_folder(fs, &layout::consumer(&dir, name), name, durable)
+            .map_err(errors::stream_general_error)?;
+        if self.forget_unopened(name) {
+            // The stream kept messages of all subjects, as for a consumer without a filter.
+            retention::consumer_removed(self, &ConsumerConfig::default());
+        }
+        Ok(())
+    }
+
+    /// Stops keeping messages for a consumer that could not be opened. Returns whether it was the
+    /// last such consumer.
+    fn forget_unopened(&self, name: &str) -> bool {
+        let mut unopened = self.unopened.lock();
+        let was_last = matches!(unopened.as_slice(), [only] if only == name);
+        unopened.retain(|other| other != name);
+        if was_last {
+            self.keeps_all.store(false, Ordering::Relaxed);
+        }
+        was_last
     }
 
     /// Starts the consumers that were found on disk; see [`Consumer::start`].

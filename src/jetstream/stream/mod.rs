@@ -92,6 +92,8 @@ pub struct Stream {
     consumers: Mutex<BTreeMap<String, Arc<Consumer>>>,
     /// Keep all messages, because a consumer could not be opened and may still need them.
     keeps_all: AtomicBool,
+    /// The names of the consumers on disk that could not be opened.
+    unopened: Mutex<Vec<String>>,
     endpoint: OnceLock<Arc<Endpoint>>,
     inbox: Inbox,
     sourcing: Sourcing,
@@ -161,8 +163,11 @@ impl Stream {
 
     /// Opens the consumers that are in its folder. Blocks.
     fn recover_consumers(self: &Arc<Self>) {
-        let (found, are_all) = Consumer::recover_all(self);
-        self.keeps_all.store(!are_all, Ordering::Relaxed);
+        let Some((found, unopened)) = Consumer::recover_all(self) else {
+            return self.keeps_all.store(true, Ordering::Relaxed);
+        };
+        self.keeps_all.store(!unopened.is_empty(), Ordering::Relaxed);
+        *self.unopened.lock() = unopened;
         let found = found.into_iter().map(|consumer| (consumer.name.clone(), consumer));
         self.consumers.lock().extend(found);
         retention::tidy(self);
@@ -189,6 +194,7 @@ impl Stream {
             state: Mutex::new(Rank::Stream, state),
             consumers: Mutex::new(Rank::Consumers, BTreeMap::new()),
             keeps_all: AtomicBool::new(false),
+            unopened: Mutex::new(Rank::Leaf, Vec::new()),
             endpoint: OnceLock::new(),
             inbox: Inbox::default(),
             sourcing: Sourcing::default(),
@@ -354,10 +360,12 @@ impl Stream {
     /// # Errors
     /// If the consumer does not exist, or the disk fails.
     pub fn delete_consumer(self: &Arc<Self>, name: &str) -> Result<(), ApiError> {
-        let consumer = self.consumers.lock().remove(name).ok_or(errors::CONSUMER_NOT_FOUND)?;
+        let removed = self.consumers.lock().remove(name);
+        let Some(consumer) = removed else { return self.delete_unopened(name) };
         let leads = consumer.leads();
         let deleted = consumer.delete();
-        retention::consumer_removed(self, &consumer);
+        self.lock().readers.remove(&consumer);
+        retention::consumer_removed(self, &consumer.config());
         deleted?;
         if leads {
             self.tell_consumer(name, Action::Delete);

@@ -9,7 +9,7 @@ use super::{State, Stream};
 use crate::broker::{Posts, Work, service};
 use crate::jetstream::consumer::Consumer;
 use crate::jetstream::stream::replica::{Purge, Replica};
-use crate::model::RetentionPolicy;
+use crate::model::{ConsumerConfig, RetentionPolicy};
 use crate::store::stream::{Effects, Filter, StoredMessage};
 use hashbrown::HashMap;
 use std::sync::atomic::Ordering;
@@ -125,14 +125,13 @@ fn remove_unneeded(stream: &Arc<Stream>, filter: Filter<'_>) {
     }
 }
 
-/// Removes the messages that only the deleted consumer needed. Blocks.
-pub fn consumer_removed(stream: &Arc<Stream>, consumer: &Consumer) {
-    stream.lock().readers.remove(consumer);
+/// Removes the messages that only a deleted consumer with this configuration needed. Blocks.
+pub fn consumer_removed(stream: &Arc<Stream>, config: &ConsumerConfig) {
     if !drops_unwanted(stream) || !stream.leads() || awaits_consumers(stream) {
         return;
     }
     if stream.num_consumers() > 0 {
-        filters(&consumer.config()).for_each(|filter| remove_unneeded(stream, Filter::of(filter)));
+        filters(config).for_each(|filter| remove_unneeded(stream, Filter::of(filter)));
     } else if stream.is_replicated() {
         let (last_seq, name) = (stream.state().last_seq, stream.name.clone());
         stream.propose(&Purge { stream: name, last_seq, ..Purge::default() }.encode());

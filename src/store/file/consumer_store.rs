@@ -347,22 +347,31 @@ impl ConsumerStore for FileConsumerStore {
     }
 
     fn delete(&mut self) -> Result<(), StoreError> {
-        let obs = self.dir.parent().ok_or(StoreError::Closed)?;
         self.core = None;
-        // The consumer's name may already be as long as a file name can be.
-        let hash = KeyedHash::named(&self.name).hex(b"");
-        let deleted = obs.with_file_name(format!("{DELETED}{hash}"));
-        remove_all(&*self.fs, &deleted)?;
-        match self.fs.rename(&self.dir, &deleted) {
-            Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
-            renamed => renamed?,
-        }
-        if self.durable {
-            self.fs.sync_dir(obs)?;
-        }
-        remove_all(&*self.fs, &deleted)?;
-        Ok(())
+        delete_folder(&*self.fs, &self.dir, &self.name, self.durable)
     }
+}
+
+/// Deletes the folder `dir` of the consumer `name`, even if its files are damaged.
+///
+/// # Errors
+///
+/// The underlying I/O error.
+pub fn delete_folder(fs: &dyn Fs, dir: &Path, name: &str, durable: bool) -> Result<(), StoreError> {
+    let obs = dir.parent().ok_or(StoreError::Closed)?;
+    // The consumer's name may already be as long as a file name can be.
+    let hash = KeyedHash::named(name).hex(b"");
+    let deleted = obs.with_file_name(format!("{DELETED}{hash}"));
+    remove_all(fs, &deleted)?;
+    match fs.rename(dir, &deleted) {
+        Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
+        renamed => renamed?,
+    }
+    if durable {
+        fs.sync_dir(obs)?;
+    }
+    remove_all(fs, &deleted)?;
+    Ok(())
 }
 
 /// Removes folders of deleted consumers that a crash left in a stream's folder.

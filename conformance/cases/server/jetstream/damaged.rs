@@ -21,6 +21,8 @@ crate::cases! {
     wire an_unfinished_consumer_holds_no_message => [],
     better unreadable_consumers_miss_no_message => "consumers-unreadable",
     wire repairs_are_logged_in_words => [],
+    wire retention_resumes_with_a_recreated_consumer => [],
+    better a_damaged_consumer_is_deleted => "consumer-config-damaged",
 }
 
 fn folder(cx: &Cx, stream: &str) -> PathBuf {
@@ -226,4 +228,35 @@ async fn repairs_are_logged_in_words(cx: Cx) {
     let warnings: Vec<_> = log.lines().filter(|line| line.contains("[WRN]")).collect();
     assert!(warnings.iter().any(|line| line.contains("TORN")), "{log}");
     assert!(!warnings.iter().any(|line| line.contains('{')), "{log}");
+}
+
+async fn retention_resumes_with_a_recreated_consumer(cx: Cx) {
+    crate::exercises!("gap_areas", "4.6");
+    cut(&with_interest(&cx).await.join("C/meta.inf"), 0);
+    let server = cx.server(ON).await;
+    server.allow_errors("meta.inf");
+    let mut js = Js::new(&server).await;
+    consumer(&mut js, "S", "C", json!({})).await;
+    let first = fetch(&mut js, "S", "C", 1).await.remove(0);
+    acknowledge(&mut js, &first).await;
+    holds(&mut js, "S", [0, 2, 1]).await;
+}
+
+async fn a_damaged_consumer_is_deleted(cx: Cx) {
+    let damaged = with_interest(&cx).await.join("C");
+    cut(&damaged.join("meta.inf"), 0);
+    let server = cx.server(ON).await;
+    server.allow_errors("meta.inf");
+    let mut js = Js::new(&server).await;
+    publish(&mut js, "S", 1).await;
+    let kept = js.extent("S").await;
+    let refusal = error(&js.try_ask("CONSUMER.DELETE.S.C", Value::Null).await);
+    if cx.on_upstream() {
+        assert_eq!((kept, refusal.as_deref()), ([1, 1, 2], Some("10014 consumer not found")));
+        return;
+    }
+    assert_eq!((kept, refusal), ([2, 1, 2], None));
+    assert!(!damaged.exists());
+    publish(&mut js, "S", 1).await;
+    holds(&mut js, "S", [0, 4, 3]).await;
 }
