@@ -245,6 +245,10 @@ impl Server {
         if let Ok(max_payload) = usize::try_from(options.max_payload) {
             ctx.max_payload.store(max_payload, Ordering::Relaxed);
         }
+        if let Some(cluster) = ctx.cluster() {
+            // The meta leader places streams by the tags and limits in the statistics.
+            cluster.tell_statsz_soon();
+        }
         if let Some(refusal) = self.adjust_accounts(&jetstream, options).await {
             log.error(format_args!("Error enabling jetstream on configured accounts: {refusal}"));
         }

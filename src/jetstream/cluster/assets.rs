@@ -196,7 +196,7 @@ impl Cluster {
             }
         }
         if was_running || account.stream(stream).is_ok() {
-            self.has_news.store(true, Ordering::Relaxed);
+            self.tell_statsz_soon();
         }
     }
 

@@ -135,7 +135,7 @@ pub struct Cluster {
     own_traffic: Mutex<BTreeMap<String, Arc<Account>>>,
     /// The store has to be compared with the table.
     needs_sweep: AtomicBool,
-    /// Assets have changed since this server last published its statistics.
+    /// Assets or options have changed since this server last published its statistics.
     has_news: AtomicBool,
 }
 
@@ -217,6 +217,11 @@ impl Cluster {
     /// Runs migrations and upkeep, forever.
     pub async fn run(self: Arc<Self>) {
         tokio::join!(self.clone().run_migrations(), self.share_usage(), self.keep_up());
+    }
+
+    /// Publishes this server's statistics at the next tick, ahead of their regular interval.
+    pub fn tell_statsz_soon(&self) {
+        self.has_news.store(true, Ordering::Relaxed);
     }
 
     async fn keep_up(self: &Arc<Self>) {

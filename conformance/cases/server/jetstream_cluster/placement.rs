@@ -3,7 +3,7 @@
 use super::cluster::{ELECTION, cluster, cluster_with};
 use super::js::{followers_of, leader_of, named, stream};
 use crate::Cx;
-use crate::kit::eventually;
+use crate::kit::{PATIENCE, eventually};
 use serde_json::{Value, json};
 
 crate::cases! {
@@ -12,6 +12,7 @@ crate::cases! {
     cluster by_room => ["TestJetStreamClusterMaxBytesForStream": "a stream larger than any server is refused", "TestJetStreamClusterStreamLimitWithAccountDefaults": "so is one that does not fit beside others", "server/jetstream_cluster_2_test.go::TestJetStreamClusterBalancedPlacement": "streams go where there is room until there is none", "TestJetStreamClusterPersistModeAsync": "messages written later are for one copy only"],
     cluster evenly => ["server/jetstream_cluster_4_test.go::TestJetStreamClusterStreamPlacementDistribution", "server/jetstream_cluster_2_test.go::TestJetStreamClusterR1StreamPlacementNoReservation"],
     cluster while_servers_are_gone => ["TestJetStreamClusterCreateR3StreamWithOfflineNodes": "a stream is made without one of its servers, which gets it later", "TestJetStreamClusterCreateEphemeralConsumerWithOfflineNodes": "consumers go to servers that run", "TestJetStreamClusterOfflineR1StreamDenyUpdate": "a stream whose only server is gone is offline, and not changed", "TestJetStreamClusterOfflineR1ConsumerDenyUpdate": "the same for a consumer"],
+    cluster by_reloaded_tags => [],
 }
 
 async fn by_tags(cx: Cx) {
@@ -185,4 +186,25 @@ async fn while_servers_are_gone(cx: Cx) {
     }
     js.stream_leader(&only).await;
     js.consumer_leader("FOO", &alone).await;
+}
+
+async fn by_reloaded_tags(cx: Cx) {
+    crate::exercises!("config_keys", "top|server_tags");
+    let mut cluster = cluster_with(&cx, 3, "max_file_store: 1GB", "server_tags: [tag0]").await;
+    let follower = (cluster.ready().await + 1) % 3;
+    let js = cluster.js(0).await;
+    // Regular statistics are frequent after a start; six rounds would outlast that.
+    for round in 0..6 {
+        let tag = format!("tag{}", round + 1);
+        cluster.configure(follower, &format!("[tag{round}]"), &format!("[{tag}]"));
+        cluster.reload(follower).await;
+        // A stream would cause statistics of its own, so ask for one that is too large.
+        let config =
+            stream("T", 1, json!({"placement": {"tags": [tag]}, "max_bytes": 2_u64 << 30}));
+        eventually(PATIENCE / 2, async || {
+            let answer = js.try_ask("STREAM.CREATE.T", config.clone()).await;
+            answer["error"].to_string().contains("insufficient storage,")
+        })
+        .await;
+    }
 }
