@@ -2,13 +2,17 @@
 //!
 //! Every task is spawned in a [`TaskScope`]. Closing the scope cancels its tasks and waits for
 //! them, so a server that shut down leaves nothing running.
+//!
+//! Tasks reach tokio as trait objects, since it compiles its task machinery anew for each type.
 
+use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use tokio::sync::Notify;
+use tokio::task::JoinHandle;
 
 /// A worker checks for I/O events after this many task polls.
 const EVENT_INTERVAL: u32 = 8;
@@ -68,6 +72,9 @@ struct Inner {
     panicked: AtomicUsize,
 }
 
+/// The result of blocking work.
+type Output = Box<dyn Any + Send>;
+
 struct Live(Arc<Inner>);
 
 impl Drop for Live {
@@ -82,12 +89,12 @@ impl Drop for Live {
 }
 
 /// A task that counts as live in its scope until it is dropped.
-struct Counted<F> {
+struct Counted {
     _live: Live,
-    task: Pin<Box<F>>,
+    task: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
-impl<F: Future<Output = ()>> Future for Counted<F> {
+impl Future for Counted {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -107,7 +114,6 @@ impl TaskScope {
         F: Future<Output = ()> + Send + 'static,
     {
         self.0.live.fetch_add(1, Ordering::AcqRel);
-        // Box the task, because an async block around it would hold its state twice.
         tokio::spawn(Counted { _live: Live(self.0.clone()), task: Box::pin(task) });
     }
 
@@ -116,6 +122,10 @@ impl TaskScope {
     where
         F: Future<Output = ()> + Send + 'static,
     {
+        self.spawn_until_cancelled(Box::pin(task));
+    }
+
+    fn spawn_until_cancelled(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
         let scope = self.clone();
         self.spawn(async move {
             tokio::select! {
@@ -133,13 +143,8 @@ impl TaskScope {
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
-        self.0.live.fetch_add(1, Ordering::AcqRel);
-        let live = Live(self.0.clone());
-        let work = move || {
-            let _live = live;
-            work()
-        };
-        tokio::task::spawn_blocking(work).await.ok()
+        let result = self.start_blocking(Box::new(|| Box::new(work()))).await.ok()?;
+        result.downcast().ok().map(|result| *result)
     }
 
     /// Runs work that blocks repeatedly (syncing files) on its own thread until it ends. Work that
@@ -148,12 +153,19 @@ impl TaskScope {
     where
         F: FnOnce() + Send + 'static,
     {
+        self.start_blocking(Box::new(|| {
+            work();
+            Box::new(())
+        }));
+    }
+
+    fn start_blocking(&self, work: Box<dyn FnOnce() -> Output + Send>) -> JoinHandle<Output> {
         self.0.live.fetch_add(1, Ordering::AcqRel);
         let live = Live(self.0.clone());
         tokio::task::spawn_blocking(move || {
             let _live = live;
-            work();
-        });
+            work()
+        })
     }
 
     /// Whether the scope was cancelled.
