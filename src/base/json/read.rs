@@ -109,6 +109,18 @@ impl<'de> Deserializer<'de> for Lenient {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
+        visitor.visit_map(MapDeserializer::new(entries(self.fields(name, fields)?)))
+    }
+
+    forward_to_deserialize_any! {
+        i8 i16 i128 u128 f32 char str bytes byte_buf unit unit_struct tuple tuple_struct enum
+        identifier ignored_any
+    }
+}
+
+impl Lenient {
+    /// The members of the struct `name`. Not generic, so that it is compiled once for all structs.
+    fn fields(self, name: &str, fields: &[&str]) -> Result<Map<String, Value>, Error> {
         let map = match self.0 {
             Value::Null => Map::new(),
             Value::Object(map) => map,
@@ -123,12 +135,7 @@ impl<'de> Deserializer<'de> for Lenient {
                 known.insert((*field).to_owned(), value);
             }
         }
-        visitor.visit_map(MapDeserializer::new(entries(known)))
-    }
-
-    forward_to_deserialize_any! {
-        i8 i16 i128 u128 f32 char str bytes byte_buf unit unit_struct tuple tuple_struct enum
-        identifier ignored_any
+        Ok(known)
     }
 }
 

@@ -142,7 +142,7 @@ impl<'a> Reader<'a> {
     /// name of the matching field.
     fn members(
         &self,
-        known: impl Fn(&str) -> Option<&'static str>,
+        known: &dyn Fn(&str) -> Option<&'static str>,
     ) -> Option<Vec<(String, Reader<'a>)>> {
         let mut found: Vec<(String, Reader<'a>)> = Vec::new();
         let mut places = std::collections::BTreeMap::new();
@@ -156,6 +156,32 @@ impl<'a> Reader<'a> {
             }
         }
         Some(found)
+    }
+
+    /// The members of the struct `name`. Not generic, so that it is compiled once for all structs.
+    fn fields(
+        mut self,
+        name: &'static str,
+        fields: &[&'static str],
+    ) -> Result<Vec<(String, Reader<'a>)>, DecodeError> {
+        let at_root = self.place.kind == PlaceKind::Root;
+        let name = if at_root && !self.decoder.name.is_empty() { self.decoder.name } else { name };
+        if at_root {
+            name.clone_into(&mut self.place.path);
+        }
+        let known = |key: &str| {
+            let exact = fields.iter().find(|field| **field == key);
+            exact.or_else(|| fields.iter().find(|field| field.eq_ignore_ascii_case(key))).copied()
+        };
+        let members = match self.is_null() {
+            true => Vec::new(),
+            false => {
+                let server_type = format_args!("server.{name}");
+                self.members(&known).ok_or_else(|| self.mismatch(server_type))?
+            }
+        };
+        let also = |key: &String| at_root && self.decoder.also.contains(&key.as_str());
+        Ok(members.into_iter().filter(|(key, _)| !also(key)).collect())
     }
 }
 
@@ -236,36 +262,18 @@ impl<'de> Deserializer<'de> for Reader<'de> {
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
         let members = match self.is_null() {
             true => Vec::new(),
-            false => self.members(|_| None).ok_or_else(|| self.mismatch("map[string]string"))?,
+            false => self.members(&|_| None).ok_or_else(|| self.mismatch("map[string]string"))?,
         };
         visitor.visit_map(MapDeserializer::new(members.into_iter()))
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
-        mut self,
+        self,
         name: &'static str,
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, DecodeError> {
-        let at_root = self.place.kind == PlaceKind::Root;
-        let name = if at_root && !self.decoder.name.is_empty() { self.decoder.name } else { name };
-        if at_root {
-            name.clone_into(&mut self.place.path);
-        }
-        let known = |key: &str| {
-            let exact = fields.iter().find(|field| **field == key);
-            exact.or_else(|| fields.iter().find(|field| field.eq_ignore_ascii_case(key))).copied()
-        };
-        let members = match self.is_null() {
-            true => Vec::new(),
-            false => {
-                let server_type = format_args!("server.{name}");
-                self.members(known).ok_or_else(|| self.mismatch(server_type))?
-            }
-        };
-        let also = |key: &String| at_root && self.decoder.also.contains(&key.as_str());
-        let members = members.into_iter().filter(|(key, _)| !also(key));
-        visitor.visit_map(MapDeserializer::new(members))
+        visitor.visit_map(MapDeserializer::new(self.fields(name, fields)?.into_iter()))
     }
 
     /// Serde calls this for fields that the type does not have.
