@@ -6,8 +6,9 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    // Whoever names a case wants that one.
-    if args.is_empty() && cargo::harness(&["test"], None) != ExitCode::SUCCESS {
+    // A run that names cases leaves the tool's tests out.
+    let tool_tests = ["test", "--package", "conformance-tool"];
+    if args.is_empty() && cargo::harness(&tool_tests, None) != ExitCode::SUCCESS {
         return ExitCode::FAILURE;
     }
     let mut run = vec!["run", "--", "test"];

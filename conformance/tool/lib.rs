@@ -43,7 +43,7 @@ const USAGE: &str = "conformance record [--server rust|upstream] [--filter TEXT]
 
 /// The root of the repository.
 pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the harness has a folder in it")
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("conformance/tool")
 }
 
 /// Runs a command.
