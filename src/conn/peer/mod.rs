@@ -82,7 +82,7 @@ impl Connection {
     }
 
     /// Applies a listener's `write_deadline` and `write_timeout`, also to outbound connections.
-    pub fn limit_output(&self, kind: ListenerKind) {
+    pub(crate) fn limit_output(&self, kind: ListenerKind) {
         let options = &self.ctx.settings.load().options;
         let listener = options.listener(kind);
         let max_pending = usize::try_from(options.max_pending).unwrap_or(usize::MAX);
