@@ -94,6 +94,7 @@ impl World {
             account: self.account(),
             permissions: None,
             from: Kind::Client,
+            maps: true,
             uncached: false,
             relayed: &[],
         };

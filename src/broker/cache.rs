@@ -29,6 +29,8 @@ pub struct Scope<'a> {
     pub permissions: Option<&'a Checker>,
     /// The kind of connection that the messages arrived on.
     pub from: Kind,
+    /// Whether the account's mappings apply.
+    pub maps: bool,
     /// Whether to leave the results out of the cache.
     pub uncached: bool,
     /// The exports of services that the messages passed. Accounts that import streams do not get
@@ -37,16 +39,18 @@ pub struct Scope<'a> {
 }
 
 /// The permissions id of relayed messages, which match differently from all others.
-const RELAYED: u64 = u64::MAX;
-/// Bit position of the sender's [`Kind`] in a permissions id; the kind also affects matching.
+const RELAYED: u64 = (1 << MAPS) - 1;
+/// Bit positions of [`Scope::maps`] and [`Scope::from`] in a permissions id; both affect matching.
+const MAPS: u32 = 55;
 const KIND: u32 = 56;
 
 impl Scope<'_> {
     pub(super) fn permissions_id(&self) -> u64 {
-        match self.relayed.is_empty() {
-            true => self.permissions.map_or(0, Checker::id) | (self.from as u64) << KIND,
-            false => RELAYED - self.from as u64,
-        }
+        let id = match self.relayed.is_empty() {
+            true => self.permissions.map_or(0, Checker::id),
+            false => RELAYED,
+        };
+        id | u64::from(self.maps) << MAPS | (self.from as u64) << KIND
     }
 }
 
@@ -238,9 +242,8 @@ impl Cache {
 
 fn fill(scope: &Scope<'_>, key: &[u8], matched: &mut Matched) {
     let (subject, queues) = split_key(scope, key);
-    // The sender of a route or gateway message has already applied the mappings.
-    let maps = !matches!(scope.from, Kind::Route | Kind::Gateway);
-    match scope.account.mappings().filter(|_| maps).map(|mappings| mappings.classify(subject)) {
+    match scope.account.mappings().filter(|_| scope.maps).map(|mappings| mappings.classify(subject))
+    {
         None | Some(Mapped::Unchanged) => fill_for(scope, subject, queues, matched),
         Some(Mapped::Random) => matched.draw = true,
         Some(Mapped::Fixed(to)) => fill_mapped(scope, &to, queues, matched),
@@ -355,6 +358,7 @@ mod tests {
             account,
             permissions: None,
             from: Kind::Client,
+            maps: true,
             uncached: false,
             relayed: &[],
         };
@@ -385,7 +389,15 @@ mod tests {
             let (mut cache, accounts, seed) = crowded(0);
             let (account, mut rng) = (accounts.global(), Rng::from_seed(round));
             let (permissions, from) = (None, Kind::Client);
-            let scope = Scope { seed, account, permissions, from, uncached: false, relayed: &[] };
+            let scope = Scope {
+                seed,
+                account,
+                permissions,
+                from,
+                maps: true,
+                uncached: false,
+                relayed: &[],
+            };
             let mut draw = |tokens: &[&str]| {
                 let count = 1 + rng.below(4);
                 let drawn = (0..count).map(|_| tokens[rng.below(tokens.len() as u64) as usize]);
@@ -423,6 +435,7 @@ mod tests {
             account,
             permissions: None,
             from: Kind::Client,
+            maps: true,
             uncached: false,
             relayed: &[],
         };

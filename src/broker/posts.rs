@@ -70,6 +70,8 @@ pub(super) struct Envelope {
     pub relayed: Passed,
     /// The kind of connection that the messages arrived on.
     pub from: Kind,
+    /// Whether the account's mappings apply.
+    pub maps: bool,
     /// A traced message has an envelope of its own.
     pub trace: Option<Arc<Trace>>,
 }
@@ -77,15 +79,16 @@ pub(super) struct Envelope {
 impl Envelope {
     /// Whether an untraced message with these properties can be delivered with this envelope's.
     #[inline]
-    fn fits(&self, account: &Arc<Account>, relayed: &[ExportId], from: Kind) -> bool {
+    fn fits(&self, account: &Arc<Account>, relayed: &[ExportId], from: Kind, maps: bool) -> bool {
         Arc::ptr_eq(&self.account, account)
             && *self.relayed == *relayed
             && self.from == from
+            && self.maps == maps
             && self.trace.is_none()
     }
 
     pub(super) fn goes_with(&self, next: &Self) -> bool {
-        next.trace.is_none() && self.fits(&next.account, &next.relayed, next.from)
+        next.trace.is_none() && self.fits(&next.account, &next.relayed, next.from, next.maps)
     }
 }
 
@@ -135,14 +138,21 @@ impl Item {
 }
 
 impl Posts {
-    /// Adds a message.
+    /// Adds a message that the account's mappings apply to, as to a client's.
     pub fn post(&mut self, post: &Post<'_>) {
-        self.relay(post, &[], Kind::Client, None);
+        self.enclose(post, &[], Kind::Client, true, None);
     }
 
-    /// Adds a message of a Raft group, whose subjects are reserved outside of the system account.
+    /// Adds a message that goes to exactly its subject. As upstream, mappings do not apply to what
+    /// streams and consumers send.
+    pub fn post_unmapped(&mut self, post: &Post<'_>) {
+        self.enclose(post, &[], Kind::Client, false, None);
+    }
+
+    /// Adds a message between parts of servers. It may use the reserved subjects of Raft groups,
+    /// and ask this server's system account.
     pub fn post_internal(&mut self, post: &Post<'_>) {
-        self.relay(post, &[], Kind::Internal, None);
+        self.enclose(post, &[], Kind::Internal, false, None);
     }
 
     /// Adds a message that passed these exports of services.
@@ -154,10 +164,23 @@ impl Posts {
         from: Kind,
         trace: Option<Arc<Trace>>,
     ) {
-        let fits = |last: &Envelope| last.fits(post.account, passed, from);
+        self.enclose(post, passed, from, true, trace);
+    }
+
+    /// Adds a message, with a new envelope unless the last one fits.
+    #[inline]
+    fn enclose(
+        &mut self,
+        post: &Post<'_>,
+        passed: &[ExportId],
+        from: Kind,
+        maps: bool,
+        trace: Option<Arc<Trace>>,
+    ) {
+        let fits = |last: &Envelope| last.fits(post.account, passed, from, maps);
         if trace.is_some() || !self.envelopes.last().is_some_and(fits) {
             let (account, relayed) = (post.account.clone(), Passed::from_slice(passed));
-            self.envelopes.push(Envelope { account, relayed, from, trace });
+            self.envelopes.push(Envelope { account, relayed, from, maps, trace });
         }
         self.add(post);
     }

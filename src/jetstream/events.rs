@@ -47,7 +47,7 @@ pub fn publish<E: Event>(ctx: &Context, account: &Arc<Account>, posts: &mut Post
             return;
         }
         let text = encode(ctx, named, event);
-        posts.post(&Post {
+        posts.post_unmapped(&Post {
             account,
             to: subject.as_bytes(),
             subject: subject.as_bytes(),

@@ -58,12 +58,14 @@ impl Batch {
                 || posts.envelopes[one.envelope].goes_with(&posts.envelopes[next.envelope])
         };
         for items in posts.items.chunk_by(together) {
-            let Envelope { account, relayed, from, trace } = &posts.envelopes[items[0].envelope];
+            let Envelope { account, relayed, from, maps, trace } =
+                &posts.envelopes[items[0].envelope];
             let scope = Scope {
                 seed: hub.seed,
                 account,
                 permissions: None,
                 from: *from,
+                maps: *maps,
                 uncached: hub.no_match_cache.load(Ordering::Relaxed),
                 relayed,
             };

@@ -271,7 +271,7 @@ impl Inbox {
         let _waiting = Outstanding(self, &reply);
         let subject = CALLOUT_SUBJECT.as_bytes();
         service::publish(hub, self.endpoint.get()?, |posts| {
-            posts.post(&Post {
+            posts.post_unmapped(&Post {
                 account,
                 to: subject,
                 subject,

@@ -62,6 +62,7 @@ impl Caller {
                 account: &self.account,
                 permissions: self.permissions.as_deref(),
                 from: Kind::Client,
+                maps: true,
                 uncached: self.uncached,
                 relayed: &[],
             },

@@ -168,6 +168,8 @@ impl Source {
             account: &self.account,
             permissions: None,
             from: self.from,
+            // The sender of a route or gateway message has already applied the mappings.
+            maps: !matches!(self.from, Kind::Route | Kind::Gateway),
             uncached: hub.no_match_cache.load(Ordering::Relaxed),
             relayed: &[],
         };

@@ -105,7 +105,7 @@ struct To {
 impl To {
     fn send(&self, posts: &mut Posts, headers: &[u8], payload: &[u8]) {
         let (account, to) = (&self.account, &self.reply);
-        posts.post(&Post { account, to, subject: to, reply: b"", headers, payload });
+        posts.post_unmapped(&Post { account, to, subject: to, reply: b"", headers, payload });
     }
 
     /// Sends a status message. `text` is the status, optionally followed by header lines.

@@ -141,7 +141,7 @@ impl Transfer {
     fn post(&self, reply: &[u8], headers: &[u8], payload: &[u8]) {
         let (account, to) = (&self.account.account, &self.to);
         service::publish(&self.account.ctx.hub, self.account.endpoint(), |posts| {
-            posts.post(&Post { account, to, subject: to, reply, headers, payload });
+            posts.post_unmapped(&Post { account, to, subject: to, reply, headers, payload });
         });
     }
 

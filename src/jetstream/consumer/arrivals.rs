@@ -38,7 +38,7 @@ fn find(account: &JsAccount, stream: &[u8], consumer: &[u8]) -> Option<Arc<Consu
 pub fn no_responders(account: &Arc<Account>, subject: &[u8], reply: &[u8], posts: &mut Posts) {
     if !reply.is_empty() && !account.imports_service(subject) {
         let headers = [b"NATS/1.0 503\r\nNats-Subject: ", subject, b"\r\n\r\n"].concat();
-        posts.post(&Post { headers: &headers, ..answer(account, reply) });
+        posts.post_unmapped(&Post { headers: &headers, ..answer(account, reply) });
     }
 }
 
@@ -64,7 +64,7 @@ pub fn next(account: &Arc<JsAccount>, names: &[u8], request: &Request, posts: &m
     };
     if level.is_some_and(|level| !level.is_empty() && supported(level).is_none()) {
         let headers = b"NATS/1.0 412 Required Api Level\r\n\r\n";
-        posts.post(&Post { headers, ..answer(&account.account, &request.reply) });
+        posts.post_unmapped(&Post { headers, ..answer(&account.account, &request.reply) });
         return;
     }
     let asked = {
@@ -110,7 +110,8 @@ impl Consumer {
             }
             Err(text) => {
                 let headers = format!("NATS/1.0 {text}\r\n\r\n");
-                posts.post(&Post { headers: headers.as_bytes(), ..answer(account, reply) });
+                posts
+                    .post_unmapped(&Post { headers: headers.as_bytes(), ..answer(account, reply) });
                 false
             }
         }
@@ -219,7 +220,7 @@ impl Consumer {
         };
         if answered && !arrival.reply.is_empty() {
             if state.volatile {
-                posts.post(&answer(account, arrival.reply));
+                posts.post_unmapped(&answer(account, arrival.reply));
             } else {
                 state.confirm.push(arrival.reply.into());
             }

@@ -195,7 +195,7 @@ impl Consumer {
         };
         if !replies.is_empty() {
             self.publish(|posts| {
-                replies.iter().for_each(|to| posts.post(&answer(&account.account, to)));
+                replies.iter().for_each(|to| posts.post_unmapped(&answer(&account.account, to)));
             });
         }
     }

@@ -97,7 +97,14 @@ impl Outlet for Out<'_> {
     fn message(&mut self, to: &[u8], subject: &[u8], reply: &[u8], headers: &[u8], payload: &[u8]) {
         self.messages += 1;
         let subject = if subject.is_empty() { to } else { subject };
-        self.posts.post(&Post { account: self.account, to, subject, reply, headers, payload });
+        self.posts.post_unmapped(&Post {
+            account: self.account,
+            to,
+            subject,
+            reply,
+            headers,
+            payload,
+        });
     }
 
     fn wants(&mut self, subject: &[u8]) -> Interest {

@@ -25,6 +25,7 @@ mod files;
 mod kills;
 mod late_acks;
 mod limits;
+mod mappings;
 mod mirrors;
 mod origin_requests;
 mod origins;
@@ -76,6 +77,7 @@ crate::collect! {
     kills,
     late_acks,
     limits,
+    mappings,
     mirrors,
     origin_requests,
     origins,

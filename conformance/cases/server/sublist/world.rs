@@ -130,6 +130,7 @@ impl World {
             account,
             permissions: None,
             from: Kind::Client,
+            maps: true,
             uncached: self.uncached,
             relayed: &[],
         };

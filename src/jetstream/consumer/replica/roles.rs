@@ -41,7 +41,7 @@ impl Replica {
                 consumer.look_for_listeners(state);
                 for reply in &requests {
                     let headers = b"NATS/1.0 409 Leadership Change\r\n\r\n";
-                    ended.post(&Post { headers, ..answer(&account.account, reply) });
+                    ended.post_unmapped(&Post { headers, ..answer(&account.account, reply) });
                 }
             }
             if let Some(mut proposals) = state.proposals.take() {

@@ -167,7 +167,7 @@ impl Turn<'_> {
             payload = b"";
         }
         block.extend_from_slice(b"\r\n");
-        self.posts.post(&Post {
+        self.posts.post_unmapped(&Post {
             account: &self.account.account,
             to: target,
             subject: target,

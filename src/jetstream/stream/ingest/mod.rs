@@ -254,7 +254,7 @@ impl Stream {
         let Some(account) = self.account.upgrade() else { return };
         let answer = answers::Acks::new(&self.name, "").refusal(&errors::STREAM_TOO_MANY_REQUESTS);
         for arrival in arrivals.iter().filter(|arrival| !arrival.reply.is_empty()) {
-            posts.post(&Post {
+            posts.post_unmapped(&Post {
                 account: &account.account,
                 to: arrival.reply,
                 subject: arrival.reply,
@@ -514,7 +514,7 @@ impl Turn<'_> {
         }
         let account = &self.account.account;
         let (to, subject) = (reply, reply);
-        self.posts.post(&Post { account, to, subject, reply: b"", headers: b"", payload });
+        self.posts.post_unmapped(&Post { account, to, subject, reply: b"", headers: b"", payload });
     }
 
     /// Records a write error; the turn stores nothing more.
