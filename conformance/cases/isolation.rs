@@ -24,6 +24,7 @@ crate::cases! {
     better acks_obey_permissions => "foreign-ack",
     better acks_stay_in_the_import => "imported-ack",
     wire replies_that_stay_allowed => [],
+    wire an_inbox_on_another_connection => [],
     better answers_are_no_requests => "pull-into-api",
     wire bad_credentials_and_their_events => [],
     wire bad_activations => [],
@@ -37,6 +38,8 @@ crate::cases! {
 const ACCOUNTS: &str = "A { users: [{user: a, password: a}], exports: [{service: work}] }
     B { users: [{user: b, password: b}], imports: [{service: {account: A, subject: work}}] }
     C { users: [{user: c, password: c}] }";
+
+const AUTH_ERRORS: &str = "$SYS.SERVER.*.CLIENT.AUTH.ERR";
 
 /// How long to wait for what must not come.
 const SOON: Duration = Duration::from_millis(150);
@@ -199,7 +202,7 @@ async fn bad_credentials_and_their_events(cx: Cx) {
     let server = cx.server(&format!("{accounts}system_account: {}", system.key())).await;
     server.allow_errors("authentication error");
     let admin = system.user(json!({})).connect(&server).await;
-    let mut events = subscribed(admin, &["$SYS.SERVER.*.CLIENT.AUTH.ERR"]).await;
+    let mut events = subscribed(admin, &[AUTH_ERRORS]).await;
 
     let used = good.connect(&server).await.last_info().clone();
     let itself = json!({"sub": good.signer.key(), "nats": {"type": "user", "version": 2, "issuer_account": account.key()}});
@@ -309,7 +312,18 @@ async fn a_resumed_session_proves_nothing(cx: Cx) {
     }
     realm.update(&account, json!({"nats": {"revocations": {user.signer.key(): now()}}})).await;
     let refusal = "-ERR 'Authorization Violation'".to_owned();
-    assert_eq!(log_in(server, &tls, &user).await.unwrap(), (true, refusal));
+    let mut events = subscribed(realm.admin.connect(server).await, &[AUTH_ERRORS]).await;
+    let itself = json!({"sub": other.signer.key(), "nats": {"type": "user", "version": 2, "issuer_account": account.key()}});
+    for (what, user) in [
+        ("revoked", &user),
+        ("expired", &account.user(json!({"exp": now() - 9}))),
+        ("signed by a stranger", &account.user_by(&Signer::new(Kind::Account), false, json!({}))),
+        ("self-signed", &User { signer: other.signer.clone(), jwt: other.signer.sign(itself) }),
+        ("without its key", &User { signer: Signer::new(Kind::User), jwt: other.jwt.clone() }),
+    ] {
+        assert_eq!(log_in(server, &tls, user).await.unwrap(), (true, refusal.clone()), "{what}");
+        assert_eq!(next_json(&mut events).await["reason"], "Authentication Failure", "{what}");
+    }
     assert_eq!(log_in(server, &tls, &other).await.unwrap(), (true, "PONG".to_owned()));
     ca.say(&cert, Word::Revoked);
     assert!(!log_in(server, &tls, &other).await.is_ok_and(|(_, line)| line == "PONG"));
@@ -518,9 +532,10 @@ async fn responses_obey_permissions(cx: Cx) {
             limited.expect_err(&text).await;
         }
     }
-    // Upstream applies no mappings to its responses.
-    if !cx.on_upstream() {
-        limited.send(format!("PUB {GET} open.alias 0\r\n\r\n")).await;
+    limited.send("PUB $JS.API.INFO open.alias 0\r\n\r\n").await;
+    if cx.on_upstream() {
+        assert_eq!(watcher.read_msg().await.subject, "denied");
+    } else {
         limited.expect_err("Permissions Violation for Publish with Reply of \"open.alias\"").await;
     }
     watcher.flush().await;
@@ -568,6 +583,9 @@ async fn aim_acks(cx: &Cx, servers: &[&Server]) {
             assert_eq!(watcher.read_msg().await.payload, ack("S", *seq), "{subject} {headers}");
         }
         limited.raw.flush().await;
+        if !cx.on_upstream() {
+            server.log_line("the user has no permission for \"victim\"").await;
+        }
     }
 }
 
@@ -621,5 +639,20 @@ async fn replies_that_stay_allowed(cx: Cx) {
         limited.read_msg().await;
         limited.send("PUB s hidden 0\r\n\r\n").await;
         assert_eq!(next_json(&mut third).await["stream"], "S");
+    }
+}
+
+async fn an_inbox_on_another_connection(cx: Cx) {
+    crate::exercises!("config_keys", "authorization.users[].permissions.subscribe|allow");
+    let config = "jetstream { store_dir: '{dir}/js' }
+        authorization { users: [{user: b, password: b}
+            {user: two, password: two, permissions: {publish: [s, '$JS.API.INFO'], subscribe: 'my.>'}}] }";
+    let server = cx.server(config).await;
+    js_of(&server, "b").await.create("S", json!({"subjects": ["s"]})).await;
+    let mut reader = subscribed(enter(&server, "two").await, &["my.>"]).await;
+    let mut writer = enter(&server, "two").await;
+    for subject in ["s", "$JS.API.INFO"] {
+        writer.send(format!("PUB {subject} my.1 0\r\n\r\n")).await;
+        assert_eq!(reader.read_msg().await.subject, "my.1");
     }
 }

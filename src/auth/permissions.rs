@@ -136,6 +136,11 @@ impl Checker {
         self.can_subscribe(reply, None) && (reply.starts_with(b"_") || !self.denies_publish(reply))
     }
 
+    /// Whether the user may only subscribe to the subjects of an `allow` list.
+    pub fn lists_subscriptions(&self) -> bool {
+        self.subscribe.allow.is_some()
+    }
+
     /// Whether subscribing to `subject` is allowed, as a member of `queue` if given.
     pub fn can_subscribe(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
         let allowed = match &self.subscribe.allow {

@@ -63,6 +63,9 @@ async fn the_signature_counts(cx: Cx) {
         let signature = encode(&own.sign(text.as_bytes()));
         let mut c = connect(c, json!({"nkey": key, "sig": signature})).await;
         c.expect("+OK\r\n").await;
+        // A signature is good for its own connection only.
+        let mut c = connect(nonce(&server).await.0, json!({"nkey": key, "sig": signature})).await;
+        c.expect_err("Authorization Violation").await;
     }
 }
 

@@ -99,6 +99,12 @@ impl Caller {
         if state.verbose {
             self.ok(batch);
         }
+        // The client gets no error, so the log must explain why its ack is missing.
+        const REMOVED: &str = "Reply subject removed from a message to a stream";
+        if self.ctx().first_in_a_while(REMOVED) {
+            let reply = quote(p.reply);
+            self.client.log_warn(&format!("{REMOVED}: the user has no permission for {reply}"));
+        }
         batch.deliver(by, &without_reply(p), result);
     }
 

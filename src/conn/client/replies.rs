@@ -93,17 +93,18 @@ impl Caller {
         if reply.starts_with(b"_INBOX") && user.can_subscribe(reply, None) {
             return true;
         }
-        let allows = |to: &[u8]| user.can_publish(to) || user.can_be_inbox(to) && self.is_inbox(to);
-        match destinations(&self.account, reply) {
-            Some(mapped) => mapped.iter().all(|to| allows(to.as_slice())),
-            None => allows(reply),
-        }
+        let allows =
+            |to: &[u8]| user.can_publish(to) || user.can_be_inbox(to) && self.is_inbox(user, to);
+        // Mappings apply to API responses, but not to acks and deliveries.
+        let mapped = destinations(&self.account, reply).unwrap_or_default();
+        allows(reply) && mapped.iter().all(|to| allows(to))
     }
 
-    /// Whether this connection subscribes to `reply`, and no stream or API does.
-    fn is_inbox(&self, reply: &[u8]) -> bool {
+    /// Whether the user's permissions list `reply` or this connection subscribes to it, and no
+    /// stream or API responds there.
+    fn is_inbox(&self, user: &Checker, reply: &[u8]) -> bool {
         let found = self.subscribers(&self.account, reply);
-        found.has_caller
+        (user.lists_subscriptions() || found.has_caller)
             && self.responder(&self.account, reply, &found, &mut 0) == Responder::Clients
     }
 
@@ -115,7 +116,7 @@ impl Caller {
             Responder::Clients => Reply::Keep,
             Responder::Api => Reply::Refuse,
             Responder::Stream if reply.ends_with(FAST_BATCH) => Reply::Refuse,
-            // A service with `allow_responses` may let the ack be its response.
+            // `allow_responses` permits the ack, and counts it as one response.
             Responder::Stream if self.endpoint.reply_allowed(reply, now) => Reply::Keep,
             Responder::Stream => Reply::Remove,
         }
