@@ -12,6 +12,7 @@ crate::cases! {
     wire another_default_jwt => ["TestConfigReloadDefaultSentinel"],
     wire another_resolver => [],
     better a_new_directory_answers => "reload-resolver",
+    wire a_damaged_preload_changes_nothing => [],
 }
 
 async fn the_operator_stays(cx: Cx) {
@@ -80,4 +81,21 @@ async fn a_new_directory_answers(cx: Cx) {
     c.connect(options).await;
     c.send("SUB answer 1\r\nPUB $SYS.REQ.CLAIMS.LIST answer 0\r\n\r\n").await;
     assert_eq!(c.read_msg().await.payload.contains(&system.key()), !cx.on_upstream());
+}
+
+async fn a_damaged_preload_changes_nothing(cx: Cx) {
+    crate::exercises!("config_keys", "top|resolver_preload");
+    let operator = Operator::new();
+    let [idle, mut damaged] = [(); 2].map(|()| operator.account(json!({})));
+    let server = cx.server(&operator.memory(&[&idle])).await;
+    let [(claims, _), (_, signature)] = [&damaged, &idle].map(|a| a.jwt.rsplit_once('.').unwrap());
+    for jwt in [format!("{claims}.{signature}"), idle.user(json!({})).jwt] {
+        damaged.jwt = jwt;
+        let config = operator.memory(&[&damaged, &idle]) + "max_payload: 777";
+        let why = server.reload_refused(&config).await;
+        assert!(why.contains("invalid account JWT"), "{why}");
+        assert!(cx.check_config(&config).await.stderr.contains("invalid account JWT"));
+    }
+    assert_ne!(server.varz().await["max_payload"], 777);
+    idle.user(json!({})).connect(&server).await;
 }

@@ -10,7 +10,6 @@ use crate::config::go::quote;
 use crate::config::keys::{self, Role};
 use crate::config::read::{ConfigError, Cx, Item, entries, secs};
 use crate::config::url::{Url, without_user};
-use data_encoding::BASE64URL_NOPAD;
 use std::path::Path;
 use std::time::Duration;
 
@@ -78,12 +77,6 @@ pub(in crate::config) fn complete(operator: &mut OperatorOptions, system_account
     }
 }
 
-/// Whether the text has the form of a JWT: header, claims and signature.
-fn is_jwt(text: &str) -> bool {
-    let parts: Vec<&str> = text.split('.').collect();
-    parts.len() == 3 && parts.iter().all(|part| BASE64URL_NOPAD.decode(part.as_bytes()).is_ok())
-}
-
 /// `trusted_keys`.
 pub(in crate::config) fn trusted(item: Item<'_>, operator: &mut OperatorOptions, cx: &mut Cx<'_>) {
     let Some(trusted) = cx.strings("trusted", item) else { return };
@@ -108,7 +101,9 @@ pub(in crate::config) fn preload(
     for entry in entries(map) {
         match entry.string() {
             Err(_) => cx.error(entry.error("preload map value should be a string JWT")),
-            Ok(jwt) if !is_jwt(jwt) => cx.error(entry.error("invalid account JWT")),
+            Ok(jwt) if claims::decode::<claims::Account>(jwt).is_err() => {
+                cx.error(entry.error("invalid account JWT"));
+            }
             Ok(jwt) => {
                 operator.resolver_preloads.insert(entry.name.to_owned(), jwt.to_owned());
             }

@@ -79,12 +79,18 @@ impl Resolver {
         for (name, jwt) in &options.resolver_preloads {
             claims::decode::<Account>(jwt)
                 .map_err(|problem| FetchError::Preload { name: name.clone(), problem })?;
-            match self {
-                Self::Memory(jwts) => drop(jwts.lock().insert(name.clone(), jwt.clone())),
-                // Keep a newer file. Ignore errors, so that one bad JWT does not block the rest.
-                Self::Directory(directory) => drop(directory.save_if_newer(env, name, jwt)),
-                Self::Web(_) => {}
+        }
+        let preloads = &options.resolver_preloads;
+        match self {
+            // Replace all in one step, so that a login during a reload finds its account.
+            Self::Memory(jwts) => *jwts.lock() = preloads.clone(),
+            Self::Directory(directory) => {
+                for (name, jwt) in preloads {
+                    // Keep a newer file. Ignore errors, so that one bad JWT does not block the rest.
+                    drop(directory.save_if_newer(env, name, jwt));
+                }
             }
+            Self::Web(_) => {}
         }
         Ok(())
     }
@@ -144,9 +150,6 @@ impl Resolver {
         env: &Env,
         options: &OperatorOptions,
     ) -> Result<BTreeSet<String>, FetchError> {
-        if let Self::Memory(jwts) = self {
-            jwts.lock().clear();
-        }
         if let (Self::Web(web), Some(Wanted::Url(url))) = (self, &options.resolver) {
             web.store(Arc::new(Web::new(url, options.resolver_tls.clone())));
         }
