@@ -109,7 +109,8 @@ fn detail(monitor: &Monitor, name: &str) -> Result<Detail, Refusal> {
         GLOBAL_ACCOUNT => &options.mappings[..],
         _ => configured.map_or(&[][..], |account| &account.mappings),
     };
-    let known = monitor.ctx.operator.as_ref().and_then(|operator| operator.known(name));
+    let operator = monitor.ctx.operator.as_ref();
+    let known = operator.and_then(|operator| operator.known(name));
     let claims = known.as_ref().map(|known| Claims {
         jwt: known.jwt().to_owned(),
         issuer_key: known.claims.issuer.clone(),
@@ -123,10 +124,12 @@ fn detail(monitor: &Monitor, name: &str) -> Result<Detail, Refusal> {
     sublist_stats.add(&account.sublist.stats());
     Ok(Detail {
         account_name: account.name.clone(),
-        update_time: Time(settings.loaded_ns),
+        update_time: Time(known.as_ref().map_or(settings.loaded_ns, |known| known.loaded_ns)),
         is_system: account.is_system,
         expired: known.as_ref().is_some_and(|known| known.has_expired(monitor.clock().wall_ns())),
-        complete: true,
+        complete: operator
+            .zip(known.as_ref())
+            .is_none_or(|(operator, known)| operator.is_complete(known)),
         jetstream_enabled: monitor.jetstream().is_some_and(|js| js.account(name).is_some()),
         leafnode_connections: account.stats.leaf_connections.load(Ordering::Relaxed),
         client_connections: account.stats.clients.load(Ordering::Relaxed),

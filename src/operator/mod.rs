@@ -92,6 +92,8 @@ pub struct Known {
     jwt: String,
     /// When the claims were loaded.
     since: Mono,
+    /// The same as wall time, for monitoring.
+    pub loaded_ns: i64,
     /// Whether the account was deleted; it then counts as expired.
     removed: bool,
     /// The activations of the imports, in their order; `None` where there is none.
@@ -325,7 +327,8 @@ impl Operator {
                 false => Ok(known),
             };
         }
-        // A deletion since `jwt` was read may have found no account to lock out.
+        // The account may have been deleted after `jwt` was read. It was not loaded then, so the
+        // deletion did not lock it out.
         if self.directory().is_some_and(|directory| directory.is_deleted(self.env(), name)) {
             return Err(FetchError::Missing.into());
         }
@@ -366,6 +369,7 @@ impl Operator {
             claims,
             jwt: jwt.to_owned(),
             since: self.env().clock().now(),
+            loaded_ns: self.env().clock().wall_ns(),
             removed: false,
             defaults: before.map(|before| before.defaults.clone()).unwrap_or_default(),
         });
@@ -429,6 +433,7 @@ impl Operator {
             claims: known.claims.clone(),
             jwt: known.jwt.clone(),
             since: known.since,
+            loaded_ns: known.loaded_ns,
             removed: true,
             tokens: Vec::new(),
             defaults: OnceLock::new(),

@@ -22,6 +22,13 @@ impl Operator {
         let in_use = accounts.values().filter(|known| !known.removed);
         in_use.map(|known| sharing.options(known)).collect()
     }
+
+    /// Whether all imports in the account's claims are in effect.
+    pub fn is_complete(&self, known: &Known) -> bool {
+        let accounts = self.accounts.lock().clone();
+        let sharing = Sharings { operator: self, accounts: &accounts, now_s: self.now_s() };
+        known.imports().all(|(import, token)| sharing.may_import(known, import, token))
+    }
 }
 
 struct Sharings<'a> {

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod changes;
+mod claims;
 mod clusters;
 mod limits;
 mod resolvers;
@@ -17,6 +18,7 @@ pub(super) use resolvers::web;
 crate::collect! {
     accounts,
     changes,
+    claims,
     clusters,
     limits,
     resolvers,
