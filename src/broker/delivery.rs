@@ -154,6 +154,12 @@ impl<'a> Delivery<'a> {
             let results = self.results;
             let result: &Matched = &results[note.result as usize];
             for (at, note) in same.iter().enumerate() {
+                // Members of queue groups were counted when they were picked.
+                if note.target & MEMBER == 0
+                    && let Some(sub) = result.targets[note.index()].subs.first()
+                {
+                    sub.deliver(u64::from(note.count));
+                }
                 // Several imports may give a leaf node one message under several subjects.
                 let is_alike = |other: &Note| other.routed_as(result) == note.routed_as(result);
                 if same[..at].iter().any(is_alike) {

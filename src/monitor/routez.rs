@@ -6,9 +6,11 @@ use super::json::{Time, uptime};
 use super::query::Query;
 use super::reply::{Refusal, Reply};
 use crate::base::text::go_duration;
+use crate::broker::{Account, Subscription};
 use crate::conn::route::{RouteSnapshot, told_subjects};
 use crate::wire::server_info::Subjects;
 use serde::Serialize;
+use std::sync::Arc;
 
 #[derive(Debug, Serialize)]
 struct Routez {
@@ -60,8 +62,11 @@ struct Route {
 impl Route {
     fn new(s: RouteSnapshot, (subs, detail): (bool, bool)) -> Self {
         let nanos = |duration: std::time::Duration| i64::try_from(duration.as_nanos()).unwrap_or(0);
-        let subject =
-            |sub: &crate::broker::Subscription| String::from_utf8_lossy(sub.subject()).into_owned();
+        let subject = |sub: &Subscription| String::from_utf8_lossy(sub.subject()).into_owned();
+        let detail_of = |(account, sub): &(Arc<Account>, Arc<Subscription>)| {
+            let named = if s.account.is_empty() { &account.name[..] } else { "" };
+            SubDetail::of_route(sub, named, s.rid)
+        };
         Self {
             rid: s.rid,
             remote_id: s.remote.server_id.clone(),
@@ -88,7 +93,7 @@ impl Route {
                 false => Vec::new(),
             },
             subscriptions_list_detail: match detail {
-                true => s.subs.iter().map(|(_, sub)| SubDetail::new(sub, s.rid)).collect(),
+                true => s.subs.iter().map(detail_of).collect(),
                 false => Vec::new(),
             },
             account: s.account,

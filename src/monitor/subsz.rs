@@ -74,7 +74,9 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     if subs {
         let wanted = |subject: &[u8]| test.is_empty() || subject::matches(test.as_bytes(), subject);
         for account in &accounts {
-            for sub in account.sublist.all().iter().filter(|sub| wanted(sub.subject())) {
+            // Subscriptions of other servers are listed with their connections.
+            let all = account.sublist.all();
+            for sub in all.iter().filter(|sub| sub.kind().is_here() && wanted(sub.subject())) {
                 if let Some(endpoint) = sub.endpoint().upgrade() {
                     listed.push((account, sub.clone(), endpoint.id));
                 }

@@ -2,8 +2,8 @@
 
 use crate::base::json::is_zero;
 use crate::base::text::go_duration;
-use crate::broker::Subscription;
 use crate::broker::account::GLOBAL_ACCOUNT;
+use crate::broker::{Kind, Subscription};
 use crate::conn::client::Snapshot;
 use crate::monitor::json::{Time, uptime};
 use crate::wire::x509::PeerCert;
@@ -126,6 +126,12 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
+/// The parts that are not empty, with spaces between them.
+fn words(parts: &[&[u8]]) -> String {
+    let parts = parts.iter().filter(|part| !part.is_empty());
+    parts.map(|part| text(part)).collect::<Vec<_>>().join(" ")
+}
+
 impl SubDetail {
     /// A subscription listed under connection `cid`, without its account.
     pub fn new(sub: &Subscription, cid: u64) -> Self {
@@ -134,11 +140,23 @@ impl SubDetail {
             account_tag: String::new(),
             subject: text(sub.subject()),
             qgroup: text(sub.queue()),
-            sid: text(sub.sid()),
+            sid: match sub.kind() {
+                Kind::Client | Kind::Internal => text(sub.sid()),
+                Kind::Gateway => String::new(),
+                Kind::Route | Kind::Leaf | Kind::Hub => words(&[sub.subject(), sub.queue()]),
+            },
             msgs: sub.delivered(),
             max: sub.max(),
             cid,
         }
+    }
+
+    /// A subscription of route `rid`. Its id repeats the line that announced it, which names
+    /// `account` unless the route is dedicated to it.
+    pub fn of_route(sub: &Subscription, account: &str, rid: u64) -> Self {
+        let kind: &[u8] = if sub.origin().is_empty() { b"R" } else { b"L" };
+        let sid = words(&[kind, sub.origin(), account.as_bytes(), sub.subject(), sub.queue()]);
+        Self { sid, ..Self::new(sub, rid) }
     }
 
     /// Like `new`, but includes the account.

@@ -9,6 +9,7 @@ mod internals;
 mod jsz;
 mod operators;
 mod profiles;
+mod remote_subs;
 mod seen;
 mod servers;
 mod sorted;
@@ -25,6 +26,7 @@ crate::collect! {
     jsz,
     operators,
     profiles,
+    remote_subs,
     servers,
     sorted,
     subsz,
