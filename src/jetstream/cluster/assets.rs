@@ -481,15 +481,16 @@ impl Cluster {
 
     fn remove_consumer(&self, account: &Arc<JsAccount>, gone: &ConsumerAssignment) {
         let consumer = account.stream(&gone.stream).and_then(|stream| {
-            let consumer = stream.consumer(&gone.name);
-            if consumer.is_err() {
-                // A consumer that could not be opened still has files, and holds messages back.
-                stream.delete_consumer(&gone.name)?;
+            // A consumer that could not be opened still has files, and holds messages back.
+            if stream.is_unopened(&gone.name)
+                && let Err(error) = stream.delete_consumer(&gone.name)
+            {
+                self.warn(&account.account.name, &gone.stream, &error);
             }
-            Ok((stream, consumer?))
+            Ok((stream.consumer(&gone.name)?, stream))
         });
         let (speaks, deleted) = match consumer {
-            Ok((stream, consumer)) => (
+            Ok((consumer, stream)) => (
                 self.answers_deletion(consumer.replica().and_then(|replica| replica.group())),
                 stream.delete_consumer(&gone.name).and_then(|()| api::success()),
             ),

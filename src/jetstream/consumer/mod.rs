@@ -135,6 +135,11 @@ impl Consumer {
         Self::open(stream, info, kept).map_err(errors::consumer_store_failed)
     }
 
+    /// Whether the consumer has no files.
+    pub fn is_volatile(&self) -> bool {
+        self.state.lock().volatile
+    }
+
     /// Opens a stream's consumers from disk. Also returns the names of those that did not open.
     /// `None` if they cannot be listed. Blocks.
     pub fn recover_all(stream: &Arc<Stream>) -> Option<(Vec<Arc<Self>>, Vec<String>)> {

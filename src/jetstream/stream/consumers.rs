@@ -71,6 +71,17 @@ impl Stream {
         created: Time,
     ) -> Result<Arc<Consumer>, ApiError> {
         let consumer = Consumer::create(self, config, created)?;
+        // A consumer without files would leave those of a damaged predecessor for the next start.
+        if consumer.is_volatile()
+            && self.is_unopened(&consumer.name)
+            && let Err(error) = self.delete_consumer_folder(&consumer.name)
+        {
+            let (log, name) = (&self.ctx.hub.log, &consumer.name);
+            log.warn(format_args!(
+                "Could not remove the old files of consumer '{} > {name}': {error}",
+                self.name
+            ));
+        }
         let replaced = self.consumers.lock().insert(consumer.name.clone(), consumer.clone());
         if let Some(replaced) = replaced {
             self.lock().readers.remove(&replaced);
@@ -84,16 +95,27 @@ impl Stream {
 
     /// Deletes the files of a consumer that could not be opened. Blocks.
     pub(super) fn delete_unopened(self: &Arc<Self>, name: &str) -> Result<(), ApiError> {
-        let is_unopened = self.unopened.lock().iter().any(|other| other == name);
-        let dir = self.dir().filter(|_| is_unopened).ok_or(errors::CONSUMER_NOT_FOUND)?;
-        let (fs, durable) = (self.ctx.hub.env.fs(), self.ctx.options.load().sync_always);
-        consumer_store::delete_folder(fs, &layout::consumer(&dir, name), name, durable)
-            .map_err(errors::stream_general_error)?;
+        if !self.is_unopened(name) {
+            return Err(errors::CONSUMER_NOT_FOUND);
+        }
+        self.delete_consumer_folder(name)?;
         if self.forget_unopened(name) {
             // The stream kept messages of all subjects, as for a consumer without a filter.
             retention::consumer_removed(self, &ConsumerConfig::default());
         }
         Ok(())
+    }
+
+    /// Whether a consumer of this name has files that could not be opened.
+    pub(in crate::jetstream) fn is_unopened(&self, name: &str) -> bool {
+        self.unopened.lock().iter().any(|other| other == name)
+    }
+
+    fn delete_consumer_folder(&self, name: &str) -> Result<(), ApiError> {
+        let dir = self.dir().ok_or(errors::CONSUMER_NOT_FOUND)?;
+        let (fs, durable) = (self.ctx.hub.env.fs(), self.ctx.options.load().sync_always);
+        consumer_store::delete_folder(fs, &layout::consumer(&dir, name), name, durable)
+            .map_err(errors::stream_general_error)
     }
 
     /// Stops keeping messages for a consumer that could not be opened. Returns whether it was the

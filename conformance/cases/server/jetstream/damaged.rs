@@ -23,6 +23,7 @@ crate::cases! {
     wire repairs_are_logged_in_words => [],
     wire retention_resumes_with_a_recreated_consumer => [],
     better a_damaged_consumer_is_deleted => "consumer-config-damaged",
+    better a_memory_consumer_replaces_a_damaged_one => "consumer-config-damaged",
 }
 
 fn folder(cx: &Cx, stream: &str) -> PathBuf {
@@ -259,4 +260,15 @@ async fn a_damaged_consumer_is_deleted(cx: Cx) {
     assert!(!damaged.exists());
     publish(&mut js, "S", 1).await;
     holds(&mut js, "S", [0, 4, 3]).await;
+}
+
+async fn a_memory_consumer_replaces_a_damaged_one(cx: Cx) {
+    let damaged = with_interest(&cx).await.join("C");
+    cut(&damaged.join("meta.inf"), 0);
+    let server = cx.server(ON).await;
+    server.allow_errors("meta.inf");
+    let mut js = Js::new(&server).await;
+    consumer(&mut js, "S", "C", json!({"mem_storage": true})).await;
+    // Files that stayed would make the stream keep all messages after the next start.
+    assert_eq!(damaged.exists(), cx.on_upstream());
 }
