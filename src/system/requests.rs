@@ -220,9 +220,10 @@ const FAILED: u16 = 500;
 impl Service for System {
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, _: &mut Posts) {
         // Ignore other services: they get here only by replying to a client that chose a system
-        // request subject as its reply subject.
+        // request subject as its reply subject. Their own requests are marked as internal.
         let is_relayed = by.endpoint.flags() & flag::RELAY != 0;
-        if self.has_ended() || by.endpoint.service().is_some() && !is_relayed {
+        let is_request = is_relayed || by.scope.from == broker::Kind::Internal;
+        if self.has_ended() || by.endpoint.service().is_some() && !is_request {
             return;
         }
         for arrival in arrivals {

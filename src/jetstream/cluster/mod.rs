@@ -230,11 +230,7 @@ impl Cluster {
             self.ctx.hub.env.clock().sleep(TICK).await;
             self.peers.age(TICK);
             if self.has_news.swap(false, Ordering::Relaxed) {
-                // An upstream meta leader places streams by these statistics.
-                let id = &self.ctx.identity.id;
-                let (request, event) =
-                    (format!("$SYS.REQ.SERVER.{id}.STATSZ"), format!("$SYS.SERVER.{id}.STATSZ"));
-                self.send(request.as_bytes(), event.as_bytes(), b"");
+                self.tell_statsz();
             }
             let is_due =
                 (self.needs_sweep.load(Ordering::Relaxed) || !self.is_ready()) && self.is_current();
@@ -324,6 +320,17 @@ impl Cluster {
         if let Some(account) = &self.ctx.system {
             posts.post(&Post { account, to, subject: to, reply, headers: b"", payload });
         }
+    }
+
+    /// Has this server's system account publish the statistics that meta leaders place streams by.
+    fn tell_statsz(&self) {
+        let Some(account) = &self.ctx.system else { return };
+        let id = &self.ctx.identity.id;
+        let (request, event) =
+            (format!("$SYS.REQ.SERVER.{id}.STATSZ"), format!("$SYS.SERVER.{id}.STATSZ"));
+        let (to, reply) = (request.as_bytes(), event.as_bytes());
+        let post = Post { account, to, subject: to, reply, headers: b"", payload: b"" };
+        service::publish(&self.ctx.hub, self.endpoint(), |posts| posts.post_internal(&post));
     }
 
     fn ask_statsz(&self) {

@@ -100,7 +100,8 @@ impl Cluster {
             Change::StreamUpdate(done) | Change::StreamGone(done) => {
                 now.created == done.created && now.restore.is_some()
             }
-            // The table also lacks a consumer that was assigned and then deleted.
+            // A consumer that the table lacks was either never assigned, or deleted since. Only the
+            // first kind still exists here without a group.
             Change::Consumer(new) => {
                 let waits = |own: &Arc<Consumer>| {
                     *own.name == *new.name && own.created == new.created && own.replica().is_none()
