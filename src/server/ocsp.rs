@@ -82,7 +82,7 @@ impl Server {
         let listener = Listener { kind, block, loaded };
         let wanted = Staple::wanted(&self.0.env, &self.0.log, &self.options(), listener);
         if !matches!(wanted, Ok(Some(_))) {
-            // No task would renew a staple from before a reload.
+            // Drop the staple from before a reload, since nothing will renew it.
             loaded.unstaple();
         }
         let Some(staple) = wanted? else { return Ok(()) };
@@ -95,7 +95,7 @@ impl Server {
             let renewing = Box::pin(async {
                 let first = match first {
                     Some(first) => first,
-                    // The failure ends a server that is starting, but not one that reloads.
+                    // At startup this error stops the server. After a reload, keep asking.
                     None => staple.retry().await,
                 };
                 staple.keep_new(first).await;

@@ -114,7 +114,8 @@ impl Leaf {
             });
         }
         self.count_in()?;
-        if let Some(other) = leafs.replaced_by(self) {
+        // A slow login may have been replaced meanwhile; it must not replace its successor.
+        if let Some(other) = leafs.replaced_by(self).filter(|_| self.endpoint.closing().is_none()) {
             other.replace();
             let log = &self.ctx.hub.log;
             log.warn(format_args!("{} - Replacing connection from same server", self.name()));
