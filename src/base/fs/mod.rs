@@ -112,16 +112,18 @@ pub trait Fs: Send + Sync + Debug {
     /// Reads a whole file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let file = self.open(path, OpenMode::default())?;
-        let mut out = Vec::new();
+        let (mut out, mut filled) = (vec![0; READ_FIRST], 0);
         loop {
-            let (from, step) = (out.len(), out.len().clamp(READ_STEP, 128 * READ_STEP));
-            out.resize(from + step, 0);
-            let n = file.read_at(&mut out[from..], from as u64)?;
-            out.truncate(from + n);
-            if n == 0 {
-                return Ok(out);
+            match file.read_at(&mut out[filled..], filled as u64)? {
+                0 => break,
+                n => filled += n,
+            }
+            if filled == out.len() {
+                out.resize(filled + filled.min(READ_STEP_MAX), 0);
             }
         }
+        out.truncate(filled);
+        Ok(out)
     }
 
     /// Reads a whole text file.
@@ -161,8 +163,10 @@ pub trait Fs: Send + Sync + Debug {
     }
 }
 
-/// Files whose length is unknown are read in steps of at least this many bytes.
-const READ_STEP: usize = 64 * 1024;
+/// The buffer for a whole file starts small, since most are keys and configurations. It doubles, by
+/// at most the second size at a time.
+const READ_FIRST: usize = 4 * 1024;
+const READ_STEP_MAX: usize = 8 * 1024 * 1024;
 
 /// An error's `strerror` text (`no such file or directory`). Upstream's messages use these texts,
 /// and tools search for them.
