@@ -2,6 +2,7 @@
 
 use super::js::Js;
 use crate::Cx;
+use crate::kit::container::Skip;
 use crate::kit::tls::{Authority, Identity, TlsClient};
 use crate::kit::{PATIENCE, Server, eventually};
 use data_encoding::BASE64;
@@ -9,6 +10,7 @@ use rustls::pki_types::ServerName;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::process::Command;
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -17,6 +19,7 @@ use tokio_rustls::TlsConnector;
 crate::cases! {
     "",
     better figures_for_prometheus => "metrics",
+    better promtool_finds_no_fault => "metrics",
     better a_password_or_a_token_for_monitoring => "http-authorization",
     better certificates_for_monitoring => "http-authorization",
     better monitoring_that_nobody_would_protect => "http-authorization",
@@ -164,6 +167,22 @@ async fn figures_for_prometheus(cx: Cx) {
     assert_eq!(metrics.value(&format!("nats_consumer_pending_messages{consumer}")), 3.0);
     let without = Metrics::of(&server, "/metrics").await;
     assert!(!without.0.keys().any(|series| series.starts_with("nats_consumer_")));
+}
+
+/// Prometheus' own parser and linter read every family. Skipped if `promtool` is not installed.
+async fn promtool_finds_no_fault(cx: Cx) {
+    let server = cx.server("server_name: 'a\"b\\c', jetstream { store_dir: '{dir}/js' }").await;
+    let mut js = Js::new(&server).await;
+    js.create("S", json!({})).await;
+    let request = json!({"stream_name": "S", "config": {"durable_name": "C"}});
+    js.ask("CONSUMER.DURABLE.CREATE.S.C", request).await;
+    let text = server.get("/metrics?consumers=true").await.body;
+    let input = std::fs::File::open(cx.file("metrics.txt", &text)).unwrap();
+    let checked = Command::new("promtool").args(["check", "metrics"]).stdin(input).output();
+    let skip = |error| std::panic::resume_unwind(Box::new(Skip(format!("no promtool: {error}"))));
+    let checked = checked.unwrap_or_else(skip);
+    let is_sound = checked.status.success() && text.contains("nats_consumer_pending_messages{");
+    assert_eq!(is_sound, !cx.on_upstream(), "{}", String::from_utf8_lossy(&checked.stderr));
 }
 
 /// A header with a name and password.

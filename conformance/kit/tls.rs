@@ -196,3 +196,9 @@ impl ServerCertVerifier for TrustAnything {
         self.0.signature_verification_algorithms.supported_schemes()
     }
 }
+
+/// The entry of `pinned_certs` for an identity's key.
+pub(crate) fn key_digest(identity: &Identity) -> String {
+    let der = CertificateDer::from_pem_file(&identity.cert).expect("a certificate");
+    nats_server::wire::x509::PeerCert::parse(&der).expect("a certificate").spki_sha256.to_string()
+}

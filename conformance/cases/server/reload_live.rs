@@ -5,8 +5,9 @@ use super::client::slow::flood;
 use crate::Cx;
 use crate::cases::peers::{CLUSTER, leaf, route, settle};
 use crate::cases::sites::{amend, next_json, subscribed, with_system};
-use crate::kit::tls::{Authority, Identity};
+use crate::kit::tls::{Authority, Identity, TlsClient};
 use crate::kit::{PATIENCE, eventually, free_port};
+use rustls::{CipherSuite, NamedGroup};
 use serde_json::json;
 
 crate::cases! {
@@ -17,6 +18,10 @@ crate::cases! {
     wire a_broken_certificate_of_any_block_changes_nothing => [],
     cluster mappings_beside_jetstream => ["TestConfigReloadGlobalAccountWithMappingAndJetStream"],
     better write_deadline => "reload-write-deadline",
+    wire route_pings => [],
+    wire remote_syslog => [],
+    wire suites_and_curves => [],
+    wire a_user_needs_a_proxy => [],
 }
 
 async fn pings(cx: Cx) {
@@ -174,4 +179,77 @@ async fn write_deadline(cx: Cx) {
         let line = server.log_line("WriteDeadline of").await;
         assert!(line.contains(if cx.on_upstream() { "700ms" } else { "300ms" }), "{line}");
     }
+}
+
+async fn route_pings(cx: Cx) {
+    crate::exercises!("config_keys", "cluster|ping_interval", "cluster|ping_max");
+    let pings = "ping_interval: '1s', ping_max: 1000";
+    let server = cx.server(&CLUSTER.replace("name: C,", &format!("name: C, {pings},"))).await;
+    server.allow_errors("Error ");
+    let mut silent = route(&server, "other").await.manual_pongs();
+    // At the former settings, the route would stay longer than the kit waits.
+    amend(&server, pings, "ping_interval: '10ms', ping_max: 3").await;
+    assert!(silent.read_to_close().await.contains("Stale Connection"));
+}
+
+async fn remote_syslog(cx: Cx) {
+    crate::exercises!("config_keys", "top|remote_syslog");
+    let server = cx.server("").await;
+    for _ in 0..2 {
+        let daemon = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let config = std::fs::read_to_string(server.config_path()).unwrap();
+        let rest = config.split("\nremote_syslog").next().unwrap();
+        let line = format!("remote_syslog: 'udp://{}'", daemon.local_addr().unwrap());
+        // The kit's `reload` waits for a line in the log that this reload turns off.
+        std::fs::write(server.config_path(), format!("{rest}\n{line}")).unwrap();
+        server.signal(rustix::process::Signal::HUP);
+        let mut datagram = [0; 1024];
+        eventually(PATIENCE, async || {
+            let len = daemon.try_recv(&mut datagram).unwrap_or(0);
+            String::from_utf8_lossy(&datagram[..len]).contains("Reloaded server configuration")
+        })
+        .await;
+    }
+}
+
+async fn suites_and_curves(cx: Cx) {
+    crate::exercises!("config_keys", "tls|cipher_suites", "tls|curve_preferences");
+    let Identity { cert, key } = Authority::new(cx.dir(), "ca").issue(&["localhost"]);
+    let config = |suite: &str, curve: &str| {
+        format!(
+            "tls {{ cert_file: {cert:?}, key_file: {key:?}, timeout: 5, curve_preferences: [{curve}]
+                cipher_suites: [TLS_ECDHE_ECDSA_WITH_{suite}] }}"
+        )
+    };
+    static TLS_1_2: &[&rustls::SupportedProtocolVersion] = &[&rustls::version::TLS12];
+    let clients = [
+        TlsClient::new()
+            .versions(TLS_1_2)
+            .suites(&[CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384]),
+        TlsClient::new().groups(&[NamedGroup::secp384r1]),
+    ];
+    let server = cx.server(&config("AES_128_GCM_SHA256", "CurveP256")).await;
+    server.allow_errors("TLS handshake error");
+    for client in &clients {
+        let mut c = server.raw().await;
+        c.info().await;
+        c.start_tls_refused(client).await;
+    }
+    server.reload(&config("AES_256_GCM_SHA384", "CurveP256, CurveP384")).await;
+    for client in &clients {
+        let mut c = server.raw_tls(client).await;
+        c.connect(json!({"verbose": false})).await;
+        c.flush().await;
+    }
+}
+
+async fn a_user_needs_a_proxy(cx: Cx) {
+    crate::exercises!("config_keys", "authorization.users[]|proxy_required");
+    let users = "{user: a, password: a, proxy_required: false}, {user: b, password: b}";
+    let server = cx.server(&format!("authorization {{ users: [{users}] }}")).await;
+    server.allow_errors("authentication error");
+    let (mut a, mut b) = (enter(&server, "a").await, enter(&server, "b").await);
+    amend(&server, "proxy_required: false", "proxy_required: true").await;
+    a.expect_err("Authorization Violation").await;
+    b.flush().await;
 }

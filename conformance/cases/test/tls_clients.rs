@@ -166,8 +166,7 @@ async fn pinned_keys(cx: Cx) {
     let client = authority.issue_with(&["client"], |params| {
         params.distinguished_name.push(DnType::CommonName, "pinned");
     });
-    let der = rustls_pki_pem(&client);
-    let pin = nats_server::wire::x509::PeerCert::parse(&der).expect("a certificate").spki_sha256;
+    let pin = crate::kit::tls::key_digest(&client);
     let tls = |pin: &str| {
         format!("ca_file: {:?}, verify: true, timeout: 5, pinned_certs: [{pin:?}]", authority.ca())
     };
@@ -183,11 +182,4 @@ async fn pinned_keys(cx: Cx) {
     let mut c = server.raw_tls(&client).await;
     c.connect(json!({"verbose": false})).await;
     echoes(&mut c).await;
-}
-
-/// The certificate in a file.
-fn rustls_pki_pem(identity: &Identity) -> Vec<u8> {
-    use rustls::pki_types::CertificateDer;
-    use rustls::pki_types::pem::PemObject;
-    CertificateDer::from_pem_file(&identity.cert).expect("a certificate").to_vec()
 }

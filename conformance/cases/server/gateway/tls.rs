@@ -5,8 +5,6 @@ use crate::cases::leafs::Relay;
 use crate::cases::superclusters::{connected, connections, gateway, port};
 use crate::kit::tls::{Authority, Identity};
 use crate::kit::{Server, free_port, never};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use std::time::Duration;
 
 crate::cases! {
@@ -156,8 +154,7 @@ async fn pinned_certificates(cx: Cx) {
     let own = tls(&authority, &authority, &["127.0.0.1"], "");
     // B has another key than A.
     let identity = authority.issue(&["127.0.0.1", "b"]);
-    let der = CertificateDer::from_pem_file(&identity.cert).expect("a certificate");
-    let pin = nats_server::wire::x509::PeerCert::parse(&der).expect("a certificate").spki_sha256;
+    let pin = crate::kit::tls::key_digest(&identity);
     let (cert, key, ca) = (cx.dir().join("b.pem"), cx.dir().join("b.key"), authority.ca());
     std::fs::copy(&identity.cert, &cert).unwrap();
     std::fs::copy(&identity.key, &key).unwrap();

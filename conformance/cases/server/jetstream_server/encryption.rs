@@ -228,8 +228,10 @@ async fn a_half_converted_stream_needs_both_keys(cx: Cx) {
             server.stop().await;
         }
         let (mut server, mut js) = start(&cx, new).await;
-        let extent = if cx.on_upstream() { [49, 32, 80] } else { [80, 1, 80] };
-        assert_eq!(js.extent("STREAM").await, extent, "{new}");
+        // Upstream has lost the first block, whose size depends on its encryption.
+        let [messages, first, last] = js.extent("STREAM").await;
+        assert_eq!((messages + first, last), (81, 80), "{new}");
+        assert_eq!(first > 1, cx.on_upstream(), "{new}");
         server.stop().await;
         fs::remove_dir_all(stream).unwrap();
     }

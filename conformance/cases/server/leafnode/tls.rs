@@ -3,7 +3,7 @@
 use crate::Cx;
 use crate::cases::leafs::{hub, joined, leafs, node, passes};
 use crate::cases::peers::{formed, leaf_port, route_to};
-use crate::kit::tls::{Authority, TlsClient};
+use crate::kit::tls::{Authority, TlsClient, key_digest};
 use crate::kit::{PATIENCE, Raw, Server, eventually};
 use serde_json::json;
 use std::path::Path;
@@ -18,6 +18,7 @@ crate::cases! {
     cluster hubs_with_other_certificates => ["test/leafnode_test.go::TestClusterTLSMixedIPAndDNS"],
     wire a_handshake_that_never_comes => ["test/leafnode_test.go::TestLeafNodeTLSConnCloseEarly"],
     wire an_unchanged_block_can_be_reloaded => ["TestLeafNodeAuthConfigReload"],
+    cluster pinned_keys => [],
 }
 
 /// A `tls` block with a certificate for these names.
@@ -201,4 +202,27 @@ async fn hubs_with_other_certificates(cx: Cx) {
     joined(&second, 1).await;
     drop(second);
     joined(&first, 1).await;
+}
+
+async fn pinned_keys(cx: Cx) {
+    crate::exercises!("config_keys", "tls|pinned_certs");
+    let authority = Authority::new(cx.dir(), "ca");
+    let ca = trusts(&authority.ca());
+    let [pinned, other] = ["pinned", "other"].map(|name| authority.issue(&[name]));
+    let checks =
+        format!("{ca}, verify: true, timeout: 5, pinned_certs: [{:?}]", key_digest(&pinned));
+    let hub = hub(&cx, &block(&authority, &HERE, &checks), "").await;
+    hub.allow_errors("");
+    let port = port(&hub).await;
+    let mut nodes = Vec::new();
+    for (name, own) in [("other", other), ("pinned", pinned)] {
+        let tls = format!("cert_file: {:?}, key_file: {:?}, {ca}, timeout: 5", own.cert, own.key);
+        let remote = format!("{{url: 'tls://localhost:{port}', tls {{ {tls} }}}}");
+        let node = node(&cx, &remote, &format!("server_name: {name}")).await;
+        node.allow_errors("");
+        nodes.push(node);
+        hub.log_line("certificate not pinned").await;
+    }
+    joined(&hub, 1).await;
+    assert_eq!(leafs(&hub).await[0]["name"], "pinned");
 }

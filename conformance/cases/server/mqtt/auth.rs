@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::Cx;
 use crate::cases::jwt::Operator;
 use crate::cases::mqtt::{BASE, Client, Hello, address, broker, broker_with, with_mqtt};
-use crate::kit::tls::{Authority, Identity, TlsClient};
+use crate::kit::tls::{Authority, Identity, TlsClient, key_digest};
 use crate::kit::{Server, eventually};
 
 crate::cases! {
@@ -23,6 +23,7 @@ crate::cases! {
     wire encrypted => ["TestMQTTTLS"],
     wire users_by_certificate => ["TestMQTTTLSVerifyAndMap"],
     wire users_by_certificate_have_no_password => ["TestMQTTCertMappedUserNotPasswordAuthenticatable"],
+    wire pinned_keys => [],
 }
 
 const ACCEPTED: u8 = 0;
@@ -264,4 +265,19 @@ async fn users_by_certificate_have_no_password(cx: Cx) {
     let (_, anonymous, _) = Hello::new("me").answer(&server).await;
     assert_eq!(anonymous, NOT_AUTHORIZED);
     eventually(crate::kit::PATIENCE, async || server.varz().await["connections"] == 0).await;
+}
+
+async fn pinned_keys(cx: Cx) {
+    crate::exercises!("mqtt_surface", "config|tls");
+    let authority = Authority::new(cx.dir(), "authority");
+    let [pinned, other] = ["pinned", "other"].map(|name| authority.issue(&[name]));
+    let checks = format!("verify: true, timeout: 5, pinned_certs: [{:?}]", key_digest(&pinned));
+    let server = broker_with(&cx, &tls(&authority, &checks), "").await;
+    server.allow_errors("certificate not pinned");
+    let [pinned, other] = [pinned, other].map(|own| TlsClient::new().identity(&own));
+    assert_eq!(over_tls(&server, &pinned).await.unwrap(), ACCEPTED);
+    if let Ok(mut client) = Client::tls(address(&server).await, &other).await {
+        client.expect_closed().await;
+    }
+    server.log_line("certificate not pinned").await;
 }

@@ -7,9 +7,6 @@ use crate::cases::traffic::{barrier, crossing, log_in, meshed, received, round_t
 use crate::kit::target::ORACLE_VERSION;
 use crate::kit::tls::Authority;
 use crate::kit::{PATIENCE, Raw, Server, Target, eventually, free_port};
-use nats_server::wire::x509::PeerCert;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -313,10 +310,7 @@ async fn an_account_that_one_server_adds_first(cx: Cx) {
 async fn a_certificate_is_unpinned(cx: Cx) {
     let authority = Authority::new(cx.dir(), "ca");
     let own = authority.issue(&["127.0.0.1"]);
-    let pin = PeerCert::parse(&CertificateDer::from_pem_file(&own.cert).unwrap())
-        .unwrap()
-        .spki_sha256
-        .to_string();
+    let pin = crate::kit::tls::key_digest(&own);
     let (cert, key, ca) = (own.cert, own.key, authority.ca());
     let block = format!(
         "tls {{ cert_file: {cert:?}, key_file: {key:?}, ca_file: {ca:?}, pinned_certs: ['{pin}'] }}"
