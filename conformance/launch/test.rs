@@ -6,7 +6,8 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    // A run that names cases leaves the tool's tests out.
+    // A run that names cases leaves the tool's tests out. They use the harness's build of the
+    // libraries, since `cargo::harness` selects its package, too.
     let tool_tests = ["test", "--package", "conformance-tool"];
     if args.is_empty() && cargo::harness(&tool_tests, None) != ExitCode::SUCCESS {
         return ExitCode::FAILURE;
