@@ -578,7 +578,8 @@ async fn questions_and_answers_may_be_encrypted(cx: Cx) {
         async_nats::ConnectOptions::with_user_and_password("auth".to_owned(), "pwd".to_owned());
     let client = server.client_with(options).await;
     let mut questions = client.subscribe("$SYS.REQ.USER.AUTH").await.expect("a subscription");
-    client.flush().await.expect("a connection");
+    // This client's `flush` does not wait for the server; a request does.
+    client.request("nobody", "".into()).await.expect_err("no responders");
     let service = server.raw().await;
     let callout = Callout { server, service, issuer };
     for encrypted in [false, true] {

@@ -59,6 +59,8 @@ async fn the_last_of_each_subject(cx: Cx) {
         let info = js.consumer(&name, "C", config).await;
         assert_eq!(info["num_pending"], 3);
         js.publish(&subject("data.2"), &["new"]).await;
+        // Upstream counts a message for its consumers after it has acknowledged it.
+        eventually(PATIENCE, async || js.info(&name, "C").await["num_pending"] == 4).await;
         let msgs = js.fetch(&name, "C", 4).await;
         assert_eq!(payloads(&msgs), ["bad", "events.2", "events.1", "new"]);
         let left: Vec<u64> = msgs.iter().map(|msg| numbers(msg)[3]).collect();
