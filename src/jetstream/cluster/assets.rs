@@ -480,12 +480,12 @@ impl Cluster {
     }
 
     fn remove_consumer(&self, account: &Arc<JsAccount>, gone: &ConsumerAssignment) {
+        let mut unopened = Ok(());
         let consumer = account.stream(&gone.stream).and_then(|stream| {
             // A consumer that could not be opened still has files, and holds messages back.
-            if stream.is_unopened(&gone.name)
-                && let Err(error) = stream.delete_consumer(&gone.name)
-            {
-                self.warn(&account.account.name, &gone.stream, &error);
+            if stream.is_unopened(&gone.name) {
+                let warn = |error: &_| self.warn(&account.account.name, &gone.stream, error);
+                unopened = stream.delete_consumer(&gone.name).inspect_err(warn);
             }
             Ok((stream.consumer(&gone.name)?, stream))
         });
@@ -494,7 +494,7 @@ impl Cluster {
                 self.answers_deletion(consumer.replica().and_then(|replica| replica.group())),
                 stream.delete_consumer(&gone.name).and_then(|()| api::success()),
             ),
-            Err(_) => (self.stands_in_for(&gone.group), api::success()),
+            Err(_) => (self.stands_in_for(&gone.group), unopened.and_then(|()| api::success())),
         };
         if speaks {
             gone.request().send(account, "consumer_delete", deleted);
