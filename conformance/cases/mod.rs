@@ -26,6 +26,7 @@ mod server;
 mod sites;
 mod small_disk;
 mod superclusters;
+mod systemd;
 mod test;
 mod traffic;
 mod ws;
@@ -46,5 +47,6 @@ crate::collect! {
     mixed,
     operators,
     server,
+    systemd,
     test,
 }
