@@ -4,6 +4,7 @@
 //! check this and panic, so that the first test that takes locks in the wrong order finds the
 //! deadlock, not an operator. ARCHITECTURE.md lists the ranks.
 
+use super::contention::acquire;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
@@ -118,9 +119,11 @@ impl<T> Mutex<T> {
 
     /// Takes the lock.
     #[inline]
+    #[track_caller]
     pub fn lock(&self) -> Guard<'_, T> {
         held::push(self.rank);
-        Guard { rank: self.rank, inner: self.inner.lock() }
+        let inner = acquire(self.rank, || self.inner.try_lock(), || self.inner.lock());
+        Guard { rank: self.rank, inner }
     }
 
     /// The value without locking, since `&mut self` proves that nobody else uses it.
@@ -200,16 +203,20 @@ impl<T> RwLock<T> {
 
     /// Takes the lock for reading.
     #[inline]
+    #[track_caller]
     pub fn read(&self) -> ReadGuard<'_, T> {
         held::push(self.rank);
-        ReadGuard { rank: self.rank, inner: self.inner.read() }
+        let inner = acquire(self.rank, || self.inner.try_read(), || self.inner.read());
+        ReadGuard { rank: self.rank, inner }
     }
 
     /// Takes the lock for writing.
     #[inline]
+    #[track_caller]
     pub fn write(&self) -> WriteGuard<'_, T> {
         held::push(self.rank);
-        WriteGuard { rank: self.rank, inner: self.inner.write() }
+        let inner = acquire(self.rank, || self.inner.try_write(), || self.inner.write());
+        WriteGuard { rank: self.rank, inner }
     }
 }
 

@@ -382,13 +382,7 @@ fn subsystem(
         // Without a block that checks peers by OCSP, the cache has no effect.
         "ocsp_cache" => options.ocsp_cache = Some(operator::ocsp_cache(item)?),
         "prof_port" => options.prof_port = item.integer()?,
-        "prof_block_rate" => {
-            options.prof_block_rate = item.integer()?;
-            if options.prof_block_rate > 0 {
-                let text = "prof_block_rate has no effect: only Go's runtime has a block profile";
-                options.noted.push(text.to_owned());
-            }
-        }
+        "prof_block_rate" => options.prof_block_rate = item.integer()?,
         "default_sentinel" => options.default_sentinel = item.string()?.into(),
         _ => return Ok(false),
     }

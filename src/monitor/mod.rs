@@ -9,6 +9,7 @@
 //! reply.rs      responses
 //! json.rs       documents as upstream's encoder writes them
 //! process.rs    memory, CPU and cores of this process
+//! profile.rs    profiles of CPU time and of waits for locks; pprof.rs encodes them
 //! blocks.rs     what /varz shows of subsystems
 //! links.rs      what /accountz shows of exports and imports
 //! documents.rs  the endpoints' documents for system account requests
@@ -37,6 +38,7 @@ mod leafz;
 pub mod links;
 mod meta_cluster;
 mod metrics;
+mod pprof;
 mod process;
 mod profile;
 mod query;

@@ -165,9 +165,23 @@ impl Server {
         tasks.spawn_abortable(self.0.monitor.clone().serve(listener, port, tasks.clone()));
     }
 
-    /// Opens the profiling port, if one is configured.
+    /// Applies `prof_block_rate`.
+    pub(super) fn set_block_rate(&self, rate: i64) {
+        crate::base::contention::set_rate(rate);
+        if rate > 0 {
+            self.0.log.warn(format_args!(
+                "Block profiling is enabled (rate {rate}), this may have a performance impact"
+            ));
+        }
+    }
+
+    /// Starts the block profile and opens the profiling port, where configured.
     pub(super) async fn start_profiler(&self) -> Result<(), StartError> {
         let options = self.options();
+        // Without the option, leave the rate to other servers of this process.
+        if options.prof_block_rate > 0 {
+            self.set_block_rate(options.prof_block_rate);
+        }
         if options.prof_port == 0 {
             return Ok(());
         }

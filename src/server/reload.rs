@@ -219,6 +219,9 @@ impl Server {
         if before.max_conn != options.max_conn {
             self.close_newest(options.max_conn);
         }
+        if before.prof_block_rate != options.prof_block_rate {
+            self.set_block_rate(options.prof_block_rate);
+        }
         changes.iter().for_each(|change| log.info(format_args!("{change}")));
         if before.pid_file != options.pid_file && !options.pid_file.is_empty() {
             if let Err(StartError::PidFile { path, source }) = self.write_pid_file() {

@@ -148,7 +148,11 @@ pub(super) const IPQUEUESZ: Form = form(
 );
 pub(super) const PROFILEZ: Form = form(
     "ProfilezEventOptions",
-    &[field("name", "", Kind::Text), field("duration", "", Kind::Number)],
+    &[
+        field("name", "", Kind::Text),
+        field("debug", "", Kind::Number),
+        field("duration", "", Kind::Number),
+    ],
 );
 pub(super) const RAFTZ: Form = form(
     "RaftzEventOptions",

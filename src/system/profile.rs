@@ -37,7 +37,12 @@ impl System {
                 let taken = self.monitor.cpu_profile(duration).await;
                 taken.map_err(|e| format!("Failed to start CPU profile: {e}"))
             }
-            name => Err(format!("Profile {name:?} not found; this server has only \"cpu\"")),
+            "block" => {
+                Ok(self.monitor.block_profile(Duration::ZERO, parameters.number("debug") > 0).await)
+            }
+            name => Err(format!(
+                "Profile {name:?} not found; this server has only \"cpu\" and \"block\""
+            )),
         }
     }
 }

@@ -1,9 +1,9 @@
-//! CPU profiles, by request and on the profiling port.
+//! Profiles, by request and on the profiling port.
 
 use super::super::events::Asker;
 use crate::Cx;
 use crate::cases::sites::with_system;
-use crate::kit::http;
+use crate::kit::{PATIENCE, Server, eventually, http};
 use data_encoding::BASE64;
 use std::io::Read;
 
@@ -13,11 +13,18 @@ crate::cases! {
     wire wrong_requests_are_explained => [],
     wire on_their_own_port => ["TestStartProfiler"],
     not_applicable "TestProfilingNoTimeout" => "reads the timeout fields of Go's HTTP server object",
-    better only_of_the_cpu => "profiler",
-    wire the_block_rate_is_accepted => [],
+    better none_of_the_heap => "profiler",
+    wire the_block_rate_turns_on_the_block_profile => [],
 }
 
 const PROFILEZ: &str = "$SYS.REQ.SERVER.PING.PROFILEZ";
+
+/// A profile from a response, as text in which its names can be found.
+fn unpacked(base64: &str) -> String {
+    let (packed, mut profile) = (BASE64.decode(base64.as_bytes()).unwrap(), Vec::new());
+    flate2::read::GzDecoder::new(&packed[..]).read_to_end(&mut profile).unwrap();
+    String::from_utf8_lossy(&profile).into_owned()
+}
 
 async fn name_the_busy_functions(cx: Cx) {
     crate::exercises!("events", "$SYS.REQ.SERVER.PING.PROFILEZ");
@@ -38,10 +45,7 @@ async fn name_the_busy_functions(cx: Cx) {
     };
     assert!(answered > 2, "other requests do not wait for the profile");
     assert_eq!(answer["data"]["error"], "");
-    let packed = BASE64.decode(answer["data"]["profile"].as_str().unwrap().as_bytes()).unwrap();
-    let mut profile = Vec::new();
-    flate2::read::GzDecoder::new(&packed[..]).read_to_end(&mut profile).unwrap();
-    let text = String::from_utf8_lossy(&profile);
+    let text = unpacked(answer["data"]["profile"].as_str().unwrap());
     assert!(text.contains("nanoseconds"));
     assert!(text.contains(if cx.on_upstream() { "runtime." } else { "::" }), "{text}");
 }
@@ -79,7 +83,7 @@ async fn on_their_own_port(cx: Cx) {
     assert_eq!((get("/varz").await.status, server.get(path).await.status), (404, 404));
 }
 
-async fn only_of_the_cpu(cx: Cx) {
+async fn none_of_the_heap(cx: Cx) {
     let server = cx.server(&with_system("")).await;
     let mut sys = Asker::user(&server, "sys", "sys").await;
     let data = &sys.ask(PROFILEZ, r#"{"name":"heap"}"#).await["data"];
@@ -87,9 +91,44 @@ async fn only_of_the_cpu(cx: Cx) {
     assert_eq!(data["error"].as_str().unwrap().contains("only \"cpu\""), !cx.on_upstream());
 }
 
-async fn the_block_rate_is_accepted(cx: Cx) {
+/// Lets several clients change the subscriptions of one account at the same time.
+async fn contend(server: &Server) {
+    let churn = "SUB work 1\r\nPUB idle 0\r\n\r\nUNSUB 1\r\nPUB idle 0\r\n\r\n".repeat(500);
+    let clients = (0..4).map(async |_| {
+        let mut client = server.raw_connected().await;
+        client.send(&churn).await;
+        client.flush().await;
+    });
+    futures_util::future::join_all(clients).await;
+}
+
+/// The lines of the block profile's samples.
+async fn waits(server: &Server) -> Vec<String> {
+    let addr = ([127, 0, 0, 1], server.port_of("profile")).into();
+    let text = http::get(addr, None, "/debug/pprof/block?debug=1", "").await.body;
+    assert!(text.contains("--- contention:\ncycles/second="), "{text}");
+    text.lines().filter(|line| line.contains(" @ ")).map(str::to_owned).collect()
+}
+
+async fn the_block_rate_turns_on_the_block_profile(cx: Cx) {
     crate::exercises!("config_keys", "top|prof_block_rate");
-    let server = cx.server("prof_block_rate: 1").await;
-    server.reload("prof_block_rate: 2").await;
-    server.log_line("Reloaded: prof_block_rate = 2").await;
+    let config = |rate| format!("prof_port: -1, prof_block_rate: {rate}\n{}", with_system(""));
+    let (from_start, reloaded) = (cx.server(&config(1)).await, cx.server(&config(0)).await);
+    contend(&reloaded).await;
+    assert_eq!(waits(&reloaded).await, [""; 0]);
+    reloaded.reload(&config(1)).await;
+    reloaded.log_line("Reloaded: prof_block_rate = 1").await;
+    for server in [&from_start, &reloaded] {
+        server.log_line("Block profiling is enabled (rate 1)").await;
+        eventually(PATIENCE * 4, async || {
+            contend(server).await;
+            !waits(server).await.is_empty()
+        })
+        .await;
+    }
+    let mut sys = Asker::user(&reloaded, "sys", "sys").await;
+    let data = &sys.ask(PROFILEZ, r#"{"name":"block"}"#).await["data"];
+    let text = unpacked(data["profile"].as_str().unwrap());
+    let place = if cx.on_upstream() { "runtime." } else { "lock::" };
+    assert!(text.contains("contentions") && text.contains(place), "{text}");
 }
