@@ -6,7 +6,7 @@ use crate::base::net::Stream;
 use crate::ocsp::Listener;
 use crate::tls::options::OcspPeer;
 use crate::tls::session::TlsSession;
-use crate::tls::{ServerTls, TlsOptions, pinned, server_chain};
+use crate::tls::{ServerTls, TlsOptions, pinned};
 use std::time::Duration;
 
 impl Context {
@@ -63,9 +63,9 @@ impl Context {
         })
     }
 
-    /// Checks the peer certificate of a route or gateway against `pinned_certs`. If this server
-    /// staples its `own` certificate, the peer also needs a good OCSP status. `verified_by` is the
-    /// `tls` block with the peer's CA, if that is not the listener's.
+    /// Checks the peer certificate of a route or gateway, which `used` has verified, against the
+    /// listener's `pinned_certs`. If this server staples the certificate of the listener or of this
+    /// connection, the peer also needs a good OCSP status.
     ///
     /// # Errors
     /// Why the connection is refused.
@@ -73,19 +73,16 @@ impl Context {
         &self,
         session: &TlsSession,
         own: Listener<'_>,
-        verified_by: Option<&TlsOptions>,
+        used: &ServerTls,
     ) -> Result<(), String> {
         let (shown, options) = (session.info().peer_certs, self.settings.load().options.clone());
         if !pinned::accepts(&own.block.pinned_certs, &shown) {
             return Err("certificate not pinned".to_owned());
         }
-        if !own.staples(&options) {
+        if !own.staples(&options) && !(Listener { loaded: used, ..own }).staples(&options) {
             return Ok(());
         }
-        let chain = match verified_by {
-            Some(block) => server_chain(&self.hub.env, block, &shown).map_err(|e| e.to_string())?,
-            None => own.loaded.client_chain(&shown),
-        };
+        let chain = used.client_chain(&shown);
         let responders = options.ocsp.as_ref().map_or(&[][..], |ocsp| &ocsp.override_urls);
         let checked = Box::pin(self.server_statuses.check(&chain, responders)).await;
         checked.map_err(|status| {

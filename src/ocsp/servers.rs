@@ -1,7 +1,7 @@
 //! OCSP checks of the peer certificates of routes and gateways.
 //!
-//! Upstream's servers exchange staples in both directions. rustls neither sends nor reads a staple
-//! with a client certificate, so this server queries the peer's OCSP responder itself.
+//! Upstream's servers read each other's staples. rustls refuses a staple on a client certificate,
+//! so this server queries the peer's OCSP responder itself.
 
 use super::staple::{current_answer, renew_after};
 use super::{Method, ask};

@@ -12,6 +12,7 @@ use crate::tls::ocsp::{self, Answer, Status};
 use crate::tls::{self, ServerTls, TlsError, TlsOptions};
 use crate::wire::x509::sha256_hex;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Longest wait for a responder.
@@ -48,7 +49,7 @@ pub enum StapleError {
     Tls(#[from] TlsError),
 }
 
-/// A TLS listener.
+/// A TLS listener, or a remote cluster with a `tls` block of its own.
 #[derive(Clone, Copy, Debug)]
 pub struct Listener<'a> {
     /// The listener's kind, for the log: `Client`, `Router` or `Gateway`.
@@ -70,6 +71,10 @@ impl Listener<'_> {
     }
 }
 
+/// Held while a cached response is written. Listeners with the same certificate share its file, and
+/// renew at the same moment.
+pub type Writing = Arc<tokio::sync::Mutex<()>>;
+
 /// Maintains the OCSP staple of one listener's certificate.
 #[derive(Debug)]
 pub struct Staple {
@@ -84,6 +89,7 @@ pub struct Staple {
     responders: Vec<String>,
     /// The file that caches the last response.
     file: Option<PathBuf>,
+    writing: Writing,
     /// Whether the server may only run with a good certificate.
     must_be_good: bool,
 }
@@ -98,6 +104,7 @@ impl Staple {
         log: &Logger,
         options: &Options,
         listener: Listener<'_>,
+        writing: &Writing,
     ) -> Result<Option<Self>, StapleError> {
         let Listener { kind, block, loaded } = listener;
         let chain = loaded.own_chain();
@@ -128,6 +135,7 @@ impl Staple {
             name,
             responders: named.filter(|urls| !urls.is_empty()).unwrap_or_else(own),
             file: store.map(|dir| PathBuf::from(dir).join("ocsp").join(sha256_hex(cert))),
+            writing: writing.clone(),
             must_be_good,
             cert: cert.clone(),
         }))
@@ -221,8 +229,12 @@ impl Staple {
         let response = ask(&self.env, &self.responders, &question, &methods, PATIENCE).await?;
         let answer = self.judge(&response)?;
         if let Some(file) = &self.file {
-            self.keep(file, &response)
-                .map_err(|e| format!("failed to write ocsp status: {}", reason(&e)))?;
+            let _turn = self.writing.lock().await;
+            // The file only saves a request at the next start, so the response counts without it.
+            if let Err(e) = self.keep(file, &response) {
+                let (name, problem) = (file.display(), reason(&e));
+                self.log.warn(format_args!("Can't save the OCSP status in '{name}': {problem}"));
+            }
         }
         self.tls.staple(response);
         Ok(answer)

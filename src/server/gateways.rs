@@ -23,7 +23,7 @@ impl Server {
         let Some(gateways) = &self.0.ctx.gateways else { return Ok(()) };
         let (options, log) = (self.options(), &self.0.log);
         let gateway = &options.gateway;
-        gateways.load_tls(&self.0.env, gateway)?;
+        gateways.load_tls(&self.0.env, &options)?;
         self.staple_gateways().await?;
         let (listener, addr) = self
             .bind(options.listener(ListenerKind::Gateway))
@@ -100,7 +100,7 @@ impl Server {
     /// change in a running server.
     pub(super) fn follow_gateways(&self, options: &Options) {
         let Some(gateways) = &self.0.ctx.gateways else { return };
-        if let Err(e) = gateways.load_tls(&self.0.env, &options.gateway) {
+        if let Err(e) = gateways.load_tls(&self.0.env, options) {
             self.0.log.error(format_args!("The former TLS of gateways stays: {e}"));
         }
         for gateway in gateways.all() {

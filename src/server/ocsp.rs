@@ -4,15 +4,21 @@ use super::{Server, StartError};
 use crate::base::lock::{Mutex, Rank};
 use crate::config::Options;
 use crate::conn::Settings;
+use crate::ocsp::staple::Writing;
 use crate::ocsp::{Listener, Staple};
 use crate::tls::{ServerTls, TlsOptions};
 use tokio::sync::oneshot;
 
-/// One sender per staple renewal task; dropping the sender ends the task.
-pub(crate) type Stapling = Mutex<Vec<oneshot::Sender<()>>>;
+/// The tasks that renew staples.
+#[derive(Debug)]
+pub(crate) struct Stapling {
+    /// One sender per task; dropping the sender ends the task.
+    pub(super) tasks: Mutex<Vec<oneshot::Sender<()>>>,
+    writing: Writing,
+}
 
 pub(super) fn stapling() -> Stapling {
-    Mutex::new(Rank::Leaf, Vec::new())
+    Stapling { tasks: Mutex::new(Rank::Leaf, Vec::new()), writing: Writing::default() }
 }
 
 /// Passes the staples of the client listeners on to the settings of a reload.
@@ -34,7 +40,7 @@ impl Server {
     /// # Errors
     /// If the certificate must be stapled and cannot be.
     pub(super) async fn start_ocsp(&self) -> Result<(), StartError> {
-        let before = std::mem::take(&mut *self.0.stapling.lock());
+        let before = std::mem::take(&mut *self.0.stapling.tasks.lock());
         drop(before);
         let (ctx, settings) = (self.0.ctx.clone(), self.0.ctx.settings.load_full());
         let options = settings.options.clone();
@@ -65,11 +71,24 @@ impl Server {
             .await
     }
 
-    /// Staples the certificate for gateways, once it is loaded.
+    /// Staples the certificates for gateways, once they are loaded: the listener's, and those of
+    /// remote clusters with a `tls` block of their own.
     pub(super) async fn staple_gateways(&self) -> Result<(), StartError> {
-        let tls = self.0.ctx.gateways.as_ref().and_then(|gateways| gateways.tls());
-        self.staple("Gateway", &self.options().gateway.tls, tls.as_ref().map(|tls| &tls.accepts))
-            .await
+        let Some(gateways) = &self.0.ctx.gateways else { return Ok(()) };
+        let options = self.options();
+        let mut blocks = vec![(&options.gateway.tls, gateways.tls())];
+        for remote in &options.gateway.gateways {
+            let Some(own) = &remote.tls else { continue };
+            // A block without a certificate can only have the listener's.
+            let block = if own.has_certificate() { &remote.tls } else { &options.gateway.tls };
+            blocks.push((block, gateways.tls_for(&remote.name)));
+        }
+        let mut stapled = Ok(());
+        for (block, tls) in blocks {
+            let loaded = tls.as_ref().map(|tls| &tls.accepts);
+            stapled = stapled.and(self.staple("Gateway", block, loaded).await);
+        }
+        stapled
     }
 
     async fn staple(
@@ -80,7 +99,8 @@ impl Server {
     ) -> Result<(), StartError> {
         let (Some(block), Some(loaded)) = (block, loaded) else { return Ok(()) };
         let listener = Listener { kind, block, loaded };
-        let wanted = Staple::wanted(&self.0.env, &self.0.log, &self.options(), listener);
+        let (options, writing) = (self.options(), &self.0.stapling.writing);
+        let wanted = Staple::wanted(&self.0.env, &self.0.log, &options, listener, writing);
         if !matches!(wanted, Ok(Some(_))) {
             // Drop the staple from before a reload, since nothing will renew it.
             loaded.unstaple();
@@ -89,7 +109,7 @@ impl Server {
         let started = Box::pin(staple.start()).await;
         let first = started.as_ref().ok().copied();
         let (keep, replaced) = oneshot::channel();
-        self.0.stapling.lock().push(keep);
+        self.0.stapling.tasks.lock().push(keep);
         let server = self.clone();
         self.0.listeners.spawn_abortable(async move {
             let renewing = Box::pin(async {

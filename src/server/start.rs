@@ -273,7 +273,9 @@ impl Server {
         server.apply(&options, accounts::compile(&options)?);
         Box::pin(server.open_accounts(&options)).await?;
         // Renewal tasks must not outlive a failed start.
-        Box::pin(server.start_ocsp()).await.inspect_err(|_| server.0.stapling.lock().clear())?;
+        Box::pin(server.start_ocsp())
+            .await
+            .inspect_err(|_| server.0.stapling.tasks.lock().clear())?;
         server.say_hello();
         server.warn(&tls_warnings);
         if let Err(e) = Box::pin(server.open()).await {

@@ -5,8 +5,9 @@ use super::own::{Cert, OwnCerts};
 use super::system::system_roots;
 use super::tickets::JudgedTickets;
 use super::verify::ClientCerts;
-use super::{TlsOptions, pem};
+use super::{TlsOptions, client_staple, pem};
 use crate::base::{Clock, Env};
+use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -204,10 +205,12 @@ pub fn server_chain(
 /// The TLS configuration of connections between servers, whichever side connects.
 #[derive(Clone, Debug)]
 pub struct PeerTls {
-    /// For inbound connections.
+    /// For inbound connections. Its staple serves outbound ones, too.
     pub accepts: ServerTls,
     /// For outbound connections.
-    pub connects: ClientTls,
+    pub(super) connects: ClientTls,
+    /// For outbound connections that show a staple.
+    pub(super) connects_stapled: ClientTls,
 }
 
 impl PeerTls {
@@ -217,14 +220,28 @@ impl PeerTls {
     /// As [`LoadedTls::load`].
     pub fn load(env: &Env, opts: &TlsOptions) -> Result<Self, TlsError> {
         let strict = TlsOptions { verify: true, ..opts.clone() };
-        let connects = ClientTls(load_client_config(env, opts)?);
-        Ok(Self { accepts: load_server_config(env, &strict)?, connects })
+        let mut stapled = client_config(env, opts, client_staple::stapling(provider(opts)?))?;
+        // A resumed session sends no certificate, so the peer would judge an old staple.
+        stapled.resumption = Resumption::disabled();
+        Ok(Self {
+            accepts: load_server_config(env, &strict)?,
+            connects: ClientTls::load(env, opts)?,
+            connects_stapled: ClientTls(Arc::new(stapled)),
+        })
     }
 }
 
 /// The TLS configuration of outgoing connections.
 pub fn load_client_config(env: &Env, opts: &TlsOptions) -> Result<Arc<ClientConfig>, TlsError> {
-    let provider = Arc::new(provider(opts)?);
+    client_config(env, opts, provider(opts)?).map(Arc::new)
+}
+
+fn client_config(
+    env: &Env,
+    opts: &TlsOptions,
+    provider: CryptoProvider,
+) -> Result<ClientConfig, TlsError> {
+    let provider = Arc::new(provider);
     let certs = load_certs(env, opts, &provider)?;
     let builder = ClientConfig::builder_with_details(provider.clone(), time(env))
         .with_protocol_versions(versions(opts)?)?;
@@ -240,11 +257,11 @@ pub fn load_client_config(env: &Env, opts: &TlsOptions) -> Result<Arc<ClientConf
         store.add_parsable_certificates(roots);
         builder.with_root_certificates(store)
     };
-    Ok(Arc::new(match certs.into_iter().next() {
+    Ok(match certs.into_iter().next() {
         Some(cert) => builder
             .with_client_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(cert.key))),
         None => builder.with_no_client_auth(),
-    }))
+    })
 }
 
 /// Warnings about settings of a valid block that have no effect.

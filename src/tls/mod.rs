@@ -2,6 +2,7 @@
 
 mod ask;
 mod blocks;
+mod client_staple;
 mod errors;
 mod load;
 mod names;

@@ -87,3 +87,16 @@ pub struct TlsOptions {
     /// Full paths of other configured keys that are not supported yet (`cert_match`, ...).
     pub unsupported: Vec<String>,
 }
+
+impl TlsOptions {
+    /// Whether the block names a certificate of this server.
+    pub fn has_certificate(&self) -> bool {
+        !self.cert_file.is_empty() || !self.certs.is_empty()
+    }
+
+    /// This block with the certificates and keys of `other`.
+    pub fn with_certificates_of(&self, other: &Self) -> Self {
+        let Self { cert_file, key_file, certs, .. } = other.clone();
+        Self { cert_file, key_file, certs, ..self.clone() }
+    }
+}

@@ -5,7 +5,8 @@
 
 use crate::base::lock::{Mutex, Rank};
 use crate::base::net::Stream;
-use crate::tls::{ClientTls, ServerTls, cipher_name};
+use crate::tls::client_staple::{self, ClientStaple};
+use crate::tls::{ClientTls, PeerTls, ServerTls, cipher_name};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, Connection, ServerConfig, ServerConnection};
 use std::cell::RefCell;
@@ -32,6 +33,8 @@ struct State {
     /// The configuration that follows the client's preference; `None` after its first message was
     /// checked.
     as_clients_wish: Option<Arc<ServerConfig>>,
+    /// The staple for this side's client certificate, until the handshake begins.
+    staple: Option<Box<ClientStaple>>,
     /// Received bytes. Those after `read` were not decrypted yet.
     incoming: Vec<u8>,
     read: usize,
@@ -116,6 +119,7 @@ impl TlsSession {
         let state = State {
             conn: connection(tls.config)?,
             as_clients_wish: Some(tls.as_clients_wish),
+            staple: None,
             incoming: already_read.to_vec(),
             read: 0,
             outgoing: Vec::new(),
@@ -132,12 +136,24 @@ impl TlsSession {
         let state = State {
             conn,
             as_clients_wish: None,
+            staple: None,
             incoming: Vec::new(),
             read: 0,
             outgoing: Vec::new(),
             sent: 0,
         };
         Ok(Self { state: Mutex::new(Rank::Tls, state), wants_write: AtomicBool::new(false) })
+    }
+
+    /// Like [`TlsSession::connect`], for a route or gateway: shows the certificate's OCSP staple, if
+    /// it has one and the peer asks.
+    pub fn connect_peer(tls: &PeerTls, host: &str) -> io::Result<Self> {
+        let Some(response) = tls.accepts.stapled() else {
+            return Self::connect(tls.connects.clone(), host);
+        };
+        let mut session = Self::connect(tls.connects_stapled.clone(), host)?;
+        session.state.get_mut().staple = Some(Box::new(ClientStaple::new(response)));
+        Ok(session)
     }
 
     /// Completes after the handshake.
@@ -154,10 +170,11 @@ impl TlsSession {
             return Err(HandshakeError::NotTls);
         }
         self.state.lock().heed_wish()?;
+        let mut staple = self.state.lock().staple.take();
         loop {
             let (out, done, failed) = {
                 let mut state = self.state.lock();
-                let failed = state.process_kept().err();
+                let failed = client_staple::lend(&mut staple, || state.process_kept()).err();
                 let mut out = Vec::new();
                 while state.conn.wants_write() {
                     state.conn.write_tls(&mut out)?;

@@ -20,7 +20,12 @@ crate::cases! {
     cluster a_revoked_gateway => ["TestOCSPGateway"],
     cluster a_revoked_server_cannot_join => [],
     cluster clusters_of_two_authorities => ["TestMixedCAOCSPSuperCluster", "TestOCSPGatewayIntermediate", "TestOCSPGatewayReload"],
-    better routes_of_both_implementations => "ocsp-between-servers",
+    cluster both_implementations_accept_each_others_staples => [],
+    cluster a_dialing_server_shows_its_latest_staple => [],
+    cluster a_remote_cluster_has_a_staple_of_its_own => [],
+    cluster a_remote_cluster_borrows_the_listeners_certificate => [],
+    wire listeners_with_one_certificate_renew_together => [],
+    better the_responder_is_asked_about_peers => "ocsp-between-servers",
     cluster leaf_connections_need_no_staple => ["TestOCSPLeaf", "TestOCSPLeafNoVerify"],
     cluster leaf_nodes_need_their_certificate => ["TestOCSPLeafVerifyLeafRemote", "TestOCSPLeafVerifyAndMapLeafRemote"],
     cluster hub_and_leaf_check_each_other => ["test/ocsp_peer_test.go::TestOCSPPeerLeafGood", "test/ocsp_peer_test.go::TestOCSPPeerLeafReject"],
@@ -166,16 +171,109 @@ async fn clusters_of_two_authorities(cx: Cx) {
     all_talk(&[&a1, &a2, &b, &other("C").await]).await;
 }
 
-/// Upstream accepts this server's staple when it connects, and misses one when this server does.
-async fn routes_of_both_implementations(cx: Cx) {
+async fn both_implementations_accept_each_others_staples(cx: Cx) {
+    crate::exercises!("gap_areas", "14.4");
+    let other = Cx::new(cx.target().other().unwrap());
+    let root = Authority::new(cx.dir(), "root").await;
+    let ca = root.below("ca").await;
+    let cert = issue(&ca, Word::Good);
+    // With one curve only, the listener asks for a second ClientHello.
+    for (link, more) in [(Link::Route, ""), (Link::Gateway, "curve_preferences: [CurveP384]")] {
+        for (first, second) in [(&cx, &other), (&other, &cx)] {
+            let a =
+                start(first, &link.block("A", None, &tls(&root, Some(&cert), more)).await).await;
+            let joining = link.block("B", Some(&a), &tls(&root, Some(&cert), "")).await;
+            let b = start(second, &joining).await;
+            all_talk(&[&a, &b]).await;
+            for log in [a.log(), b.log()] {
+                assert!(!log.contains("OCSP Staple"), "{log}");
+            }
+        }
+    }
+}
+
+/// The listener is the other implementation, so that one of the two runs has upstream read the staple.
+async fn a_dialing_server_shows_its_latest_staple(cx: Cx) {
     let other = Cx::new(cx.target().other().unwrap());
     let ca = Authority::new(cx.dir(), "ca").await;
+    ca.answer_so(|manner| manner.holds = Some(Duration::from_secs(4)));
+    let [listening, dialing] = [(); 2].map(|()| issue(&ca, Word::Good));
+    let seed = Link::Route.block("A", None, &tls(&ca, Some(&listening), "")).await;
+    let a = start(&other, &seed).await;
+    ca.say(&dialing, Word::Revoked);
+    let b =
+        start(&cx, &Link::Route.block("A", Some(&a), &tls(&ca, Some(&dialing), "")).await).await;
+    refuses(&a).await;
+    ca.say(&dialing, Word::Good);
+    eventually(PATIENCE * 2, async || remotes(&a).await.len() == 1).await;
+    all_talk(&[&a, &b]).await;
+}
+
+async fn a_remote_cluster_has_a_staple_of_its_own(cx: Cx) {
+    let other = Cx::new(cx.target().other().unwrap());
+    let ca = Authority::new(cx.dir(), "ca").await;
+    let [usual, revoked, good] = [Word::Good, Word::Revoked, Word::Good].map(|w| issue(&ca, w));
+    let usual = tls(&ca, Some(&usual), "");
+    let a = start(&other, &Link::Gateway.block("A", None, &usual).await).await;
+    let config = format!(
+        "gateway {{ name: B, listen: '127.0.0.1:-1'\n{usual} gateways: [
+            {{ name: A, url: 'nats://127.0.0.1:{}'\n{} }}
+        ] }}",
+        superclusters::port(&a).await,
+        tls(&ca, Some(&revoked), "")
+    );
+    let b = start(&cx, &config).await;
+    refuses(&a).await;
+    sites::amend(&b, &files(&revoked), &files(&good)).await;
+    all_talk(&[&a, &b]).await;
+}
+
+async fn a_remote_cluster_borrows_the_listeners_certificate(cx: Cx) {
+    let other = Cx::new(cx.target().other().unwrap());
+    let ca = Authority::new(cx.dir(), "ca").await;
+    let usual = tls(&ca, Some(&issue(&ca, Word::Good)), "");
+    let a = start(&other, &Link::Gateway.block("A", None, &usual).await).await;
+    let config = format!(
+        "ocsp {{ mode: always }}\ngateway {{ name: B, listen: '127.0.0.1:-1'\n{usual} gateways: [
+            {{ name: A, url: 'nats://127.0.0.1:{}'\n{} }}
+        ] }}",
+        superclusters::port(&a).await,
+        tls(&ca, None, "")
+    );
+    all_talk(&[&a, &start(&cx, &config).await]).await;
+}
+
+/// All of them save their response in the same file.
+async fn listeners_with_one_certificate_renew_together(cx: Cx) {
+    let ca = Authority::new(cx.dir(), "ca").await;
+    ca.answer_so(|manner| manner.holds = Some(Duration::from_secs(3)));
     let tls = tls(&ca, Some(&issue(&ca, Word::Good)), "");
-    let own = start(&cx, &Link::Route.block("A", None, &tls).await).await;
-    let joining = start(&other, &Link::Route.block("A", Some(&own), &tls).await).await;
+    let remotes = ["B", "C", "D"].map(|name| {
+        format!("{{ name: {name}, url: 'nats://127.0.0.1:{}'\n{tls} }}\n", free_port())
+    });
+    let config = format!(
+        "store_dir: '{{dir}}/store'\n{tls}
+        gateway {{ name: A, listen: '127.0.0.1:-1'\n{tls} gateways: [{}] }}
+        system_account: SYS, accounts {{ SYS {{}} }}",
+        remotes.concat()
+    );
+    let server = start(&cx, &config).await;
+    eventually(PATIENCE * 2, async || server.log().matches("Received OCSP status").count() >= 10)
+        .await;
+    let log = server.log();
+    assert!(!log.contains("Bad OCSP status") && !log.contains("Can't save"), "{log}");
+}
+
+/// A's staple is still good after its certificate was revoked.
+async fn the_responder_is_asked_about_peers(cx: Cx) {
+    let ca = Authority::new(cx.dir(), "ca").await;
+    let [first, second] = [(); 2].map(|()| issue(&ca, Word::Good));
+    let a = start(&cx, &Link::Route.block("A", None, &tls(&ca, Some(&first), "")).await).await;
+    ca.say(&first, Word::Revoked);
+    let b = start(&cx, &Link::Route.block("A", Some(&a), &tls(&ca, Some(&second), "")).await).await;
     match cx.on_upstream() {
-        true => drop(own.log_line("missing OCSP Staple").await),
-        false => all_talk(&[&own, &joining]).await,
+        true => all_talk(&[&a, &b]).await,
+        false => refuses(&b).await,
     }
 }
 
@@ -403,7 +501,6 @@ async fn gateways_connect_between_reloads(cx: Cx) {
     }
 }
 
-/// The advice of docs/operations.md for networks with both implementations.
 async fn upstream_servers_that_do_not_staple(cx: Cx) {
     crate::exercises!("config_keys", "ocsp|mode");
     let other = Cx::new(cx.target().other().unwrap());

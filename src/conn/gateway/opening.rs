@@ -86,24 +86,20 @@ impl Gateway {
     async fn start_tls(&self, gateways: &Gateways) -> Result<(), CloseReason> {
         let settings = self.ctx.settings.load_full();
         let options = &settings.options.gateway;
-        let (session, timeout) = match &self.target {
-            None => {
-                let Some(tls) = gateways.tls() else { return Ok(()) };
-                (TlsSession::accept(tls.accepts.clone(), &[]), options.tls_timeout)
-            }
-            Some(target) => {
-                let Some((tls, timeout)) = target.remote.tls() else { return Ok(()) };
-                (TlsSession::connect(tls, &target.remote.certified(&target.url)), timeout)
-            }
+        let loaded = match &self.target {
+            None => gateways.tls().map(|tls| (tls, options.tls_timeout)),
+            Some(target) => target.remote.tls(),
         };
+        let Some((tls, timeout)) = loaded else { return Ok(()) };
         self.log_tls_start(self.target.is_some());
+        let session = match &self.target {
+            None => TlsSession::accept(tls.accepts.clone(), &[]),
+            Some(target) => TlsSession::connect_peer(&tls, &target.remote.certified(&target.url)),
+        };
         let (session, loaded) = (session.map_err(|e| self.tls_failed(e))?, gateways.tls());
         let own = options.tls.as_ref().zip(loaded.as_ref());
         let own = own.map(|(block, tls)| Listener { kind: "Gateway", block, loaded: &tls.accepts });
-        let name = self.target.as_ref().map(|target| &target.remote.name);
-        let remote = options.gateways.iter().find(|remote| Some(&remote.name) == name);
-        let verified_by = remote.and_then(|remote| remote.tls.as_ref());
-        self.secure(session, timeout, own, verified_by).await.map_err(|e| self.tls_failed(e))
+        self.secure(session, timeout, own, &tls.accepts).await.map_err(|e| self.tls_failed(e))
     }
 
     /// Removes the closed connection from all tables.

@@ -6,8 +6,10 @@ use super::telling::Audience;
 use crate::base::Env;
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::broker::interest::Teller;
+use crate::config::Options;
 use crate::config::gateway::GatewayOptions;
-use crate::tls::{ClientTls, PeerTls, TlsError};
+use crate::config::operator::OcspMode;
+use crate::tls::{PeerTls, TlsError, TlsOptions};
 use crate::wire::server_info::ServerInfo;
 use arc_swap::ArcSwapOption;
 use std::collections::BTreeMap;
@@ -64,15 +66,28 @@ impl Gateways {
     ///
     /// # Errors
     /// If a file cannot be loaded. The old configuration then stays.
-    pub fn load_tls(&self, env: &Env, options: &GatewayOptions) -> Result<(), TlsError> {
-        let tls = options.tls.as_ref().map(|tls| PeerTls::load(env, tls)).transpose()?;
+    pub fn load_tls(&self, env: &Env, all: &Options) -> Result<(), TlsError> {
+        let options = &all.gateway;
+        let must_staple = all.ocsp.as_ref().is_some_and(|ocsp| ocsp.mode == OcspMode::Always);
+        let load = |block: &TlsOptions, former: Option<Arc<PeerTls>>| {
+            let new = PeerTls::load(env, block)?;
+            if let Some(former) = former {
+                new.accepts.inherit_staple(&former.accepts);
+            }
+            Ok::<_, TlsError>(Arc::new(new))
+        };
+        let usual = options.tls.as_ref().map(|block| load(block, self.tls())).transpose()?;
         let mut own = BTreeMap::new();
         for remote in &options.gateways {
-            if let Some(tls) = &remote.tls {
-                own.insert(remote.name.as_str(), (ClientTls::load(env, tls)?, remote.tls_timeout));
+            if let Some(block) = &remote.tls {
+                // As upstream, a block without a certificate then shows the listener's.
+                let lender =
+                    options.tls.as_ref().filter(|_| must_staple && !block.has_certificate());
+                let completed = lender.map(|lender| block.with_certificates_of(lender));
+                let tls = load(completed.as_ref().unwrap_or(block), self.tls_for(&remote.name))?;
+                own.insert(remote.name.as_str(), (tls, remote.tls_timeout));
             }
         }
-        let usual = tls.as_ref().map(|tls| tls.connects.clone());
         for remote in self.remotes() {
             let (tls, timeout) = match own.remove(remote.name.as_str()) {
                 Some((tls, timeout)) if timeout.is_zero() => (Some(tls), options.tls_timeout),
@@ -81,16 +96,19 @@ impl Gateways {
             };
             remote.set_tls(tls, timeout);
         }
-        if let Some((new, former)) = tls.as_ref().zip(self.tls()) {
-            new.accepts.inherit_staple(&former.accepts);
-        }
-        self.tls.store(tls.map(Arc::new));
+        self.tls.store(usual);
         Ok(())
     }
 
     /// The loaded `tls` block.
     pub fn tls(&self) -> Option<Arc<PeerTls>> {
         self.tls.load_full()
+    }
+
+    /// The loaded `tls` block for connections to a cluster.
+    pub fn tls_for(&self, cluster: &str) -> Option<Arc<PeerTls>> {
+        let remote = self.state().remotes.get(cluster).cloned()?;
+        remote.tls().map(|(tls, _)| tls)
     }
 
     /// When the certificate for other clusters expires, seconds since the Unix epoch.

@@ -4,9 +4,10 @@ use crate::base::Rng;
 use crate::base::lock::{Mutex, Rank};
 use crate::config::gateway::RemoteGateway;
 use crate::config::url::Url;
-use crate::tls::ClientTls;
+use crate::tls::PeerTls;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A cluster that this server connects to.
@@ -26,7 +27,7 @@ struct State {
     urls: BTreeMap<String, Url>,
     /// The host name to verify certificates against when a URL has an IP address.
     tls_name: Option<String>,
-    tls: Option<ClientTls>,
+    tls: Option<Arc<PeerTls>>,
     tls_timeout: Duration,
 }
 
@@ -53,13 +54,13 @@ impl Remote {
     }
 
     /// Sets the TLS configuration for new connections; `None` disables TLS.
-    pub(super) fn set_tls(&self, tls: Option<ClientTls>, timeout: Duration) {
+    pub(super) fn set_tls(&self, tls: Option<Arc<PeerTls>>, timeout: Duration) {
         let mut state = self.state.lock();
         (state.tls, state.tls_timeout) = (tls, timeout);
     }
 
     /// The TLS configuration and handshake timeout.
-    pub(super) fn tls(&self) -> Option<(ClientTls, Duration)> {
+    pub(super) fn tls(&self) -> Option<(Arc<PeerTls>, Duration)> {
         let state = self.state.lock();
         Some((state.tls.clone()?, state.tls_timeout))
     }

@@ -7,7 +7,7 @@ use crate::broker::CloseReason;
 use crate::config::url::Url;
 use crate::ocsp::Listener;
 use crate::tls::session::TlsSession;
-use crate::tls::{TlsOptions, pinned};
+use crate::tls::{ServerTls, TlsOptions, pinned};
 use crate::wire::x509::PeerCert;
 use std::fmt::Display;
 use std::time::Duration;
@@ -40,12 +40,12 @@ impl Connection {
         session: TlsSession,
         limit: Duration,
         own: Option<Listener<'_>>,
-        verified_by: Option<&TlsOptions>,
+        used: &ServerTls,
     ) -> Result<(), String> {
         let stream = self.endpoint.out.stream();
         self.ctx.handshake(&session, stream, limit).await?;
         if let Some(own) = own {
-            let judged = self.ctx.judge_server(&session, own, verified_by).await;
+            let judged = self.ctx.judge_server(&session, own, used).await;
             judged.inspect_err(|_| session.close(stream))?;
         }
         self.log_debug("TLS handshake complete");

@@ -84,7 +84,7 @@ impl Route {
         let session = match target {
             Some(target) => {
                 let name = certified(routes, &target, &settings.options);
-                TlsSession::connect(tls.connects.clone(), &name)
+                TlsSession::connect_peer(&tls, &name)
             }
             None => TlsSession::accept(tls.accepts.clone(), &[]),
         };
@@ -94,7 +94,7 @@ impl Route {
             block,
             loaded: &tls.accepts,
         });
-        self.secure(session, cluster.tls_timeout, own, None).await.map_err(|problem| {
+        self.secure(session, cluster.tls_timeout, own, &tls.accepts).await.map_err(|problem| {
             // The remembered host name may no longer match the certificates.
             if problem.contains("certificate") {
                 routes.set_certified(None);
