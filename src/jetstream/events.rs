@@ -164,7 +164,7 @@ pub struct StreamLeader<'a> {
     pub stream: &'a str,
     /// The leader.
     pub leader: &'a str,
-    /// The other servers.
+    /// All members, including the leader.
     pub replicas: &'a [PeerInfo],
 }
 
@@ -204,7 +204,7 @@ pub struct ConsumerLeader<'a> {
     pub consumer: &'a str,
     /// The leader.
     pub leader: &'a str,
-    /// The other servers.
+    /// All members, including the leader.
     pub replicas: &'a [PeerInfo],
 }
 

@@ -175,6 +175,12 @@ impl Cluster {
         status.leader.and_then(|leader| self.peers.name(leader)).unwrap_or_default()
     }
 
+    /// All members of a group, including this server.
+    pub fn members_of(&self, group: &Group) -> Vec<PeerInfo> {
+        let status = group.status();
+        status.peers.iter().map(|peer| self.peer_info(peer.id, &status)).collect()
+    }
+
     /// A server of a group.
     pub fn peer_info(&self, id: PeerId, status: &Status) -> PeerInfo {
         let now = self.ctx.hub.env.clock().now();

@@ -357,9 +357,8 @@ impl Cluster {
     }
 
     fn tell_elected(&self) {
-        let Some(status) = self.group().map(|group| group.status()) else { return };
-        let replicas: Vec<_> =
-            status.peers.iter().map(|peer| self.peer_info(peer.id, &status)).collect();
+        let Some(group) = self.group() else { return };
+        let replicas = self.members_of(group);
         let (leader, cluster) = (&self.id.to_string(), &self.ctx.identity.cluster);
         self.tell_system(&DomainLeader { leader, replicas: &replicas, cluster });
     }

@@ -266,15 +266,14 @@ impl Replica {
                 account.account.name, stream.name, consumer.name
             ));
         }
-        if self.group().is_some() {
-            let info = consumer.cluster_info();
+        if let (Some(cluster), Some(group)) = (self.cluster(), self.group()) {
             events::tell(
                 &account,
                 &events::ConsumerLeader {
                     stream: &stream.name,
                     consumer: &consumer.name,
                     leader: &consumer.ctx.identity.name,
-                    replicas: info.as_ref().map(|info| &info.replicas[..]).unwrap_or_default(),
+                    replicas: &cluster.members_of(&group),
                 },
             );
         }

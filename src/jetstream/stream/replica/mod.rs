@@ -288,13 +288,13 @@ impl Replica {
     }
 
     fn tell_elected(&self, account: &JsAccount, stream: &Stream) {
-        let info = stream.cluster_info();
+        let (Some(cluster), Some(group)) = (self.cluster.upgrade(), self.group()) else { return };
         events::tell(
             account,
             &events::StreamLeader {
                 stream: &stream.name,
                 leader: &stream.ctx.identity.name,
-                replicas: info.as_ref().map(|info| &info.replicas[..]).unwrap_or_default(),
+                replicas: &cluster.members_of(&group),
             },
         );
     }
