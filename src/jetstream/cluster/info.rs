@@ -27,7 +27,7 @@ pub struct ClusterInfo {
     /// Its leader.
     #[serde(skip_serializing_if = "is_zero")]
     pub leader: String,
-    /// When the leader was elected.
+    /// When the leader was elected; only the leader reports it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader_since: Option<Time>,
     /// Whether Raft traffic uses the system account.

@@ -128,7 +128,7 @@ impl Group {
             }
             Action::Leader { leader, leading, term } => {
                 state.reads = Reads::default();
-                state.leader_since = leader.map(|_| now_ns);
+                state.leader_since = leading.then_some(now_ns);
                 state.telling.add(Event::Leader { leader, leading, term });
             }
             Action::QuorumLost => state.telling.add(Event::QuorumLost),

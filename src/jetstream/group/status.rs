@@ -14,7 +14,7 @@ pub struct Status {
     pub id: PeerId,
     /// The leader, if one is known.
     pub leader: Option<PeerId>,
-    /// When this server learned of the leader, in nanoseconds since the Unix epoch.
+    /// When this server began to lead, in nanoseconds since the Unix epoch.
     pub leader_since: Option<i64>,
     /// When this status was taken.
     pub now: Mono,
