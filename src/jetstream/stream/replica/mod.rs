@@ -109,6 +109,8 @@ impl Stream {
         assignment: &Arc<StreamAssignment>,
         is_new: bool,
     ) -> Result<(), LogError> {
+        // A restore has responded, and published its advisory, before the stream joins.
+        let is_asked = is_new && !assignment.subject.is_empty();
         let replica = Arc::new(Replica {
             stream: Arc::downgrade(self),
             cluster: Arc::downgrade(cluster),
@@ -121,7 +123,10 @@ impl Stream {
             brings_state: AtomicBool::new(
                 (is_new || assignment.group.peers.len() == 1) && self.state().last_seq > 0,
             ),
-            owed: Mutex::new(Rank::Leaf, is_new.then(|| assignment.clone()).into_iter().collect()),
+            owed: Mutex::new(
+                Rank::Leaf,
+                is_asked.then(|| assignment.clone()).into_iter().collect(),
+            ),
             catching_up: AtomicBool::new(false),
             damaged: AtomicBool::new(false),
             tidies: AtomicBool::new(false),
