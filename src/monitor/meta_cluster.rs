@@ -2,7 +2,7 @@
 
 use crate::base::json::is_zero;
 use crate::jetstream::JetStream;
-use crate::jetstream::cluster::PeerInfo;
+use crate::jetstream::cluster::{META, PeerInfo};
 use crate::model::Time;
 use serde::Serialize;
 
@@ -37,6 +37,16 @@ struct Snapshot {
 }
 
 impl MetaCluster {
+    /// The group for `STATSZ`. As upstream, only the leader lists the members, so that a large
+    /// cluster does not send each list to each server; the others give the group's name.
+    pub fn for_statsz(jetstream: &JetStream) -> Option<Self> {
+        let whole = Self::of(jetstream)?;
+        if jetstream.context().cluster()?.is_leader() {
+            return Some(whole);
+        }
+        Some(Self { name: META.to_owned(), replicas: Vec::new(), ..whole })
+    }
+
     /// The group, if JetStream is in a cluster.
     pub fn of(jetstream: &JetStream) -> Option<Self> {
         let cluster = jetstream.context().cluster()?;

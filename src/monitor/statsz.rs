@@ -170,7 +170,7 @@ impl Statsz {
                 JetStream {
                     config: Config::of(ctx).without_dir(),
                     stats: Stats::of(&jetstream),
-                    meta: MetaCluster::of(&jetstream),
+                    meta: MetaCluster::for_statsz(&jetstream),
                     limits: Limits::of(&ctx.options.load().limits),
                 }
             }),
