@@ -109,12 +109,13 @@ impl Consumer {
         // A follower reports the committed state.
         let follows =
             self.replica().filter(|replica| !replica.leads() && replica.group().is_some());
+        let applied = follows.as_ref().map(|replica| replica.last_times());
         let agreed = follows.map(|replica| replica.agreed());
         let state = self.state.lock();
         let core = &state.core;
         let time = |at: i64| Time::from_unix_ns(at - now + wall_ns);
         let (mut delivered, mut floor) = core.positions();
-        let (last_delivery, last_ack) = core.last_times();
+        let (last_delivery, last_ack) = applied.unwrap_or_else(|| core.last_times());
         let sequence = |at: SequencePair, last: Option<i64>| SequenceInfo {
             consumer_seq: at.consumer_seq,
             stream_seq: at.stream_seq,

@@ -258,6 +258,11 @@ impl Core {
         (self.last_delivery, self.last_ack)
     }
 
+    /// Takes over those times from the previous leader's committed updates.
+    pub fn set_last_times(&mut self, times: (Option<i64>, Option<i64>)) {
+        (self.last_delivery, self.last_ack) = times;
+    }
+
     /// How many messages wait for an acknowledgement, and how many were delivered again.
     pub fn outstanding(&self) -> (usize, usize) {
         (self.pending.len(), self.redelivered.len())

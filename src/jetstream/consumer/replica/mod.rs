@@ -206,6 +206,11 @@ impl Replica {
         self.agreed.lock().core.state().clone()
     }
 
+    /// When this server applied the last delivery and the last acknowledgement.
+    pub fn last_times(&self) -> (Option<i64>, Option<i64>) {
+        self.agreed.lock().last_times
+    }
+
     /// The last stream sequence whose delivery is committed.
     pub fn delivered_seq(&self) -> u64 {
         self.agreed.lock().core.state().delivered.stream_seq

@@ -30,6 +30,8 @@ pub(super) struct Agreed {
     is_as_opened: bool,
     /// The reply subjects of the pull requests that wait at the leader.
     pub requests: HashSet<Box<[u8]>>,
+    /// When this server applied the last delivery and the last acknowledgement.
+    pub last_times: (Option<i64>, Option<i64>),
 }
 
 impl Agreed {
@@ -42,6 +44,7 @@ impl Agreed {
             is_in_log: false,
             is_as_opened: has_begun,
             requests: HashSet::new(),
+            last_times: (None, None),
         }
     }
 
@@ -52,11 +55,12 @@ impl Agreed {
 
     /// Applies an update and adds the finished sequences to `done`. The core rejects replayed
     /// updates.
-    fn update(&mut self, update: Update, done: &mut Vec<u64>) {
+    fn update(&mut self, update: Update, now: i64, done: &mut Vec<u64>) {
         (self.has_begun, self.is_in_log) = (true, true);
         let core = &mut self.core;
         match update {
             Update::Delivered { consumer_seq, seq, deliveries, time } => {
+                self.last_times.0 = Some(now);
                 // A log with the first delivery has the full history. Prefer it to the state file,
                 // which has no checksum.
                 if std::mem::take(&mut self.is_as_opened) && consumer_seq == 1 {
@@ -68,6 +72,7 @@ impl Agreed {
                 }
             }
             Update::Acked { consumer_seq, mut seq } => {
+                self.last_times.1 = Some(now);
                 done.push(seq);
                 if core.config.ack_policy != AckPolicy::Explicit {
                     let pending = &core.state().pending;
@@ -81,7 +86,10 @@ impl Agreed {
                 let _ = core.update_acks(consumer_seq, seq);
             }
             Update::Begins(seq) => core.update_starting(seq.saturating_sub(1)),
-            Update::Reset(seq) => core.reset(seq.saturating_sub(1)),
+            Update::Reset(seq) => {
+                self.last_times = (None, None);
+                core.reset(seq.saturating_sub(1));
+            }
         }
     }
 }
@@ -152,6 +160,7 @@ impl Replica {
         posts: &mut Posts,
     ) {
         let (config, mut done, mut is_reset) = (consumer.config(), Vec::new(), false);
+        let now = consumer.now();
         {
             let mut agreed = self.agreed.lock();
             agreed.core.config.max_deliver = config.max_deliver;
@@ -162,7 +171,7 @@ impl Replica {
                         is_reset |= matches!(update, Update::Reset(_));
                         // Until its start was committed, the consumer held back earlier messages.
                         is_reset |= !agreed.is_in_log && matches!(update, Update::Begins(2..));
-                        agreed.update(update, &mut done);
+                        agreed.update(update, now, &mut done);
                     }
                     Some(Entry::Request(reply)) => _ = agreed.requests.insert(reply.into()),
                     Some(Entry::RequestGone(reply)) => _ = agreed.requests.remove(reply),

@@ -22,10 +22,10 @@ impl Replica {
         account: &JsAccount,
         term: u64,
     ) -> Result<Posts, String> {
-        let (found, requests) = {
+        let (found, requests, last_times) = {
             let mut agreed = self.agreed.lock();
             let found = agreed.has_begun.then(|| agreed.core.state().clone());
-            (found, std::mem::take(&mut agreed.requests))
+            (found, std::mem::take(&mut agreed.requests), agreed.last_times)
         };
         let (is_new, rested) = (found.is_none(), consumer.state.lock().rests);
         let core =
@@ -37,6 +37,7 @@ impl Replica {
             let state = &mut *consumer.state.lock();
             if let Some(core) = core {
                 state.core = core;
+                state.core.set_last_times(last_times);
                 (state.rests, state.busy, state.again) = (false, false, false);
                 consumer.look_for_listeners(state);
                 for reply in &requests {
