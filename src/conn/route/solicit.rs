@@ -79,10 +79,10 @@ impl Context {
             if !target.configured && attempts > options.cluster.connect_retries {
                 return None;
             }
-            clock.sleep(pause).await;
-            if options.cluster.connect_backoff {
-                pause = (pause * 2).min(PAUSE_MAX);
-            }
+            // A reload that turns the backoff off also ends the long pauses.
+            let wait = if options.cluster.connect_backoff { pause } else { PAUSE };
+            clock.sleep(wait).await;
+            pause = (wait * 2).min(PAUSE_MAX);
         }
         None
     }
