@@ -33,8 +33,6 @@ pub struct Identity {
     pub id: String,
     /// Its name.
     pub name: String,
-    /// Its cluster's name, if it has one.
-    pub cluster: String,
 }
 
 /// State shared by all of JetStream on a server.
@@ -83,6 +81,11 @@ impl Context {
     /// This server's Raft peer id.
     pub fn peer_id(&self) -> PeerId {
         PeerId::of_server(&self.identity.name)
+    }
+
+    /// The name of this server's cluster, which a reload may change; empty if it has none.
+    pub fn cluster_name(&self) -> String {
+        String::clone(&self.hub.cluster.load())
     }
 
     /// Whether the server is in a cluster.
@@ -165,7 +168,7 @@ impl Context {
                 server: &ctx.identity.name,
                 server_id: &ctx.identity.id,
                 stream: &name,
-                cluster: &ctx.identity.cluster,
+                cluster: &ctx.cluster_name(),
             };
             service::publish(&ctx.hub, &by, |posts| events::publish(&ctx, &system, posts, &event));
         });

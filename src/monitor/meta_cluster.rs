@@ -60,7 +60,7 @@ impl MetaCluster {
         let waiting = jetstream.accounts().into_iter().map(|account| account.requests.waiting());
         let (requests, infos) = waiting.fold((0, 0), |all, one| (all.0 + one.0, all.1 + one.1));
         Some(Self {
-            name: jetstream.context().identity.cluster.clone(),
+            name: jetstream.context().cluster_name(),
             leader: cluster.leader_name(&status),
             peer: status.leader.map(|peer| peer.to_string()).unwrap_or_default(),
             replicas,

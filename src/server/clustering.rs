@@ -151,7 +151,7 @@ impl Server {
             } else {
                 HubLink::None
             };
-        let cluster = jetstream.context().identity.cluster.clone();
+        let cluster = jetstream.context().cluster_name();
         let afar = options.gateway.gateways.iter().filter(|remote| remote.name != cluster);
         let setting = Setting {
             expected: options.routes.len() + afar.map(|remote| remote.urls.len()).sum::<usize>(),

@@ -106,11 +106,7 @@ impl Server {
         let tasks = TaskScope::new();
         let context = Context::new(
             ctx.hub.clone(),
-            Identity {
-                id: self.id(),
-                name: self.name().to_owned(),
-                cluster: ctx.info.load().cluster.clone(),
-            },
+            Identity { id: self.id(), name: self.name().to_owned() },
             ctx.accounts.system().cloned(),
             room,
             dir,

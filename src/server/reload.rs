@@ -140,6 +140,7 @@ impl Server {
         self.apply(&options, accounts);
         ocsp::inherit_staples(&settings, &running);
         ctx.settings.store(Arc::new(settings));
+        ctx.hub.cluster.store(Arc::new(info.cluster.clone()));
         ctx.info.store(Arc::new(info));
         self.follow(&running, &changes, new_log);
         self.restart_ocsp().await;

@@ -537,7 +537,7 @@ impl Call<'_> {
 
     /// The requesting client, in the form that assignments and proposals use.
     pub fn requester(&self) -> Requester {
-        let cluster = &self.account.ctx.identity.cluster;
+        let cluster = &self.account.ctx.cluster_name();
         match &self.request.relayed {
             Some(client) => client.clone().in_cluster(cluster),
             None => Requester::of_account(&self.account.account.name, cluster),

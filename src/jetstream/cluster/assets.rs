@@ -472,7 +472,7 @@ impl Cluster {
     ) -> Result<(), ApiError> {
         let Some(account) = stream.account.upgrade() else { return Ok(()) };
         let group = RaftGroup { peers: vec![self.id.to_string()], ..RaftGroup::default() };
-        let client = Requester::of_account(&account.account.name, &self.ctx.identity.cluster);
+        let client = Requester::of_account(&account.account.name, &self.ctx.cluster_name());
         let (place, config) = ((&*stream.name, &*consumer.name), consumer.config());
         let config = ConsumerConfig::clone(&config);
         let own = ConsumerAssignment::new(client, consumer.created, place, config, group);

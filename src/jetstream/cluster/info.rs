@@ -101,7 +101,7 @@ impl Cluster {
     /// Describes a group's servers. Without a running `group`, the asset is only on this server.
     pub fn info(&self, assigned: &RaftGroup, group: Option<&Group>) -> ClusterInfo {
         let identity = &self.ctx.identity;
-        let name = identity.cluster.clone();
+        let name = self.ctx.cluster_name();
         let Some(group) = group else {
             return ClusterInfo { name, leader: identity.name.clone(), ..ClusterInfo::default() };
         };

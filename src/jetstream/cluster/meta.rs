@@ -359,7 +359,7 @@ impl Cluster {
     fn tell_elected(&self) {
         let Some(group) = self.group() else { return };
         let replicas = self.members_of(group);
-        let (leader, cluster) = (&self.id.to_string(), &self.ctx.identity.cluster);
+        let (leader, cluster) = (&self.id.to_string(), &self.ctx.cluster_name());
         self.tell_system(&DomainLeader { leader, replicas: &replicas, cluster });
     }
 

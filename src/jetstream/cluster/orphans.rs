@@ -139,7 +139,7 @@ impl Cluster {
             return None;
         }
         let stream = Stream::recover(account, dir).ok()?;
-        let (whose, cluster) = (&account.account.name, &self.ctx.identity.cluster);
+        let (whose, cluster) = (&account.account.name, &self.ctx.cluster_name());
         let config = StreamConfig::clone(&stream.config());
         let unsealed = StreamConfig { sealed: false, ..config.clone() };
         let checked = account

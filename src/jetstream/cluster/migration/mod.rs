@@ -332,7 +332,7 @@ impl Cluster {
         let target = assigned.with_legacy_target(watched.replicas);
         let group = RaftGroup {
             preferred: self.id.to_string(),
-            cluster: self.ctx.identity.cluster.clone(),
+            cluster: self.ctx.cluster_name(),
             ..target.arrived(watched.replicas, &mut self.stamp())
         };
         self.forward(&match known.consumers.get(&asset.consumer) {

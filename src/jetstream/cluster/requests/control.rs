@@ -145,7 +145,7 @@ impl Cluster {
         request
             .relayed
             .clone()
-            .unwrap_or_else(|| Requester::of_account(system, &self.ctx.identity.cluster))
+            .unwrap_or_else(|| Requester::of_account(system, &self.ctx.cluster_name()))
     }
 
     /// Proposes a changed assignment for a stream of any account. The stream's leader responds.
@@ -243,7 +243,7 @@ impl Cluster {
         log.warn(format_args!(
             "JetStream cluster quorum lowered from {prev_quorum} to {new_quorum}"
         ));
-        let cluster = &*self.ctx.identity.cluster;
+        let cluster = &self.ctx.cluster_name();
         self.tell_system(&MetaRescue { server, server_id, prev_quorum, new_quorum, cluster });
         Ok(json::compact(&Rescued { server, server_id, prev_quorum, new_quorum }))
     }
