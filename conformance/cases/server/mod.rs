@@ -69,8 +69,12 @@ mod pse;
 mod raft;
 mod rate_counter;
 mod reload;
+mod reload_accounts;
+mod reload_certificates;
 mod reload_cluster;
+mod reload_links;
 mod reload_live;
+mod reload_meta;
 mod reload_operator;
 mod reload_options;
 mod ring;
@@ -164,8 +168,12 @@ crate::collect! {
     raft,
     rate_counter,
     reload,
+    reload_accounts,
+    reload_certificates,
     reload_cluster,
+    reload_links,
     reload_live,
+    reload_meta,
     reload_operator,
     reload_options,
     ring,
