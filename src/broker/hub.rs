@@ -49,8 +49,9 @@ pub struct Hub {
     services: AtomicU64,
 }
 
-/// Ids of services begin here, far above those of clients.
-const SERVICE_IDS: u64 = 1 << 63;
+/// Ids of services begin here, far above those of clients. `/subsz` shows them, so they stay below
+/// 2^53, where JavaScript's numbers are exact.
+const SERVICE_IDS: u64 = 1 << 52;
 
 /// Server-wide counters.
 #[derive(Debug, Default)]

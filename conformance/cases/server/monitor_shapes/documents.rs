@@ -56,6 +56,10 @@ accounts { A { users: [{user: a, password: a}] } }";
     ] {
         Shape::of_document(request).check(&server.json(request).await, &[]);
     }
+    // The server's own subscriptions have ids that JavaScript reads exactly, too.
+    let subsz = server.subsz("subs=1").await;
+    let subs = subsz["subscriptions_list"].as_array().unwrap();
+    assert!(subs.len() > 1 && subs.iter().all(|sub| sub["cid"].as_u64().unwrap() < 1 << 53));
     let unhealthy = server.get("/healthz?details=1&stream=S").await.json();
     Shape::of_document("/healthz").check(&unhealthy, &[]);
 }
