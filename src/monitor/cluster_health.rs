@@ -8,6 +8,9 @@ use crate::jetstream::group::Group;
 use crate::jetstream::{JetStream, JsAccount};
 use std::sync::Arc;
 
+/// How long after its creation a consumer may still be about to start.
+const STARTING_NS: u64 = 5_000_000_000;
+
 /// Why the meta group is unhealthy, if it is.
 fn meta(cluster: &Cluster) -> Option<&'static str> {
     let Some(status) = cluster.group().map(|group| group.status()) else {
@@ -75,7 +78,8 @@ pub fn find(
             .get(asked.consumer)
             .is_some_and(|consumer| consumer.group.has(cluster.id));
         let account = jetstream.account(one.stream.account());
-        problems.extend(account.into_iter().flat_map(|account| check(&account, one, cluster)));
+        let check = |account: Arc<JsAccount>| check(&account, one, asked.consumer, cluster);
+        problems.extend(account.into_iter().flat_map(check));
     }
     if !asked.stream.is_empty() && !is_stream_there {
         return Some(asked.missing_stream());
@@ -86,14 +90,18 @@ pub fn find(
     (!problems.is_empty()).then(|| Finding::unavailable(problems))
 }
 
-/// Checks a stream and, if it is healthy, its consumers.
-fn check(account: &JsAccount, one: &Assigned, cluster: &Cluster) -> Vec<Problem> {
+/// Checks a stream and, if it is healthy, its consumers: all of them if `only` is empty.
+fn check(account: &JsAccount, one: &Assigned, only: &str, cluster: &Cluster) -> Vec<Problem> {
     let (whose, name) = (&account.account.name, &one.stream.config.name);
     if account.offline().iter().any(|offline| offline.config.name == *name) {
         return Vec::new();
     }
     let running = account.stream(name);
+    let failure = cluster.failure(whose, name, "").map(|e| format!("stream assignment error: {e}"));
     let problem = match &running {
+        _ if failure.is_some() => failure.as_deref(),
+        // The stream starts when its archive has arrived.
+        Err(_) if one.stream.restore.is_some() => None,
         Err(_) => Some("stream not found"),
         Ok(stream) if stream.replica().is_some_and(|replica| replica.is_catching_up()) => {
             Some("stream catching up")
@@ -119,12 +127,18 @@ fn check(account: &JsAccount, one: &Assigned, cluster: &Cluster) -> Vec<Problem>
         return vec![told(problem)];
     }
     let here = one.consumers.values().filter(|consumer| consumer.group.has(cluster.id));
-    let broken = here.filter_map(|assigned| {
+    let asked = here.filter(|consumer| only.is_empty() || consumer.name == only);
+    let broken = asked.filter_map(|assigned| {
+        let age_ns = account.ctx.now_ns().abs_diff(assigned.created.unix_ns());
         let problem = match stream.consumer(&assigned.name) {
-            Err(_) => "consumer not found",
+            Err(_) => match cluster.failure(whose, name, &assigned.name) {
+                Some(e) => format!("consumer assignment error: {e}"),
+                None if age_ns < STARTING_NS => return None,
+                None => "consumer not found".to_owned(),
+            },
             Ok(consumer) => {
                 let replica = consumer.replica().and_then(|replica| replica.group());
-                group(replica, assigned.group.is_replicated())?
+                group(replica, assigned.group.is_replicated())?.to_owned()
             }
         };
         let consumer = assigned.name.clone();

@@ -119,6 +119,7 @@ impl Cluster {
         let Some(account) = self.account(name) else { return };
         let _assigned = self.settling.lock();
         let table = self.table();
+        self.failures.prune(&table);
         self.needs_sweep.store(true, Ordering::Relaxed);
         let running = account.streams().into_iter().map(|stream| stream.config());
         for config in running.chain(account.offline().into_iter().map(|offline| offline.config)) {
@@ -164,6 +165,9 @@ impl Cluster {
         let Some(account) = self.account(name) else { return };
         let _assigned = self.settling.lock();
         let table = self.table();
+        if matches!(change, Change::StreamGone(_) | Change::ConsumerGone(_)) {
+            self.failures.prune(&table);
+        }
         let was_running = account.stream(stream).is_ok();
         match (change, table.get(name, stream)) {
             (Change::StreamGone(gone), _) => self.remove_stream(&account, gone),
@@ -227,6 +231,17 @@ impl Cluster {
     /// Opens, changes or removes a stream. Without `before`, the assignment is not new and has no
     /// request.
     fn settle_stream(
+        self: &Arc<Self>,
+        account: &Arc<JsAccount>,
+        assigned: &Assigned,
+        before: Option<&Before>,
+    ) -> Result<(), ApiError> {
+        let outcome = self.try_settle_stream(account, assigned, before);
+        self.failures.note([&account.account.name, &assigned.stream.config.name, ""], &outcome);
+        outcome
+    }
+
+    fn try_settle_stream(
         self: &Arc<Self>,
         account: &Arc<JsAccount>,
         assigned: &Assigned,
@@ -412,6 +427,17 @@ impl Cluster {
     }
 
     fn settle_consumer(
+        self: &Arc<Self>,
+        stream: &Arc<Stream>,
+        assignment: &Arc<ConsumerAssignment>,
+        before: Option<&Before>,
+    ) -> Result<(), ApiError> {
+        let outcome = self.try_settle_consumer(stream, assignment, before);
+        self.failures.note([assignment.account(), &stream.name, &assignment.name], &outcome);
+        outcome
+    }
+
+    fn try_settle_consumer(
         self: &Arc<Self>,
         stream: &Arc<Stream>,
         assignment: &Arc<ConsumerAssignment>,

@@ -7,6 +7,7 @@
 //! | `table.rs` | the table of all assignments |
 //! | `meta.rs` | the meta group, which replicates the table |
 //! | `assets.rs` | reconciling local streams and consumers with the table |
+//! | `failures.rs` | assignments that this server could not carry out |
 //! | `peers.rs` | known servers, with their limits and usage |
 //! | `placement.rs` | which servers get a stream |
 //! | `ask.rs` | blocking requests to other servers |
@@ -30,6 +31,7 @@ mod assets;
 pub mod assignment;
 mod desired;
 mod extension;
+mod failures;
 mod info;
 mod legacy;
 mod meta;
@@ -57,6 +59,7 @@ use crate::raft::log::LogError;
 use crate::raft::wire::{Extension, PeerId, PeerState};
 use crate::wire::subject;
 use ask::Questions;
+use failures::Failures;
 use meta::Meta;
 use migration::Migrations;
 use peers::{Peer, Peers};
@@ -130,6 +133,7 @@ pub struct Cluster {
     subs: Mutex<Vec<Arc<Subscription>>>,
     /// Held while streams and consumers are brought in line with the table.
     settling: Mutex<()>,
+    failures: Failures,
     migrations: Migrations,
     /// Accounts that carry the traffic of their own groups, by name.
     own_traffic: Mutex<BTreeMap<String, Arc<Account>>>,
@@ -161,6 +165,7 @@ impl Cluster {
             questions: Questions::default(),
             subs: Mutex::new(Rank::Leaf, Vec::new()),
             settling: Mutex::new(Rank::Assigned, ()),
+            failures: Failures::default(),
             migrations: Migrations::default(),
             own_traffic: Mutex::new(Rank::Leaf, BTreeMap::new()),
             needs_sweep: AtomicBool::new(false),
