@@ -40,13 +40,13 @@ impl Offline {
     /// Why this server cannot run an assigned stream, whatever its consumers are.
     pub(in crate::jetstream) fn stream_reason(stream: &StreamAssignment) -> Option<String> {
         let level = metadata::unsupported_level(&stream.config.metadata);
-        reason::<StreamConfig>(stream.written.get().as_bytes(), &[], level)
+        assigned_reason::<StreamConfig>(stream.written.get(), level)
     }
 
     /// Why this server cannot run an assigned consumer.
     pub(in crate::jetstream) fn consumer_reason(consumer: &ConsumerAssignment) -> Option<String> {
         let level = metadata::unsupported_level(&consumer.config.metadata);
-        reason::<ConsumerConfig>(consumer.written.get().as_bytes(), &[], level)
+        assigned_reason::<ConsumerConfig>(consumer.written.get(), level)
     }
 
     fn new(
@@ -99,10 +99,20 @@ fn reason<T: DeserializeOwned + Default>(
     match (level, known) {
         (level, Ok(_)) => level,
         (None, Err(e)) => Some(format!("decoding error: {e}")),
-        (Some(_), Err(e)) => {
-            let e = e.to_string();
-            let e = e.strip_prefix("json: ").unwrap_or(&e);
-            Some(format!("unsupported - config error: {e}"))
-        }
+        (Some(_), Err(e)) => Some(config_error(&e.to_string())),
     }
+}
+
+/// Like [`reason`], for an assignment. Its meta leader has understood the configuration, so an
+/// unknown field means a newer server, whatever the API level.
+fn assigned_reason<T: DeserializeOwned + Default>(
+    written: &str,
+    level: Option<String>,
+) -> Option<String> {
+    let known = Decoder { strict: true, ..Decoder::default() }.decode::<T>(written.as_bytes());
+    known.err().map(|e| config_error(&e.to_string())).or(level)
+}
+
+fn config_error(error: &str) -> String {
+    format!("unsupported - config error: {}", error.strip_prefix("json: ").unwrap_or(error))
 }
