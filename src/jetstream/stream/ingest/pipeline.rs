@@ -37,6 +37,10 @@ const IN_FLIGHT_BYTES: u64 = 16 << 20;
 const GROWTH: u64 = 1024;
 /// Gaps up to this length are proposed as skipped messages, which servers before 2.14 can read.
 const SHORT_GAP: u64 = 4096;
+/// The leader warns when more messages than this are in flight.
+const HIGH_LAG: usize = 10_000;
+/// The least time between two such warnings of a stream.
+const LAG_WARNING_NS: u64 = 1_000_000_000;
 
 /// The ingest state of a replicated stream.
 #[derive(Debug, Default)]
@@ -110,6 +114,8 @@ pub struct Leading {
     hasher: DefaultHashBuilder,
     /// Acks, each held until its sequence is stored.
     parked: VecDeque<(u64, Posts)>,
+    /// When the leader last warned of [`HIGH_LAG`].
+    warned_ns: i64,
     /// Reused to encode messages.
     buffer: Vec<u8>,
 }
@@ -125,6 +131,16 @@ struct InFlight {
 impl Leading {
     fn of_subject(&self, subject: &[u8]) -> u64 {
         self.subjects.get(&self.hasher.hash_one(subject)).copied().unwrap_or(0)
+    }
+
+    /// Tells the operator that the followers do not keep up.
+    #[cold]
+    fn warn_of_lag(&mut self, stream: &Stream, account: &str, now_ns: i64) {
+        if now_ns.abs_diff(self.warned_ns) >= LAG_WARNING_NS {
+            self.warned_ns = now_ns;
+            let (log, name) = (&stream.ctx.hub.log, &stream.name);
+            log.warn(format_args!("JetStream stream '{account} > {name}' has high message lag"));
+        }
     }
 
     fn push(&mut self, parts: &[&[u8]]) {
@@ -446,6 +462,7 @@ impl Turn<'_> {
             ..Message::default()
         };
         let bytes = self.store.size_of(&checked.new_message());
+        let (stream, account, now_ns) = (self.stream, self.account, self.now_ns);
         let Some(leading) = self.leading() else { return 0 };
         let subject = leading.hasher.hash_one::<&[u8]>(&checked.subject);
         let id = (!checked.id.is_empty()).then(|| leading.hasher.hash_one(checked.id));
@@ -457,6 +474,9 @@ impl Turn<'_> {
         }
         leading.bytes += bytes;
         leading.in_flight.push_back(InFlight { last_seq: leading.last_seq, bytes, subject, id });
+        if leading.in_flight.len() > HIGH_LAG {
+            leading.warn_of_lag(stream, &account.account.name, now_ns);
+        }
         match batch {
             Some((id, seq, ends)) => leading.push_message(&batch_head(id, seq, ends), message),
             None => leading.push_message(&[MESSAGE], message),
