@@ -8,6 +8,8 @@ mod documents;
 mod domains;
 mod extension;
 mod gateways;
+mod health;
+mod leaks;
 mod loads;
 mod mixed;
 mod moves;
@@ -15,6 +17,7 @@ mod outages;
 mod placement;
 mod purge;
 mod releases;
+mod reports;
 mod resolvers;
 mod scaling;
 mod setbacks;
@@ -22,6 +25,7 @@ mod sites;
 mod spokes;
 mod table;
 mod tiers;
+mod versions;
 
 crate::collect! {
     absences,
@@ -30,6 +34,8 @@ crate::collect! {
     domains,
     extension,
     gateways,
+    health,
+    leaks,
     loads,
     mixed,
     moves,
@@ -37,10 +43,12 @@ crate::collect! {
     placement,
     purge,
     releases,
+    reports,
     resolvers,
     scaling,
     setbacks,
     spokes,
     table,
     tiers,
+    versions,
 }
