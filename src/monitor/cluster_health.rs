@@ -1,6 +1,7 @@
 //! `/healthz` for clustered JetStream: whether the streams and consumers assigned to this server
 //! are running and caught up.
 
+use super::Monitor;
 use super::healthz::{Asked, Finding, Problem};
 use crate::jetstream::cluster::Cluster;
 use crate::jetstream::cluster::assignment::Assigned;
@@ -45,6 +46,7 @@ fn group(group: Option<Arc<Group>>, is_replicated: bool) -> Option<&'static str>
 
 /// Checks the meta group, then the assets assigned to this server that match `asked`.
 pub fn find(
+    monitor: &Monitor,
     asked: &Asked<'_>,
     jetstream: &JetStream,
     cluster: &Cluster,
@@ -77,10 +79,13 @@ pub fn find(
             .consumers
             .get(asked.consumer)
             .is_some_and(|consumer| consumer.group.has(cluster.id));
-        let account = jetstream.account(one.stream.account());
-        let check = |account: Arc<JsAccount>| check(&account, one, asked.consumer, cluster);
-        problems.extend(account.into_iter().flat_map(check));
+        match jetstream.account(one.stream.account()) {
+            Some(account) => problems.extend(check(&account, one, asked.consumer, cluster)),
+            None => problems.extend(without_jetstream(monitor, one.stream.account(), name)),
+        }
     }
+    // A missing account is the same problem for each of its streams.
+    problems.dedup();
     if !asked.stream.is_empty() && !is_stream_there {
         return Some(asked.missing_stream());
     }
@@ -88,6 +93,29 @@ pub fn find(
         return Some(asked.missing_consumer());
     }
     (!problems.is_empty()).then(|| Finding::unavailable(problems))
+}
+
+fn not_current(account: &str, stream: &str, problem: &str) -> Problem {
+    let error = format!("JetStream stream '{account} > {stream}' is not current: {problem}");
+    Problem {
+        account: account.to_owned(),
+        stream: stream.to_owned(),
+        ..Problem::new("STREAM", error)
+    }
+}
+
+/// The problem of an assigned stream whose account has no JetStream on this server. An expired
+/// account is no fault of the server.
+fn without_jetstream(monitor: &Monitor, account: &str, stream: &str) -> Option<Problem> {
+    let known = monitor.ctx.operator.as_ref().and_then(|operator| operator.known(account));
+    if known.is_some_and(|known| known.has_expired(monitor.clock().wall_ns())) {
+        return None;
+    }
+    if monitor.ctx.accounts.get(account).is_some() {
+        return Some(not_current(account, stream, "stream not found"));
+    }
+    let error = format!("JetStream can not lookup account {account:?}: account missing");
+    Some(Problem { account: account.to_owned(), ..Problem::new("ACCOUNT", error) })
 }
 
 /// Checks a stream and, if it is healthy, its consumers: all of them if `only` is empty.
@@ -112,14 +140,7 @@ fn check(account: &JsAccount, one: &Assigned, only: &str, cluster: &Cluster) -> 
             group(replica.and_then(|replica| replica.group()), has_group)
         }
     };
-    let told = |problem: &str| Problem {
-        account: whose.clone(),
-        stream: name.clone(),
-        ..Problem::new(
-            "STREAM",
-            format!("JetStream stream '{whose} > {name}' is not current: {problem}"),
-        )
-    };
+    let told = |problem: &str| not_current(whose, name, problem);
     let Ok(stream) = running.map_err(drop) else {
         return problem.into_iter().map(told).collect();
     };

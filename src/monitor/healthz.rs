@@ -24,7 +24,7 @@ struct Health {
 }
 
 /// An error and the asset that it affects.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, PartialEq, Serialize)]
 pub struct Problem {
     pub r#type: &'static str,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -153,7 +153,9 @@ fn find(monitor: &Monitor, query: &Query, depth: Depth) -> Option<Finding> {
         consumer: query.text("consumer"),
     };
     match jetstream.context().cluster() {
-        Some(cluster) => cluster_health::find(&asked, &jetstream, &cluster, depth == Depth::Meta),
+        Some(cluster) => {
+            cluster_health::find(monitor, &asked, &jetstream, &cluster, depth == Depth::Meta)
+        }
         None => asked.find(monitor, &jetstream),
     }
 }

@@ -3,12 +3,15 @@
 use super::assets::{emptied, insist, placed, settled, update};
 use super::sites::lead_meta;
 use crate::Cx;
-use crate::cases::server::jetstream_cluster::cluster::{Cluster, ELECTION, cluster};
+use crate::cases::server::jetstream_cluster::cluster::{
+    Cluster, ELECTION, SYS, cluster, cluster_with,
+};
 use crate::cases::server::jetstream_cluster::js::{consumer, sequences, stream};
 use crate::cases::server::jetstream_cluster::replicas::{
     consumer_led_by_first, hand_lead, replicas_hold, restart_with_snapshots,
 };
 use crate::kit::{Server, eventually, never};
+use async_nats::ConnectOptions;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -23,6 +26,7 @@ crate::cases! {
     cluster a_consumer_that_cannot_start => ["TestJetStreamClusterConsumerHealthCheckSurfacesAssignmentErr", "TestJetStreamClusterConsumerHealthCheckRecoversAfterSuccessfulUpdate"],
     cluster a_replica_that_is_behind => ["TestJetStreamClusterStreamHealthCheckStreamCatchup"],
     cluster a_restore_is_no_fault => [],
+    cluster a_server_without_the_account => [],
 }
 
 /// What a server's health check finds fault with.
@@ -215,6 +219,31 @@ async fn a_failed_stream_update(cx: Cx) {
     update(&js, "S", 3, size(2)).await;
     all_healthy(&servers).await;
     assert_eq!(servers.copy(2, "S").await["config"]["max_bytes"], 2 << 20);
+}
+
+/// A replaced server whose configuration lacks an account must not look ready.
+async fn a_server_without_the_account(cx: Cx) {
+    let account = "A { jetstream: enabled, users: [{user: a, password: a}] }";
+    let accounts = format!("accounts {{ {SYS}\n{account}\nB {{ jetstream: enabled }} }}");
+    let mut servers = cluster_with(&cx, 3, "max_file_store: 1GB", &accounts).await;
+    let login = ConnectOptions::with_user_and_password("a".into(), "a".into());
+    placed(&servers.js_as(0, login).await, "S", 3, json!({})).await;
+    all_healthy(&servers).await;
+    let mut before = account;
+    for (now, text) in [
+        ("OTHER {}", r#"JetStream can not lookup account "A": account missing"#),
+        ("A { users: [{user: a, password: a}] }", "JetStream stream 'A > S' is not current: "),
+    ] {
+        servers.stop(2).await;
+        servers.configure(2, std::mem::replace(&mut before, now), now);
+        servers.start(2).await;
+        servers.server(2).allow_errors("Unknown account");
+        assert_eq!(only_fault(servers.server(2), text).await["account"], "A");
+    }
+    servers.stop(2).await;
+    servers.configure(2, before, account);
+    servers.start(2).await;
+    all_healthy(&servers).await;
 }
 
 /// A file is in the place of the consumer's folder on one server.
