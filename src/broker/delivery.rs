@@ -3,7 +3,8 @@
 use super::batch::{Ended, Publisher};
 use super::endpoint::{Endpoint, flag};
 use super::format::{Message, Output, Source, split};
-use super::links::remote_latency;
+use super::kind::Kind;
+use super::links::{remote_latency, request_info};
 use super::matched::{Matched, Target};
 use super::return_path::{ReturnPath, SERVICES};
 use super::routed::Address;
@@ -199,7 +200,9 @@ impl<'a> Delivery<'a> {
             }
             let own = self.sent_to[note.result as usize] != 0;
             let path = self.return_path(message);
-            let address = Address { to, own, queues, origin: self.by.origin, path };
+            let renamed = self.renamed_requester(message);
+            let headers = renamed.as_deref();
+            let address = Address { to, own, queues, origin: self.by.origin, path, headers };
             let account = self.by.scope.account.name.as_bytes();
             out.send_to_server(&self.source, message, self.endpoint, account, &address);
             if self.flags & flag::TRACK_REPLIES != 0 {
@@ -208,6 +211,17 @@ impl<'a> Delivery<'a> {
             self.msgs += 1;
             self.bytes += u64::from(message.size);
         }
+    }
+
+    /// Other headers for a request over a leaf connection; see [`request_info::renamed`].
+    #[inline]
+    fn renamed_requester(&self, message: &Message) -> Option<Vec<u8>> {
+        if !message.has_headers() || !matches!(self.endpoint.kind, Kind::Leaf | Kind::Hub) {
+            return None;
+        }
+        let (reply, size) = self.source.reply_and_header_size(message);
+        let block = self.source.args_and_payload(message).1.get(..parse_size(size)?)?;
+        if reply.is_empty() { None } else { request_info::renamed(self.by.hub, block) }
     }
 
     /// The messages for a service, one for each matching subscription.

@@ -11,6 +11,7 @@ use crate::base::{Env, Rng};
 use crate::logging::Logger;
 use crate::model::ClientInfo;
 use arc_swap::{ArcSwap, ArcSwapOption};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{OnceLock, Weak};
 
@@ -46,6 +47,8 @@ pub struct Hub {
     pub system: OnceLock<Weak<dyn SystemPublisher>>,
     /// The streams of all servers, if JetStream is clustered.
     pub cluster_streams: ArcSwapOption<Weak<dyn ClusterStreams>>,
+    /// The names that hubs have for this server's accounts, where they differ.
+    pub(super) names_at_hubs: ArcSwap<BTreeMap<String, String>>,
     services: AtomicU64,
 }
 
@@ -102,6 +105,7 @@ impl Hub {
             return_path: OnceLock::new(),
             system: OnceLock::new(),
             cluster_streams: ArcSwapOption::empty(),
+            names_at_hubs: ArcSwap::default(),
             services: AtomicU64::new(SERVICE_IDS),
         }
     }

@@ -37,6 +37,8 @@ pub(super) struct Address<'a> {
     pub origin: &'a [u8],
     /// The gateway prefix to put before the reply subject.
     pub path: Option<&'a ReturnPath>,
+    /// A header block that replaces the message's own.
+    pub headers: Option<&'a [u8]>,
 }
 
 fn is_acknowledgement(reply: &[u8]) -> bool {
@@ -180,7 +182,8 @@ impl Output {
         self.bytes.push(b' ');
         let adds_size = !origin.is_empty() && (!message.has_headers() || strips);
         let as_it_came = address.queues.is_empty() && !address.own && address.path.is_none();
-        if as_it_came && !strips && !adds_size {
+        let block = if strips { Some(&b""[..]) } else { address.headers };
+        if as_it_came && block.is_none() && !adds_size {
             self.len += self.bytes.len() - from;
             return self.tail(source, message);
         }
@@ -211,9 +214,9 @@ impl Output {
         if adds_size {
             self.bytes.extend_from_slice(b"0 ");
         }
-        let headers = if strips { super::format::header_len(&args) } else { 0 };
-        match strips {
-            false => {
+        let headers = if block.is_some() { super::format::header_len(&args) } else { 0 };
+        match block {
+            None => {
                 for (at, size) in sizes.iter().enumerate() {
                     if at > 0 {
                         self.bytes.push(b' ');
@@ -221,12 +224,18 @@ impl Output {
                     self.bytes.extend_from_slice(size);
                 }
             }
-            true => {
-                let size = (message.size as usize).saturating_sub(headers);
+            Some(block) => {
+                if !strips {
+                    self.bytes
+                        .extend_from_slice(itoa::Buffer::new().format(block.len()).as_bytes());
+                    self.bytes.push(b' ');
+                }
+                let size = (message.size as usize).saturating_sub(headers) + block.len();
                 self.bytes.extend_from_slice(itoa::Buffer::new().format(size).as_bytes());
             }
         }
         self.bytes.extend_from_slice(b"\r\n");
+        self.bytes.extend_from_slice(block.unwrap_or_default());
         self.len += self.bytes.len() - from;
         self.payload(message, &payload[headers.min(message.size as usize)..]);
     }

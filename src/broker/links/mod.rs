@@ -15,7 +15,7 @@ mod latency;
 mod owed;
 mod relay;
 pub mod remote_latency;
-mod request_info;
+pub(super) mod request_info;
 mod streams;
 
 pub(super) use streams::{Exporters, Importer};

@@ -1,10 +1,12 @@
 //! The header `Nats-Request-Info`, which tells a service in another account who sent a request.
 
 use super::super::batch::Publisher;
+use super::super::hub::Hub;
 use super::super::service::Arrival;
 use crate::base::json;
 use crate::model::ClientInfo;
 use crate::wire::headers;
+use std::collections::BTreeMap;
 
 const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
 
@@ -55,6 +57,32 @@ impl RequestInfo {
         headers::replace(&mut block, REQUEST_INFO, batch.flatten().as_deref().unwrap_or(info));
         block.into()
     }
+}
+
+impl Hub {
+    /// Notes the account to which a hub has bound a leaf connection of the account `own`.
+    pub fn note_name_at_hub(&self, own: &str, theirs: &str) {
+        self.names_at_hubs.rcu(|names| {
+            let mut names = BTreeMap::clone(names);
+            match own == theirs {
+                true => names.remove(own),
+                false => names.insert(own.to_owned(), theirs.to_owned()),
+            };
+            names
+        });
+    }
+}
+
+/// The headers of a request for a leaf connection, if the hub has another name for the requester's
+/// account. JetStream and the system account's services there look the account up by that name.
+pub(in crate::broker) fn renamed(hub: &Hub, block: &[u8]) -> Option<Vec<u8>> {
+    let names = Some(hub.names_at_hubs.load()).filter(|names| !names.is_empty())?;
+    let info = headers::value(block, REQUEST_INFO)?;
+    let fields: serde_json::Value = json::from_slice(info).ok()?;
+    let info = with_field(info, "acc", names.get(fields.get("acc")?.as_str()?)?.as_bytes())?;
+    let mut block = block.to_vec();
+    headers::replace(&mut block, REQUEST_INFO, &info);
+    Some(block)
 }
 
 /// Sets a string field in a JSON object.

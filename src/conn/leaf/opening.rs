@@ -83,7 +83,9 @@ impl Leaf {
                 self.log_debug("Stale Leaf Node Connection - Closing");
                 return Err(CloseReason::StaleConnection);
             };
-            self.limit_by(&info?);
+            let info = info?;
+            self.limit_by(&info);
+            self.learn_account(&info);
         }
         Ok(input)
     }
@@ -241,10 +243,18 @@ impl Leaf {
                 if info.import.is_some() || info.export.is_some() {
                     self.limit_by(&info);
                 }
+                self.learn_account(&info);
                 self.learn_hubs(&info);
             }
             Ok(_) => {}
             Err(e) => self.log_debug(&format!("Invalid INFO from a leafnode: {e}")),
+        }
+    }
+
+    /// Stores the hub's name for this connection's account, which its answer to CONNECT has.
+    fn learn_account(&self, info: &ServerInfo) {
+        if !info.remote_account.is_empty() {
+            self.ctx.hub.note_name_at_hub(&self.account().name, &info.remote_account);
         }
     }
 
