@@ -117,12 +117,12 @@ impl Outlet for Out<'_> {
             importer.sublist.collect(&subject, &mut found);
         }
         // A pull request through a gateway may arrive before the interest in its reply subject.
-        found.any = found.any
+        let is_wanted = found.any && !self.account.is_abandoned_reply(subject)
             || self.account.has_return_path(subject, self.consumer.ctx.hub.env.clock().now());
         self.asked.clear();
         self.asked.extend_from_slice(subject);
         self.interest = match &found.behind {
-            _ if !found.any || self.account.is_abandoned_reply(subject) => Interest::None,
+            _ if !is_wanted => Interest::None,
             Some(_) => Interest::Behind,
             None => Interest::Ready,
         };
