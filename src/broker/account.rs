@@ -76,6 +76,15 @@ impl AccountStats {
     pub fn of(&self, kind: Kind) -> Option<&Traffic> {
         kind.traffic().and_then(|index| self.servers.get(index))
     }
+
+    /// Counts copies of stream messages that routes carry in another account as sent by this one.
+    pub fn count_copies(&self, msgs: u64, bytes: u64) {
+        let routes = self.of(Kind::Route).map(|routes| (&routes.out_msgs, &routes.out_bytes));
+        for (out_msgs, out_bytes) in routes.into_iter().chain([(&self.out_msgs, &self.out_bytes)]) {
+            out_msgs.fetch_add(msgs, Ordering::Relaxed);
+            out_bytes.fetch_add(bytes, Ordering::Relaxed);
+        }
+    }
 }
 
 /// Subject mappings of an account (`mappings {}`).

@@ -101,6 +101,8 @@ pub struct Leading {
     pub last_seq: u64,
     /// Entries not yet proposed.
     batches: Vec<Batch>,
+    /// The messages in these entries, and their bytes.
+    unsent: (u64, u64),
     /// The value of `last_seq` at the last proposal.
     proposed: u64,
     in_flight: VecDeque<InFlight>,
@@ -158,6 +160,7 @@ impl Leading {
         let mut body = std::mem::take(&mut self.buffer);
         Message { last_seq: self.last_seq, ..message }.encode(&mut body);
         self.push(&[head, &body]);
+        self.unsent = (self.unsent.0 + 1, self.unsent.1 + (head.len() + body.len()) as u64);
         self.last_seq += 1;
         body.clear();
         body.shrink_to(16 << 10);
@@ -207,15 +210,19 @@ impl Intake {
 
     fn propose_all(&mut self, stream: &Stream, posts: &mut Posts) {
         let Some(pipeline) = &mut self.pipeline else { return };
-        let Some(Leading { term, batches, last_seq, proposed, .. }) = &mut pipeline.leading else {
+        let Some(Leading { term, batches, unsent, last_seq, proposed, .. }) = &mut pipeline.leading
+        else {
             return;
         };
         *proposed = *last_seq;
+        let (msgs, bytes) = std::mem::take(unsent);
         let accepts =
             |batch| stream.group().is_some_and(|group| group.propose(*term, batch, posts).is_ok());
         if !batches.drain(..).all(accepts) {
             // Leadership is lost. The publishers time out and retry.
             pipeline.leading = None;
+        } else if msgs > 0 {
+            stream.count_replication(msgs, bytes);
         }
     }
 
@@ -242,6 +249,17 @@ impl Stream {
         }
         let state = self.state.lock();
         in_inbox + state.intake.pipeline.as_ref().map_or(0, |pipeline| pipeline.waiting.messages)
+    }
+
+    /// Shows the owner what its followers get in the system account. The owner's own account counts
+    /// such traffic anyway.
+    fn count_replication(&self, msgs: u64, bytes: u64) {
+        if self.group().is_some_and(|group| group.traffic_account().is_system)
+            && let Some(owner) = self.account.upgrade()
+        {
+            let followers = u64::try_from(self.config().num_replicas - 1).unwrap_or(0);
+            owner.account.stats.count_copies(msgs * followers, bytes * followers);
+        }
     }
 
     /// Like [`Stream::turn`], for callers outside a delivery.
