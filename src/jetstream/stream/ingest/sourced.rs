@@ -93,6 +93,13 @@ impl Turn<'_> {
                 log.warn(format_args!("Stream {name} skips a sourced message above its max_bytes"));
                 return Ok(());
             }
+            Err(Refusal::Error(error))
+                if error == errors::stream_store_failed(StoreError::TooLarge) =>
+            {
+                let (log, name) = (&self.stream.ctx.hub.log, &self.stream.name);
+                log.warn(format_args!("Stream {name} skips a sourced message: {error}"));
+                return Ok(());
+            }
             Err(Refusal::Error(error)) => return Err(error),
         };
         self.put(incoming, &checked, b"").map(drop).map_err(|e| {
