@@ -278,8 +278,12 @@ impl Cluster {
             false => self.own_traffic.lock().remove(name),
         };
         if before.is_some() != is_own {
-            self.groups().iter().for_each(|group| group.follow_traffic_account());
+            self.follow_traffic_accounts();
         }
+    }
+
+    fn follow_traffic_accounts(&self) {
+        self.groups().iter().for_each(|group| group.follow_traffic_account());
     }
 
     /// The broker endpoint that publishes the cluster's messages.
@@ -368,11 +372,18 @@ impl Service for Cluster {
             match arrival.sub.sid() {
                 STATSZ => {
                     let domain = &self.ctx.options.load().domain;
+                    let has_old = || !self.peers.needing_system_traffic().is_empty();
+                    let had_old = has_old();
                     if self.peers.heard(arrival.payload, domain) {
                         // The new server may not know this one yet.
                         self.post(posts, ASK_STATSZ, b"", b"");
                         let cluster = self.clone();
                         self.ctx.tasks.spawn_blocking(move || cluster.met_server());
+                    }
+                    // Such a server may also have joined or left a group since its last statistics.
+                    if (had_old || has_old()) && !self.own_traffic.lock().is_empty() {
+                        let cluster = self.clone();
+                        self.ctx.tasks.spawn_blocking(move || cluster.follow_traffic_accounts());
                     }
                 }
                 SHUTDOWN | LAME_DUCK => self.peers.left(arrival.payload),

@@ -10,6 +10,9 @@ use std::time::Duration;
 /// A server that publishes no statistics for so long is offline.
 const SILENCE_MAX: Duration = Duration::from_secs(150);
 
+/// The capability bit of servers that follow `cluster_traffic`.
+const OWN_TRAFFIC: u64 = 4;
+
 /// A server.
 #[derive(Clone, Debug, Default)]
 pub struct Peer {
@@ -35,6 +38,8 @@ pub struct Peer {
     pub has_left: bool,
     /// The server is older than 2.15, and knows no desired state.
     pub is_legacy: bool,
+    /// The server listens for Raft traffic only in the system account, as those before 2.11 do.
+    pub needs_system_traffic: bool,
 }
 
 /// A server's storage limits and usage.
@@ -72,6 +77,7 @@ struct Server {
     domain: String,
     tags: Vec<String>,
     jetstream: bool,
+    flags: u64,
 }
 
 #[derive(Default, Deserialize)]
@@ -130,6 +136,7 @@ impl Peers {
         let mut version = server.ver.split('.').map_while(|part| part.parse::<u32>().ok());
         let peer = Peer {
             is_legacy: version.next().zip(version.next()).is_some_and(|version| version < (2, 15)),
+            needs_system_traffic: server.jetstream && server.flags & OWN_TRAFFIC == 0,
             id: server.id,
             cluster: server.cluster,
             domain: server.domain,
@@ -154,6 +161,12 @@ impl Peers {
     pub fn counts(&self) -> (usize, usize) {
         let peers = self.0.lock();
         (peers.len(), peers.values().filter(|peer| peer.jetstream).count())
+    }
+
+    /// The servers that listen for Raft traffic only in the system account.
+    pub fn needing_system_traffic(&self) -> Vec<PeerId> {
+        let peers = self.0.lock();
+        peers.iter().filter(|(_, peer)| peer.needs_system_traffic).map(|(id, _)| *id).collect()
     }
 
     /// Sets this server's limits and usage.

@@ -10,10 +10,13 @@ use std::time::Duration;
 /// A peer that is silent for three heartbeats counts as unresponsive.
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// The account that carries the traffic of `owner`'s groups (`cluster_traffic`), unless it is the
-/// system's.
-pub(super) fn own_traffic(ctx: &Context, owner: &str) -> Option<Arc<Account>> {
-    ctx.cluster()?.traffic_account(owner)
+/// The account that carries the traffic of a group of `owner` (`cluster_traffic`), unless it is the
+/// system's. One member that knows no other keeps the whole group in the system account.
+pub(super) fn own_traffic(ctx: &Context, owner: &str, members: &[PeerId]) -> Option<Arc<Account>> {
+    let cluster = ctx.cluster()?;
+    let account = cluster.traffic_account(owner)?;
+    let old = cluster.peers.needing_system_traffic();
+    (!members.iter().any(|member| old.contains(member))).then_some(account)
 }
 
 impl Group {
@@ -75,13 +78,14 @@ impl Group {
         self.traffic.load_full()
     }
 
-    /// Moves the subscriptions if `cluster_traffic` of the group's account has changed.
+    /// Moves the subscriptions if another account has to carry the traffic now.
     pub fn follow_traffic_account(&self) {
-        let wanted = own_traffic(&self.ctx, &self.account).or_else(|| self.ctx.system.clone());
+        let state = &mut *self.state.lock();
+        let wanted = own_traffic(&self.ctx, &self.account, state.core.peers())
+            .or_else(|| self.ctx.system.clone());
         let Some(wanted) = wanted.filter(|wanted| wanted.id != self.traffic.load().id) else {
             return;
         };
-        let state = &mut *self.state.lock();
         let inbox = state.inbox.iter_mut().map(|(_, sub)| sub);
         let subs: Vec<&mut Arc<Subscription>> = state.subs.iter_mut().chain(inbox).collect();
         subs.iter().for_each(|sub| self.unsubscribe(sub));

@@ -185,7 +185,8 @@ impl Group {
         if plan.preferred == Some(core.id()) && core.term() == 0 {
             core.campaign_first(now);
         }
-        let traffic = ArcSwap::new(control::own_traffic(ctx, &account).unwrap_or(system));
+        let traffic =
+            ArcSwap::new(control::own_traffic(ctx, &account, core.peers()).unwrap_or(system));
         let group = Arc::new_cyclic(|me: &Weak<Self>| Self {
             subjects: Subjects::new(&plan.name, &mut env.rng()),
             name: plan.name,
