@@ -4,11 +4,14 @@
 mod absences;
 mod accounts;
 mod assets;
+mod claims;
+mod crossings;
 mod documents;
 mod domains;
 mod extension;
 mod gateways;
 mod health;
+mod imports;
 mod leaks;
 mod loads;
 mod mixed;
@@ -23,18 +26,23 @@ mod scaling;
 mod setbacks;
 mod sites;
 mod spokes;
+mod stores;
 mod table;
 mod tiers;
+mod usage;
 mod versions;
 
 crate::collect! {
     absences,
     accounts,
+    claims,
+    crossings,
     documents,
     domains,
     extension,
     gateways,
     health,
+    imports,
     leaks,
     loads,
     mixed,
@@ -48,7 +56,9 @@ crate::collect! {
     scaling,
     setbacks,
     spokes,
+    stores,
     table,
     tiers,
+    usage,
     versions,
 }
