@@ -17,10 +17,18 @@ const EXACT: [&[u8]; 3] = [b"proxy_sig", b"nkey", b"sig"];
 pub fn redact_connect(proto: &[u8]) -> Vec<u8> {
     let members = json::check(proto).ok().and_then(|()| json::members(proto.trim_ascii()));
     let (mut out, mut copied) = (Vec::new(), 0);
-    for (name, value) in members.unwrap_or_default() {
+    let members = members.unwrap_or_default();
+    let is_token = |text: &[u8]| {
+        members
+            .iter()
+            .any(|(name, value)| name.eq_ignore_ascii_case("auth_token") && *value == text)
+    };
+    for &(ref name, value) in &members {
         let [b'"', text @ .., b'"'] = value else { continue };
         let shown = match name.to_uppercase().as_str() {
             "PASS" | "AUTH_TOKEN" | "SIG" | "PROXY_SIG" => Some(0),
+            // A leaf node sends the token of its URL as the user, too.
+            "USER" if !text.is_empty() && is_token(value) => Some(0),
             "JWT" => memchr::memrchr(b'.', text).map(|dot| dot + 1),
             _ => None,
         };

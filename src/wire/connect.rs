@@ -74,6 +74,12 @@ impl Default for Connect {
 }
 
 impl Connect {
+    /// The user, or nothing if that is the token: a leaf node sends the token of its URL in both
+    /// fields.
+    pub fn public_user(&self) -> &str {
+        if *self.user == *self.auth_token { "" } else { &self.user }
+    }
+
     /// Merges the fields of a `CONNECT`'s JSON into these options. As upstream, field names ignore
     /// case, unknown fields are skipped, and a repeated field applies each time.
     ///

@@ -5,7 +5,7 @@ use crate::Cx;
 use crate::cases::jwt::{Account, Operator, Signer, User};
 use crate::cases::leafs::{self, joined};
 use crate::cases::mqtt::{Client, Hello, address};
-use crate::cases::sites::{reaches, subscribed};
+use crate::cases::sites::{amend, reaches, subscribed};
 use crate::cases::ws::Opening;
 use crate::kit::Server;
 use crate::kit::tls::{Authority, Identity, TlsClient};
@@ -19,6 +19,8 @@ crate::cases! {
     wire mqtt_with_the_default_sentinel => ["TestAuthCalloutOperatorModeMQTTOpaquePasswordUsesDefaultSentinel"],
     wire certificates_over_websocket => ["TestAuthCalloutWSClientTLSCerts"],
     better connection_types_hold => "callout-limits",
+    better a_reload_asks_again => "reload-callout",
+    better a_leaf_node_in_a_removed_account => "leaf-user-removed",
     better the_request_is_not_traced => "secrets-in-traces",
 }
 
@@ -109,6 +111,34 @@ async fn decides_about_leafs(
 async fn leaf_nodes(cx: Cx) {
     crate::exercises!("events", "$SYS.REQ.USER.AUTH");
     decides_about_leafs(&cx, &mut configured(&cx, LEAFS).await, None, "").await;
+}
+
+/// The service knows the client by another name than the one that it gives it.
+async fn a_reload_asks_again(cx: Cx) {
+    let mut callout = configured(&cx, "").await;
+    let mut c = begin(&callout.server, json!({"user": "alice", "pass": "pw"})).await;
+    let question = callout.question().await;
+    callout.admit(&question, "A", json!({"name": "Alice Smith"})).await;
+    c.expect("PONG\r\n").await;
+    amend(&callout.server, "A {}", "A {}, B {}").await;
+    if cx.on_upstream() {
+        assert!(!c.read_to_close().await.contains("-ERR"));
+        return;
+    }
+    let again = callout.question().await;
+    assert_eq!(again.options(), question.options());
+    callout.admit(&again, "A", json!({"name": "Alice Smith"})).await;
+    c.flush().await;
+}
+
+async fn a_leaf_node_in_a_removed_account(cx: Cx) {
+    let mut callout = configured(&cx, LEAFS).await;
+    let _leaf = leaf(&cx, &callout.server, "leaf:secret@", "").await;
+    let question = callout.question().await;
+    admit(&mut callout, &question, None).await;
+    joined(&callout.server, 1).await;
+    amend(&callout.server, ", A {}", "").await;
+    joined(&callout.server, cx.on_upstream().into()).await;
 }
 
 async fn leaf_nodes_in_operator_mode(cx: Cx) {

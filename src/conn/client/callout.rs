@@ -86,10 +86,8 @@ impl Session {
         });
         let admitted = until_closed(&client.endpoint, deciding).await?.and_then(|admitted| {
             let name = admitted.identity.account.as_deref().unwrap_or_default();
-            // The broker keeps an account that a reload has removed.
-            let configured = name == GLOBAL_ACCOUNT
-                || ctx.settings.load().options.accounts.iter().any(|one| one.name == name);
-            match ctx.accounts.get(name).filter(|account| configured || account.is_system) {
+            let options = &ctx.settings.load().options;
+            match ctx.accounts.get(name).filter(|account| is_configured(options, account)) {
                 Some(_) => Ok(admitted),
                 None => Err(Refusal::Claims {
                     detail: format!("no valid account {name:?} for auth callout response"),
@@ -225,6 +223,13 @@ impl Session {
             observer.refused_by(&self.who.client, account, reason);
         }
     }
+}
+
+/// Whether an account is still in the configuration. The broker keeps those that a reload removes.
+pub(super) fn is_configured(options: &Options, account: &Account) -> bool {
+    account.is_system
+        || account.name == GLOBAL_ACCOUNT
+        || options.accounts.iter().any(|one| one.name == account.name)
 }
 
 /// Whether the `leafnodes` block has users of its own, which take the place of the callout.

@@ -41,7 +41,7 @@ impl Session {
         let entered = outcome.and_then(|proven| {
             self.state.awaits_connect = false;
             // Treat this as its first CONNECT, so that a CONNECT from now on is its second.
-            self.options = Some(named(options, &proven.who));
+            self.options = Some(self.for_reloads(options, &proven.who));
             self.enter(*proven)
         });
         match entered {
@@ -96,11 +96,7 @@ impl Session {
             let refusal = Refusal::Unknown { detail: "account designation in CONNECT" };
             return Err(self.violation(&refusal, &options));
         }
-        let named = self.named(options.clone(), &proven.who);
-        self.enter(*proven)?;
-        self.register(&named, first);
-        self.tell_connected();
-        self.options = Some(named);
+        self.admit(options.clone(), *proven, first)?;
         self.check_protocol(&options)
     }
 
@@ -116,26 +112,43 @@ impl Session {
         self.who.client.stop_auth_timer();
         self.remember(&options);
         let proven = self.identify(&options, None).await?;
-        let named = self.named(options, &proven.who);
-        self.enter(*proven)?;
-        self.register(&named, false);
+        self.admit(options, *proven, false)
+    }
+
+    /// Lets in the client whose CONNECT has proven its identity.
+    fn admit(
+        &mut self,
+        options: Arc<Connect>,
+        proven: Identity,
+        first: bool,
+    ) -> Result<(), CloseReason> {
+        let labelled = named(options.clone(), &proven.who);
+        let kept = self.for_reloads(options, &proven.who);
+        self.enter(proven)?;
+        self.register(&labelled, first);
         self.tell_connected();
-        self.options = Some(named);
+        self.options = Some(kept);
         Ok(())
     }
 
     /// The name of the user, if it has one.
-    pub(in crate::conn) fn user(&self) -> &str {
-        self.options.as_ref().map_or("", |options| &options.user)
+    pub(in crate::conn) fn user(&self) -> String {
+        match &self.who.client.ctl().who {
+            Who::User(name) => name.clone(),
+            _ => self.options.as_ref().map(|options| options.user.clone()).unwrap_or_default(),
+        }
     }
 
-    /// Applies [`named`] unless an auth hook is set, which must see the same CONNECT on reload.
-    fn named(&self, options: Arc<Connect>, who: &Who) -> Arc<Connect> {
-        if self.who.ctx().settings.load().authenticator.hook().is_some() {
-            options
-        } else {
-            named(options, who)
-        }
+    /// The CONNECT that a reload checks again. A callout service or a hook must see it as the client
+    /// sent it, since they may know the user by another name.
+    fn for_reloads(&self, options: Arc<Connect>, who: &Who) -> Arc<Connect> {
+        if self.admits_strangers() { options } else { named(options, who) }
+    }
+
+    /// Whether a callout service or a hook may admit users that are not in the configuration.
+    fn admits_strangers(&self) -> bool {
+        let ctx = self.who.ctx();
+        ctx.callout.get().is_some() || ctx.settings.load().authenticator.hook().is_some()
     }
 
     fn tell_connected(&self) {
@@ -349,14 +362,10 @@ impl Session {
     /// without an error, so that it connects again. As upstream, this includes a client that named
     /// a user although none are configured.
     fn has_moved(&self, options: &Connect) -> bool {
-        if options.nkey.is_empty() && options.user.is_empty() {
+        if options.nkey.is_empty() && options.user.is_empty() || self.admits_strangers() {
             return false;
         }
         let settings = self.who.ctx().settings.load();
-        if self.who.ctx().callout.get().is_some() || settings.authenticator.hook().is_some() {
-            // Callouts and hooks admit users that are not in the configuration.
-            return false;
-        }
         match settings.authenticator.account_of(&options.nkey, &options.user) {
             Some(account) => account.unwrap_or(GLOBAL_ACCOUNT) != self.who.account.name,
             None => true,
@@ -393,6 +402,7 @@ impl Session {
             // Share the options, to save memory on idle connections.
             true => options.clone(),
             false => Arc::new(Connect {
+                user: options.public_user().to_owned(),
                 pass: Secret::default(),
                 jwt: Secret::default(),
                 sig: Secret::default(),
@@ -485,7 +495,7 @@ fn named(mut options: Arc<Connect>, who: &Who) -> Arc<Connect> {
 
 /// The user that a CONNECT names, as errors write it.
 fn claimed_user(options: &Connect) -> Option<String> {
-    match (options.nkey.as_str(), options.user.as_str()) {
+    match (options.nkey.as_str(), options.public_user()) {
         ("", "") if options.auth_token.is_empty() => None,
         ("", "") => Some("Token \"[REDACTED]\"".to_owned()),
         ("", user) => Some(format!("User {}", quote(user.as_bytes()))),

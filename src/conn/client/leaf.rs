@@ -1,10 +1,11 @@
 //! Leaf nodes authenticate as clients do.
 
-use super::callout::has_leaf_users;
+use super::callout::{has_leaf_users, is_configured};
 use super::handshake::Opened;
 use super::session::Session;
 use super::{Client, Snapshot};
 use crate::auth::authenticator::{Identity, Refusal, UserLimits};
+use crate::auth::permissions::Checker;
 use crate::auth::users::{ConnectionType, Permissions};
 use crate::base::Mono;
 use crate::base::secret::Secret;
@@ -55,11 +56,7 @@ impl LeafLogin {
         client.stop_timers();
         Ok(Self {
             account: account_of(&client, &proven),
-            permissions: proven
-                .permissions
-                .as_ref()
-                .map(|p| p.listed().clone())
-                .unwrap_or_default(),
+            permissions: listed(proven.permissions.as_deref()),
             limits: proven.limits,
             expires,
             client,
@@ -81,7 +78,8 @@ impl LeafLogin {
         by_jwt.is_some_and(|(operator, member)| operator.is_outdated(member))
     }
 
-    /// Checks the user again after a reload, or after its account's claims changed.
+    /// Checks the user again after a reload, or after its account's claims changed. A leaf node
+    /// learns its permissions only in the handshake, so it must connect again if they have changed.
     pub(in crate::conn) async fn review(&mut self) -> Result<(), CloseReason> {
         let mut session = session_of(&self.client, &self.nonce);
         if session.lost_proxy() {
@@ -91,9 +89,7 @@ impl LeafLogin {
         if let Some((operator, member)) = ctx.operator.as_ref().zip(self.member.as_ref()) {
             let (text, reason) = match operator.review(member) {
                 Standing::Member(member) => {
-                    let listed = member.permissions.as_ref().map(|p| p.listed().clone());
-                    if listed.unwrap_or_default() != self.permissions {
-                        // A leaf node learns its permissions only in the handshake.
+                    if listed(member.permissions.as_deref()) != self.permissions {
                         return Err(CloseReason::AuthenticationViolation);
                     }
                     self.limits = UserLimits { subs: member.max_subs, payload: member.max_payload };
@@ -104,23 +100,31 @@ impl LeafLogin {
                     ("Account Authentication Expired", CloseReason::AuthenticationExpired)
                 }
                 Standing::Revoked => ("User Authentication Revoked", CloseReason::Revocation),
-                Standing::Refused(_) | Standing::SignerChanged => {
+                Standing::Refused(detail) => {
+                    return Err(session.violation(&Refusal::Claims { detail }, &self.options));
+                }
+                Standing::SignerChanged => {
                     ("Authorization Violation", CloseReason::AuthenticationViolation)
                 }
             };
             self.client.send_err(text);
             return Err(reason);
         }
-        if ctx.callout.get().is_some() && !has_leaf_users(&ctx.settings.load().options) {
+        let options = ctx.settings.load().options.clone();
+        let stays = if ctx.callout.get().is_some() && !has_leaf_users(&options) {
             // The callout service admits users that are not in the configuration.
-            return Ok(());
-        }
-        let proven = session.identify(&self.options, self.proof.clone()).await?;
-        match account_of(&self.client, &proven).id == self.account.id {
-            true => Ok(()),
-            false => Err(CloseReason::ClientClosed),
-        }
+            is_configured(&options, &self.account)
+        } else {
+            let proven = session.identify(&self.options, self.proof.clone()).await?;
+            account_of(&self.client, &proven).id == self.account.id
+                && listed(proven.permissions.as_deref()) == self.permissions
+        };
+        if stays { Ok(()) } else { Err(CloseReason::ClientClosed) }
     }
+}
+
+fn listed(permissions: Option<&Checker>) -> Permissions {
+    permissions.map(|checker| checker.listed().clone()).unwrap_or_default()
 }
 
 fn session_of(client: &Arc<Client>, nonce: &str) -> Session {

@@ -388,7 +388,7 @@ impl Client {
 
 /// How log lines name the user of a CONNECT.
 fn user_label(said: &Connect, who: &Who) -> Option<String> {
-    match (said.nkey.as_str(), said.user.as_str(), said.auth_token.is_empty()) {
+    match (said.nkey.as_str(), said.public_user(), said.auth_token.is_empty()) {
         // A client without credentials may be `no_auth_user`.
         ("", "", true) => match who {
             Who::User(name) => Some(format!("user:{name}")),
@@ -430,6 +430,8 @@ impl Owner for Client {
             ConnectionType::Websocket => "wid",
             ConnectionType::Mqtt => "mid",
             ConnectionType::MqttWs => "mid_ws",
+            ConnectionType::Leafnode => "lid",
+            ConnectionType::LeafnodeWs => "lid_ws",
             _ => "cid",
         };
         let from = match ctl.forwarded_for {

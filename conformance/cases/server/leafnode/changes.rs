@@ -4,6 +4,8 @@ use crate::Cx;
 use crate::cases::jwt::{Operator, Realm, Signer, User, now};
 use crate::cases::leafs::{hub, is_told, joined, leafs, node, passes, url};
 use crate::cases::peers::{leaf, leaf_port, route, route_to, settle};
+use crate::cases::server::accounts::enter;
+use crate::cases::sites::{next_json, subscribed, with_system};
 use crate::cases::traffic::{barrier, crossing, meshed};
 use crate::kit::tls::Authority;
 use crate::kit::{PATIENCE, Raw, Server, eventually, free_port};
@@ -17,6 +19,9 @@ crate::cases! {
     cluster another_nkey => ["TestConfigReloadRemoteLeafNodeNkeyChange"],
     cluster connections_outlive_reloads => ["TestConfigReloadLeafNodeWithTLS", "TestConfigReloadLeafNodeCompressionS2Auto"],
     better a_reload_without_the_user => "leaf-user-removed",
+    better a_reload_with_other_permissions => "leaf-user-removed",
+    better a_token_is_no_user_name => "secrets-in-traces",
+    wire a_user_that_new_claims_refuse => [],
     wire revoked_and_expired_users => [],
     cluster wildcards_over_allowed_subjects => ["test/leafnode_test.go::TestLeafNodeOperatorAndPermissions"],
     better denied_imports_and_exports => "deny-imports-one-way",
@@ -142,6 +147,54 @@ async fn a_reload_without_the_user(cx: Cx) {
         false => assert!(removed.read_to_close().await.contains("Authorization Violation")),
     }
     settle(&mut staying).await;
+}
+
+async fn a_reload_with_other_permissions(cx: Cx) {
+    let config = |denied| {
+        format!(
+            "leafnodes {{ listen: '127.0.0.1:-1' }}\naccounts {{ A {{ users: [
+                {{user: a, password: a, permissions: {{publish: {{deny: old}}}}}}
+                {{user: b, password: b, permissions: {{publish: {{deny: {denied}}}}}}}
+            ] }} }}"
+        )
+    };
+    let hub = cx.server(&config("old")).await;
+    let mut same = leaf(&hub, json!({"user": "a", "pass": "a"})).await;
+    let mut changed = leaf(&hub, json!({"user": "b", "pass": "b"})).await;
+    hub.reload(&config("new")).await;
+    match cx.on_upstream() {
+        true => settle(&mut changed).await,
+        false => assert!(!changed.read_to_close().await.contains("-ERR")),
+    }
+    settle(&mut same).await;
+}
+
+/// A leaf node sends the token of its URL in both fields.
+async fn a_token_is_no_user_name(cx: Cx) {
+    let config =
+        "trace: true, leafnodes { listen: '127.0.0.1:-1' }\n".to_owned() + &with_system("");
+    let hub = cx.server(&config).await;
+    hub.allow_errors("authentication error");
+    let mut events = subscribed(enter(&hub, "sys").await, &["$SYS.SERVER.*.CLIENT.AUTH.ERR"]).await;
+    let mut raw = Raw::tcp(([127, 0, 0, 1], leaf_port(&hub).await).into()).await;
+    raw.connect(json!({"user": "s3cr3t", "auth_token": "s3cr3t"})).await;
+    let event = next_json(&mut events).await.to_string();
+    assert!(hub.log_line("authentication error").await.contains(" - lid:"));
+    for shown in [event, hub.log()] {
+        assert_eq!(shown.contains("s3cr3t"), cx.on_upstream(), "{shown}");
+    }
+}
+
+async fn a_user_that_new_claims_refuse(cx: Cx) {
+    let realm = Realm::start(&cx, "leafnodes { listen: '127.0.0.1:-1' }").await;
+    realm.server.allow_errors("authentication error");
+    let account = realm.operator.account(json!({}));
+    realm.push(&account.jwt).await;
+    let user = account.user(json!({"nats": {"bearer_token": true}}));
+    let mut bearer = leaf_of_user(&realm.server, &user).await;
+    realm.update(&account, json!({"nats": {"limits": {"disallow_bearer": true}}})).await;
+    assert!(bearer.read_to_close().await.contains("Authorization Violation"));
+    realm.server.log_line("authentication error").await;
 }
 
 async fn leaf_of_user(hub: &Server, user: &User) -> Raw {
