@@ -194,6 +194,7 @@ async fn both_implementations_accept_each_others_staples(cx: Cx) {
 
 /// The listener is the other implementation, so that one of the two runs has upstream read the staple.
 async fn a_dialing_server_shows_its_latest_staple(cx: Cx) {
+    crate::exercises!("gap_areas", "14.4");
     let other = Cx::new(cx.target().other().unwrap());
     let ca = Authority::new(cx.dir(), "ca").await;
     ca.answer_so(|manner| manner.holds = Some(Duration::from_secs(4)));
@@ -210,6 +211,7 @@ async fn a_dialing_server_shows_its_latest_staple(cx: Cx) {
 }
 
 async fn a_remote_cluster_has_a_staple_of_its_own(cx: Cx) {
+    crate::exercises!("gap_areas", "14.4");
     let other = Cx::new(cx.target().other().unwrap());
     let ca = Authority::new(cx.dir(), "ca").await;
     let [usual, revoked, good] = [Word::Good, Word::Revoked, Word::Good].map(|w| issue(&ca, w));
@@ -229,6 +231,7 @@ async fn a_remote_cluster_has_a_staple_of_its_own(cx: Cx) {
 }
 
 async fn a_remote_cluster_borrows_the_listeners_certificate(cx: Cx) {
+    crate::exercises!("config_keys", "ocsp|mode");
     let other = Cx::new(cx.target().other().unwrap());
     let ca = Authority::new(cx.dir(), "ca").await;
     let usual = tls(&ca, Some(&issue(&ca, Word::Good)), "");
@@ -245,6 +248,7 @@ async fn a_remote_cluster_borrows_the_listeners_certificate(cx: Cx) {
 
 /// All of them save their response in the same file.
 async fn listeners_with_one_certificate_renew_together(cx: Cx) {
+    crate::exercises!("gap_areas", "14.4");
     let ca = Authority::new(cx.dir(), "ca").await;
     ca.answer_so(|manner| manner.holds = Some(Duration::from_secs(3)));
     let tls = tls(&ca, Some(&issue(&ca, Word::Good)), "");

@@ -223,6 +223,7 @@ async fn a_failed_stream_update(cx: Cx) {
 
 /// A replaced server whose configuration lacks an account must not look ready.
 async fn a_server_without_the_account(cx: Cx) {
+    crate::exercises!("http_fields", "/healthz|status");
     let account = "A { jetstream: enabled, users: [{user: a, password: a}] }";
     let accounts = format!("accounts {{ {SYS}\n{account}\nB {{ jetstream: enabled }} }}");
     let mut servers = cluster_with(&cx, 3, "max_file_store: 1GB", &accounts).await;
@@ -318,6 +319,7 @@ async fn a_replica_that_is_behind(cx: Cx) {
 
 /// A stream does not run until its archive has arrived, which may take long.
 async fn a_restore_is_no_fault(cx: Cx) {
+    crate::exercises!("http_fields", "/healthz|status");
     let servers = cluster(&cx, 2).await;
     let js = servers.js(0).await;
     placed(&js, "probe", 2, json!({})).await;

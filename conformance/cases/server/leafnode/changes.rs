@@ -186,6 +186,7 @@ async fn a_token_is_no_user_name(cx: Cx) {
 }
 
 async fn a_user_that_new_claims_refuse(cx: Cx) {
+    crate::exercises!("gap_areas", "12.2");
     let realm = Realm::start(&cx, "leafnodes { listen: '127.0.0.1:-1' }").await;
     realm.server.allow_errors("authentication error");
     let account = realm.operator.account(json!({}));
