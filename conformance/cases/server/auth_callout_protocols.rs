@@ -21,6 +21,7 @@ crate::cases! {
     better connection_types_hold => "callout-limits",
     better a_reload_asks_again => "reload-callout",
     better a_leaf_node_in_a_removed_account => "leaf-user-removed",
+    better a_leaf_node_that_bypasses_the_service => "leaf-user-removed",
     better the_request_is_not_traced => "secrets-in-traces",
 }
 
@@ -138,6 +139,14 @@ async fn a_leaf_node_in_a_removed_account(cx: Cx) {
     admit(&mut callout, &question, None).await;
     joined(&callout.server, 1).await;
     amend(&callout.server, ", A {}", "").await;
+    joined(&callout.server, cx.on_upstream().into()).await;
+}
+
+async fn a_leaf_node_that_bypasses_the_service(cx: Cx) {
+    let callout = configured(&cx, LEAFS).await;
+    let _leaf = leaf(&cx, &callout.server, "auth:pwd@", "").await;
+    joined(&callout.server, 1).await;
+    amend(&callout.server, "password: pwd", "password: other").await;
     joined(&callout.server, cx.on_upstream().into()).await;
 }
 

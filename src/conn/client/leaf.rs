@@ -4,12 +4,13 @@ use super::callout::{has_leaf_users, is_configured};
 use super::handshake::Opened;
 use super::session::Session;
 use super::{Client, Snapshot};
-use crate::auth::authenticator::{Identity, Refusal, UserLimits};
+use crate::auth::authenticator::{Identity, Refusal, UserLimits, Who};
 use crate::auth::permissions::Checker;
 use crate::auth::users::{ConnectionType, Permissions};
 use crate::base::Mono;
 use crate::base::secret::Secret;
 use crate::broker::{Account, CloseReason};
+use crate::conn::callout::decides;
 use crate::conn::peer::Connection;
 use crate::operator::{Member, Standing};
 use crate::wire::connect::Connect;
@@ -78,6 +79,18 @@ impl LeafLogin {
         by_jwt.is_some_and(|(operator, member)| operator.is_outdated(member))
     }
 
+    /// Whether an auth callout decides about this user.
+    fn is_from_callout(&self) -> bool {
+        let Some(callout) = self.client.ctx.callout.get() else { return false };
+        let who = self.client.ctl().who.clone();
+        match (callout.configured(), who) {
+            (Some((service, _)), Who::User(name) | Who::Nkey(name)) => {
+                decides(service, &name, None)
+            }
+            _ => true,
+        }
+    }
+
     /// Checks the user again after a reload, or after its account's claims changed. A leaf node
     /// learns its permissions only in the handshake, so it must connect again if they have changed.
     pub(in crate::conn) async fn review(&mut self) -> Result<(), CloseReason> {
@@ -111,7 +124,7 @@ impl LeafLogin {
             return Err(reason);
         }
         let options = ctx.settings.load().options.clone();
-        let stays = if ctx.callout.get().is_some() && !has_leaf_users(&options) {
+        let stays = if self.is_from_callout() && !has_leaf_users(&options) {
             // The callout service admits users that are not in the configuration.
             is_configured(&options, &self.account)
         } else {
