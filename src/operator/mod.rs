@@ -179,6 +179,8 @@ pub struct Operator {
     /// Restarts the timers of the resolver when a reload has replaced it.
     resolver_replaced: Notify,
     accounts: Mutex<BTreeMap<String, Arc<Known>>>,
+    /// Accounts that could not be loaded because their trusted JWT had expired.
+    lapsed: Mutex<BTreeSet<String>>,
     /// Serializes account updates.
     changing: tokio::sync::Mutex<()>,
     /// Wakes the expiry task, since an update may have added an earlier deadline.
@@ -213,6 +215,7 @@ impl Operator {
             resolver: ArcSwapOption::new(resolver.map(Arc::new)),
             resolver_replaced: Notify::new(),
             accounts: Mutex::new(Rank::AccountRegistry, BTreeMap::new()),
+            lapsed: Mutex::new(Rank::Leaf, BTreeSet::new()),
             changing: tokio::sync::Mutex::new(()),
             changed: Notify::new(),
             host: OnceLock::new(),
@@ -250,6 +253,14 @@ impl Operator {
     /// The account of that name, if it is loaded.
     pub fn known(&self, name: &str) -> Option<Arc<Known>> {
         self.accounts.lock().get(name).cloned()
+    }
+
+    /// Whether the account has expired, after it was loaded or before.
+    pub fn is_expired(&self, name: &str) -> bool {
+        match self.known(name) {
+            Some(known) => self.has_expired(&known),
+            None => self.lapsed.lock().contains(name),
+        }
     }
 
     /// The account of that name; its JWT is fetched if it is not known, or has expired.
@@ -305,9 +316,12 @@ impl Operator {
     /// Decodes the JWT of an account and checks whether it can be trusted now.
     fn verify(&self, name: &str, jwt: &str) -> Result<Claims<Account>, AccountError> {
         let claims = claims::decode::<Account>(jwt)?;
-        let trusted = self.trust.keys.contains(&claims.issuer);
+        let trusted = self.trust.keys.contains(&claims.issuer) && claims.subject == name;
+        if trusted && (1..=self.now_s()).contains(&claims.expires) {
+            self.lapsed.lock().insert(name.to_owned());
+        }
         let valid = !claims.validate(self.now_s()).void_now();
-        match trusted && valid && claims.subject == name {
+        match trusted && valid {
             true => Ok(claims),
             false => Err(AccountError::Validation),
         }

@@ -15,6 +15,7 @@ use std::time::Duration;
 crate::cases! {
     "server/jetstream_jwt_test.go",
     cluster only_members_fetch_an_account => ["TestJetStreamAccountResolverNoFetchIfNotMember"],
+    cluster an_expired_account_keeps_no_server_unready => [],
     cluster across_a_gateway => ["TestJetStreamJWTSysAccUpdateMixedMode", "server/norace_1_test.go::TestNoRaceFetchAccountDoesNotRegisterAccountTwice"],
 }
 
@@ -63,6 +64,28 @@ async fn only_members_fetch_an_account(cx: Cx) {
     placed(&js, "after", 3, json!({})).await;
     let asked = asked.lock().unwrap().concat();
     assert!(asked.contains(&account.key()) && !asked.contains(&stranger.key()), "{asked}");
+}
+
+/// The account expires while one of its stream's servers is down.
+async fn an_expired_account_keeps_no_server_unready(cx: Cx) {
+    crate::exercises!("http_fields", "/healthz|status");
+    let (operator, mut sites) = (Operator::new(), Sites::default());
+    let [system, mut account] = accounts(&operator);
+    let (url, _) = web(&[&system, &account], Duration::ZERO).await;
+    sites.site("C", 3, "", "", &resolving(&operator, &system, &url));
+    let mut servers = sites.launched(&cx).await;
+    servers.ready().await;
+    placed(&login_with(servers.server(0), &account).await, "S", 3, json!({})).await;
+    servers.healthy(2).await;
+    servers.stop(2).await;
+    account.jwt = operator.sign(&account, json!({"exp": now() - 5}));
+    let (later, asked) = web(&[&system, &account], Duration::ZERO).await;
+    servers.configure(2, &url, &later);
+    servers.start(2).await;
+    ["Account", "account"].into_iter().for_each(|text| servers.server(2).allow_errors(text));
+    servers.ready().await;
+    servers.healthy(2).await;
+    assert!(asked.lock().unwrap().contains(&account.key()));
 }
 
 async fn across_a_gateway(cx: Cx) {
