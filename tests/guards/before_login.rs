@@ -1,0 +1,1 @@
+//! A connection that has not logged in costs little, and cannot stop the server.

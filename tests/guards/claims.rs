@@ -1,0 +1,1 @@
+//! Every restriction in a JWT or an auth callout's response holds.

@@ -1,0 +1,1 @@
+//! Deliveries take bounded memory, and those that cause others take turns.

@@ -1,0 +1,1 @@
+//! A shortage of file descriptors fails single operations, and passes.

@@ -1,0 +1,1 @@
+//! No request keeps threads or queues from other accounts.

@@ -1,0 +1,1 @@
+//! The store belongs to one process and to its owner.

@@ -1,0 +1,1 @@
+//! No header or subject that a client wrote decides who asked.

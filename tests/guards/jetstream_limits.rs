@@ -1,0 +1,1 @@
+//! What an account makes JetStream hold or do counts against limits.

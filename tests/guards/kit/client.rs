@@ -1,0 +1,203 @@
+//! A blocking client that checks nothing that it sends.
+
+use super::PATIENCE;
+use serde_json::{Value, json};
+use std::collections::{HashMap, VecDeque};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+#[derive(Debug)]
+pub struct Message {
+    pub subject: String,
+    pub reply: String,
+    /// The whole header block; empty if there is none.
+    pub headers: String,
+    pub body: Vec<u8>,
+}
+
+impl Message {
+    #[track_caller]
+    pub fn json(&self) -> Value {
+        serde_json::from_slice(&self.body).unwrap_or_else(|_| panic!("no JSON: {self:?}"))
+    }
+}
+
+pub struct Client {
+    /// The texts of all `-ERR` so far.
+    pub errors: Vec<String>,
+    socket: BufReader<TcpStream>,
+    received: HashMap<u32, VecDeque<Message>>,
+    sids: u32,
+    pongs: u32,
+}
+
+impl Client {
+    /// Logs in with these fields in the `CONNECT`.
+    #[track_caller]
+    pub fn connect(port: u16, fields: &Value) -> Self {
+        Self::try_connect(port, fields).expect("the server admits the client")
+    }
+
+    /// Logs in, or returns the errors that the server sent before it closed the connection.
+    pub fn try_connect(port: u16, fields: &Value) -> Result<Self, Vec<String>> {
+        let mut connect =
+            json!({"verbose": false, "headers": true, "no_responders": true, "protocol": 1});
+        connect.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+        let mut client = Self::open(port);
+        client.send(format!("CONNECT {connect}\r\n"));
+        if client.ping() { Ok(client) } else { Err(client.errors) }
+    }
+
+    /// Connects to any port of a server, and sends nothing.
+    pub fn open(port: u16) -> Self {
+        let socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        socket.set_nodelay(true).unwrap();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_write_timeout(Some(PATIENCE)).unwrap();
+        let socket = BufReader::new(socket);
+        Self { errors: Vec::new(), socket, received: HashMap::new(), sids: 0, pongs: 0 }
+    }
+
+    /// Sends bytes. If the server has closed the connection, the next read shows that.
+    pub fn send(&mut self, bytes: impl AsRef<[u8]>) {
+        let _ = self.socket.get_mut().write_all(bytes.as_ref());
+    }
+
+    /// Returns the subscription's id.
+    pub fn subscribe(&mut self, subject: &str) -> u32 {
+        self.sids += 1;
+        self.send(format!("SUB {subject} {}\r\n", self.sids));
+        self.sids
+    }
+
+    /// Subscribes to a new subject. Returns it, and the subscription's id.
+    pub fn inbox(&mut self) -> (String, u32) {
+        static INBOXES: AtomicU32 = AtomicU32::new(0);
+        let inbox = format!("_INBOX.{}", INBOXES.fetch_add(1, Ordering::Relaxed));
+        let sid = self.subscribe(&inbox);
+        (inbox, sid)
+    }
+
+    /// `reply` may be empty. `headers` is empty, or the whole block from `NATS/1.0` on.
+    pub fn publish(&mut self, subject: &str, reply: &str, headers: &str, body: impl AsRef<[u8]>) {
+        let body = body.as_ref();
+        let line = match headers.len() {
+            0 => format!("PUB {subject} {reply} {}\r\n", body.len()),
+            len => format!("HPUB {subject} {reply} {len} {}\r\n{headers}", len + body.len()),
+        };
+        self.send([line.as_bytes(), body, b"\r\n"].concat());
+    }
+
+    /// The first answer.
+    #[track_caller]
+    pub fn request(&mut self, subject: &str, headers: &str, body: impl AsRef<[u8]>) -> Message {
+        let (inbox, sid) = self.inbox();
+        self.publish(subject, &inbox, headers, body);
+        let answer = self.next(sid);
+        self.send(format!("UNSUB {sid}\r\n"));
+        answer
+    }
+
+    /// The answer of `$JS.API.<path>`. A `body` of null sends none.
+    #[track_caller]
+    pub fn api(&mut self, path: &str, body: &Value) -> Value {
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        self.request(&format!("$JS.API.{path}"), "", body).json()
+    }
+
+    /// The answer of a request to the API that must succeed.
+    #[track_caller]
+    pub fn api_ok(&mut self, path: &str, body: &Value) -> Value {
+        let answer = self.api(path, body);
+        assert!(answer["error"].is_null(), "{path}: {answer}");
+        answer
+    }
+
+    /// Waits for the subscription's next message.
+    #[track_caller]
+    pub fn next(&mut self, sid: u32) -> Message {
+        loop {
+            if let Some(message) = self.received.entry(sid).or_default().pop_front() {
+                return message;
+            }
+            assert!(self.read(), "the server closed the connection: {:?}", self.errors);
+        }
+    }
+
+    /// The subscription's messages that arrive before the answer to a `PING`.
+    #[track_caller]
+    pub fn drain(&mut self, sid: u32) -> Vec<Message> {
+        self.flush();
+        self.received.remove(&sid).unwrap_or_default().into()
+    }
+
+    /// Waits until the server has handled all that was sent.
+    #[track_caller]
+    pub fn flush(&mut self) {
+        assert!(self.ping(), "the server closed the connection: {:?}", self.errors);
+    }
+
+    /// Whether the server answers a `PING` instead of closing the connection.
+    #[track_caller]
+    pub fn ping(&mut self) -> bool {
+        let before = self.pongs;
+        self.send("PING\r\n");
+        while self.pongs == before && self.read() {}
+        self.pongs > before
+    }
+
+    /// Reads until the server closes the connection.
+    #[track_caller]
+    pub fn expect_closed(&mut self) {
+        while self.read() {}
+    }
+
+    /// Reads one operation; false once the connection is closed.
+    #[track_caller]
+    fn read(&mut self) -> bool {
+        let mut line = Vec::new();
+        match self.socket.read_until(b'\n', &mut line) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => panic!("the server is silent"),
+            Ok(0) | Err(_) => return false,
+            Ok(_) => {}
+        }
+        let line = String::from_utf8_lossy(&line);
+        match line.split_ascii_whitespace().collect::<Vec<_>>()[..] {
+            ["MSG", subject, sid, ref reply @ .., size] => {
+                return self.message(subject, sid, reply, "0", size);
+            }
+            ["HMSG", subject, sid, ref reply @ .., headers, size] => {
+                return self.message(subject, sid, reply, headers, size);
+            }
+            ["PING"] => self.send("PONG\r\n"),
+            ["PONG"] => self.pongs += 1,
+            ["-ERR", ref words @ ..] => self.errors.push(words.join(" ")),
+            _ => {}
+        }
+        true
+    }
+
+    fn message(
+        &mut self,
+        subject: &str,
+        sid: &str,
+        reply: &[&str],
+        headers: &str,
+        size: &str,
+    ) -> bool {
+        assert!(reply.len() <= 1, "a message to {subject} has the arguments {reply:?}");
+        let (headers, size): (usize, usize) = (headers.parse().unwrap(), size.parse().unwrap());
+        let mut payload = vec![0; size + 2];
+        if self.socket.read_exact(&mut payload).is_err() {
+            return false;
+        }
+        self.received.entry(sid.parse().unwrap()).or_default().push_back(Message {
+            subject: subject.to_owned(),
+            reply: reply.concat(),
+            headers: String::from_utf8_lossy(&payload[..headers]).into_owned(),
+            body: payload[headers..size].to_vec(),
+        });
+        true
+    }
+}

@@ -1,0 +1,42 @@
+//! Server processes on loopback, and a blocking client that can send any bytes.
+
+#![allow(dead_code)]
+
+mod client;
+mod server;
+
+pub use client::Client;
+pub use server::{Server, cluster, free_port};
+
+use std::time::{Duration, Instant};
+
+/// How long a test waits for something that must happen.
+pub const PATIENCE: Duration = Duration::from_secs(30);
+
+/// JetStream in the server's own directory.
+pub const JETSTREAM: &str = "jetstream { store_dir: \"<store>\" }\n";
+
+/// The accounts A, B, C and SYS. Each has one user, whose name and password are the account's name
+/// in lower case.
+pub const ACCOUNTS: &str = "
+accounts {
+    A { jetstream: on, users: [{user: a, password: a}] }
+    B { jetstream: on, users: [{user: b, password: b}] }
+    C { jetstream: on, users: [{user: c, password: c}] }
+    SYS { users: [{user: sys, password: sys}] }
+}
+system_account: SYS
+";
+
+/// Polls until `check` has a result.
+#[track_caller]
+pub fn eventually<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
+    let end = Instant::now() + PATIENCE;
+    loop {
+        if let Some(result) = check() {
+            return result;
+        }
+        assert!(Instant::now() < end, "waited in vain until {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}

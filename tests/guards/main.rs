@@ -1,0 +1,30 @@
+//! What docs/security.md guarantees, shown on server processes: one module for each guarantee.
+//!
+//! `GUARDS_BINARY` names another build of this server, for example to see a test fail without its fix.
+
+// The tests stand outside the server: they drive processes, files and sockets of their own.
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
+
+mod kit;
+
+mod before_login;
+
+mod claims;
+
+mod deliveries;
+
+mod descriptors;
+
+mod fairness;
+
+mod files;
+
+mod identity;
+
+mod jetstream_limits;
+
+mod mqtt;
+
+mod permissions;
+
+mod protocol_text;

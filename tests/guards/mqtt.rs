@@ -1,0 +1,1 @@
+//! MQTT clients are bound by the same permissions and limits as others.

@@ -1,0 +1,1 @@
+//! Permissions hold for the subject that a message ends up at.
