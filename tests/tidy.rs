@@ -104,6 +104,20 @@ fn only_tls_names_rustls() {
 }
 
 #[test]
+fn one_module_writes_the_lines_of_messages_and_interest() {
+    let verbs = ["MSG", "HMSG", "RMSG", "LMSG", "RS+", "RS-", "LS+", "LS-", "A+", "A-"];
+    let openings = verbs.map(|verb| format!("\"{verb} "));
+    let concerned = |name: &str| !name.starts_with("src/wire/") && !name.ends_with("tests.rs");
+    no_line_has(&["src"], &openings.each_ref().map(String::as_str), concerned);
+}
+
+#[test]
+fn only_the_broker_vouches_for_arguments_of_lines() {
+    let vouches = ["src/wire/line.rs", "src/broker/format.rs", "src/broker/sub.rs"];
+    no_line_has(&["src"], &["checked_before("], |name| !vouches.contains(&name));
+}
+
+#[test]
 fn ignored_tests_say_why() {
     no_line_has(&ALL, &[concat!("#[", "ignore]")], |_| true);
 }

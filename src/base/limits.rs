@@ -13,12 +13,17 @@ pub const DEFAULT_PORT: u16 = 4222;
 pub const DEFAULT_HOST: &str = "0.0.0.0";
 /// Longest protocol line without payload, bytes.
 pub const MAX_CONTROL_LINE: usize = 4096;
+/// Lines between servers may be this many times as long as `max_control_line`.
+pub const PEER_LINE_FACTOR: usize = 16;
 /// Longest message payload with its headers, bytes.
 pub const MAX_PAYLOAD: usize = 1024 * 1024;
 /// The server warns about a `max_payload` above this, bytes.
 pub const MAX_PAYLOAD_WARN: usize = 8 * 1024 * 1024;
 /// Largest amount of unwritten output per connection, bytes.
 pub const MAX_PENDING: usize = 64 * 1024 * 1024;
+/// Another server may have this many times `max_pending` unwritten, and at least as many times
+/// [`MAX_PENDING`]. Beyond that a leaf connection is closed; for a route or gateway, publishers wait.
+pub const PEER_PENDING_FACTOR: usize = 4;
 /// Default limit on connections.
 pub const MAX_CONNECTIONS: usize = 64 * 1024;
 /// Interval between server PINGs.
@@ -40,6 +45,8 @@ pub const LAME_DUCK_GRACE: Duration = Duration::from_secs(10);
 
 /// Maximum bytes that a peer server may send in one piece before it has identified itself.
 pub const GREETING_MAX: usize = 1024 * 1024;
+/// Longest name of a leaf node's or hub's cluster, bytes. Each of its subscriptions holds a copy.
+pub const CLUSTER_NAME_MAX: usize = 512;
 /// Largest route pool size that a peer may request.
 pub const ROUTE_POOL_MAX: usize = 1000;
 
@@ -54,6 +61,23 @@ pub const READ_WINDOW_LARGE: usize = 128 * 1024;
 /// How long a connection may process its input before it yields to others. Yielding more often
 /// wakes other threads for nothing and does not shorten the neighbours' latency.
 pub const TURN_TIME: Duration = Duration::from_millis(1);
+/// A connection whose read takes this long yields in the middle of it, and the deliveries that its
+/// messages cause continue in a task.
+pub const LONG_TURN_TIME: Duration = Duration::from_millis(10);
+/// A client or leaf node is not read while this many tasks continue deliveries that it caused.
+pub const POSTPONED_MAX: u32 = 16;
+/// A message causes others (by imports and republishing) at most this many times in a row.
+pub const CHAIN_MAX: usize = 256;
+/// From this depth of such a chain on, each step has at most [`CHAIN_DEEP_MESSAGES`].
+pub const CHAIN_DEEP: usize = 8;
+/// More messages than one batch of a connection holds.
+pub const CHAIN_DEEP_MESSAGES: usize = 32 * 1024;
+/// Most messages that the server publishes in answer to one batch.
+pub const POSTS_MAX: usize = 256 * 1024;
+/// The server publishes no further message in answer to one batch once they have this many bytes.
+pub const POSTED_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// One server's report of a traced message takes no more events once they have this many bytes.
+pub const TRACE_REPORT_MAX: usize = 4 * 1024 * 1024;
 /// Reads that a connection may process before it yields to others, however short they are.
 pub const BATCHES_PER_TURN: usize = 16;
 /// A batch delivers after this many bytes of messages, so that its output stays in the processor's
@@ -62,9 +86,14 @@ pub const INPUT_PER_FLUSH: usize = 128 * 1024;
 /// A batch with this many pending deliveries takes no more messages. It delivers first and, if that
 /// took a whole turn, yields before it looks at the rest of the input.
 pub const DELIVERIES_PER_FLUSH: usize = 256 * 1024;
-/// A batch takes at least this many messages before it delivers early, so that each write to one of
-/// very many connections carries enough.
+/// A batch takes at least this many deliveries for each connection before it delivers early, so that
+/// each write to one of very many connections carries enough.
 pub const MESSAGES_PER_FLUSH: usize = 256;
+/// A batch writes a connection's output whenever it has this many bytes, so that `max_pending` stops
+/// a large fan-out before it is formatted.
+pub const OUTPUT_PER_WRITE: usize = 1024 * 1024;
+/// Longest subject, with the queue groups that another server names, that a match cache keeps.
+pub const CACHED_SUBJECT_MAX: usize = 1024;
 /// Most subscriptions in all match results of one thread's cache.
 pub const CACHED_SUBSCRIPTIONS: usize = 256 * 1024;
 /// A payload with at least this many bytes still to arrive is read on its own, up to its end.

@@ -41,6 +41,8 @@ pub struct Account {
     keeper: ArcSwapOption<Weak<dyn Keeper>>,
     pub(super) return_paths: Arc<ReturnPaths>,
     trace: ArcSwapOption<AccountTrace>,
+    /// Held by the task whose turn it is to continue long deliveries in this account.
+    pub(super) turns: tokio::sync::Mutex<()>,
 }
 
 /// Stores messages that enter an account through a service export. Their publishers belong to
@@ -191,6 +193,7 @@ impl Account {
             keeper: ArcSwapOption::empty(),
             return_paths: Arc::default(),
             trace: ArcSwapOption::empty(),
+            turns: tokio::sync::Mutex::new(()),
         }
     }
 

@@ -8,7 +8,7 @@
 mod posted;
 
 use super::account::Account;
-use super::cache::{Cache, Scope, drawn};
+use super::cache::{Cache, Scope};
 use super::delivery::{CONTROL, Delivery, MEMBER, Note, OWN_SUBJECT};
 use super::endpoint::{Endpoint, flag};
 use super::format::{HAS_HEADERS, IN_SIDE, Message, Output, Source};
@@ -22,10 +22,11 @@ use super::sub::Subscription;
 use super::sublist::Change;
 use super::trace::Trace;
 use crate::base::limits::{
-    DELIVERIES_PER_FLUSH, INPUT_PER_FLUSH, MESSAGES_PER_FLUSH, READ_SCRATCH,
+    DELIVERIES_PER_FLUSH, INPUT_PER_FLUSH, LONG_TURN_TIME, MESSAGES_PER_FLUSH, OUTPUT_PER_WRITE,
+    READ_SCRATCH,
 };
 use crate::base::{Mono, Rng, text};
-use crate::wire::parser::parse_size;
+use crate::wire::line::{Arg, Unfit};
 use hashbrown::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -46,15 +47,15 @@ pub struct Publication<'a> {
     pub payload: &'a [u8],
     /// Offset of the subject in the input.
     pub at: usize,
-    /// Whether the input from `subject` to the final CRLF has exactly the form that a `MSG` needs.
+    /// Whether the input from `subject` to the final CRLF has exactly the form that a `MSG` needs,
+    /// without white space in the subjects. The batch checks and rebuilds other messages.
     pub canonical: bool,
 }
 
 impl Publication<'_> {
-    /// Headers and body.
-    pub(super) fn split(&self) -> (&[u8], &[u8]) {
-        let headers = parse_size(self.header_size).unwrap_or(0);
-        self.payload.split_at(headers.min(self.payload.len()))
+    /// Checks that the subjects can be arguments of a line.
+    fn check(&self) -> Result<(), Unfit> {
+        Arg::new(self.subject).and(Arg::optional(self.reply)).map(drop)
     }
 }
 
@@ -66,6 +67,8 @@ const SPARE_NOTES: usize = 256 * 1024;
 pub(super) struct Touched {
     pub endpoint: Arc<Endpoint>,
     pub notes: Vec<Note>,
+    /// The position in a trace that another server gets with a traced message.
+    pub hop: Option<Box<str>>,
 }
 
 /// A subscription that reached its maximum of deliveries.
@@ -123,6 +126,10 @@ pub struct Batch {
     spare_notes: usize,
     /// Deliveries that the messages so far will cause.
     deliveries: usize,
+    /// Most connections that one of them goes to.
+    widest: usize,
+    /// The read has taken so long, or caused so many answers, that it should be delivered.
+    overdue: bool,
     /// A subscriber so far behind that the publisher should wait for it briefly.
     behind: Option<Arc<Endpoint>>,
     /// Reformatted copies of messages whose input did not have the form of a `MSG`.
@@ -176,6 +183,8 @@ impl Batch {
             spare: Vec::new(),
             spare_notes: 0,
             deliveries: 0,
+            widest: 0,
+            overdue: false,
             behind: None,
             side: Vec::new(),
             control: Vec::new(),
@@ -273,19 +282,24 @@ impl Batch {
         (self.to_len > 0).then(|| &self.side[..self.to_len as usize])
     }
 
-    /// Adds a changed copy of a traced message, behind its deliver subject; returns its index.
-    pub(super) fn add_traced_copy(&mut self, publication: &Publication<'_>) -> u32 {
-        self.side.extend_from_within(..self.to_len as usize);
-        let message = self.message(publication);
-        self.messages.push(message);
-        self.messages.len() as u32 - 1
-    }
-
     /// Finds a message's targets. A weighted mapping picks a destination per message.
     #[inline]
     fn look_up(&mut self, by: &Publisher<'_>, key: &[u8]) -> Rc<Matched> {
         let result = self.cache.lookup(&by.scope, key);
-        if result.draw { Rc::new(drawn(&by.scope, key, &mut self.rng)) } else { result }
+        let result = match result.draw {
+            true => self.cache.draw(&by.scope, key, &mut self.rng),
+            false => result,
+        };
+        if let Some(effort) = self.cache.take_effort() {
+            // The batch holds each new result until it is delivered.
+            self.deliveries += effort;
+            self.check_time(by);
+        }
+        result
+    }
+
+    fn check_time(&mut self, by: &Publisher<'_>) {
+        self.overdue = by.hub.env.clock().now() >= by.now.after(LONG_TURN_TIME);
     }
 
     /// Like [`Batch::forward`], but delivers a traced message at once and alone. `publication` must
@@ -358,10 +372,17 @@ impl Batch {
         self.messages.is_empty()
     }
 
-    /// Whether the batch should deliver before it takes more messages.
+    /// Whether the batch should deliver before it takes more operations. The reader should then
+    /// yield if its turn is over.
     #[inline]
     pub fn is_full(&self) -> bool {
-        self.deliveries >= DELIVERIES_PER_FLUSH && self.messages.len() >= MESSAGES_PER_FLUSH
+        self.overdue || self.has_many_deliveries()
+    }
+
+    #[inline]
+    fn has_many_deliveries(&self) -> bool {
+        self.deliveries >= DELIVERIES_PER_FLUSH
+            && self.deliveries >= self.widest * MESSAGES_PER_FLUSH
     }
 
     /// Takes the subscriber that fell so far behind that the publisher should wait for it briefly.
@@ -392,6 +413,11 @@ impl Batch {
 
     #[inline]
     fn add(&mut self, by: &Publisher<'_>, publication: &Publication<'_>, result: Rc<Matched>) {
+        if !publication.canonical
+            && let Err(why) = publication.check()
+        {
+            return by.hub.warn_dropped(&by.scope.account.name, why.into());
+        }
         let index = self.messages.len() as u32;
         self.deliveries += result.deliveries();
         let same = self.run.is_some()
@@ -403,6 +429,7 @@ impl Batch {
             if !result.groups.is_empty() {
                 self.run_subject.extend_from_slice(publication.subject);
             }
+            self.widest = self.widest.max(result.targets.len());
             self.results.push(result);
             self.sent_to.push(self.to_len);
             let result = self.results.len() as u32 - 1;
@@ -413,7 +440,7 @@ impl Batch {
         self.messages.push(message);
     }
 
-    pub(super) fn message(&mut self, publication: &Publication<'_>) -> Message {
+    fn message(&mut self, publication: &Publication<'_>) -> Message {
         let headers = if publication.header_size.is_empty() { 0 } else { HAS_HEADERS };
         let (subject, size) = (publication.subject, publication.payload.len());
         let rest = |p: &Publication<'_>| {
@@ -454,6 +481,7 @@ impl Batch {
         self.end_run();
         let first = self.control.len() as u32;
         self.control.extend_from_slice(bytes);
+        self.overdue |= self.control.len() >= OUTPUT_PER_WRITE;
         let note = Note { first, count: bytes.len() as u32, result: CONTROL, target: 0 };
         let at = self.touch(me);
         self.touched[at as usize].notes.push(note);
@@ -535,7 +563,7 @@ impl Batch {
         if at == next {
             let notes = self.spare.pop().unwrap_or_default();
             self.spare_notes -= notes.capacity();
-            self.touched.push(Touched { endpoint: endpoint.clone(), notes });
+            self.touched.push(Touched { endpoint: endpoint.clone(), notes, hop: None });
         }
         at
     }
@@ -553,7 +581,8 @@ impl Batch {
     #[inline]
     pub(super) fn deliver_answers(&mut self, by: &Publisher<'_>) {
         if let Some(poster) = self.poster.take() {
-            self.deliver_posts(by.hub, &poster, by.now);
+            self.deliver_posts(by.hub, &poster, by.endpoint, by.now);
+            self.check_time(by);
         }
     }
 
@@ -580,7 +609,10 @@ impl Batch {
         }
         for target in &mut touched {
             let (msgs, bytes, sent) = self.write_to(by, input, target);
-            if sent == Sent::Stalled && target.endpoint.id != by.endpoint.id {
+            if sent == Sent::Stalled
+                && target.endpoint.id != by.endpoint.id
+                && !self.behind.as_ref().is_some_and(|other| other.is_congested())
+            {
                 self.behind = Some(target.endpoint.clone());
             }
             if sent != Sent::Closed {
@@ -606,6 +638,11 @@ impl Batch {
         }
         self.round.end();
         self.account(by, out_msgs, out_bytes);
+        self.overdue = false;
+        // Some operations deliver at once, so the number of deliveries does not end their turn.
+        if self.deliveries >= MESSAGES_PER_FLUSH {
+            self.check_time(by);
+        }
         self.reset(by.scope.account, touched);
         reached
     }
@@ -647,7 +684,7 @@ impl Batch {
             }
         }
         self.touched = touched;
-        self.deliveries = 0;
+        (self.deliveries, self.widest) = (0, 0);
         self.origin.clear();
         self.by_endpoint.clear();
         for result in self.results.drain(..) {
@@ -682,8 +719,10 @@ impl Batch {
             endpoint: &target.endpoint,
             flags: target.endpoint.flags(),
             ended: &mut self.ended,
+            hop: target.hop.as_deref(),
             msgs: 0,
             bytes: 0,
+            sent: Sent::Ok,
         };
         if let Some(service) = target.endpoint.service() {
             let Some(service) = service.upgrade() else { return (0, 0, Sent::Closed) };
@@ -699,28 +738,19 @@ impl Batch {
         self.out.clear();
         if target.endpoint.kind.is_server() {
             delivery.send_to_server(&mut self.out, &target.notes, &self.control);
-            return Self::written(&self.out, &delivery, &source);
-        }
-        let skips_messages = target.endpoint.skips_messages();
-        for note in &target.notes {
-            if note.result == CONTROL {
-                let range = note.first as usize..(note.first + note.count) as usize;
-                self.out.raw(&self.control[range]);
-            } else if !skips_messages {
-                delivery.run(&mut self.out, note);
+        } else {
+            let skips_messages = target.endpoint.skips_messages();
+            for note in &target.notes {
+                if note.result == CONTROL {
+                    let range = note.first as usize..(note.first + note.count) as usize;
+                    self.out.raw(&self.control[range]);
+                } else if !skips_messages && delivery.make_room(&mut self.out) {
+                    delivery.run(&mut self.out, note);
+                }
             }
         }
-        Self::written(&self.out, &delivery, &source)
-    }
-
-    /// Writes the formatted output of one target; returns what [`Batch::write_to`] does.
-    fn written(out: &Output, delivery: &Delivery<'_>, source: &Source<'_>) -> (u64, u64, Sent) {
-        let endpoint = delivery.endpoint;
-        let sent = match out.len {
-            0 => Sent::Ok,
-            len => endpoint.out.send(endpoint, &out.parts(source), len),
-        };
-        (delivery.msgs, delivery.bytes, sent)
+        delivery.write(&mut self.out);
+        (delivery.msgs, delivery.bytes, delivery.sent)
     }
 }
 

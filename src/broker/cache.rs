@@ -13,7 +13,8 @@ use super::links::{ExportId, Importer};
 use super::matched::{Builder, Matched, Verdict};
 use crate::auth::permissions::Checker;
 use crate::base::Rng;
-use crate::base::limits::{CACHED_SUBSCRIPTIONS, MATCH_CACHE_SLOTS};
+use crate::base::limits::{CACHED_SUBJECT_MAX, CACHED_SUBSCRIPTIONS, MATCH_CACHE_SLOTS};
+use crate::wire::line::Arg;
 use crate::wire::subject;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
@@ -58,6 +59,8 @@ impl Scope<'_> {
 const SWEEP: usize = 256;
 /// Results that hold more subscriptions than this are not kept outside the slots.
 const ROOM_MAX: usize = 64;
+/// What matching a subject costs besides its subscriptions, counted in deliveries.
+const MATCH_EFFORT: usize = 16;
 
 /// Match results of one worker thread for one server.
 #[derive(Debug)]
@@ -73,6 +76,8 @@ pub(super) struct Cache {
     /// Unused results, to be filled again without allocating.
     pool: Vec<Rc<Matched>>,
     family: Family,
+    /// See [`Cache::take_effort`].
+    effort: usize,
     pub lookups: u64,
     pub hits: u64,
 }
@@ -109,6 +114,7 @@ impl Cache {
             hand: 0,
             pool: Vec::new(),
             family: Family::default(),
+            effort: 0,
             lookups: 0,
             hits: 0,
         }
@@ -135,7 +141,7 @@ impl Cache {
 
     #[cold]
     fn miss(&mut self, scope: &Scope<'_>, hash: u64, subject: &[u8]) -> Rc<Matched> {
-        let repeats = self.admit(hash);
+        let repeats = self.admit(hash) && subject.len() <= CACHED_SUBJECT_MAX;
         if !repeats
             && let Some(result) = self.family.get(scope, subject)
             && verdict(scope, subject) == result.verdict
@@ -153,6 +159,7 @@ impl Cache {
         let mut result = self.pool.pop().unwrap_or_default();
         let matched = Rc::get_mut(&mut result).expect("the pool has unused results only");
         fill(scope, subject, matched);
+        self.effort += MATCH_EFFORT + matched.memory();
         if repeats || scope.uncached || matched.memory() > ROOM_MAX {
             matched.free_tail = 0;
         }
@@ -173,6 +180,24 @@ impl Cache {
             self.slots[at] = Some(Box::new(slot));
         }
         result
+    }
+
+    /// The targets of one message whose destination a mapping picks; `key` is as for
+    /// [`Cache::lookup`].
+    pub(super) fn draw(&mut self, scope: &Scope<'_>, key: &[u8], rng: &mut Rng) -> Rc<Matched> {
+        let ((subject, queues), mut matched) = (split_key(scope, key), Matched::default());
+        match scope.account.mappings().and_then(|mappings| mappings.select(subject, rng)) {
+            None => fill_for(scope, subject, queues, &mut matched),
+            Some(to) => fill_mapped(scope, &to, queues, &mut matched),
+        }
+        self.effort += MATCH_EFFORT + matched.memory();
+        Rc::new(matched)
+    }
+
+    /// Takes what matching has cost, counted in deliveries, once that is worth a look at the clock.
+    #[inline]
+    pub(super) fn take_effort(&mut self) -> Option<usize> {
+        (self.effort >= 16 * MATCH_EFFORT).then(|| std::mem::take(&mut self.effort))
     }
 
     /// Evicts slot `at`, and others in turn until `more` subscriptions fit. A result larger than
@@ -250,19 +275,14 @@ fn fill(scope: &Scope<'_>, key: &[u8], matched: &mut Matched) {
     }
 }
 
-/// The targets of one message whose destination a mapping picks; `key` is as for [`Cache::lookup`].
-pub(super) fn drawn(scope: &Scope<'_>, key: &[u8], rng: &mut Rng) -> Matched {
-    let ((subject, queues), mut matched) = (split_key(scope, key), Matched::default());
-    match scope.account.mappings().and_then(|mappings| mappings.select(subject, rng)) {
-        None => fill_for(scope, subject, queues, &mut matched),
-        Some(to) => fill_mapped(scope, &to, queues, &mut matched),
-    }
-    matched
-}
-
 /// Fills in the targets of the mapped subject `to`. An empty queue list from another server is
 /// ignored, because it refers to the unmapped subject.
 fn fill_mapped(scope: &Scope<'_>, to: &[u8], queues: Option<&[u8]>, matched: &mut Matched) {
+    // A transform can make a subject that no line can carry. Nobody gets such a message.
+    if Arg::new(to).is_err() {
+        matched.verdict = verdict(scope, to);
+        return;
+    }
     matched.deliver_as = Some(to.into());
     fill_for(scope, to, queues.filter(|queues| !queues.is_empty()), matched);
 }
@@ -285,6 +305,7 @@ pub(super) fn fill_for(
         free_tail = 0;
         for Importer { account, subjects } in importers.iter() {
             if let (Some(as_subject), Some(importer)) = (subjects.seen(subject), account.upgrade())
+                && Arg::new(&as_subject).is_ok()
             {
                 builder.import(account, &as_subject, subjects);
                 importer.sublist.collect(&as_subject, &mut builder);

@@ -2,14 +2,17 @@
 
 use super::batch::{Ended, Publisher};
 use super::endpoint::{Endpoint, flag};
-use super::format::{Message, Output, Source, split};
-use super::kind::Kind;
+use super::format::{Message, Output, Source};
 use super::links::{remote_latency, request_info};
 use super::matched::{Matched, Target};
+use super::outbound::Sent;
 use super::return_path::{ReturnPath, SERVICES};
 use super::routed::Address;
 use super::service::Arrival;
 use super::sub::Subscription;
+use super::trace::HOP;
+use crate::base::limits::OUTPUT_PER_WRITE;
+use crate::wire::headers;
 use crate::wire::parser::parse_size;
 use crate::wire::subject::is_gateway_reply;
 use smallvec::SmallVec;
@@ -78,11 +81,32 @@ pub(super) struct Delivery<'a> {
     pub endpoint: &'a Arc<Endpoint>,
     pub flags: u32,
     pub ended: &'a mut Vec<Ended>,
+    /// See [`super::batch::Touched`].
+    pub hop: Option<&'a str>,
     pub msgs: u64,
     pub bytes: u64,
+    /// The outcome of the last write.
+    pub sent: Sent,
 }
 
 impl<'a> Delivery<'a> {
+    /// Writes the output so far, and empties it.
+    pub(super) fn write(&mut self, out: &mut Output) {
+        if out.len > 0 {
+            self.sent = self.endpoint.out.send(self.endpoint, &out.parts(&self.source), out.len);
+            out.clear();
+        }
+    }
+
+    /// Writes the output if it is large. Returns whether the target takes more.
+    #[inline]
+    pub(super) fn make_room(&mut self, out: &mut Output) -> bool {
+        if out.len >= OUTPUT_PER_WRITE {
+            self.write(out);
+        }
+        self.sent != Sent::Closed
+    }
+
     /// Formats the target's messages of one run.
     pub(super) fn run(&mut self, out: &mut Output, note: &Note) {
         let result = &self.results[note.result as usize];
@@ -101,8 +125,13 @@ impl<'a> Delivery<'a> {
         }
         let deliver_as = note.delivers_as(result, target);
         let messages = &self.messages[note.first as usize..(note.first + note.count) as usize];
+        // A long subject or id in each line can make the output much larger than the input.
+        let is_small = |sub: &Subscription| {
+            let added = sub.sid().len() + deliver_as.map_or(0, <[u8]>::len);
+            messages.len() * added <= OUTPUT_PER_WRITE
+        };
         match &target.subs[..] {
-            [sub] if self.flags & flag::SPECIAL == 0 => {
+            [sub] if self.flags & flag::SPECIAL == 0 && is_small(sub) => {
                 let allowed = self.admit(sub, target, messages.len() as u64) as usize;
                 if let [first, others @ ..] = &messages[..allowed] {
                     let from = out.bytes.len();
@@ -117,6 +146,9 @@ impl<'a> Delivery<'a> {
             subs => {
                 for message in messages {
                     for sub in subs {
+                        if !self.make_room(out) {
+                            return;
+                        }
                         if self.careful(message, deliver_as, sub) && self.admit(sub, target, 1) == 1
                         {
                             let from = out.bytes.len();
@@ -183,7 +215,15 @@ impl<'a> Delivery<'a> {
         let result = &self.results[note.result as usize];
         let (target, _) = note.target_of(result);
         let deliver_as = note.delivers_as(result, target);
+        let (hub, account) = (self.by.hub, &self.by.scope.account.name);
+        let link = match self.endpoint.link(account, self.by.origin) {
+            Ok(link) => link,
+            Err(why) => return hub.warn_dropped(account, why.into()),
+        };
         for message in &self.messages[note.first as usize..][..note.count as usize] {
+            if !self.make_room(out) {
+                return;
+            }
             // A consumer's delivery is addressed to its deliver subject, not its stored one.
             let to = match self.sent_to[note.result as usize] {
                 0 => deliver_as,
@@ -200,11 +240,17 @@ impl<'a> Delivery<'a> {
             }
             let own = self.sent_to[note.result as usize] != 0;
             let path = self.return_path(message);
-            let renamed = self.renamed_requester(message);
-            let headers = renamed.as_deref();
-            let address = Address { to, own, queues, origin: self.by.origin, path, headers };
-            let account = self.by.scope.account.name.as_bytes();
-            out.send_to_server(&self.source, message, self.endpoint, account, &address);
+            let mut changed = self.renamed_requester(message);
+            if let Some(hop) = self.hop {
+                let block = changed.get_or_insert_with(|| self.source.parts(message).1.to_vec());
+                headers::replace(block, HOP, hop.as_bytes());
+            }
+            let address = Address { to, own, queues, path, headers: changed.as_deref() };
+            let headers = self.flags & flag::HEADERS != 0;
+            if let Err(why) = out.send_to_server(&self.source, message, &link, headers, &address) {
+                hub.warn_dropped(account, why);
+                continue;
+            }
             if self.flags & flag::TRACK_REPLIES != 0 {
                 self.after(message, &[]);
             }
@@ -216,7 +262,7 @@ impl<'a> Delivery<'a> {
     /// Other headers for a request over a leaf connection; see [`request_info::renamed`].
     #[inline]
     fn renamed_requester(&self, message: &Message) -> Option<Vec<u8>> {
-        if !message.has_headers() || !matches!(self.endpoint.kind, Kind::Leaf | Kind::Hub) {
+        if !message.has_headers() || !self.endpoint.kind.is_leaf_link() {
             return None;
         }
         let (reply, size) = self.source.reply_and_header_size(message);
@@ -299,6 +345,9 @@ impl<'a> Delivery<'a> {
                 self.note_path(target, self.endpoint.id, reply, path);
             }
             for sub in &target.subs {
+                if !self.make_room(out) {
+                    return;
+                }
                 let gets_it = picked
                     || self.careful(message, deliver_as, sub) && self.admit(sub, target, 1) == 1;
                 if !gets_it {
@@ -377,7 +426,7 @@ impl<'a> Delivery<'a> {
         // All have the same subject, so each begins as the first did, except for the H of HMSG.
         let from = from + usize::from(first.has_headers());
         let subject_len = deliver_as.map_or(first.subject_len as usize, <[u8]>::len);
-        let opening = from..from + "MSG ".len() + subject_len + 1 + sub.sid().len() + 1;
+        let opening = from..from + "MSG".len() + 1 + subject_len + 1 + sub.sid().len() + 1;
         out.repeat(&self.source, opening, others);
     }
 
@@ -403,11 +452,8 @@ impl<'a> Delivery<'a> {
             && let Some(owner) = self.endpoint.owner()
         {
             let line = written.split(|b| *b == b'\r').next().unwrap_or_default();
-            let (args, payload) = self.source.args_and_payload(message);
-            let header_len = match &split(args)[..] {
-                [.., header, _] if message.has_headers() => parse_size(header).unwrap_or(0),
-                _ => 0,
-            };
+            let payload = self.source.args_and_payload(message).1;
+            let header_len = self.source.parts(message).1.len();
             let stripped = self.flags & flag::HEADERS == 0;
             let (payload, header_len) = match payload.get(header_len..) {
                 Some(rest) if stripped => (rest, 0),

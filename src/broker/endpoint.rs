@@ -9,6 +9,7 @@ use super::service::Service;
 use super::sub::Subscription;
 use crate::auth::permissions::Checker;
 use crate::auth::responses::ReplyTracker;
+use crate::base::limits::POSTPONED_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Mono, net::Stream};
 use crate::model::ClientInfo;
@@ -132,6 +133,8 @@ pub struct Endpoint {
     /// Round trip time to the peer server, in microseconds.
     distance: AtomicU32,
     close_reason: AtomicU8,
+    /// How many [`Postponed`] there are.
+    postponed: AtomicU32,
     reader: OnceLock<Waker>,
     subs: Mutex<Subs>,
     special: Mutex<Option<Box<Special>>>,
@@ -140,6 +143,19 @@ pub struct Endpoint {
     origin: OnceLock<Box<str>>,
     /// The service that gets the messages, if this is not a connection.
     service: Option<Weak<dyn Service>>,
+}
+
+/// Stands for deliveries that an endpoint's messages caused, while a task continues them.
+#[derive(Debug)]
+pub(super) struct Postponed(Weak<Endpoint>);
+
+impl Drop for Postponed {
+    fn drop(&mut self) {
+        if let Some(endpoint) = self.0.upgrade() {
+            endpoint.postponed.fetch_sub(1, Ordering::AcqRel);
+            endpoint.wake();
+        }
+    }
 }
 
 /// Callbacks from the broker to the owner of a connection.
@@ -229,6 +245,7 @@ impl Endpoint {
             flags: AtomicU32::new(0),
             distance: AtomicU32::new(0),
             close_reason: AtomicU8::new(0),
+            postponed: AtomicU32::new(0),
             reader: OnceLock::new(),
             subs: Mutex::new(Rank::ConnCtl, Subs { by_sid: Table::default(), closed: false }),
             special: Mutex::new(Rank::ConnCtl, None),
@@ -349,6 +366,24 @@ impl Endpoint {
     #[inline]
     pub fn skips_messages(&self) -> bool {
         self.out.skips_messages()
+    }
+
+    /// Whether this is a route or gateway with so much unwritten output that publishers must wait.
+    pub fn is_congested(&self) -> bool {
+        self.kind.is_shared() && self.out.is_congested()
+    }
+
+    /// Counts deliveries that continue in a task, until the result is dropped.
+    pub(super) fn postpone(self: &Arc<Self>) -> Postponed {
+        self.postponed.fetch_add(1, Ordering::AcqRel);
+        Postponed(Arc::downgrade(self))
+    }
+
+    /// Whether the reader must wait for deliveries that the connection caused; it is woken when one
+    /// ends. A connection that accounts share never waits.
+    #[inline]
+    pub fn is_ahead(&self) -> bool {
+        self.postponed.load(Ordering::Acquire) >= POSTPONED_MAX && !self.kind.is_shared()
     }
 
     /// The subscription of that id.

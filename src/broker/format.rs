@@ -2,12 +2,13 @@
 
 use super::sub::Subscription;
 use crate::base::limits::BORROW_THRESHOLD;
+use crate::wire::line::{self, Arg, Sizes};
 use crate::wire::subject::split_return_path;
 use smallvec::SmallVec;
 use std::io::IoSlice;
 use std::ops::Range;
 
-/// A message of the batch, in 16 bytes.
+/// A message of the batch, in 16 bytes. Its subjects were checked when it was added.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Message {
     /// Offset of the subject; the top bits are [`IN_SIDE`] and [`HAS_HEADERS`].
@@ -75,6 +76,24 @@ impl<'a> Source<'a> {
     #[inline]
     pub(super) fn subject(&self, message: &Message) -> &'a [u8] {
         &self.of(message)[..message.subject_len as usize]
+    }
+
+    /// The subject that a subscriber sees: that of a match result, or else the published one.
+    #[inline]
+    pub(super) fn shown<'b>(&self, message: &Message, deliver_as: Option<&'b [u8]>) -> Arg<'b>
+    where
+        'a: 'b,
+    {
+        Arg::checked_before(deliver_as.unwrap_or_else(|| self.subject(message)))
+    }
+
+    /// The reply subject, the header block, and the body with its CRLF.
+    pub(super) fn parts(&self, message: &Message) -> (&'a [u8], &'a [u8], &'a [u8]) {
+        let (reply, header_size) = self.reply_and_header_size(message);
+        let headers = crate::wire::parser::parse_size(header_size).unwrap_or(0);
+        let payload = self.args_and_payload(message).1;
+        let (headers, body) = payload.split_at(headers.min(message.size as usize));
+        (reply, headers, body)
     }
 
     /// The `len` bytes before the published subject.
@@ -161,15 +180,9 @@ impl Output {
         deliver_as: Option<&[u8]>,
         sub: &Subscription,
     ) {
-        let verb: &[u8] = if message.has_headers() { b"HMSG " } else { b"MSG " };
-        let subject = deliver_as.unwrap_or_else(|| source.subject(message));
-        let sid = sub.sid();
-        self.bytes.extend_from_slice(verb);
-        self.bytes.extend_from_slice(subject);
-        self.bytes.push(b' ');
-        self.bytes.extend_from_slice(sid);
-        self.bytes.push(b' ');
-        self.len += verb.len() + subject.len() + sid.len() + 2;
+        let (subject, from) = (source.shown(message, deliver_as), self.bytes.len());
+        line::client_opening(&mut self.bytes, message.has_headers(), subject, sub.sid_arg());
+        self.len += self.bytes.len() - from;
         self.tail(source, message);
     }
 
@@ -185,7 +198,7 @@ impl Output {
     }
 
     #[cold]
-    pub(super) fn borrow(&mut self, message: &Message, tail_len: usize) {
+    fn borrow(&mut self, message: &Message, tail_len: usize) {
         self.pieces.push(Piece::Formatted(self.open..self.bytes.len()));
         self.open = self.bytes.len();
         let end = message.offset() + message.len as usize;
@@ -203,27 +216,30 @@ impl Output {
         sub: &Subscription,
         headers: bool,
     ) {
-        let (args, payload) = source.args_and_payload(message);
-        let header_len = if message.has_headers() { header_len(&split(args)) } else { 0 };
-        let header_len = header_len.min(message.size as usize);
-        let body = if headers { payload } else { &payload[header_len..] };
-        let subject = deliver_as.unwrap_or_else(|| source.subject(message));
-        let reply = source.reply(message);
+        let (reply, block, body) = source.parts(message);
+        let block = headers.then_some(block);
         let reply = split_return_path(reply).map_or(reply, |(_, reply)| reply);
-        let before = self.bytes.len();
-        self.bytes.extend_from_slice(if headers { b"HMSG " } else { b"MSG " });
-        for arg in [subject, sub.sid(), reply].into_iter().filter(|arg| !arg.is_empty()) {
-            self.bytes.extend_from_slice(arg);
-            self.bytes.push(b' ');
+        let reply = (!reply.is_empty()).then(|| Arg::checked_before(reply));
+        let (subject, from) = (source.shown(message, deliver_as), self.bytes.len());
+        line::client_message(&mut self.bytes, subject, sub.sid_arg(), reply, sizes(block, body));
+        self.end_message(from, message, block, body);
+    }
+
+    /// Completes the message whose line begins at `from`. `body` ends with the message's CRLF.
+    pub(super) fn end_message(
+        &mut self,
+        from: usize,
+        message: &Message,
+        headers: Option<&[u8]>,
+        body: &[u8],
+    ) {
+        self.bytes.extend_from_slice(headers.unwrap_or_default());
+        self.len += self.bytes.len() - from + body.len();
+        if body.len() < BORROW_THRESHOLD {
+            self.bytes.extend_from_slice(body);
+        } else {
+            self.borrow(message, body.len());
         }
-        if headers {
-            self.bytes.extend_from_slice(itoa::Buffer::new().format(header_len).as_bytes());
-            self.bytes.push(b' ');
-        }
-        self.bytes.extend_from_slice(itoa::Buffer::new().format(body.len() - 2).as_bytes());
-        self.bytes.extend_from_slice(b"\r\n");
-        self.bytes.extend_from_slice(body);
-        self.len += self.bytes.len() - before;
     }
 
     /// The pieces in order.
@@ -241,12 +257,8 @@ impl Output {
     }
 }
 
-/// Splits the arguments of a line with single spaces.
-pub(super) fn split(args: &[u8]) -> SmallVec<[&[u8]; 4]> {
-    args.split(|b| *b == b' ').collect()
-}
-
-pub(super) fn header_len(args: &[&[u8]]) -> usize {
-    let at = args.len().saturating_sub(2);
-    args.get(at).and_then(|arg| crate::wire::parser::parse_size(arg)).unwrap_or(0)
+/// The sizes of a message whose `body` ends with a CRLF.
+pub(super) fn sizes(headers: Option<&[u8]>, body: &[u8]) -> Sizes {
+    let headers = headers.map(<[u8]>::len);
+    Sizes { headers, total: headers.unwrap_or(0) + body.len() - "\r\n".len() }
 }

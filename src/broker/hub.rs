@@ -3,17 +3,20 @@
 use super::hash::Seed;
 use super::kind::ByKind;
 use super::links::remote_latency::SystemPublisher;
+use super::posts::Dropped;
 use super::return_path::ReturnPath;
 use super::rounds::Rounds;
 use super::service::ClusterStreams;
+use crate::base::limits::{MAX_CONTROL_LINE, PEER_LINE_FACTOR};
 use crate::base::tasks::TaskScope;
 use crate::base::{Env, Rng};
 use crate::logging::Logger;
 use crate::model::ClientInfo;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{OnceLock, Weak};
+use std::time::Duration;
 
 /// The environment of the broker, and the server's counters.
 #[derive(Debug)]
@@ -35,6 +38,11 @@ pub struct Hub {
     pub no_stall: AtomicBool,
     /// Workers do not cache match results (`disable_sublist_cache`).
     pub no_match_cache: AtomicBool,
+    /// Longest line between servers, bytes. Peers do not announce theirs, so this server's stands
+    /// for it.
+    peer_line_max: AtomicUsize,
+    /// When [`Hub::warn_dropped`] may log again; see [`crate::base::Mono`].
+    next_warning: AtomicU64,
     /// The server's name, once it has one.
     pub server_name: OnceLock<String>,
     /// The name of its cluster; empty if it is in none.
@@ -99,6 +107,8 @@ impl Hub {
             rounds: Rounds::default(),
             no_stall: AtomicBool::new(false),
             no_match_cache: AtomicBool::new(false),
+            peer_line_max: AtomicUsize::new(MAX_CONTROL_LINE * PEER_LINE_FACTOR),
+            next_warning: AtomicU64::new(0),
             server_name: OnceLock::new(),
             cluster: ArcSwap::default(),
             other_clusters: ArcSwap::default(),
@@ -107,6 +117,32 @@ impl Hub {
             cluster_streams: ArcSwapOption::empty(),
             names_at_hubs: ArcSwap::default(),
             services: AtomicU64::new(SERVICE_IDS),
+        }
+    }
+
+    /// Longest line between servers, bytes.
+    #[inline]
+    pub fn peer_line_max(&self) -> usize {
+        self.peer_line_max.load(Ordering::Relaxed)
+    }
+
+    /// Derives [`Hub::peer_line_max`] from the limit for clients.
+    pub fn set_max_control_line(&self, max: usize) {
+        self.peer_line_max.store(max.saturating_mul(PEER_LINE_FACTOR), Ordering::Relaxed);
+    }
+
+    /// Logs that a message of `account` is not delivered.
+    #[cold]
+    pub(super) fn warn_dropped(&self, account: &str, why: Dropped) {
+        self.warn_rarely(format_args!("Message in account {account:?} dropped: {why}"));
+    }
+
+    /// Logs a warning that clients can cause, at most one a second.
+    pub(super) fn warn_rarely(&self, text: std::fmt::Arguments<'_>) {
+        let now = self.env.clock().now();
+        let next = |next| (now.0 >= next).then_some(now.after(Duration::from_secs(1)).0);
+        if self.next_warning.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok() {
+            self.log.warn(text);
         }
     }
 

@@ -13,6 +13,7 @@ use super::sub::Subscription;
 use crate::base::Clock;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::text::same;
+use crate::wire::line::{Arg, Link};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -37,18 +38,30 @@ pub struct Wish<'a> {
 }
 
 impl Wish<'_> {
-    /// Writes the end of a subscribe or unsubscribe line: `subject [queue [weight]]`.
-    pub fn write_to(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(self.subject);
-        if !self.queue.is_empty() {
-            out.push(b' ');
-            out.extend_from_slice(self.queue);
-            if self.weight > 0 {
-                out.push(b' ');
-                out.extend_from_slice(itoa::Buffer::new().format(self.weight).as_bytes());
-            }
+    /// Appends the line that announces this to `peer`. Interest that no line can carry stays on this
+    /// server.
+    pub fn write_to(&self, out: &mut Vec<u8>, peer: &Endpoint, account: &str) {
+        self.write_as(out, peer, account, false);
+    }
+
+    /// Like [`Wish::write_to`], for a route whose server expects no origin in `LS-`.
+    pub fn write_without_origin(&self, out: &mut Vec<u8>, peer: &Endpoint, account: &str) {
+        self.write_as(out, peer, account, true);
+    }
+
+    fn write_as(&self, out: &mut Vec<u8>, peer: &Endpoint, account: &str, omits_origin: bool) {
+        let written = peer.link(account, self.origin).and_then(|link| {
+            let link = match omits_origin && link.origin.is_some() {
+                true => Link { is_leaf: true, origin: None, ..link },
+                false => link,
+            };
+            link.interest(out, Arg::new(self.subject)?, Arg::optional(self.queue)?, self.weight)
+        });
+        if let Err(why) = written {
+            peer.out.hub().warn_rarely(format_args!(
+                "Subscription in account {account:?} not announced to other servers: {why}"
+            ));
         }
-        out.extend_from_slice(b"\r\n");
     }
 }
 

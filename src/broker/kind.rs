@@ -45,6 +45,18 @@ impl Kind {
         matches!(self, Self::Client | Self::Internal)
     }
 
+    /// Whether the connection carries the messages of many accounts.
+    #[inline]
+    pub fn is_shared(self) -> bool {
+        matches!(self, Self::Route | Self::Gateway)
+    }
+
+    /// Whether the other end is a leaf node or a hub.
+    #[inline]
+    pub fn is_leaf_link(self) -> bool {
+        matches!(self, Self::Leaf | Self::Hub)
+    }
+
     /// Whether the other end belongs to another cluster.
     #[inline]
     pub fn is_afar(self) -> bool {

@@ -11,6 +11,7 @@ use crate::config::accounts::ImportedSubjects;
 use crate::wire::subject::is_gateway_reply;
 use smallvec::SmallVec;
 use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 
@@ -211,10 +212,11 @@ impl Matched {
         (self.groups.is_empty() || self.targets.is_empty()) && !self.imported_twice
     }
 
-    /// Most deliveries that one message causes.
+    /// Most deliveries that one message causes. Members of queue groups count a little, since each
+    /// may be asked in vain.
     #[inline]
     pub fn deliveries(&self) -> usize {
-        self.plain + self.groups.len()
+        self.plain + self.groups.len() + self.members.len() / 16
     }
 
     /// Number of subscriptions, as a measure of memory.
@@ -244,7 +246,7 @@ fn distance(sub: &Subscription) -> (u8, u32) {
     }
 }
 
-/// Up to this many targets, a scan finds an endpoint faster than a hash map.
+/// Up to this many targets or queue groups, a scan finds one faster than a map.
 const SCAN_MAX: usize = 16;
 
 /// A queue group with its members from all matching patterns.
@@ -260,10 +262,14 @@ pub(super) struct Builder<'a> {
     by_endpoint: hashbrown::HashMap<usize, usize>,
     /// The queue groups found so far.
     groups: SmallVec<[Gathered; 2]>,
+    /// Their indexes, once there are many.
+    by_name: BTreeMap<Box<[u8]>, usize>,
     scope: &'a Scope<'a>,
     subject: &'a [u8],
-    /// The queue groups that may get the message, separated by spaces; `None` for all.
-    queues: Option<&'a [u8]>,
+    /// The queue groups that may get the message, sorted; `None` for all.
+    queues: Option<SmallVec<[&'a [u8]; 2]>>,
+    /// The addresses of the importing accounts that have targets.
+    importers: BTreeSet<usize>,
     /// The import being collected, if any; `first` is the index of its first target.
     import: Option<Rc<Imported>>,
     first: usize,
@@ -279,10 +285,17 @@ impl<'a> Builder<'a> {
         queues: Option<&'a [u8]>,
     ) -> Self {
         let (by_endpoint, groups) = (hashbrown::HashMap::new(), SmallVec::new());
+        let queues = queues.map(|queues| {
+            let mut names: SmallVec<_> = queues.split(|b| *b == b' ').collect();
+            names.sort_unstable();
+            names
+        });
         Self {
             matched,
             by_endpoint,
             groups,
+            by_name: BTreeMap::new(),
+            importers: BTreeSet::new(),
             scope,
             subject,
             queues,
@@ -324,10 +337,12 @@ impl<'a> Builder<'a> {
         subject: &[u8],
         subjects: &Arc<ImportedSubjects>,
     ) {
-        let other = |target: &Target| {
-            target.import.as_ref().is_some_and(|import| Weak::ptr_eq(&import.account, account))
-        };
-        self.matched.imported_twice |= self.matched.targets.iter().any(other);
+        if let Some(before) =
+            self.import.as_ref().filter(|_| self.matched.targets.len() > self.first)
+        {
+            self.importers.insert(before.account.as_ptr().addr());
+        }
+        self.matched.imported_twice |= self.importers.contains(&account.as_ptr().addr());
         let (account, subject, subjects) = (account.clone(), subject.into(), subjects.clone());
         self.import = Some(Rc::new(Imported { account, subject, subjects }));
         self.first = self.matched.targets.len();
@@ -352,6 +367,15 @@ impl<'a> Builder<'a> {
                 .members
                 .extend(members.into_iter().map(|(sub, import)| Target::new(&sub, import)));
         }
+    }
+
+    fn find_group(&mut self, name: &[u8]) -> Option<usize> {
+        if self.groups.len() <= SCAN_MAX {
+            return self.groups.iter().position(|group| *group.name == *name);
+        }
+        let new = self.groups.iter().enumerate().skip(self.by_name.len());
+        self.by_name.extend(new.map(|(at, group)| (group.name.clone(), at)));
+        self.by_name.get(name).copied()
     }
 
     fn place(&mut self, sub: &Arc<Subscription>) -> Option<usize> {
@@ -388,7 +412,7 @@ impl Collect for Builder<'_> {
 
     fn group(&mut self, subs: &[Arc<Subscription>]) {
         let name = subs[0].queue();
-        if self.queues.is_some_and(|queues| !queues.split(|b| *b == b' ').any(|q| q == name)) {
+        if self.queues.as_ref().is_some_and(|queues| queues.binary_search(&name).is_err()) {
             return;
         }
         let (takes, import) = (self.takes(), self.import.clone());
@@ -400,8 +424,8 @@ impl Collect for Builder<'_> {
         }
         // As upstream, members of one group share the messages also if they are in several
         // accounts.
-        match self.groups.iter_mut().find(|g| &*g.name == name) {
-            Some(group) => group.members.extend(members),
+        match self.find_group(name) {
+            Some(at) => self.groups[at].members.extend(members),
             None => {
                 let members = members.collect();
                 self.groups.push(Gathered { name: name.into(), members });

@@ -24,7 +24,7 @@ use super::hub::Hub;
 use super::kind::Kind;
 use super::websocket::{Carrier, WebsocketSession};
 use crate::base::Mono;
-use crate::base::limits::WRITE_ROUNDS;
+use crate::base::limits::{MAX_PENDING, PEER_PENDING_FACTOR, WRITE_ROUNDS};
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::net::Stream;
 use crate::tls::session::TlsSession;
@@ -115,7 +115,7 @@ impl Outbound {
             compression: OnceLock::new(),
             hub,
             state: Mutex::new(Rank::Outbound, State::default()),
-            max_pending: AtomicUsize::new(crate::base::limits::MAX_PENDING),
+            max_pending: AtomicUsize::new(MAX_PENDING),
             write_deadline_ms: AtomicU32::new(10_000),
             stalls: AtomicU32::new(0),
             retry_on_deadline: false.into(),
@@ -250,6 +250,31 @@ impl Outbound {
         self.max_pending.load(Ordering::Relaxed) / 4 * 3
     }
 
+    /// The connection is closed when more bytes than this are unwritten. Routes and gateways never
+    /// are, since one account could then close what all share.
+    fn closes_at(&self, kind: Kind) -> usize {
+        match kind {
+            Kind::Client | Kind::Internal => self.max_pending.load(Ordering::Relaxed),
+            Kind::Leaf | Kind::Hub => self.congested_at(),
+            Kind::Route | Kind::Gateway => usize::MAX,
+        }
+    }
+
+    fn congested_at(&self) -> usize {
+        let max = self.max_pending.load(Ordering::Relaxed);
+        max.max(MAX_PENDING).saturating_mul(PEER_PENDING_FACTOR)
+    }
+
+    /// See [`Endpoint::is_congested`].
+    pub(super) fn is_congested(&self) -> bool {
+        self.pending() > self.congested_at()
+    }
+
+    /// Completes when publishers may go on; see [`Endpoint::is_congested`].
+    pub async fn uncongested(&self) {
+        self.below(self.congested_at()).await;
+    }
+
     /// Unwritten bytes.
     pub fn pending(&self) -> usize {
         self.pending_mirror.load(Ordering::Relaxed)
@@ -334,9 +359,8 @@ impl Outbound {
         parts: &[IoSlice<'_>],
         len: usize,
     ) -> Sent {
-        let max = self.max_pending.load(Ordering::Relaxed);
-        // `max_pending` does not disconnect a slow server; only the write deadline applies to it.
-        if state.pending + len > max && endpoint.kind.is_here() {
+        let max = self.closes_at(endpoint.kind);
+        if state.pending + len > max {
             state.closed = true;
             state.chunks = Chunks::default();
             drop(state);
@@ -474,15 +498,18 @@ impl Outbound {
         parts: &[IoSlice<'_>],
         written: usize,
     ) -> Sent {
-        let max = self.max_pending.load(Ordering::Relaxed);
-        let mut rest = State::default();
-        tail(parts, written).iter().for_each(|part| rest.append(part));
+        let max = self.closes_at(endpoint.kind);
+        let (parts, mut rest) = (tail(parts, written), Chunks::default());
+        let len: usize = parts.iter().map(|part| part.len()).sum();
+        if len <= max {
+            parts.iter().for_each(|part| rest.append(part));
+        }
         let mut state = self.state.lock();
-        state.pending += rest.pending;
-        rest.chunks.put_before(&mut state.chunks);
+        state.pending += len;
+        rest.put_before(&mut state.chunks);
         self.pending_mirror.store(state.pending, Ordering::Relaxed);
         let pending = state.pending;
-        if pending > max && endpoint.kind.is_here() {
+        if pending > max {
             state.closed = true;
             drop(state);
             self.slow_consumer(endpoint, max);

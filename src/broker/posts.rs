@@ -8,6 +8,8 @@ use super::account::Account;
 use super::kind::Kind;
 use super::links::{ExportId, Passed};
 use super::trace::Trace;
+use crate::base::limits::{POSTED_BYTES_MAX, POSTS_MAX};
+use crate::wire::line::{Arg, Unfit};
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
@@ -51,6 +53,21 @@ pub struct Posts {
     pub(super) lost: u64,
     /// See [`Posts::trace`].
     pub(super) trace: Option<Arc<Trace>>,
+    /// The account of the last message that was dropped, and why.
+    pub(super) dropped: Option<(Arc<Account>, Dropped)>,
+}
+
+/// Why the server does not deliver a message.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(super) enum Dropped {
+    #[error(transparent)]
+    Unfit(#[from] Unfit),
+    #[error("it is for more queue groups than one line between servers can name")]
+    QueueGroups,
+    #[error("one batch of messages caused too many others")]
+    TooMany,
+    #[error("streams republish or accounts import it in a cycle")]
+    Cycle,
 }
 
 /// A position in [`Posts`].
@@ -177,12 +194,43 @@ impl Posts {
         maps: bool,
         trace: Option<Arc<Trace>>,
     ) {
+        // Services answer without looking whether the request has a reply subject.
+        if post.to.is_empty() {
+            return;
+        }
+        if let Err(why) = self.check(post) {
+            self.dropped = Some((post.account.clone(), why));
+            return;
+        }
         let fits = |last: &Envelope| last.fits(post.account, passed, from, maps);
         if trace.is_some() || !self.envelopes.last().is_some_and(fits) {
             let (account, relayed) = (post.account.clone(), Passed::from_slice(passed));
             self.envelopes.push(Envelope { account, relayed, from, maps, trace });
         }
         self.add(post);
+    }
+
+    /// Checks what every service publishes. Subjects come from configurations, headers and stores,
+    /// so from clients.
+    #[inline]
+    fn check(&self, post: &Post<'_>) -> Result<(), Dropped> {
+        if self.items.len() >= POSTS_MAX || self.buffer.len() >= POSTED_BYTES_MAX {
+            return Err(Dropped::TooMany);
+        }
+        Arg::new(post.to)?;
+        if !std::ptr::eq(post.to, post.subject) {
+            Arg::new(post.subject)?;
+        }
+        Arg::optional(post.reply)?;
+        Ok(())
+    }
+
+    /// Drops all messages but the first `most`.
+    pub(super) fn keep(&mut self, most: usize, why: Dropped) {
+        if let Some(first) = self.items.get(most) {
+            self.dropped = Some((self.envelopes[first.envelope].account.clone(), why));
+            self.items.truncate(most);
+        }
     }
 
     /// The trace of the message that a service gets, if it is traced.
@@ -274,6 +322,7 @@ impl Posts {
             works: self.works.split_off(mark.works),
             lost: 0,
             trace: None,
+            dropped: None,
         }
     }
 
@@ -285,6 +334,7 @@ impl Posts {
         self.items.extend(others.items.into_iter().map(moved));
         self.envelopes.append(&mut others.envelopes);
         self.works.append(&mut others.works);
+        self.dropped = others.dropped.or(self.dropped.take());
     }
 
     /// Whether there are no messages and no work.
@@ -322,6 +372,7 @@ impl Posts {
         self.envelopes.clear();
         self.buffer.clear();
         self.buffer.shrink_to(KEEP);
+        self.items.shrink_to(2 * KEEP / size_of::<Item>());
     }
 }
 

@@ -18,6 +18,7 @@ use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
 use crate::ds::generic_sublist::GenericSublist;
 use crate::model::short_hash;
+use crate::wire::line::Arg;
 use crate::wire::subject::{RETURN_PATH_LEN, split_return_path};
 use hashbrown::HashMap;
 use std::collections::VecDeque;
@@ -37,6 +38,7 @@ pub(super) const SERVICES: u64 = 0;
 #[cold]
 pub(super) fn answer_targets(by: &Publisher<'_>, who: u64, subject: &[u8]) -> Option<Rc<Matched>> {
     let back = by.scope.account.return_paths.answer(who, subject, by.now)?;
+    Arg::new(&back).ok()?;
     let mut matched = Matched::default();
     let scope = Scope { from: Kind::Leaf, permissions: None, ..by.scope };
     fill_for(&scope, &back, Some(b""), &mut matched);

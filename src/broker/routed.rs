@@ -1,25 +1,17 @@
-//! Formats messages for other servers.
-//!
-//! ```text
-//! RMSG account subject size                     to subscribers outside of queue groups
-//! RMSG account subject reply size
-//! RMSG account subject | queue.. size           to one member of each of these groups, too
-//! RMSG account subject + reply queue.. size
-//! HMSG ... header-size size                     any of these, with headers
-//! LMSG subject ...                              to leaf nodes, which know one account only
-//! LMSG origin account subject ... header-size size      on routes, from a leaf node cluster
-//! ```
+//! Messages to and from other servers. [`crate::wire::line`] shows their lines.
 
 use super::batch::{Batch, Publication, Publisher};
 use super::cache::Scope;
 use super::delivery::ASKED_AFAR;
 use super::endpoint::{Endpoint, flag};
-use super::format::{Message, Output, Source, split};
+use super::format::{Message, Output, Source, sizes};
 use super::kind::Kind;
 use super::links::remote_latency;
+use super::posts::Dropped;
 use super::return_path::ReturnPath;
 use super::sub::Subscription;
 use super::trace::Trace;
+use crate::wire::line::{Arg, Link, Reply, Unfit};
 use crate::wire::parser::parse_size;
 use crate::wire::peer;
 use crate::wire::subject::split_return_path;
@@ -33,8 +25,6 @@ pub(super) struct Address<'a> {
     pub own: bool,
     /// The members of queue groups that it is for.
     pub queues: &'a [Arc<Subscription>],
-    /// The cluster of leaf nodes that it comes from; empty for most.
-    pub origin: &'a [u8],
     /// The gateway prefix to put before the reply subject.
     pub path: Option<&'a ReturnPath>,
     /// A header block that replaces the message's own.
@@ -143,110 +133,61 @@ impl Batch {
     }
 }
 
+impl Endpoint {
+    /// How lines to this peer begin. `origin` is the cluster of leaf nodes that they speak for; it is
+    /// empty for most.
+    pub fn link<'a>(&self, account: &'a str, origin: &'a [u8]) -> Result<Link<'a>, Unfit> {
+        let is_leaf = self.kind.is_leaf_link();
+        let names_account = !is_leaf && self.flags() & flag::ONE_ACCOUNT == 0;
+        Ok(Link {
+            is_leaf,
+            origin: Arg::optional(if matches!(self.kind, Kind::Route) { origin } else { &[] })?,
+            account: names_account.then(|| Arg::new(account.as_bytes())).transpose()?,
+            line_max: self.out.hub().peer_line_max(),
+        })
+    }
+}
+
 impl Output {
-    /// Formats one message for another server.
+    /// Formats one message for another server, which may not take `headers`.
+    #[inline]
     pub(super) fn send_to_server(
         &mut self,
         source: &Source<'_>,
         message: &Message,
-        peer: &Endpoint,
-        account: &[u8],
+        link: &Link<'_>,
+        headers: bool,
         address: &Address<'_>,
-    ) {
+    ) -> Result<(), Dropped> {
         let from = self.bytes.len();
-        let strips = message.has_headers() && peer.flags() & flag::HEADERS == 0;
-        // Routes carry the origin cluster of leaf node messages; that form always has a header
-        // size.
-        let origin = match peer.kind {
-            Kind::Route => address.origin,
-            _ => &[],
+        let subject = source.shown(message, None);
+        let to = address.to.map_or(Ok(subject), Arg::new)?;
+        let same_sizes = match message.has_headers() {
+            true => headers && address.headers.is_none(),
+            false => link.origin.is_none(),
         };
-        self.bytes.extend_from_slice(match (message.has_headers() && !strips, peer.kind) {
-            _ if !origin.is_empty() => b"LMSG ",
-            (true, _) => b"HMSG ",
-            (false, Kind::Leaf | Kind::Hub) => b"LMSG ",
-            (false, _) => b"RMSG ",
-        });
-        if !origin.is_empty() {
-            self.bytes.extend_from_slice(origin);
-            self.bytes.push(b' ');
-        }
-        let names_account =
-            !matches!(peer.kind, Kind::Leaf | Kind::Hub) && peer.flags() & flag::ONE_ACCOUNT == 0;
-        if names_account {
-            self.bytes.extend_from_slice(account);
-            self.bytes.push(b' ');
-        }
-        let subject = source.subject(message);
-        self.bytes.extend_from_slice(address.to.unwrap_or(subject));
-        self.bytes.push(b' ');
-        let adds_size = !origin.is_empty() && (!message.has_headers() || strips);
-        let as_it_came = address.queues.is_empty() && !address.own && address.path.is_none();
-        let block = if strips { Some(&b""[..]) } else { address.headers };
-        if as_it_came && block.is_none() && !adds_size {
+        if same_sizes && address.queues.is_empty() && !address.own && address.path.is_none() {
+            let rest = (message.len - message.subject_len - message.size) as usize;
+            link.message_opening(&mut self.bytes, message.has_headers(), to, rest)?;
             self.len += self.bytes.len() - from;
-            return self.tail(source, message);
+            self.tail(source, message);
+            return Ok(());
         }
-        let (args, payload) = source.args_and_payload(message);
-        let args = split(args);
-        let sizes = if message.has_headers() { 2 } else { 1 };
-        let (reply, sizes) = args.split_at(args.len().saturating_sub(sizes));
-        let mark: &[u8] = match (address.queues, reply) {
-            ([], _) => b"",
-            (_, []) => b"| ",
-            _ => b"+ ",
+        let (reply, block, body) = source.parts(message);
+        let block = (message.has_headers() && headers).then(|| address.headers.unwrap_or(block));
+        // The peer restores the subject of a consumer's delivery from its ack subject.
+        let shows = address.own && is_acknowledgement(reply) && shown_subject(reply).is_none();
+        let reply = match Arg::optional(reply)? {
+            Some(reply) => Some(Reply {
+                path: address.path.map(|path| Arg::new(path.as_bytes())).transpose()?,
+                subject: reply,
+                shown: shows.then_some(subject),
+            }),
+            None => None,
         };
-        self.bytes.extend_from_slice(mark);
-        for reply in reply {
-            self.bytes.extend_from_slice(address.path.map_or(b"", |path| path.as_bytes()));
-            self.bytes.extend_from_slice(reply);
-            // Append `@<subject>` to the ack subject, so that the peer can restore the subject.
-            if address.own && is_acknowledgement(reply) && shown_subject(reply).is_none() {
-                self.bytes.push(b'@');
-                self.bytes.extend_from_slice(subject);
-            }
-            self.bytes.push(b' ');
-        }
-        for member in address.queues {
-            self.bytes.extend_from_slice(member.queue());
-            self.bytes.push(b' ');
-        }
-        if adds_size {
-            self.bytes.extend_from_slice(b"0 ");
-        }
-        let headers = if block.is_some() { super::format::header_len(&args) } else { 0 };
-        match block {
-            None => {
-                for (at, size) in sizes.iter().enumerate() {
-                    if at > 0 {
-                        self.bytes.push(b' ');
-                    }
-                    self.bytes.extend_from_slice(size);
-                }
-            }
-            Some(block) => {
-                if !strips {
-                    self.bytes
-                        .extend_from_slice(itoa::Buffer::new().format(block.len()).as_bytes());
-                    self.bytes.push(b' ');
-                }
-                let size = (message.size as usize).saturating_sub(headers) + block.len();
-                self.bytes.extend_from_slice(itoa::Buffer::new().format(size).as_bytes());
-            }
-        }
-        self.bytes.extend_from_slice(b"\r\n");
-        self.bytes.extend_from_slice(block.unwrap_or_default());
-        self.len += self.bytes.len() - from;
-        self.payload(message, &payload[headers.min(message.size as usize)..]);
-    }
-
-    /// Appends `rest`, a suffix of the message's payload and CRLF.
-    fn payload(&mut self, message: &Message, rest: &[u8]) {
-        self.len += rest.len();
-        if rest.len() < crate::base::limits::BORROW_THRESHOLD {
-            self.bytes.extend_from_slice(rest);
-        } else {
-            self.borrow(message, rest.len());
-        }
+        let queues = address.queues.iter().map(|member| member.queue_arg());
+        let all = link.message(&mut self.bytes, to, reply, queues, sizes(block, body))?;
+        self.end_message(from, message, block, body);
+        if all { Ok(()) } else { Err(Dropped::QueueGroups) }
     }
 }

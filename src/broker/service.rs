@@ -60,12 +60,12 @@ pub trait ClusterStreams: Send + Sync + fmt::Debug {
 }
 
 /// Publishes from a timer, a task or a thread of the server, on behalf of the service of endpoint
-/// `by`. Delivers everything that `fill` adds before returning. Do not call it during a delivery;
-/// use the [`Posts`] passed there.
+/// `by`. Delivers the messages that `fill` adds before returning; long work may continue in a task.
+/// Do not call it during a delivery; use the [`Posts`] passed there.
 pub fn publish(hub: &Arc<Hub>, by: &Arc<Endpoint>, fill: impl FnOnce(&mut Posts)) {
     Workspace::with(hub, |_, batch| {
         fill(batch.posts());
-        batch.deliver_posts(hub, by, hub.env.clock().now());
+        batch.deliver_posts(hub, by, by, hub.env.clock().now());
     });
 }
 

@@ -1,6 +1,7 @@
 //! A subscription.
 
 use super::{Endpoint, Kind};
+use crate::wire::line::Arg;
 use smallvec::SmallVec;
 use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -89,6 +90,17 @@ impl Subscription {
     #[inline]
     pub fn sid(&self) -> &[u8] {
         &self.text[(self.subject_len + self.queue_len) as usize..]
+    }
+
+    /// The id of a client's subscription, which was one argument of its `SUB`.
+    #[inline]
+    pub fn sid_arg(&self) -> Arg<'_> {
+        Arg::checked_before(self.sid())
+    }
+
+    /// The name of the queue group of a member in a sublist, which has checked it.
+    pub(super) fn queue_arg(&self) -> Arg<'_> {
+        Arg::checked_before(self.queue())
     }
 
     /// The cluster at the other end of the leaf connection that it came over; empty if there is

@@ -11,6 +11,7 @@ use super::endpoint::{Endpoint, flag};
 use super::matched::Matched;
 use super::sub::Subscription;
 use crate::base::json;
+use crate::base::limits::TRACE_REPORT_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::model::Time;
 use crate::wire::headers;
@@ -110,6 +111,8 @@ struct State {
     /// Number of servers that the message was forwarded to.
     hops: u64,
     events: Vec<Event>,
+    /// About how many bytes the events take in the report.
+    bytes: usize,
 }
 
 /// The trace of one message on this server.
@@ -177,7 +180,7 @@ impl Trace {
             subj: text(subject),
             error: String::new(),
         };
-        let state = Mutex::new(Rank::Leaf, State { hops: 0, events: vec![ingress] });
+        let state = Mutex::new(Rank::Leaf, State { hops: 0, events: vec![ingress], bytes: 0 });
         Self { account: account.clone(), dest, only, headers: all, size, hop, state }
     }
 
@@ -193,8 +196,13 @@ impl Trace {
         json::compact(&Report { request, hops: state.hops, events: &state.events })
     }
 
+    /// Records an event, unless the report is full.
     fn note(&self, event: Event) {
-        self.state.lock().events.push(event);
+        let mut state = self.state.lock();
+        if state.bytes < TRACE_REPORT_MAX {
+            state.bytes += json::compact(&event).len();
+            state.events.push(event);
+        }
     }
 
     /// Sets the declared size of a message that was not read in full.
@@ -240,6 +248,9 @@ impl Trace {
     /// Records an egress; `error` explains a failed one. For clients, `sub` holds the
     /// subscription's subject and queue group.
     fn leave(&self, to: &Endpoint, sub: (&[u8], &[u8]), hop: String, error: &'static str) {
+        if self.state.lock().bytes >= TRACE_REPORT_MAX {
+            return;
+        }
         let info = to.owner().map(|owner| owner.info()).unwrap_or_default();
         let own = info.account.is_empty() || info.account == self.account.name;
         self.note(Event::Egress {
@@ -392,21 +403,7 @@ impl Batch {
             touched.notes.clear();
             return false;
         }
-        let (headers, body) = publication.split();
-        let mut payload = headers.to_vec();
-        headers::replace(&mut payload, HOP, hop.as_bytes());
-        let header_size = payload.len().to_string();
-        payload.extend_from_slice(body);
-        let size = payload.len().to_string();
-        let publication = Publication {
-            header_size: header_size.as_bytes(),
-            size: size.as_bytes(),
-            payload: &payload,
-            canonical: false,
-            ..*publication
-        };
-        let at = self.add_traced_copy(&publication);
-        touched.notes.iter_mut().for_each(|note| note.first = at);
+        touched.hop = Some(hop.into());
         true
     }
 }

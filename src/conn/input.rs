@@ -88,6 +88,9 @@ impl Input {
         scratch: &mut [u8],
         process: impl FnOnce(&[u8]) -> Done<T>,
     ) -> Poll<Result<Option<T>, CloseReason>> {
+        if endpoint.is_ahead() {
+            return Poll::Pending;
+        }
         let kept = self.bytes.len();
         if self.resume {
             self.resume = false;

@@ -80,7 +80,7 @@ impl Asked {
                 trace.dest.clone().into_bytes()
             }
         };
-        if !subject::is_valid_literal_subject(&dest) {
+        if !subject::is_valid_publish_subject(&dest) {
             let dest = quote(&dest);
             log(&format!("Destination {dest} is not valid, won't be able to trace events"));
             return given_up(Self::Plain);

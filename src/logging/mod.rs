@@ -10,6 +10,7 @@
 //! read them (Go: `logger/log.go`, `logger/syslog.go`, `server/log.go`).
 
 mod capture;
+mod escape;
 mod file;
 mod line;
 pub mod redact;
@@ -21,6 +22,7 @@ pub use capture::Captured;
 use crate::base::Env;
 use crate::base::zone::Zone;
 use arc_swap::ArcSwap;
+use escape::Escaped;
 use file::LogFile;
 use line::{Form, Style};
 use std::fmt::Arguments;
@@ -341,7 +343,8 @@ impl Logger {
 
     /// Logs why the server cannot continue, and flushes the log. The caller must end the server.
     pub fn fatal(&self, text: Arguments<'_>) {
-        self.write(Level::Fatal, text);
+        // The reason may list the errors of a configuration, one on each line.
+        self.push(Level::Fatal, text);
         self.flush();
     }
 
@@ -360,6 +363,10 @@ impl Logger {
     }
 
     fn write(&self, level: Level, text: Arguments<'_>) {
+        self.push(level, format_args!("{}", Escaped(text)));
+    }
+
+    fn push(&self, level: Level, text: Arguments<'_>) {
         let mut taken = false;
         // A replaced writer rejects the line, so retry with the new one.
         while !taken {

@@ -330,6 +330,7 @@ impl Server {
         let ctx = &self.0.ctx;
         ctx.hub.no_stall.store(options.no_fast_producer_stall, Ordering::Relaxed);
         ctx.hub.no_match_cache.store(options.no_sublist_cache, Ordering::Relaxed);
+        ctx.hub.set_max_control_line(usize::try_from(options.max_control_line).unwrap_or(0));
         self.apply_accounts(options, accounts);
     }
 

@@ -5,6 +5,7 @@ pub mod connect;
 pub mod headers;
 pub mod info;
 pub mod json;
+pub mod line;
 pub mod mqtt;
 pub mod parser;
 pub mod peer;

@@ -40,7 +40,8 @@ pub struct Message<'a> {
     pub payload: &'a [u8],
     /// Offset of the subject in the buffer.
     pub subject_at: usize,
-    /// Whether the bytes after the subject can be reused verbatim as the tail of a `MSG`.
+    /// Whether the bytes after the subject can be reused verbatim as the tail of a `MSG`. No argument
+    /// has white space then.
     pub canonical: bool,
 }
 
@@ -216,7 +217,7 @@ fn message<'a>(
         size: sizes[sizes.len() - 1],
         payload,
         subject_at: at(subject),
-        canonical: between.len() < 2 && crlf,
+        canonical: between.len() < 2 && crlf && memchr::memchr2(b'\t', b'\r', args).is_none(),
     };
     Step::Op(Op::Message(message), need)
 }

@@ -153,10 +153,11 @@ pub fn is_valid_publish_subject(subject: &[u8]) -> bool {
     is_valid_subject(subject) && is_literal(subject)
 }
 
-/// Whether no token is empty or a wildcard. The server checks only this for pedantic clients,
-/// because the parser lets no white space through.
+/// Whether no token is empty or a wildcard, and no protocol line would split the subject. This is
+/// what pedantic clients get checked.
 pub fn is_valid_literal_subject(subject: &[u8]) -> bool {
-    tokens(subject).all(|t| !t.is_empty() && t != [WILDCARD] && t != [FULL_WILDCARD])
+    !super::line::has_separator(subject)
+        && tokens(subject).all(|t| !t.is_empty() && t != [WILDCARD] && t != [FULL_WILDCARD])
 }
 
 /// Whether `literal`, whose wildcard characters have no meaning, matches `pattern`.

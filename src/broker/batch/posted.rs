@@ -1,62 +1,161 @@
 //! Delivers the messages that the server's own services publish.
+//!
+//! A delivery to a service may cause further ones: a stream republishes, a consumer delivers to
+//! another stream. Users can tie these into cycles, and imports can multiply them. So a chain of
+//! messages has a limited depth and width, and whatever outlasts a turn continues in a task.
 
 use super::{Batch, Publication, Publisher};
-use crate::base::Mono;
+use crate::base::limits::{CHAIN_DEEP, CHAIN_DEEP_MESSAGES, CHAIN_MAX, LONG_TURN_TIME, TURN_TIME};
+use crate::base::{Clock, Mono};
 use crate::broker::cache::Scope;
 use crate::broker::delivery::OWN_SUBJECT;
-use crate::broker::posts::{Envelope, Item, Posts};
+use crate::broker::endpoint::Postponed;
+use crate::broker::posts::{Dropped, Envelope, Item, Posts};
 use crate::broker::return_path::{SERVICES, answer_targets};
-use crate::broker::{Endpoint, Hub};
+use crate::broker::{Account, Endpoint, Hub, Kind, Workspace};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// Pieces of work share one delivery up to this much output, so that the acks of many streams reach
 /// a client in one write.
 const SHARED_BYTES: usize = 16 * 1024;
 
+/// How far the deliveries that one event causes have come.
+struct Chain {
+    /// How many times in a row messages have caused further ones.
+    depth: usize,
+    /// The account of the latest messages, once the chain is long.
+    account: Option<Arc<Account>>,
+    /// A route or gateway with so much unwritten output that no work should add to it.
+    congested: Option<Arc<Endpoint>>,
+    turn: Turn,
+}
+
+/// Measures a turn in steps, and reads the clock only once there are many.
+struct Turn {
+    length: Duration,
+    steps: usize,
+    /// The step at which to read the clock next.
+    next_look: usize,
+    end: Option<Mono>,
+}
+
+impl Turn {
+    const STEPS_PER_LOOK: usize = 32;
+    /// Ends a turn where the clock stands still, as in simulations.
+    const STEPS_MAX: usize = 64 * 1024;
+
+    fn new(length: Duration) -> Self {
+        Self { length, steps: 0, next_look: Self::STEPS_PER_LOOK, end: None }
+    }
+
+    fn is_long(&self) -> bool {
+        self.steps >= Self::STEPS_PER_LOOK
+    }
+
+    #[inline]
+    fn is_over(&mut self, clock: &Clock) -> bool {
+        if self.steps < self.next_look {
+            return false;
+        }
+        let now = clock.now();
+        let is_over =
+            now >= *self.end.get_or_insert(now.after(self.length)) || self.steps > Self::STEPS_MAX;
+        if !is_over {
+            self.next_look = self.steps + Self::STEPS_PER_LOOK;
+        }
+        is_over
+    }
+}
+
 impl Batch {
-    /// Delivers the messages that services posted and runs the work that they left, until neither
-    /// is left.
+    /// Delivers the messages that services posted and runs the work that they left. `cause` is the
+    /// connection or service whose messages began this.
     pub(in crate::broker) fn deliver_posts(
         &mut self,
         hub: &Arc<Hub>,
         poster: &Arc<Endpoint>,
+        cause: &Arc<Endpoint>,
         now: Mono,
     ) {
-        let mut posts = std::mem::take(&mut self.posts);
-        loop {
-            self.deliver_items(hub, poster, now, &posts);
-            posts.clear();
-            // Deliver all posted answers before running any work, since clients wait for them.
-            if self.posts.items.is_empty() {
-                posts.works.append(&mut self.posts.works);
-                if posts.works.is_empty() {
-                    break;
-                }
-                // Work that is added now waits for the delivery of the messages before it.
-                for _ in 0..posts.works.len() {
-                    match posts.works.pop_front_if(|_| posts.buffer.len() < SHARED_BYTES) {
-                        Some(work) => work.run(&mut posts),
-                        None => break,
-                    }
-                }
-            } else {
-                let works = std::mem::take(&mut posts.works);
-                std::mem::swap(&mut posts, &mut self.posts);
-                for work in works.into_iter().rev() {
-                    posts.works.push_front(work);
-                }
-            }
+        let turn = Turn::new(LONG_TURN_TIME);
+        let mut chain = Chain { depth: 0, account: None, congested: None, turn };
+        if let Some(rest) = self.follow(hub, poster, now, &mut chain) {
+            let rest = go_on(hub.clone(), poster.clone(), rest, chain, cause.postpone());
+            hub.tasks.spawn_abortable(rest);
         }
-        self.poster = None;
-        self.posts = posts;
     }
 
-    fn deliver_items(&mut self, hub: &Arc<Hub>, poster: &Arc<Endpoint>, now: Mono, posts: &Posts) {
+    /// Follows a chain to its end, or returns what is left of it after a turn.
+    fn follow(
+        &mut self,
+        hub: &Arc<Hub>,
+        poster: &Arc<Endpoint>,
+        now: Mono,
+        chain: &mut Chain,
+    ) -> Option<Posts> {
+        let clock = hub.env.clock();
+        let mut posts = std::mem::take(&mut self.posts);
+        let is_done = loop {
+            if let Some(dropped) = posts.dropped.take() {
+                hub.warn_dropped(&dropped.0.name, dropped.1);
+            }
+            self.deliver_items(hub, poster, now, &posts, chain);
+            posts.clear();
+            posts.works.append(&mut self.posts.works);
+            // Deliver all posted answers before running any work, since clients wait for them.
+            if !self.posts.items.is_empty() || self.posts.dropped.is_some() {
+                std::mem::swap(&mut posts, &mut self.posts);
+                std::mem::swap(&mut posts.works, &mut self.posts.works);
+                chain.depth += 1;
+                if chain.depth >= CHAIN_DEEP {
+                    let most = if chain.depth < CHAIN_MAX { CHAIN_DEEP_MESSAGES } else { 0 };
+                    posts.keep(most, Dropped::Cycle);
+                    if chain.turn.is_over(clock) {
+                        break false;
+                    }
+                }
+                continue;
+            }
+            chain.depth = 0;
+            if posts.works.is_empty() {
+                break true;
+            }
+            if chain.congested.is_some() || chain.turn.is_over(clock) {
+                break false;
+            }
+            // Work that is added now waits for the delivery of the messages before it.
+            for _ in 0..posts.works.len() {
+                let Some(work) = posts.works.pop_front() else { break };
+                work.run(&mut posts);
+                chain.turn.steps += 1;
+                if posts.buffer.len() >= SHARED_BYTES || chain.turn.is_over(clock) {
+                    break;
+                }
+            }
+        };
+        self.poster = None;
+        if !is_done {
+            return Some(posts);
+        }
+        self.posts = posts;
+        None
+    }
+
+    fn deliver_items(
+        &mut self,
+        hub: &Arc<Hub>,
+        poster: &Arc<Endpoint>,
+        now: Mono,
+        posts: &Posts,
+        chain: &mut Chain,
+    ) {
         let together = |one: &Item, next: &Item| {
             one.envelope == next.envelope
                 || posts.envelopes[one.envelope].goes_with(&posts.envelopes[next.envelope])
         };
+        chain.turn.steps += posts.items.len() + posts.buffer.len() / SHARED_BYTES;
         for items in posts.items.chunk_by(together) {
             let Envelope { account, relayed, from, maps, trace } =
                 &posts.envelopes[items[0].envelope];
@@ -104,9 +203,50 @@ impl Batch {
                 }
                 ((self.marks, self.to_len), last) = (marks, parts.subject);
                 self.deliver(&by, &publication, result);
+                if self.has_many_deliveries() {
+                    self.flush_messages(&by, &posts.buffer);
+                }
             }
             self.flush_messages(&by, &posts.buffer);
             (self.marks, self.to_len) = (0, 0);
+            // Replication does not wait for one slow server.
+            if *from != Kind::Internal
+                && !account.is_system
+                && let Some(link) = self.behind.take_if(|link| link.is_congested())
+            {
+                chain.congested = Some(link);
+            }
+            if chain.turn.is_long() || chain.congested.is_some() {
+                chain.account = Some(account.clone());
+            }
         }
+    }
+}
+
+/// Follows the `rest` of a chain in short turns. The chains of one account take their turns one
+/// after the other, so that other tasks wait for one turn however many chains there are.
+async fn go_on(
+    hub: Arc<Hub>,
+    poster: Arc<Endpoint>,
+    rest: Posts,
+    mut chain: Chain,
+    _postponed: Postponed,
+) {
+    let mut rest = Some(rest);
+    while let Some(posts) = rest {
+        if let Some(link) = chain.congested.take() {
+            link.out.uncongested().await;
+        }
+        let account = chain.account.clone();
+        let _turn = match &account {
+            Some(account) => Some(account.turns.lock().await),
+            None => None,
+        };
+        tokio::task::yield_now().await;
+        chain.turn = Turn::new(TURN_TIME);
+        rest = Workspace::with(&hub, |_, batch| {
+            batch.posts = posts;
+            batch.follow(&hub, &poster, hub.env.clock().now(), &mut chain)
+        });
     }
 }

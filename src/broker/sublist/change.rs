@@ -9,6 +9,7 @@ use crate::base::limits;
 use crate::broker::interest::weight;
 use crate::broker::kind::Kind;
 use crate::broker::sub::Subscription;
+use crate::wire::line::has_separator;
 use crate::wire::subject::{self, Shape};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -29,8 +30,12 @@ impl Sublist {
     /// Prepares adding `sub`.
     ///
     /// # Errors
-    /// [`InvalidSubject`] for empty tokens, white space, or a `>` that is not last.
+    /// [`InvalidSubject`] for empty tokens, white space, or a `>` that is not last; also for white
+    /// space in the queue group.
     pub fn coming(&self, sub: Arc<Subscription>) -> Result<Change, InvalidSubject> {
+        if has_separator(sub.queue()) {
+            return Err(InvalidSubject);
+        }
         let literal = match subject::shape(sub.subject()).ok_or(InvalidSubject)? {
             Shape::Literal => Some(self.seed.hash(sub.subject())),
             Shape::Pattern => {

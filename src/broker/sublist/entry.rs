@@ -2,7 +2,11 @@
 
 use super::Collect;
 use crate::broker::sub::Subscription;
+use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// Up to this many queue groups on one subject are found by a scan.
+const SCAN_MAX: usize = 16;
 
 /// The subscriptions of one subject. Mostly there is one, which takes a single pointer.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +21,8 @@ pub(super) enum Entry {
 pub(super) struct Many {
     plain: Vec<Arc<Subscription>>,
     groups: Vec<Vec<Arc<Subscription>>>,
+    /// The index of each group; empty until there are many.
+    by_name: BTreeMap<Box<[u8]>, usize>,
 }
 
 impl Entry {
@@ -43,7 +49,7 @@ impl Entry {
             Self::Empty => false,
             Self::One(sub) => sub.queue() == queue,
             Self::Many(many) if queue.is_empty() => !many.plain.is_empty(),
-            Self::Many(many) => many.groups.iter().any(|group| group[0].queue() == queue),
+            Self::Many(many) => many.find(queue).is_some(),
         }
     }
 
@@ -104,11 +110,18 @@ impl Entry {
 }
 
 impl Many {
+    fn find(&self, queue: &[u8]) -> Option<usize> {
+        match self.by_name.is_empty() {
+            true => self.groups.iter().position(|group| group[0].queue() == queue),
+            false => self.by_name.get(queue).copied(),
+        }
+    }
+
     fn insert(&mut self, sub: Arc<Subscription>) {
         let list = if sub.queue().is_empty() {
             &mut self.plain
         } else {
-            match self.groups.iter().position(|g| g[0].queue() == sub.queue()) {
+            match self.find(sub.queue()) {
                 Some(at) => &mut self.groups[at],
                 None => {
                     self.groups.push(Vec::new());
@@ -118,18 +131,26 @@ impl Many {
         };
         sub.set_slot(list.len());
         list.push(sub);
+        if self.groups.len() > SCAN_MAX || !self.by_name.is_empty() {
+            let new = self.groups.iter().enumerate().skip(self.by_name.len());
+            self.by_name.extend(new.map(|(at, group)| (group[0].queue().into(), at)));
+        }
     }
 
     fn remove(&mut self, sub: &Arc<Subscription>) -> bool {
         if sub.queue().is_empty() {
             return take(&mut self.plain, sub);
         }
-        let Some(at) = self.groups.iter().position(|g| g[0].queue() == sub.queue()) else {
-            return false;
-        };
+        let Some(at) = self.find(sub.queue()) else { return false };
         let removed = take(&mut self.groups[at], sub);
         if self.groups[at].is_empty() {
-            self.groups.remove(at);
+            self.groups.swap_remove(at);
+            self.by_name.remove(sub.queue());
+            if let Some(moved) =
+                self.groups.get(at).and_then(|g| self.by_name.get_mut(g[0].queue()))
+            {
+                *moved = at;
+            }
         }
         removed
     }

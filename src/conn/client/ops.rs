@@ -8,6 +8,7 @@ use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::sublist::Collect;
 use crate::broker::{Batch, CloseReason, Matched, Publication, Subscription};
+use crate::wire::line::{Arg, Sizes, client_message};
 use crate::wire::parser::{Op, Pub, parse_size, split_args};
 use crate::wire::{headers, subject};
 use std::ops::ControlFlow;
@@ -168,15 +169,13 @@ impl Caller {
         }
         let mut own = Own(self, None);
         self.account.sublist.collect(reply, &mut own);
-        let Some(sub) = own.1 else { return };
-        let mut header = b"NATS/1.0 503\r\nNats-Subject: ".to_vec();
-        header.extend_from_slice(subject);
-        header.extend_from_slice(b"\r\n\r\n");
-        let mut line = b"HMSG ".to_vec();
-        line.extend_from_slice(reply);
-        line.push(b' ');
-        line.extend_from_slice(sub.sid());
-        line.extend_from_slice(format!(" {0} {0}\r\n", header.len()).as_bytes());
+        let (Some(sub), Ok(_), Ok(reply)) = (own.1, Arg::new(subject), Arg::new(reply)) else {
+            return;
+        };
+        let header = [b"NATS/1.0 503\r\nNats-Subject: ", subject, b"\r\n\r\n"].concat();
+        let (mut line, sizes) =
+            (Vec::new(), Sizes { headers: Some(header.len()), total: header.len() });
+        client_message(&mut line, reply, sub.sid_arg(), None, sizes);
         line.extend_from_slice(&header);
         line.extend_from_slice(b"\r\n");
         batch.control(&self.endpoint, &line);

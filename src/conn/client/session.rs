@@ -273,13 +273,7 @@ impl Session {
                     self.who.publish(&mut self.state, batch, now, data, &p, at);
                     at += len;
                     published += 1;
-                    if batch.is_full() {
-                        batch.flush(&self.who.publisher(now), data);
-                        if self.who.hub.env.clock().now() >= now.after(TURN_TIME) {
-                            return (at, Some(Turn::Yield));
-                        }
-                        flushed = at;
-                    } else if at - flushed >= INPUT_PER_FLUSH {
+                    if at - flushed >= INPUT_PER_FLUSH {
                         batch.flush(&self.who.publisher(now), data);
                         flushed = at;
                     }
@@ -329,6 +323,13 @@ impl Session {
                     let reason = self.who.refuse(batch, &error);
                     return (data.len(), Some(Turn::Close(reason)));
                 }
+            }
+            if batch.is_full() {
+                batch.flush(&self.who.publisher(now), data);
+                if self.who.hub.env.clock().now() >= now.after(TURN_TIME) && !self.state.owes_ok {
+                    return (at, Some(Turn::Yield));
+                }
+                flushed = at;
             }
         }
         // Small messages profit from large reads. Large messages do not, and long turns delay other
@@ -397,6 +398,9 @@ impl Caller {
         if !target.out.stall(STALL_MAX).await {
             let waited = go_duration(STALL_MAX);
             self.client.log_debug(&format!("Timed out of fast producer stall ({waited})"));
+        }
+        if target.is_congested() {
+            target.out.uncongested().await;
         }
         let waited = clock.now().since(start);
         let line = "Producer was stalled for a total of";

@@ -4,6 +4,8 @@ use crate::broker::Account;
 use crate::broker::endpoint::flag;
 use crate::broker::return_path::ReturnPath;
 use crate::conn::context::Context;
+use crate::wire::line::{Arg, Reply, Sizes, Unfit};
+use crate::wire::parser::parse_size;
 use crate::wire::peer::Message;
 
 impl Context {
@@ -24,19 +26,18 @@ impl Context {
         if has_headers && endpoint.flags() & flag::HEADERS == 0 {
             return false;
         }
-        let mut out = if has_headers { b"HMSG".to_vec() } else { b"RMSG".to_vec() };
-        let one_account = endpoint.flags() & flag::ONE_ACCOUNT != 0;
-        let name = if one_account { "" } else { &account.name };
-        let args =
-            [name.as_bytes(), message.subject, message.reply, message.header_size, message.size];
-        for arg in args.into_iter().filter(|arg| !arg.is_empty()) {
-            out.push(b' ');
-            out.extend_from_slice(arg);
-        }
-        for part in [b"\r\n", message.payload, b"\r\n"] {
-            out.extend_from_slice(part);
-        }
-        endpoint.out.send_bytes(endpoint, &out);
+        let line = || -> Result<Vec<u8>, Unfit> {
+            let (mut out, subject) = (Vec::new(), Arg::new(message.subject)?);
+            let reply = Arg::optional(message.reply)?;
+            let reply = reply.map(|subject| Reply { path: None, subject, shown: None });
+            let sizes =
+                Sizes { headers: parse_size(message.header_size), total: message.payload.len() };
+            let link = endpoint.link(&account.name, &[])?;
+            link.message(&mut out, subject, reply, std::iter::empty(), sizes)?;
+            Ok(out)
+        };
+        let Ok(line) = line() else { return false };
+        endpoint.out.send_bytes(endpoint, &[&line, message.payload, b"\r\n"].concat());
         true
     }
 }

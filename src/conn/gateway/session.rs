@@ -6,6 +6,7 @@ use crate::broker::return_path::ReturnPath;
 use crate::broker::{CloseReason, Kind};
 use crate::conn::peer::pulse::Pulsing;
 use crate::conn::peer::reader::{Dialect, Event, Read, Reader, Rules, SubArgs, SubFields};
+use crate::wire::line::{self, Arg};
 use crate::wire::peer::{Message, Names, Op};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -94,8 +95,10 @@ impl Session<'_> {
         if self.refused.len() >= REFUSED_MAX {
             self.refused.clear();
         }
-        if self.refused.insert(message.names.into()) {
-            self.gateway.send(&[b"A- ", message.names, b"\r\n"].concat());
+        if let Ok(account) = Arg::new(message.names)
+            && self.refused.insert(message.names.into())
+        {
+            self.gateway.send(&line::no_account(account));
         }
     }
 

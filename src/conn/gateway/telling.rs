@@ -52,7 +52,9 @@ impl Audience {
         let Some(interest) = interest else { return };
         interest.all(|wishes| {
             let mut out = self.command(ALL_SUBS_START, &account.name);
-            write(&mut out, &account.name, wishes);
+            wishes
+                .iter()
+                .for_each(|wish| wish.write_to(&mut out, &gateway.endpoint, &account.name));
             out.extend_from_slice(&self.command(ALL_SUBS_END, &account.name));
             gateway.send(&out);
         });
@@ -76,23 +78,13 @@ impl Audience {
     }
 }
 
-fn write(out: &mut Vec<u8>, account: &str, wishes: &[Wish<'_>]) {
-    for wish in wishes {
-        out.extend_from_slice(if wish.weight > 0 { b"RS+ " } else { b"RS- " });
-        out.extend_from_slice(account.as_bytes());
-        out.push(b' ');
-        wish.write_to(out);
-    }
-}
-
 impl Teller for Audience {
     fn tell(&self, account: &str, wishes: &[Wish<'_>]) {
         let links = self.inbound.load();
-        if links.is_empty() {
-            return;
-        }
+        // All gateways get the same lines.
+        let Some(first) = links.first() else { return };
         let mut out = Vec::new();
-        write(&mut out, account, wishes);
+        wishes.iter().for_each(|wish| wish.write_to(&mut out, &first.endpoint, account));
         links.iter().for_each(|link| link.send(&out));
     }
 

@@ -238,8 +238,7 @@ impl Leaf {
             );
             return refuse(&text, CloseReason::WrongGateway);
         }
-        if said.cluster.contains(' ') {
-            let text = "cluster name cannot contain spaces or special characters";
+        if let Err(text) = super::check_cluster_name(&said.cluster) {
             return refuse(text, CloseReason::ProtocolViolation);
         }
         if said.cluster.as_bytes() == NO_CLUSTER {

@@ -36,6 +36,7 @@ use super::context::Context;
 use super::peer::Connection;
 use super::peer::pulse::Pulsing;
 use crate::auth::permissions::Checker;
+use crate::base::limits::CLUSTER_NAME_MAX;
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::text::quote;
 use crate::broker::endpoint::Owner;
@@ -46,6 +47,7 @@ use crate::config::leafnode::{LeafNodeOptions, RemoteLeaf};
 use crate::config::listener::ListenerKind;
 use crate::conn::client::Snapshot;
 use crate::model::ClientInfo;
+use crate::wire::line::has_separator;
 use crate::wire::server_info::{ServerInfo, line};
 use crate::wire::subject::{collide, is_internal};
 use arc_swap::ArcSwapOption;
@@ -239,7 +241,7 @@ impl Leaf {
 }
 
 impl Teller for Leaf {
-    fn tell(&self, _: &str, wishes: &[Wish<'_>]) {
+    fn tell(&self, account: &str, wishes: &[Wish<'_>]) {
         // A hub also announces JetStream's subjects, for leaf nodes with an empty
         // `default_js_domain`.
         let permissions = if self.is_hub() { &self.inbound } else { &self.permissions }.load_full();
@@ -248,13 +250,20 @@ impl Teller for Leaf {
         };
         let mut out = Vec::new();
         for wish in wishes.iter().filter(|wish| wish.weight == 0 || allowed(wish.subject)) {
-            out.extend_from_slice(if wish.weight > 0 { b"LS+ " } else { b"LS- " });
-            wish.write_to(&mut out);
+            wish.write_to(&mut out, &self.endpoint, account);
         }
         if !out.is_empty() {
             self.send(&out);
         }
     }
+}
+
+/// Checks the name of the peer's cluster, which goes into lines on routes.
+fn check_cluster_name(name: &str) -> Result<(), &'static str> {
+    if has_separator(name.as_bytes()) {
+        return Err("cluster name cannot contain spaces or special characters");
+    }
+    if name.len() > CLUSTER_NAME_MAX { Err("cluster name is too long") } else { Ok(()) }
 }
 
 /// Whether the other side may send any message that a subscription matches.

@@ -55,8 +55,8 @@ impl Leaf {
         if self.agree(&info.compression, &mut input).await? {
             info = self.first_info(&remote, &mut input).await?;
         }
-        if info.cluster.contains(' ') {
-            self.send_err_and_log("cluster name cannot contain spaces or special characters");
+        if let Err(text) = super::check_cluster_name(&info.cluster) {
+            self.send_err_and_log(text);
             return Err(CloseReason::ProtocolViolation);
         }
         self.endpoint.set_flag(flag::HEADERS, info.headers);

@@ -3,12 +3,12 @@
 use super::Connection;
 use super::foreign::Named;
 use crate::base::Mono;
-use crate::base::limits::{GREETING_MAX, INPUT_PER_FLUSH, READ_SCRATCH};
+use crate::base::limits::{GREETING_MAX, INPUT_PER_FLUSH, READ_SCRATCH, TURN_TIME};
 use crate::base::text::{quote, same};
 use crate::broker::batch::Publisher;
 use crate::broker::cache::Scope;
 use crate::broker::endpoint::flag;
-use crate::broker::{Account, Batch, CloseReason, Kind, Subscription};
+use crate::broker::{Account, Batch, CloseReason, Endpoint, Kind, Subscription};
 use crate::conn::input::{Done, Input};
 use crate::conn::trace;
 use crate::wire::parser::parse_size;
@@ -16,9 +16,6 @@ use crate::wire::peer::{Message, Names, Op, Step, parse};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
-
-/// Lines between servers may be this many times as long as `max_control_line`.
-const CONTROL_LINE_FACTOR: usize = 16;
 
 /// The protocol handler of one kind of server connection.
 pub(in crate::conn) trait Dialect {
@@ -47,6 +44,15 @@ pub(in crate::conn) enum Event {
     /// See [`Connection::review`].
     Review,
     Close(CloseReason),
+}
+
+/// Why a turn of the reader ends.
+enum Turn {
+    Event(Event),
+    /// Other tasks should run.
+    Yield,
+    /// A leaf node's messages went to a route or gateway that has too much unwritten output.
+    Wait(Arc<Endpoint>),
 }
 
 /// The reader of a connection to another server.
@@ -142,7 +148,7 @@ impl Reader {
                 endpoint.set_reader(cx.waker());
                 if endpoint.flags() & flag::REVIEW != 0 {
                     endpoint.set_flag(flag::REVIEW, false);
-                    return Poll::Ready(Ok(Some(Event::Review)));
+                    return Poll::Ready(Ok(Some(Turn::Event(Event::Review))));
                 }
                 input.poll_turn(cx, hub, endpoint, |data, batch| {
                     let now = hub.env.clock().now();
@@ -151,8 +157,9 @@ impl Reader {
                 })
             });
             match turn.await {
-                Ok(None) => tokio::task::yield_now().await,
-                Ok(Some(event)) => return event,
+                Ok(None | Some(Turn::Yield)) => tokio::task::yield_now().await,
+                Ok(Some(Turn::Wait(link))) => Box::pin(link.out.uncongested()).await,
+                Ok(Some(Turn::Event(event))) => return event,
                 Err(reason) => return Event::Close(reason),
             }
         }
@@ -178,16 +185,15 @@ impl Source {
 }
 
 impl Read<'_> {
-    fn process<D: Dialect>(mut self, dialect: &mut D) -> Done<Event> {
+    fn process<D: Dialect>(mut self, dialect: &mut D) -> Done<Turn> {
         let (connection, data, rules) = (self.connection, self.data, dialect.begin());
         connection.pulse().last_in = self.now;
-        let max_line = connection.ctx.settings.load().limits(true).max_control_line;
-        let max_line = max_line.saturating_mul(CONTROL_LINE_FACTOR);
+        let max_line = connection.ctx.hub.peer_line_max();
         // No operation up to this length can break a limit.
         let short = rules.max_payload.map_or(max_line, |max| max.min(max_line));
         let traces = connection.ctx.hub.log.trace_on();
-        let (mut flushed, mut need, mut event) = (0, 0, None);
-        while self.at < data.len() && event.is_none() {
+        let (mut flushed, mut need, mut event, mut yields) = (0, 0, None, false);
+        while self.at < data.len() && event.is_none() && !yields {
             let rest = &data[self.at..];
             let (op, len) = match parse(rest, rules.names) {
                 Step::Op(op, len) => (Some(op), len),
@@ -212,14 +218,19 @@ impl Read<'_> {
             }
             event = dialect.operation(&mut self, op);
             self.at += len;
-            if self.batch.is_full() || self.at - flushed >= INPUT_PER_FLUSH {
+            let is_full = self.batch.is_full();
+            if is_full || self.at - flushed >= INPUT_PER_FLUSH {
                 self.flush();
                 flushed = self.at;
+                yields =
+                    is_full && connection.ctx.hub.env.clock().now() >= self.now.after(TURN_TIME);
             }
         }
         self.flush();
-        self.batch.take_behind();
-        Done { used: self.at, need, window: READ_SCRATCH, turn: event }
+        let waits = |link: &Arc<Endpoint>| link.is_congested() && self.source.from.is_leaf_link();
+        let wait = self.batch.take_behind().filter(waits).map(Turn::Wait);
+        let turn = event.map(Turn::Event).or(wait).or(yields.then_some(Turn::Yield));
+        Done { used: self.at, need, window: READ_SCRATCH, turn }
     }
 
     /// Refuses the current operation, which has at least `len` bytes, before it is buffered whole.

@@ -111,21 +111,10 @@ impl Link {
                 Some(weight) => Wish { weight, ..*wish },
                 None => continue,
             };
-            out.extend_from_slice(match (wish.origin.is_empty(), wish.weight) {
-                (true, 1..) => b"RS+ ",
-                (true, 0) => b"RS- ",
-                (false, 1..) => b"LS+ ",
-                (false, 0) => b"LS- ",
-            });
-            if !wish.origin.is_empty() && (wish.weight > 0 || !self.omits_unsub_origin) {
-                out.extend_from_slice(wish.origin);
-                out.push(b' ');
+            match wish.weight == 0 && self.omits_unsub_origin {
+                true => wish.write_without_origin(&mut out, &self.endpoint, account),
+                false => wish.write_to(&mut out, &self.endpoint, account),
             }
-            if !matches!(self.accounts, Carries::One(_)) {
-                out.extend_from_slice(account.as_bytes());
-                out.push(b' ');
-            }
-            wish.write_to(&mut out);
         }
         if !out.is_empty() {
             self.endpoint.out.send_bytes(&self.endpoint, &out);

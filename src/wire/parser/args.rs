@@ -38,7 +38,7 @@ pub(super) struct Publication<'a> {
     pub header_size: &'a [u8],
     pub size_arg: &'a [u8],
     pub size: usize,
-    /// Whether single spaces separate the arguments and nothing surrounds them.
+    /// Whether single spaces separate the arguments, and the line has no other white space.
     pub canonical: bool,
 }
 
@@ -66,7 +66,7 @@ pub(super) fn publication(line: &[u8], headers: bool) -> Result<Publication<'_>,
         return Err(format!("{op} Header Size larger then TotalSize: {}", quote(line)));
     }
     let wanted = args[..count].iter().map(|a| a.len()).sum::<usize>() + count - 1;
-    let canonical = line.len() == wanted && !line.contains(&b'\t');
+    let canonical = line.len() == wanted && memchr::memchr3(b'\t', b'\r', b'\n', line).is_none();
     let header_size: &[u8] = if headers { size_args[0] } else { &[] };
     let size_arg = size_args[sizes_count - 1];
     Ok(Publication { subject: args[0], reply, header_len, header_size, size_arg, size, canonical })
