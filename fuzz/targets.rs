@@ -773,7 +773,8 @@ pub fn mqtt(mut data: &[u8]) {
                         packets::Publish::read(flags, body, false) == Ok(message)
                     });
                     if let Ok(subject) = packets::topic::to_subject(message.topic) {
-                        assert_eq!(packets::topic::from_subject(&subject), message.topic);
+                        let topic = packets::topic::from_subject(&subject);
+                        assert_eq!(topic.as_deref(), Some(message.topic));
                     }
                     packets::sparkplug::with_time(message.payload, 1);
                 }

@@ -72,6 +72,11 @@ pub const LARGE_REST: usize = 32 * 1024;
 /// Most tokens of a subscription with wildcards. This bounds the depth of the trie, and so the
 /// stack.
 pub const MAX_PATTERN_TOKENS: usize = 4096;
+/// Longest MQTT topic or topic filter as a subject, bytes. With the prefixes under which it is
+/// stored, it must fit into a line between servers.
+pub const MQTT_SUBJECT_MAX: usize = 8 * 1024;
+/// Longest MQTT client id, bytes. It is part of subjects and of each log line about the client.
+pub const MQTT_CLIENT_ID_MAX: usize = 1024;
 /// Slots of a worker thread's match cache (a power of two).
 pub const MATCH_CACHE_SLOTS: usize = 8192;
 /// Message tails of at least this many bytes are written directly from the input, not copied.

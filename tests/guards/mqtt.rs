@@ -1,1 +1,44 @@
 //! MQTT clients are bound by the same permissions and limits as others.
+
+mod client;
+mod topics;
+
+use crate::kit::{JETSTREAM, Server, free_port};
+use client::Mqtt;
+use std::ops::Deref;
+
+/// The user `all` may do anything, and `some` anything but under `secret.`.
+const USERS: &str = "authorization { users: [
+    {user: all, password: all}
+    {user: some, password: some, permissions: {publish: {deny: 'secret.>'}, subscribe: {deny: 'secret.>'}}}
+] }";
+
+/// A server with JetStream and MQTT.
+struct Broker {
+    server: Server,
+    mqtt: u16,
+}
+
+impl Broker {
+    fn start(config: &str) -> Self {
+        let mqtt = free_port();
+        Self { server: Server::start(&Self::config(mqtt, config)), mqtt }
+    }
+
+    fn config(port: u16, more: &str) -> String {
+        format!("{JETSTREAM}mqtt {{ listen: 127.0.0.1:{port} }}\n{more}")
+    }
+
+    /// A client with a clean session, of the user whose password is its name.
+    fn device(&self, id: &str, user: &str) -> Mqtt {
+        Mqtt::connect(self.mqtt, &client::hello(client::CLEAN, id, &[], user))
+    }
+}
+
+impl Deref for Broker {
+    type Target = Server;
+
+    fn deref(&self) -> &Server {
+        &self.server
+    }
+}

@@ -1,12 +1,12 @@
 //! The JetStream API client through which MQTT persists all its state.
 
-use super::names::PREFIX;
 use super::receiver::Receiver;
 use crate::base::json;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::text::{go_duration, parse_u64, quote};
 use crate::broker::{Account, Arrival, Endpoint, Hub, Post, Posts, service};
 use crate::wire::json::Decoder;
+use crate::wire::mqtt::topic::RESERVED;
 use data_encoding::BASE64;
 use hashbrown::HashMap;
 use serde::de::DeserializeOwned;
@@ -214,7 +214,7 @@ impl Api {
 
     /// The prefix of all reply subjects.
     pub(super) fn inbox(&self) -> String {
-        format!("{PREFIX}JSA.{}.", self.server)
+        format!("{RESERVED}JSA.{}.", self.server)
     }
 
     /// A random, unique name.
@@ -227,7 +227,8 @@ impl Api {
         let (number, mut digits) = (self.next.fetch_add(1, Ordering::Relaxed), itoa::Buffer::new());
         let (dot, digits) = (if about.is_empty() { "" } else { "." }, digits.format(number));
         let mut reply = SmallVec::new();
-        for part in [PREFIX, "JSA.", &self.server, ".", kind, ".", about, dot, &self.secret, digits]
+        for part in
+            [RESERVED, "JSA.", &self.server, ".", kind, ".", about, dot, &self.secret, digits]
         {
             reply.extend_from_slice(part.as_bytes());
         }

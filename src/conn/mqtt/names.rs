@@ -5,8 +5,6 @@ use crate::wire::headers;
 use crate::wire::mqtt::Qos;
 use smallvec::SmallVec;
 
-/// The prefix of MQTT's internal subjects. Clients may not subscribe to them.
-pub(super) const PREFIX: &str = "$MQTT.";
 /// Prefix of the deliver subjects of message consumers.
 pub(super) const DELIVER: &str = "$MQTT.sub.";
 /// Prefix of the deliver subjects of PUBREL consumers.

@@ -8,12 +8,13 @@ use super::connection::{Connection, Ended, Link, too_large};
 use super::names::{
     MESSAGES, RETAINED, UNRELEASED, published, published_once, read_unreleased, unreleased,
 };
-use super::retained::{Retained, topic_of};
+use super::retained::Retained;
 use crate::base::Mono;
 use crate::base::text::quote;
 use crate::broker::{Batch, Post, Publication, Workspace};
 use crate::wire::mqtt::sparkplug::{self, CERTIFICATES, Event};
-use crate::wire::mqtt::{Publish, Will, answer, kind, topic};
+use crate::wire::mqtt::topic::{self, Subject};
+use crate::wire::mqtt::{Publish, Will, answer, kind};
 use smallvec::SmallVec;
 
 /// What makes the server publish a message.
@@ -35,9 +36,10 @@ impl Connection {
         messages: &mut Vec<u8>,
         now: Mono,
         message: &Publish<'_>,
-        subject: &[u8],
+        subject: &Subject<'_>,
         cause: Cause,
     ) -> Result<(), Ended> {
+        let subject: &[u8] = subject;
         let answer = (cause == Cause::Packet && message.qos == 1)
             .then(|| answer::about(kind::PUBACK, message.identifier));
         let headers = published(message.qos);
@@ -66,13 +68,9 @@ impl Connection {
             canonical: true,
         };
         let result = match batch.admit(&self.inner.who.publisher(now), &publication) {
-            Ok(result) => result,
-            Err(result) => {
-                let subject = quote(result.delivered_as(subject));
-                self.inner.who.client.log_error(&format!("Publish Violation - Subject {subject}"));
-                if let Some(answer) = answer {
-                    self.client.send(&answer);
-                }
+            Ok(result) if !topic::is_reserved(result.delivered_as(subject)) => result,
+            Ok(result) | Err(result) => {
+                self.refuse(result.delivered_as(subject), answer);
                 return Ok(());
             }
         };
@@ -94,6 +92,17 @@ impl Connection {
         }
         batch.deliver(&self.inner.who.publisher(now), &publication, result);
         Ok(())
+    }
+
+    /// Drops a message that the client may not publish. MQTT 3.1.1 has no packet to say so, and the
+    /// client would repeat a message that gets no `answer`.
+    #[cold]
+    fn refuse(&self, subject: &[u8], answer: Option<[u8; 4]>) {
+        let subject = quote(subject);
+        self.inner.who.client.log_error(&format!("Publish Violation - Subject {subject}"));
+        if let Some(answer) = answer {
+            self.client.send(&answer);
+        }
     }
 
     /// Stores a retained message or a Sparkplug birth certificate.
@@ -128,7 +137,8 @@ impl Connection {
             source: self.inner.user().into(),
             payload: message.payload.into(),
         };
-        let headers = retained.headers(&topic_of(&subject));
+        let Some(topic) = topic::from_subject(&subject) else { return };
+        let headers = retained.headers(&topic);
         let to = [RETAINED.1.as_bytes(), &subject].concat();
         let then = Then::Retained(String::from_utf8_lossy(&subject).into_owned());
         let stored = Stored { client: self.client.clone(), then };
@@ -140,7 +150,7 @@ impl Connection {
     pub(super) fn keep_unreleased(
         &mut self,
         message: &Publish<'_>,
-        subject: &[u8],
+        subject: &Subject<'_>,
     ) -> Result<(), Ended> {
         let headers = unreleased(message.flags(), subject);
         let size = headers.len() + message.payload.len();
@@ -170,12 +180,14 @@ impl Connection {
             self.client.send(&answer);
             return Ok(());
         };
-        let Some((flags, subject)) = read_unreleased(&kept.hdrs) else {
+        // Any client with the permission may have written the record.
+        let (flags, stored) = read_unreleased(&kept.hdrs).unwrap_or_default();
+        let topic = topic::from_subject(stored).unwrap_or_default();
+        let Ok(subject) = topic::to_subject(&topic) else {
             sessions.api.delete_only(UNRELEASED.0, kept.seq);
             self.client.send(&answer);
             return Err("invalid message in QoS2 PUBREL stream".to_owned().into());
         };
-        let topic = topic_of(subject);
         let message = Publish {
             topic: &topic,
             identifier,
@@ -184,7 +196,7 @@ impl Connection {
             retain: flags & 1 != 0,
             payload: &kept.data,
         };
-        self.publish_now(&message, subject, Cause::Release(kept.seq))?;
+        self.publish_now(&message, &subject, Cause::Release(kept.seq))?;
         // Keep the unreleased message until its copy is stored: after a failure, the client repeats
         // the PUBREL.
         self.settle().await?;
@@ -214,7 +226,7 @@ impl Connection {
     fn publish_now(
         &mut self,
         message: &Publish<'_>,
-        subject: &[u8],
+        subject: &Subject<'_>,
         cause: Cause,
     ) -> Result<(), Ended> {
         let hub = self.inner.who.hub.clone();

@@ -186,7 +186,8 @@ impl<'b> Delivery<'_, 'b> {
         if consumed || by_consumer || skips || !self.may_see(route, arrival.sub, arrival.subject) {
             return None;
         }
-        self.message(arrival.subject, arrival.payload, 0, 0, false);
+        self.address(arrival.subject, arrival.payload)?;
+        self.message(arrival.payload, 0, 0, false);
         Some(())
     }
 
@@ -202,13 +203,15 @@ impl<'b> Delivery<'_, 'b> {
         if subject.is_empty() || qos == 0 {
             return None;
         }
-        if !self.may_see(route, arrival.sub, subject) {
+        if !self.may_see(route, arrival.sub, subject)
+            || self.address(subject, arrival.payload).is_none()
+        {
             self.acknowledge(arrival.reply);
             return None;
         }
         let delivered = Delivered::read(arrival.reply)?;
         let identifier = inflight.message(consumer, delivered, arrival.reply, self.max_inflight)?;
-        self.message(subject, arrival.payload, qos, identifier, delivered.times > 1);
+        self.message(arrival.payload, qos, identifier, delivered.times > 1);
         Some(())
     }
 
@@ -238,21 +241,27 @@ impl<'b> Delivery<'_, 'b> {
         }
     }
 
-    /// Whether the client may get `subject`: permissions allow it, and it is not a `$` topic
-    /// matched by a leading wildcard.
+    /// Whether the client may get `subject`: permissions allow it, and it is neither reserved nor
+    /// a `$` topic matched by a leading wildcard.
     fn may_see(&self, route: &Route, sub: &Subscription, subject: &[u8]) -> bool {
-        let hidden = route.hides && subject.first() == Some(&b'$');
+        let hidden = subject.first() == Some(&b'$') && (route.hides || topic::is_reserved(subject));
         let denied = self.flags & flag::DENY_FILTER != 0
             && self.client.endpoint.delivery_denied(subject, sub.queue());
         !hidden && !denied
     }
 
-    fn message(&mut self, subject: &'b [u8], payload: &[u8], qos: Qos, identifier: u16, dup: bool) {
+    /// Finds the topic for the next message. `None` if no packet can carry the message.
+    fn address(&mut self, subject: &'b [u8], payload: &[u8]) -> Sent {
         if self.subject != Some(subject) {
-            self.topic.clear();
-            topic::write(subject, &mut self.topic);
+            self.subject = None;
+            topic::write(subject, &mut self.topic)?;
             self.subject = Some(subject);
         }
+        Publish::fits(payload).then_some(())
+    }
+
+    /// Writes a message to the topic that [`Self::address`] found.
+    fn message(&mut self, payload: &[u8], qos: Qos, identifier: u16, dup: bool) {
         let (mut payload, mut retain) = (Cow::Borrowed(payload), false);
         match sparkplug::event(&self.topic) {
             Some(Event::Birth { certificate }) if qos == 0 => retain = certificate,

@@ -15,7 +15,7 @@ use crate::conn::client::Client;
 use crate::ds::subject_tree::SubjectTree;
 use crate::wire::json;
 use crate::wire::json::Decoder;
-use crate::wire::mqtt::{Qos, topic};
+use crate::wire::mqtt::Qos;
 use data_encoding::BASE64;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -261,11 +261,6 @@ fn value<'a>(block: &'a [u8], name: &str) -> Option<&'a [u8]> {
         is_it.then(|| line[colon + 1..].trim_ascii_start())
     });
     values.next_back()
-}
-
-/// The topic under which clients know a stored subject.
-pub(super) fn topic_of(subject: &[u8]) -> Vec<u8> {
-    topic::from_subject(subject)
 }
 
 #[cfg(test)]

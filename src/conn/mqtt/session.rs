@@ -9,6 +9,7 @@ use crate::base::lock::{Guard, Mutex, Rank};
 use crate::model::{ConsumerConfig, short_hash};
 use crate::wire::json::Decoder;
 use crate::wire::mqtt::Qos;
+use crate::wire::mqtt::topic::Pattern;
 use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -34,7 +35,7 @@ pub(super) struct State {
     /// Sequence of its record; 0 if there is none.
     pub(super) record: u64,
     /// The QoS of each subscription, by subject.
-    pub(super) subs: BTreeMap<String, Qos>,
+    pub(super) subs: BTreeMap<Pattern, Qos>,
     /// The consumers of subscriptions with QoS 1 and 2, by subscription id.
     pub(super) consumers: BTreeMap<String, Box<ConsumerConfig>>,
     /// The consumer of PUBRELs.
@@ -107,7 +108,11 @@ impl Session {
         let session = Self::new(id);
         {
             let mut state = session.lock();
-            (state.record, state.clean, state.subs) = (seq, record.clean, record.subs);
+            (state.record, state.clean) = (seq, record.clean);
+            let subs = record.subs.into_iter().filter(|(_, qos)| *qos <= 2);
+            state.subs = subs
+                .filter_map(|(subject, qos)| Some((Pattern::checked(subject).ok()?, qos)))
+                .collect();
             // The record does not say how many there are.
             state.unreleased = u16::MAX.into();
             let consumers = record.cons.into_iter();
@@ -135,7 +140,7 @@ impl Session {
                 origin: api.server.clone(),
                 id: self.id.clone(),
                 clean: state.clean,
-                subs: state.subs.clone(),
+                subs: state.subs.iter().map(|(subject, qos)| (subject.to_string(), *qos)).collect(),
                 cons: consumers.map(|(sid, config)| (sid.clone(), Some(config.clone()))).collect(),
                 pubrel: state.releases.clone(),
             };

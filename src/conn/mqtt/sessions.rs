@@ -1,9 +1,9 @@
 //! The sessions of an account, and their takeover by new connections.
 
 use super::api::{Api, ApiError, Get, unless};
-use super::names::{DELIVER, MESSAGES, PREFIX, RETAINED, SESSIONS, published_qos};
+use super::names::{DELIVER, MESSAGES, RETAINED, SESSIONS, published_qos};
 use super::receiver::Receiver;
-use super::retained::{Index, Retained, topic_of};
+use super::retained::{Index, Retained};
 use super::session::{Session, Unusable};
 use super::streams::{self, Wanted};
 use crate::auth::authenticator::Authenticator;
@@ -14,6 +14,7 @@ use crate::broker::{Account, Arrival, CloseReason, Keeper, Posts, Service, Subsc
 use crate::conn::context::Context;
 use crate::model::short_hash;
 use crate::wire::json::Decoder;
+use crate::wire::mqtt::topic::{self, RESERVED};
 use crate::wire::subject;
 use hashbrown::{HashMap, HashSet};
 use serde::Deserialize;
@@ -111,7 +112,7 @@ impl Sessions {
         let api = &self.api;
         let inbox = format!("{DELIVER}{}", api.unique());
         let answers = format!("{}>", api.inbox());
-        let sessions = format!("{PREFIX}JSA.*.SP.*.*");
+        let sessions = format!("{RESERVED}JSA.*.SP.*.*");
         for (subject, id) in
             [(&answers, ANSWERS), (&sessions, STORED_SESSIONS), (&inbox, RETAINED_MESSAGES)]
         {
@@ -275,7 +276,7 @@ impl Sessions {
             let subject = message.subject.strip_prefix(RETAINED.1).unwrap_or_default();
             let ours = !retained.source.is_empty() && retained.origin == self.api.server;
             if ours && !users.may_publish(&retained.source, subject.as_bytes()) {
-                let topic = topic_of(subject.as_bytes());
+                let Some(topic) = topic::from_subject(subject.as_bytes()) else { continue };
                 let deletion = Retained { payload: b"".into(), ..retained.clone() };
                 self.api.publish(&message.subject, &deletion.headers(&topic), b"");
             }

@@ -6,8 +6,8 @@
 
 use super::api::{Api, Message, kind};
 use super::connection::{Connection, Ended, Link};
-use super::names::{DELIVER, DELIVER_RELEASES, MESSAGES, PREFIX, RELEASE, RELEASES};
-use super::retained::{Retained, topic_of};
+use super::names::{DELIVER, DELIVER_RELEASES, MESSAGES, RELEASE, RELEASES};
+use super::retained::Retained;
 use super::session::{Route, Session, Way, delete_consumer};
 use super::streams::NewConsumer;
 use super::{api, max_ack_pending};
@@ -15,7 +15,8 @@ use crate::base::duration::GoDuration;
 use crate::config::mqtt::MqttOptions;
 use crate::model::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use crate::wire::mqtt::answer::{SUBACK_FAILURE, suback, unsuback};
-use crate::wire::mqtt::{Filter, Publish, Qos, subscribe, topic};
+use crate::wire::mqtt::topic::{self, Pattern};
+use crate::wire::mqtt::{Filter, Publish, Qos, subscribe};
 use crate::wire::subject;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,13 +31,13 @@ const LONG: Duration = Duration::from_millis(100);
 
 /// A subscription that a client asks for.
 pub(super) struct Asked {
-    subject: String,
+    subject: Pattern,
     /// The granted QoS, or [`SUBACK_FAILURE`].
     qos: Qos,
 }
 
 impl Asked {
-    pub(super) fn new(subject: String, qos: Qos) -> Self {
+    pub(super) fn new(subject: Pattern, qos: Qos) -> Self {
         Self { subject, qos }
     }
 }
@@ -48,12 +49,13 @@ impl Connection {
     /// Handles a SUBSCRIBE.
     pub(super) async fn subscribe(&mut self, body: &[u8]) -> Result<(), Ended> {
         let (identifier, filters) = subscribe::subscribe(body)?;
-        let mut asked = self.subjects(&filters);
+        let asked = self.subjects(&filters);
         if self.inner.who.traced() {
-            let args =
-                describe(&filters, &asked, |asked| format!(" QoS={}", asked.qos), identifier);
+            let args = describe(&filters, &asked, |qos| format!(" QoS={qos}"), identifier);
             self.trace_in("SUBSCRIBE", &args);
         }
+        let valid: Vec<bool> = asked.iter().map(Option::is_some).collect();
+        let mut asked: Vec<Asked> = asked.into_iter().flatten().collect();
         let Some(Link { sessions, session }) = self.link.clone() else { return Ok(()) };
         let _reserved = sessions.reserve_own(&session, &self.client)?;
         self.subscribe_to(&mut asked, true).await;
@@ -67,21 +69,23 @@ impl Connection {
         if changed {
             session.save(&sessions.api, &sessions.domain).await?;
         }
-        let granted: Vec<Qos> = asked.iter().map(|asked| asked.qos).collect();
+        let mut granted = asked.iter().map(|asked| asked.qos);
+        let code = |valid: bool| valid.then(|| granted.next()).flatten().unwrap_or(SUBACK_FAILURE);
+        let granted: Vec<Qos> = valid.into_iter().map(code).collect();
         self.client.send(&suback(identifier, &granted));
         self.send_retained(&session, &asked);
         Ok(())
     }
 
-    /// Converts topic filters to subjects, and refuses invalid ones.
-    fn subjects(&self, filters: &[Filter<'_>]) -> Vec<Asked> {
+    /// Converts topic filters to subjects, or to `None` if they are invalid.
+    fn subjects(&self, filters: &[Filter<'_>]) -> Vec<Option<Asked>> {
         let subject = |filter: &Filter<'_>| match topic::to_pattern(filter.topic) {
-            Ok(subject) => Asked::new(String::from_utf8_lossy(&subject).into_owned(), filter.qos),
+            Ok(subject) => Some(Asked::new(subject, filter.qos)),
             Err(problem) => {
                 let topic = crate::base::text::quote(filter.topic);
                 let client = &self.inner.who.client;
                 client.log_error(&format!("invalid topic {topic}: {problem}"));
-                Asked::new(String::new(), SUBACK_FAILURE)
+                None
             }
         };
         filters.iter().map(subject).collect()
@@ -93,18 +97,15 @@ impl Connection {
         let Some(Link { sessions, session }) = self.link.clone() else { return };
         let client = self.inner.who.client.clone();
         let (clock, options) = (self.inner.who.hub.env.clock().clone(), self.options());
-        for one in asked.iter_mut().filter(|one| one.qos != SUBACK_FAILURE) {
+        for one in asked.iter_mut() {
             if one.qos == 2 && self.downgrades_qos2 {
-                let subject = &one.subject;
+                let subject = &*one.subject;
                 client.log_warn(&format!(
                     "Downgrading subscription QoS2 to QoS1 for {subject:?}, as configured"
                 ));
                 one.qos = 1;
             }
-            // `$MQTT.` subjects would expose messages that the client's permissions deny.
-            let refused = one.subject.starts_with(PREFIX)
-                || one.qos == 2 && !self.receive_releases(&session, &sessions.api, &options).await;
-            if refused {
+            if one.qos == 2 && !self.receive_releases(&session, &sessions.api, &options).await {
                 one.qos = SUBACK_FAILURE;
             }
         }
@@ -138,7 +139,7 @@ impl Connection {
             }
             let took = clock.now().since(start);
             if took > LONG {
-                let (subject, took) = (&one.subject, crate::base::text::go_duration(took));
+                let (subject, took) = (&*one.subject, crate::base::text::go_duration(took));
                 client.log_warn(&format!(
                     "Took too long to process subscription for {subject:?}: {took}"
                 ));
@@ -195,6 +196,7 @@ impl Connection {
                 ));
                 continue;
             };
+            let Some(topic) = topic::from_subject(subject) else { continue };
             let mut qos = retained.qos().min(qos);
             if qos == 2 && self.refuses_qos2 {
                 let pattern = String::from_utf8_lossy(pattern);
@@ -211,7 +213,7 @@ impl Connection {
                 qos = 0;
             }
             let message = Publish {
-                topic: &topic_of(subject),
+                topic: &topic,
                 identifier: identifier.unwrap_or(0),
                 qos,
                 dup: false,
@@ -389,7 +391,7 @@ impl Connection {
         let Some(Link { sessions, session }) = self.link.clone() else { return Ok(()) };
         let _reserved = sessions.reserve_own(&session, &self.client)?;
         let mut changed = false;
-        for Asked { subject, .. } in ended.iter().filter(|ended| !ended.subject.is_empty()) {
+        for Asked { subject, .. } in ended.iter().flatten() {
             for (_, sid) in all_of(subject) {
                 self.end(&session, &sessions.api, &sid).await;
             }
@@ -482,12 +484,14 @@ fn consumer(name: String, options: &MqttOptions) -> ConsumerConfig {
 /// Filters as trace lines show them.
 fn describe(
     filters: &[Filter<'_>],
-    asked: &[Asked],
-    more: impl Fn(&Asked) -> String,
+    asked: &[Option<Asked>],
+    more: impl Fn(Qos) -> String,
     identifier: u16,
 ) -> String {
-    let one = |(filter, asked): (&Filter<'_>, &Asked)| {
-        format!("{} ({}){}", String::from_utf8_lossy(filter.topic), asked.subject, more(asked))
+    let one = |(filter, asked): (&Filter<'_>, &Option<Asked>)| {
+        let (subject, qos) =
+            asked.as_ref().map_or(("", SUBACK_FAILURE), |one| (&*one.subject, one.qos));
+        format!("{} ({subject}){}", String::from_utf8_lossy(filter.topic), more(qos))
     };
     let all: Vec<String> = filters.iter().zip(asked).map(one).collect();
     format!("[{}] pi={identifier}", all.join(", "))

@@ -3,6 +3,7 @@
 use super::answer::code;
 use super::fields::text;
 use super::{Fields, Malformed, Qos};
+use crate::base::limits::MQTT_CLIENT_ID_MAX;
 use crate::base::secret::Secret;
 
 /// A CONNECT packet.
@@ -92,6 +93,9 @@ impl Connect {
         let clean = flags & CLEAN != 0;
         let keep_alive_s = fields.number("keep alive")?;
         let id = fields.bytes("client ID")?;
+        if id.len() > MQTT_CLIENT_ID_MAX {
+            return refuse(code::CLIENT_ID, Malformed::LongClientId(id.len()));
+        }
         *client_id = String::from_utf8_lossy(id).into_owned();
         if id.is_empty() && !clean {
             return refuse(code::CLIENT_ID, Malformed::NoClientId);
@@ -177,7 +181,7 @@ fn will_options(flags: u8) -> Result<(Qos, bool), Malformed> {
 fn check_client_id(id: &[u8]) -> Result<(), Malformed> {
     let field = "client ID";
     text(id, field)?;
-    let forbidden = |b: &u8| matches!(b, b' ' | b'\t' | b'\r' | b'\n' | 0x0c | b'.' | b'*' | b'>');
+    let forbidden = |b: &u8| super::topic::is_unsupported(*b) || matches!(b, b'.' | b'*' | b'>');
     match id.iter().any(forbidden) {
         true => Err(Malformed::Character { field, text: id.to_vec() }),
         false => Ok(()),

@@ -1,6 +1,7 @@
 //! Why a packet is refused.
 
 use super::Qos;
+use crate::base::limits::{MQTT_CLIENT_ID_MAX, MQTT_SUBJECT_MAX};
 use crate::base::text::quote;
 use thiserror::Error;
 
@@ -64,6 +65,12 @@ pub enum Malformed {
     NoFilter,
     #[error("character not supported for MQTT topics")]
     TopicCharacter,
+    #[error("topic too long: its subject has {0} bytes, and the limit is {MQTT_SUBJECT_MAX}")]
+    LongTopic(usize),
+    #[error("topics under $MQTT/ are reserved for the server")]
+    Reserved,
+    #[error("client ID too long: it has {0} bytes, and the limit is {MQTT_CLIENT_ID_MAX}")]
+    LongClientId(usize),
     #[error("wildcards not allowed in publish's topic: {}", quote(.0))]
     Wildcard(Vec<u8>),
     #[error("packet identifier cannot be 0")]

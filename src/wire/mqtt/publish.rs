@@ -60,10 +60,15 @@ impl<'a> Publish<'a> {
         self.qos << 1 | if self.dup { DUP } else { 0 } | if self.retain { RETAIN } else { 0 }
     }
 
-    /// Appends the packet.
+    /// Whether a packet has room for this payload beside any topic: its length has 28 bits.
+    #[inline]
+    pub fn fits(payload: &[u8]) -> bool {
+        payload.len() < (1 << 28) - (1 << 17)
+    }
+
+    /// Appends the packet, whose payload [fits](Self::fits).
     #[inline]
     pub fn write(&self, out: &mut Vec<u8>) {
-        // A packet's length has 28 bits, and the server's limit for messages is lower.
         let identifier = if self.qos > 0 { 2 } else { 0 };
         let topic = &self.topic[..self.topic.len().min(usize::from(u16::MAX))];
         out.reserve(self.payload.len() + topic.len() + 9);

@@ -33,14 +33,14 @@ fn topics_become_subjects_and_come_back() {
     ];
     for (topic, subject) in cases {
         assert_eq!(&*to_subject(topic.as_bytes()).unwrap(), subject.as_bytes(), "{topic}");
-        assert_eq!(from_subject(subject.as_bytes()), topic.as_bytes(), "{subject}");
+        assert_eq!(from_subject(subject.as_bytes()).unwrap(), topic.as_bytes(), "{subject}");
     }
     let patterns = [("+", "*"), ("#", ">"), ("foo/+/#", "foo.*.>"), ("/+", "/.*"), ("+/", "*./")];
     for (filter, pattern) in patterns {
-        assert_eq!(&*to_pattern(filter.as_bytes()).unwrap(), pattern.as_bytes(), "{filter}");
+        assert_eq!(&*to_pattern(filter.as_bytes()).unwrap(), pattern, "{filter}");
         assert!(matches!(to_subject(filter.as_bytes()), Err(Malformed::Wildcard(_))), "{filter}");
     }
-    for topic in ["foo bar", "foo\t", "\r", "foo/\n", "\x0c", "\x7f/foo"] {
+    for topic in ["foo bar", "foo\t", "\r", "foo/\n", "\x0c", "\x0b", "\x1b", "\x7f/foo"] {
         assert_eq!(to_subject(topic.as_bytes()), Err(Malformed::TopicCharacter), "{topic:?}");
         assert_eq!(to_pattern(topic.as_bytes()), Err(Malformed::TopicCharacter), "{topic:?}");
     }
@@ -148,9 +148,16 @@ fn name() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
+    fn no_two_subjects_have_one_topic(subject in "[ab./+# \\x00é]{0,6}") {
+        if let Some(topic) = from_subject(subject.as_bytes()) {
+            prop_assert_eq!(&*to_subject(&topic).unwrap(), subject.as_bytes());
+        }
+    }
+
+    #[test]
     fn any_topic_survives(topic in "[a-z./$>*é]{1,12}") {
         let subject = to_subject(topic.as_bytes()).unwrap();
-        prop_assert_eq!(from_subject(&subject), topic.as_bytes());
+        prop_assert_eq!(from_subject(&subject).unwrap(), topic.as_bytes());
         prop_assert!(!subject::has_empty_token(&subject));
     }
 

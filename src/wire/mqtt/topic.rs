@@ -11,13 +11,62 @@
 //! | `home/+/#` | `home.*.>` |
 
 use super::Malformed;
+use crate::base::limits::MQTT_SUBJECT_MAX;
+use crate::wire::subject;
 use std::borrow::Cow;
+use std::ops::Deref;
+
+/// The prefix of the subjects under which servers keep the state of MQTT.
+pub const RESERVED: &str = "$MQTT.";
+
+/// The subject of a topic. It is safe in a protocol line: no blank, no control character, no empty
+/// token, and at most [`MQTT_SUBJECT_MAX`] bytes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Subject<'a>(Cow<'a, [u8]>);
+
+impl Deref for Subject<'_> {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+/// The subject of a topic filter. It is as safe as a [`Subject`], and not [`RESERVED`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Pattern(String);
+
+impl Pattern {
+    /// Checks a filter that already has the form of a subject, as in a stored session.
+    ///
+    /// # Errors
+    /// If no client could have subscribed to it.
+    pub fn checked(pattern: String) -> Result<Self, Malformed> {
+        check(pattern.as_bytes())?;
+        if is_reserved(pattern.as_bytes()) { Err(Malformed::Reserved) } else { Ok(Self(pattern)) }
+    }
+}
+
+impl Deref for Pattern {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+/// Whether the subject is [`RESERVED`]. The messages of all topics pass there, whatever a client's
+/// permissions say about those topics.
+#[inline]
+pub fn is_reserved(subject: &[u8]) -> bool {
+    subject.starts_with(RESERVED.as_bytes())
+}
 
 /// The subject of a topic to publish to.
 ///
 /// # Errors
-/// If the topic has wildcards, or characters that subjects cannot have.
-pub fn to_subject(topic: &[u8]) -> Result<Cow<'_, [u8]>, Malformed> {
+/// If the topic has wildcards, or characters that subjects cannot have, or is too long.
+pub fn to_subject(topic: &[u8]) -> Result<Subject<'_>, Malformed> {
     if topic.iter().any(|b| matches!(b, b'+' | b'#')) {
         // Report the first invalid character.
         let first = topic.iter().find(|b| is_unsupported(**b) || matches!(b, b'+' | b'#'));
@@ -26,28 +75,37 @@ pub fn to_subject(topic: &[u8]) -> Result<Cow<'_, [u8]>, Malformed> {
             _ => Err(Malformed::TopicCharacter),
         };
     }
-    convert(topic)
+    let subject = convert(topic);
+    check(&subject)?;
+    Ok(Subject(subject))
 }
 
 /// The subject of a topic filter.
 ///
 /// # Errors
-/// If the filter has characters that subjects cannot have.
-pub fn to_pattern(filter: &[u8]) -> Result<Cow<'_, [u8]>, Malformed> {
-    convert(filter)
+/// If the filter has characters that subjects cannot have, is too long, or is reserved.
+pub fn to_pattern(filter: &[u8]) -> Result<Pattern, Malformed> {
+    Pattern::checked(String::from_utf8_lossy(&convert(filter)).into_owned())
 }
 
-/// White space would end a subject, and the index of retained messages reserves DEL.
-fn is_unsupported(b: u8) -> bool {
-    matches!(b, b' ' | b'\t' | b'\n' | b'\r' | 0x0c | 0x7f)
+/// White space would end a subject, the index of retained messages reserves DEL, and MQTT lets a
+/// receiver close the connection at any control character.
+pub(super) fn is_unsupported(b: u8) -> bool {
+    b == b' ' || b.is_ascii_control()
 }
 
-fn convert(topic: &[u8]) -> Result<Cow<'_, [u8]>, Malformed> {
-    if topic.iter().any(|b| is_unsupported(*b)) {
-        return Err(Malformed::TopicCharacter);
+fn check(subject: &[u8]) -> Result<(), Malformed> {
+    match subject.len() {
+        0 => Err(Malformed::NoTopic),
+        len if len > MQTT_SUBJECT_MAX => Err(Malformed::LongTopic(len)),
+        _ if subject.iter().any(|b| is_unsupported(*b)) => Err(Malformed::TopicCharacter),
+        _ => Ok(()),
     }
+}
+
+fn convert(topic: &[u8]) -> Cow<'_, [u8]> {
     if !topic.iter().any(|b| matches!(b, b'/' | b'.' | b'+' | b'#')) {
-        return Ok(Cow::Borrowed(topic));
+        return Cow::Borrowed(topic);
     }
     let mut subject = Vec::with_capacity(topic.len() + 8);
     for (i, level) in topic.split(|b| *b == b'/').enumerate() {
@@ -66,31 +124,39 @@ fn convert(topic: &[u8]) -> Result<Cow<'_, [u8]>, Malformed> {
             }
         }
     }
-    Ok(Cow::Owned(subject))
+    Cow::Owned(subject)
 }
 
-/// Appends the topic of a subject. Drops a `/` that is not part of an escape.
-pub fn write(subject: &[u8], out: &mut Vec<u8>) {
-    let mut rest = subject;
-    while let Some((byte, after)) = rest.split_first() {
-        rest = after;
-        match (byte, after.first()) {
-            (b'.', _) => out.push(b'/'),
-            (b'/', Some(next @ (b'.' | b'/'))) => {
-                out.push(if *next == b'.' { b'/' } else { b'.' });
-                rest = &after[1..];
-            }
-            (b'/', _) => {}
-            (byte, _) => out.push(*byte),
+/// Puts the topic of a subject into `topic`. `None` if no topic has this subject: the packet would
+/// be malformed, or pass for a message to another subject.
+pub fn write(subject: &[u8], topic: &mut Vec<u8>) -> Option<()> {
+    topic.clear();
+    for (i, token) in subject::tokens(subject).enumerate() {
+        if i > 0 {
+            topic.push(b'/');
+        }
+        let mut bytes = match token {
+            b"" => return None,
+            b"/" => continue,
+            token => token.iter(),
+        };
+        while let Some(byte) = bytes.next() {
+            topic.push(match *byte {
+                b'/' if bytes.next() == Some(&b'/') => b'.',
+                b'/' | b'+' | b'#' => return None,
+                byte if is_unsupported(byte) => return None,
+                byte => byte,
+            });
         }
     }
+    let fits = (1..=usize::from(u16::MAX)).contains(&topic.len());
+    (fits && (topic.is_ascii() || std::str::from_utf8(topic).is_ok())).then_some(())
 }
 
-/// The topic of a subject.
-pub fn from_subject(subject: &[u8]) -> Vec<u8> {
+/// The topic of a subject; see [`write()`].
+pub fn from_subject(subject: &[u8]) -> Option<Vec<u8>> {
     let mut topic = Vec::with_capacity(subject.len());
-    write(subject, &mut topic);
-    topic
+    write(subject, &mut topic).map(|()| topic)
 }
 
 /// Whether `subject` is hidden from a subscription to `pattern`: in MQTT, a filter that begins with

@@ -121,8 +121,7 @@ async fn mappings_lead_to_the_hub(cx: Cx) {
 }
 
 async fn topics_that_leaf_nodes_cannot_carry(cx: Cx) {
-    /// Sixteen times the control line of clients, less the two sizes.
-    const LONGEST: usize = 16 * 4096 - " 25 25".len();
+    const LONGEST: usize = nats_server::base::limits::MQTT_SUBJECT_MAX;
     let hub = hub(&cx, "HUB").await;
     let leaf = leaf(&cx, &hub, "leaf", "", &jetstream("leaf", "LEAF")).await;
     hub.allow_errors("");
@@ -140,13 +139,5 @@ async fn topics_that_leaf_nodes_cannot_carry(cx: Cx) {
     let mut publisher = anonymous(&leaf).await;
     publisher.publish(0, &"a".repeat(LONGEST), "").await;
     assert_eq!(sub.read_msg().await.subject.len(), LONGEST);
-    // Dots and empty levels make the subject longer than the topic.
-    for topic in ["a".repeat(LONGEST + 1), "a.".repeat(22_000) + "a", "a//".repeat(17_000) + "a"] {
-        told(&leaf, "*", true).await;
-        told(&leaf, "a.>", true).await;
-        publisher.publish(0, &topic, "").await;
-        joined(&leaf, 0).await;
-    }
-    hub.log_line("maximum control line exceeded").await;
     sub.flush().await;
 }
