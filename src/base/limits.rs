@@ -77,6 +77,9 @@ pub const MAX_PATTERN_TOKENS: usize = 4096;
 pub const MQTT_SUBJECT_MAX: usize = 8 * 1024;
 /// Longest MQTT client id, bytes. It is part of subjects and of each log line about the client.
 pub const MQTT_CLIENT_ID_MAX: usize = 1024;
+/// Longest name from a client or a record that MQTT puts into a request or a header: that of a
+/// stream, a consumer or a user, bytes.
+pub const MQTT_NAME_MAX: usize = 255;
 /// Slots of a worker thread's match cache (a power of two).
 pub const MATCH_CACHE_SLOTS: usize = 8192;
 /// Message tails of at least this many bytes are written directly from the input, not copied.

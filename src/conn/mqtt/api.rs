@@ -1,5 +1,6 @@
 //! The JetStream API client through which MQTT persists all its state.
 
+use super::names::is_name;
 use super::receiver::Receiver;
 use crate::base::json;
 use crate::base::lock::{Mutex, Rank};
@@ -49,6 +50,9 @@ pub(super) enum ApiError {
     /// No response arrived in time.
     #[error("timeout after {after}: request type {kind:?} on {}", quote(.subject.as_bytes()))]
     Timeout { after: String, kind: &'static str, subject: String },
+    /// The name of a stream or consumer would not be one token of the request's subject.
+    #[error("invalid name {}", quote(.0.as_bytes()))]
+    Name(String),
     /// The response could not be decoded.
     #[error("{0}")]
     Answer(String),
@@ -368,22 +372,39 @@ impl Api {
         Err(self.timed_out(kind::STORE, super::names::MESSAGES.1))
     }
 
-    /// Sends an API request; `subject` is the part after `$JS.API.`.
+    /// The subject of a request: `$JS.API.`, the operation, and the names of a stream and a
+    /// consumer. Those may come from records and answers, which clients can write.
+    fn subject(&self, operation: &'static str, names: &[&str]) -> Result<String, ApiError> {
+        names.iter().try_fold(format!("{}{operation}", self.prefix), |subject, name| match is_name(
+            name,
+        ) {
+            true => Ok(format!("{subject}.{name}")),
+            false => Err(ApiError::Name((*name).to_owned())),
+        })
+    }
+
+    /// Sends an API request.
     pub(super) async fn request<T: DeserializeOwned + Default>(
         &self,
         kind: &'static str,
-        subject: &str,
+        operation: &'static str,
+        names: &[&str],
         body: &impl Serialize,
     ) -> Result<T, ApiError> {
-        let subject = format!("{}{subject}", self.prefix);
+        let subject = self.subject(operation, names)?;
         let answer = self.ask(kind, "", &subject, b"", &encode(body)).await?;
         read(&answer)
     }
 
     /// Sends an API request without waiting for the response.
-    pub(super) fn request_only(&self, subject: &str, body: &impl Serialize) {
-        let (subject, reply) =
-            (format!("{}{subject}", self.prefix), self.reply(kind::UNREAD, "").0);
+    pub(super) fn request_only(
+        &self,
+        operation: &'static str,
+        names: &[&str],
+        body: &impl Serialize,
+    ) {
+        let Ok(subject) = self.subject(operation, names) else { return };
+        let reply = self.reply(kind::UNREAD, "").0;
         service::publish(&self.hub, &self.endpoint, |posts| {
             posts.post(&self.post(subject.as_bytes(), &reply, b"", &encode(body)));
         });
@@ -413,8 +434,7 @@ impl Api {
         struct Got {
             message: Option<Message>,
         }
-        let subject = format!("STREAM.MSG.GET.{stream}");
-        let got: Got = self.request(kind::GET, &subject, &which).await?;
+        let got: Got = self.request(kind::GET, "STREAM.MSG.GET", &[stream], &which).await?;
         let none = || "no message found".to_owned();
         got.message
             .ok_or_else(|| ApiError::Refused { code: ApiError::NO_MESSAGE, description: none() })
@@ -422,13 +442,15 @@ impl Api {
 
     /// Deletes a message.
     pub(super) async fn delete(&self, stream: &str, seq: u64) -> Result<(), ApiError> {
-        let subject = format!("STREAM.MSG.DELETE.{stream}");
-        self.request::<Nothing>(kind::DELETE, &subject, &Deletion::of(seq)).await.map(drop)
+        let deletion = Deletion::of(seq);
+        self.request::<Nothing>(kind::DELETE, "STREAM.MSG.DELETE", &[stream], &deletion)
+            .await
+            .map(drop)
     }
 
     /// Deletes a message without waiting for the answer.
     pub(super) fn delete_only(&self, stream: &str, seq: u64) {
-        self.request_only(&format!("STREAM.MSG.DELETE.{stream}"), &Deletion::of(seq));
+        self.request_only("STREAM.MSG.DELETE", &[stream], &Deletion::of(seq));
     }
 
     /// Posts a message to a stream without requesting an ack.

@@ -8,6 +8,7 @@
 //! receiver.rs     PUBLISH to a client
 //! inflight.rs     messages that the client has not acked
 //! session.rs      a client's persistent session
+//! consumers.rs    the configurations of its consumers
 //! sessions.rs     the sessions of an account
 //! retained.rs     retained messages
 //! streams.rs      the streams that hold all this
@@ -22,6 +23,7 @@
 mod api;
 mod connect;
 mod connection;
+mod consumers;
 mod inflight;
 mod names;
 mod publish;

@@ -1,8 +1,9 @@
 //! Streams, subjects and headers that upstream uses too, so that a store can move between both
 //! servers.
 
-use crate::wire::headers;
+use crate::base::limits::{MAX_CONTROL_LINE, MQTT_NAME_MAX};
 use crate::wire::mqtt::Qos;
+use crate::wire::{headers, subject};
 use smallvec::SmallVec;
 
 /// Prefix of the deliver subjects of message consumers.
@@ -22,6 +23,12 @@ pub(super) const UNRELEASED: (&str, &str) = ("$MQTT_qos2in", "$MQTT.qos2.in.");
 pub(super) const RELEASES: (&str, &str) = ("$MQTT_out", "$MQTT.out.");
 /// The subjects of PUBRELs begin with this.
 pub(super) const RELEASE: &str = "$MQTT.out.pubrel.";
+
+/// Whether `name` is one literal token of a subject, as names of streams and consumers are.
+pub(super) fn is_name(name: &str) -> bool {
+    let is_plain = |byte: u8| !byte.is_ascii_control() && !b" .*>".contains(&byte);
+    (1..=MQTT_NAME_MAX).contains(&name.len()) && name.bytes().all(is_plain)
+}
 
 /// The header that holds the QoS of a message published over MQTT.
 const PUBLISHED: &[u8] = b"Nmqtt-Pub";
@@ -99,15 +106,22 @@ pub(super) struct Delivered {
 
 impl Delivered {
     /// Reads `$JS.ACK.<stream>.<consumer>.<times>.<seq>.<consumer seq>.<time>.<pending>`. Behind
-    /// `$JS.ACK` there may be a domain and an account.
-    pub(super) fn read(reply: &[u8]) -> Option<Self> {
+    /// `$JS.ACK` there may be a domain and an account. `None` unless it is the ack subject of this
+    /// consumer, since the server publishes there with its own rights.
+    pub(super) fn read(reply: &[u8], stream: &str, consumer: &str) -> Option<Self> {
+        if reply.len() > MAX_CONTROL_LINE {
+            return None;
+        }
         let tokens: SmallVec<[&[u8]; 10]> =
-            reply.strip_prefix(b"$JS.ACK.")?.split(|b| *b == b'.').collect();
-        let numbers = match tokens.len() {
-            7 => &tokens[2..],
-            9.. => &tokens[4..],
+            subject::tokens(reply.strip_prefix(b"$JS.ACK.")?).collect();
+        let (names, numbers) = match tokens.len() {
+            7 => tokens.split_at(2),
+            9.. => tokens[2..].split_at(2),
             _ => return None,
         };
+        if names != [stream.as_bytes(), consumer.as_bytes()] {
+            return None;
+        }
         let number = |at: usize| crate::base::text::parse_u64(numbers[at]);
         Some(Self { times: number(0)?, seq: number(1)?, pending: number(4)? })
     }
@@ -136,10 +150,16 @@ mod tests {
     #[test]
     fn what_a_consumer_delivers() {
         let delivered = Some(Delivered { seq: 7, times: 2, pending: 5 });
-        assert_eq!(Delivered::read(b"$JS.ACK.S.C.2.7.3.1700000000.5"), delivered);
-        assert_eq!(Delivered::read(b"$JS.ACK.hub.abc.S.C.2.7.3.1700000000.5"), delivered);
-        for other in ["", "$JS.ACK.S.C.2.7", "$JS.ACK.S.C.x.7.3.1700000000.5", "_INBOX.1"] {
-            assert_eq!(Delivered::read(other.as_bytes()), None, "{other}");
+        assert_eq!(Delivered::read(b"$JS.ACK.S.C.2.7.3.1700000000.5", "S", "C"), delivered);
+        assert_eq!(Delivered::read(b"$JS.ACK.hub.abc.S.C.2.7.3.1700000000.5", "S", "C"), delivered);
+        for other in [
+            "",
+            "$JS.ACK.S.C.2.7",
+            "$JS.ACK.S.C.x.7.3.1700000000.5",
+            "$JS.ACK.S.D.2.7.3.1.5",
+            "_INBOX.1",
+        ] {
+            assert_eq!(Delivered::read(other.as_bytes(), "S", "C"), None, "{other}");
         }
     }
 }

@@ -5,7 +5,7 @@
 //! consumer. A message takes one of the two paths: the consumer if both publisher and subscriber
 //! use QoS 1 or 2, otherwise the direct one.
 
-use super::names::{Delivered, MESSAGES, published_qos, released};
+use super::names::{Delivered, MESSAGES, RELEASES, published_qos, released};
 use super::session::{Route, Session, State, Way};
 use crate::base::net::Stream;
 use crate::broker::batch::Publisher;
@@ -13,6 +13,7 @@ use crate::broker::endpoint::flag;
 use crate::broker::{Arrival, CloseReason, Endpoint, Hub, Post, Posts, Service, Subscription};
 use crate::wire::mqtt::sparkplug::{self, Event};
 use crate::wire::mqtt::{Publish, Qos, answer, kind, topic};
+use crate::wire::subject;
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -139,7 +140,9 @@ impl Service for Receiver {
                 let before = delivery.out.len();
                 let sent = match &route.way {
                     Way::Direct => delivery.direct(route, arrival),
-                    Way::Consumer(name) => delivery.consumed(route, name, inflight, arrival),
+                    Way::Consumer { name, pattern } => {
+                        delivery.consumed(route, name, pattern, inflight, arrival)
+                    }
                     Way::Releases(name) => delivery.release(name, inflight, arrival),
                 };
                 if sent.is_none() {
@@ -195,12 +198,15 @@ impl<'b> Delivery<'_, 'b> {
         &mut self,
         route: &Route,
         consumer: &Arc<str>,
+        pattern: &[u8],
         inflight: &mut super::inflight::Inflight,
         arrival: &Arrival<'b>,
     ) -> Sent {
         let subject = arrival.subject.strip_prefix(MESSAGES.1.as_bytes())?;
         let qos = published_qos(arrival.headers).unwrap_or(0).min(route.qos);
-        if subject.is_empty() || qos == 0 {
+        let delivered = Delivered::read(arrival.reply, MESSAGES.0, consumer)?;
+        // The client's permissions were checked for the pattern, and the consumer may be another's.
+        if qos == 0 || !subject::matches(subject, pattern) {
             return None;
         }
         if !self.may_see(route, arrival.sub, subject)
@@ -209,7 +215,6 @@ impl<'b> Delivery<'_, 'b> {
             self.acknowledge(arrival.reply);
             return None;
         }
-        let delivered = Delivered::read(arrival.reply)?;
         let identifier = inflight.message(consumer, delivered, arrival.reply, self.max_inflight)?;
         self.message(arrival.payload, qos, identifier, delivered.times > 1);
         Some(())
@@ -222,7 +227,7 @@ impl<'b> Delivery<'_, 'b> {
         arrival: &Arrival<'b>,
     ) -> Sent {
         let identifier = released(arrival.headers)?;
-        let delivered = Delivered::read(arrival.reply)?;
+        let delivered = Delivered::read(arrival.reply, RELEASES.0, consumer)?;
         inflight.release(consumer, identifier, Some((delivered, arrival.reply)));
         let packet = answer::about(kind::PUBREL, identifier);
         self.out.extend_from_slice(&packet);
@@ -235,10 +240,8 @@ impl<'b> Delivery<'_, 'b> {
     fn acknowledge(&mut self, subject: &[u8]) {
         let account = self.by.scope.account;
         let (to, nothing) = (subject, &b""[..]);
-        if !to.is_empty() {
-            let (reply, headers, payload) = (nothing, nothing, nothing);
-            self.posts.post(&Post { account, to, subject, reply, headers, payload });
-        }
+        let (reply, headers, payload) = (nothing, nothing, nothing);
+        self.posts.post(&Post { account, to, subject, reply, headers, payload });
     }
 
     /// Whether the client may get `subject`: permissions allow it, and it is neither reserved nor

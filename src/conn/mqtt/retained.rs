@@ -9,6 +9,7 @@
 use super::api::{Api, ApiError, Get, Message};
 use super::names::{Delivered, RETAINED};
 use crate::base::Mono;
+use crate::base::limits::MQTT_NAME_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::Arrival;
 use crate::conn::client::Client;
@@ -59,7 +60,8 @@ impl<'a> Retained<'a> {
         let flags = format!("\r\n{FLAGS}:{mark}{:x}\r\n", self.flags);
         block.extend_from_slice(flags.as_bytes());
         for (name, value) in [(ORIGIN, &self.origin), (SOURCE, &self.source)] {
-            if !value.is_empty() {
+            // A server without configured users takes any user name.
+            if (1..=MQTT_NAME_MAX).contains(&value.len()) && !value.contains(char::is_control) {
                 block.extend_from_slice(format!("{name}:{value}\r\n").as_bytes());
             }
         }
@@ -108,6 +110,8 @@ impl<'a> Retained<'a> {
 /// Which subjects have a retained message, with its sequence.
 #[derive(Debug)]
 pub(super) struct Index {
+    /// The name of the consumer that it follows.
+    pub(super) consumer: String,
     subjects: Mutex<SubjectTree<u64>>,
     /// Whether the consumer has delivered all messages that existed at its start.
     complete: watch::Sender<bool>,
@@ -117,8 +121,9 @@ pub(super) struct Index {
 }
 
 impl Index {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(unique: &str) -> Self {
         Self {
+            consumer: format!("{}_{unique}", RETAINED.0),
             subjects: Mutex::new(Rank::Leaf, SubjectTree::new()),
             complete: watch::Sender::new(false),
             markers: Mutex::new(Rank::Leaf, BTreeMap::new()),
@@ -129,7 +134,9 @@ impl Index {
     /// Updates the index from the consumer's deliveries.
     pub(super) fn update(&self, arrivals: &[Arrival<'_>], api: &Api) {
         for arrival in arrivals {
-            let Some(delivered) = Delivered::read(arrival.reply) else { continue };
+            let Some(delivered) = Delivered::read(arrival.reply, RETAINED.0, &self.consumer) else {
+                continue;
+            };
             let subject = arrival.subject.strip_prefix(RETAINED.1.as_bytes()).unwrap_or_default();
             // The subject tree reserves the byte 0x7f (DEL).
             let usable = !subject.is_empty() && !subject.contains(&0x7f);

@@ -1,6 +1,7 @@
 //! A client's session: its subscriptions, their consumers, and the stored record of both.
 
 use super::api::{Api, ApiError, Nothing, kind, unless};
+use super::consumers;
 use super::inflight::Inflight;
 use super::names::{MESSAGES, RELEASES, SESSIONS, UNRELEASED};
 use super::receiver::Receiver;
@@ -14,6 +15,8 @@ use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+
+const DELETE_CONSUMER: &str = "CONSUMER.DELETE";
 
 /// The session of a client id.
 #[derive(Debug)]
@@ -64,8 +67,8 @@ pub(super) struct Route {
 pub(super) enum Way {
     /// Directly from the publisher, with QoS 0.
     Direct,
-    /// Through the consumer of this name.
-    Consumer(Arc<str>),
+    /// Through the consumer of this name, if their subject matches the pattern.
+    Consumer { name: Arc<str>, pattern: Box<[u8]> },
     /// PUBRELs, through the consumer of this name.
     Releases(Arc<str>),
 }
@@ -94,7 +97,7 @@ impl Session {
         Self { id: id.to_owned(), hash: short_hash(id), state }
     }
 
-    /// The session in a record with this sequence.
+    /// The session in a record with this sequence, without whatever no server would have written.
     ///
     /// # Errors
     /// If the record is unreadable, or belongs to another client id with the same hash.
@@ -115,9 +118,13 @@ impl Session {
                 .collect();
             // The record does not say how many there are.
             state.unreleased = u16::MAX.into();
-            let consumers = record.cons.into_iter();
-            state.consumers = consumers.filter_map(|(sid, config)| Some((sid, config?))).collect();
-            state.releases = record.pubrel;
+            for (sid, stored) in record.cons {
+                if let Some(config) = stored.and_then(|stored| consumers::restored(&sid, &stored)) {
+                    state.consumers.insert(sid, Box::new(config));
+                }
+            }
+            let releases = record.pubrel.map(|like| consumers::of_releases(&session.hash, &like));
+            state.releases = releases.map(Box::new);
         }
         Ok(session)
     }
@@ -162,14 +169,13 @@ impl Session {
     /// Removes QoS 2 messages that got no PUBREL. The next session reuses their packet identifiers,
     /// and its messages would count as duplicates.
     async fn purge_unreleased(&self, api: &Api) {
-        if std::mem::take(&mut self.lock().unreleased) == 0 || self.id.contains(['*', '>']) {
+        if std::mem::take(&mut self.lock().unreleased) == 0 {
             return;
         }
         let (stream, prefix) = UNRELEASED;
         let request = serde_json::json!({ "filter": format!("{prefix}{}.*", self.id) });
-        let subject = format!("STREAM.PURGE.{stream}");
         // A failure must not keep the client out.
-        let _ = api.request::<Nothing>(kind::DELETE, &subject, &request).await;
+        let _ = api.request::<Nothing>(kind::DELETE, "STREAM.PURGE", &[stream], &request).await;
     }
 
     /// Deletes the session's consumers and record; awaits JetStream's responses only if `waits`.
@@ -187,7 +193,7 @@ impl Session {
         for (stream, config) in consumers.chain(releases) {
             let name = &config.durable_name;
             if !waits {
-                delete_consumer_only(api, stream, name);
+                api.request_only(DELETE_CONSUMER, &[stream, name], &());
                 continue;
             }
             let deleted = delete_consumer(api, stream, name).await;
@@ -236,12 +242,7 @@ impl State {
 
 /// Deletes a consumer if it is there.
 pub(super) async fn delete_consumer(api: &Api, stream: &str, name: &str) -> Result<(), ApiError> {
-    let subject = format!("CONSUMER.DELETE.{stream}.{name}");
-    let deleted = api.request::<Nothing>(kind::DELETE_CONSUMER, &subject, &()).await;
+    let deleted =
+        api.request::<Nothing>(kind::DELETE_CONSUMER, DELETE_CONSUMER, &[stream, name], &()).await;
     unless(deleted, ApiError::NO_CONSUMER).map(drop)
-}
-
-/// Deletes a consumer without waiting for the answer.
-fn delete_consumer_only(api: &Api, stream: &str, name: &str) {
-    api.request_only(&format!("CONSUMER.DELETE.{stream}.{name}"), &());
 }

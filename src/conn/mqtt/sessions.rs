@@ -1,7 +1,7 @@
 //! The sessions of an account, and their takeover by new connections.
 
 use super::api::{Api, ApiError, Get, unless};
-use super::names::{DELIVER, MESSAGES, RETAINED, SESSIONS, published_qos};
+use super::names::{DELIVER, MESSAGES, RETAINED, SESSIONS, published, published_qos};
 use super::receiver::Receiver;
 use super::retained::{Index, Retained};
 use super::session::{Session, Unusable};
@@ -89,10 +89,11 @@ impl Sessions {
             let service: Weak<dyn Service> = me.clone();
             let endpoint = service::endpoint(&ctx.hub, service);
             let domain = domain.map_or("", String::as_str);
+            let api = Api::new(&ctx.hub, account, endpoint, server, domain, timeout);
             Self {
                 ctx: ctx.clone(),
-                api: Api::new(&ctx.hub, account, endpoint, server, domain, timeout),
-                retained: Index::new(),
+                retained: Index::new(&api.unique()),
+                api,
                 domain: token,
                 table: Mutex::new(Rank::Leaf, Table::default()),
             }
@@ -123,7 +124,8 @@ impl Sessions {
             let _ = api.account.sublist.insert(sub);
         }
         streams::open(api, wanted).await?;
-        let count = streams::read_retained(api, &inbox).await.map_err(|e| {
+        let count = streams::read_retained(api, &self.retained.consumer, &inbox).await;
+        let count = count.map_err(|e| {
             let account = &api.account.name;
             format!("create retained messages consumer for account {account:?}: {e}")
         })?;
@@ -309,9 +311,10 @@ impl Service for Sessions {
 /// Stores QoS 1 and 2 messages from other accounts for this account's consumers.
 impl Keeper for Sessions {
     fn keep(&self, subject: &[u8], headers: &[u8], payload: &[u8], posts: &mut Posts) {
-        if published_qos(headers).is_some_and(|qos| qos > 0) {
+        if let Some(qos @ 1..) = published_qos(headers) {
             let subject = [MESSAGES.1.as_bytes(), subject].concat();
-            self.api.post_message(posts, &subject, headers, payload);
+            // The stream would obey the other account's headers, such as `Nats-Msg-Id`.
+            self.api.post_message(posts, &subject, published(qos), payload);
         }
     }
 }

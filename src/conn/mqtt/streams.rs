@@ -9,6 +9,7 @@ use crate::model::{
     AckPolicy, ConsumerConfig, DiscardPolicy, RetentionPolicy, StreamConfig, short_hash,
 };
 use crate::wire::json::Decoder;
+use crate::wire::mqtt::topic;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -102,8 +103,8 @@ async fn ensure(
 ) -> Result<(StreamConfig, bool), String> {
     let account = &api.account.name;
     let look_up = async || {
-        let info = format!("STREAM.INFO.{}", config.name);
-        let info = api.request::<Info>(kind::STREAM_INFO, &info, &()).await;
+        let info =
+            api.request::<Info>(kind::STREAM_INFO, "STREAM.INFO", &[&config.name], &()).await;
         let info = unless(info, ApiError::NO_STREAM);
         info.map_err(|e| format!("lookup {what} stream for account {account:?}: {e}"))
     };
@@ -119,8 +120,7 @@ async fn ensure(
         }
         return Ok((info.config.unwrap_or_default(), false));
     }
-    let create = format!("STREAM.CREATE.{}", config.name);
-    match api.request::<Info>(kind::CREATE_STREAM, &create, config).await {
+    match api.request::<Info>(kind::CREATE_STREAM, "STREAM.CREATE", &[&config.name], config).await {
         Ok(created) => Ok((created.config.unwrap_or_default(), true)),
         // Another server created the stream first.
         Err(e) if e.is(ApiError::STREAM_EXISTS) => {
@@ -138,8 +138,8 @@ async fn update_retained(
     wanted: &StreamConfig,
 ) -> Result<(), String> {
     let update = async |config: &StreamConfig| {
-        let subject = format!("STREAM.UPDATE.{}", config.name);
-        let updated = api.request::<Info>(kind::UPDATE_STREAM, &subject, config).await;
+        let updated =
+            api.request::<Info>(kind::UPDATE_STREAM, "STREAM.UPDATE", &[RETAINED.0], config).await;
         updated.map(drop).map_err(|e| format!("failed to update stream config: {e}"))
     };
     if found.subjects != wanted.subjects {
@@ -170,7 +170,7 @@ async fn move_retained(api: &Api) -> Result<(), String> {
         let next = unless(api.get(RETAINED.0, next).await, ApiError::NO_MESSAGE);
         let Some(message) = next.map_err(|e| e.to_string())? else { break };
         match Decoder::default().decode::<Old>(&message.data) {
-            Ok(Old { subject }) if !subject.is_empty() => {
+            Ok(Old { subject }) if is_of_a_topic(&subject) => {
                 let subject = format!("{}{subject}", RETAINED.1);
                 api.put((kind::STORE, ""), &subject, b"", &message.data)
                     .await
@@ -201,6 +201,11 @@ async fn move_retained(api: &Api) -> Result<(), String> {
     Ok(())
 }
 
+/// Whether a client could have published to a topic with this subject.
+fn is_of_a_topic(subject: &str) -> bool {
+    topic::from_subject(subject.as_bytes()).is_some_and(|topic| topic::to_subject(&topic).is_ok())
+}
+
 /// Moves the sessions of an old server into the stream that holds them all.
 async fn move_sessions(api: &Api, domain: &str) {
     if let Err(problem) = try_move_sessions(api, domain).await {
@@ -228,7 +233,7 @@ async fn try_move_sessions(api: &Api, domain: &str) -> Result<(), ApiError> {
     let (mut offset, mut old) = (0, Vec::new());
     loop {
         let names: Names =
-            api.request(kind::STREAM_NAMES, "STREAM.NAMES", &From { offset }).await?;
+            api.request(kind::STREAM_NAMES, "STREAM.NAMES", &[], &From { offset }).await?;
         let streams = names.streams.unwrap_or_default();
         offset += streams.len();
         let done = streams.is_empty() || offset >= names.total;
@@ -257,7 +262,7 @@ async fn try_move_sessions(api: &Api, domain: &str) -> Result<(), ApiError> {
         let hash = short_hash(&id);
         let subject = format!("{}{domain}{hash}", SESSIONS.1);
         api.put((kind::STORE_SESSION, &hash), &subject, b"", &record).await?;
-        api.request::<Nothing>(kind::DELETE_STREAM, &format!("STREAM.DELETE.{name}"), &()).await?;
+        api.request::<Nothing>(kind::DELETE_STREAM, "STREAM.DELETE", &[name], &()).await?;
     }
     log.info(format_args!("Transfer of {} MQTT session streams done!", old.len()));
     Ok(())
@@ -271,8 +276,9 @@ pub(super) struct NewConsumer<'a> {
     pub(super) action: &'a str,
 }
 
-/// Creates a consumer that delivers all retained messages to `inbox`. Returns their number.
-pub(super) async fn read_retained(api: &Api, inbox: &str) -> Result<u64, ApiError> {
+/// Creates the consumer `name`, which delivers all retained messages to `inbox`. Returns their
+/// number.
+pub(super) async fn read_retained(api: &Api, name: &str, inbox: &str) -> Result<u64, ApiError> {
     #[derive(Default, Deserialize)]
     #[serde(default)]
     struct Created {
@@ -287,9 +293,9 @@ pub(super) async fn read_retained(api: &Api, inbox: &str) -> Result<u64, ApiErro
     const UNUSED_MAX: Duration = Duration::from_secs(5 * 60);
     // Delete the consumer that a server before 2.10.11 may have left.
     let old = format!("{}_{}", RETAINED.0, api.server);
-    api.request_only(&format!("CONSUMER.DELETE.{}.{old}", RETAINED.0), &());
+    api.request_only("CONSUMER.DELETE", &[RETAINED.0, &old], &());
     let config = ConsumerConfig {
-        name: format!("{}_{}", RETAINED.0, api.unique()),
+        name: name.to_owned(),
         filter_subject: format!("{}>", RETAINED.1),
         deliver_subject: inbox.to_owned(),
         ack_policy: AckPolicy::None,
@@ -297,7 +303,7 @@ pub(super) async fn read_retained(api: &Api, inbox: &str) -> Result<u64, ApiErro
         ..ConsumerConfig::default()
     };
     let new = NewConsumer { stream_name: RETAINED.0, config: &config, action: "" };
-    let subject = format!("CONSUMER.CREATE.{}", RETAINED.0);
-    let created: Created = api.request(kind::CREATE_CONSUMER, &subject, &new).await?;
+    let created: Created =
+        api.request(kind::CREATE_CONSUMER, "CONSUMER.CREATE", &[RETAINED.0], &new).await?;
     Ok(created.num_pending + created.delivered.consumer_seq)
 }

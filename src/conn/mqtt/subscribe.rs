@@ -4,16 +4,15 @@
 //! second subscription for the consumer's deliveries. `a/#` also matches `a`, so it becomes two
 //! such filters, `a.>` and `a`.
 
-use super::api::{Api, Message, kind};
+use super::api::{Api, Message, Nothing, kind};
 use super::connection::{Connection, Ended, Link};
-use super::names::{DELIVER, DELIVER_RELEASES, MESSAGES, RELEASE, RELEASES};
+use super::consumers::{self, LEVEL_ABOVE, UNCONFIRMED_MAX};
+use super::names::{MESSAGES, RELEASES};
 use super::retained::Retained;
 use super::session::{Route, Session, Way, delete_consumer};
 use super::streams::NewConsumer;
-use super::{api, max_ack_pending};
-use crate::base::duration::GoDuration;
 use crate::config::mqtt::MqttOptions;
-use crate::model::{AckPolicy, ConsumerConfig, DeliverPolicy};
+use crate::model::ConsumerConfig;
 use crate::wire::mqtt::answer::{SUBACK_FAILURE, suback, unsuback};
 use crate::wire::mqtt::topic::{self, Pattern};
 use crate::wire::mqtt::{Filter, Publish, Qos, subscribe};
@@ -22,10 +21,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The default of `ack_wait`.
-const ACK_WAIT: Duration = Duration::from_secs(30);
-/// Limit on the sum of a session's `max_ack_pending`: the number of packet identifiers.
-const UNCONFIRMED_MAX: i64 = 0xffff;
 /// Subscriptions that take longer than this to set up are logged.
 const LONG: Duration = Duration::from_millis(100);
 
@@ -269,11 +264,8 @@ impl Connection {
             }
             (None, _) => {
                 let name = format!("{}_{}", session.hash, api.unique());
-                let config = ConsumerConfig {
-                    deliver_subject: format!("{DELIVER}{}", api.unique()),
-                    filter_subject: format!("{}{subject}", MESSAGES.1),
-                    ..consumer(name, options)
-                };
+                let like = consumers::configured(options);
+                let config = consumers::of_messages(sid, &name, &api.unique(), &like);
                 let created = self.create(api, MESSAGES.0, &config, pending).await;
                 if let Err(problem) = created {
                     self.inner.who.client.log_error(&format!(
@@ -285,7 +277,8 @@ impl Connection {
                 Box::new(config)
             }
         };
-        let way = Way::Consumer(config.durable_name.as_str().into());
+        let name = config.durable_name.as_str().into();
+        let way = Way::Consumer { name, pattern: subject.as_bytes().into() };
         let hides = topic::begins_with_wildcard(subject.as_bytes());
         self.receive(
             session,
@@ -321,9 +314,9 @@ impl Connection {
                  {UNCONFIRMED_MAX}"
             ));
         }
-        let subject = format!("CONSUMER.DURABLE.CREATE.{stream}.{}", config.durable_name);
+        let (operation, names) = ("CONSUMER.DURABLE.CREATE", [stream, &config.durable_name]);
         let new = NewConsumer { stream_name: stream, config, action: "" };
-        let created = api.request::<api::Nothing>(kind::CREATE_CONSUMER, &subject, &new).await;
+        let created = api.request::<Nothing>(kind::CREATE_CONSUMER, operation, &names, &new).await;
         created.map(drop).map_err(|e| e.to_string())
     }
 
@@ -342,17 +335,17 @@ impl Connection {
 
     /// Sets up the consumer that delivers PUBRELs, which QoS 2 needs.
     async fn receive_releases(&self, session: &Session, api: &Api, options: &MqttOptions) -> bool {
-        let inbox = format!("{DELIVER_RELEASES}{}", session.hash);
+        let config = consumers::of_releases(&session.hash, &consumers::configured(options));
+        let inbox = &config.deliver_subject;
         let (known, pending, subscribed) = {
             let state = session.lock();
             let subscribed = state.routes.contains_key(inbox.as_bytes());
             (state.releases.clone(), state.max_ack_pending(), subscribed)
         };
-        let name = format!("$MQTT_PUBREL_{}", session.hash);
         if !subscribed {
-            let way = Way::Releases(name.as_str().into());
+            let way = Way::Releases(config.durable_name.as_str().into());
             let route = Route { qos: 2, hides: false, way, retained: Vec::new() };
-            if !self.receive(session, &inbox, route) {
+            if !self.receive(session, inbox, route) {
                 return false;
             }
         }
@@ -360,11 +353,6 @@ impl Connection {
             self.revive(api, RELEASES.0, &config).await;
             return true;
         }
-        let config = ConsumerConfig {
-            deliver_subject: inbox,
-            filter_subject: format!("{RELEASE}{}", session.hash),
-            ..consumer(name, options)
-        };
         match self.create(api, RELEASES.0, &config, pending).await {
             Ok(()) => {
                 session.lock().releases = Some(Box::new(config));
@@ -454,7 +442,7 @@ fn all_of(subject: &str) -> Vec<(&str, String)> {
     let mut all = vec![(subject, subject.to_owned())];
     if let Some(above) = topic::level_above(subject.as_bytes()) {
         let above = &subject[..above.len()];
-        all.push((above, format!("{above} fwc")));
+        all.push((above, format!("{above}{LEVEL_ABOVE}")));
     }
     all
 }
@@ -462,23 +450,6 @@ fn all_of(subject: &str) -> Vec<(&str, String)> {
 /// The pseudo consumer name under which a subscription's retained messages are tracked in flight.
 fn retained_for(sid: &str) -> Arc<str> {
     format!("$MQTT_rmsgs/{sid}").into()
-}
-
-/// The configuration that all consumers of subscriptions share.
-fn consumer(name: String, options: &MqttOptions) -> ConsumerConfig {
-    let ns =
-        |duration: Duration| GoDuration(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX));
-    let ack_wait = if options.ack_wait.is_zero() { ACK_WAIT } else { options.ack_wait };
-    ConsumerConfig {
-        durable_name: name,
-        ack_policy: AckPolicy::Explicit,
-        deliver_policy: DeliverPolicy::New,
-        ack_wait: ns(ack_wait),
-        max_ack_pending: i64::from(max_ack_pending(options)),
-        mem_storage: options.consumer_memory_storage,
-        inactive_threshold: ns(options.consumer_inactive_threshold),
-        ..ConsumerConfig::default()
-    }
 }
 
 /// Filters as trace lines show them.

@@ -1,0 +1,103 @@
+//! What clients write into the streams of MQTT.
+
+use super::client::{Mqtt, QOS1, QOS2, RETAIN, hello};
+use super::{Broker, USERS};
+use nats_server::model::short_hash;
+use serde_json::{Value, json};
+
+/// Stores a session for the client id `device`, and continues it as `user`.
+fn continue_session(broker: &Broker, user: &str, subs: Value, cons: Value) -> Mqtt {
+    let record = json!({"id": "device", "subs": subs, "cons": cons}).to_string();
+    broker.client("all").request(&format!("$MQTT.sess.{}", short_hash("device")), "", record);
+    let mut device = Mqtt::connect(broker.mqtt, &hello(0, "device", &[], user));
+    device.ping();
+    device
+}
+
+fn consumer(name: &str, filter: &str, inbox: &str) -> Value {
+    json!({
+        "durable_name": name, "filter_subject": format!("$MQTT.msgs.{filter}"), "mem_storage": true,
+        "deliver_subject": inbox, "deliver_policy": "new", "ack_policy": "explicit",
+    })
+}
+
+#[test]
+fn a_record_chooses_no_subject_for_the_server() {
+    let broker = Broker::start(USERS);
+    let mut writer = broker.device("writer", "all");
+    let mut nats = broker.client("all");
+    let (requests, aside) = (nats.subscribe("$JS.API.>"), nats.subscribe("aside"));
+    nats.flush();
+    let cons = json!({
+        "a": consumer("odd.name", "a", "$MQTT.sub.1"),
+        "b": consumer("plain", "b", "aside"),
+    });
+    let mut device = continue_session(&broker, "all", json!({"a": 1, "b": 1, "c": 9}), cons);
+    assert!(nats.drain(requests).iter().all(|request| !request.subject.contains("odd")));
+    for topic in ["c", "a", "b"] {
+        writer.publish(QOS1, topic, "sent");
+    }
+    assert_eq!([device.message(), device.message()], [["a", "sent"], ["b", "sent"]]);
+    assert!(nats.drain(aside).is_empty());
+}
+
+#[test]
+fn a_record_with_huge_numbers_opens() {
+    let broker = Broker::start(USERS);
+    broker.device("first", "all");
+    let huge = |name: &str| {
+        let mut config = consumer(name, name, &format!("$MQTT.sub.{name}"));
+        config["max_ack_pending"] = i64::MAX.into();
+        config
+    };
+    let cons = json!({"a": huge("a"), "b": huge("b")});
+    continue_session(&broker, "all", json!({"a": 1, "b": 1, "c": 1}), cons);
+}
+
+#[test]
+fn another_consumer_delivers_nothing_beyond_the_subscription() {
+    let broker = Broker::start(USERS);
+    let mut writer = broker.device("writer", "all");
+    let config = consumer("wide", ">", "$MQTT.sub.wide");
+    let create = json!({"stream_name": "$MQTT_msgs", "config": config});
+    broker.client("all").api_ok("CONSUMER.DURABLE.CREATE.$MQTT_msgs.wide", &create);
+    let mut stored = config;
+    stored["mem_storage"] = false.into();
+    let mut device = continue_session(&broker, "some", json!({"open": 1}), json!({"open": stored}));
+    writer.publish(QOS1, "secret/x", "denied");
+    writer.publish(QOS1, "open", "allowed");
+    assert_eq!(device.message(), ["open", "allowed"]);
+}
+
+#[test]
+fn a_user_name_adds_no_header() {
+    let broker = Broker::start("");
+    broker.device("writer", "me\r\nAdded: yes").publish(QOS1 | RETAIN, "a", "kept");
+    let mut nats = broker.client("any");
+    let stored = nats.api_ok("STREAM.MSG.GET.$MQTT_rmsgs", &json!({"seq": 1}));
+    let headers = stored["message"]["hdrs"].as_str().unwrap().as_bytes();
+    let headers = String::from_utf8(data_encoding::BASE64.decode(headers).unwrap()).unwrap();
+    assert!(!headers.contains("Added"), "{headers}");
+}
+
+#[test]
+fn another_account_makes_no_message_a_duplicate() {
+    let broker = Broker::start(
+        "accounts {
+            A { jetstream: on, users: [{user: a, password: a}], exports: [{service: open}] }
+            B { users: [{user: b, password: b}], imports: [{service: {account: A, subject: open}}] }
+        }",
+    );
+    let mut reader = broker.device("reader", "a");
+    reader.subscribe(&["open", "own"], 1);
+    let headers = "NATS/1.0\r\nNmqtt-Pub:1\r\nNats-Msg-Id:q2-1\r\n\r\n";
+    let mut other = broker.client("b");
+    other.publish("open", "", headers, "asked");
+    assert_eq!(reader.message(), ["open", "asked"]);
+    let mut writer = broker.device("writer", "a");
+    writer.publish(QOS2, "own", "once");
+    writer.send(b"\x62\x02\0\x01");
+    writer.expect(0x70);
+    writer.publish(QOS1, "own", "later");
+    assert_eq!(reader.message(), ["own", "once"]);
+}
