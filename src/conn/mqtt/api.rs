@@ -287,6 +287,9 @@ impl Api {
 
     /// Drops a client's pending stores.
     pub(super) fn forget(&self, client: &Arc<Receiver>) {
+        if client.is_settled() {
+            return;
+        }
         let of_client = |waiting: &Waiting| match waiting {
             Waiting::Stored(stored) => Arc::ptr_eq(&stored.client, client),
             Waiting::Request(_) => false,

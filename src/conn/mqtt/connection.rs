@@ -3,6 +3,7 @@
 //! PUBLISH packets and acks are handled inline, one batch per read. Packets that need a response
 //! from JetStream are handled one at a time, outside of the thread's batch.
 
+use super::Pace;
 use super::api::Stored;
 use super::names::{RELEASE, release};
 use super::publish::Cause;
@@ -11,7 +12,7 @@ use super::session::Session;
 use super::sessions::Sessions;
 use crate::auth::users::ConnectionType;
 use crate::base::Mono;
-use crate::base::limits::BATCHES_PER_TURN;
+use crate::base::limits::{BATCHES_PER_TURN, INPUT_PER_FLUSH, TURN_TIME};
 use crate::base::net::Stream;
 use crate::broker::endpoint::flag;
 use crate::broker::{Batch, CloseReason, Endpoint, Posts, Workspace, service};
@@ -29,6 +30,9 @@ use std::task::{Context as TaskContext, Poll, ready};
 /// Upper bound on the bytes of a PUBLISH besides its payload: the longest topic plus framing.
 const HEAD_MAX: usize = 65_535 + 16;
 
+/// The reader looks at the clock after this many packets, or when it has delivered.
+const PACKETS_PER_LOOK: usize = 1024;
+
 /// An MQTT connection.
 pub(super) struct Connection {
     /// Its identity and limits.
@@ -44,8 +48,10 @@ pub(super) struct Connection {
     pub(super) downgrades_qos2: bool,
     /// Messages for JetStream, published after the current batch.
     pub(super) posts: Posts,
-    /// Bytes that are not processed yet.
+    /// Bytes that are not processed yet, from `at` on.
     input: Vec<u8>,
+    /// Above 0 only with `resume`.
+    at: usize,
     /// Whether `input` may hold complete packets.
     resume: bool,
     /// Length of the packet at the front of `input`; 0 if unknown.
@@ -137,6 +143,7 @@ async fn run(client: Arc<Client>, receiver: Arc<Receiver>) {
                 posts: Posts::default(),
                 resume: !input.is_empty(),
                 input,
+                at: 0,
                 need: 0,
             });
             drop(settings);
@@ -158,6 +165,7 @@ async fn run(client: Arc<Client>, receiver: Arc<Receiver>) {
 impl Connection {
     /// Reads until the connection ends.
     async fn run(&mut self) {
+        let mut pace = Pace::new(self.inner.who.hub.env.clock());
         loop {
             let turn = std::future::poll_fn(|cx| self.poll_turn(cx)).await;
             let done = match turn {
@@ -190,6 +198,7 @@ impl Connection {
                 self.client.endpoint.close(reason);
                 return;
             }
+            pace.keep().await;
         }
     }
 
@@ -202,18 +211,23 @@ impl Connection {
             return Poll::Ready(Turn::Review);
         }
         let hub = self.inner.who.hub.clone();
+        let clock = hub.env.clock();
+        let end = clock.now().after(TURN_TIME);
         for _ in 0..BATCHES_PER_TURN {
             // A client may close right after its DISCONNECT. Packets that were read still count.
             let ends = |reason: &_| !self.resume || *reason != CloseReason::WriteError;
             if let Some(reason) = self.client.endpoint.closing().filter(ends) {
                 return Poll::Ready(Turn::End(Ended(reason, None)));
             }
+            if !self.resume && !self.client.is_settled() {
+                return Poll::Ready(Turn::Settle);
+            }
             let turn =
                 ready!(Workspace::with(&hub, |scratch, batch| self.poll_batch(cx, scratch, batch)));
             self.send_posts();
             match turn {
-                None if self.client.is_settled() => {}
-                None => return Poll::Ready(Turn::Settle),
+                None if clock.now() < end => {}
+                None => break,
                 Some(turn) => return Poll::Ready(turn),
             }
         }
@@ -237,8 +251,7 @@ impl Connection {
     ) -> Poll<Option<Turn>> {
         let kept = self.input.len();
         if std::mem::take(&mut self.resume) {
-            let input = std::mem::take(&mut self.input);
-            return Poll::Ready(self.process(&input, batch));
+            return Poll::Ready(self.process_kept(batch));
         }
         // A long packet is collected in `input`.
         let is_long = self.need > scratch.len() || kept >= scratch.len();
@@ -254,32 +267,41 @@ impl Connection {
         };
         endpoint.out.flush_tls(endpoint);
         self.inner.who.client.heard();
-        if is_long {
-            self.input.extend_from_slice(&scratch[..n]);
-            if self.input.len() < self.need {
-                return Poll::Ready(None);
-            }
-            let input = std::mem::take(&mut self.input);
-            return Poll::Ready(self.process(&input, batch));
+        if is_long || kept + n < self.need {
+            self.input.extend_from_slice(&scratch[from..from + n]);
+            let is_whole = self.input.len() >= self.need;
+            return Poll::Ready(if is_whole { self.process_kept(batch) } else { None });
         }
         scratch[..kept].copy_from_slice(&std::mem::take(&mut self.input));
-        Poll::Ready(self.process(&scratch[..kept + n], batch))
+        let (used, turn) = self.process(&scratch[..kept + n], batch);
+        self.input.extend_from_slice(&scratch[used..kept + n]);
+        Poll::Ready(turn)
     }
 
-    /// Processes the packets in `data`, delivers their messages and keeps the incomplete rest.
-    fn process(&mut self, data: &[u8], batch: &mut Batch) -> Option<Turn> {
+    /// Processes the packets in `input`. What follows a packet that ends the turn is not moved,
+    /// since a read may consist of such packets.
+    fn process_kept(&mut self, batch: &mut Batch) -> Option<Turn> {
+        let (input, at) = (std::mem::take(&mut self.input), std::mem::take(&mut self.at));
+        let (used, turn) = self.process(&input[at..], batch);
+        match self.resume {
+            true => (self.input, self.at) = (input, at + used),
+            false => self.input.extend_from_slice(&input[at + used..]),
+        }
+        turn
+    }
+
+    /// Processes the packets in `data` and delivers their messages. Also returns the bytes used.
+    fn process(&mut self, data: &[u8], batch: &mut Batch) -> (usize, Option<Turn>) {
         let now = self.inner.who.hub.env.clock().now();
         let (mut used, mut messages) = (0, Vec::new());
         let done = self.packets(data, &mut used, batch, &mut messages, now);
         batch.flush(&self.inner.who.publisher(now), &messages);
-        let behind = batch.take_behind();
-        match done {
-            Ok(turn) => {
-                self.input.extend_from_slice(&data[used..]);
-                self.resume = turn.is_some() && !self.input.is_empty();
-                turn.or(behind.map(Turn::Stall))
-            }
-            Err(ended) => Some(Turn::End(ended)),
+        let behind = batch.take_behind().map(Turn::Stall);
+        let turn = done.unwrap_or_else(|ended| Some(Turn::End(ended)));
+        self.resume = turn.is_some() && used < data.len();
+        match turn {
+            None | Some(Turn::Yield) => (used, behind.or(turn)),
+            turn => (used, turn),
         }
     }
 
@@ -294,7 +316,15 @@ impl Connection {
         now: Mono,
     ) -> Result<Option<Turn>, Ended> {
         self.need = 0;
+        let mut until_look = PACKETS_PER_LOOK;
         while let Some(first) = data.get(*used) {
+            if until_look == 0 {
+                if self.inner.who.hub.env.clock().now() >= now.after(TURN_TIME) {
+                    return Ok(Some(Turn::Yield));
+                }
+                until_look = PACKETS_PER_LOOK;
+            }
+            until_look -= 1;
             let rest = &data[*used..];
             if self.link.is_none() && first & 0xf0 != kind::CONNECT {
                 let websocket = rest.starts_with(b"GET ");
@@ -314,9 +344,10 @@ impl Connection {
             match kind {
                 kind::PUBLISH => {
                     self.published(batch, messages, now, flags, body)?;
-                    if batch.is_full() || messages.len() >= crate::base::limits::INPUT_PER_FLUSH {
+                    if batch.is_full() || messages.len() >= INPUT_PER_FLUSH {
                         batch.flush(&self.inner.who.publisher(now), messages);
                         messages.clear();
+                        until_look = 0;
                     }
                 }
                 kind::PUBACK | kind::PUBREC | kind::PUBCOMP => {
@@ -372,6 +403,10 @@ impl Connection {
             }
             if kind == kind::PUBCOMP {
                 state.inflight.completed(identifier)
+            } else if kind == kind::PUBREC && !state.inflight.awaits(identifier) {
+                // Nothing depends on this PUBREL, so it is not stored.
+                drop(state);
+                return self.client.send(&answer::about(kind::PUBREL, identifier));
             } else {
                 if kind == kind::PUBREC
                     && let Some(consumer) = state.releases.as_ref().map(|c| c.durable_name.as_str())

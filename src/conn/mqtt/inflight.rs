@@ -72,6 +72,11 @@ impl Inflight {
         Some(identifier)
     }
 
+    /// Whether a PUBLISH with this identifier is in flight.
+    pub(super) fn awaits(&self, identifier: u16) -> bool {
+        self.tables.as_ref().is_some_and(|tables| tables.messages.contains_key(&identifier))
+    }
+
     /// Handles a PUBACK or PUBREC. Returns the message's ack subject; empty if it has none.
     pub(super) fn received(&mut self, identifier: u16) -> Box<[u8]> {
         let Some(tables) = &mut self.tables else { return Box::default() };

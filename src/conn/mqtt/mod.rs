@@ -37,7 +37,9 @@ mod subscribe;
 pub use connection::{serve, serve_upgraded};
 
 use super::context::Context;
+use crate::base::limits::TURN_TIME;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::{Clock, Mono};
 use crate::broker::Account;
 use hashbrown::HashMap;
 use sessions::Sessions;
@@ -103,6 +105,26 @@ impl Mqtt {
 
 fn max_ack_pending(options: &crate::config::mqtt::MqttOptions) -> u16 {
     if options.max_ack_pending == 0 { MAX_ACK_PENDING } else { options.max_ack_pending }
+}
+
+/// Lets other tasks run during a long job. An `await` alone does not, if its answer is there.
+struct Pace {
+    clock: Clock,
+    until: Mono,
+}
+
+impl Pace {
+    fn new(clock: &Clock) -> Self {
+        Self { clock: clock.clone(), until: clock.now().after(TURN_TIME) }
+    }
+
+    /// Yields if the turn is over.
+    async fn keep(&mut self) {
+        if self.clock.now() >= self.until {
+            tokio::task::yield_now().await;
+            self.until = self.clock.now().after(TURN_TIME);
+        }
+    }
 }
 
 /// Awaits all futures with bounded concurrency, and returns their results in order.
