@@ -80,6 +80,10 @@ pub const MQTT_CLIENT_ID_MAX: usize = 1024;
 /// Longest name from a client or a record that MQTT puts into a request or a header: that of a
 /// stream, a consumer or a user, bytes.
 pub const MQTT_NAME_MAX: usize = 255;
+/// Most topic filters in one MQTT SUBSCRIBE or UNSUBSCRIBE.
+pub const MQTT_FILTERS_MAX: usize = 16 * 1024;
+/// Most bytes of all topic filters of an MQTT session. Each change writes them all again.
+pub const MQTT_SESSION_MAX: usize = 2 * 1024 * 1024;
 /// Slots of a worker thread's match cache (a power of two).
 pub const MATCH_CACHE_SLOTS: usize = 8192;
 /// Message tails of at least this many bytes are written directly from the input, not copied.

@@ -3,9 +3,10 @@
 mod client;
 mod reader;
 mod records;
+mod subscriptions;
 mod topics;
 
-use crate::kit::{JETSTREAM, Server, free_port};
+use crate::kit::{JETSTREAM, Server, eventually, free_port};
 use client::Mqtt;
 use std::ops::Deref;
 
@@ -29,6 +30,16 @@ impl Broker {
 
     fn config(port: u16, more: &str) -> String {
         format!("{JETSTREAM}mqtt {{ listen: 127.0.0.1:{port} }}\n{more}")
+    }
+
+    /// Waits until a new subscriber gets a retained message for `topic`, or until it gets none.
+    fn await_retained(&self, topic: &str, is_there: bool) {
+        eventually("the index of retained messages has followed", || {
+            let mut reader = self.device("", "all");
+            reader.subscribe(&[topic], 0);
+            reader.send(b"\xc0\0");
+            ((reader.read().unwrap().0 != 0xd0) == is_there).then_some(())
+        });
     }
 
     /// A client with a clean session, of the user whose password is its name.

@@ -71,8 +71,7 @@ impl Connection {
             let state = session.lock();
             state.subs.iter().map(|(subject, qos)| Asked::new(subject.clone(), *qos)).collect()
         };
-        self.subscribe_to(&mut subs, false).await;
-        Ok(())
+        self.subscribe_to(&mut subs, false).await
     }
 
     /// Attaches the client to its session, disconnecting any previous holder. Also returns
@@ -129,6 +128,7 @@ impl Connection {
         let clean = {
             let mut state = session.lock();
             state.holder = Weak::new();
+            state.inflight.end_retained();
             state.routes = Default::default();
             state.clean
         };

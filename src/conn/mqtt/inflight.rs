@@ -93,11 +93,13 @@ impl Inflight {
     ) {
         let tables = self.tables.get_or_insert_default();
         let (seq, ack) = delivered.map_or((0, &b""[..]), |(delivered, ack)| (delivered.seq, ack));
+        let waiting = Waiting { consumer: consumer.clone(), seq, ack: ack.into() };
+        if let Some(before) = tables.releases.insert(identifier, waiting) {
+            tables.identifiers.remove(&(before.consumer, before.seq));
+        }
         if seq > 0 {
             tables.identifiers.insert((consumer.clone(), seq), identifier);
         }
-        let waiting = Waiting { consumer: consumer.clone(), seq, ack: ack.into() };
-        tables.releases.insert(identifier, waiting);
     }
 
     /// Handles a PUBCOMP. Returns the PUBREL's ack subject; empty if it has none.
@@ -134,6 +136,14 @@ impl Inflight {
         }
     }
 
+    /// Forgets the message with this identifier, if it is a retained one.
+    pub(super) fn end_one_retained(&mut self, identifier: u16) {
+        let waiting = self.tables.as_ref().and_then(|tables| tables.messages.get(&identifier));
+        if waiting.is_some_and(|waiting| waiting.ack.is_empty()) {
+            self.received(identifier);
+        }
+    }
+
     /// Forgets everything.
     pub(super) fn clear(&mut self) {
         *self = Self::default();
@@ -142,6 +152,9 @@ impl Inflight {
 
 impl Tables {
     fn free(&self, last: &mut u16) -> Option<u16> {
+        if self.messages.len() + self.releases.len() >= usize::from(u16::MAX) {
+            return None;
+        }
         for _ in 0..u16::MAX {
             *last = last.checked_add(1).unwrap_or(1);
             if !self.messages.contains_key(last) && !self.releases.contains_key(last) {
@@ -186,6 +199,13 @@ mod tests {
         assert!(inflight.tables.is_none());
         assert_eq!(inflight.retained(&consumer), Some(2));
         assert_eq!(&*inflight.received(2), b"");
+    }
+
+    #[test]
+    fn repeated_releases_take_no_room() {
+        let (mut inflight, releases) = (Inflight::default(), Arc::from("r"));
+        (1..100).for_each(|seq| inflight.release(&releases, 1, Some((nth(seq), b"rel"))));
+        assert_eq!(inflight.tables.unwrap().identifiers.len(), 1);
     }
 
     #[test]

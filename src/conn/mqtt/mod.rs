@@ -11,6 +11,7 @@
 //! consumers.rs    the configurations of its consumers
 //! sessions.rs     the sessions of an account
 //! retained.rs     retained messages
+//! matches.rs      those that a SUBSCRIBE gets
 //! streams.rs      the streams that hold all this
 //! api.rs          requests to JetStream
 //! names.rs        stream, subject and header names shared with upstream
@@ -25,6 +26,7 @@ mod connect;
 mod connection;
 mod consumers;
 mod inflight;
+mod matches;
 mod names;
 mod publish;
 mod receiver;
@@ -50,6 +52,8 @@ use tokio::sync::OnceCell;
 
 /// The default of `max_ack_pending`.
 const MAX_ACK_PENDING: u16 = 1024;
+/// Most requests that one job has under way.
+const AT_ONCE: usize = 64;
 
 /// State shared by a server's MQTT clients.
 #[derive(Debug)]
@@ -129,7 +133,6 @@ impl Pace {
 
 /// Awaits all futures with bounded concurrency, and returns their results in order.
 async fn all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
-    const AT_ONCE: usize = 64;
     let (mut futures, mut results) = (futures.into_iter(), Vec::new());
     loop {
         let mut some: Vec<_> =

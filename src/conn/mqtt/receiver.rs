@@ -7,6 +7,7 @@
 
 use super::names::{Delivered, MESSAGES, RELEASES, published_qos, released};
 use super::session::{Route, Session, State, Way};
+use crate::base::limits::INPUT_PER_FLUSH;
 use crate::base::net::Stream;
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
@@ -134,7 +135,7 @@ impl Service for Receiver {
             return arrivals.iter().for_each(|_| delivery.posts.reached_nobody());
         }
         let State { routes, inflight, .. } = &mut *state;
-        for arrivals in arrivals.chunk_by(|one, next| Arc::ptr_eq(one.sub, next.sub)) {
+        'all: for arrivals in arrivals.chunk_by(|one, next| Arc::ptr_eq(one.sub, next.sub)) {
             let Some(route) = routes.get_mut(arrivals[0].sub.sid()) else { continue };
             for arrival in arrivals {
                 let before = delivery.out.len();
@@ -150,6 +151,14 @@ impl Service for Receiver {
                 } else if !route.retained.is_empty() {
                     // Retained messages are older, so they go first.
                     delivery.out.splice(before..before, std::mem::take(&mut route.retained));
+                }
+                // Each matching subscription makes a copy, and `max_pending` counts only what is sent.
+                if delivery.out.len() >= 2 * INPUT_PER_FLUSH {
+                    self.endpoint.out.send_bytes(&self.endpoint, &delivery.out);
+                    delivery.out.clear();
+                    if self.endpoint.closing().is_some() {
+                        break 'all;
+                    }
                 }
             }
         }

@@ -12,7 +12,6 @@ use crate::base::Mono;
 use crate::base::limits::MQTT_NAME_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::Arrival;
-use crate::conn::client::Client;
 use crate::ds::subject_tree::SubjectTree;
 use crate::wire::json;
 use crate::wire::json::Decoder;
@@ -20,6 +19,7 @@ use crate::wire::mqtt::Qos;
 use data_encoding::BASE64;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
@@ -107,12 +107,20 @@ impl<'a> Retained<'a> {
     }
 }
 
-/// Which subjects have a retained message, with its sequence.
+/// What the index knows about a retained message.
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub(super) seq: u64,
+    /// Bytes of its stored payload.
+    pub(super) size: usize,
+}
+
+/// Which subjects have a retained message.
 #[derive(Debug)]
 pub(super) struct Index {
     /// The name of the consumer that it follows.
     pub(super) consumer: String,
-    subjects: Mutex<SubjectTree<u64>>,
+    subjects: Mutex<SubjectTree<Entry>>,
     /// Whether the consumer has delivered all messages that existed at its start.
     complete: watch::Sender<bool>,
     /// This server's delete markers by subject: the sequence, and when to remove it.
@@ -156,7 +164,8 @@ impl Index {
                         self.marker_added.notify_one();
                     }
                 } else {
-                    self.subjects.lock().insert(subject, delivered.seq);
+                    let entry = Entry { seq: delivered.seq, size: arrival.payload.len() };
+                    self.subjects.lock().insert(subject, entry);
                 }
             }
             if delivered.pending == 0 {
@@ -195,17 +204,19 @@ impl Index {
         let _ = self.complete.subscribe().wait_for(|complete| *complete).await;
     }
 
-    /// The subjects with a message that match `pattern`.
-    pub(super) fn find(&self, pattern: &str, found: &mut BTreeMap<Vec<u8>, u64>) {
-        self.subjects.lock().for_each_match(pattern.as_bytes(), |subject, seq| {
-            found.insert(subject.to_vec(), *seq);
-        });
+    /// Calls `found` for the subjects that match `pattern`, until it breaks. It may take no lock.
+    pub(super) fn find(
+        &self,
+        pattern: &str,
+        found: impl FnMut(&[u8], &Entry) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        self.subjects.lock().try_for_each_match(pattern.as_bytes(), found)
     }
 
     /// The sequences of all messages, in order.
     pub(super) fn sequences(&self) -> Vec<u64> {
         let mut sequences = Vec::new();
-        self.subjects.lock().for_each(|_, seq| sequences.push(*seq));
+        self.subjects.lock().for_each(|_, entry| sequences.push(entry.seq));
         sequences.sort_unstable();
         sequences
     }
@@ -213,49 +224,29 @@ impl Index {
     /// Forgets a subject, unless it has a newer message.
     fn remove(&self, subject: &[u8], seq: u64) {
         let mut subjects = self.subjects.lock();
-        if subjects.get(subject) == Some(&seq) {
+        if subjects.get(subject).is_some_and(|entry| entry.seq == seq) {
             subjects.remove(subject);
         }
     }
 
-    /// Loads the last messages of these subjects. Those that cannot be loaded are missing.
+    /// Loads the last message of a subject, which was `seq` in the index.
     pub(super) async fn load(
         &self,
         api: &Api,
-        subjects: &BTreeMap<Vec<u8>, u64>,
-        client: &Client,
-    ) -> Vec<(Vec<u8>, Message)> {
-        let mut loading = Vec::with_capacity(subjects.len());
-        for subject in subjects.keys() {
-            loading.push(load_last(api, subject));
-        }
-        let mut loaded = Vec::with_capacity(subjects.len());
-        for ((subject, seq), message) in subjects.iter().zip(super::all(loading).await) {
-            match message {
-                // A delete marker that the index has not seen yet.
-                Ok(message) if message.data.is_empty() => {}
-                // JetStream read a `*` or `>` in the topic as a wildcard, and found another topic.
-                Ok(message)
-                    if message.subject.as_bytes().get(RETAINED.1.len()..) != Some(subject) => {}
-                Ok(message) => loaded.push((subject.clone(), message)),
-                Err(e) => {
-                    if e.is(ApiError::NO_MESSAGE) {
-                        self.remove(subject, *seq);
-                    }
-                    let subject = String::from_utf8_lossy(subject);
-                    client.log_warn(&format!(
-                        "failed to load retained message for subject {subject:?}: {e}"
-                    ));
-                }
+        subject: &[u8],
+        seq: u64,
+    ) -> Result<Option<Message>, ApiError> {
+        let stored = format!("{}{}", RETAINED.1, String::from_utf8_lossy(subject));
+        let last = Get { last_by_subj: &stored, ..Get::default() };
+        let message = api.get(RETAINED.0, last).await.inspect_err(|e| {
+            if e.is(ApiError::NO_MESSAGE) {
+                self.remove(subject, seq);
             }
-        }
-        loaded
+        })?;
+        // JetStream reads a `*` or `>` in the topic as a wildcard, and may find another topic. A
+        // message without data is a delete marker that the index has not seen yet.
+        Ok((message.subject == stored && !message.data.is_empty()).then_some(message))
     }
-}
-
-async fn load_last(api: &Api, subject: &[u8]) -> Result<Message, ApiError> {
-    let stored = format!("{}{}", RETAINED.1, String::from_utf8_lossy(subject));
-    api.get(RETAINED.0, Get { last_by_subj: &stored, ..Get::default() }).await
 }
 
 /// The value of a header. Other programs may write these messages, with spaces around the colon.

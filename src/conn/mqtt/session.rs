@@ -6,6 +6,7 @@ use super::inflight::Inflight;
 use super::names::{MESSAGES, RELEASES, SESSIONS, UNRELEASED};
 use super::receiver::Receiver;
 use crate::base::json::{self, is_zero};
+use crate::base::limits::MQTT_SESSION_MAX;
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::model::{ConsumerConfig, short_hash};
 use crate::wire::json::Decoder;
@@ -37,8 +38,7 @@ pub(super) struct State {
     pub(super) clean: bool,
     /// Sequence of its record; 0 if there is none.
     pub(super) record: u64,
-    /// The QoS of each subscription, by subject.
-    pub(super) subs: BTreeMap<Pattern, Qos>,
+    pub(super) subs: Subs,
     /// The consumers of subscriptions with QoS 1 and 2, by subscription id.
     pub(super) consumers: BTreeMap<String, Box<ConsumerConfig>>,
     /// The consumer of PUBRELs.
@@ -49,6 +49,50 @@ pub(super) struct State {
     pub(super) unreleased: usize,
     /// How messages for each subscription of the connection reach the client, by subscription id.
     pub(super) routes: HashMap<Box<[u8]>, Route>,
+}
+
+/// The QoS of each subscription, by subject.
+#[derive(Debug, Default)]
+pub(super) struct Subs {
+    all: BTreeMap<Pattern, Qos>,
+    /// Their size in a record.
+    bytes: usize,
+}
+
+impl Subs {
+    fn size(subject: &Pattern) -> usize {
+        subject.len() + r#""":0,"#.len()
+    }
+
+    pub(super) fn contains(&self, subject: &Pattern) -> bool {
+        self.all.contains_key(subject)
+    }
+
+    pub(super) fn has_room_for(&self, subject: &Pattern) -> bool {
+        self.bytes + Self::size(subject) <= MQTT_SESSION_MAX || self.contains(subject)
+    }
+
+    /// Returns whether anything changed.
+    pub(super) fn insert(&mut self, subject: &Pattern, qos: Qos) -> bool {
+        let before = self.all.insert(subject.clone(), qos);
+        if before.is_none() {
+            self.bytes += Self::size(subject);
+        }
+        before != Some(qos)
+    }
+
+    /// Returns whether anything changed.
+    pub(super) fn remove(&mut self, subject: &Pattern) -> bool {
+        let removed = self.all.remove(subject).is_some();
+        if removed {
+            self.bytes -= Self::size(subject);
+        }
+        removed
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Pattern, &Qos)> {
+        self.all.iter()
+    }
 }
 
 /// How messages for a subscription reach the client.
@@ -112,10 +156,11 @@ impl Session {
         {
             let mut state = session.lock();
             (state.record, state.clean) = (seq, record.clean);
-            let subs = record.subs.into_iter().filter(|(_, qos)| *qos <= 2);
-            state.subs = subs
-                .filter_map(|(subject, qos)| Some((Pattern::checked(subject).ok()?, qos)))
-                .collect();
+            for (subject, qos) in record.subs {
+                if let (Ok(subject), 0..=2) = (Pattern::checked(subject), qos) {
+                    state.subs.insert(&subject, qos);
+                }
+            }
             // The record does not say how many there are.
             state.unreleased = u16::MAX.into();
             for (sid, stored) in record.cons {
@@ -184,7 +229,7 @@ impl Session {
         let (consumers, releases, record) = {
             let mut state = self.lock();
             state.inflight.clear();
-            state.subs.clear();
+            state.subs = Subs::default();
             let consumers = std::mem::take(&mut state.consumers);
             (consumers, state.releases.take(), std::mem::take(&mut state.record))
         };

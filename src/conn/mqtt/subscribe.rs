@@ -4,20 +4,22 @@
 //! second subscription for the consumer's deliveries. `a/#` also matches `a`, so it becomes two
 //! such filters, `a.>` and `a`.
 
-use super::api::{Api, Message, Nothing, kind};
+use super::Pace;
+use super::api::{Api, Nothing, kind};
 use super::connection::{Connection, Ended, Link};
 use super::consumers::{self, LEVEL_ABOVE, UNCONFIRMED_MAX};
+use super::matches::{Loaded, Matches, TooMuch};
 use super::names::{MESSAGES, RELEASES};
-use super::retained::Retained;
 use super::session::{Route, Session, Way, delete_consumer};
+use super::sessions::Sessions;
 use super::streams::NewConsumer;
+use crate::base::limits::MQTT_SESSION_MAX;
+use crate::broker::CloseReason;
 use crate::config::mqtt::MqttOptions;
 use crate::model::ConsumerConfig;
 use crate::wire::mqtt::answer::{SUBACK_FAILURE, suback, unsuback};
 use crate::wire::mqtt::topic::{self, Pattern};
 use crate::wire::mqtt::{Filter, Publish, Qos, subscribe};
-use crate::wire::subject;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,16 +31,15 @@ pub(super) struct Asked {
     subject: Pattern,
     /// The granted QoS, or [`SUBACK_FAILURE`].
     qos: Qos,
+    /// Whether it changed the session.
+    changed: bool,
 }
 
 impl Asked {
     pub(super) fn new(subject: Pattern, qos: Qos) -> Self {
-        Self { subject, qos }
+        Self { subject, qos, changed: false }
     }
 }
-
-/// Loaded retained messages by subject.
-type Loaded = Vec<(Vec<u8>, Message)>;
 
 impl Connection {
     /// Handles a SUBSCRIBE.
@@ -53,15 +54,8 @@ impl Connection {
         let mut asked: Vec<Asked> = asked.into_iter().flatten().collect();
         let Some(Link { sessions, session }) = self.link.clone() else { return Ok(()) };
         let _reserved = sessions.reserve_own(&session, &self.client)?;
-        self.subscribe_to(&mut asked, true).await;
-        let changed = {
-            let mut state = session.lock();
-            let granted = asked.iter().filter(|asked| asked.qos != SUBACK_FAILURE);
-            granted.fold(false, |changed, Asked { subject, qos }| {
-                state.subs.insert(subject.clone(), *qos) != Some(*qos) || changed
-            })
-        };
-        if changed {
+        self.subscribe_to(&mut asked, true).await?;
+        if asked.iter().any(|asked| asked.changed) {
             session.save(&sessions.api, &sessions.domain).await?;
         }
         let mut granted = asked.iter().map(|asked| asked.qos);
@@ -88,49 +82,50 @@ impl Connection {
 
     /// Creates the subscriptions and marks the failed ones. `is_new` is true for a SUBSCRIBE, which
     /// gets retained messages, and false when a session is restored.
-    pub(super) async fn subscribe_to(&mut self, asked: &mut [Asked], is_new: bool) {
-        let Some(Link { sessions, session }) = self.link.clone() else { return };
+    pub(super) async fn subscribe_to(
+        &mut self,
+        asked: &mut [Asked],
+        is_new: bool,
+    ) -> Result<(), Ended> {
+        let Some(Link { sessions, session }) = self.link.clone() else { return Ok(()) };
         let client = self.inner.who.client.clone();
         let (clock, options) = (self.inner.who.hub.env.clock().clone(), self.options());
-        for one in asked.iter_mut() {
-            if one.qos == 2 && self.downgrades_qos2 {
-                let subject = &*one.subject;
-                client.log_warn(&format!(
-                    "Downgrading subscription QoS2 to QoS1 for {subject:?}, as configured"
-                ));
-                one.qos = 1;
-            }
-            if one.qos == 2 && !self.receive_releases(&session, &sessions.api, &options).await {
-                one.qos = SUBACK_FAILURE;
-            }
+        let mut pace = Pace::new(&clock);
+        for one in asked.iter_mut().filter(|one| one.qos == 2 && self.downgrades_qos2) {
+            let subject = &*one.subject;
+            client.log_warn(&format!(
+                "Downgrading subscription QoS2 to QoS1 for {subject:?}, as configured"
+            ));
+            one.qos = 1;
         }
-        let mut found = BTreeMap::new();
-        for one in asked.iter().filter(|one| is_new && one.qos != SUBACK_FAILURE) {
-            for (subject, _) in all_of(&one.subject) {
-                sessions.retained.find(subject, &mut found);
-            }
+        if asked.iter().any(|one| one.qos == 2)
+            && !self.receive_releases(&session, &sessions.api, &options).await
+        {
+            asked.iter_mut().filter(|one| one.qos == 2).for_each(|one| one.qos = SUBACK_FAILURE);
         }
-        let loaded = match found.is_empty() {
-            true => Vec::new(),
-            false => sessions.retained.load(&sessions.api, &found, &client).await,
+        let mut matches = match is_new {
+            true => self.retained_matches(&sessions, asked, &mut pace).await?,
+            false => Matches::default(),
         };
         for one in asked.iter_mut().filter(|one| one.qos != SUBACK_FAILURE) {
-            let start = clock.now();
+            let (start, api) = (clock.now(), &sessions.api);
+            let mut done = self.has_room_for(&session, &one.subject);
+            let mut identifiers = Vec::new();
             for (subject, sid) in all_of(&one.subject) {
-                let api = &sessions.api;
-                let done = self.listen(&session, subject, &sid, one.qos, &loaded)
-                    && self.consume(&session, api, &options, subject, &sid, one.qos).await;
-                if !done {
-                    let is_stored = session.lock().subs.contains_key(&one.subject);
-                    for (_, sid) in all_of(&one.subject) {
-                        match is_stored {
-                            true => self.suspend(&session, &sid),
-                            false => self.end(&session, api, &sid).await,
-                        }
-                    }
-                    one.qos = SUBACK_FAILURE;
-                    break;
+                let retained = matches.next_pattern();
+                if done {
+                    let packets = self
+                        .retained_packets(&session, &sid, one.qos, retained, &mut identifiers)
+                        .await;
+                    done = self.listen(&session, subject, &sid, one.qos, packets)
+                        && self.consume(&session, api, &options, subject, &sid, one.qos).await;
                 }
+            }
+            if !done {
+                self.withdraw(&session, api, &one.subject, &identifiers).await;
+                one.qos = SUBACK_FAILURE;
+            } else if is_new {
+                one.changed = session.lock().subs.insert(&one.subject, one.qos);
             }
             let took = clock.now().since(start);
             if took > LONG {
@@ -139,21 +134,81 @@ impl Connection {
                     "Took too long to process subscription for {subject:?}: {took}"
                 ));
             }
+            pace.keep().await;
+        }
+        Ok(())
+    }
+
+    /// Loads the retained messages for a SUBSCRIBE, unless they would exceed `max_pending`.
+    async fn retained_matches(
+        &self,
+        sessions: &Sessions,
+        asked: &[Asked],
+        pace: &mut Pace,
+    ) -> Result<Matches, Ended> {
+        let client = &self.inner.who.client;
+        let max = client.ctx().settings.load().options.max_pending;
+        let too_much = |TooMuch| {
+            let text = format!(
+                "retained messages for one SUBSCRIBE exceed max_pending of {max} bytes: subscribe \
+                 to fewer topics at once, or raise max_pending"
+            );
+            Ended(CloseReason::SlowConsumerPendingBytes, Some(text))
+        };
+        let mut matches = Matches::with_room(usize::try_from(max).unwrap_or(usize::MAX));
+        let permissions = client.permissions();
+        for one in asked.iter().filter(|one| one.qos != SUBACK_FAILURE) {
+            if let Some(reason) = client.endpoint.closing() {
+                return Err(Ended(reason, None));
+            }
+            for (subject, _) in all_of(&one.subject) {
+                matches.find(sessions, subject, permissions.as_deref()).map_err(too_much)?;
+            }
+            pace.keep().await;
+        }
+        matches.load(sessions, client, pace).await.map_err(too_much)?;
+        Ok(matches)
+    }
+
+    fn has_room_for(&self, session: &Session, subject: &Pattern) -> bool {
+        let has_room = session.lock().subs.has_room_for(subject);
+        if !has_room {
+            self.inner.who.client.log_error(&format!(
+                "Unable to subscribe to {:?}: the session's topic filters would exceed \
+                 {MQTT_SESSION_MAX} bytes; unsubscribe from some, or use wildcards",
+                &**subject
+            ));
+        }
+        has_room
+    }
+
+    /// Takes back what a failed subscription has set up. `identifiers` are those of its retained
+    /// messages.
+    async fn withdraw(&self, session: &Session, api: &Api, subject: &Pattern, identifiers: &[u16]) {
+        let is_stored = {
+            let mut state = session.lock();
+            identifiers.iter().for_each(|identifier| state.inflight.end_one_retained(*identifier));
+            state.subs.contains(subject)
+        };
+        for (_, sid) in all_of(subject) {
+            match is_stored {
+                true => self.suspend(session, &sid),
+                false => self.end(session, api, &sid).await,
+            }
         }
     }
 
-    /// Subscribes to live messages. Retained ones are held until [`Self::send_retained`] or the
-    /// first live message, whichever comes first.
+    /// Subscribes to live messages. The `retained` packets are held until [`Self::send_retained`]
+    /// or the first live message, whichever comes first.
     fn listen(
         &self,
         session: &Session,
         subject: &str,
         sid: &str,
         qos: Qos,
-        loaded: &Loaded,
+        retained: Vec<u8>,
     ) -> bool {
         let hides = topic::begins_with_wildcard(subject.as_bytes());
-        let packets = self.retained_packets(session, subject, sid, qos, loaded);
         // Subscribe under the lock, so that no delivery runs before its route exists.
         let mut state = session.lock();
         if !self.inner.who.subscribe_to(&self.inner.state, subject.as_bytes(), sid.as_bytes()) {
@@ -162,39 +217,29 @@ impl Connection {
         let new = || Route { qos, hides, way: Way::Direct, retained: Vec::new() };
         let route = state.routes.entry(sid.as_bytes().into()).or_insert_with(new);
         route.qos = qos;
-        route.retained.extend_from_slice(&packets);
+        match route.retained.is_empty() {
+            true => route.retained = retained,
+            false => route.retained.extend_from_slice(&retained),
+        }
         true
     }
 
-    /// The packets with the retained messages that match a subscription.
-    fn retained_packets(
+    /// The packets with a subscription's retained messages. Adds to `identifiers` those they take.
+    async fn retained_packets(
         &self,
         session: &Session,
-        pattern: &str,
         sid: &str,
         qos: Qos,
-        loaded: &Loaded,
+        messages: Vec<&Loaded>,
+        identifiers: &mut Vec<u16>,
     ) -> Vec<u8> {
         let (client, mut packets) = (&self.inner.who.client, Vec::new());
-        let endpoint = &self.client.endpoint;
-        for (subject, message) in loaded {
-            let pattern = pattern.as_bytes();
-            // Check directly: `DENY_FILTER` is not set until the subscription exists.
-            let denied = endpoint.delivery_denied(subject, b"");
-            if denied || !subject::matches(subject, pattern) || topic::is_hidden(pattern, subject) {
-                continue;
-            }
-            let Some(retained) = Retained::read(&message.hdrs, &message.data) else {
-                let subject = String::from_utf8_lossy(subject);
-                client.log_warn(&format!(
-                    "failed to decode retained message for subject {subject:?}"
-                ));
-                continue;
-            };
-            let Some(topic) = topic::from_subject(subject) else { continue };
-            let mut qos = retained.qos().min(qos);
+        let (consumer, mut pace) = (retained_for(sid), Pace::new(self.inner.who.hub.env.clock()));
+        for retained in messages {
+            pace.keep().await;
+            let qos = retained.qos.min(qos);
             if qos == 2 && self.refuses_qos2 {
-                let pattern = String::from_utf8_lossy(pattern);
+                let pattern = sid.strip_suffix(LEVEL_ABOVE).unwrap_or(sid);
                 client.log_warn(&format!(
                     "Rejecting retained message with QoS2 for subscription {pattern:?}, as configured"
                 ));
@@ -202,15 +247,13 @@ impl Connection {
             }
             let identifier = match qos {
                 0 => None,
-                _ => session.lock().inflight.retained(&retained_for(sid)),
+                _ => session.lock().inflight.retained(&consumer),
             };
-            if identifier.is_none() {
-                qos = 0;
-            }
+            identifiers.extend(identifier);
             let message = Publish {
-                topic: &topic,
+                topic: &retained.topic,
                 identifier: identifier.unwrap_or(0),
-                qos,
+                qos: identifier.map_or(0, |_| qos),
                 dup: false,
                 retain: true,
                 payload: &retained.payload,
@@ -248,10 +291,7 @@ impl Connection {
         sid: &str,
         qos: Qos,
     ) -> bool {
-        let (known, pending) = {
-            let state = session.lock();
-            (state.consumers.get(sid).cloned(), state.max_ack_pending())
-        };
+        let known = session.lock().consumers.get(sid).cloned();
         let config = match (known, qos) {
             (None, 0) => return true,
             (Some(_), 0) => {
@@ -266,6 +306,7 @@ impl Connection {
                 let name = format!("{}_{}", session.hash, api.unique());
                 let like = consumers::configured(options);
                 let config = consumers::of_messages(sid, &name, &api.unique(), &like);
+                let pending = session.lock().max_ack_pending();
                 let created = self.create(api, MESSAGES.0, &config, pending).await;
                 if let Err(problem) = created {
                     self.inner.who.client.log_error(&format!(
@@ -378,12 +419,13 @@ impl Connection {
         }
         let Some(Link { sessions, session }) = self.link.clone() else { return Ok(()) };
         let _reserved = sessions.reserve_own(&session, &self.client)?;
-        let mut changed = false;
+        let (mut changed, mut pace) = (false, Pace::new(self.inner.who.hub.env.clock()));
         for Asked { subject, .. } in ended.iter().flatten() {
             for (_, sid) in all_of(subject) {
                 self.end(&session, &sessions.api, &sid).await;
             }
-            changed |= session.lock().subs.remove(subject).is_some();
+            changed |= session.lock().subs.remove(subject);
+            pace.keep().await;
         }
         if changed {
             session.save(&sessions.api, &sessions.domain).await?;
@@ -424,8 +466,8 @@ impl Connection {
     async fn end_consumer(&self, session: &Session, api: &Api, sid: &str) {
         let config = {
             let mut state = session.lock();
-            state.inflight.end(&retained_for(sid));
             let Some(config) = state.consumers.remove(sid) else { return };
+            state.inflight.end(&retained_for(sid));
             state.inflight.end(&config.durable_name);
             state.routes.remove(config.deliver_subject.as_bytes());
             config

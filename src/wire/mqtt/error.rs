@@ -1,7 +1,7 @@
 //! Why a packet is refused.
 
 use super::Qos;
-use crate::base::limits::{MQTT_CLIENT_ID_MAX, MQTT_SUBJECT_MAX};
+use crate::base::limits::{MQTT_CLIENT_ID_MAX, MQTT_FILTERS_MAX, MQTT_SUBJECT_MAX};
 use crate::base::text::quote;
 use thiserror::Error;
 
@@ -85,4 +85,8 @@ pub enum Malformed {
     SubscribeQos(Qos),
     #[error("{0}subscribe protocol must contain at least 1 topic filter")]
     NoFilters(&'static str),
+    #[error(
+        "{0}subscribe protocol has more than {MQTT_FILTERS_MAX} topic filters: send them in several packets"
+    )]
+    ManyFilters(&'static str),
 }

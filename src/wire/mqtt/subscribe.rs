@@ -3,6 +3,7 @@
 use super::fields::{text, write_bytes};
 use super::packet::{RESERVED, write_length};
 use super::{Fields, Malformed, Qos, kind};
+use crate::base::limits::MQTT_FILTERS_MAX;
 
 /// One entry of a SUBSCRIBE or UNSUBSCRIBE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +42,9 @@ fn read<'a>(
     let identifier = fields.identifier()?;
     let mut filters = Vec::new();
     while !fields.is_empty() {
+        if filters.len() == MQTT_FILTERS_MAX {
+            return Err(Malformed::ManyFilters(action));
+        }
         let topic = fields.bytes("topic filter")?;
         if topic.is_empty() {
             return Err(Malformed::NoFilter);

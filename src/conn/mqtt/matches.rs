@@ -1,0 +1,171 @@
+//! The retained messages that the filters of one SUBSCRIBE match.
+//!
+//! Each filter gets its own copy of a message. All copies are charged by the sizes in the index,
+//! before anything is loaded.
+
+use super::retained::{Entry, Retained};
+use super::sessions::Sessions;
+use super::{AT_ONCE, Pace, all};
+use crate::auth::permissions::Checker;
+use crate::conn::client::Client;
+use crate::wire::mqtt::{Publish, Qos, topic};
+use crate::wire::subject::has_wildcard;
+use hashbrown::HashMap;
+use std::collections::VecDeque;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+/// Bytes that a copy counts besides its subject and its payload.
+const FRAMING: usize = 16;
+/// No further message is requested while this many bytes are being loaded.
+const LOADING_MAX: usize = 1024 * 1024;
+
+/// A retained message that is loaded.
+pub(super) struct Loaded {
+    pub(super) topic: Vec<u8>,
+    pub(super) qos: Qos,
+    pub(super) payload: Vec<u8>,
+}
+
+/// A subject that some filter matches.
+struct Found {
+    subject: Arc<[u8]>,
+    seq: u64,
+    size: usize,
+    copies: usize,
+    message: Option<Loaded>,
+}
+
+/// The copies would take more room than the client has.
+pub(super) struct TooMuch;
+
+/// The retained messages for a SUBSCRIBE.
+#[derive(Default)]
+pub(super) struct Matches {
+    /// Bytes that are not charged yet.
+    room: usize,
+    found: Vec<Found>,
+    /// Positions in `found`.
+    by_subject: HashMap<Arc<[u8]>, usize>,
+    /// For each pattern, positions in `found` in the order of their subjects.
+    lists: VecDeque<Vec<usize>>,
+}
+
+impl Matches {
+    pub(super) fn with_room(room: usize) -> Self {
+        Self { room, ..Self::default() }
+    }
+
+    /// Adds a copy of each message that matches `pattern` and that `permissions` do not deny.
+    pub(super) fn find(
+        &mut self,
+        sessions: &Sessions,
+        pattern: &str,
+        permissions: Option<&Checker>,
+    ) -> Result<(), TooMuch> {
+        let mut positions = Vec::new();
+        if permissions.is_some_and(|user| !user.can_subscribe(pattern.as_bytes(), None)) {
+            self.lists.push_back(positions);
+            return Ok(());
+        }
+        let flow = sessions.retained.find(pattern, |subject, entry| {
+            let denied = permissions.is_some_and(|user| user.denies_delivery(subject, None));
+            if denied
+                || topic::is_reserved(subject)
+                || topic::is_hidden(pattern.as_bytes(), subject)
+            {
+                return ControlFlow::Continue(());
+            }
+            let at = self.position(subject, entry);
+            positions.push(at);
+            self.found[at].copies += 1;
+            match self.charge(FRAMING + subject.len() + self.found[at].size) {
+                Ok(()) => ControlFlow::Continue(()),
+                Err(TooMuch) => ControlFlow::Break(()),
+            }
+        });
+        if flow.is_break() {
+            return Err(TooMuch);
+        }
+        positions.sort_by_key(|at| &*self.found[*at].subject);
+        self.lists.push_back(positions);
+        Ok(())
+    }
+
+    fn position(&mut self, subject: &[u8], entry: &Entry) -> usize {
+        if let Some(at) = self.by_subject.get(subject) {
+            return *at;
+        }
+        let (subject, at) = (Arc::<[u8]>::from(subject), self.found.len());
+        self.by_subject.insert(subject.clone(), at);
+        self.found.push(Found {
+            subject,
+            seq: entry.seq,
+            size: entry.size,
+            copies: 0,
+            message: None,
+        });
+        at
+    }
+
+    fn charge(&mut self, bytes: usize) -> Result<(), TooMuch> {
+        self.room = self.room.checked_sub(bytes).ok_or(TooMuch)?;
+        Ok(())
+    }
+
+    /// Loads the messages. Those that cannot be loaded are missing.
+    pub(super) async fn load(
+        &mut self,
+        sessions: &Sessions,
+        client: &Client,
+        pace: &mut Pace,
+    ) -> Result<(), TooMuch> {
+        let mut from = 0;
+        while from < self.found.len() && client.endpoint.closing().is_none() {
+            let (mut loading, mut bytes) = (Vec::new(), 0);
+            for found in self.found[from..].iter().take(AT_ONCE) {
+                loading.push(load(sessions, found, client));
+                bytes += found.size;
+                // With a wildcard in the subject, the answer may be any other message.
+                if bytes >= LOADING_MAX || has_wildcard(&found.subject) {
+                    break;
+                }
+            }
+            for message in all(loading).await {
+                // The message may have been replaced by a larger one.
+                let Found { size, copies, .. } = self.found[from];
+                let more = message.as_ref().map_or(0, |one| one.payload.len().saturating_sub(size));
+                self.charge(more.saturating_mul(copies))?;
+                self.found[from].message = message;
+                from += 1;
+            }
+            pace.keep().await;
+        }
+        Ok(())
+    }
+
+    /// The loaded messages of the next pattern, in the order of [`Self::find`].
+    pub(super) fn next_pattern(&mut self) -> Vec<&Loaded> {
+        let positions = self.lists.pop_front().into_iter().flatten();
+        positions.filter_map(|at| self.found[at].message.as_ref()).collect()
+    }
+}
+
+async fn load(sessions: &Sessions, found: &Found, client: &Client) -> Option<Loaded> {
+    let topic = topic::from_subject(&found.subject)?;
+    let subject = String::from_utf8_lossy(&found.subject);
+    let message = match sessions.retained.load(&sessions.api, &found.subject, found.seq).await {
+        Ok(message) => message?,
+        Err(e) => {
+            client
+                .log_warn(&format!("failed to load retained message for subject {subject:?}: {e}"));
+            return None;
+        }
+    };
+    let Some(retained) = Retained::read(&message.hdrs, &message.data) else {
+        client.log_warn(&format!("failed to decode retained message for subject {subject:?}"));
+        return None;
+    };
+    let (qos, payload) = (retained.qos(), retained.payload.into_owned());
+    Publish::fits(&payload).then_some(Loaded { topic, qos, payload })
+}
