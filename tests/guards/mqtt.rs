@@ -1,6 +1,7 @@
 //! MQTT clients are bound by the same permissions and limits as others.
 
 mod client;
+mod publishers;
 mod reader;
 mod records;
 mod subscriptions;
@@ -8,6 +9,7 @@ mod topics;
 
 use crate::kit::{JETSTREAM, Server, eventually, free_port};
 use client::Mqtt;
+use rustix::process::Signal;
 use std::ops::Deref;
 
 /// The user `all` may do anything, and `some` anything but under `secret.`.
@@ -26,6 +28,14 @@ impl Broker {
     fn start(config: &str) -> Self {
         let mqtt = free_port();
         Self { server: Server::start(&Self::config(mqtt, config)), mqtt }
+    }
+
+    fn reload(&self, config: &str) {
+        self.configure(&Self::config(self.mqtt, config));
+        self.signal(Signal::HUP);
+        eventually("the server has reloaded", || {
+            self.log().contains("Reloaded server").then_some(())
+        });
     }
 
     fn config(port: u16, more: &str) -> String {

@@ -138,16 +138,17 @@ impl Connection {
             // returns.
             return;
         }
+        // Before anything is awaited, since no reload reaches the connection any more.
+        if let Some(will) = self.will.take()
+            && let Err(Ended(_, Some(problem))) = self.publish_will(&will)
+        {
+            self.inner.who.client.log_error(&problem);
+        }
         if clean {
             sessions.remove(&session);
             if let Err(problem) = session.clear(&sessions.api, false).await {
                 self.inner.who.client.log_error(&problem);
             }
-        }
-        if let Some(will) = self.will.take()
-            && let Err(Ended(_, Some(problem))) = self.publish_will(&will)
-        {
-            self.inner.who.client.log_error(&problem);
         }
     }
 }

@@ -177,12 +177,12 @@ impl Connection {
                 Turn::Settle => Box::pin(self.settle()).await,
                 Turn::Reloaded => {
                     Box::pin(self.inner.take_over_settings()).await;
-                    self.suspend_forbidden();
+                    self.follow_identity();
                     Ok(())
                 }
                 Turn::Review => {
                     self.inner.review();
-                    self.suspend_forbidden();
+                    self.follow_identity();
                     Ok(())
                 }
                 Turn::Stall(target) => {
@@ -199,6 +199,20 @@ impl Connection {
                 return;
             }
             pace.keep().await;
+        }
+    }
+
+    /// Follows what a new check of the client's credentials has decided.
+    fn follow_identity(&mut self) {
+        let account = self.inner.who.client.account();
+        // The session and its streams are in the account that the client connected to.
+        if self.link.as_ref().is_some_and(|link| link.sessions.api.account.id != account.id) {
+            self.client.endpoint.close(CloseReason::ClientClosed);
+        }
+        match self.client.endpoint.closing() {
+            None => self.suspend_forbidden(),
+            // The connection still has the permissions that its user may have lost.
+            Some(_) => (self.will, self.resume) = (None, false),
         }
     }
 
@@ -384,7 +398,7 @@ impl Connection {
         let subject = topic::to_subject(message.topic)?;
         self.inner.who.client.active(now);
         if message.qos == 2 {
-            return self.keep_unreleased(&message, &subject);
+            return self.keep_unreleased(&message, &subject, now);
         }
         self.publish(batch, messages, now, &message, &subject, Cause::Packet)
     }

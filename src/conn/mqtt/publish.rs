@@ -11,6 +11,7 @@ use super::names::{
 use super::retained::Retained;
 use crate::base::Mono;
 use crate::base::text::quote;
+use crate::broker::cache::Scope;
 use crate::broker::{Batch, Post, Publication, Workspace};
 use crate::wire::mqtt::sparkplug::{self, CERTIFICATES, Event};
 use crate::wire::mqtt::topic::{self, Subject};
@@ -75,7 +76,7 @@ impl Connection {
             }
         };
         let seen = result.delivered_as(subject);
-        self.retain(message, seen);
+        self.retain(message, seen, now);
         if message.qos > 0
             && let Some(link) = &self.link
         {
@@ -105,41 +106,54 @@ impl Connection {
         }
     }
 
-    /// Stores a retained message or a Sparkplug birth certificate.
-    fn retain(&mut self, message: &Publish<'_>, subject: &[u8]) {
-        if !message.retain && !matches!(message.topic.first(), Some(b's')) {
+    /// Whether `allows` accepts any subject that the account's mappings may turn `subject` into.
+    fn any_destination(scope: &Scope<'_>, subject: &[u8], allows: impl Fn(&[u8]) -> bool) -> bool {
+        match scope.account.mappings().and_then(|mappings| mappings.destinations(subject)) {
+            Some(destinations) => destinations.iter().any(|to| allows(to)),
+            None => allows(subject),
+        }
+    }
+
+    /// Stores a retained message or a Sparkplug birth certificate. `subject` is the mapped one.
+    fn retain(&mut self, message: &Publish<'_>, subject: &[u8], now: Mono) {
+        if !message.retain && !subject.starts_with(b"spB") {
             return;
         }
-        let birth = sparkplug::event(message.topic) == Some(Event::Birth { certificate: false });
+        let (Some(link), Some(mut topic)) = (&self.link, topic::from_subject(subject)) else {
+            return;
+        };
+        let birth = sparkplug::event(&topic) == Some(Event::Birth { certificate: false });
         if message.retain == birth {
             // Skip ordinary messages, and births with the retain flag, which Sparkplug forbids.
             return;
         }
-        let Some(link) = &self.link else { return };
-        let api = &link.sessions.api;
-        let (subject, retain) = match birth {
-            false => (subject.to_vec(), message.retain),
-            true => {
-                let topic = [CERTIFICATES, message.topic].concat();
-                let Ok(subject) = topic::to_subject(&topic) else { return };
-                let to = &*subject;
-                if !message.payload.is_empty() {
-                    let (account, reply, headers) = (&api.account, &b""[..], &b""[..]);
-                    let payload = message.payload;
-                    self.posts.post(&Post { account, to, subject: to, reply, headers, payload });
-                }
-                (to.to_vec(), true)
+        if birth {
+            topic = [CERTIFICATES, &topic].concat();
+        }
+        // A mapping or the prefix may have made it too long.
+        let Ok(subject) = topic::to_subject(&topic) else { return };
+        let (api, to) = (&link.sessions.api, &*subject);
+        if birth {
+            // The certificate is the server's message, so it needs no entry in an `allow` list.
+            let scope = self.inner.who.publisher(now).scope;
+            let denies = |to: &[u8]| scope.permissions.is_some_and(|user| user.denies_publish(to));
+            if Self::any_destination(&scope, to, denies) || denies(to) {
+                return;
             }
-        };
+            if !message.payload.is_empty() {
+                let (account, reply, headers) = (&api.account, &b""[..], &b""[..]);
+                let payload = message.payload;
+                self.posts.post(&Post { account, to, subject: to, reply, headers, payload });
+            }
+        }
         let retained = Retained {
-            flags: Publish { retain, ..*message }.flags(),
+            flags: Publish { retain: true, ..*message }.flags(),
             origin: (&*api.server).into(),
             source: self.inner.user().into(),
             payload: message.payload.into(),
         };
-        let Some(topic) = topic::from_subject(&subject) else { return };
         let headers = retained.headers(&topic);
-        let to = [RETAINED.1.as_bytes(), &subject].concat();
+        let to = [RETAINED.1.as_bytes(), to].concat();
         let then = Then::Retained(String::from_utf8_lossy(&subject).into_owned());
         let stored = Stored { client: self.client.clone(), then };
         api.store(&mut self.posts, &to, &headers, message.payload, stored);
@@ -151,17 +165,27 @@ impl Connection {
         &mut self,
         message: &Publish<'_>,
         subject: &Subject<'_>,
+        now: Mono,
     ) -> Result<(), Ended> {
         let headers = unreleased(message.flags(), subject);
         let size = headers.len() + message.payload.len();
         if let Some(max) = self.max_payload().filter(|max| size > *max) {
             return Err(too_large(size, max));
         }
+        let received = answer::about(kind::PUBREC, message.identifier);
+        // The PUBREL decides. A message that it is certain to refuse gets no room in the stream.
+        let scope = self.inner.who.publisher(now).scope;
+        let allows = |to: &[u8]| {
+            !topic::is_reserved(to) && scope.permissions.is_none_or(|user| user.can_publish(to))
+        };
+        if !Self::any_destination(&scope, subject, allows) {
+            self.refuse(subject, Some(received));
+            return Ok(());
+        }
         let Some(Link { sessions, session }) = &self.link else { return Ok(()) };
         let to = format!("{}{}.{}", UNRELEASED.1, session.id, message.identifier);
         session.lock().unreleased += 1;
-        let then = Then::Answer(answer::about(kind::PUBREC, message.identifier));
-        let stored = Stored { client: self.client.clone(), then };
+        let stored = Stored { client: self.client.clone(), then: Then::Answer(received) };
         let (api, posts) = (&sessions.api, &mut self.posts);
         api.store(posts, to.as_bytes(), &headers, message.payload, stored);
         Ok(())
