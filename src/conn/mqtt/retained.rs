@@ -20,6 +20,7 @@ use data_encoding::BASE64;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
@@ -60,8 +61,7 @@ impl<'a> Retained<'a> {
         let flags = format!("\r\n{FLAGS}:{mark}{:x}\r\n", self.flags);
         block.extend_from_slice(flags.as_bytes());
         for (name, value) in [(ORIGIN, &self.origin), (SOURCE, &self.source)] {
-            // A server without configured users takes any user name.
-            if (1..=MQTT_NAME_MAX).contains(&value.len()) && !value.contains(char::is_control) {
+            if is_storable(value) {
                 block.extend_from_slice(format!("{name}:{value}\r\n").as_bytes());
             }
         }
@@ -113,6 +113,8 @@ pub(super) struct Entry {
     pub(super) seq: u64,
     /// Bytes of its stored payload.
     pub(super) size: usize,
+    /// The user who published it on this server.
+    source: Option<Arc<str>>,
 }
 
 /// Which subjects have a retained message.
@@ -164,7 +166,9 @@ impl Index {
                         self.marker_added.notify_one();
                     }
                 } else {
-                    let entry = Entry { seq: delivered.seq, size: arrival.payload.len() };
+                    let is_ours = message.origin == api.server && is_storable(&message.source);
+                    let source = is_ours.then(|| Arc::from(&*message.source));
+                    let entry = Entry { seq: delivered.seq, size: arrival.payload.len(), source };
                     self.subjects.lock().insert(subject, entry);
                 }
             }
@@ -213,12 +217,13 @@ impl Index {
         self.subjects.lock().try_for_each_match(pattern.as_bytes(), found)
     }
 
-    /// The sequences of all messages, in order.
-    pub(super) fn sequences(&self) -> Vec<u64> {
-        let mut sequences = Vec::new();
-        self.subjects.lock().for_each(|_, entry| sequences.push(entry.seq));
-        sequences.sort_unstable();
-        sequences
+    /// The subjects of the messages that this server received from a named user, with that user.
+    pub(super) fn sources(&self) -> Vec<(Vec<u8>, Arc<str>)> {
+        let mut sources = Vec::new();
+        self.subjects.lock().for_each(|subject, entry| {
+            sources.extend(entry.source.clone().map(|source| (subject.to_vec(), source)));
+        });
+        sources
     }
 
     /// Forgets a subject, unless it has a newer message.
@@ -247,6 +252,12 @@ impl Index {
         // message without data is a delete marker that the index has not seen yet.
         Ok((message.subject == stored && !message.data.is_empty()).then_some(message))
     }
+}
+
+/// Whether a name can be the value of a header. A server without configured users takes any user
+/// name.
+fn is_storable(name: &str) -> bool {
+    (1..=MQTT_NAME_MAX).contains(&name.len()) && !name.contains(char::is_control)
 }
 
 /// The value of a header. Other programs may write these messages, with spaces around the colon.

@@ -1,5 +1,6 @@
 //! The sessions of an account, and their takeover by new connections.
 
+use super::Pace;
 use super::api::{Api, ApiError, Get, unless};
 use super::names::{DELIVER, MESSAGES, RETAINED, SESSIONS, published, published_qos};
 use super::receiver::Receiver;
@@ -14,6 +15,7 @@ use crate::broker::{Account, Arrival, CloseReason, Keeper, Posts, Service, Subsc
 use crate::conn::context::Context;
 use crate::model::short_hash;
 use crate::wire::json::Decoder;
+use crate::wire::mqtt::Publish;
 use crate::wire::mqtt::topic::{self, RESERVED};
 use crate::wire::subject;
 use hashbrown::{HashMap, HashSet};
@@ -270,18 +272,18 @@ impl Sessions {
 
     /// Removes retained messages whose publisher may not publish them any more.
     pub(super) async fn review_retained(&self, users: &Authenticator) {
-        for seq in self.retained.sequences() {
-            let Ok(message) = self.api.get(RETAINED.0, Get { seq, ..Get::default() }).await else {
-                continue;
-            };
-            let Some(retained) = Retained::read(&message.hdrs, &message.data) else { continue };
-            let subject = message.subject.strip_prefix(RETAINED.1).unwrap_or_default();
-            let ours = !retained.source.is_empty() && retained.origin == self.api.server;
-            if ours && !users.may_publish(&retained.source, subject.as_bytes()) {
-                let Some(topic) = topic::from_subject(subject.as_bytes()) else { continue };
-                let deletion = Retained { payload: b"".into(), ..retained.clone() };
-                self.api.publish(&message.subject, &deletion.headers(&topic), b"");
+        let mut pace = Pace::new(self.api.hub.env.clock());
+        for (subject, source) in self.retained.sources() {
+            if !users.may_publish(&source, &subject)
+                && let Some(topic) = topic::from_subject(&subject)
+            {
+                let (origin, source) = ((&*self.api.server).into(), (&*source).into());
+                let flags = Publish { retain: true, ..Publish::default() }.flags();
+                let marker = Retained { flags, origin, source, payload: b"".into() };
+                let to = format!("{}{}", RETAINED.1, String::from_utf8_lossy(&subject));
+                self.api.publish(&to, &marker.headers(&topic), b"");
             }
+            pace.keep().await;
         }
     }
 

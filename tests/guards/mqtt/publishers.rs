@@ -1,6 +1,6 @@
 //! Messages that the server publishes or keeps for a client.
 
-use super::client::{CLEAN, Mqtt, QOS1, QOS2, hello};
+use super::client::{CLEAN, Mqtt, QOS1, QOS2, RETAIN, hello};
 use super::{Broker, USERS};
 use serde_json::json;
 
@@ -45,4 +45,17 @@ fn a_birth_certificate_follows_mappings_and_denials() {
     writer.publish(QOS1, "spBv1.0/secret/NBIRTH/node", "denied");
     writer.publish(QOS1, "spBv1.0/old/NBIRTH/node", "mapped");
     assert_eq!(reader.message(), ["$sparkplug/certificates/spBv1.0/new/NBIRTH/node", "mapped"]);
+}
+
+#[test]
+fn a_reload_waits_for_no_stream_of_retained_messages() {
+    let broker = Broker::start(USERS);
+    broker.device("writer", "some").publish(QOS1 | RETAIN, "a", "kept");
+    broker.await_retained("a", true);
+    let mut nats = broker.client("all");
+    let requests = nats.subscribe("$JS.API.STREAM.MSG.GET.>");
+    nats.flush();
+    broker.reload("authorization { users: [{user: all, password: all}] }");
+    assert!(nats.drain(requests).is_empty());
+    broker.await_retained("a", false);
 }
