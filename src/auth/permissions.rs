@@ -8,6 +8,7 @@
 use super::subject_set::{QueueMatch, Star, SubjectSet};
 use super::users::{Permissions, ResponsePermission, SubjectPermission};
 use crate::base::text::quote;
+use crate::wire::mqtt::topic::{CARRIERS, Carried, carried};
 use crate::wire::subject;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -58,6 +59,25 @@ struct Lists {
     allow: Option<SubjectSet>,
     /// `None` denies nothing.
     deny: Option<SubjectSet>,
+}
+
+impl Lists {
+    /// Whether MQTT passes on messages under `subject` whose own subject is denied.
+    fn denies_carried(&self, mut subject: &[u8]) -> bool {
+        /// A retained birth certificate has two prefixes.
+        const PREFIXES_MAX: usize = 2;
+        let Some(deny) = &self.deny else { return false };
+        for _ in 0..PREFIXES_MAX {
+            match carried(subject) {
+                None => break,
+                Some(Carried::Of(own)) if !deny.matches_plain(own, Star::CoversRest) => {
+                    subject = own
+                }
+                Some(_) => return true,
+            }
+        }
+        false
+    }
 }
 
 impl Checker {
@@ -129,6 +149,18 @@ impl Checker {
         self.publish.deny.as_ref().is_some_and(|deny| deny.matches_plain(subject, Star::CoversRest))
     }
 
+    /// Whether a client would reach MQTT subscribers of a denied subject by publishing to `subject`.
+    /// This does not apply to servers, which store the messages of their own clients there.
+    pub fn denies_publish_by_mqtt(&self, subject: &[u8]) -> bool {
+        self.publish.denies_carried(subject)
+    }
+
+    /// Whether a message on `subject` would show a client one to a denied subject; see
+    /// [`Checker::denies_publish_by_mqtt`].
+    pub fn denies_delivery_by_mqtt(&self, subject: &[u8]) -> bool {
+        self.subscribe.denies_carried(subject)
+    }
+
     /// Whether `reply` may be an inbox of the user. Most users may not publish to their own inboxes,
     /// so it is enough that they may subscribe. An explicit denial to publish wins, except for the
     /// conventional inboxes, which start with `_`.
@@ -175,8 +207,10 @@ impl Checker {
     /// Whether an allowed subscription may match denied subjects. [`Checker::denies_delivery`] must
     /// then be checked for its messages.
     pub fn needs_delivery_filter(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
+        let may_carry = || CARRIERS.iter().any(|carrier| subject::collide(carrier, subject));
         (queue.is_some() || subject::has_wildcard(subject))
             && self.subscribe_denied.iter().any(|denied| subject::collide(denied, subject))
+            || self.subscribe.deny.is_some() && may_carry()
     }
 
     /// Whether messages on the literal `subject` must not be delivered to a subscription, in

@@ -442,7 +442,10 @@ impl Endpoint {
     pub fn delivery_denied(&self, subject: &[u8], queue: &[u8]) -> bool {
         let queue = (!queue.is_empty()).then_some(queue);
         let special = self.special.lock();
-        special.as_ref().is_some_and(|s| s.permissions.denies_delivery(subject, queue))
+        special.as_ref().is_some_and(|s| {
+            s.permissions.denies_delivery(subject, queue)
+                || self.kind.is_here() && s.permissions.denies_delivery_by_mqtt(subject)
+        })
     }
 
     /// Whether permissions allow forwarding a message on `subject` to the peer server, plainly or

@@ -1,6 +1,7 @@
 //! MQTT clients are bound by the same permissions and limits as others.
 
 mod client;
+mod copies;
 mod publishers;
 mod reader;
 mod records;

@@ -69,7 +69,9 @@ impl Matches {
             return Ok(());
         }
         let flow = sessions.retained.find(pattern, |subject, entry| {
-            let denied = permissions.is_some_and(|user| user.denies_delivery(subject, None));
+            let denied = permissions.is_some_and(|user| {
+                user.denies_delivery(subject, None) || user.denies_delivery_by_mqtt(subject)
+            });
             if denied
                 || topic::is_reserved(subject)
                 || topic::is_hidden(pattern.as_bytes(), subject)

@@ -62,6 +62,32 @@ pub fn is_reserved(subject: &[u8]) -> bool {
     subject.starts_with(RESERVED.as_bytes())
 }
 
+/// Subscriptions that collide with none of these get nothing that [`carried`] knows.
+pub const CARRIERS: [&[u8]; 2] = [b"$MQTT.>", b"$sparkplug.certificates.>"];
+
+/// The messages of topics that a server passes on under another subject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Carried<'a> {
+    /// Those to this subject.
+    Of(&'a [u8]),
+    /// Those to any subject: only their headers or bodies say which.
+    Any,
+}
+
+/// Which messages a server passes on under `subject`, if any.
+#[inline]
+pub fn carried(subject: &[u8]) -> Option<Carried<'_>> {
+    const COPIES: [&[u8]; 3] = [b"$MQTT.msgs.", b"$MQTT.rmsgs.", b"$sparkplug.certificates."];
+    const RECORDS: [&[u8]; 2] = [b"$MQTT.qos2.in.", b"$MQTT.JSA."];
+    if subject.first() != Some(&b'$') {
+        return None;
+    }
+    let copy = COPIES.iter().find_map(|prefix| subject.strip_prefix(*prefix)).map(Carried::Of);
+    copy.or_else(|| {
+        RECORDS.iter().any(|prefix| subject.starts_with(prefix)).then_some(Carried::Any)
+    })
+}
+
 /// The subject of a topic to publish to.
 ///
 /// # Errors
