@@ -1,6 +1,6 @@
 //! The options of a `CONNECT`.
 
-use super::json;
+use super::json::{self, fold};
 use crate::base::secret::Secret;
 
 /// The options of a client's `CONNECT`. Fields that a `CONNECT` leaves out keep their values, so a
@@ -159,16 +159,6 @@ impl Connect {
             _ => return Err(mismatch(value, written, "string")),
         }
         Ok(())
-    }
-}
-
-/// Folds a character for comparing field names without case. Two letters outside ASCII also stand
-/// for `s` and `k`.
-fn fold(c: char) -> char {
-    match c {
-        '\u{17f}' => 's',
-        '\u{212a}' => 'k',
-        c => c.to_ascii_lowercase(),
     }
 }
 

@@ -1,1 +1,73 @@
 //! A connection that has not logged in costs little, and cannot stop the server.
+
+use crate::kit::jwt::{Key, operator_of};
+use crate::kit::{Client, JETSTREAM, PATIENCE, Server, eventually, free_port};
+use nats_server::auth::nkey::Kind;
+use nats_server::wire::s2;
+use serde_json::json;
+use std::io::{ErrorKind, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::Stdio;
+
+/// A server with the user `a`, and a further listener in the block `name`, which has that `more`.
+fn listening(name: &str, more: &str, config: &str) -> (Server, u16) {
+    let port = free_port();
+    let block = format!("{name} {{ listen: 127.0.0.1:{port}\n{more} }}");
+    let users = "authorization { user: a, password: a, timeout: 60 }";
+    (Server::start(&format!("{users}\n{block}\n{config}")), port)
+}
+
+/// The login of a listener's own block, with more time than a test waits.
+const OWN_LOGIN: &str = "authorization { user: b, password: b, timeout: 60 }";
+
+fn open(port: u16) -> TcpStream {
+    let socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    socket.set_nodelay(true).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket
+}
+
+/// Sends `bytes`, and returns what the server sends until it closes the connection.
+#[track_caller]
+fn refused(port: u16, bytes: &[u8]) -> String {
+    let (mut socket, mut answer) = (open(port), Vec::new());
+    // The server may close the connection before it has read everything.
+    let _ = socket.write_all(bytes);
+    let end = socket.read_to_end(&mut answer);
+    assert!(!end.is_err_and(|e| e.kind() == ErrorKind::WouldBlock), "the connection stays open");
+    String::from_utf8_lossy(&answer).into_owned()
+}
+
+fn mqtt_connect(id: &str, user: &str, password: &str) -> Vec<u8> {
+    let field = |text: &str| [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat();
+    let body =
+        [field("MQTT"), vec![4, 0xc2, 0, 0], field(id), field(user), field(password)].concat();
+    let len = body.len();
+    [vec![0x10, len as u8 | 0x80, (len >> 7) as u8 | 0x80, (len >> 14) as u8], body].concat()
+}
+
+#[test]
+fn a_long_name_in_json_is_not_copied_for_each_value() {
+    let fields: Vec<String> = (0..4000).map(|at| format!(r#""{at}":0"#)).collect();
+    let tiers = format!(r#"{{"{}":{{{}}}}}"#, "n".repeat(50_000), fields.join(","));
+    let limits = format!(r#""limits":{{"tiered_limits":{tiers}}}"#);
+    let server = Server::start(&operator_of(&Key::new(Kind::Account), &limits));
+    assert!(server.peak_memory() < 100);
+}
+
+/// The request of a WebSocket client, with these further headers.
+fn upgrade(headers: &str) -> String {
+    format!(
+        "GET / HTTP/1.1\r\nHost: h\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n{headers}\
+         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
+    )
+}
+
+/// Reads until `text` has come.
+fn read_until(socket: &mut TcpStream, text: &[u8]) {
+    let (mut all, mut byte) = (Vec::new(), [0]);
+    while !all.ends_with(text) {
+        socket.read_exact(&mut byte).unwrap();
+        all.push(byte[0]);
+    }
+}

@@ -1,1 +1,102 @@
 //! Every restriction in a JWT or an auth callout's response holds.
+
+use crate::kit::jwt::{Key, claims_of, operator_of};
+use crate::kit::{Client, Server, eventually, free_port};
+use nats_server::auth::nkey::Kind;
+use nats_server::wire::s2;
+use serde_json::json;
+use std::io::Write;
+use std::net::TcpStream;
+use std::time::SystemTime;
+
+/// The fields of a user that needs no signature and has no limits.
+const FREE: &str = r#""bearer_token":true,"subs":-1,"payload":-1"#;
+
+fn log_in(server: &Server, jwt: &str) -> Option<Client> {
+    Client::try_connect(server.port, &json!({"jwt": jwt})).ok()
+}
+
+/// `signing_keys` with one scoped key, whose template has these fields.
+fn scope(key: &Key, template: &str) -> String {
+    let key = &key.public;
+    format!(r#""signing_keys":[{{"kind":"user_scope","key":"{key}","template":{{{template}}}}}]"#)
+}
+
+/// Logs in a user with these `fields`, signed by a scoped key whose template has that `more`.
+fn scoped_user(more: &str, fields: &str) -> (Server, Option<Client>) {
+    let (account, key) = (Key::new(Kind::Account), Key::new(Kind::Account));
+    let config = operator_of(&account, &scope(&key, &format!("{FREE},{more}")));
+    let server = Server::start(&format!("{config}max_control_line: 64KB"));
+    let fields = format!(r#""issuer_account":"{}"{fields}"#, account.public);
+    let client = log_in(&server, &key.issue("user", &Key::new(Kind::User).public, &fields));
+    (server, client)
+}
+
+fn may_publish(client: &mut Client, subject: &str) -> bool {
+    client.publish(subject, "", "", "");
+    client.flush();
+    client.errors.drain(..).count() == 0
+}
+
+#[test]
+fn a_repeated_or_folded_name_loses_no_restriction() {
+    let account = Key::new(Kind::Account);
+    let server = Server::start(&operator_of(&account, ""));
+    let user = |fields: &str| {
+        let fields = format!("{FREE},{fields}");
+        log_in(&server, &account.issue("user", &Key::new(Kind::User).public, &fields))
+    };
+    for second in [r#""Pub":{"allow":[">"]}"#, r#""pub":null"#] {
+        let mut client = user(&format!(r#""pub":{{"deny":["x"]}},{second}"#)).unwrap();
+        assert!(!may_publish(&mut client, "x") && may_publish(&mut client, "y"), "{second}");
+    }
+    assert!(user(r#""proxy_required":true,"proxy_required":null"#).is_none());
+    assert!(user(r#""\u017frc":["192.0.2.0/24"]"#).is_none());
+}
+
+/// A server whose configuration has an auth callout, and this `more` in the same block.
+fn with_callout(issuer: &Key, more: &str) -> Server {
+    let callout = format!("auth_callout {{ issuer: {}, auth_users: [auth] }}", issuer.public);
+    Server::start(&format!("authorization {{ {more}\n{callout} }}"))
+}
+
+/// An auth callout service that admits everybody.
+struct Service {
+    client: Client,
+    sid: u32,
+    key: Key,
+}
+
+impl Service {
+    fn new(mut client: Client, key: Key) -> Self {
+        let sid = client.subscribe("$SYS.REQ.USER.AUTH");
+        client.flush();
+        Self { client, sid, key }
+    }
+
+    /// Answers the next request with the JWT that `user` makes for the user's key.
+    fn answer(&mut self, user: impl FnOnce(&Key, &str) -> String) {
+        let message = self.client.next(self.sid);
+        let request = &claims_of(&message.body)["nats"];
+        let subject = request["user_nkey"].as_str().unwrap();
+        let jwt = user(&self.key, subject);
+        let nats = json!({"type": "authorization_response", "version": 2, "jwt": jwt});
+        let response = json!({"sub": subject, "aud": request["server_id"]["id"], "nats": nats});
+        self.client.publish(&message.reply, "", "", self.key.sign(response));
+    }
+}
+
+/// Connects a client that a configured callout admits from the network `src`.
+fn called_out(src: &str) -> (Server, Service, Client) {
+    let key = Key::new(Kind::Account);
+    let server = with_callout(&key, "timeout: 30, users: [{user: auth, password: auth}]");
+    let mut service = Service::new(server.client("auth"), key);
+    let mut client = Client::open(server.port);
+    client.send("CONNECT {\"user\":\"u\"}\r\n");
+    service.answer(|key, user| {
+        key.sign(
+            json!({"sub": user, "aud": "$G", "nats": {"type": "user", "version": 2, "src": src}}),
+        )
+    });
+    (server, service, client)
+}

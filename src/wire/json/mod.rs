@@ -3,7 +3,7 @@
 mod typed;
 
 use crate::base::text::quote;
-pub use typed::{DecodeError, Decoder};
+pub use typed::{DecodeError, Decoder, Raw};
 
 /// Documents with deeper nesting are refused.
 const DEPTH_MAX: usize = 10_000;
@@ -61,6 +61,16 @@ pub fn check(bytes: &[u8]) -> Result<(), SyntaxError> {
     match scanner.peek() {
         None => Ok(()),
         Some(_) => scanner.wrong("after top-level value"),
+    }
+}
+
+/// Folds a character for comparing field names without case. Two letters outside ASCII also stand
+/// for `s` and `k`.
+pub fn fold(c: char) -> char {
+    match c {
+        '\u{17f}' => 's',
+        '\u{212a}' => 'k',
+        c => c.to_ascii_lowercase(),
     }
 }
 

@@ -1,12 +1,18 @@
 //! Deserializes JSON as Go does. Type errors match Go's wording, because clients and tools show
 //! them to users.
+//!
+//! Only types that inspect a value themselves follow the document's own nesting, and they stop at
+//! [`JSON_DEPTH_MAX`].
 
-use super::{SyntaxError, elements, members, split_document, text};
+use super::{SyntaxError, elements, fold, members, split_document, text};
+use crate::base::limits::JSON_DEPTH_MAX;
 use crate::base::text::quote;
 use serde::de::value::{MapDeserializer, SeqDeserializer};
-use serde::de::{DeserializeOwned, Deserializer, IntoDeserializer, Visitor};
+use serde::de::{Deserialize, DeserializeOwned, Deserializer, IntoDeserializer, Visitor};
 use serde::forward_to_deserialize_any;
-use std::fmt::Display;
+use std::collections::BTreeMap;
+use std::fmt::{self, Display};
+use std::rc::Rc;
 
 /// Why a document does not fit the type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,48 +56,119 @@ impl Decoder {
                 })
             })?;
             let Some((document, others)) = document else { return Ok(value) };
-            let path = self.name.to_owned();
-            let place = Place { path, last: 0, kind: PlaceKind::Root, go_type: None };
-            value = T::deserialize(Reader { json: document, place, decoder: *self })?;
+            value = T::deserialize(Reader::new(document, Place::root(self.name), self))?;
             rest = others;
         }
     }
 }
 
-/// The position of a value in the document.
-#[derive(Clone, Debug)]
-struct Place {
-    /// For example `StreamConfigRequest.mirror.name`.
-    path: String,
-    /// Where the last name in `path` begins.
-    last: usize,
-    kind: PlaceKind,
-    /// Go's name for the expected type.
-    go_type: Option<&'static str>,
+/// A value as it was written, for a field that has several forms. Decoding it once its form is
+/// known keeps Go's rules, which serde's untagged enums lose.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Raw(pub Vec<u8>);
+
+/// The name by which [`Raw`] asks for the bytes.
+const RAW: &str = "Raw";
+
+impl<'de> Deserialize<'de> for Raw {
+    fn deserialize<D: Deserializer<'de>>(reader: D) -> Result<Self, D::Error> {
+        struct Bytes;
+        impl Visitor<'_> for Bytes {
+            type Value = Raw;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a JSON value")
+            }
+
+            fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Raw, E> {
+                Ok(Raw(bytes.to_vec()))
+            }
+        }
+        reader.deserialize_newtype_struct(RAW, Bytes)
+    }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum PlaceKind {
-    Root,
-    Field,
-    Element,
+/// The position of a value in the document. Values share their parent's, since a long name would
+/// otherwise be copied for each value below it.
+#[derive(Debug)]
+struct Place {
+    parent: Option<Rc<Place>>,
+    name: Name,
+    depth: usize,
+}
+
+#[derive(Debug)]
+enum Name {
+    Root(&'static str),
+    Field(String),
+    Element(usize),
 }
 
 impl Place {
-    fn inside(&self, name: impl Display, kind: PlaceKind) -> Self {
-        let last = self.path.len() + 1;
-        Self { path: format!("{}.{name}", self.path), last, kind, go_type: None }
+    fn root(name: &'static str) -> Self {
+        Self { parent: None, name: Name::Root(name), depth: 0 }
+    }
+
+    fn inside(self: &Rc<Self>, name: Name) -> Self {
+        Self { parent: Some(self.clone()), name, depth: self.depth + 1 }
+    }
+}
+
+/// For example `StreamConfigRequest.mirror.name`.
+impl Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(parent) = &self.parent {
+            write!(f, "{parent}.")?;
+        }
+        self.name.fmt(f)
+    }
+}
+
+impl Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Root(name) => f.write_str(name),
+            Self::Field(name) => f.write_str(name),
+            Self::Element(at) => write!(f, "{at}"),
+        }
     }
 }
 
 /// Reads one value.
 struct Reader<'a> {
     json: &'a [u8],
-    place: Place,
-    decoder: Decoder,
+    /// The objects that the same field had before `json`. Their members count too.
+    earlier: Vec<&'a [u8]>,
+    place: Rc<Place>,
+    /// Go's name for the expected type.
+    go_type: Option<&'static str>,
+    decoder: &'a Decoder,
 }
 
+/// The members of an object, each name once.
+type Members<'a> = Vec<(String, Reader<'a>)>;
+
 impl<'a> Reader<'a> {
+    fn new(json: &'a [u8], place: Place, decoder: &'a Decoder) -> Self {
+        Self { json, earlier: Vec::new(), place: Rc::new(place), go_type: None, decoder }
+    }
+
+    fn inside(&self, name: Name, json: &'a [u8]) -> Self {
+        Self::new(json, self.place.inside(name), self.decoder)
+    }
+
+    /// Takes another value for the same field. As in Go, objects are merged, `null` leaves a
+    /// string, number or boolean as it is, and otherwise the later value counts.
+    fn repeat(&mut self, json: &'a [u8]) {
+        match (self.json.first(), json.first()) {
+            (Some(b'{'), Some(b'{' | b'n')) => self.earlier.push(self.json),
+            (Some(b'['), _) => {}
+            (_, Some(b'n')) => return,
+            _ => {}
+        }
+        self.json = json;
+    }
+
     fn is_null(&self) -> bool {
         self.json == b"null"
     }
@@ -105,19 +182,19 @@ impl<'a> Reader<'a> {
             Some(b't' | b'f') => "bool",
             _ => "number",
         };
-        let Place { path, kind, go_type: known, .. } = &self.place;
+        let path = self.place.to_string();
         let is_field = |end: &str| {
             path.strip_suffix(end).is_some_and(|start| start.ends_with('.') || start.is_empty())
         };
         let listed = self.decoder.types.iter().find(|(end, _)| is_field(end));
-        let go_type = match known.or(listed.map(|(_, go_type)| *go_type)) {
+        let go_type = match self.go_type.or(listed.map(|(_, go_type)| *go_type)) {
             Some(known) => known.to_owned(),
             None => go_type.to_string(),
         };
-        let place = match kind {
-            PlaceKind::Root => "Go value".to_owned(),
-            PlaceKind::Field => format!("Go struct field {path}"),
-            PlaceKind::Element => path.clone(),
+        let place = match self.place.name {
+            Name::Root(_) => "Go value".to_owned(),
+            Name::Field(_) => format!("Go struct field {path}"),
+            Name::Element(_) => path,
         };
         let is_number = go_type.contains("int") || go_type == "time.Duration";
         let literal = match value == "number" && is_number && !go_type.starts_with('[') {
@@ -138,50 +215,60 @@ impl<'a> Reader<'a> {
         number.ok_or_else(|| self.mismatch(go_type))
     }
 
-    /// The members of an object. If a name repeats, the last member counts. `known` returns the
-    /// name of the matching field.
-    fn members(
-        &self,
-        known: &dyn Fn(&str) -> Option<&'static str>,
-    ) -> Option<Vec<(String, Reader<'a>)>> {
-        let mut found: Vec<(String, Reader<'a>)> = Vec::new();
-        let mut places = std::collections::BTreeMap::new();
-        for (name, json) in members(self.json)? {
-            let place = self.place.inside(&name, PlaceKind::Field);
-            let value = Reader { json, place, decoder: self.decoder };
-            let name = known(&name).map_or(name, str::to_owned);
-            match *places.entry(name.clone()).or_insert(found.len()) {
-                earlier if earlier < found.len() => found[earlier].1 = value,
-                _ => found.push((name, value)),
-            }
-        }
-        Some(found)
+    /// The members of the object and of the earlier ones; `None` if the value is neither an object
+    /// nor null.
+    fn members(&self) -> Option<impl Iterator<Item = (String, &'a [u8])>> {
+        let last = if self.is_null() { Vec::new() } else { members(self.json)? };
+        Some(self.earlier.iter().flat_map(|json| members(json).unwrap_or_default()).chain(last))
     }
 
-    /// The members of the struct `name`. Not generic, so that it is compiled once for all structs.
+    /// The entries of a map. If a key repeats, the last entry counts.
+    fn entries(&self) -> Result<Members<'a>, DecodeError> {
+        if self.is_null() {
+            return Ok(Vec::new());
+        }
+        let (mut found, mut places): (Members<'a>, _) = (Vec::new(), BTreeMap::new());
+        for (key, json) in self.members().ok_or_else(|| self.mismatch("map[string]string"))? {
+            match *places.entry(key.clone()).or_insert(found.len()) {
+                earlier if earlier < found.len() => found[earlier].1.json = json,
+                _ => found.push((key.clone(), self.inside(Name::Field(key), json))),
+            }
+        }
+        Ok(found)
+    }
+
+    /// The members of the struct `name`. Of the unknown ones, only the first that strict mode
+    /// refuses is kept. Not generic, so that it is compiled once for all structs.
     fn fields(
         mut self,
         name: &'static str,
         fields: &[&'static str],
-    ) -> Result<Vec<(String, Reader<'a>)>, DecodeError> {
-        let at_root = self.place.kind == PlaceKind::Root;
+    ) -> Result<Members<'a>, DecodeError> {
+        let at_root = self.place.parent.is_none();
         let name = if at_root && !self.decoder.name.is_empty() { self.decoder.name } else { name };
         if at_root {
-            name.clone_into(&mut self.place.path);
+            self.place = Rc::new(Place::root(name));
         }
         let known = |key: &str| {
-            let exact = fields.iter().find(|field| **field == key);
-            exact.or_else(|| fields.iter().find(|field| field.eq_ignore_ascii_case(key))).copied()
+            let is_like = |field: &&&str| field.chars().map(fold).eq(key.chars().map(fold));
+            fields.iter().find(|field| **field == key).or_else(|| fields.iter().find(is_like))
         };
-        let members = match self.is_null() {
-            true => Vec::new(),
-            false => {
-                let server_type = format_args!("server.{name}");
-                self.members(&known).ok_or_else(|| self.mismatch(server_type))?
+        let (mut found, mut refuses): (Members<'a>, _) = (Vec::new(), self.decoder.strict);
+        let members = self.members().ok_or_else(|| self.mismatch(format_args!("server.{name}")))?;
+        for (key, json) in members {
+            let field = known(&key).copied();
+            let name = field.unwrap_or(&key);
+            if at_root && self.decoder.also.contains(&name)
+                || field.is_none() && !std::mem::take(&mut refuses)
+            {
+                continue;
             }
-        };
-        let also = |key: &String| at_root && self.decoder.also.contains(&key.as_str());
-        Ok(members.into_iter().filter(|(key, _)| !also(key)).collect())
+            match found.iter_mut().find(|(earlier, _)| earlier == name) {
+                Some((_, earlier)) => earlier.repeat(json),
+                None => found.push((name.to_owned(), self.inside(Name::Field(key), json))),
+            }
+        }
+        Ok(found)
     }
 }
 
@@ -207,6 +294,7 @@ impl<'de> Deserializer<'de> for Reader<'de> {
     numbers! {
         deserialize_i32 => visit_i32, "int32";
         deserialize_i64 => visit_i64, "int64";
+        deserialize_u8 => visit_u8, "uint8";
         deserialize_u16 => visit_u16, "uint16";
         deserialize_u32 => visit_u32, "uint32";
         deserialize_u64 => visit_u64, "uint64";
@@ -238,7 +326,8 @@ impl<'de> Deserializer<'de> for Reader<'de> {
         name: &'static str,
         visitor: V,
     ) -> Result<V::Value, DecodeError> {
-        self.place.go_type = match name {
+        self.go_type = match name {
+            RAW => return visitor.visit_bytes(self.json),
             "GoDuration" => Some("time.Duration"),
             "Time" => Some("time.Time"),
             _ => None,
@@ -251,20 +340,13 @@ impl<'de> Deserializer<'de> for Reader<'de> {
             true => Vec::new(),
             false => elements(self.json).ok_or_else(|| self.mismatch("[]string"))?,
         };
-        let elements = elements.into_iter().enumerate().map(|(at, json)| Reader {
-            json,
-            place: self.place.inside(at, PlaceKind::Element),
-            decoder: self.decoder,
-        });
+        let elements = elements.into_iter().enumerate();
+        let elements = elements.map(|(at, json)| self.inside(Name::Element(at), json));
         visitor.visit_seq(SeqDeserializer::new(elements))
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        let members = match self.is_null() {
-            true => Vec::new(),
-            false => self.members(&|_| None).ok_or_else(|| self.mismatch("map[string]string"))?,
-        };
-        visitor.visit_map(MapDeserializer::new(members.into_iter()))
+        visitor.visit_map(MapDeserializer::new(self.entries()?.into_iter()))
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -281,7 +363,7 @@ impl<'de> Deserializer<'de> for Reader<'de> {
         if !self.decoder.strict {
             return visitor.visit_unit();
         }
-        let name = quote(&self.place.path.as_bytes()[self.place.last..]);
+        let name = quote(self.place.name.to_string().as_bytes());
         Err(DecodeError(format!("json: unknown field {name}")))
     }
 
@@ -290,7 +372,10 @@ impl<'de> Deserializer<'de> for Reader<'de> {
         match self.json.first() {
             Some(b'n') => visitor.visit_unit(),
             Some(b'"') => visitor.visit_string(text(self.json)),
-            _ if self.place.go_type.is_some() => Err(self.mismatch("")),
+            _ if self.go_type.is_some() => Err(self.mismatch("")),
+            Some(b'[' | b'{') if self.place.depth >= JSON_DEPTH_MAX => {
+                Err(DecodeError(format!("json: nested deeper than {JSON_DEPTH_MAX} levels")))
+            }
             Some(b't' | b'f') => self.deserialize_bool(visitor),
             Some(b'[') => self.deserialize_seq(visitor),
             Some(b'{') => self.deserialize_map(visitor),
@@ -303,7 +388,7 @@ impl<'de> Deserializer<'de> for Reader<'de> {
     }
 
     forward_to_deserialize_any! {
-        i8 i16 i128 u8 u128 f32 char str bytes byte_buf unit unit_struct tuple tuple_struct enum
+        i8 i16 i128 u128 f32 char str bytes byte_buf unit unit_struct tuple tuple_struct enum
         identifier
     }
 }
@@ -311,6 +396,15 @@ impl<'de> Deserializer<'de> for Reader<'de> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn values_of_any_type_nest_up_to_the_limit() {
+        let nested = |depth| {
+            let text = "[".repeat(depth) + &"]".repeat(depth);
+            Decoder::default().decode::<serde_json::Value>(text.as_bytes()).is_ok()
+        };
+        assert!(nested(JSON_DEPTH_MAX) && !nested(JSON_DEPTH_MAX + 1) && !nested(9999));
+    }
     use crate::base::duration::GoDuration;
     use serde::Deserialize;
     use std::collections::BTreeMap;

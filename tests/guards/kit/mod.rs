@@ -3,6 +3,7 @@
 #![allow(dead_code)]
 
 mod client;
+pub mod jwt;
 mod server;
 
 pub use client::Client;
