@@ -31,6 +31,8 @@ pub const WRITE_DEADLINE: Duration = Duration::from_secs(10);
 pub const AUTH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time a TLS handshake may take.
 pub const TLS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longest JWT, bytes.
+pub const JWT_MAX: usize = 1024 * 1024;
 /// Deepest nesting of the JSON values that are decoded. Values that are skipped may nest deeper.
 pub const JSON_DEPTH_MAX: usize = 32;
 /// Closed connections kept for /connz.

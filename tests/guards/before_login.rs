@@ -47,6 +47,26 @@ fn mqtt_connect(id: &str, user: &str, password: &str) -> Vec<u8> {
 }
 
 #[test]
+fn deep_claims_are_refused() {
+    let (account, port) = (Key::new(Kind::Account), free_port());
+    let config = operator_of(&account, "");
+    let mut server = Server::start(&format!("{config}leafnodes {{ listen: 127.0.0.1:{port} }}"));
+    let deep = format!(r#""src":{}{}"#, "[".repeat(9000), "]".repeat(9000));
+    let jwt = Key::new(Kind::Account).issue("user", &Key::new(Kind::User).public, &deep);
+    let answer = refused(port, format!("CONNECT {{\"jwt\":\"{jwt}\"}}\r\n").as_bytes());
+    assert!(answer.contains("Authorization Violation") && server.is_running(), "{answer}");
+}
+
+#[test]
+fn an_mqtt_password_with_deep_claims_is_only_wrong() {
+    let (server, port) = listening("mqtt", "", JETSTREAM);
+    let deep = format!(r#""src":{}{}"#, "[".repeat(9000), "]".repeat(9000));
+    let jwt = Key::new(Kind::Account).issue("user", "U", &deep);
+    assert_eq!(refused(port, &mqtt_connect("id", "a", &jwt)), " \x02\0\x05");
+    server.client("a");
+}
+
+#[test]
 fn a_long_name_in_json_is_not_copied_for_each_value() {
     let fields: Vec<String> = (0..4000).map(|at| format!(r#""{at}":0"#)).collect();
     let tiers = format!(r#"{{"{}":{{{}}}}}"#, "n".repeat(50_000), fields.join(","));

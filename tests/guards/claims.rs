@@ -39,6 +39,22 @@ fn may_publish(client: &mut Client, subject: &str) -> bool {
 }
 
 #[test]
+fn a_template_is_read_like_other_claims() {
+    let (_server, client) = scoped_user(r#""times":null,"src":null,"pub":{"deny":null}"#, "");
+    assert!(may_publish(&mut client.unwrap(), "x"));
+    let (_server, client) = scoped_user(r#""PUB":{"Deny":["x"]}"#, "");
+    assert!(!may_publish(&mut client.unwrap(), "x"));
+}
+
+#[test]
+fn null_is_no_signing_key_and_no_weight() {
+    let account = Key::new(Kind::Account);
+    let fields = r#""signing_keys":[null],"mappings":{"a":[{"subject":"b","weight":null}]}"#;
+    let server = Server::start(&operator_of(&account, fields));
+    assert!(log_in(&server, &account.issue("user", &Key::new(Kind::User).public, FREE)).is_some());
+}
+
+#[test]
 fn a_repeated_or_folded_name_loses_no_restriction() {
     let account = Key::new(Kind::Account);
     let server = Server::start(&operator_of(&account, ""));

@@ -3,9 +3,10 @@
 mod check;
 
 use super::activation::Activation;
-use super::token::{Body, Claims, ClaimsError, Document, read};
+use super::token::{Body, Claims, ClaimsError, Document, read, read_raw};
 use super::user::{Grants, Limits as UserLimits, NO_LIMIT};
 use crate::auth::nkey::Kind;
+use crate::wire::json::Raw;
 use crate::wire::subject::subset_match;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error};
@@ -98,16 +99,13 @@ pub struct Latency {
 }
 
 fn sampling<'de, D: Deserializer<'de>>(reader: D) -> Result<i64, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged)]
-    enum Form {
-        Percent(i64),
-        Text(String),
+    let raw = Raw::deserialize(reader)?;
+    if !raw.0.starts_with(b"\"") {
+        return read_raw(&raw);
     }
-    match Form::deserialize(reader)? {
-        Form::Percent(percent) => Ok(percent),
-        Form::Text(text) if text.eq_ignore_ascii_case("headers") => Ok(0),
-        Form::Text(_) => Err(D::Error::custom("unknown sampling rate")),
+    match read_raw::<String, D::Error>(&raw)?.eq_ignore_ascii_case("headers") {
+        true => Ok(0),
+        false => Err(D::Error::custom("unknown sampling rate")),
     }
 }
 
@@ -245,34 +243,30 @@ pub struct SigningKey {
     pub template: Option<Box<UserLimits>>,
 }
 
-impl<'de> Deserialize<'de> for SigningKey {
-    fn deserialize<D: Deserializer<'de>>(reader: D) -> Result<Self, D::Error> {
-        #[derive(Deserialize)]
-        struct Scope {
-            #[serde(default)]
-            kind: String,
-            #[serde(default)]
-            key: String,
-            #[serde(default)]
-            template: Box<UserLimits>,
-        }
-        #[derive(Deserialize)]
-        #[serde(untagged)]
-        enum Form {
-            Key(String),
-            Scope(Scope),
-        }
-        match Form::deserialize(reader)? {
-            Form::Key(key) => Ok(Self { key, template: None }),
-            Form::Scope(Scope { kind, key, mut template }) if kind == "user_scope" => {
-                template.fill(NO_LIMIT);
-                Ok(Self { key, template: Some(template) })
+/// Deserializes `signing_keys`: a string is a key and an object a scoped key. Other values mean
+/// nothing.
+fn signing_keys<'de, D: Deserializer<'de>>(reader: D) -> Result<Vec<SigningKey>, D::Error> {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Scope {
+        kind: String,
+        key: String,
+        template: Box<UserLimits>,
+    }
+    let mut keys = Vec::new();
+    for raw in Vec::<Raw>::deserialize(reader)? {
+        if raw.0.starts_with(b"\"") {
+            keys.push(SigningKey { key: read_raw::<_, D::Error>(&raw)?, template: None });
+        } else if raw.0.starts_with(b"{") {
+            let Scope { kind, key, mut template } = read_raw::<_, D::Error>(&raw)?;
+            if kind != "user_scope" {
+                return Err(D::Error::custom(format!("unknown signing key scope {kind:?}")));
             }
-            Form::Scope(Scope { kind, .. }) => {
-                Err(D::Error::custom(format!("unknown signing key scope {kind:?}")))
-            }
+            template.fill(NO_LIMIT);
+            keys.push(SigningKey { key, template: Some(template) });
         }
     }
+    Ok(keys)
 }
 
 /// The body of an account JWT.
@@ -289,6 +283,7 @@ pub struct Account {
     #[serde(skip)]
     pub jetstream: JetStreamLimits,
     /// Keys that sign users.
+    #[serde(deserialize_with = "signing_keys")]
     pub signing_keys: Vec<SigningKey>,
     /// Revoked users.
     pub revocations: Revocations,

@@ -1,23 +1,23 @@
 //! A JWT as text: header, claims and signature, each in URL-safe base64.
 //!
-//! The signature of version 2 covers header and claims; that of version 1 only the claims.
+//! The signature of version 2 covers header and claims; that of version 1 only the claims. Before
+//! it is checked, only the issuer, the type and the version are decoded.
 
 use crate::auth::nkey::{Kind, PublicKey, decode_base64url};
-use crate::wire::json::{DecodeError, Decoder};
+use crate::base::limits::JWT_MAX;
+use crate::wire::json::{self, DecodeError, Decoder, Raw, SyntaxError};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, Error};
 use std::time::Duration;
 
-/// Longest accepted token, bytes.
-const MAX_SIZE: usize = 1024 * 1024;
 /// Newest known version of the claims.
 const VERSION: i64 = 2;
 
 /// Why a token is refused. The texts are upstream's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClaimsError {
-    /// The token is longer than 1 MiB.
-    #[error("token size {0} exceeds maximum of 1048576 bytes: token too large")]
+    /// The token is too long.
+    #[error("token size {0} exceeds maximum of {JWT_MAX} bytes: token too large")]
     TooLarge(usize),
     /// The token does not have three parts.
     #[error("expected 3 chunks")]
@@ -31,7 +31,10 @@ pub enum ClaimsError {
     /// The header's `alg` is unsupported.
     #[error("unexpected {0:?} algorithm")]
     Algorithm(String),
-    /// A part is not valid JSON, or a value has the wrong type.
+    /// A part is not one JSON document.
+    #[error(transparent)]
+    Syntax(#[from] SyntaxError),
+    /// A value has the wrong type.
     #[error(transparent)]
     Json(#[from] DecodeError),
     /// The claims have a version that is not known.
@@ -108,12 +111,21 @@ pub(super) struct Document<T> {
     name: String,
     nbf: i64,
     sub: String,
-    /// Version 1 has these three here, version 2 within `nats`.
-    #[serde(rename = "type")]
-    pub(super) kind: String,
+    /// Version 1 has these two here, version 2 within `nats`.
     pub(super) tags: Vec<String>,
     pub(super) issuer_account: String,
     pub(super) nats: T,
+}
+
+/// What it takes to check the signature.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Unverified {
+    iss: String,
+    /// Only version 1 has its type here.
+    #[serde(rename = "type")]
+    kind: String,
+    nats: Generic,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -135,13 +147,18 @@ pub(super) fn read<T: DeserializeOwned + Default>(json: &[u8]) -> Result<T, Clai
     Ok(Decoder::default().decode(json)?)
 }
 
+/// Decodes a value once its form is known.
+pub(super) fn read_raw<T: DeserializeOwned + Default, E: Error>(raw: &Raw) -> Result<T, E> {
+    read(&raw.0).map_err(E::custom)
+}
+
 /// Decodes a token of the kind `T` and checks that its issuer signed it.
 ///
 /// # Errors
 /// If the token is malformed, of another kind, or not signed by its issuer.
 pub fn decode<T: Body>(token: &str) -> Result<Claims<T>, ClaimsError> {
     let parts = Parts::split(token)?;
-    let head: Document<Generic> = read(&parts.claims)?;
+    let head: Unverified = read(&parts.claims)?;
     let (kind, version) = match head.kind.as_str() {
         "" => (head.nats.kind.as_str(), head.nats.version),
         kind => (kind, 1),
@@ -155,13 +172,12 @@ pub fn decode<T: Body>(token: &str) -> Result<Claims<T>, ClaimsError> {
     if version < 1 {
         return Err(ClaimsError::Version(version));
     }
-    let body = T::read(&parts.claims, version == 1)?;
     let signer = parts.signer(&head.iss, version)?;
     if !T::SIGNERS.contains(&signer.kind()) {
         let names: Vec<&str> = T::SIGNERS.iter().map(|kind| role(*kind)).collect();
         return Err(ClaimsError::Signer(names.join(" ")));
     }
-    Ok(claims(head, body))
+    parts.claims(T::read(&parts.claims, version == 1)?)
 }
 
 /// Decodes a request to delete accounts. The body is the list of accounts, or `None` if missing.
@@ -175,24 +191,10 @@ pub fn decode_deletion(token: &str) -> Result<Claims<Option<Vec<String>>>, Claim
         accounts: Option<Vec<String>>,
     }
     let parts = Parts::split(token)?;
-    let head: Document<Generic> = read(&parts.claims)?;
+    let head: Unverified = read(&parts.claims)?;
     parts.signer(&head.iss, 1).or_else(|_| parts.signer(&head.iss, VERSION))?;
     let document: Document<Accounts> = read(&parts.claims).unwrap_or_default();
-    Ok(claims(head, document.nats.accounts))
-}
-
-fn claims<H, T>(head: Document<H>, body: T) -> Claims<T> {
-    Claims {
-        subject: head.sub,
-        issuer: head.iss,
-        name: head.name,
-        audience: head.aud,
-        id: head.jti,
-        issued_at: head.iat,
-        expires: head.exp,
-        not_before: head.nbf,
-        body,
-    }
+    parts.claims(document.nats.accounts)
 }
 
 struct Parts<'a> {
@@ -204,13 +206,18 @@ struct Parts<'a> {
 
 impl<'a> Parts<'a> {
     fn split(token: &'a str) -> Result<Self, ClaimsError> {
-        if token.len() > MAX_SIZE {
+        if token.len() > JWT_MAX {
             return Err(ClaimsError::TooLarge(token.len()));
         }
-        let chunks: Vec<&str> = token.split('.').collect();
+        let chunks: Vec<&str> = token.splitn(4, '.').collect();
         let [header, claims, signature] = chunks[..] else { return Err(ClaimsError::Chunks) };
         let bytes = |text: &str| decode_base64url(text).ok_or(ClaimsError::Base64);
-        let Header { typ, alg } = read(&bytes(header)?)?;
+        let document = |text: &str| {
+            let bytes = bytes(text)?;
+            json::check(&bytes)?;
+            Ok::<_, ClaimsError>(bytes)
+        };
+        let Header { typ, alg } = read(&document(header)?)?;
         if !typ.eq_ignore_ascii_case("JWT") {
             return Err(ClaimsError::Type(typ));
         }
@@ -220,8 +227,24 @@ impl<'a> Parts<'a> {
         Ok(Self {
             header_and_claims: &token[..header.len() + 1 + claims.len()],
             claims_text: claims,
-            claims: bytes(claims)?,
+            claims: document(claims)?,
             signature: bytes(signature)?,
+        })
+    }
+
+    /// The standard fields, with this body.
+    fn claims<T>(&self, body: T) -> Result<Claims<T>, ClaimsError> {
+        let head: Document<Generic> = read(&self.claims)?;
+        Ok(Claims {
+            subject: head.sub,
+            issuer: head.iss,
+            name: head.name,
+            audience: head.aud,
+            id: head.jti,
+            issued_at: head.iat,
+            expires: head.exp,
+            not_before: head.nbf,
+            body,
         })
     }
 

@@ -1,11 +1,12 @@
 //! Claims of a user: who may connect, and what the user may do.
 
 use super::sources::{Network, time_of_day};
-use super::token::{Body, Claims, ClaimsError, Document, read};
+use super::token::{Body, Claims, ClaimsError, Document, read, read_raw};
 use super::{Issues, subjects};
 use crate::auth::nkey::{Kind, PublicKey};
 use crate::auth::users::{Permissions, ResponsePermission, SubjectPermission};
 use crate::base::text::quote;
+use crate::wire::json::Raw;
 use serde::Deserialize;
 use std::time::Duration;
 
@@ -140,21 +141,13 @@ pub struct Limits {
 
 /// Deserializes `src` from a list or a comma-separated string.
 fn networks<'de, D: serde::Deserializer<'de>>(reader: D) -> Result<Vec<String>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged)]
-    enum Form {
-        List(Vec<String>),
-        Text(String),
-        Null(()),
+    let raw = Raw::deserialize(reader)?;
+    if !raw.0.starts_with(b"\"") {
+        return read_raw(&raw);
     }
-    Ok(match Form::deserialize(reader)? {
-        Form::List(list) => list,
-        Form::Null(()) => Vec::new(),
-        Form::Text(text) => {
-            let parts = text.split(',').map(|part| part.trim().to_lowercase());
-            parts.filter(|part| !part.is_empty()).collect()
-        }
-    })
+    let text: String = read_raw::<_, D::Error>(&raw)?;
+    let parts = text.split(',').map(|part| part.trim().to_lowercase());
+    Ok(parts.filter(|part| !part.is_empty()).collect())
 }
 
 impl Limits {

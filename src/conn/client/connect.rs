@@ -146,7 +146,7 @@ impl Session {
     }
 
     /// Whether a callout service or a hook may admit users that are not in the configuration.
-    fn admits_strangers(&self) -> bool {
+    pub(in crate::conn) fn admits_strangers(&self) -> bool {
         let ctx = self.who.ctx();
         ctx.callout.get().is_some() || ctx.settings.load().authenticator.hook().is_some()
     }

@@ -32,7 +32,8 @@ impl Connection {
         }
         client.name_mqtt(&connect.client_id);
         self.trace_in("CONNECT", &describe(&connect));
-        let identified = self.inner.identify_by(credentials(&connect)).await;
+        let reads_jwts = client.ctx().operator.is_some() || self.inner.admits_strangers();
+        let identified = self.inner.identify_by(credentials(&connect, reads_jwts)).await;
         identified.map_err(|reason| Ended(reason, None))?;
         let account = client.account();
         let unable = |problem: String| Ended::from(format!("unable to connect: {problem}"));
@@ -152,10 +153,11 @@ impl Connection {
     }
 }
 
-/// The credentials in a CONNECT. The password may also be a token or a JWT.
-fn credentials(connect: &Connect) -> Options {
+/// The credentials in a CONNECT. The password may also be a token or, if the server `reads_jwts`,
+/// a JWT.
+fn credentials(connect: &Connect, reads_jwts: bool) -> Options {
     let password = connect.password.clone().unwrap_or_default();
-    let is_jwt = decode::<User>(&password).is_ok();
+    let is_jwt = reads_jwts && decode::<User>(&password).is_ok();
     let jwt = if is_jwt { password.clone() } else { Default::default() };
     Options {
         user: connect.user.clone().unwrap_or_default(),
