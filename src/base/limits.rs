@@ -44,6 +44,9 @@ pub const LAME_DUCK_GRACE: Duration = Duration::from_secs(10);
 
 /// Maximum bytes that a peer server may send in one piece before it has identified itself.
 pub const GREETING_MAX: usize = 1024 * 1024;
+/// Most bytes that a leaf node may send up to the end of its CONNECT, before and after
+/// decompression, as a multiple of `max_control_line`. Its INFO and its CONNECT may each take half.
+pub const LEAF_GREETING_FACTOR: usize = 32;
 /// Largest route pool size that a peer may request.
 pub const ROUTE_POOL_MAX: usize = 1000;
 

@@ -12,6 +12,8 @@ use std::task::{Context, Poll, ready};
 
 /// Most compressed bytes read at once.
 const RAW_READ: usize = 64 * 1024;
+/// Reads without any content after which other tasks get their turn.
+const READS_PER_POLL: usize = 4;
 /// Longest chunk that is accepted. One with a whole block that does not compress fits.
 const CHUNK_MAX: usize = BLOCK_MAX + 1024;
 /// An empty buffer of at most this many bytes is kept.
@@ -33,8 +35,11 @@ pub struct Compression {
 
 #[derive(Debug, Default)]
 struct Reading {
-    /// Received bytes of chunks that are not decoded yet.
+    /// Received bytes; the chunks after the first `decoded` of them are not decoded yet.
     raw: Vec<u8>,
+    decoded: usize,
+    /// How many more bytes the peer may send or have decompressed; `None` means any number.
+    left: Option<usize>,
     /// Whether the S2 stream identifier has arrived.
     begun: bool,
     /// Decoded bytes; the first `read` of them are taken.
@@ -66,6 +71,12 @@ impl Compression {
         self.level.store(level as u8, Ordering::Relaxed);
     }
 
+    /// Limits the input from now on, for a peer that has not logged in. Each chunk counts with its
+    /// own length or that of its content, whichever is greater. `None` lifts the limit.
+    pub fn limit_input(&self, bytes: Option<usize>) {
+        self.reading.lock().left = bytes;
+    }
+
     /// Whether there are compressed bytes left to write.
     pub fn wants_write(&self) -> bool {
         self.wants_write.load(Ordering::Acquire)
@@ -78,15 +89,21 @@ impl Compression {
         buf: &mut [u8],
         mut below: impl FnMut(&mut Context<'_>, &mut [u8]) -> Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
+        let mut reads = 0;
         loop {
             let n = self.reading.lock().take(buf)?;
             if n > 0 {
                 return Poll::Ready(Ok(n));
             }
+            if reads == READS_PER_POLL {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            reads += 1;
             let received = RAW.with_borrow_mut(|raw| {
                 raw.resize(RAW_READ, 0);
                 let n = ready!(below(cx, raw))?;
-                self.reading.lock().raw.extend_from_slice(&raw[..n]);
+                self.reading.lock().receive(&raw[..n]);
                 Poll::Ready(io::Result::Ok(n))
             });
             if ready!(received)? == 0 {
@@ -130,6 +147,11 @@ impl Compression {
 }
 
 impl Reading {
+    fn receive(&mut self, bytes: &[u8]) {
+        self.raw.drain(..std::mem::take(&mut self.decoded));
+        self.raw.extend_from_slice(bytes);
+    }
+
     /// Moves decoded bytes to `buf`; 0 if more have to be received first.
     fn take(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         while self.read == self.clear.len() {
@@ -149,20 +171,24 @@ impl Reading {
 
     /// Decodes the next chunk; false if it is not complete.
     fn decode(&mut self) -> io::Result<bool> {
-        let Some(&[kind, a, b, c]) = self.raw.first_chunk::<CHUNK_HEADER_LEN>() else {
+        let raw = &self.raw[self.decoded..];
+        let Some(&[kind, a, b, c]) = raw.first_chunk::<CHUNK_HEADER_LEN>() else {
             return Ok(false);
         };
         let len = u32::from_le_bytes([a, b, c, 0]) as usize;
-        if len > CHUNK_MAX {
+        let (end, left) = (CHUNK_HEADER_LEN + len, self.left.unwrap_or(usize::MAX));
+        if len > CHUNK_MAX || end > left {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "compressed chunk too long"));
         }
-        let end = CHUNK_HEADER_LEN + len;
-        let Some(body) = self.raw.get(CHUNK_HEADER_LEN..end) else { return Ok(false) };
-        s2::decode_chunk(kind, body, usize::from(self.begun), &mut self.clear)
+        let Some(body) = raw.get(CHUNK_HEADER_LEN..end) else { return Ok(false) };
+        let (at, most) = (usize::from(self.begun), left.min(BLOCK_MAX));
+        s2::decode_chunk_within(kind, body, at, most, &mut self.clear)
             .map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
+        self.left = self.left.map(|left| left - end.max(self.clear.len()));
         self.begun = true;
-        self.raw.drain(..end);
-        if self.raw.is_empty() {
+        self.decoded += end;
+        if self.decoded == self.raw.len() {
+            self.receive(&[]);
             self.raw.shrink_to(KEEP);
         }
         Ok(true)
@@ -202,7 +228,7 @@ mod tests {
                 Poll::Ready(Ok(0)) => return Ok(clear),
                 Poll::Ready(Ok(n)) => clear.extend_from_slice(&buf[..n]),
                 Poll::Ready(Err(e)) => return Err(e),
-                Poll::Pending => unreachable!("there is always something to read"),
+                Poll::Pending => {}
             }
         }
     }

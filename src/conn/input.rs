@@ -3,7 +3,7 @@
 //! A reader processes input in the buffer of its thread. Between turns it keeps only the bytes of
 //! an incomplete operation, so that an idle connection owns no buffer.
 
-use crate::base::limits::{BATCHES_PER_TURN, GREETING_MAX, LARGE_REST, READ_SCRATCH, TURN_TIME};
+use crate::base::limits::{BATCHES_PER_TURN, LARGE_REST, READ_SCRATCH, TURN_TIME};
 use crate::broker::{Batch, CloseReason, Endpoint, Hub, Workspace};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -164,18 +164,23 @@ pub(super) async fn until_closed<T>(
     .await
 }
 
-/// Reads more of another server's handshake, up to a size limit.
+/// Reads more of another server's handshake, and takes it from the bytes that are `left` for that.
 pub(super) async fn read_greeting(
     endpoint: &Arc<Endpoint>,
     input: &mut Vec<u8>,
+    left: &mut usize,
 ) -> Result<(), CloseReason> {
-    if input.len() >= GREETING_MAX {
+    if *left == 0 {
         return Err(CloseReason::MaxControlLineExceeded);
     }
+    // Decompressed input is there without waiting for the socket, so reading need not yield.
+    tokio::task::coop::consume_budget().await;
     std::future::poll_fn(|cx| {
         let mut buf = [0; 4096];
-        let n = ready!(read(cx, endpoint, &mut buf))?;
+        let most = buf.len().min(*left);
+        let n = ready!(read(cx, endpoint, &mut buf[..most]))?;
         input.extend_from_slice(&buf[..n]);
+        *left -= n;
         Poll::Ready(Ok(()))
     })
     .await

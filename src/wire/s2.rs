@@ -106,8 +106,18 @@ pub fn decode_chunk(
     at: usize,
     out: &mut Vec<u8>,
 ) -> Result<(), StreamError> {
-    let end = out.len().saturating_add(BLOCK_MAX);
-    chunk_within(kind, body, at, end, BLOCK_MAX, out)
+    decode_chunk_within(kind, body, at, BLOCK_MAX, out)
+}
+
+/// Like [`decode_chunk`], but refuses content of more than `limit` bytes without decoding it.
+pub fn decode_chunk_within(
+    kind: u8,
+    body: &[u8],
+    at: usize,
+    limit: usize,
+    out: &mut Vec<u8>,
+) -> Result<(), StreamError> {
+    chunk_within(kind, body, at, out.len().saturating_add(limit), limit, out)
 }
 
 fn chunk_within(

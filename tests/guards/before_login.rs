@@ -75,6 +75,34 @@ fn a_long_name_in_json_is_not_copied_for_each_value() {
     assert!(server.peak_memory() < 100);
 }
 
+#[test]
+fn a_leaf_node_does_not_ping_before_its_login() {
+    let (_server, port) = listening("leafnodes", OWN_LOGIN, "");
+    assert!(refused(port, b"PING\r\n").contains("Authorization Violation"));
+}
+
+#[test]
+fn a_leaf_node_has_little_decompressed_before_its_login() {
+    let (server, port) = listening("leafnodes", OWN_LOGIN, "");
+    let agreed = b"INFO {\"compression\":\"s2_fast\"}\r\n";
+    for clear in [b"PING\r\n".repeat(170_000), b"x".repeat(200_000)] {
+        let mut bytes = agreed.to_vec();
+        s2::encode(&clear, &mut bytes);
+        refused(port, &bytes);
+    }
+    // Chunks without content count, too.
+    let mut bytes = agreed.to_vec();
+    (0..20_000).for_each(|_| s2::encode_identifier(&mut bytes));
+    refused(port, &bytes);
+    server.client("a");
+}
+
+#[test]
+fn the_connect_of_a_leaf_node_is_short() {
+    let (_server, port) = listening("leafnodes", OWN_LOGIN, "");
+    refused(port, format!("CONNECT {{\"name\":\"{}", "n".repeat(200_000)).as_bytes());
+}
+
 /// The request of a WebSocket client, with these further headers.
 fn upgrade(headers: &str) -> String {
     format!(

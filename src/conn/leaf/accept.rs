@@ -2,6 +2,7 @@
 
 use super::session::NAMES;
 use super::{Leaf, Leafs, MINIMUM_VERSION, SAME_CLUSTER};
+use crate::base::limits::LEAF_GREETING_FACTOR;
 use crate::base::net::Stream;
 use crate::broker::endpoint::flag;
 use crate::broker::interest::NO_CLUSTER;
@@ -90,6 +91,7 @@ impl Leaf {
         })?;
         self.check(&said, &info)?;
         let login = LeafLogin::new(self, nonce, &json).await?;
+        self.limit_decompression(None);
         let (account, mut permissions) = (login.account.clone(), login.permissions.clone());
         let told = permissions.clone();
         permissions.subscribe.get_or_insert_default().deny.extend(said.deny_pub);
@@ -178,9 +180,11 @@ impl Leaf {
         Ok(())
     }
 
-    /// Waits for a CONNECT; also returns what came after it.
+    /// Waits for a CONNECT; also returns what came after it. Only one INFO may come before it.
     async fn read_connect(&self) -> Result<(Vec<u8>, Vec<u8>), CloseReason> {
-        let mut input = Vec::new();
+        let max_line = self.ctx.settings.load().limits(true).max_control_line;
+        let most = max_line.saturating_mul(LEAF_GREETING_FACTOR);
+        let (mut input, mut left) = (Vec::new(), most);
         loop {
             let step = parse(&input, NAMES);
             if let Step::Op(op, _) = &step
@@ -192,10 +196,6 @@ impl Leaf {
                 Step::Op(Op::Connect(json), len) => {
                     return Ok((json.to_vec(), input[len..].to_vec()));
                 }
-                Step::Op(Op::Ping | Op::Pong, len) => {
-                    input.drain(..len);
-                    continue;
-                }
                 Step::Op(Op::Info(json), len) if self.may_agree() => {
                     let info = serde_json::from_slice::<ServerInfo>(json).map_err(|e| {
                         self.send_err_and_log(&format!("Invalid INFO: {e}"));
@@ -203,6 +203,7 @@ impl Leaf {
                     })?;
                     input.drain(..len);
                     self.agree(&info.compression, &mut input).await?;
+                    self.limit_decompression(Some(most));
                     continue;
                 }
                 Step::Incomplete { .. } => {}
@@ -212,7 +213,16 @@ impl Leaf {
                     return Err(CloseReason::ProtocolViolation);
                 }
             }
-            read_greeting(&self.endpoint, &mut input).await?;
+            if left == 0 {
+                self.send_err_and_log("maximum control line exceeded");
+            }
+            read_greeting(&self.endpoint, &mut input, &mut left).await?;
+        }
+    }
+
+    fn limit_decompression(&self, bytes: Option<usize>) {
+        if let Some(compression) = self.endpoint.out.compression() {
+            compression.limit_input(bytes);
         }
     }
 

@@ -4,7 +4,7 @@ use super::session::NAMES;
 use super::{Leaf, MINIMUM_VERSION, SAME_CLUSTER};
 use crate::auth::credentials::Credentials;
 use crate::auth::users::{Permissions, SubjectPermission};
-use crate::base::limits::TLS_TIMEOUT;
+use crate::base::limits::{GREETING_MAX, TLS_TIMEOUT};
 use crate::broker::endpoint::flag;
 use crate::broker::{Account, CloseReason};
 use crate::config::leafnode::RemoteLeaf;
@@ -208,6 +208,7 @@ impl Leaf {
 
     /// Waits for an INFO. `input` keeps what comes after it.
     async fn read_info(&self, input: &mut Vec<u8>) -> Result<ServerInfo, CloseReason> {
+        let mut left = GREETING_MAX;
         loop {
             match parse(input, NAMES) {
                 Step::Op(Op::Info(json), len) => {
@@ -232,7 +233,7 @@ impl Leaf {
                     return Err(CloseReason::WrongPort);
                 }
             }
-            read_greeting(&self.endpoint, input).await?;
+            read_greeting(&self.endpoint, input, &mut left).await?;
         }
     }
 
