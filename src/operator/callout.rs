@@ -4,12 +4,11 @@
 //! triggers the callout, whose response holds the claims that the client actually gets.
 
 use super::Operator;
-use super::login::{Member, Verdict, check_connection, refused};
+use super::login::{Member, Verdict, refused};
 use crate::auth::claims::authorization::Response;
+use crate::auth::claims::sources::Source;
 use crate::auth::claims::{Claims, User};
-use crate::auth::users::ConnectionType;
 use crate::base::secret::Secret;
-use std::time::Duration;
 
 impl Member {
     /// Whether the user must go through the auth callout.
@@ -40,18 +39,16 @@ impl Operator {
     }
 
     /// Admits the client that logged in as `asked` under the `user` claims from the callout.
-    /// `in_range` is the time left in the user's allowed time range.
     ///
     /// # Errors
-    /// If the service may not place users in the target account, or that account does not know the
-    /// user's issuer.
+    /// If the service may not place users in the target account, that account does not know the
+    /// user's issuer, or the user may not connect in this way.
     pub async fn admit(
         &self,
         asked: &Member,
         user: &Claims<User>,
         jwt: Secret,
-        in_range: Option<Duration>,
-        connection: ConnectionType,
+        source: Source,
     ) -> Verdict {
         let (name, target) = (&asked.account.claims.subject, user.account());
         let allowed = &asked.account.claims.body.authorization.allowed_accounts;
@@ -65,13 +62,11 @@ impl Operator {
             let on = format!("for auth callout response on account {name:?}");
             refused(format!("no valid account {target:?} {on}: {e}"))
         })?;
-        let limits = self.limits(user, &known)?.without_zeros();
-        // A scoped signing key has connection types that the response does not show.
-        check_connection(&limits, connection)?;
-        let until_expiry = user.left(self.env().clock().wall_ns());
-        let valid_for = [in_range, until_expiry].into_iter().flatten().min().or(asked.valid_for);
-        let mut member = self.member(user, jwt, known, &limits, valid_for)?;
+        // A scoped signing key has restrictions that the response does not show.
+        let limits = self.limits(user, &known, true)?;
+        let mut member = self.enter(user, jwt, known, &limits, source)?;
+        member.valid_for = member.valid_for.or(asked.valid_for);
         member.admitted_as = Some(user.name.clone());
-        Ok(Box::new(member))
+        Ok(member)
     }
 }

@@ -1,18 +1,16 @@
 //! Authenticates a user JWT and derives the user's permissions and limits.
 //!
-//! The checks come in upstream's order, since the debug log names the first that fails. Go:
-//! `auth.go processClientOrLeafAuthentication`.
+//! The debug log names the first check that fails. Go: `auth.go processClientOrLeafAuthentication`.
 
 use super::{AccountError, Known, Operator};
 use crate::auth::authenticator::Refusal;
-use crate::auth::claims::sources::{Network, TimesError};
+use crate::auth::claims::sources::{Restriction, Source};
 use crate::auth::claims::user::Limits;
 use crate::auth::claims::{self, Claims, User, account, template};
 use crate::auth::nkey::{Kind, PublicKey, decode_signature};
 use crate::auth::permissions::Checker;
-use crate::auth::users::{ConnectionType, Permissions};
+use crate::auth::users::Permissions;
 use crate::base::secret::Secret;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -28,12 +26,8 @@ pub struct Login<'a> {
     pub nonce: &'a [u8],
     /// The JWT of clients without one (`default_sentinel`).
     pub default: &'a Secret,
-    /// The type of the connection.
-    pub connection: ConnectionType,
-    /// The client's address; `None` if it is in this process.
-    pub ip: Option<IpAddr>,
-    /// Whether it connects through a trusted proxy.
-    pub proxied: bool,
+    /// How the connection reached the server.
+    pub source: Source,
 }
 
 /// What monitoring and events show of a user's claims.
@@ -98,7 +92,7 @@ impl Operator {
     /// If the client is refused; the reason is for the log only.
     pub async fn login(&self, login: &Login<'_>) -> Verdict {
         let (jwt, user) = decode(login)?;
-        if user.body.limits.proxy_required && !login.proxied {
+        if user.body.limits.proxy_required && !login.source.proxied {
             return Err(Refusal::ProxyRequired);
         }
         let issues = user.validate(self.now_s());
@@ -116,34 +110,56 @@ impl Operator {
             AccountError::Expired => refused("Account JWT has expired"),
             e => refused(format!("Account JWT lookup error: {e}")),
         })?;
-        let limits = self.limits(&user, &known)?;
-        if limits.bearer_token && known.claims.body.limits.disallow_bearer {
-            return Err(refused("Account does not allow bearer tokens"));
-        }
-        check_connection(&limits, login.connection)?;
+        let limits = self.limits(&user, &known, false)?;
         if !limits.bearer_token {
             check_signature(&user.subject, login)?;
+        }
+        self.enter(&user, jwt, known, &limits, login.source)
+    }
+
+    /// Lets in a user who has proven itself or whom a callout has named, unless its `limits` or its
+    /// account's claims forbid that.
+    pub(super) fn enter(
+        &self,
+        user: &Claims<User>,
+        jwt: Secret,
+        known: Arc<Known>,
+        limits: &Limits,
+        source: Source,
+    ) -> Verdict {
+        if limits.bearer_token && known.claims.body.limits.disallow_bearer {
+            return Err(refused("Account does not allow bearer tokens"));
         }
         if account::is_revoked(&known.claims.body.revocations, &user.subject, user.issued_at) {
             return Err(refused("User authentication revoked"));
         }
-        check_source(&limits, login.ip)?;
-        let in_range = limits.left_of_times(self.env()).map_err(|e| match e {
-            TimesError::Zone(_) => refused(e.to_string()),
-            TimesError::Outside => Refusal::Place { detail: e.to_string() },
+        let in_range = limits.admit(source, self.env()).map_err(|e| match e {
+            Restriction::Proxy => Refusal::ProxyRequired,
+            Restriction::Connection | Restriction::Zone(_) => refused(e.to_string()),
+            Restriction::Address(_) | Restriction::Times => {
+                Refusal::Place { detail: e.to_string() }
+            }
         })?;
         let until_expiry = user.left(self.env().clock().wall_ns());
         let valid_for = [in_range, until_expiry].into_iter().flatten().min();
-        self.member(&user, jwt, known, &limits, valid_for).map(Box::new)
+        self.member(user, jwt, known, limits, valid_for).map(Box::new)
     }
 
     /// The user's limits and permissions, from its claims or its scoped signing key's template.
-    pub(super) fn limits(&self, user: &Claims<User>, known: &Known) -> Result<Limits, Refusal> {
+    pub(super) fn limits(
+        &self,
+        user: &Claims<User>,
+        known: &Known,
+        by_callout: bool,
+    ) -> Result<Limits, Refusal> {
         let strict = self.trust.is_strict(&known.claims.issuer);
         let Some(signer) = known.claims.signing_key(&user.issuer, strict) else {
             return Err(refused("User JWT issuer is not known"));
         };
-        let Some(scope) = &signer.template else { return Ok(user.body.limits.clone()) };
+        let Some(scope) = &signer.template else {
+            let own = user.body.limits.clone();
+            return Ok(if by_callout { own.without_zeros() } else { own });
+        };
         if !user.body.limits.is_empty() {
             return Err(refused(
                 "User JWT is not valid: scoped users require no permissions or limits set",
@@ -153,7 +169,7 @@ impl Operator {
             .map_err(|e| refused(format!("User JWT generated invalid permissions: {e}")))
     }
 
-    pub(super) fn member(
+    fn member(
         &self,
         user: &Claims<User>,
         jwt: Secret,
@@ -237,10 +253,9 @@ impl Operator {
         if signer != before.claims.signing_key(&user.issuer, strict) {
             return Standing::SignerChanged;
         }
-        let Ok(mut limits) = self.limits(&user, &known) else { return Standing::SignerChanged };
-        if member.admitted_as.is_some() {
-            limits = limits.without_zeros();
-        }
+        let Ok(limits) = self.limits(&user, &known, member.admitted_as.is_some()) else {
+            return Standing::SignerChanged;
+        };
         if limits.bearer_token && known.claims.body.limits.disallow_bearer {
             return Standing::Refused("Bearer User JWT not allowed".to_owned());
         }
@@ -297,17 +312,6 @@ fn decode(login: &Login<'_>) -> Result<(Secret, Claims<User>), Refusal> {
     }
 }
 
-/// Checks `allowed_connection_types`. Unknown names match nothing, so a list of only those refuses
-/// every connection.
-pub(super) fn check_connection(limits: &Limits, connection: ConnectionType) -> Result<(), Refusal> {
-    let named = &limits.allowed_connection_types;
-    let allowed = named.iter().filter_map(|name| ConnectionType::from_name(name));
-    match named.is_empty() || allowed.clone().any(|allowed| allowed == connection) {
-        true => Ok(()),
-        false => Err(refused("Connection type not allowed")),
-    }
-}
-
 fn check_signature(user: &str, login: &Login<'_>) -> Result<(), Refusal> {
     if login.sig.is_empty() {
         return Err(refused("Signature missing"));
@@ -317,18 +321,4 @@ fn check_signature(user: &str, login: &Login<'_>) -> Result<(), Refusal> {
     let key = PublicKey::parse_kind(user, Kind::User)
         .map_err(|e| refused(format!("User nkey not valid: {e}")))?;
     key.verify(login.nonce, &signature).map_err(|_| refused("Signature not verified"))
-}
-
-fn check_source(limits: &Limits, ip: Option<IpAddr>) -> Result<(), Refusal> {
-    let networks = &limits.src;
-    let is_in = |ip: IpAddr| {
-        networks.iter().filter_map(|text| Network::parse(text)).any(|network| network.contains(ip))
-    };
-    match networks.is_empty() || ip.is_some_and(is_in) {
-        true => Ok(()),
-        false => {
-            let ip = ip.map(|ip| ip.to_string()).unwrap_or_default();
-            Err(Refusal::Place { detail: format!("Bad src Ip {ip}") })
-        }
-    }
 }

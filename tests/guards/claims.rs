@@ -70,6 +70,12 @@ fn a_repeated_or_folded_name_loses_no_restriction() {
     assert!(user(r#""\u017frc":["192.0.2.0/24"]"#).is_none());
 }
 
+#[test]
+fn a_template_may_require_a_proxy() {
+    assert!(scoped_user(r#""proxy_required":false"#, "").1.is_some());
+    assert!(scoped_user(r#""proxy_required":true"#, "").1.is_none());
+}
+
 /// A server whose configuration has an auth callout, and this `more` in the same block.
 fn with_callout(issuer: &Key, more: &str) -> Server {
     let callout = format!("auth_callout {{ issuer: {}, auth_users: [auth] }}", issuer.public);
@@ -115,4 +121,38 @@ fn called_out(src: &str) -> (Server, Service, Client) {
         )
     });
     (server, service, client)
+}
+
+#[test]
+fn the_networks_of_a_callout_hold() {
+    assert!(called_out("127.0.0.0/8").2.ping());
+    assert!(!called_out("192.0.2.0/24").2.ping());
+}
+
+#[test]
+fn a_template_holds_for_the_users_of_a_callout() {
+    let admits = |template: &str, more: &str| {
+        let (account, scoped) = (Key::new(Kind::Account), Key::new(Kind::Account));
+        let auth = Key::new(Kind::User).public;
+        let callout = format!(r#""authorization":{{"auth_users":["{auth}"]}}"#);
+        let fields = format!("{callout},{}{more}", scope(&scoped, template));
+        let config = operator_of(&account, &fields);
+        let server = Server::start(&format!("{config}authorization {{ timeout: 30 }}"));
+        let jwt = |user: &str| account.issue("user", user, FREE);
+        let mut client = Client::open(server.port);
+        let (service, sentinel) = (log_in(&server, &jwt(&auth)), jwt(&Key::new(Kind::User).public));
+        let mut service = Service::new(service.unwrap(), account);
+        client.send(format!("CONNECT {{\"jwt\":\"{sentinel}\"}}\r\n"));
+        service.answer(|account, user| {
+            let nats = json!({"type": "user", "version": 2, "issuer_account": account.public});
+            scoped.sign(json!({"sub": user, "nats": nats}))
+        });
+        client.ping()
+    };
+    assert!(admits(r#""src":["127.0.0.0/8"]"#, ""));
+    assert!(!admits(r#""src":["192.0.2.0/24"]"#, ""));
+    assert!(!admits(r#""proxy_required":true"#, ""));
+    assert!(!admits(r#""times":[{"start":"01:00:00","end":"01:00:00"}]"#, ""));
+    // The other users' JWTs were issued a second later.
+    assert!(!admits("", r#","revocations":{"*":0}"#));
 }

@@ -1,6 +1,7 @@
-//! Source network and time-of-day restrictions in user claims.
+//! The restrictions in user claims on how, from where and when a user connects.
 
 use super::user::Limits;
+use crate::auth::users::ConnectionType;
 use crate::base::Env;
 use crate::base::zone::{Civil, Zone};
 use std::net::{IpAddr, Ipv6Addr};
@@ -44,27 +45,86 @@ impl Network {
     }
 }
 
-/// Why a user may not be connected at this time of day.
+/// How a connection reached the server.
+#[derive(Clone, Copy, Debug)]
+pub struct Source {
+    /// The type of the connection.
+    pub connection: ConnectionType,
+    /// The client's address; `None` if it is in this process.
+    pub ip: Option<IpAddr>,
+    /// Whether it came through a trusted proxy.
+    pub proxied: bool,
+}
+
+/// Why a user may not use a connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TimesError {
+pub enum Restriction {
+    /// The user must come through a trusted proxy.
+    #[error("proxy connection required")]
+    Proxy,
+    /// The type of the connection is not listed.
+    #[error("Connection type not allowed")]
+    Connection,
+    /// The client's address is in none of the networks.
+    #[error("Bad src Ip {0}")]
+    Address(String),
     /// The claims name a time zone that this machine does not know.
     #[error("unknown time zone {0}")]
     Zone(String),
     /// The current time is outside all allowed ranges.
     #[error("Outside connect times")]
-    Outside,
+    Times,
 }
 
 impl Limits {
-    /// Time left until the user's allowed time range ends; `None` if `times` is empty.
+    /// Checks all restrictions on the connection; every login by claims passes here. Returns the
+    /// time left in the user's allowed time range, if it has any.
     ///
     /// # Errors
-    /// If the current time is outside all ranges, or the time zone is unknown.
-    pub fn left_of_times(&self, env: &Env) -> Result<Option<Duration>, TimesError> {
+    /// The first restriction that is not met.
+    pub fn admit(&self, source: Source, env: &Env) -> Result<Option<Duration>, Restriction> {
+        // Every field is named, so that a new one cannot go unchecked.
+        let Self {
+            proxy_required,
+            allowed_connection_types: types,
+            src,
+            // `left_of_times` checks these.
+            times: _,
+            times_location: _,
+            // The account decides whether a bearer token is enough.
+            bearer_token: _,
+            // These hold for what the user does once connected.
+            publish: _,
+            subscribe: _,
+            resp: _,
+            subs: _,
+            data: _,
+            payload: _,
+        } = self;
+        if *proxy_required && !source.proxied {
+            return Err(Restriction::Proxy);
+        }
+        // Unknown types and malformed networks match nothing.
+        let is_type = |name: &String| ConnectionType::from_name(name) == Some(source.connection);
+        if !types.is_empty() && !types.iter().any(is_type) {
+            return Err(Restriction::Connection);
+        }
+        let is_in = |text: &String| {
+            Network::parse(text).zip(source.ip).is_some_and(|(network, ip)| network.contains(ip))
+        };
+        if !src.is_empty() && !src.iter().any(is_in) {
+            let ip = source.ip.map(|ip| ip.to_string()).unwrap_or_default();
+            return Err(Restriction::Address(ip));
+        }
+        self.left_of_times(env)
+    }
+
+    /// Time left until the user's allowed time range ends; `None` if `times` is empty.
+    fn left_of_times(&self, env: &Env) -> Result<Option<Duration>, Restriction> {
         let zone = match self.times_location.as_str() {
             "" if self.times.is_empty() => return Ok(None),
             "" => Zone::local(env),
-            name => Zone::named(env, name).ok_or_else(|| TimesError::Zone(name.to_owned()))?,
+            name => Zone::named(env, name).ok_or_else(|| Restriction::Zone(name.to_owned()))?,
         };
         if self.times.is_empty() {
             return Ok(None);
@@ -74,7 +134,7 @@ impl Limits {
             left_of_range(time_of_day(&range.start)?, time_of_day(&range.end)?, &now)
         });
         let left = left.max().and_then(|left| u64::try_from(left).ok());
-        left.map(|left| Some(Duration::from_nanos(left))).ok_or(TimesError::Outside)
+        left.map(|left| Some(Duration::from_nanos(left))).ok_or(Restriction::Times)
     }
 }
 

@@ -16,10 +16,11 @@ pub(super) use judge::decides;
 
 use crate::auth::authenticator::Refusal;
 use crate::auth::claims::authorization::{Request, Response};
+use crate::auth::claims::sources::{Restriction, Source};
 use crate::auth::claims::{self, Claims, User};
 use crate::auth::nkey::{CurveKeyPair, KeyPair, Kind, PublicKey};
 use crate::auth::permissions::CheckerIds;
-use crate::auth::users::{CALLOUT_SUBJECT, ConnectionType};
+use crate::auth::users::CALLOUT_SUBJECT;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::secret::Secret;
 use crate::broker::batch::Publisher;
@@ -59,12 +60,10 @@ pub struct Asking<'a> {
     pub xkey: &'a str,
     /// The timeout for the response.
     pub patience: Duration,
-    /// The type of the client's connection.
-    pub connection: ConnectionType,
+    /// How the client reached the server.
+    pub source: Source,
     /// Whether the client must come through a trusted proxy.
     pub needs_proxy: bool,
-    /// Whether the client came through a trusted proxy.
-    pub proxied: bool,
 }
 
 /// The user that the service assigns to a client.
@@ -190,8 +189,7 @@ impl Callout {
         signs(&response).map_err(refused)?;
         let claims: Claims<User> =
             claims::decode(&response.body.jwt).map_err(|e| refused(e.to_string()))?;
-        let limits = &claims.body.limits;
-        if (asking.needs_proxy || limits.proxy_required) && !asking.proxied {
+        if asking.needs_proxy && !asking.source.proxied {
             return Err(Refusal::ProxyRequired);
         }
         if let Some(issue) = claims.validate(now_s).all().next() {
@@ -203,14 +201,15 @@ impl Callout {
                 "Expected authorized user of {user:?} but got {got:?} {on}"
             )));
         }
-        let in_range = limits
-            .left_of_times(&self.hub.env)
-            .map_err(|_| refused(format!("authorized user {on} outside of valid connect times")))?;
-        let types = &limits.allowed_connection_types;
-        let allows = |name: &String| ConnectionType::from_name(name) == Some(asking.connection);
-        if !types.is_empty() && !types.iter().any(allows) {
-            return Err(refused(format!("authorized user {on} using invalid connection type")));
-        }
+        let in_range = claims.body.limits.admit(asking.source, &self.hub.env).map_err(|e| {
+            let how = match e {
+                Restriction::Proxy => return Refusal::ProxyRequired,
+                Restriction::Connection => "using invalid connection type",
+                Restriction::Address(_) => "connecting from an address outside of its src",
+                Restriction::Zone(_) | Restriction::Times => "outside of valid connect times",
+            };
+            refused(format!("authorized user {on} {how}"))
+        })?;
         Ok(Named { claims, jwt: response.body.jwt.into(), in_range })
     }
 

@@ -72,9 +72,8 @@ impl Session {
             issuer: &service.issuer,
             xkey: &service.xkey,
             patience: ctx.settings.load().options.auth_timeout,
-            connection: client.connection,
+            source: client.source(proxy.is_some()),
             needs_proxy,
-            proxied: proxy.is_some(),
         };
         let shown = Shown { user, jwt: &options.jwt, tags: &[], name_tag: "" };
         let question = |key: &str, xkey: &str, encode: &dyn Fn(&Request<'_>) -> String| {
@@ -122,9 +121,8 @@ impl Session {
             issuer: &claims.subject,
             xkey: &claims.body.authorization.xkey,
             patience: ctx.settings.load().options.auth_timeout,
-            connection: client.connection,
+            source: client.source(proxied),
             needs_proxy: false,
-            proxied,
         };
         let own = claims::decode::<User>(&asked.jwt).unwrap_or_default();
         let shown = Shown {
@@ -139,8 +137,8 @@ impl Session {
         let deciding = Box::pin(async {
             let signs = |answer: &_| operator.is_signed(&asked, answer);
             Ok(match callout.ask(&asking, signs, question).await {
-                Ok(Named { claims, jwt, in_range }) => {
-                    operator.admit(&asked, &claims, jwt, in_range, asking.connection).await
+                Ok(Named { claims, jwt, .. }) => {
+                    operator.admit(&asked, &claims, jwt, asking.source).await
                 }
                 Err(refusal) => Err(refusal),
             })

@@ -30,9 +30,7 @@ impl Session {
             sig: &options.sig,
             nonce: self.nonce.as_bytes(),
             default: &settings.options.default_sentinel,
-            connection: client.connection,
-            ip: client.ip(),
-            proxied: proxy.is_some(),
+            source: client.source(proxy.is_some()),
         };
         let deciding = Box::pin(async { Ok(operator.login(&login).await) });
         let member = until_closed(&client.endpoint, deciding).await?;

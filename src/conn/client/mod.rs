@@ -42,6 +42,7 @@ pub(super) use trace::traced_payload;
 use super::context::Context;
 use super::websocket::Cookies;
 use crate::auth::authenticator::Who;
+use crate::auth::claims::sources::Source;
 use crate::auth::permissions::Checker;
 use crate::auth::users::{CALLOUT_SUBJECT, ConnectionType};
 use crate::base::Mono;
@@ -223,6 +224,11 @@ impl Client {
     /// The client's address; `None` if it is in this process.
     pub fn ip(&self) -> Option<IpAddr> {
         self.ctl().peer.map(|peer| peer.ip())
+    }
+
+    /// How it reached the server, for the restrictions in a user's claims.
+    fn source(&self, proxied: bool) -> Source {
+        Source { connection: self.connection, ip: self.ip(), proxied }
     }
 
     fn is_in_process(&self) -> bool {
