@@ -300,6 +300,12 @@ impl Authenticator {
         self.directory.account_of(nkey, user)
     }
 
+    /// Whether a user of that name or nkey is configured.
+    pub fn knows(&self, name: &str) -> bool {
+        let Directory { users, nkeys, .. } = &*self.directory;
+        users.contains_key(name) || nkeys.contains_key(name) || name == self.policy.username
+    }
+
     /// Whether the user of that name exists and may publish to `subject`.
     pub fn may_publish(&self, user: &str, subject: &[u8]) -> bool {
         match self.directory.users.get(user) {

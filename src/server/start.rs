@@ -534,6 +534,7 @@ pub(super) fn settings(
         || !options.nkeys.is_empty()
         || !options.username.is_empty()
         || !options.authorization.is_empty()
+        || options.auth_callout.is_some()
         || options.auth_hooks.clients.is_some()
         || options.operator.is_on();
     let policy = Policy {

@@ -82,6 +82,21 @@ fn with_callout(issuer: &Key, more: &str) -> Server {
     Server::start(&format!("authorization {{ {more}\n{callout} }}"))
 }
 
+#[test]
+fn a_name_does_not_skip_the_callout() {
+    for more in ["timeout: 0.2", "timeout: 0.2, token: T"] {
+        let server = with_callout(&Key::new(Kind::Account), more);
+        let named = json!({"user": "auth", "auth_token": "T"});
+        assert!(Client::try_connect(server.port, &named).is_err(), "{more}");
+    }
+}
+
+#[test]
+fn leaving_out_connect_does_not_skip_the_callout() {
+    let server = with_callout(&Key::new(Kind::Account), "");
+    assert!(!Client::open(server.port).ping());
+}
+
 /// An auth callout service that admits everybody.
 struct Service {
     client: Client,

@@ -88,12 +88,16 @@ impl AuthCallout {
     }
 }
 
-/// Whether `user` must go through the callout. `account` is the user's configured account; `None`
-/// means the global account or none.
-pub(in crate::conn) fn decides(options: &AuthCallout, user: &str, account: Option<&str>) -> bool {
+/// Whether a client must go through the callout. `user` is the configured user that its credentials
+/// were checked for, and `account` that user's account; `None` means the global account or none.
+pub(in crate::conn) fn decides(
+    options: &AuthCallout,
+    user: Option<&str>,
+    account: Option<&str>,
+) -> bool {
     let AuthCallout { auth_users, allowed_accounts, .. } = options;
     let account = account.filter(|name| *name != GLOBAL_ACCOUNT);
     let delegated = allowed_accounts.is_empty()
         || account.is_none_or(|account| allowed_accounts.iter().any(|name| name == account));
-    delegated && !auth_users.iter().any(|known| known == user)
+    delegated && !auth_users.iter().any(|known| Some(known.as_str()) == user)
 }

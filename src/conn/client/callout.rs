@@ -56,12 +56,14 @@ impl Session {
         // `allowed_accounts` exempts no leaf node.
         let own = known.filter(|_| !is_leaf).and_then(|identity| identity.account.as_deref());
         let user = claimed(options, "");
-        // A CONNECT may name one of the `auth_users` beside the user that it proves to be.
-        let proven = match known.map(|identity| &identity.who) {
-            Some(Who::User(name) | Who::Nkey(name)) => name.as_str(),
-            _ => user,
+        // A name in a CONNECT proves nothing. Only the user whose credentials were checked bypasses
+        // the callout, to be let in or refused by the result.
+        let checked = match known.map(|identity| &identity.who) {
+            Some(Who::User(name) | Who::Nkey(name)) => Some(name.as_str()),
+            Some(Who::Anonymous | Who::Token | Who::Jwt(_)) => None,
+            None => settings.authenticator_for(client.connection).knows(user).then_some(user),
         };
-        if !decides(service, proven, own) {
+        if !decides(service, checked, own) {
             return Ok(decided.inspect_err(|refusal| {
                 self.tell_refused(account, closes(refusal).as_str());
             }));

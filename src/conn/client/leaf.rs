@@ -85,7 +85,7 @@ impl LeafLogin {
         let who = self.client.ctl().who.clone();
         match (callout.configured(), who) {
             (Some((service, _)), Who::User(name) | Who::Nkey(name)) => {
-                decides(service, &name, None)
+                decides(service, Some(&name), None)
             }
             _ => true,
         }
