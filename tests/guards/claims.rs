@@ -145,6 +145,14 @@ fn the_networks_of_a_callout_hold() {
 }
 
 #[test]
+fn a_callout_admits_one_connect() {
+    let (_server, _service, mut client) = called_out("");
+    client.flush();
+    client.send("CONNECT {\"user\":\"auth\",\"pass\":\"auth\"}\r\n");
+    assert!(!client.ping());
+}
+
+#[test]
 fn a_template_holds_for_the_users_of_a_callout() {
     let admits = |template: &str, more: &str| {
         let (account, scoped) = (Key::new(Kind::Account), Key::new(Kind::Account));

@@ -99,6 +99,7 @@ impl Session {
             self.tell_refused(account, &callout.report(refusal));
         });
         Ok(admitted.map(|admitted| {
+            client.ctl().by_callout = true;
             client.set_expiry_timer(admitted.valid_for);
             Box::new(Identity { proxy, ..admitted.identity })
         }))
@@ -146,6 +147,7 @@ impl Session {
             })
         });
         let admitted = until_closed(&client.endpoint, deciding).await?;
+        client.ctl().by_callout = admitted.is_ok();
         Ok(admitted.inspect_err(|refusal| {
             self.tell_refused(&account, &callout.report(refusal));
         }))

@@ -76,6 +76,10 @@ impl Session {
             self.remember(&options);
             return Err(CloseReason::ProtocolViolation);
         }
+        if !first && client.ctl().by_callout {
+            let refusal = Refusal::Credentials { detail: "Second CONNECT after an auth callout" };
+            return Err(self.violation(&refusal, &options));
+        }
         let supports_headers = client.ctx.info.load().headers;
         self.state.limits.headers = supports_headers && options.headers;
         self.state.verbose = options.verbose;

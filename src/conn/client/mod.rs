@@ -87,6 +87,8 @@ struct Ctl {
     said: Option<Arc<Connect>>,
     /// Whether a CONNECT was accepted.
     registered: bool,
+    /// Whether an auth callout admitted the client.
+    by_callout: bool,
     /// Whether the account counts this client as connected.
     counted: bool,
     /// How log lines name its user.
@@ -132,6 +134,7 @@ impl Client {
             account,
             said: None,
             registered: false,
+            by_callout: false,
             counted: false,
             user_label: None,
             label_suffix: Box::default(),
