@@ -31,6 +31,12 @@ pub const WRITE_DEADLINE: Duration = Duration::from_secs(10);
 pub const AUTH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time a TLS handshake may take.
 pub const TLS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time a WebSocket client has for TLS and its HTTP request, unless `handshake_timeout` is set.
+pub const WEBSOCKET_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Longest HTTP request of a WebSocket client, bytes.
+pub const WEBSOCKET_REQUEST_MAX: usize = 128 * 1024;
+/// Most headers in the HTTP request of a WebSocket client, and in the response of a hub.
+pub const WEBSOCKET_HEADERS_MAX: usize = 1024;
 /// Longest JWT, bytes.
 pub const JWT_MAX: usize = 1024 * 1024;
 /// Deepest nesting of the JSON values that are decoded. Values that are skipped may nest deeper.

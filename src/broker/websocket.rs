@@ -18,6 +18,9 @@ use std::task::{Context, Poll, ready};
 
 /// Most framed bytes read at once.
 const RAW_READ: usize = 64 * 1024;
+/// The same where messages may be compressed, since a few bytes can make the decompressor start
+/// anew.
+const RAW_READ_COMPRESSED: usize = 16 * 1024;
 /// Most bytes that are framed before writing.
 const WRITE_STEP: usize = 256 * 1024;
 
@@ -112,6 +115,8 @@ struct Reading {
     /// Received bytes; those after `read` are not decoded yet.
     kept: Vec<u8>,
     read: usize,
+    /// Most bytes to read at once.
+    window: usize,
 }
 
 #[derive(Debug)]
@@ -132,7 +137,8 @@ impl WebsocketSession {
     /// `masks` generates this side's masks, if `framing` needs any.
     pub fn new(framing: Framing, masked: bool, masks: Rng) -> Self {
         let receiver = Receiver::new(masked, framing.compressed);
-        let reading = Reading { receiver, kept: Vec::new(), read: 0 };
+        let window = if framing.compressed { RAW_READ_COMPRESSED } else { RAW_READ };
+        let reading = Reading { receiver, kept: Vec::new(), read: 0, window };
         let writing = Writing {
             framing,
             masks,
@@ -247,6 +253,7 @@ impl Reading {
         buf: &mut [u8],
         max: usize,
     ) -> Poll<io::Result<usize>> {
+        let mut has_read = false;
         loop {
             let n = self.take_kept(buf, max);
             if n > 0 {
@@ -258,9 +265,14 @@ impl Reading {
                 Some(Ended::Frame(bad)) => return Poll::Ready(Err(io::Error::other(bad))),
                 Some(Ended::Message(bad)) => return Poll::Ready(Err(io::Error::other(bad))),
             }
+            // Frames without payload must not keep the thread from other tasks.
+            if std::mem::replace(&mut has_read, true) {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
             let read = RAW.with_borrow_mut(|raw| {
                 raw.resize(RAW_READ, 0);
-                let n = ready!(carrier.poll_read(cx, raw))?;
+                let n = ready!(carrier.poll_read(cx, &mut raw[..self.window]))?;
                 Poll::Ready(io::Result::Ok((n, self.take_new(&mut raw[..n], buf, max))))
             });
             if read.is_pending() {
@@ -286,6 +298,7 @@ impl Reading {
     /// Like [`Reading::take_kept`], for bytes that were just received.
     fn take_new(&mut self, new: &mut [u8], buf: &mut [u8], max: usize) -> usize {
         if !self.kept.is_empty() {
+            self.kept.drain(..std::mem::take(&mut self.read));
             self.kept.extend_from_slice(new);
             return self.take_kept(buf, max);
         }

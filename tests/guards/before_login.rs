@@ -119,3 +119,34 @@ fn read_until(socket: &mut TcpStream, text: &[u8]) {
         all.push(byte[0]);
     }
 }
+
+#[test]
+fn decoded_frames_are_not_kept() {
+    let (server, port) = listening("websocket", "no_tls: true", "");
+    let mut socket = open(port);
+    socket.write_all(upgrade("").as_bytes()).unwrap();
+    read_until(&mut socket, b"\r\n\r\n");
+    let before = server.peak_memory();
+    // Each piece has a ping, whose answer shows that it was read, and ends within a frame.
+    let pong = [&[0x8a, 0x80 | 125, 0, 0, 0, 0][..], &[0; 125]].concat();
+    let ping = [0x89, 0x80 | 1, 0, 0, 0, 0, b'!'];
+    let piece = [&pong[9..], &pong.repeat(200), &ping, &pong[..9]].concat();
+    socket.write_all(&pong[..9]).unwrap();
+    for _ in 0..800 {
+        socket.write_all(&piece).unwrap();
+        read_until(&mut socket, b"\x8a\x01!");
+    }
+    assert!(server.peak_memory() < before + 10);
+}
+
+#[test]
+fn a_websocket_request_is_small() {
+    let (server, port) = listening("websocket", "no_tls: true", "");
+    let mut socket = open(port);
+    let cookie = format!("Cookie: {}\r\n", "c".repeat(100_000));
+    socket.write_all(upgrade(&(cookie + &"a:\r\n".repeat(1000))).as_bytes()).unwrap();
+    read_until(&mut socket, b"101 Switching Protocols");
+    assert!(refused(port, upgrade(&"a:\r\n".repeat(2000)).as_bytes()).starts_with("HTTP/1.1 431"));
+    refused(port, upgrade(&format!("a: {}\r\n", "b".repeat(200_000))).as_bytes());
+    eventually("the log says why", || server.log().contains("is larger than").then_some(()));
+}

@@ -18,6 +18,7 @@ pub use request::Protocol;
 use super::context::Context;
 use super::{client, leaf, mqtt};
 use crate::auth::users::ConnectionType;
+use crate::base::limits::WEBSOCKET_HANDSHAKE_TIMEOUT;
 use crate::base::net::Stream;
 use crate::broker::CloseReason;
 use crate::broker::outbound::Outbound;
@@ -26,6 +27,7 @@ use crate::tls::session::{HandshakeError, TlsSession};
 use crate::wire::websocket::status;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Go's answer to a client that does not use TLS.
 const NO_TLS: &[u8] =
@@ -68,21 +70,18 @@ pub struct Upgraded {
 
 /// Serves a connection until it ends.
 pub async fn serve(ctx: Arc<Context>, stream: Stream, peer: Option<SocketAddr>) {
-    // The handshake may have no timeout, so only TCP keep-alive detects a dead client. If setting
-    // it fails, the client is already gone.
+    // If this cannot be set, the client is already gone.
     if stream.keep_alive().is_err() {
         return;
     }
-    let limit = ctx.settings.load().options.websocket.handshake_timeout;
+    let limit = match ctx.settings.load().options.websocket.handshake_timeout {
+        Duration::ZERO => WEBSOCKET_HANDSHAKE_TIMEOUT,
+        limit => limit,
+    };
     let opened = {
         // Box this future, or the task would reserve its space for the connection's lifetime.
         let opening = Box::pin(open(&ctx, &stream, peer));
-        let in_time = async {
-            match limit.is_zero() {
-                true => Some(opening.await),
-                false => ctx.hub.env.clock().timeout(limit, opening).await,
-            }
-        };
+        let in_time = ctx.hub.env.clock().timeout(limit, opening);
         tokio::select! {
             biased;
             () = ctx.tasks.cancelled() => return,

@@ -3,10 +3,11 @@
 use super::cookies::Cookies;
 use super::origin;
 use crate::base::Rng;
+use crate::base::limits::WEBSOCKET_REQUEST_MAX;
 use crate::broker::websocket::{Carrier, WebsocketSession};
 use crate::config::options::Options;
 use crate::wire::websocket::Framing;
-use crate::wire::websocket::handshake::{self, REQUEST_MAX, Refused, Request, head_len, refusal};
+use crate::wire::websocket::handshake::{self, Refused, Request, head_len, refusal};
 use std::io;
 use std::net::IpAddr;
 
@@ -127,8 +128,9 @@ async fn read(carrier: Carrier<'_>) -> io::Result<Result<Vec<u8>, Refused>> {
                 let reason = "client sent data before handshake is complete";
                 return Ok(Err(Refused::new(400, reason)));
             }
-            None if head.len() > REQUEST_MAX => {
-                return Ok(Err(Refused::new(431, "request is too large")));
+            None if head.len() > WEBSOCKET_REQUEST_MAX => {
+                let reason = format!("request is larger than {WEBSOCKET_REQUEST_MAX} bytes");
+                return Ok(Err(Refused::new(431, reason)));
             }
             None => {}
         }

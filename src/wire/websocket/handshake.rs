@@ -1,11 +1,10 @@
 //! The WebSocket opening handshake: the HTTP upgrade request and its response.
 
+use crate::base::limits::WEBSOCKET_HEADERS_MAX;
 use data_encoding::BASE64;
 use memchr::memmem;
 use sha1::{Digest, Sha1};
 
-/// The longest request head in bytes, as upstream.
-pub const REQUEST_MAX: usize = (1 << 20) + 4096;
 /// RFC 6455's GUID, hashed with the key to compute `Sec-WebSocket-Accept`.
 const GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// Length of a `Sec-WebSocket-Key`: 16 bytes in base64.
@@ -50,17 +49,26 @@ pub fn head_len(input: &[u8], seen: usize) -> Option<usize> {
     [end(b"\n\r\n"), end(b"\n\n")].into_iter().flatten().min()
 }
 
+fn room_for_headers(head: &[u8]) -> Vec<httparse::Header<'_>> {
+    let lines = memchr::memchr_iter(b'\n', head).take(WEBSOCKET_HEADERS_MAX).count();
+    vec![httparse::EMPTY_HEADER; lines]
+}
+
 impl Request {
     /// Parses a complete head.
     ///
     /// # Errors
-    /// If the request is not HTTP.
+    /// If the request is not HTTP, or has too many headers.
     pub fn parse(head: &[u8]) -> Result<Self, Refused> {
         let malformed = || Refused::new(400, "malformed HTTP request");
-        let lines = memchr::memchr_iter(b'\n', head).count();
-        let mut headers = vec![httparse::EMPTY_HEADER; lines];
+        let mut headers = room_for_headers(head);
         let mut request = httparse::Request::new(&mut headers);
-        let parsed = request.parse(head).map_err(|_| malformed())?;
+        let parsed = request.parse(head).map_err(|e| match e {
+            httparse::Error::TooManyHeaders => {
+                Refused::new(431, format!("request has more than {WEBSOCKET_HEADERS_MAX} headers"))
+            }
+            _ => malformed(),
+        })?;
         let (Some(method), Some(target)) = (request.method, request.path) else {
             return Err(malformed());
         };
@@ -230,8 +238,7 @@ impl Response {
     /// # Errors
     /// If the response is not HTTP.
     pub fn parse(head: &[u8]) -> Result<Self, String> {
-        let lines = memchr::memchr_iter(b'\n', head).count();
-        let mut headers = vec![httparse::EMPTY_HEADER; lines];
+        let mut headers = room_for_headers(head);
         let mut response = httparse::Response::new(&mut headers);
         let parsed = response.parse(head).map_err(|_| "malformed HTTP response".to_owned())?;
         let Some(status) = response.code.filter(|_| parsed.is_complete()) else {
