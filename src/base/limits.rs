@@ -39,6 +39,10 @@ pub const WEBSOCKET_REQUEST_MAX: usize = 128 * 1024;
 pub const WEBSOCKET_HEADERS_MAX: usize = 1024;
 /// Longest JWT, bytes.
 pub const JWT_MAX: usize = 1024 * 1024;
+/// Most subjects in one list of permissions after its templates are replaced.
+pub const TEMPLATE_SUBJECTS_MAX: usize = 4096;
+/// Most bytes of those subjects together. Each tag that a template looks at counts as one.
+pub const TEMPLATE_BYTES_MAX: usize = 1024 * 1024;
 /// Deepest nesting of the JSON values that are decoded. Values that are skipped may nest deeper.
 pub const JSON_DEPTH_MAX: usize = 32;
 /// Closed connections kept for /connz.

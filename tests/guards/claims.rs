@@ -76,6 +76,23 @@ fn a_template_may_require_a_proxy() {
     assert!(scoped_user(r#""proxy_required":true"#, "").1.is_none());
 }
 
+#[test]
+fn a_template_expands_within_bounds() {
+    let template = format!(r#""pub":{{"allow":["{}"]}}"#, "{{tag(t)}}".repeat(4000));
+    let (server, client) =
+        scoped_user(&template, &format!(r#","tags":["t:{}"]"#, "x".repeat(40_000)));
+    assert!(client.is_none());
+    assert!(server.peak_memory() < 100);
+}
+
+#[test]
+fn a_tag_is_no_template() {
+    let template = r#""pub":{"allow":["{{tag(a)}}.{{tag(b)}}"]}"#;
+    let (_server, client) = scoped_user(template, r#","tags":["a:{{tag(b)}}","b:x"]"#);
+    let mut client = client.unwrap();
+    assert!(may_publish(&mut client, "{{tag(b)}}.x") && !may_publish(&mut client, "x.x"));
+}
+
 /// A server whose configuration has an auth callout, and this `more` in the same block.
 fn with_callout(issuer: &Key, more: &str) -> Server {
     let callout = format!("auth_callout {{ issuer: {}, auth_users: [auth] }}", issuer.public);

@@ -5,10 +5,10 @@
 
 use super::user::{Limits, Subjects, User};
 use super::{Account, Claims};
+use crate::base::limits::{TEMPLATE_BYTES_MAX, TEMPLATE_SUBJECTS_MAX};
 use crate::wire::subject::is_valid_subject;
-
-/// Most subjects that a list may have after templates are replaced.
-const EXPANSIONS_MAX: usize = 4096;
+use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// Why permissions cannot be made from a template.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,8 +33,11 @@ pub enum TemplateError {
     #[error("generated invalid subject")]
     Subject,
     /// The tags expand to too many subjects.
-    #[error("template expansion exceeds limit: {EXPANSIONS_MAX}")]
+    #[error("template expansion exceeds limit: {TEMPLATE_SUBJECTS_MAX}")]
     TooMany,
+    /// The subjects are too long together.
+    #[error("template expansion exceeds limit: {TEMPLATE_BYTES_MAX} bytes")]
+    TooLong,
 }
 
 /// Expands the `template` of a scoped signing key of `account` into the limits of `user`.
@@ -54,12 +57,18 @@ pub fn apply(
     Ok(limits)
 }
 
+/// Takes `bytes` from what is `left` of [`TEMPLATE_BYTES_MAX`].
+fn charge(left: &mut usize, bytes: usize) -> Result<(), TemplateError> {
+    *left = left.checked_sub(bytes).ok_or(TemplateError::TooLong)?;
+    Ok(())
+}
+
 struct Values<'a> {
     user: &'a Claims<User>,
     account: &'a Claims<Account>,
 }
 
-impl Values<'_> {
+impl<'a> Values<'a> {
     fn fill(&self, subjects: &mut Subjects) -> Result<(), TemplateError> {
         subjects.deny = self.expand(&subjects.deny, true)?;
         if let Some(allow) = subjects.allow.take_if(|allow| !allow.is_empty()) {
@@ -79,20 +88,10 @@ impl Values<'_> {
         if !list.iter().any(|entry| !functions(entry).is_empty()) {
             return Ok(list.to_vec());
         }
-        let mut expanded = Vec::with_capacity(list.len());
+        let (mut expanded, mut left) = (Vec::with_capacity(list.len()), TEMPLATE_BYTES_MAX);
         for entry in list {
-            let mut made = vec![entry.clone()];
-            for function in functions(entry) {
-                let values = self.values(entry, function, all_needed)?;
-                if made.len().saturating_mul(values.len()) + expanded.len() > EXPANSIONS_MAX {
-                    return Err(TemplateError::TooMany);
-                }
-                let replace = |made: &String| {
-                    values.iter().map(|value| made.replace(function, value)).collect::<Vec<_>>()
-                };
-                made = made.iter().flat_map(replace).collect();
-            }
-            for subject in made {
+            let most = TEMPLATE_SUBJECTS_MAX.saturating_sub(expanded.len());
+            for subject in self.subjects(entry, all_needed, most, &mut left)? {
                 match is_valid_subject(subject.as_bytes()) {
                     true => expanded.push(subject),
                     false if all_needed => return Err(TemplateError::Subject),
@@ -103,13 +102,56 @@ impl Values<'_> {
         Ok(expanded)
     }
 
+    /// The subjects that an entry stands for, `most` at most. A function has the same value
+    /// throughout a subject, and a value is never taken for a template itself.
+    fn subjects(
+        &self,
+        entry: &str,
+        all_needed: bool,
+        most: usize,
+        left: &mut usize,
+    ) -> Result<Vec<String>, TemplateError> {
+        let functions = functions(entry);
+        // The values of each function, and the number of choices up to and with it.
+        let mut known = BTreeMap::new();
+        let (mut choices, mut counted) = (1_usize, 1_usize);
+        for function in functions.iter().map(|at| &entry[at.clone()]) {
+            let values = self.values(entry, function, all_needed, left)?;
+            // As upstream, a function counts each time that it is written.
+            counted = counted.saturating_mul(values.len());
+            if counted > most {
+                return Err(TemplateError::TooMany);
+            }
+            known.entry(function).or_insert_with(|| {
+                choices *= values.len();
+                (values, choices)
+            });
+        }
+        let mut subjects = Vec::with_capacity(choices);
+        for choice in 0..choices {
+            let (mut subject, mut copied) = (String::new(), 0);
+            for at in &functions {
+                let (values, so_far) = &known[&entry[at.clone()]];
+                let value = values[choice / (choices / so_far) % values.len()];
+                // An empty value takes time, too.
+                charge(left, at.start - copied + value.len().max(1))?;
+                subject.extend([&entry[copied..at.start], value]);
+                copied = at.end;
+            }
+            charge(left, entry.len() - copied)?;
+            subjects.push(subject + &entry[copied..]);
+        }
+        Ok(subjects)
+    }
+
     /// The values of `function`, which is written with its braces.
     fn values(
         &self,
         entry: &str,
         function: &str,
         all_needed: bool,
-    ) -> Result<Vec<String>, TemplateError> {
+        left: &mut usize,
+    ) -> Result<Vec<&'a str>, TemplateError> {
         let name = function.trim_start_matches("{{").trim_end_matches("}}").trim();
         let argument = |start: &str| {
             let (head, rest) = name.split_at_checked(start.len())?;
@@ -129,36 +171,34 @@ impl Values<'_> {
                         return Err(TemplateError::Function { entry, function });
                     }
                 };
+                charge(left, tags.len())?;
                 let prefix = format!("{}:", tag.to_lowercase());
                 let values = tags.iter().filter_map(|tag| tag.strip_prefix(&prefix));
-                let values: Vec<String> = values.map(str::to_owned).collect();
+                let values: Vec<&str> = values.collect();
                 return match (values.is_empty(), all_needed) {
                     (true, true) => {
                         let (entry, tag) = (entry.to_owned(), tag.to_owned());
                         Err(TemplateError::Tag { entry, tag })
                     }
                     // A blank makes the subject invalid, so that the entry is left out.
-                    (true, false) => Ok(vec![" ".to_owned()]),
+                    (true, false) => Ok(vec![" "]),
                     (false, _) => Ok(values),
                 };
             }
         };
-        Ok(vec![value.clone()])
+        Ok(vec![value])
     }
 }
 
-/// The functions in an entry, with their braces.
-fn functions(entry: &str) -> Vec<&str> {
-    let mut found = Vec::new();
-    let mut rest = entry;
-    while let Some(start) = rest.find("{{") {
-        let inner = &rest[start + 2..];
-        let len = inner.find('}').unwrap_or(inner.len());
-        if len > 0 && inner[len..].starts_with("}}") {
-            found.push(&rest[start..start + len + 4]);
-            rest = &inner[len + 2..];
-        } else {
-            rest = inner;
+/// Where the functions in an entry are, with their braces.
+fn functions(entry: &str) -> Vec<Range<usize>> {
+    let (mut found, mut at) = (Vec::new(), 0);
+    while let Some(start) = entry[at..].find("{{").map(|start| at + start) {
+        let Some(len) = entry[start + 2..].find('}') else { break };
+        at = start + 2 + len;
+        if len > 0 && entry[at..].starts_with("}}") {
+            at += 2;
+            found.push(start..at);
         }
     }
     found
