@@ -15,6 +15,8 @@ pub(super) struct Input {
     bytes: Vec<u8>,
     /// Whether `bytes` may hold complete operations.
     resume: bool,
+    /// Where the unprocessed part of `bytes` begins; 0 unless `resume` is set.
+    from: usize,
     /// Length of the operation at the front of `bytes`; 0 if unknown.
     need: usize,
     /// Most bytes to read at once.
@@ -42,13 +44,13 @@ impl Default for Input {
 impl Input {
     /// Begins with bytes that were read before.
     pub(super) fn after(bytes: Vec<u8>) -> Self {
-        Self { resume: !bytes.is_empty(), bytes, need: 0, window: READ_SCRATCH }
+        Self { resume: !bytes.is_empty(), bytes, from: 0, need: 0, window: READ_SCRATCH }
     }
 
     /// Takes the bytes that were not processed.
     pub(super) fn take_rest(&mut self) -> Vec<u8> {
         (self.resume, self.need) = (false, 0);
-        std::mem::take(&mut self.bytes)
+        std::mem::take(&mut self.bytes)[std::mem::take(&mut self.from)..].to_vec()
     }
 
     /// Reads and calls `process` until that returns an event. Returns `None` when the reader should
@@ -90,9 +92,9 @@ impl Input {
     ) -> Poll<Result<Option<T>, CloseReason>> {
         let kept = self.bytes.len();
         if self.resume {
-            self.resume = false;
-            let bytes = std::mem::take(&mut self.bytes);
-            return Poll::Ready(Ok(self.process(&bytes, process)));
+            // One read may hold thousands of events, and none of them waits for the socket.
+            ready!(tokio::task::coop::poll_proceed(cx)).made_progress();
+            return Poll::Ready(Ok(self.process_kept(process)));
         }
         let is_large = self.need > scratch.len() || self.rest() >= LARGE_REST;
         if is_large || kept >= scratch.len() {
@@ -134,6 +136,17 @@ impl Input {
         }
         let bytes = std::mem::take(&mut self.bytes);
         Poll::Ready(Ok(self.process(&bytes, process)))
+    }
+
+    /// Goes on after an event. The rest is not copied, since the next event may follow at once.
+    fn process_kept<T>(&mut self, process: impl FnOnce(&[u8]) -> Done<T>) -> Option<T> {
+        let Done { used, need, window, turn } = process(&self.bytes[self.from..]);
+        self.from += used;
+        if turn.is_none() || self.from == self.bytes.len() {
+            self.bytes = self.take_rest();
+        }
+        (self.need, self.window) = (need, window);
+        turn
     }
 
     /// Passes `data` to `process` and keeps the unprocessed rest.

@@ -64,6 +64,10 @@ impl Session {
         client.start_first_ping_timer();
 
         let first = self.options.is_none();
+        if !first {
+            // Many of them may have arrived at once, and each may check signatures.
+            tokio::task::yield_now().await;
+        }
         let before = self.options.take();
         let mut options = before.as_deref().cloned().unwrap_or_default();
         let merged = options.merge(json);

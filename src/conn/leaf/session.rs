@@ -40,6 +40,8 @@ impl Leaf {
                 Session { leaf: self, account, user_limits, max_subs: None, inbound: None };
             let (clock, next) = (self.ctx.hub.env.clock(), reader.next(self, &mut session));
             let event = match login.as_ref().and_then(|login| login.expires) {
+                // A timeout never fires while events keep coming.
+                Some(at) if at <= clock.now() => None,
                 Some(at) => clock.timeout(at.since(clock.now()), next).await,
                 None => Some(next.await),
             };
