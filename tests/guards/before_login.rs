@@ -103,6 +103,14 @@ fn the_connect_of_a_leaf_node_is_short() {
     refused(port, format!("CONNECT {{\"name\":\"{}", "n".repeat(200_000)).as_bytes());
 }
 
+#[test]
+fn a_route_sends_nothing_before_its_login() {
+    let (_server, port) = listening("cluster", OWN_LOGIN, "");
+    for line in ["PONG\r\n", "+OK\r\n", "RMSG A s 1000000\r\n"] {
+        assert!(refused(port, line.as_bytes()).contains("Authorization Violation"));
+    }
+}
+
 /// The request of a WebSocket client, with these further headers.
 fn upgrade(headers: &str) -> String {
     format!(

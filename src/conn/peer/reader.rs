@@ -225,10 +225,11 @@ impl Read<'_> {
     /// Refuses the current operation, which has at least `len` bytes, before it is buffered whole.
     fn check_length(&self, len: usize, rules: &Rules, max_line: usize) -> Result<(), CloseReason> {
         let (connection, rest) = (self.connection, &self.data[self.at..]);
-        if !rules.registered && len > GREETING_MAX {
+        let line = memchr::memchr(b'\n', rest).map_or(rest, |end| &rest[..=end]);
+        // Nothing in a handshake has a payload.
+        if !rules.registered && len > line.len().min(GREETING_MAX) {
             return Err(connection.unauthorized());
         }
-        let line = memchr::memchr(b'\n', rest).map_or(rest, |end| &rest[..=end]);
         let args = memchr::memchr(b' ', line).map_or(line, |verb| &line[verb + 1..]);
         if args.trim_ascii_end().len() > max_line {
             connection.send_err_and_log("maximum control line exceeded");

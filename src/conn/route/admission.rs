@@ -37,6 +37,7 @@ impl Route {
 
     pub(super) fn requires_login(&self) -> bool {
         let options = &self.ctx.settings.load().options;
-        !options.cluster.username.is_empty() || options.auth_hooks.routes.is_some()
+        let by_name = options.cluster.tls.as_ref().is_some_and(|t| t.map || t.check_known_urls);
+        by_name || !options.cluster.username.is_empty() || options.auth_hooks.routes.is_some()
     }
 }

@@ -122,8 +122,11 @@ impl Dialect for Session<'_> {
                 }
             }
             Op::Connect(json) => return Some(Event::Connect(json.to_vec())),
+            _ if !registered && route.awaits_connect() && route.requires_login() => {
+                return Some(Event::Close(route.unauthorized()));
+            }
             Op::Info(json) if !route.awaits_connect() => return Some(Event::Info(json.to_vec())),
-            Op::Ping if !route.awaits_connect() || !route.requires_login() => read.answer_ping(),
+            Op::Ping => read.answer_ping(),
             Op::Pong => route.answered(),
             Op::Err(text) => {
                 route.log_error(&format!("Route Error {}", String::from_utf8_lossy(text)));
