@@ -31,12 +31,18 @@ pub const WRITE_DEADLINE: Duration = Duration::from_secs(10);
 pub const AUTH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time a TLS handshake may take.
 pub const TLS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Most bytes that a peer may send in a TLS handshake.
+pub const TLS_HANDSHAKE_MAX: usize = 256 * 1024;
 /// Time a WebSocket client has for TLS and its HTTP request, unless `handshake_timeout` is set.
 pub const WEBSOCKET_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest HTTP request of a WebSocket client, bytes.
 pub const WEBSOCKET_REQUEST_MAX: usize = 128 * 1024;
 /// Most headers in the HTTP request of a WebSocket client, and in the response of a hub.
 pub const WEBSOCKET_HEADERS_MAX: usize = 1024;
+/// Longest MQTT CONNECT, bytes: its fixed parts, and five fields of the greatest length.
+pub const MQTT_CONNECT_MAX: usize = 16 + 5 * (2 + 65_535);
+/// Longest header of a monitoring request among those that the server looks at, bytes.
+pub const MONITOR_HEADER_MAX: usize = 64 * 1024;
 /// Longest JWT, bytes.
 pub const JWT_MAX: usize = 1024 * 1024;
 /// Most subjects in one list of permissions after its templates are replaced.
@@ -47,6 +53,8 @@ pub const TEMPLATE_BYTES_MAX: usize = 1024 * 1024;
 pub const JSON_DEPTH_MAX: usize = 32;
 /// Closed connections kept for /connz.
 pub const MAX_CLOSED_CLIENTS: usize = 10_000;
+/// Most bytes that are kept of each name that a refused client gave.
+pub const REFUSED_NAME_MAX: usize = 256;
 /// How long lame duck mode spreads the closing of connections.
 pub const LAME_DUCK_DURATION: Duration = Duration::from_secs(2 * 60);
 /// Wait before the first connection is closed in lame duck mode.

@@ -5,6 +5,8 @@
 //! headers, so only the headers in use are forwarded, each unfolded to one line. The rest are
 //! validated and dropped.
 
+use crate::base::limits::MONITOR_HEADER_MAX;
+
 /// Maximum size of a request head in bytes, as upstream.
 const HEAD_MAX: usize = (1 << 20) + 4096;
 
@@ -19,8 +21,8 @@ const KNOWN: [&str; 7] = [
     "upgrade",
 ];
 
-/// Marker header that replaces the headers of a head larger than [`HEAD_MAX`]. A client's header of
-/// this name is dropped.
+/// Marker header that replaces the headers of a head that is too large. A client's header of this
+/// name is dropped.
 pub const TOO_LARGE: &str = "too-large";
 
 /// Which part of a request the next byte belongs to.
@@ -113,7 +115,7 @@ impl RequestLines {
 
     fn push_header(&mut self, byte: u8, out: &mut Vec<u8>) {
         self.size += 1;
-        if self.size > HEAD_MAX {
+        if self.size > HEAD_MAX || self.header.len() > MONITOR_HEADER_MAX {
             out.extend(format!("{TOO_LARGE}: 1\r\nconnection: close\r\n\r\n").as_bytes());
             self.part = Part::Refused;
             return;
@@ -122,8 +124,9 @@ impl RequestLines {
             (Part::Start, b'\r') => Part::Return { in_value: None },
             (Part::Start | Part::Return { in_value: None }, b'\n') => return self.end_head(out),
             (Part::Start, b' ' | b'\t') if self.last.is_some() => {
-                self.header.push(b' ');
-                Part::Value { known: self.last == Some(true) }
+                let known = self.last == Some(true);
+                self.header.extend(known.then_some(b' '));
+                Part::Value { known }
             }
             (Part::Start, _) if is_name(byte) => {
                 self.end_header(out);

@@ -3,6 +3,7 @@
 //! The reader decrypts through it, and the thread that writes a connection's output encrypts
 //! through it. Both share one rustls state, whose lock is held only briefly.
 
+use crate::base::limits::TLS_HANDSHAKE_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::net::Stream;
 use crate::tls::client_staple::{self, ClientStaple};
@@ -63,6 +64,9 @@ pub enum HandshakeError {
     /// The client closed the connection.
     #[error("EOF")]
     Ended,
+    /// The peer keeps sending without completing the handshake.
+    #[error("tls: handshake is longer than {TLS_HANDSHAKE_MAX} bytes")]
+    TooLong,
     /// The client or the connection failed.
     #[error(transparent)]
     Failed(#[from] io::Error),
@@ -161,10 +165,10 @@ impl TlsSession {
     /// # Errors
     /// The client's error; the client was sent an alert.
     pub async fn handshake(&self, stream: &Stream) -> Result<(), HandshakeError> {
-        let mut buf = vec![0; 4096];
+        let (mut buf, mut left) = (vec![0; 4096], TLS_HANDSHAKE_MAX);
         let accepts = matches!(self.state.lock().conn, Connection::Server(_));
         while accepts && self.state.lock().incoming.len() < RECORD_HEADER {
-            self.receive(stream, &mut buf).await?;
+            self.receive(stream, &mut buf, &mut left).await?;
         }
         if accepts && !looks_like_tls(&self.state.lock().incoming) {
             return Err(HandshakeError::NotTls);
@@ -189,14 +193,20 @@ impl TlsSession {
             if done {
                 return Ok(());
             }
-            self.receive(stream, &mut buf).await?;
+            self.receive(stream, &mut buf, &mut left).await?;
         }
     }
 
-    async fn receive(&self, stream: &Stream, buf: &mut [u8]) -> Result<(), HandshakeError> {
+    async fn receive(
+        &self,
+        stream: &Stream,
+        buf: &mut [u8],
+        left: &mut usize,
+    ) -> Result<(), HandshakeError> {
         match stream.read(buf).await? {
             0 => Err(HandshakeError::Ended),
             n => {
+                *left = left.checked_sub(n).ok_or(HandshakeError::TooLong)?;
                 self.state.lock().incoming.extend_from_slice(&buf[..n]);
                 Ok(())
             }

@@ -76,6 +76,23 @@ fn a_long_name_in_json_is_not_copied_for_each_value() {
 }
 
 #[test]
+fn an_mqtt_connect_is_no_longer_than_its_fields() {
+    let (_server, port) = listening("mqtt", OWN_LOGIN, &format!("{JETSTREAM}max_payload: 8MB"));
+    refused(port, &[0x10, 0x80, 0x80, 0x80, 1]);
+}
+
+#[test]
+fn little_is_kept_of_refused_clients() {
+    let (server, port) = listening("mqtt", "", JETSTREAM);
+    let long = "n".repeat(60_000);
+    refused(port, &mqtt_connect(&long, &long, "wrong"));
+    let closed = eventually("the connection is listed", || {
+        server.get("/connz?state=closed&auth=1")["connections"].get(0).map(|one| one.to_string())
+    });
+    assert!(closed.len() < 2000);
+}
+
+#[test]
 fn a_leaf_node_does_not_ping_before_its_login() {
     let (_server, port) = listening("leafnodes", OWN_LOGIN, "");
     assert!(refused(port, b"PING\r\n").contains("Authorization Violation"));
@@ -157,4 +174,11 @@ fn a_websocket_request_is_small() {
     assert!(refused(port, upgrade(&"a:\r\n".repeat(2000)).as_bytes()).starts_with("HTTP/1.1 431"));
     refused(port, upgrade(&format!("a: {}\r\n", "b".repeat(200_000))).as_bytes());
     eventually("the log says why", || server.log().contains("is larger than").then_some(()));
+}
+
+#[test]
+fn a_header_that_monitoring_keeps_is_short() {
+    let server = Server::start("");
+    let request = format!("GET /varz HTTP/1.0\r\nUpgrade: {}\r\n\r\n", "u".repeat(70_000));
+    assert!(!refused(server.http, request.as_bytes()).contains("200 OK"));
 }

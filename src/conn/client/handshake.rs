@@ -317,7 +317,7 @@ async fn send(client: &Client, info: &Info) -> Result<(), CloseReason> {
     }
 }
 
-/// Reads until there are `n` bytes, the time is over, or the peer closes.
+/// Reads until there are at least `n` bytes, the time is over, or the peer closes.
 async fn read_some(client: &Client, n: usize, longest: Duration) -> Result<Vec<u8>, CloseReason> {
     let mut input = Vec::with_capacity(n);
     fill(client, &mut input, n, longest).await?;
@@ -333,13 +333,12 @@ async fn fill(
     let clock = client.ctx.hub.env.clock();
     let end = clock.now().after(longest);
     let stream = client.endpoint.out.stream();
-    let mut byte = [0; 256];
+    let mut buf = [0; 1024];
     while input.len() < n {
-        let want = (n - input.len()).min(byte.len());
         let left = end.since(clock.now());
-        match clock.timeout(left, stream.read(&mut byte[..want])).await {
+        match clock.timeout(left, stream.read(&mut buf)).await {
             Some(Ok(0)) | None => break,
-            Some(Ok(got)) => input.extend_from_slice(&byte[..got]),
+            Some(Ok(got)) => input.extend_from_slice(&buf[..got]),
             Some(Err(_)) => return Err(CloseReason::ReadError),
         }
     }

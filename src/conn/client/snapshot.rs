@@ -5,6 +5,7 @@ use crate::auth::authenticator::Who;
 use crate::auth::users::ConnectionType;
 use crate::base::Mono;
 use crate::base::duration::GoDuration;
+use crate::base::limits::REFUSED_NAME_MAX;
 use crate::broker::{CloseReason, Subscription};
 use crate::model::{ClientInfo, Time};
 use crate::operator::Profile;
@@ -134,7 +135,15 @@ impl Client {
     pub(super) fn last_snapshot(&self, reason: CloseReason) -> Snapshot {
         let stop_ns = Some(self.ctx.hub.env.clock().wall_ns());
         let subs = self.endpoint.subs();
-        Snapshot { stop_ns, reason: Some(reason), subs, ..self.snapshot() }
+        let mut last = Snapshot { stop_ns, reason: Some(reason), subs, ..self.snapshot() };
+        // The server keeps thousands of closed connections, also those of strangers.
+        if !self.ctl().registered {
+            let Snapshot { name, lang, version, user, mqtt_client, .. } = &mut last;
+            for text in [name, lang, version, user, mqtt_client] {
+                *text = text[..text.floor_char_boundary(REFUSED_NAME_MAX)].to_owned();
+            }
+        }
+        last
     }
 
     /// Converts a time of this connection to wall time.

@@ -11,7 +11,7 @@ use super::session::Session;
 use super::sessions::Sessions;
 use crate::auth::users::ConnectionType;
 use crate::base::Mono;
-use crate::base::limits::BATCHES_PER_TURN;
+use crate::base::limits::{BATCHES_PER_TURN, MQTT_CONNECT_MAX};
 use crate::base::net::Stream;
 use crate::broker::endpoint::flag;
 use crate::broker::{Batch, CloseReason, Endpoint, Posts, Workspace, service};
@@ -330,6 +330,10 @@ impl Connection {
 
     /// Rejects an oversized packet by its declared length, before buffering it.
     fn check_size(&self, len: usize) -> Result<(), Ended> {
+        if self.link.is_none() && len > MQTT_CONNECT_MAX {
+            let max = self.inner.state.limits.max_payload.unwrap_or(usize::MAX);
+            return Err(too_large(len, max.min(MQTT_CONNECT_MAX)));
+        }
         let Some(max) = self.inner.state.limits.max_payload else { return Ok(()) };
         let room = if self.link.is_none() { 0 } else { HEAD_MAX };
         if len > max.saturating_add(room) { Err(too_large(len, max)) } else { Ok(()) }
