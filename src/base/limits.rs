@@ -43,6 +43,14 @@ pub const WEBSOCKET_HEADERS_MAX: usize = 1024;
 pub const MQTT_CONNECT_MAX: usize = 16 + 5 * (2 + 65_535);
 /// Longest header of a monitoring request among those that the server looks at, bytes.
 pub const MONITOR_HEADER_MAX: usize = 64 * 1024;
+/// Most monitoring requests that are answered at once; as many health checks come on top. Further
+/// ones wait.
+pub const MONITOR_ANSWERS_MAX: usize = 16;
+/// Most logins that an embedding program's hooks check at once. Further ones wait.
+pub const AUTH_HOOKS_MAX: usize = 64;
+/// How long a login waits for its turn at a password hash, a hook or the resolver, and a monitoring
+/// request for its turn, before it is refused.
+pub const LOGIN_WAIT_MAX: Duration = Duration::from_secs(20);
 /// Longest JWT, bytes.
 pub const JWT_MAX: usize = 1024 * 1024;
 /// Most subjects in one list of permissions after its templates are replaced.

@@ -15,6 +15,7 @@ pub mod duration;
 pub mod env;
 pub mod fs;
 pub mod json;
+pub mod lane;
 pub mod limits;
 pub mod lock;
 pub mod net;

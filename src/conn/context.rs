@@ -11,6 +11,8 @@ use super::settings::Settings;
 use super::timers::Timers;
 use super::websocket;
 use crate::base::Clock;
+use crate::base::lane::Lane;
+use crate::base::limits::AUTH_HOOKS_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::tasks::{TaskScope, half_the_cores};
 use crate::broker::account::{Accounts, Tellers};
@@ -25,7 +27,6 @@ use hashbrown::HashMap;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use tokio::sync::Semaphore;
 
 /// The phases of a server's life.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +38,17 @@ pub enum Phase {
     LameDuck,
     /// The server closes all connections.
     ShuttingDown,
+}
+
+/// The checks of credentials that take long. None of them waits for another kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Check {
+    /// Hashing the password of a client, a leaf node or a monitoring request.
+    Password,
+    /// Hashing the password of a route or gateway.
+    ServerPassword,
+    /// Asking a hook of the embedding program.
+    Hook,
 }
 
 /// The state that all connections of a server share.
@@ -75,8 +87,10 @@ pub struct Context {
     pub tasks: TaskScope,
     /// Receives connection events.
     observer: OnceLock<Weak<dyn Observer>>,
-    /// Limits how many passwords are hashed at once.
-    hashing: Arc<Semaphore>,
+    /// The lanes of the kinds of [`Check`].
+    passwords: Lane,
+    server_passwords: Lane,
+    hooks: Lane,
     phase: AtomicU8,
     said: Mutex<HashMap<String, crate::base::Mono>>,
     tls_rate: Mutex<Option<TlsRate>>,
@@ -140,7 +154,9 @@ impl Context {
             mqtt: Mqtt::default(),
             timers: Timers::default(),
             observer: OnceLock::new(),
-            hashing: Arc::new(Semaphore::new(half_the_cores())),
+            passwords: Lane::new(half_the_cores()),
+            server_passwords: Lane::new(half_the_cores()),
+            hooks: Lane::new(AUTH_HOOKS_MAX),
             phase: AtomicU8::new(Phase::Running as u8),
             said: Mutex::new(Rank::Leaf, HashMap::new()),
             tls_rate: Mutex::new(Rank::Leaf, None),
@@ -197,19 +213,24 @@ impl Context {
         self.phase.fetch_max(phase as u8, Ordering::AcqRel) < phase as u8
     }
 
-    /// Runs long computations (password hashing) outside the network threads. They use at most half
-    /// of the cores; further ones wait. Returns `None` if the computation panicked.
-    pub async fn compute<T: Send + 'static>(
+    /// Runs a check of credentials that takes long, outside the network threads. Returns `None` if
+    /// too many others are waiting, or if it panicked.
+    pub async fn check<T: Send + 'static>(
         &self,
+        check: Check,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let turn = self.hashing.clone().acquire_owned().await.ok()?;
-        let work = move || {
-            // The computation holds the permit itself, because its caller may stop waiting.
-            let _turn = turn;
-            work()
+        let lane = match check {
+            Check::Password => &self.passwords,
+            Check::ServerPassword => &self.server_passwords,
+            Check::Hook => &self.hooks,
         };
-        self.tasks.blocking(work).await
+        let checked = lane.run(self.hub.env.clock(), &self.tasks, work).await;
+        let line = "Credentials were refused unchecked: too many logins are waiting";
+        if checked.is_none() && self.first_in_a_while(line) {
+            self.hub.log.warn(format_args!("{line}"));
+        }
+        checked
     }
 
     /// A random nonce for the peer to sign.

@@ -4,6 +4,7 @@ use super::Monitor;
 use crate::auth::password::{needs_hashing, verify};
 use crate::base::secret::Secret;
 use crate::config::http_authorization::HttpAuthorization;
+use crate::conn::context::Check;
 use data_encoding::BASE64;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use subtle::ConstantTimeEq;
@@ -63,7 +64,11 @@ impl Monitor {
         let claim = Given::of(header).and_then(|given| given.claim(auth));
         let (stored, given) = claim.ok_or(Refused::Wrong)?;
         let matches = match needs_hashing(&stored) {
-            true => self.ctx.compute(move || verify(&stored, &given)).await.unwrap_or(false),
+            true => self
+                .ctx
+                .check(Check::Password, move || verify(&stored, &given))
+                .await
+                .unwrap_or(false),
             false => verify(&stored, &given),
         };
         if matches { Ok(()) } else { Err(Refused::Wrong) }

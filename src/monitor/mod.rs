@@ -58,6 +58,8 @@ pub use ipqueuesz::{QueueLength, SystemQueues};
 pub use serve::Port;
 
 use crate::base::fs::Gate;
+use crate::base::lane::Lane;
+use crate::base::limits::MONITOR_ANSWERS_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Clock, Mono};
 use crate::broker::Account;
@@ -86,6 +88,9 @@ pub struct Monitor {
     disk: Gate,
     base_path: String,
     usage: Arc<Usage>,
+    /// Limit how many HTTP requests are answered at once. Health checks do not wait for others.
+    answers: Lane,
+    health_checks: Lane,
     /// HTTP request counts by endpoint.
     requests: Arc<Mutex<BTreeMap<&'static str, u64>>>,
     /// Whether this clone serves HTTP. Only HTTP requests are counted.
@@ -113,6 +118,8 @@ impl Monitor {
             disk,
             base_path,
             usage: Arc::default(),
+            answers: Lane::new(MONITOR_ANSWERS_MAX),
+            health_checks: Lane::new(MONITOR_ANSWERS_MAX),
             requests: Arc::new(Mutex::new(Rank::Leaf, BTreeMap::new())),
             over_http: true,
         }

@@ -88,10 +88,15 @@ impl Monitor {
                 if port == Port::Profiling && admitted.is_ok() {
                     return Ok(monitor.dated(monitor.pprof(&head.uri).await));
                 }
-                let tasks = monitor.ctx.tasks.clone();
+                let lane = match head.uri.path().ends_with("/healthz") {
+                    true => &monitor.health_checks,
+                    false => &monitor.answers,
+                };
                 // Listing many connections is slow; keep it off the threads that deliver messages.
-                let answer = tasks.blocking(move || monitor.answer(&head, admitted.is_ok())).await;
-                answer.ok_or(io::Error::other("it panicked"))
+                let answering = monitor.clone();
+                let answer = move || answering.answer(&head, admitted.is_ok());
+                let answer = lane.run(monitor.clock(), &monitor.ctx.tasks, answer).await;
+                answer.ok_or(io::Error::other("it got no turn, or panicked"))
             }
         });
         // Disconnects and malformed requests are not logged; hyper sends the error response.

@@ -128,6 +128,15 @@ fn a_route_sends_nothing_before_its_login() {
     }
 }
 
+#[test]
+fn a_route_that_waits_for_its_hash_meets_its_timeout() {
+    // No password has this hash, and checking one takes hours.
+    let hash = format!("$2a$28${}", "O".repeat(53));
+    let login = format!("authorization {{ user: b, password: \"{hash}\", timeout: 0.5 }}");
+    let (_server, port) = listening("cluster", &login, "");
+    refused(port, b"CONNECT {\"name\":\"n\",\"user\":\"b\",\"pass\":\"b\"}\r\n");
+}
+
 /// The request of a WebSocket client, with these further headers.
 fn upgrade(headers: &str) -> String {
     format!(

@@ -9,6 +9,7 @@ use crate::base::text::quote;
 use crate::broker::CloseReason;
 use crate::broker::account::GLOBAL_ACCOUNT;
 use crate::broker::endpoint::flag;
+use crate::conn::context::Check;
 use crate::conn::input::until_closed;
 use crate::logging::redact::redact_connect;
 use crate::wire::connect::Connect;
@@ -240,7 +241,7 @@ impl Session {
             Decision::Refused(refusal) => Err(refusal),
             Decision::Hash(pending) => {
                 let computing = Box::pin(async {
-                    let computed = ctx.compute(move || pending.verify()).await;
+                    let computed = ctx.check(Check::Password, move || pending.verify()).await;
                     Ok(computed
                         .unwrap_or(Err(Refusal::Unknown { detail: "password check failed" })))
                 });

@@ -4,6 +4,7 @@ use super::session::Session;
 use crate::auth::authenticator::{Identity, Refusal};
 use crate::auth::hook::{Admission, AuthHook, Login};
 use crate::broker::CloseReason;
+use crate::conn::context::Check;
 use crate::conn::input::until_closed;
 use crate::wire::connect::Connect;
 
@@ -28,7 +29,8 @@ impl Session {
             nonce: self.nonce.to_string(),
             certificates: client.peer_certs(),
         };
-        let deciding = Box::pin(async { Ok(ctx.tasks.blocking(move || hook.check(&login)).await) });
+        let deciding =
+            Box::pin(async { Ok(ctx.check(Check::Hook, move || hook.check(&login)).await) });
         let admission = until_closed(&client.endpoint, deciding).await?.flatten();
         let exists = |name: &String| ctx.accounts.get(name).is_some();
         let identity = match admission {

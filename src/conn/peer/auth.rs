@@ -5,6 +5,8 @@ use crate::auth::password::{needs_hashing, verify};
 use crate::base::secret::Secret;
 use crate::broker::CloseReason;
 use crate::config::url::Url;
+use crate::conn::context::Check;
+use crate::conn::input::until_closed;
 use crate::ocsp::Listener;
 use crate::tls::session::TlsSession;
 use crate::tls::{ServerTls, TlsOptions, pinned};
@@ -62,6 +64,17 @@ impl Connection {
         }
     }
 
+    /// Runs a check that takes long; false also if the connection is closed meanwhile, as by its
+    /// authentication timeout.
+    pub(in crate::conn) async fn passes(
+        &self,
+        kind: Check,
+        check: impl FnOnce() -> bool + Send + 'static,
+    ) -> bool {
+        let checking = Box::pin(async { Ok(self.ctx.check(kind, check).await) });
+        until_closed(&self.endpoint, checking).await == Ok(Some(true))
+    }
+
     /// Authenticates the peer: by certificate if `rules` ask for that, otherwise by password.
     pub(in crate::conn) async fn meets(
         &self,
@@ -79,8 +92,9 @@ impl Connection {
         rules.username.is_empty()
             || rules.username == user
                 && match needs_hashing(&stored) {
-                    true => self.ctx.compute(move || verify(&stored, &pass)).await == Some(true),
-                    // A clear password must not wait behind the hashes that any client can cause.
+                    true => {
+                        self.passes(Check::ServerPassword, move || verify(&stored, &pass)).await
+                    }
                     false => verify(&stored, &pass),
                 }
     }

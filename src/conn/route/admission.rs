@@ -2,6 +2,7 @@
 
 use super::Route;
 use crate::auth::hook;
+use crate::conn::context::Check;
 use crate::conn::peer::auth::Admission;
 
 /// The credentials from the peer's CONNECT.
@@ -27,7 +28,7 @@ impl Route {
                 certificates: certs.unwrap_or_default(),
                 ..hook::Login::default()
             };
-            return self.ctx.tasks.blocking(move || hook.check(&login)).await == Some(true);
+            return self.passes(Check::Hook, move || hook.check(&login)).await;
         }
         let (username, password) = (&cluster.username, &cluster.password);
         let urls = settings.options.routes.iter().collect();
