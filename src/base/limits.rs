@@ -48,6 +48,8 @@ pub const MONITOR_HEADER_MAX: usize = 64 * 1024;
 pub const MONITOR_ANSWERS_MAX: usize = 16;
 /// Most logins that an embedding program's hooks check at once. Further ones wait.
 pub const AUTH_HOOKS_MAX: usize = 64;
+/// Most accounts that are fetched from the resolver at once. Further ones wait.
+pub const RESOLVER_FETCHES_MAX: usize = 64;
 /// How long a login waits for its turn at a password hash, a hook or the resolver, and a monitoring
 /// request for its turn, before it is refused.
 pub const LOGIN_WAIT_MAX: Duration = Duration::from_secs(20);

@@ -7,7 +7,6 @@ use crate::jetstream::cluster::Cluster;
 use crate::jetstream::cluster::assignment::Assigned;
 use crate::jetstream::group::Group;
 use crate::jetstream::{JetStream, JsAccount};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// How long after its creation a consumer may still be about to start.
@@ -87,7 +86,6 @@ pub fn find(
     }
     // A missing account is the same problem for each of its streams.
     problems.dedup();
-    fetch_again(monitor, problems.iter().map(|problem| &problem.account).collect());
     if !asked.stream.is_empty() && !is_stream_there {
         return Some(asked.missing_stream());
     }
@@ -109,25 +107,18 @@ fn not_current(account: &str, stream: &str, problem: &str) -> Problem {
 /// The problem of an assigned stream whose account has no JetStream on this server. An expired
 /// account is no fault of the server.
 fn without_jetstream(monitor: &Monitor, account: &str, stream: &str) -> Option<Problem> {
-    if monitor.ctx.operator.as_ref().is_some_and(|operator| operator.is_expired(account)) {
-        return None;
+    if let Some(operator) = &monitor.ctx.operator {
+        // A later check passes once the resolver's outage has ended, or the account is renewed.
+        operator.retry(account);
+        if operator.is_expired(account) {
+            return None;
+        }
     }
     if monitor.ctx.accounts.get(account).is_some() {
         return Some(not_current(account, stream, "stream not found"));
     }
     let error = format!("JetStream can not lookup account {account:?}: account missing");
     Some(Problem { account: account.to_owned(), ..Problem::new("ACCOUNT", error) })
-}
-
-/// Asks the resolver for those accounts that are not loaded, so that a later check passes once its
-/// outage has ended.
-fn fetch_again(monitor: &Monitor, accounts: BTreeSet<&String>) {
-    let Some(operator) = &monitor.ctx.operator else { return };
-    for name in accounts.into_iter().filter(|name| operator.known(name).is_none()) {
-        let (operator, name) = (operator.clone(), name.clone());
-        // The operator logs a failure.
-        monitor.ctx.tasks.spawn_abortable(async move { drop(operator.account(&name).await) });
-    }
 }
 
 /// Checks a stream and, if it is healthy, its consumers: all of them if `only` is empty.

@@ -26,6 +26,8 @@ use crate::auth::claims::account::Import;
 use crate::auth::claims::{self, Account, Claims, ClaimsError};
 use crate::auth::nkey::{Kind, PublicKey};
 use crate::auth::permissions::{Checker, CheckerIds};
+use crate::base::lane::Lane;
+use crate::base::limits::RESOLVER_FETCHES_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::text::go_duration;
 use crate::base::{Env, Mono};
@@ -46,6 +48,8 @@ use tokio::sync::Notify;
 
 /// How long the server waits before it fetches the claims of the same account again.
 const FETCH_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the server waits before it looks again whether an expired account was renewed.
+const RENEWAL_CHECK: Duration = Duration::from_secs(60);
 /// Longer look-ups are logged.
 const FETCH_REPORTED: Duration = Duration::from_secs(1);
 
@@ -179,8 +183,12 @@ pub struct Operator {
     /// Restarts the timers of the resolver when a reload has replaced it.
     resolver_replaced: Notify,
     accounts: Mutex<BTreeMap<String, Arc<Known>>>,
-    /// Accounts that could not be loaded because their trusted JWT had expired.
+    /// Accounts that could not be loaded because their latest trusted JWT had expired.
     lapsed: Mutex<BTreeSet<String>>,
+    /// Limits how many accounts are fetched at once.
+    fetches: Lane,
+    /// The accounts that [`Operator::retry`] is busy with.
+    retrying: Mutex<BTreeSet<String>>,
     /// Serializes account updates.
     changing: tokio::sync::Mutex<()>,
     /// Wakes the expiry task, since an update may have added an earlier deadline.
@@ -216,6 +224,8 @@ impl Operator {
             resolver_replaced: Notify::new(),
             accounts: Mutex::new(Rank::AccountRegistry, BTreeMap::new()),
             lapsed: Mutex::new(Rank::Leaf, BTreeSet::new()),
+            fetches: Lane::new(RESOLVER_FETCHES_MAX),
+            retrying: Mutex::new(Rank::Leaf, BTreeSet::new()),
             changing: tokio::sync::Mutex::new(()),
             changed: Notify::new(),
             host: OnceLock::new(),
@@ -283,12 +293,37 @@ impl Operator {
                 return if expired { Err(AccountError::Expired) } else { Ok(known.clone()) };
             }
         }
-        match (self.fetch(name).await, known) {
+        // Anybody can sign a user's JWT that names any account.
+        let fetched = match self.fetches.turn(self.env().clock()).await {
+            Some(_turn) => self.fetch(name).await,
+            None => Err(FetchError::Busy),
+        };
+        match (fetched, known) {
             (Ok(jwt), _) => self.take_over(name, &jwt).await,
             (Err(_), Some(known)) if !self.has_expired(&known) => Ok(known),
             (Err(_), Some(_)) => Err(AccountError::Expired),
             (Err(e), None) => Err(e.into()),
         }
+    }
+
+    /// Tries in the background to load an account, unless that is under way or has just failed.
+    pub fn retry(self: &Arc<Self>, name: &str) {
+        if self.known(name).is_some() || !self.retrying.lock().insert(name.to_owned()) {
+            return;
+        }
+        let (operator, name) = (self.clone(), name.to_owned());
+        self.hub.tasks.spawn_abortable(async move {
+            // `fetch` logs a failure.
+            if operator.account(&name).await.is_err() {
+                let lapsed = operator.is_expired(&name);
+                operator
+                    .env()
+                    .clock()
+                    .sleep(if lapsed { RENEWAL_CHECK } else { FETCH_INTERVAL })
+                    .await;
+            }
+            operator.retrying.lock().remove(&name);
+        });
     }
 
     async fn fetch(&self, name: &str) -> Result<String, FetchError> {
@@ -297,7 +332,16 @@ impl Operator {
             return Err(FetchError::Name);
         }
         let start = self.env().clock().now();
-        let fetched = match resolver.fetch(self.env(), name).await {
+        let fetched = match resolver.directory() {
+            // A slow disk must not hold the network thread of whoever names an account.
+            Some(directory) => {
+                let name = name.to_owned();
+                let loaded = self.on_disk(directory, move |d, env| d.load(env, &name)).await;
+                loaded.map_or(Err(FetchError::Missing), |loaded| Ok(loaded?))
+            }
+            None => resolver.fetch(self.env(), name).await,
+        };
+        let fetched = match fetched {
             Err(FetchError::Directory(StoreError::Missing(_))) => self.ask_others(name).await,
             fetched => fetched,
         };
@@ -316,14 +360,16 @@ impl Operator {
     /// Decodes the JWT of an account and checks whether it can be trusted now.
     fn verify(&self, name: &str, jwt: &str) -> Result<Claims<Account>, AccountError> {
         let claims = claims::decode::<Account>(jwt)?;
-        let trusted = self.trust.keys.contains(&claims.issuer) && claims.subject == name;
-        if trusted && (1..=self.now_s()).contains(&claims.expires) {
-            self.lapsed.lock().insert(name.to_owned());
+        if !self.trust.keys.contains(&claims.issuer) || claims.subject != name {
+            return Err(AccountError::Validation);
         }
-        let valid = !claims.validate(self.now_s()).void_now();
-        match trusted && valid {
-            true => Ok(claims),
-            false => Err(AccountError::Validation),
+        match (1..=self.now_s()).contains(&claims.expires) {
+            true => self.lapsed.lock().insert(name.to_owned()),
+            false => self.lapsed.lock().remove(name),
+        };
+        match claims.validate(self.now_s()).void_now() {
+            true => Err(AccountError::Validation),
+            false => Ok(claims),
         }
     }
 
@@ -441,6 +487,7 @@ impl Operator {
     /// Locks out an account whose JWT was deleted.
     async fn remove(&self, name: &str) {
         let _one_at_a_time = self.changing.lock().await;
+        self.lapsed.lock().remove(name);
         let Some(known) = self.known(name) else { return };
         self.log().debug(format_args!("Disable account {name} due to remove"));
         let removed = Arc::new(Known {

@@ -116,6 +116,15 @@ pub(super) struct Requests {
     lookups: Mutex<BTreeMap<u64, LookUp>>,
 }
 
+/// Forgets a look-up when it ends, also if the connection that caused it closes first.
+struct Waiting<'a>(&'a Requests, u64);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        drop(self.0.lookups.lock().remove(&self.1));
+    }
+}
+
 /// A look-up that waits for an answer.
 #[derive(Debug)]
 struct LookUp {
@@ -216,10 +225,11 @@ impl Operator {
         let (found, answer) = oneshot::channel();
         let number = self.hub.rng().next_u64();
         requests.lookups.lock().insert(number, LookUp { found, left });
+        let waiting = Waiting(requests, number);
         let reply = format!("{}{number}", requests.inbox);
         requests.send(self, subject.as_bytes(), reply.as_bytes(), [&b""[..]]);
         let answer = self.env().clock().timeout(timeout, answer).await;
-        drop(requests.lookups.lock().remove(&number));
+        drop(waiting);
         let jwt = answer.and_then(Result::ok).ok_or(FetchError::Timeout)?;
         if jwt.is_empty() {
             return Err(FetchError::Missing);

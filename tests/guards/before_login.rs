@@ -3,6 +3,7 @@
 use crate::kit::jwt::{Key, operator_of};
 use crate::kit::{Client, JETSTREAM, PATIENCE, Server, eventually, free_port};
 use nats_server::auth::nkey::Kind;
+use nats_server::base::limits::RESOLVER_FETCHES_MAX;
 use nats_server::wire::s2;
 use serde_json::json;
 use std::io::{ErrorKind, Read, Write};
@@ -183,6 +184,36 @@ fn a_websocket_request_is_small() {
     assert!(refused(port, upgrade(&"a:\r\n".repeat(2000)).as_bytes()).starts_with("HTTP/1.1 431"));
     refused(port, upgrade(&format!("a: {}\r\n", "b".repeat(200_000))).as_bytes());
     eventually("the log says why", || server.log().contains("is larger than").then_some(()));
+}
+
+#[test]
+fn strangers_cause_few_fetches_at_once() {
+    let (operator, web) = (Key::new(Kind::Operator), TcpListener::bind("127.0.0.1:0").unwrap());
+    let own = operator.issue("operator", &operator.public, "");
+    let config = format!("operator: {own}\nresolver: URL(http://{}/)", web.local_addr().unwrap());
+    let server = std::thread::scope(|scope| {
+        // A server tries its resolver when it starts.
+        scope.spawn(|| {
+            let mut socket = web.accept().unwrap().0;
+            read_until(&mut socket, b"\r\n\r\n");
+            socket.write_all(b"HTTP/1.0 200 OK\r\n\r\n").unwrap();
+        });
+        Server::start(&config)
+    });
+    let stranger = |_| {
+        let jwt = Key::new(Kind::Account).issue("user", "U", "");
+        let mut client = Client::open(server.port);
+        client.send(format!("CONNECT {}\r\n", json!({"jwt": jwt})));
+        client
+    };
+    let _strangers: Vec<Client> = (0..=RESOLVER_FETCHES_MAX).map(stranger).collect();
+    // The resolver never answers, so the last fetch begins only when another one has timed out.
+    let fetches: Vec<_> = (0..=RESOLVER_FETCHES_MAX).map(|_| web.accept().unwrap().0).collect();
+    let has_ended = |mut fetch: TcpStream| {
+        fetch.set_nonblocking(true).unwrap();
+        fetch.read_to_end(&mut Vec::new()).is_ok()
+    };
+    assert!(fetches.into_iter().any(has_ended));
 }
 
 #[test]

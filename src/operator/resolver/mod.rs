@@ -28,6 +28,9 @@ pub enum FetchError {
     /// No server sent the JWT in time.
     #[error("fetching jwt timed out")]
     Timeout,
+    /// Other accounts took all turns.
+    #[error("too many accounts are being fetched")]
+    Busy,
     /// The web server did not send the JWT.
     #[error("could not fetch <{url:?}>: {problem}")]
     Web {
