@@ -1,12 +1,10 @@
 //! A minimal HTTP client for account resolvers and OCSP.
 
 use crate::base::Env;
+use crate::base::limits::WEB_RESPONSE_MAX;
 use crate::config::Url;
 use crate::tls::{self, TlsOptions};
 use std::io::{self, ErrorKind};
-
-/// Maximum size of a response, bytes.
-const RESPONSE_MAX: usize = 2 * 1024 * 1024;
 
 /// An HTTP request.
 #[derive(Clone, Copy, Debug)]
@@ -93,7 +91,7 @@ pub async fn send(env: &Env, request: &Request<'_>, tls: &TlsOptions) -> io::Res
                 0 => break response,
                 n => response.extend_from_slice(&buf[..n]),
             }
-            if response.len() > RESPONSE_MAX {
+            if response.len() > WEB_RESPONSE_MAX {
                 return Err(io::Error::other("the response is too long"));
             }
         }

@@ -53,6 +53,8 @@ pub const RESOLVER_FETCHES_MAX: usize = 64;
 /// How long a login waits for its turn at a password hash, a hook or the resolver, and a monitoring
 /// request for its turn, before it is refused.
 pub const LOGIN_WAIT_MAX: Duration = Duration::from_secs(20);
+/// Longest response of a resolver's web server or an OCSP responder, bytes.
+pub const WEB_RESPONSE_MAX: usize = 2 * 1024 * 1024;
 /// Longest JWT, bytes.
 pub const JWT_MAX: usize = 1024 * 1024;
 /// Most subjects in one list of permissions after its templates are replaced.

@@ -3,6 +3,7 @@
 use super::load::load_client_config;
 use super::{TlsOptions, errors};
 use crate::base::Env;
+use crate::base::limits::WEB_RESPONSE_MAX;
 use crate::base::net::Stream;
 use rustls::ClientConnection;
 use rustls::pki_types::ServerName;
@@ -37,6 +38,9 @@ pub async fn ask(
         }
         stream.write_all(&out).await?;
         let n = stream.read(&mut buf).await?;
+        if response.len() > WEB_RESPONSE_MAX {
+            return Err(io::Error::other("the response is too long"));
+        }
         let mut input = &buf[..n];
         while !input.is_empty() {
             tls.read_tls(&mut input)?;

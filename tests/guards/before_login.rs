@@ -3,7 +3,7 @@
 use crate::kit::jwt::{Key, operator_of};
 use crate::kit::{Client, JETSTREAM, PATIENCE, Server, eventually, free_port};
 use nats_server::auth::nkey::Kind;
-use nats_server::base::limits::RESOLVER_FETCHES_MAX;
+use nats_server::base::limits::{RESOLVER_FETCHES_MAX, WEB_RESPONSE_MAX};
 use nats_server::wire::s2;
 use serde_json::json;
 use std::io::{ErrorKind, Read, Write};
@@ -214,6 +214,30 @@ fn strangers_cause_few_fetches_at_once() {
         fetch.read_to_end(&mut Vec::new()).is_ok()
     };
     assert!(fetches.into_iter().any(has_ended));
+}
+
+#[test]
+fn the_answer_of_a_resolver_over_tls_has_a_limit() {
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let key = rustls_pki_types::PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+    let tls = rustls::ServerConfig::builder().with_no_client_auth();
+    let tls = tls.with_single_cert(vec![made.cert.der().clone()], key.into()).unwrap();
+    let (operator, web) = (Key::new(Kind::Operator), TcpListener::bind("127.0.0.1:0").unwrap());
+    let (own, port) =
+        (operator.issue("operator", &operator.public, ""), web.local_addr().unwrap().port());
+    let resolver =
+        format!("resolver: URL(https://localhost:{port}/)\nresolver_tls {{ ca_file: ca.pem }}");
+    let server = Server::stopped("n1", &format!("operator: {own}\n{resolver}"));
+    std::fs::write(server.path("ca.pem"), made.cert.pem()).unwrap();
+    let mut process = server.command().stderr(Stdio::piped()).spawn().unwrap();
+    let session = rustls::ServerConnection::new(tls.into()).unwrap();
+    let mut answer = rustls::StreamOwned::new(session, web.accept().unwrap().0);
+    // The server stops reading in between.
+    let _ = answer.write_all(&vec![b'x'; 2 * WEB_RESPONSE_MAX]);
+    let mut log = String::new();
+    process.stderr.take().unwrap().read_to_string(&mut log).unwrap();
+    process.wait().unwrap();
+    assert!(log.contains("the response is too long"), "{log}");
 }
 
 #[test]
