@@ -179,7 +179,7 @@ impl Peers {
         let cache = self.cache.load_full();
         let Some(cache) = cache else { return Found::Nothing(false) };
         let Some(response) = cache.get(link) else { return Found::Nothing(false) };
-        match ocsp::read(&response, link, issuer) {
+        match ocsp::read(&response, link, issuer, self.now_s()) {
             Ok(answer) if self.is_current(&answer, options) => Found::Current(answer),
             Ok(answer) => {
                 cache.outdated(link);
@@ -200,7 +200,7 @@ impl Peers {
         response: &[u8],
         options: &OcspPeer,
     ) -> Result<Answer, String> {
-        let answer = ocsp::read(response, link, issuer).map_err(|e| match e {
+        let answer = ocsp::read(response, link, issuer, self.now_s()).map_err(|e| match e {
             OcspError::Delegation => {
                 let reason = format!("Invalid OCSP response delegation: {name}");
                 self.log.warn(format_args!("{reason}"));
@@ -222,10 +222,14 @@ impl Peers {
         Ok(answer)
     }
 
+    fn now_s(&self) -> i64 {
+        self.env.clock().wall_ns().div_euclid(1_000_000_000)
+    }
+
     fn is_current(&self, answer: &Answer, options: &OcspPeer) -> bool {
         let seconds = |time: Duration| i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
         let (ttl, skew) = (seconds(options.ttl), seconds(options.allowed_clockskew));
-        let now = self.env.clock().wall_ns().div_euclid(1_000_000_000);
+        let now = self.now_s();
         let end = answer.next_update.unwrap_or(answer.this_update.saturating_add(ttl));
         end >= now.saturating_sub(skew) && answer.this_update <= now.saturating_add(skew)
     }

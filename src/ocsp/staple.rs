@@ -273,8 +273,8 @@ pub(super) fn current_answer(
     cert: &[u8],
     issuer: &[u8],
 ) -> Result<Answer, String> {
-    let answer = ocsp::read(response, cert, issuer).map_err(|e| e.to_string())?;
     let now = clock.wall_ns().div_euclid(1_000_000_000);
+    let answer = ocsp::read(response, cert, issuer, now).map_err(|e| e.to_string())?;
     match answer {
         Answer { next_update: Some(next), .. } if next < now => {
             Err(format!("invalid ocsp NextUpdate, is past time: {}", time(next)))

@@ -3,6 +3,7 @@
 use super::verify::{Cert, algorithms_of, element, signed};
 use rustls::crypto::aws_lc_rs;
 use sha1::{Digest, Sha1};
+use sha2::{Sha256, Sha384, Sha512};
 use x509_parser::asn1_rs::{Any, Class, Tag};
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -56,7 +57,7 @@ pub enum OcspError {
     /// Neither the issuer nor a delegated responder signed the response.
     #[error("bad OCSP signature")]
     Signature,
-    /// The issuer did not authorize the signer to sign OCSP responses.
+    /// The issuer did not authorize the signer to sign OCSP responses, or not at this time.
     #[error("the signer is not authorized by the certificate's issuer")]
     Delegation,
 }
@@ -134,11 +135,11 @@ fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
 }
 
 /// Verifies that `issuer` or its delegated responder signed `response`, and returns the status of
-/// `cert`.
+/// `cert`. A delegated responder must be valid at the Unix second `now_s`.
 ///
 /// # Errors
 /// If the response cannot be used.
-pub fn read(response: &[u8], cert: &[u8], issuer: &[u8]) -> Result<Answer, OcspError> {
+pub fn read(response: &[u8], cert: &[u8], issuer: &[u8], now_s: i64) -> Result<Answer, OcspError> {
     let (_, cert) = X509Certificate::from_der(cert).map_err(|_| OcspError::OtherCertificate)?;
     let issuer = Cert::parse(issuer).map_err(|_| OcspError::Signature)?;
     let basic = basic(response)?;
@@ -147,6 +148,7 @@ pub fn read(response: &[u8], cert: &[u8], issuer: &[u8]) -> Result<Answer, OcspE
     let signed_by = |key: &[u8]| {
         signed(algorithms_of(&provider, parts.algorithm), key, parts.data, parts.signature)
     };
+    let mut is_valid = true;
     match parts.signer.filter(|signer| *signer != issuer.der) {
         None if signed_by(issuer.key) => {}
         None => return Err(OcspError::Signature),
@@ -159,9 +161,17 @@ pub fn read(response: &[u8], cert: &[u8], issuer: &[u8]) -> Result<Answer, OcspE
             if !usage.is_some_and(|usage| usage.value.ocsp_signing) {
                 return Err(OcspError::Delegation);
             }
+            let valid = signer.parsed.validity();
+            is_valid =
+                (valid.not_before.timestamp()..=valid.not_after.timestamp()).contains(&now_s);
         }
     }
-    answer(parts.data, cert.raw_serial())
+    let answer = answer(parts.data, cert.raw_serial(), &issuer.parsed)?;
+    // A revocation outlasts the responder that told of it.
+    match is_valid || answer.status == Status::Revoked {
+        true => Ok(answer),
+        false => Err(OcspError::Delegation),
+    }
 }
 
 /// Extracts the BasicOCSPResponse from a successful response.
@@ -215,8 +225,8 @@ impl<'a> Basic<'a> {
     }
 }
 
-/// Finds the response for certificate `serial` in the signed `data`.
-fn answer(data: &[u8], serial: &[u8]) -> Result<Answer, OcspError> {
+/// Finds the response for the certificate `serial` of `issuer` in the signed `data`.
+fn answer(data: &[u8], serial: &[u8], issuer: &X509Certificate<'_>) -> Result<Answer, OcspError> {
     let all = || {
         let (mut parts, _) = element(data)?;
         let mut part = next(&mut parts)?;
@@ -231,8 +241,8 @@ fn answer(data: &[u8], serial: &[u8]) -> Result<Answer, OcspError> {
     while !all.is_empty() {
         let (_, rest) = element(all).ok_or(OcspError::Malformed)?;
         let one = &all[..all.len() - rest.len()];
-        let (number, answer) = single(one).ok_or(OcspError::Malformed)?;
-        if number == serial {
+        let (id, answer) = single(one).ok_or(OcspError::Malformed)?;
+        if id.serial == serial && id.names(issuer) {
             return Ok(answer);
         }
         all = rest;
@@ -240,12 +250,36 @@ fn answer(data: &[u8], serial: &[u8]) -> Result<Answer, OcspError> {
     Err(OcspError::OtherCertificate)
 }
 
-/// Parses a SingleResponse into the certificate's serial number and its status.
-fn single(one: &[u8]) -> Option<(&[u8], Answer)> {
+/// A CertID. A serial number alone is not enough, since one responder may serve several issuers.
+struct CertId<'a> {
+    /// The object identifier of the hash function.
+    hash: &'a [u8],
+    name_hash: &'a [u8],
+    key_hash: &'a [u8],
+    serial: &'a [u8],
+}
+
+impl CertId<'_> {
+    fn names(&self, issuer: &X509Certificate<'_>) -> bool {
+        let hash: fn(&[u8]) -> Vec<u8> = match self.hash {
+            [0x2b, 0x0e, 3, 2, 0x1a] => |data| Sha1::digest(data).to_vec(),
+            [0x60, 0x86, 0x48, 1, 0x65, 3, 4, 2, 1] => |data| Sha256::digest(data).to_vec(),
+            [0x60, 0x86, 0x48, 1, 0x65, 3, 4, 2, 2] => |data| Sha384::digest(data).to_vec(),
+            [0x60, 0x86, 0x48, 1, 0x65, 3, 4, 2, 3] => |data| Sha512::digest(data).to_vec(),
+            _ => return false,
+        };
+        hash(issuer.subject().as_raw()) == self.name_hash
+            && hash(&issuer.public_key().subject_public_key.data) == self.key_hash
+    }
+}
+
+/// Parses a SingleResponse into the certificate that it is about, and its status.
+fn single(one: &[u8]) -> Option<(CertId<'_>, Answer)> {
     let (mut parts, _) = element(one)?;
     let mut id = next(&mut parts)?.data;
-    let (_algorithm, _name, _key) = (next(&mut id)?, next(&mut id)?, next(&mut id)?);
-    let number = next(&mut id)?.data;
+    let mut part = || next(&mut id).map(|any| any.data);
+    let hash = next(&mut part()?)?.data;
+    let id = CertId { hash, name_hash: part()?, key_hash: part()?, serial: part()? };
     let status = match next(&mut parts)?.tag().0 {
         0 => Status::Good,
         1 => Status::Revoked,
@@ -257,7 +291,7 @@ fn single(one: &[u8]) -> Option<(&[u8], Answer)> {
         _ => None,
     };
     let next_update = next_update.map(|time| time.timestamp());
-    Some((number, Answer { status, this_update: this_update.timestamp(), next_update }))
+    Some((id, Answer { status, this_update: this_update.timestamp(), next_update }))
 }
 
 fn is_context(any: &Any<'_>, tag: u32) -> bool {
@@ -297,15 +331,24 @@ mod tests {
 
     const SEQUENCE: u8 = 0x30;
 
-    /// A response about `cert` with this status, signed by `key`.
-    fn respond(cert: &[u8], status: u8, key: &KeyPair, signer: Option<&[u8]>) -> Vec<u8> {
+    /// A time in 2026.
+    const NOW: i64 = 1_767_225_600;
+
+    /// A response about `cert` of the issuer `of` with this status, signed by `key`.
+    fn respond(
+        cert: &[u8],
+        of: &Authority,
+        status: u8,
+        key: &KeyPair,
+        signer: Option<&[u8]>,
+    ) -> Vec<u8> {
         /// ECDSA with SHA-256.
         const ALGORITHM: [u8; 12] = [0x30, 10, 6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2];
-        let (_, parsed) = X509Certificate::from_der(cert).unwrap();
-        let id = [&ALGORITHM[..], &[4, 0], &[4, 0], &encode(2, parsed.raw_serial())].concat();
+        let question = request(cert, of.der()).unwrap();
+        let id = (0..5).fold(&question[..], |outer, _| element(outer).unwrap().0);
         let (from, to) = (encode(0x18, b"20260101000000Z"), encode(0x18, b"20260102000000Z"));
         let single =
-            [encode(SEQUENCE, &id), encode(0x80 | status, &[]), from.clone(), encode(0xa0, &to)];
+            [encode(SEQUENCE, id), encode(0x80 | status, &[]), from.clone(), encode(0xa0, &to)];
         let all = encode(SEQUENCE, &encode(SEQUENCE, &single.concat()));
         let data = encode(SEQUENCE, &[encode(0xa2, &[4, 0]), from, all].concat());
         let signature = [&[0], &key.sign(&data).unwrap()[..]].concat();
@@ -321,18 +364,18 @@ mod tests {
         let ca = authority("ca");
         let (cert, _) = issue(&ca, &[]);
         for (tag, status) in [(0, Status::Good), (1, Status::Revoked), (2, Status::Unknown)] {
-            let response = respond(&cert, tag, ca.key(), None);
-            let answer = read(&response, &cert, ca.der()).unwrap();
+            let response = respond(&cert, &ca, tag, ca.key(), None);
+            let answer = read(&response, &cert, ca.der(), NOW).unwrap();
             assert_eq!(answer.status, status);
             let day = answer.next_update.map(|next| next - answer.this_update);
             assert_eq!(day, Some(24 * 60 * 60));
         }
         let (other, _) = issue(&ca, &[]);
-        let response = respond(&cert, 0, ca.key(), None);
-        assert_eq!(read(&response, &other, ca.der()), Err(OcspError::OtherCertificate));
+        let response = respond(&cert, &ca, 0, ca.key(), None);
+        assert_eq!(read(&response, &other, ca.der(), NOW), Err(OcspError::OtherCertificate));
         let stranger = authority("ca");
-        assert_eq!(read(&response, &cert, stranger.der()), Err(OcspError::Signature));
-        assert_eq!(read(&[0x30, 3, 10, 1, 6], &cert, ca.der()), Err(OcspError::Refused(6)));
+        assert_eq!(read(&response, &cert, stranger.der(), NOW), Err(OcspError::Signature));
+        assert_eq!(read(&[0x30, 3, 10, 1, 6], &cert, ca.der(), NOW), Err(OcspError::Refused(6)));
         assert!(has_issued(ca.der(), &cert) && !has_issued(stranger.der(), &cert));
     }
 
@@ -342,7 +385,8 @@ mod tests {
         let (cert, _) = issue(&ca, &[]);
         let judged = |by: &Authority, usage: &[ExtendedKeyUsagePurpose]| {
             let (signer, key) = issue(by, usage);
-            read(&respond(&cert, 0, &key, Some(&signer)), &cert, ca.der()).map(|a| a.status)
+            read(&respond(&cert, &ca, 0, &key, Some(&signer)), &cert, ca.der(), NOW)
+                .map(|a| a.status)
         };
         assert_eq!(judged(&ca, &[ExtendedKeyUsagePurpose::OcspSigning]), Ok(Status::Good));
         assert_eq!(judged(&ca, &[]), Err(OcspError::Delegation));
@@ -352,15 +396,38 @@ mod tests {
     }
 
     #[test]
+    fn a_responder_speaks_only_while_it_is_valid() {
+        let ca = authority("ca");
+        let (cert, _) = issue(&ca, &[]);
+        let (signer, key) = issue(&ca, &[ExtendedKeyUsagePurpose::OcspSigning]);
+        let judged = |status, now| {
+            let response = respond(&cert, &ca, status, &key, Some(&signer));
+            read(&response, &cert, ca.der(), now).map(|answer| answer.status)
+        };
+        assert_eq!(judged(0, NOW), Ok(Status::Good));
+        assert_eq!(judged(0, 0), Err(OcspError::Delegation));
+        assert_eq!(judged(0, i64::MAX), Err(OcspError::Delegation));
+        assert_eq!(judged(1, i64::MAX), Ok(Status::Revoked));
+    }
+
+    #[test]
+    fn the_same_serial_number_of_another_issuer() {
+        let ca = authority("ca");
+        let (cert, _) = issue(&ca, &[]);
+        let response = respond(&cert, &authority("ca"), 0, ca.key(), None);
+        assert_eq!(read(&response, &cert, ca.der(), NOW), Err(OcspError::OtherCertificate));
+    }
+
+    #[test]
     fn damage_is_noticed() {
         let ca = authority("ca");
         let (cert, _) = issue(&ca, &[]);
-        let response = respond(&cert, 0, ca.key(), None);
+        let response = respond(&cert, &ca, 0, ca.key(), None);
         for at in 0..response.len() {
-            assert!(read(&response[..at], &cert, ca.der()).is_err(), "{at}");
+            assert!(read(&response[..at], &cert, ca.der(), NOW).is_err(), "{at}");
             let mut bad = response.clone();
             bad[at] ^= 0x55;
-            let _ = read(&bad, &cert, ca.der());
+            let _ = read(&bad, &cert, ca.der(), NOW);
         }
         let question = request(&cert, ca.der()).unwrap();
         assert!(element(&question).is_some_and(|(_, rest)| rest.is_empty()));
