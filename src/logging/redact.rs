@@ -4,6 +4,7 @@
 //! `=`, and then a value up to a quote, comma, brace or line end.
 
 use crate::wire::json;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 const MASK: &[u8] = b"[REDACTED]";
@@ -18,17 +19,14 @@ pub fn redact_connect(proto: &[u8]) -> Vec<u8> {
     let members = json::check(proto).ok().and_then(|()| json::members(proto.trim_ascii()));
     let (mut out, mut copied) = (Vec::new(), 0);
     let members = members.unwrap_or_default();
-    let is_token = |text: &[u8]| {
-        members
-            .iter()
-            .any(|(name, value)| name.eq_ignore_ascii_case("auth_token") && *value == text)
-    };
+    let tokens = members.iter().filter(|(name, _)| name.eq_ignore_ascii_case("auth_token"));
+    let tokens: BTreeSet<&[u8]> = tokens.map(|(_, value)| *value).collect();
     for &(ref name, value) in &members {
         let [b'"', text @ .., b'"'] = value else { continue };
         let shown = match name.to_uppercase().as_str() {
             "PASS" | "AUTH_TOKEN" | "SIG" | "PROXY_SIG" => Some(0),
             // A leaf node sends the token of its URL as the user, too.
-            "USER" if !text.is_empty() && is_token(value) => Some(0),
+            "USER" if !text.is_empty() && tokens.contains(value) => Some(0),
             "JWT" => memchr::memrchr(b'.', text).map(|dot| dot + 1),
             _ => None,
         };
@@ -46,19 +44,22 @@ pub fn redact_secrets(proto: &[u8]) -> Vec<u8> {
     replace(&replace(proto, prefix_value), exact_value)
 }
 
+/// The range of a value, or the offset at which the search goes on.
+type Found = Result<Range<usize>, usize>;
+
 /// Replaces every value that `find` locates. `find` gets the text, the offset to search at, and the
-/// offset after the last replaced value; it returns the range of a value.
-fn replace(text: &[u8], find: impl Fn(&[u8], usize, usize) -> Option<Range<usize>>) -> Vec<u8> {
+/// offset after the last replaced value.
+fn replace(text: &[u8], find: impl Fn(&[u8], usize, usize) -> Found) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     let (mut copied, mut at) = (0, 0);
     while at < text.len() {
         match find(text, at, copied) {
-            Some(Range { start, end }) => {
+            Ok(Range { start, end }) => {
                 out.extend_from_slice(&text[copied..start]);
                 out.extend_from_slice(MASK);
                 (copied, at) = (end, end);
             }
-            None => at += 1,
+            Err(next) => at = next,
         }
     }
     out.extend_from_slice(&text[copied..]);
@@ -66,26 +67,27 @@ fn replace(text: &[u8], find: impl Fn(&[u8], usize, usize) -> Option<Range<usize
 }
 
 /// Finds the value of a key at `at` that begins with one of [`PREFIXES`].
-fn prefix_value(text: &[u8], at: usize, _: usize) -> Option<Range<usize>> {
-    let key = PREFIXES.iter().find(|key| text[at..].starts_with(key))?;
+fn prefix_value(text: &[u8], at: usize, _: usize) -> Found {
+    let key = PREFIXES.iter().find(|key| text[at..].starts_with(key)).ok_or(at + 1)?;
     let mut end = at + key.len();
     loop {
         if let Some(value) = value_after(text, end) {
-            return Some(value);
+            return Ok(value);
         }
         if end == text.len() || is_space(text[end]) {
-            return None;
+            // No other key in this word has a value either.
+            return Err(end);
         }
         end += 1;
     }
 }
 
 /// Finds the value of a key at `at` that is one of [`EXACT`], and not the end of a longer key.
-fn exact_value(text: &[u8], at: usize, copied: usize) -> Option<Range<usize>> {
-    let key = EXACT.iter().find(|key| text[at..].starts_with(key))?;
+fn exact_value(text: &[u8], at: usize, copied: usize) -> Found {
+    let key = EXACT.iter().find(|key| text[at..].starts_with(key)).ok_or(at + 1)?;
     let is_word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
     let begins = at == 0 || (at > copied && !is_word(text[at - 1]));
-    if begins { value_after(text, at + key.len()) } else { None }
+    begins.then(|| value_after(text, at + key.len())).flatten().ok_or(at + 1)
 }
 
 /// The range of the value after a key that ends at `at`.

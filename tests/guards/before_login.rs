@@ -187,6 +187,17 @@ fn a_websocket_request_is_small() {
 }
 
 #[test]
+fn hiding_secrets_takes_one_pass() {
+    let (server, port) = listening("leafnodes", "", "trace: true\nmax_control_line: 32KB");
+    let users = r#""user":"u","#.repeat(40_000);
+    refused(
+        port,
+        format!("CONNECT {{{users}\"name\":\"{}\"}}\r\n", "pass".repeat(100_000)).as_bytes(),
+    );
+    server.client("a");
+}
+
+#[test]
 fn strangers_cause_few_fetches_at_once() {
     let (operator, web) = (Key::new(Kind::Operator), TcpListener::bind("127.0.0.1:0").unwrap());
     let own = operator.issue("operator", &operator.public, "");
