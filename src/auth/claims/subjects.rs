@@ -62,17 +62,15 @@ pub(super) fn without_references(local: &str) -> String {
 
 /// Whether every subject that matches `inner` matches `outer`.
 pub(super) fn is_within(inner: &str, outer: &str) -> bool {
-    let (inner, outer): (Vec<_>, Vec<_>) = (inner.split('.').collect(), outer.split('.').collect());
-    let open = outer.last() == Some(&">");
-    if inner.len() < outer.len() || inner.len() > outer.len() && !open {
-        return false;
+    let (mut inner, mut outer) = (inner.split('.'), outer.split('.').peekable());
+    while let Some(wide) = outer.next() {
+        match inner.next() {
+            Some(_) if wide == ">" && outer.peek().is_none() => return true,
+            Some(token) if wide == token || wide == "*" => {}
+            _ => return false,
+        }
     }
-    let last = outer.len() - 1;
-    outer
-        .iter()
-        .zip(&inner)
-        .enumerate()
-        .all(|(at, (outer, inner))| at == last && *outer == ">" || outer == inner || *outer == "*")
+    inner.next().is_none()
 }
 
 pub(super) fn has_wildcard(subject: &str) -> bool {

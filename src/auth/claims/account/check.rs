@@ -118,16 +118,17 @@ fn imports(imports: &[Import], importer: &str, issues: &mut Issues) {
                 ("", local) => subjects::without_references(local),
                 (to, _) => to.to_owned(),
             };
-            let others = services.iter().filter(|(account, _)| *account == one.account);
-            for (_, other) in others {
-                if is_within(&local, other) || is_within(other, &local) {
-                    let texts = [&local, other, &one.account].map(|text| quote(text.as_bytes()));
-                    let [local, other, account] = texts;
-                    issues.error(format!(
-                        "overlapping subject namespace for {local} and {other} in same account \
+            let overlaps = |(account, other): &&(&str, String)| {
+                *account == one.account && (is_within(&local, other) || is_within(other, &local))
+            };
+            // One issue for each import, not for each pair of them.
+            if let Some((_, other)) = services.iter().find(overlaps) {
+                let texts = [&local, other, &one.account].map(|text| quote(text.as_bytes()));
+                let [local, other, account] = texts;
+                issues.error(format!(
+                    "overlapping subject namespace for {local} and {other} in same account \
                          {account}"
-                    ));
-                }
+                ));
             }
             services.push((&one.account, local));
         }
