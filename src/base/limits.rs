@@ -36,8 +36,42 @@ pub const WRITE_DEADLINE: Duration = Duration::from_secs(10);
 pub const AUTH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time a TLS handshake may take.
 pub const TLS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Most bytes that a peer may send in a TLS handshake.
+pub const TLS_HANDSHAKE_MAX: usize = 256 * 1024;
+/// Time a WebSocket client has for TLS and its HTTP request, unless `handshake_timeout` is set.
+pub const WEBSOCKET_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Longest HTTP request of a WebSocket client, bytes.
+pub const WEBSOCKET_REQUEST_MAX: usize = 128 * 1024;
+/// Most headers in the HTTP request of a WebSocket client, and in the response of a hub.
+pub const WEBSOCKET_HEADERS_MAX: usize = 1024;
+/// Longest MQTT CONNECT, bytes: its fixed parts, and five fields of the greatest length.
+pub const MQTT_CONNECT_MAX: usize = 16 + 5 * (2 + 65_535);
+/// Longest header of a monitoring request among those that the server looks at, bytes.
+pub const MONITOR_HEADER_MAX: usize = 64 * 1024;
+/// Most monitoring requests that are answered at once; as many health checks come on top. Further
+/// ones wait.
+pub const MONITOR_ANSWERS_MAX: usize = 16;
+/// Most logins that an embedding program's hooks check at once. Further ones wait.
+pub const AUTH_HOOKS_MAX: usize = 64;
+/// Most accounts that are fetched from the resolver at once. Further ones wait.
+pub const RESOLVER_FETCHES_MAX: usize = 64;
+/// How long a login waits for its turn at a password hash, a hook or the resolver, and a monitoring
+/// request for its turn, before it is refused.
+pub const LOGIN_WAIT_MAX: Duration = Duration::from_secs(20);
+/// Longest response of a resolver's web server or an OCSP responder, bytes.
+pub const WEB_RESPONSE_MAX: usize = 2 * 1024 * 1024;
+/// Longest JWT, bytes.
+pub const JWT_MAX: usize = 1024 * 1024;
+/// Most subjects in one list of permissions after its templates are replaced.
+pub const TEMPLATE_SUBJECTS_MAX: usize = 4096;
+/// Most bytes of those subjects together. Each tag that a template looks at counts as one.
+pub const TEMPLATE_BYTES_MAX: usize = 1024 * 1024;
+/// Deepest nesting of the JSON values that are decoded. Values that are skipped may nest deeper.
+pub const JSON_DEPTH_MAX: usize = 32;
 /// Closed connections kept for /connz.
 pub const MAX_CLOSED_CLIENTS: usize = 10_000;
+/// Most bytes that are kept of each name that a refused client gave.
+pub const REFUSED_NAME_MAX: usize = 256;
 /// How long lame duck mode spreads the closing of connections.
 pub const LAME_DUCK_DURATION: Duration = Duration::from_secs(2 * 60);
 /// Wait before the first connection is closed in lame duck mode.
@@ -47,6 +81,9 @@ pub const LAME_DUCK_GRACE: Duration = Duration::from_secs(10);
 pub const GREETING_MAX: usize = 1024 * 1024;
 /// Longest name of a leaf node's or hub's cluster, bytes. Each of its subscriptions holds a copy.
 pub const CLUSTER_NAME_MAX: usize = 512;
+/// Most bytes that a leaf node may send up to the end of its CONNECT, before and after
+/// decompression, as a multiple of `max_control_line`. Its INFO and its CONNECT may each take half.
+pub const LEAF_GREETING_FACTOR: usize = 32;
 /// Largest route pool size that a peer may request.
 pub const ROUTE_POOL_MAX: usize = 1000;
 

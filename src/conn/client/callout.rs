@@ -56,12 +56,14 @@ impl Session {
         // `allowed_accounts` exempts no leaf node.
         let own = known.filter(|_| !is_leaf).and_then(|identity| identity.account.as_deref());
         let user = claimed(options, "");
-        // A CONNECT may name one of the `auth_users` beside the user that it proves to be.
-        let proven = match known.map(|identity| &identity.who) {
-            Some(Who::User(name) | Who::Nkey(name)) => name.as_str(),
-            _ => user,
+        // A name in a CONNECT proves nothing. Only the user whose credentials were checked bypasses
+        // the callout, to be let in or refused by the result.
+        let checked = match known.map(|identity| &identity.who) {
+            Some(Who::User(name) | Who::Nkey(name)) => Some(name.as_str()),
+            Some(Who::Anonymous | Who::Token | Who::Jwt(_)) => None,
+            None => settings.authenticator_for(client.connection).knows(user).then_some(user),
         };
-        if !decides(service, proven, own) {
+        if !decides(service, checked, own) {
             return Ok(decided.inspect_err(|refusal| {
                 self.tell_refused(account, closes(refusal).as_str());
             }));
@@ -72,9 +74,8 @@ impl Session {
             issuer: &service.issuer,
             xkey: &service.xkey,
             patience: ctx.settings.load().options.auth_timeout,
-            connection: client.connection,
+            source: client.source(proxy.is_some()),
             needs_proxy,
-            proxied: proxy.is_some(),
         };
         let shown = Shown { user, jwt: &options.jwt, tags: &[], name_tag: "" };
         let question = |key: &str, xkey: &str, encode: &dyn Fn(&Request<'_>) -> String| {
@@ -98,6 +99,7 @@ impl Session {
             self.tell_refused(account, &callout.report(refusal));
         });
         Ok(admitted.map(|admitted| {
+            client.ctl().by_callout = true;
             client.set_expiry_timer(admitted.valid_for);
             Box::new(Identity { proxy, ..admitted.identity })
         }))
@@ -122,9 +124,8 @@ impl Session {
             issuer: &claims.subject,
             xkey: &claims.body.authorization.xkey,
             patience: ctx.settings.load().options.auth_timeout,
-            connection: client.connection,
+            source: client.source(proxied),
             needs_proxy: false,
-            proxied,
         };
         let own = claims::decode::<User>(&asked.jwt).unwrap_or_default();
         let shown = Shown {
@@ -139,13 +140,14 @@ impl Session {
         let deciding = Box::pin(async {
             let signs = |answer: &_| operator.is_signed(&asked, answer);
             Ok(match callout.ask(&asking, signs, question).await {
-                Ok(Named { claims, jwt, in_range }) => {
-                    operator.admit(&asked, &claims, jwt, in_range, asking.connection).await
+                Ok(Named { claims, jwt, .. }) => {
+                    operator.admit(&asked, &claims, jwt, asking.source).await
                 }
                 Err(refusal) => Err(refusal),
             })
         });
         let admitted = until_closed(&client.endpoint, deciding).await?;
+        client.ctl().by_callout = admitted.is_ok();
         Ok(admitted.inspect_err(|refusal| {
             self.tell_refused(&account, &callout.report(refusal));
         }))
