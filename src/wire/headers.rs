@@ -2,7 +2,8 @@
 //!
 //! Reading borrows from a block; changes edit a `Vec<u8>` in place. Clients may send malformed
 //! blocks, and these functions leave unchanged what they cannot parse. Keys are case-sensitive,
-//! except [`TRACE_PARENT`]. Go: `server/client.go`, `server/msgtrace.go`.
+//! except [`TRACE_PARENT`]. Each function takes time in proportion to the block. Go:
+//! `server/client.go`, `server/msgtrace.go`.
 
 use memchr::{memchr, memmem};
 
@@ -104,35 +105,32 @@ pub fn set(block: &mut Vec<u8>, key: &[u8], value: &[u8]) {
 
 /// Removes all headers `key`. A block without headers becomes empty.
 pub fn remove(block: &mut Vec<u8>, key: &[u8]) {
-    while let Some(start) = key_index(block, key) {
-        let Some(len) = memmem::find(&block[start..], CRLF) else { return };
-        block.drain(start..start + len + CRLF.len());
-        clear_if_bare(block);
-    }
+    remove_lines(block, |rest| key_index(rest, key));
 }
 
 /// Removes all headers whose key begins with `prefix`. A block without headers becomes empty.
 pub fn remove_prefix(block: &mut Vec<u8>, prefix: &[u8]) {
-    let mut at = 0;
-    while let Some(found) = memmem::find(&block[at..], prefix) {
-        at += found;
-        if at == 0 || block[at - 1] != b'\n' || prefix.is_empty() {
-            at += prefix.len().max(1);
-            if at > block.len() {
-                return;
-            }
-            continue;
-        }
-        let key_end = at + prefix.len();
-        let Some(len) = memmem::find(&block[key_end..], CRLF) else { return };
-        block.drain(at..key_end + len + CRLF.len());
-        clear_if_bare(block);
-        at = at.min(block.len());
+    if !prefix.is_empty() {
+        let begins_line = |rest: &[u8], at: usize| rest[..at].ends_with(b"\n");
+        remove_lines(block, |rest| {
+            memmem::find_iter(rest, prefix).find(|at| begins_line(rest, *at))
+        });
     }
 }
 
-fn clear_if_bare(block: &mut Vec<u8>) {
-    if block.len() <= EMPTY.len() {
+/// Removes lines in one pass. `find` gets the rest of the block from a line end on, and returns the
+/// offset of the next line to remove.
+fn remove_lines(block: &mut Vec<u8>, find: impl Fn(&[u8]) -> Option<usize>) {
+    let (mut read, mut kept) = (0_usize, 0);
+    loop {
+        let from = read.saturating_sub(CRLF.len());
+        let Some(start) = find(&block[from..]).map(|at| from + at) else { break };
+        let Some(len) = memmem::find(&block[start..], CRLF) else { break };
+        block.copy_within(read..start, kept);
+        (kept, read) = (kept + start - read, start + len + CRLF.len());
+    }
+    block.drain(kept..read);
+    if read > 0 && block.len() <= EMPTY.len() {
         block.clear();
     }
 }
@@ -291,6 +289,17 @@ mod tests {
         let mut b = b"NATS/1.0 503\r\n\r\n".to_vec();
         remove_status(&mut b);
         assert!(b.is_empty());
+    }
+
+    #[test]
+    fn removing_passes_each_line_once() {
+        let kept = b"xa: a\r\n".repeat(100_000);
+        let block = [VERSION_LINE, &kept, &b"a:\r\n".repeat(100_000), CRLF].concat();
+        for change in [remove, remove_prefix] {
+            let mut block = block.clone();
+            change(&mut block, b"a");
+            assert!(block == [VERSION_LINE, &kept, CRLF].concat());
+        }
     }
 
     #[test]

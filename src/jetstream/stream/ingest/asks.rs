@@ -3,7 +3,7 @@
 use super::Incoming;
 use crate::base::{json, text};
 use crate::wire::headers;
-use memchr::{memchr, memmem};
+use memchr::{memchr2, memmem};
 use serde::Deserialize;
 use std::borrow::Cow;
 
@@ -46,8 +46,10 @@ impl<'a> Asks<'a> {
         while let Some(at) = memmem::find(rest, b"\r\n") {
             rest = &rest[at + 2..];
             let Some(line) = rest.strip_prefix(b"Nats-") else { continue };
-            let Some(colon) = memchr(b':', line) else { break };
-            let Some(slot) = asks.slot(&line[..colon]) else { continue };
+            let Some(colon) = memchr2(b':', b'\n', line) else { break };
+            let Some(slot) = asks.slot(&line[..colon]).filter(|_| line[colon] == b':') else {
+                continue;
+            };
             if slot.is_none() {
                 let value = &line[colon + 1..];
                 let value = &value[value.iter().take_while(|byte| **byte == b' ').count()..];
