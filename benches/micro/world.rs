@@ -101,6 +101,7 @@ impl World {
         let by = Publisher {
             hub: &self.hub,
             endpoint: &self.publisher,
+            posted: false,
             scope,
             origin: &[],
             now: Mono::default(),

@@ -148,12 +148,22 @@ pub struct Publisher<'a> {
     pub hub: &'a Arc<Hub>,
     /// The publishing connection.
     pub endpoint: &'a Arc<Endpoint>,
+    /// The messages are [`Posts`]. Those of several services are delivered together, so `endpoint`
+    /// then says nothing about who sent them.
+    pub posted: bool,
     /// Account and permissions.
     pub scope: Scope<'a>,
     /// The leaf node cluster that the messages came from and must not return to; usually empty.
     pub origin: &'a [u8],
     /// The time that the whole batch uses.
     pub now: Mono,
+}
+
+impl Publisher<'_> {
+    /// The connection that sent the messages; `None` if the server did.
+    pub fn connection(&self) -> Option<&Arc<Endpoint>> {
+        (!self.posted).then_some(self.endpoint)
+    }
 }
 
 impl Batch {
@@ -687,7 +697,7 @@ impl Batch {
         };
         if let Some(service) = target.endpoint.service() {
             let Some(service) = service.upgrade() else { return (0, 0, Sent::Closed) };
-            let taken = delivery.arrivals(&target.notes);
+            let taken = delivery.arrivals(&target.notes, service.hears());
             service.take(&taken, by, &mut self.posts);
             self.poster = Some(target.endpoint.clone());
             let bytes =

@@ -8,7 +8,7 @@ use super::links::{remote_latency, request_info};
 use super::matched::{Matched, Target};
 use super::return_path::{ReturnPath, SERVICES};
 use super::routed::Address;
-use super::service::Arrival;
+use super::service::{Arrival, Hears};
 use super::sub::Subscription;
 use crate::wire::parser::parse_size;
 use crate::wire::subject::is_gateway_reply;
@@ -224,8 +224,8 @@ impl<'a> Delivery<'a> {
         if reply.is_empty() { None } else { request_info::renamed(self.by.hub, block) }
     }
 
-    /// The messages for a service, one for each matching subscription.
-    pub(super) fn arrivals(&self, notes: &[Note]) -> Vec<Arrival<'a>> {
+    /// The messages that a service hears, one for each matching subscription.
+    pub(super) fn arrivals(&self, notes: &[Note], hears: Hears) -> Vec<Arrival<'a>> {
         let mut arrivals = Vec::with_capacity(notes.iter().map(|note| note.count as usize).sum());
         for note in notes.iter().filter(|note| note.result != CONTROL) {
             let result = &self.results[note.result as usize];
@@ -238,7 +238,9 @@ impl<'a> Delivery<'a> {
                 let subject = deliver_as.unwrap_or_else(|| self.source.subject(message));
                 let to = match self.sent_to[note.result as usize] {
                     0 => subject,
-                    len => self.source.before(message, len as usize),
+                    len => note
+                        .routed_as(result)
+                        .unwrap_or_else(|| self.source.before(message, len as usize)),
                 };
                 let payload = &self.source.args_and_payload(message).1[..message.size as usize];
                 let (mut reply, header_size) = self.source.reply_and_header_size(message);
@@ -251,7 +253,10 @@ impl<'a> Delivery<'a> {
                 }
                 let (headers, payload) = payload.split_at(headers);
                 for sub in target.subs.iter().filter(|sub| !sub.is_closed()) {
-                    arrivals.push(Arrival { sub, to, subject, reply, headers, payload });
+                    let arrival = Arrival { sub, to, subject, reply, headers, payload };
+                    if let Some(arrival) = hears.admit(arrival, self.by, target.import.is_some()) {
+                        arrivals.push(arrival);
+                    }
                 }
             }
         }

@@ -41,7 +41,7 @@ pub use kind::Kind;
 pub use matched::Matched;
 pub use outbound::Outbound;
 pub use posts::{Post, Posts, Work};
-pub use service::{Arrival, Service};
+pub use service::{Arrival, Hears, Sender, Service};
 pub use sub::Subscription;
 pub use sublist::Sublist;
 pub use trace::Trace;

@@ -1,9 +1,10 @@
 //! Lets parts of the server, such as streams, subscribe like a client.
 
 use super::batch::Publisher;
+use super::links::{ExportId, request_info};
 use super::posts::Posts;
 use super::sub::Subscription;
-use super::{Endpoint, Hub, Workspace};
+use super::{Endpoint, Hub, Kind, Workspace};
 use std::fmt;
 use std::sync::{Arc, Weak};
 
@@ -12,9 +13,10 @@ use std::sync::{Arc, Weak};
 pub struct Arrival<'a> {
     /// The subscription that it matched.
     pub sub: &'a Arc<Subscription>,
-    /// The subject that it was sent to.
+    /// The subject that it was routed by, after mappings and imports.
     pub to: &'a [u8],
-    /// Its subject. For messages of consumers, this is the stored message's.
+    /// The same as `to`, unless the service hears [`Hears::Deliveries`]. It is then the stored
+    /// subject of a consumer's delivery, which no permission covers.
     pub subject: &'a [u8],
     /// The reply subject; empty if the publisher wants no answer.
     pub reply: &'a [u8],
@@ -24,14 +26,89 @@ pub struct Arrival<'a> {
     pub payload: &'a [u8],
 }
 
+/// Who sent a message. Its text does not tell, since clients choose the subjects, headers and bodies
+/// of much that the server sends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sender {
+    /// A client, a leaf node or another server.
+    Connection,
+    /// This server, to a part of a server.
+    Server,
+    /// A service that makes a request in its account, such as a mirror.
+    Service,
+    /// A service import that relays a request of another account.
+    Import,
+    /// Nobody who asks for anything: it is an answer, an event, a trace, a republished message or a
+    /// consumer's delivery, also if it has passed imports since.
+    Answer,
+}
+
 impl Arrival<'_> {
-    /// Whether the server itself sent this to a reply subject, as an answer or as the delivery of
-    /// a consumer.
-    pub fn is_answer(&self, by: &Publisher<'_>) -> bool {
-        // The connection of an MQTT client is a service, too, but has an owner.
-        by.endpoint.service().is_some()
-            && (self.reply.is_empty() || self.reply.starts_with(b"$JS.ACK."))
-            && by.endpoint.owner().is_none()
+    /// Who sent it.
+    #[inline]
+    pub fn sender(&self, by: &Publisher<'_>) -> Sender {
+        let scope = &by.scope;
+        if self.is_delivery() || scope.relayed.contains(&ExportId::ANSWER) {
+            Sender::Answer
+        } else if !by.posted {
+            Sender::Connection
+        } else if !scope.relayed.is_empty() {
+            Sender::Import
+        } else if scope.from == Kind::Internal {
+            Sender::Server
+        } else if scope.maps && !self.reply.is_empty() {
+            // Streams and consumers post without mappings.
+            Sender::Service
+        } else {
+            Sender::Answer
+        }
+    }
+
+    /// Whether it has passed no service import, here or on another server. Only such a message can
+    /// be one that servers send to each other.
+    pub fn is_native(&self, by: &Publisher<'_>) -> bool {
+        by.scope.relayed.is_empty() && request_info::described(self.headers).is_none()
+    }
+
+    /// Whether it is the delivery of a consumer.
+    #[inline]
+    fn is_delivery(&self) -> bool {
+        self.reply.starts_with(b"$JS.ACK.")
+            || !std::ptr::eq(self.to, self.subject) && self.to != self.subject
+    }
+}
+
+/// Which of the messages that match its subscriptions a service gets. Each level includes those
+/// before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Hears {
+    /// Only what servers can have sent to each other; see [`Arrival::is_native`].
+    Servers,
+    /// What is published in its account, also through service imports.
+    Account,
+    /// Also messages of imported streams and deliveries of consumers, under their routed subject.
+    Messages,
+    /// Deliveries keep their stored subject.
+    Deliveries,
+}
+
+impl Hears {
+    /// The message as the service gets it, if it does. `imported` tells that it came by a stream
+    /// import.
+    #[inline]
+    pub(super) fn admit<'a>(
+        self,
+        arrival: Arrival<'a>,
+        by: &Publisher<'_>,
+        imported: bool,
+    ) -> Option<Arrival<'a>> {
+        match self {
+            Self::Deliveries => Some(arrival),
+            Self::Messages => Some(Arrival { subject: arrival.to, ..arrival }),
+            _ if imported || arrival.is_delivery() => None,
+            Self::Account => Some(arrival),
+            Self::Servers => arrival.is_native(by).then_some(arrival),
+        }
     }
 }
 
@@ -41,6 +118,11 @@ pub trait Service: Send + Sync + fmt::Debug {
     /// connection's thread and must not block. It publishes by adding to `posts`; calling
     /// [`publish`] here would panic.
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts);
+
+    /// Which messages the service gets.
+    fn hears(&self) -> Hears {
+        Hears::Account
+    }
 
     /// Whether the service reads [`Posts::trace`]. If not, it gets no trace-only messages.
     fn takes_traces(&self) -> bool {

@@ -9,14 +9,13 @@ use super::turns::{Pushed, Turns};
 use crate::base::json;
 use crate::broker;
 use crate::broker::batch::Publisher;
-use crate::broker::endpoint::flag;
-use crate::broker::{Account, Arrival, Endpoint, Posts, Service};
+use crate::broker::links::request_info::{Asker, asker};
+use crate::broker::{Account, Arrival, Posts, Sender, Service};
 use crate::conn::{Client, Context};
 use crate::monitor::documents::Document;
-use crate::wire::headers;
 use serde::{Deserialize, Serialize};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 /// What a request is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,51 +116,62 @@ pub(super) fn subjects(id: &str) -> Vec<String> {
 pub(super) struct Request {
     pub(super) subject: String,
     reply: Vec<u8>,
-    headers: Vec<u8>,
+    encoding: Encoding,
     pub(super) payload: Vec<u8>,
     /// The account in which the request arrived and the response is published.
     pub(super) account: Arc<Account>,
-    from: Weak<Endpoint>,
-    /// Whether the request came through a service import.
-    is_relayed: bool,
+    /// The name of the account that asks; empty if it is not known.
+    pub(super) asker: String,
+    /// The id of the requesting client, if it is known and one of this server.
+    client: Option<u64>,
 }
 
-/// The requester, from the `Nats-Request-Info` header.
+/// The fields used from a requester's description.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Asker {
+struct Described {
     acc: String,
     /// The last account that passed the request on.
     svc: String,
     /// The client's id, if the import shares it.
-    id: u64,
+    id: Option<u64>,
 }
 
 impl Request {
+    /// `None` for what the system service must not act on. Other services get here only through a
+    /// subject that a client chose; the server's own requests are marked as internal.
+    fn new(arrival: &Arrival<'_>, by: &Publisher<'_>) -> Option<Self> {
+        let (account, sender) = (by.scope.account, arrival.sender(by));
+        let subject = String::from_utf8_lossy(arrival.to).into_owned();
+        let is_forged =
+            elsewhere::is_told(&subject) && !(account.is_system && arrival.is_native(by));
+        if matches!(sender, Sender::Answer | Sender::Service) || is_forged {
+            return None;
+        }
+        let connection = by.connection().map(|from| from.id);
+        let (asker, client) = match asker(arrival, by) {
+            Asker::Nobody => (String::new(), None),
+            Asker::Own => (account.name.clone(), connection),
+            Asker::Described(info) => {
+                let Described { acc, svc, id } = json::from_slice(info).unwrap_or_default();
+                // An id means something only to the server that gave it.
+                let client = if sender == Sender::Import { id } else { connection };
+                (if svc.is_empty() { acc } else { svc }, client)
+            }
+        };
+        let (reply, payload) = (arrival.reply.to_vec(), arrival.payload.to_vec());
+        let (account, encoding) = (account.clone(), Encoding::accepted(arrival.headers));
+        Some(Self { subject, reply, encoding, payload, account, asker, client })
+    }
+
     /// A copy without the payload, for responding later.
     pub(super) fn without_payload(&self) -> Self {
         Self { payload: Vec::new(), ..self.clone() }
     }
 
-    fn asker(&self) -> Asker {
-        let info = headers::value(&self.headers, b"Nats-Request-Info").filter(|_| self.is_relayed);
-        info.and_then(|info| json::from_slice(info).ok()).unwrap_or_default()
-    }
-
     /// The requesting client; `None` if it disconnected or its import does not share its id.
     pub(super) fn client(&self, ctx: &Context) -> Option<Arc<Client>> {
-        let id = match self.is_relayed {
-            true => self.asker().id,
-            false => self.from.upgrade()?.id,
-        };
-        ctx.registry.get(id)
-    }
-
-    /// The requester's account.
-    pub(super) fn asking_account(&self, ctx: &Context) -> Arc<Account> {
-        let Asker { acc, svc, .. } = self.asker();
-        let name = if svc.is_empty() { acc } else { svc };
-        ctx.accounts.get(&name).unwrap_or_else(|| self.account.clone())
+        ctx.registry.get(self.client?)
     }
 
     /// The request's route and the account that it concerns; `None` means all accounts.
@@ -219,23 +229,11 @@ const FAILED: u16 = 500;
 
 impl Service for System {
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, _: &mut Posts) {
-        // Ignore other services: they get here only by replying to a client that chose a system
-        // request subject as its reply subject. Their own requests are marked as internal.
-        let is_relayed = by.endpoint.flags() & flag::RELAY != 0;
-        let is_request = is_relayed || by.scope.from == broker::Kind::Internal;
-        if self.has_ended() || by.endpoint.service().is_some() && !is_request {
+        if self.has_ended() {
             return;
         }
         for arrival in arrivals {
-            let request = Request {
-                subject: String::from_utf8_lossy(arrival.subject).into_owned(),
-                reply: arrival.reply.to_vec(),
-                headers: arrival.headers.to_vec(),
-                payload: arrival.payload.to_vec(),
-                account: by.scope.account.clone(),
-                from: Arc::downgrade(by.endpoint),
-                is_relayed,
-            };
+            let Some(request) = Request::new(arrival, by) else { continue };
             let Some(((_, kind, _), _)) = request.route() else { continue };
             // Only the client's own server answers on internal subscriptions, except that a hub
             // also answers monitoring requests from its leaf nodes.
@@ -349,7 +347,7 @@ impl System {
     }
 
     pub(super) fn answer(&self, request: &Request, body: Body) {
-        let encoding = Encoding::accepted(&request.headers);
+        let encoding = request.encoding;
         let (account, subject) = (request.account.clone(), request.reply.clone());
         self.send(Message { account, subject, reply: Vec::new(), encoding, body });
     }

@@ -61,7 +61,7 @@ impl System {
     /// Answers with the count across all servers, in the requester's account. The payload is a
     /// subject and an optional queue group.
     pub(super) fn count_everywhere(self: &Arc<Self>, request: &Request) {
-        let account = request.asking_account(&self.ctx);
+        let Some(account) = self.ctx.accounts.get(&request.asker) else { return };
         let payload = String::from_utf8_lossy(&request.payload);
         let mut words = payload.split_ascii_whitespace();
         let query = Query {

@@ -5,7 +5,7 @@
 //! except [`TRACE_PARENT`]. Each function takes time in proportion to the block. Go:
 //! `server/client.go`, `server/msgtrace.go`.
 
-use memchr::{memchr, memmem};
+use memchr::{memchr, memchr2_iter, memmem};
 
 /// The first line of a header block without status.
 pub const VERSION_LINE: &[u8] = b"NATS/1.0\r\n";
@@ -18,6 +18,7 @@ pub const TRACE_DEST_DISABLED: &[u8] = b"trace disabled";
 /// The W3C trace header. Its key ignores case.
 pub const TRACE_PARENT: &[u8] = b"traceparent";
 
+const VERSION: &[u8] = b"NATS/1.0";
 const CRLF: &[u8] = b"\r\n";
 
 /// The value of the first header `key`, without leading spaces.
@@ -57,6 +58,50 @@ pub fn append(block: &mut Vec<u8>, key: &[u8], value: &[u8]) {
 pub fn replace(block: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     remove(block, key);
     append(block, key, value);
+}
+
+/// A copy of the block in which every parser finds this header, and no other that it could take for
+/// `key`: in any case, amid blanks, or after a bare CR or LF.
+///
+/// `None` if the block is malformed, so that a parser could miss the header: it lacks the version,
+/// or does not end at its first empty line.
+pub fn with_only(block: &[u8], key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
+    let block = if block.is_empty() { EMPTY } else { block };
+    let lines = block.strip_suffix(CRLF).filter(|lines| lines.ends_with(CRLF))?;
+    let [b' ' | b'\t' | b'\r', ..] = lines.strip_prefix(VERSION)? else { return None };
+    let mut copy = Vec::with_capacity(block.len() + key.len() + value.len() + ": \r\n".len());
+    let mut start = 0;
+    for end in memmem::find_iter(lines, CRLF) {
+        let line = &lines[start..end];
+        if let Some(len) = before_look_alike(line, key)?.checked_sub(1) {
+            copy.extend_from_slice(&line[..len]);
+            copy.extend_from_slice(CRLF);
+        }
+        start = end + CRLF.len();
+    }
+    write_line(&mut copy, key, value);
+    copy.extend_from_slice(CRLF);
+    Some(copy)
+}
+
+/// Splits a line at bare CRs and LFs, and counts the bytes of the parts before the first one that
+/// looks like the header `key`, each with one byte for its end. `None` at an empty part.
+fn before_look_alike(line: &[u8], key: &[u8]) -> Option<usize> {
+    let mut start = 0;
+    for end in memchr2_iter(b'\r', b'\n', line).chain([line.len()]) {
+        let part = Some(&line[start..end]).filter(|part| !part.is_empty())?;
+        let name = &part[..memchr(b':', part).unwrap_or(part.len())];
+        if name
+            .iter()
+            .filter(|b| b.is_ascii_graphic())
+            .map(u8::to_ascii_lowercase)
+            .eq(key.iter().map(u8::to_ascii_lowercase))
+        {
+            break;
+        }
+        start = end + 1;
+    }
+    Some(start)
 }
 
 fn write_line(block: &mut Vec<u8>, key: &[u8], value: &[u8]) {
@@ -137,12 +182,11 @@ fn remove_lines(block: &mut Vec<u8>, find: impl Fn(&[u8]) -> Option<usize>) {
 
 /// Removes status and description from the first line. A block without headers then becomes empty.
 pub fn remove_status(block: &mut Vec<u8>) {
-    let version = &VERSION_LINE[..VERSION_LINE.len() - CRLF.len()];
     let Some(end) = memchr(b'\r', block) else { return };
-    if !block.starts_with(version) || end <= version.len() {
+    if !block.starts_with(VERSION) || end <= VERSION.len() {
         return;
     }
-    block.drain(version.len()..end);
+    block.drain(VERSION.len()..end);
     if block.len() == EMPTY.len() {
         block.clear();
     }
@@ -370,6 +414,17 @@ mod tests {
                 None => expected.push((key, "new".to_owned())),
             }
             prop_assert_eq!(listed(&changed), expected);
+        }
+
+        #[test]
+        fn a_header_has_no_look_alike(raw in "NATS/1.0(\r\n|\r|\n|a|A|:|b: | ){0,12}(\r\n\r\n)?") {
+            let Some(block) = with_only(raw.as_bytes(), b"a", b"own") else { return Ok(()) };
+            prop_assert_eq!(value(&block, b"a"), Some(&b"own"[..]));
+            let text = String::from_utf8(block).unwrap().to_lowercase().replace("\r\n", "\n");
+            let lines = text.split(['\r', '\n']);
+            let is_alike = |line: &&str| line.split(':').next().unwrap().trim() == "a";
+            prop_assert!(lines.clone().filter(is_alike).eq(["a: own"]));
+            prop_assert!(lines.take_while(|line| !line.is_empty()).any(|line| line == "a: own"));
         }
 
         #[test]

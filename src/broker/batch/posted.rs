@@ -69,7 +69,7 @@ impl Batch {
                 uncached: hub.no_match_cache.load(Ordering::Relaxed),
                 relayed,
             };
-            let by = Publisher { hub, endpoint: poster, scope, origin: &[], now };
+            let by = Publisher { hub, endpoint: poster, posted: true, scope, origin: &[], now };
             let mut last: &[u8] = &[];
             for item in items {
                 let parts = item.parts(&posts.buffer);

@@ -104,7 +104,7 @@ impl Measured {
         let percent = u64::try_from(latency.sampling).unwrap_or(0);
         let drawn = percent >= 100 || percent > 0 && by.hub.rng().below(100) < percent;
         let headers = if drawn { Headers::new() } else { sampled(block)? };
-        let requester = Arc::downgrade(by.endpoint);
+        let requester = by.connection().map(Arc::downgrade).unwrap_or_default();
         Some(Arc::new(Self {
             latency: latency.clone(),
             requester,

@@ -4,6 +4,7 @@
 //! streams.rs   messages of one account that subscribers of another get
 //! relay.rs     requests to services of other accounts, and their answers
 //! owed.rs      pending responses
+//! request_info.rs   who sent a request
 //! latency.rs   service latency tracking
 //! remote_latency.rs   latency of responders on other servers
 //! ```
@@ -15,7 +16,7 @@ mod latency;
 mod owed;
 mod relay;
 pub mod remote_latency;
-pub(super) mod request_info;
+pub mod request_info;
 mod streams;
 
 pub(super) use streams::{Exporters, Importer};
@@ -50,6 +51,11 @@ pub struct Links {
 /// Identifies an export of the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExportId(u64);
+
+impl ExportId {
+    /// Stands among the exports that a message has passed if it is no request.
+    pub(super) const ANSWER: Self = Self(u64::MAX - 1);
+}
 
 /// The exports of services that a message has passed, in order.
 pub(super) type Passed = smallvec::SmallVec<[ExportId; 2]>;

@@ -9,7 +9,7 @@ use super::super::endpoint::{Endpoint, flag};
 use super::super::hub::Hub;
 use super::super::kind::Kind;
 use super::super::posts::{Post, Posts};
-use super::super::service::{self, Arrival, Service};
+use super::super::service::{self, Arrival, Hears, Sender, Service};
 use super::super::sub::Subscription;
 use super::super::sublist::Collect;
 use super::super::trace::Trace;
@@ -187,24 +187,48 @@ impl Relay {
         self.imports.lock().get(&id(sub)?).cloned()
     }
 
-    /// Prepares requests that matched `sub`; `None` if they are not relayed.
-    fn hop(&self, sub: &Subscription, by: &Publisher<'_>) -> Option<Hop> {
+    /// Prepares messages that matched `sub`; `None` if they are not relayed.
+    fn hop(&self, sub: &Subscription, by: &Publisher<'_>, asks: bool) -> Option<Hop> {
         // The requester's own server has relayed them already.
         if matches!(by.endpoint.kind, Kind::Route | Kind::Gateway) {
             return None;
         }
         let (import, account) = (self.import(sub)?, self.account.upgrade()?);
+        let exporter = import.exporter.upgrade()?;
+        // Clients choose reply subjects, so they could aim a server's reply at an API they may not
+        // call, such as stream deletion. Other servers would take it for a real request.
+        if exporter.is_system && !asks {
+            return None;
+        }
+        let passed = passes(by.scope.relayed, import.terms.export)?;
         Some(Hop {
-            exporter: import.exporter.upgrade()?,
-            passed: passes(by.scope.relayed, import.terms.export)?,
+            exporter,
+            passed: if asks { passed } else { as_answer(passed) },
             // The hub sends a request to each server of a leaf node cluster, so do not route it on.
             from: if by.scope.from == Kind::Hub { Kind::Hub } else { Kind::Client },
-            info: RequestInfo::new(by, &account.name, import.share),
+            info: RequestInfo::new(by, import.share),
             to: Vec::new(),
             has_responder: false,
             import,
             account,
         })
+    }
+
+    /// Forwards messages that matched one import. `asks` tells whether they are requests.
+    fn relay_all(
+        &self,
+        arrivals: &[Arrival<'_>],
+        by: &Publisher<'_>,
+        asks: bool,
+        posts: &mut Posts,
+    ) {
+        let Some(mut hop) = self.hop(arrivals[0].sub, by, asks) else {
+            return arrivals.iter().for_each(|_| posts.reached_nobody());
+        };
+        for arrivals in arrivals.chunk_by(|one, next| one.to == next.to) {
+            hop.aim(arrivals[0].to);
+            self.request_all(arrivals, by, &hop, posts);
+        }
     }
 
     /// Forwards requests to one subject. Usually none needs attention of its own, and all become
@@ -228,10 +252,14 @@ impl Relay {
         let (account, to) = (&hop.exporter, &*hop.to);
         account.relay(&self.hub).owe_all(|pending| {
             for arrival in arrivals {
+                let Some(headers) = hop.info.headers(arrival, by) else {
+                    posts.reached_nobody();
+                    continue;
+                };
+                let headers = &if arrival.headers.is_empty() { headers } else { untraced(headers) };
+                let payload = arrival.payload;
                 let reply = &pending.add(hop.owed(arrival.reply, by.now));
-                let headers = &hop.info.headers(arrival, &hop.account.name, by);
-                let post =
-                    Post { account, to, subject: to, reply, headers, payload: arrival.payload };
+                let post = Post { account, to, subject: to, reply, headers, payload };
                 posts.relay(&post, &hop.passed, hop.from, None);
             }
         });
@@ -245,13 +273,9 @@ impl Relay {
         hop: &Hop,
         posts: &mut Posts,
     ) -> bool {
-        let Hop { import, account, exporter, to, .. } = hop;
+        let Hop { import, exporter, to, .. } = hop;
         let trace = posts.trace();
-        // Clients choose reply subjects, so they could aim a server's reply at an API they may not
-        // call, such as stream deletion. Other servers would take it for a real request.
-        if exporter.is_system && arrival.is_answer(by) {
-            return false;
-        }
+        let Some(headers) = hop.info.headers(arrival, by) else { return false };
         let mut measured = match &import.terms.latency {
             Some(latency) => Measured::new(latency, arrival.headers, by, import.share),
             None => None,
@@ -289,7 +313,7 @@ impl Relay {
                 reply
             }
         };
-        let mut headers = hop.info.headers(arrival, &account.name, by);
+        let mut headers = untraced(headers);
         let allowed = trace.as_ref().filter(|_| import.terms.allow_trace);
         if trace.is_some() {
             let dest = allowed.map(|trace| exporter.relay(&self.hub).owe_trace(trace, by));
@@ -372,7 +396,7 @@ impl Relay {
         let mut pending = self.debts.lock();
         let first = pending.get(arrivals.first()?.to).filter(|_| posts.trace.is_none())?;
         let export = first.terms.export;
-        let passed = passes(by.scope.relayed, export)?;
+        let passed = as_answer(passes(by.scope.relayed, export)?);
         account = first.requester.upgrade()?;
         let forwarded = arrivals.iter().take_while(|arrival| {
             let Arrival { to, subject, reply, headers, payload, .. } = **arrival;
@@ -383,6 +407,7 @@ impl Relay {
                         owed.is_plain() && owed.is_to(&account) && owed.terms.export == export;
                     if goes {
                         let (account, to) = (&account, &*owed.reply);
+                        let headers = &untraced(headers.into());
                         let post = Post { account, to, subject: to, reply, headers, payload };
                         posts.relay(&post, &passed, Kind::Client, None);
                     }
@@ -411,12 +436,12 @@ impl Relay {
                 return true;
             }
         }
-        let passed = passes(by.scope.relayed, owed.terms.export);
+        let passed = passes(by.scope.relayed, owed.terms.export).map(as_answer);
         let reached = passed.as_ref().is_some_and(|p| reaches(&requester, &owed.reply, p));
         let is_end = arrival.headers.is_empty() && arrival.payload.is_empty();
         if let Some(measured) = self.debts.answered(arrival.to, !reached || is_end, by.now) {
             let outcome = if reached { Outcome::Answered } else { Outcome::Unavailable };
-            let report = measured.report(&self.hub, outcome, Some(by.endpoint));
+            let report = measured.report(&self.hub, outcome, by.connection());
             match by.endpoint.kind.is_server() && reached {
                 true => self.report_with_remote(account.clone(), measured, report),
                 false => post_metric(posts, &account, &measured, &report),
@@ -440,7 +465,7 @@ impl Relay {
         };
         // Messages of a consumer keep their subject.
         let subject = if arrival.to == arrival.subject { &owed.reply } else { arrival.subject };
-        let mut headers = Cow::Borrowed(arrival.headers);
+        let mut headers = untraced(arrival.headers.into());
         if trace.is_some() {
             headers::replace(headers.to_mut(), headers::TRACE_DEST, headers::TRACE_DEST_DISABLED);
         }
@@ -528,15 +553,23 @@ impl Service for Relay {
                 self.answer_all(arrivals, by, posts);
                 continue;
             }
-            let Some(mut hop) = self.hop(arrivals[0].sub, by) else {
-                arrivals.iter().for_each(|_| posts.reached_nobody());
-                continue;
-            };
-            for arrivals in arrivals.chunk_by(|one, next| one.to == next.to) {
-                hop.aim(arrivals[0].to);
-                self.request_all(arrivals, by, &hop, posts);
+            match self.account.upgrade().filter(|own| own.id != by.scope.account.id) {
+                // The exporter of a stream cannot ask in the name of its importer.
+                Some(own) => {
+                    self.relay_all(&own.as_imported(arrivals, by.scope.account), by, false, posts);
+                }
+                None => {
+                    let asks = |arrival: &Arrival<'_>| arrival.sender(by) != Sender::Answer;
+                    for arrivals in arrivals.chunk_by(|one, next| asks(one) == asks(next)) {
+                        self.relay_all(arrivals, by, asks(&arrivals[0]), posts);
+                    }
+                }
             }
         }
+    }
+
+    fn hears(&self) -> Hears {
+        Hears::Deliveries
     }
 
     fn takes_traces(&self) -> bool {
@@ -566,6 +599,24 @@ fn post_metric(posts: &mut Posts, account: &Arc<Account>, measured: &Measured, r
 fn passes(passed: &[ExportId], export: ExportId) -> Option<Passed> {
     let fresh = !passed.contains(&export) && passed.len() < RELAYED_MAX;
     fresh.then(|| passed.iter().copied().chain([export]).collect())
+}
+
+/// Marks a message as one that no service may take for a request.
+fn as_answer(mut passed: Passed) -> Passed {
+    if !passed.contains(&ExportId::ANSWER) {
+        passed.push(ExportId::ANSWER);
+    }
+    passed
+}
+
+/// The headers without a trace destination, which the next server would take for a subject of the
+/// other account.
+#[inline]
+fn untraced(mut block: Cow<'_, [u8]>) -> Cow<'_, [u8]> {
+    if headers::may_ask_for_trace(&block) && headers::value(&block, headers::TRACE_DEST).is_some() {
+        headers::replace(block.to_mut(), headers::TRACE_DEST, headers::TRACE_DEST_DISABLED);
+    }
+    block
 }
 
 impl Account {

@@ -150,7 +150,8 @@ pub(in super::super) fn time_request(by: &Publisher<'_>, subject: &[u8], reply: 
 /// the answer on reports nothing.
 #[cold]
 pub(in super::super) fn time_answer(by: &Publisher<'_>, reply: &[u8]) {
-    let responder = by.endpoint.client_info(true).filter(|_| by.endpoint.kind.is_here());
+    let responder = by.connection().filter(|from| from.kind.is_here());
+    let responder = responder.and_then(|from| from.client_info(true));
     by.scope.account.links.remote.answers.send(reply, (by.now, responder));
 }
 

@@ -1,17 +1,56 @@
 //! The header `Nats-Request-Info`, which tells a service in another account who sent a request.
+//!
+//! [`RequestInfo::headers`] writes it into all that a service import relays, or refuses the message.
+//! So a message without it comes from its own account, on whichever server it arrives. [`asker`]
+//! decides whether to believe it.
 
 use super::super::batch::Publisher;
+use super::super::endpoint::flag;
 use super::super::hub::Hub;
-use super::super::service::Arrival;
+use super::super::service::{Arrival, Sender};
 use crate::base::json;
 use crate::model::ClientInfo;
 use crate::wire::headers;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
 
 /// Suffix of the reply subjects of fast batches, which hold a message's position in its batch.
 const FAST_BATCH: &[u8] = b".$FI";
+
+/// For whom a service acts on a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Asker<'a> {
+    /// The message is no request, or it is not known whose.
+    Nobody,
+    /// The account that the message was published in.
+    Own,
+    /// The client that this JSON describes.
+    Described(&'a [u8]),
+}
+
+/// Who asks with this message. The header counts if an import of this server wrote it, and in the
+/// system account, where it comes from the imports of other servers.
+pub fn asker<'a>(arrival: &Arrival<'a>, by: &Publisher<'_>) -> Asker<'a> {
+    let described = || described(arrival.headers).map(Asker::Described);
+    // Such a link drops the header on the way.
+    let is_blind = || by.endpoint.kind.is_server() && by.endpoint.flags() & flag::HEADERS == 0;
+    match arrival.sender(by) {
+        Sender::Answer => Asker::Nobody,
+        Sender::Import => described().unwrap_or(Asker::Nobody),
+        Sender::Connection if by.scope.account.is_system => match is_blind() {
+            true => Asker::Nobody,
+            false => described().unwrap_or(Asker::Own),
+        },
+        Sender::Connection | Sender::Server | Sender::Service => Asker::Own,
+    }
+}
+
+/// The header's value, whoever wrote it.
+pub(in crate::broker) fn described(block: &[u8]) -> Option<&[u8]> {
+    if block.is_empty() { None } else { headers::value(block, REQUEST_INFO) }
+}
 
 /// Describes one publisher to one service.
 pub(super) struct RequestInfo {
@@ -23,39 +62,36 @@ pub(super) struct RequestInfo {
 impl RequestInfo {
     /// With `share`, the service learns details. JetStream places streams in the requester's
     /// cluster, so the server's own requests name it, too.
-    pub(super) fn new(by: &Publisher<'_>, account: &str, share: bool) -> Self {
-        let info = by.endpoint.client_info(share).unwrap_or_else(|| {
-            let info = ClientInfo { account: account.to_owned(), ..ClientInfo::default() };
-            if share { by.hub.locate(info) } else { info }
+    pub(super) fn new(by: &Publisher<'_>, share: bool) -> Self {
+        let info = by.connection().and_then(|from| from.client_info(share)).unwrap_or_else(|| {
+            if share { by.hub.locate(ClientInfo::default()) } else { ClientInfo::default() }
         });
-        let json = json::compact(&info);
+        let json = json::compact(&ClientInfo { account: by.scope.account.name.clone(), ..info });
         let mut alone = Vec::with_capacity(json.len() + 2 * REQUEST_INFO.len());
         headers::append(&mut alone, REQUEST_INFO, &json);
         Self { json, alone }
     }
 
-    /// The headers of a request from `account`, with this one among them.
+    /// The headers of a request, with this one among them. `None` if they are malformed.
+    #[inline]
     pub(super) fn headers(
         &self,
         arrival: &Arrival<'_>,
-        account: &str,
         by: &Publisher<'_>,
-    ) -> std::borrow::Cow<'_, [u8]> {
+    ) -> Option<Cow<'_, [u8]>> {
         let is_batch = arrival.reply.ends_with(FAST_BATCH);
         if arrival.headers.is_empty() && !is_batch {
-            return self.alone.as_slice().into();
+            return Some(self.alone.as_slice().into());
         }
-        // Trust the header only if another import wrote it.
-        let known =
-            headers::value(arrival.headers, REQUEST_INFO).filter(|_| !by.scope.relayed.is_empty());
-        let known = known.and_then(|info| with_field(info, "svc", account.as_bytes()));
+        // A request that has passed another import keeps its first requester.
+        let known = (arrival.sender(by) == Sender::Import).then(|| described(arrival.headers));
+        let account = by.scope.account.name.as_bytes();
+        let known = known.flatten().and_then(|info| with_field(info, "svc", account));
         let info = known.as_deref().unwrap_or(&self.json);
         // A stream needs the original reply subject of a fast batch.
-        let batch = is_batch.then(|| with_field(info, "reply", arrival.reply));
-        let mut block = Vec::with_capacity(arrival.headers.len() + self.alone.len());
-        block.extend_from_slice(arrival.headers);
-        headers::replace(&mut block, REQUEST_INFO, batch.flatten().as_deref().unwrap_or(info));
-        block.into()
+        let batch = is_batch.then(|| with_field(info, "reply", arrival.reply)).flatten();
+        let info = batch.as_deref().unwrap_or(info);
+        headers::with_only(arrival.headers, REQUEST_INFO, info).map(Cow::Owned)
     }
 }
 
@@ -77,12 +113,10 @@ impl Hub {
 /// account. JetStream and the system account's services there look the account up by that name.
 pub(in crate::broker) fn renamed(hub: &Hub, block: &[u8]) -> Option<Vec<u8>> {
     let names = Some(hub.names_at_hubs.load()).filter(|names| !names.is_empty())?;
-    let info = headers::value(block, REQUEST_INFO)?;
+    let info = described(block)?;
     let fields: serde_json::Value = json::from_slice(info).ok()?;
     let info = with_field(info, "acc", names.get(fields.get("acc")?.as_str()?)?.as_bytes())?;
-    let mut block = block.to_vec();
-    headers::replace(&mut block, REQUEST_INFO, &info);
-    Some(block)
+    headers::with_only(block, REQUEST_INFO, &info)
 }
 
 /// Sets a string field in a JSON object.

@@ -8,10 +8,11 @@
 use super::super::account::Account;
 use super::super::interest::{Interest, Key, weight};
 use super::super::kind::Kind;
+use super::super::service::Arrival;
 use super::super::sub::Subscription;
 use super::super::sublist::Sublist;
 use super::relay::Relay;
-use crate::config::accounts::ImportedSubjects;
+use crate::config::accounts::{ImportKind, ImportedSubjects};
 use crate::wire::subject;
 use std::sync::{Arc, Weak};
 
@@ -96,6 +97,25 @@ impl Account {
         let Some(importers) = self.links.importers() else { return Vec::new() };
         let of = |one: &Importer| Some((one.account.upgrade()?, one.subjects.seen(subject)?));
         importers.iter().filter_map(of).collect()
+    }
+
+    /// Messages that came by a stream import, for a service that answers them. The answers would
+    /// appear in this account, where the publisher has no rights, so only reply subjects that the
+    /// account `from` imports back remain.
+    pub fn as_imported<'a>(&self, arrivals: &[Arrival<'a>], from: &Account) -> Vec<Arrival<'a>> {
+        let imports = from.imports();
+        let mut arrivals = arrivals.to_vec();
+        for arrival in arrivals.iter_mut().filter(|arrival| !arrival.reply.is_empty()) {
+            let returns = imports.iter().any(|import| {
+                matches!(import.kind, ImportKind::Stream { .. })
+                    && import.account == self.name
+                    && subject::matches(arrival.reply, import.subject.as_bytes())
+            });
+            if !returns {
+                arrival.reply = b"";
+            }
+        }
+        arrivals
     }
 
     /// Adds the existing subscriptions of importing accounts to `interest`. Later ones are counted

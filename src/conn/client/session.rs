@@ -57,6 +57,7 @@ impl Caller {
         Publisher {
             hub: &self.hub,
             endpoint: &self.endpoint,
+            posted: false,
             scope: Scope {
                 seed: self.hub.seed,
                 account: &self.account,

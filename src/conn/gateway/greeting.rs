@@ -120,6 +120,7 @@ impl Gateway {
         if self.has_duplicate_name(&info) {
             return;
         }
+        self.endpoint.set_flag(flag::HEADERS, info.headers && gateways.info().headers);
         let info = Arc::new(info);
         self.ctl().info = Some(info.clone());
         gateways.add(self);

@@ -10,7 +10,9 @@ use super::session::{Route, Session, State, Way};
 use crate::base::net::Stream;
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
-use crate::broker::{Arrival, CloseReason, Endpoint, Hub, Post, Posts, Service, Subscription};
+use crate::broker::{
+    Arrival, CloseReason, Endpoint, Hears, Hub, Post, Posts, Service, Subscription,
+};
 use crate::wire::mqtt::sparkplug::{self, Event};
 use crate::wire::mqtt::{Publish, Qos, answer, kind, topic};
 use std::borrow::Cow;
@@ -115,6 +117,10 @@ impl Receiver {
 }
 
 impl Service for Receiver {
+    fn hears(&self) -> Hears {
+        Hears::Deliveries
+    }
+
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
         let Some(session) = self.session.get() else { return };
         let mut delivery = Delivery {

@@ -10,7 +10,9 @@ use crate::auth::authenticator::Authenticator;
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
-use crate::broker::{Account, Arrival, CloseReason, Keeper, Posts, Service, Subscription, service};
+use crate::broker::{
+    Account, Arrival, CloseReason, Hears, Keeper, Posts, Service, Subscription, service,
+};
 use crate::conn::context::Context;
 use crate::model::short_hash;
 use crate::wire::json::Decoder;
@@ -292,6 +294,10 @@ impl Sessions {
 }
 
 impl Service for Sessions {
+    fn hears(&self) -> Hears {
+        Hears::Deliveries
+    }
+
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, posts: &mut Posts) {
         for arrivals in arrivals.chunk_by(|one, next| Arc::ptr_eq(one.sub, next.sub)) {
             match arrivals[0].sub.sid() {

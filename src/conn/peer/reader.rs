@@ -173,7 +173,14 @@ impl Source {
             uncached: hub.no_match_cache.load(Ordering::Relaxed),
             relayed: &[],
         };
-        Publisher { hub, endpoint: &connection.endpoint, scope, origin: &self.origin, now }
+        Publisher {
+            hub,
+            endpoint: &connection.endpoint,
+            posted: false,
+            scope,
+            origin: &self.origin,
+            now,
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 
 use super::{PREFIX, envelope, not_enabled};
 use crate::broker::batch::Publisher;
+use crate::broker::links::request_info::{Asker, asker};
 use crate::broker::{Account, Arrival, Endpoint, Post, Posts, Service, Subscription, service};
 use crate::jetstream::consumer;
 use crate::jetstream::errors;
@@ -38,8 +39,9 @@ impl Other {
     }
 
     /// The answer to a request, if it gets one.
-    fn answer(&self, subject: &[u8]) -> Option<Vec<u8>> {
-        match subject.strip_prefix(b"ACCOUNT.PURGE.").filter(|_| self.account.is_system) {
+    fn answer(&self, subject: &[u8], asker: Asker<'_>) -> Option<Vec<u8>> {
+        let is_system = self.account.is_system && asker == Asker::Own;
+        match subject.strip_prefix(b"ACCOUNT.PURGE.").filter(|_| is_system) {
             Some(name) => Some(self.purge(&String::from_utf8_lossy(name))),
             None => not_enabled(&self.account, subject),
         }
@@ -63,16 +65,17 @@ impl Other {
 }
 
 impl Service for Other {
-    fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, posts: &mut Posts) {
-        for Arrival { subject, reply, .. } in arrivals {
+    fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
+        for arrival in arrivals {
+            let (Arrival { subject, reply, .. }, asker) = (arrival, asker(arrival, by));
             let Some(request) = subject.strip_prefix(PREFIX) else { continue };
-            if reply.is_empty() || reply.starts_with(PREFIX) {
+            if asker == Asker::Nobody || reply.is_empty() || reply.starts_with(PREFIX) {
                 continue;
             }
             let direct = [&b"DIRECT.GET."[..], b"CONSUMER.MSG.NEXT."];
             if !self.account.is_system && direct.iter().any(|begin| request.starts_with(begin)) {
                 consumer::no_responders(&self.account, subject, reply, posts);
-            } else if let Some(payload) = self.answer(request) {
+            } else if let Some(payload) = self.answer(request, asker) {
                 posts.post(&Post {
                     account: &self.account,
                     to: reply,

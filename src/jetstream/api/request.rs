@@ -2,7 +2,7 @@
 
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
-use crate::broker::{Arrival, Endpoint};
+use crate::broker::{Arrival, Endpoint, Sender};
 use crate::jetstream::cluster::assignment::Requester;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,8 +37,8 @@ impl Request {
             reply: arrival.reply.to_vec(),
             headers: arrival.headers.to_vec(),
             payload: arrival.payload.to_vec(),
-            from: Arc::downgrade(by.endpoint),
-            is_answer: arrival.is_answer(by),
+            from: by.connection().map(Arc::downgrade).unwrap_or_default(),
+            is_answer: arrival.sender(by) == Sender::Answer,
             relayed: None,
             tries: 0,
         }

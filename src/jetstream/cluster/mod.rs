@@ -370,6 +370,8 @@ impl Service for Cluster {
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
         for arrival in arrivals {
             match arrival.sub.sid() {
+                API => self.take_request(arrival, by, posts),
+                _ if !arrival.is_native(by) => {}
                 STATSZ => {
                     let domain = &self.ctx.options.load().domain;
                     let has_old = || !self.peers.needing_system_traffic().is_empty();
@@ -387,7 +389,6 @@ impl Service for Cluster {
                     }
                 }
                 SHUTDOWN | LAME_DUCK => self.peers.left(arrival.payload),
-                API => self.take_request(arrival, by, posts),
                 USAGE => self.take_usage(arrival),
                 STREAM_RESULT | CONSUMER_RESULT => self.take_result(arrival),
                 STREAM_RECONCILE | CONSUMER_RECONCILE if self.is_leader() => {

@@ -3,7 +3,7 @@
 use super::{Group, State, reads};
 use crate::base::{Mono, Rng};
 use crate::broker::batch::Publisher;
-use crate::broker::{Arrival, Post, Posts, Service, Subscription};
+use crate::broker::{Arrival, Hears, Post, Posts, Service, Subscription};
 use crate::raft::core::{Inbox, Source};
 use crate::raft::wire::{AppendEntry, AppendEntryResponse, PeerId, VoteRequest, VoteResponse};
 use bytes::Bytes;
@@ -67,6 +67,10 @@ impl Subjects {
 }
 
 impl Service for Group {
+    fn hears(&self) -> Hears {
+        Hears::Servers
+    }
+
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, posts: &mut Posts) {
         // All messages of one read are handled before anything is written or answered.
         self.drive(posts, |state, now| {

@@ -137,6 +137,7 @@ impl World {
         let by = Publisher {
             hub: &self.hub,
             endpoint: &self.endpoint,
+            posted: false,
             scope,
             origin: &[],
             now: Mono::default(),

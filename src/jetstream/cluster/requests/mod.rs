@@ -36,11 +36,11 @@ use super::Cluster;
 use super::assignment::{RaftGroup, Requester};
 use super::table::Table;
 use crate::broker::batch::Publisher;
+use crate::broker::links::request_info::{Asker, asker};
 use crate::broker::{Arrival, Posts, service};
 use crate::jetstream::api::{self, Call, Handler, Outcome, Request};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::group::Group;
-use crate::wire::headers;
 use control::Control;
 use std::sync::Arc;
 
@@ -60,9 +60,6 @@ pub enum Place {
     Consumer(usize),
 }
 
-/// The header that describes a request's original client.
-const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
-
 /// Requests that go straight to the server that can answer them.
 const DIRECT: [&[u8]; 2] = [b"CONSUMER.MSG.NEXT.", b"DIRECT.GET."];
 
@@ -78,8 +75,12 @@ impl Cluster {
         if DIRECT.iter().any(|begin| subject.starts_with(begin)) {
             return;
         }
-        let relayed = headers::value(arrival.headers, REQUEST_INFO).map(Requester::read);
-        let system = self.ctx.system.as_ref().map_or("", |system| &system.name);
+        let relayed = match asker(arrival, by) {
+            Asker::Nobody => return,
+            Asker::Own => None,
+            Asker::Described(info) => Some(Requester::read(info)),
+        };
+        let system = by.scope.account.name.as_str();
         let name = relayed.as_ref().map_or(system, Requester::account).to_owned();
         let request = Request { relayed, ..Request::new(arrival, by) };
         if let Some(control) =

@@ -23,7 +23,7 @@ use super::{Consumer, keep};
 use crate::base::json;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
-use crate::broker::{Arrival, Endpoint, Posts, Service, Subscription, service};
+use crate::broker::{Arrival, Endpoint, Hears, Posts, Service, Subscription, service};
 use crate::jetstream::account::JsAccount;
 use crate::jetstream::api;
 use crate::jetstream::cluster::assignment::ConsumerAssignment;
@@ -390,6 +390,10 @@ impl Replica {
 }
 
 impl Service for Replica {
+    fn hears(&self) -> Hears {
+        Hears::Servers
+    }
+
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, _: &mut Posts) {
         let Some(consumer) = self.consumer.upgrade() else { return };
         for arrival in arrivals {

@@ -54,14 +54,12 @@ use super::removals::Removals;
 use super::{State, Store, Stream};
 use crate::base::Rng;
 use crate::broker::batch::Publisher;
-use crate::broker::{Account, Arrival, Post, Posts, Service, service};
-use crate::config::accounts::ImportKind;
+use crate::broker::{Arrival, Hears, Post, Posts, Service, service};
 use crate::jetstream::account::JsAccount;
 use crate::jetstream::context::Context;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::StreamConfig;
 use crate::store::stream::{Effects, StoreError, StoredMessage, StreamStore};
-use crate::wire::subject;
 use answers::More;
 use asks::Asks;
 use check::{Checked, Origin, Refusal};
@@ -149,9 +147,13 @@ struct Turn<'a> {
 }
 
 impl Service for Stream {
+    fn hears(&self) -> Hears {
+        Hears::Messages
+    }
+
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
         let own = self.account.upgrade().filter(|own| own.account.id != by.scope.account.id);
-        let imported = own.map(|own| as_imported(arrivals, by.scope.account, &own.account));
+        let imported = own.map(|own| own.account.as_imported(arrivals, by.scope.account));
         let arrivals = imported.as_deref().unwrap_or(arrivals);
         match posts.trace() {
             None => self.receive(arrivals, posts),
@@ -166,24 +168,6 @@ impl Service for Stream {
     fn acknowledges(&self) -> bool {
         !self.config().no_ack
     }
-}
-
-/// Messages that came by a stream import. Their acks would appear in the stream's own account, where
-/// the publisher has no rights, so only reply subjects that its account imports back remain.
-fn as_imported<'a>(arrivals: &[Arrival<'a>], from: &Account, own: &Account) -> Vec<Arrival<'a>> {
-    let imports = from.imports();
-    let mut arrivals = arrivals.to_vec();
-    for arrival in arrivals.iter_mut().filter(|arrival| !arrival.reply.is_empty()) {
-        let returns = imports.iter().any(|import| {
-            matches!(import.kind, ImportKind::Stream { .. })
-                && import.account == own.name
-                && subject::matches(arrival.reply, import.subject.as_bytes())
-        });
-        if !returns {
-            arrival.reply = b"";
-        }
-    }
-    arrivals
 }
 
 impl Stream {

@@ -3,7 +3,7 @@
 use super::Replica;
 use crate::base::json;
 use crate::broker::batch::Publisher;
-use crate::broker::{Arrival, Posts, Service, Subscription};
+use crate::broker::{Arrival, Hears, Posts, Service, Subscription};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,6 +55,10 @@ impl Replica {
 }
 
 impl Service for Replica {
+    fn hears(&self) -> Hears {
+        Hears::Servers
+    }
+
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, _: &mut Posts) {
         let Some(stream) = self.stream.upgrade() else { return };
         for arrival in arrivals {

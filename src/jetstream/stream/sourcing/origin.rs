@@ -7,7 +7,9 @@ use super::request::{Asker, SILENCE, Start, Terms, reach, reply_tokens};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Mono, Rng, json};
 use crate::broker::batch::Publisher;
-use crate::broker::{Account, Arrival, Endpoint, Post, Posts, Service, Subscription, service};
+use crate::broker::{
+    Account, Arrival, Endpoint, Hears, Post, Posts, Service, Subscription, service,
+};
 use crate::jetstream::context::Context;
 use crate::jetstream::deadlines::Timed;
 use crate::jetstream::errors::{self, ApiError};
@@ -603,6 +605,10 @@ impl Origin {
 }
 
 impl Service for Origin {
+    fn hears(&self) -> Hears {
+        Hears::Deliveries
+    }
+
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, posts: &mut Posts) {
         let now = self.ctx.hub.env.clock().now();
         let mut state = self.state.lock();
