@@ -174,3 +174,32 @@ fn an_mqtt_subscriber_does_not_lend_its_name_to_what_a_stream_publishes() {
     client.request("s", "", "");
     assert!(exists(&mut client, "T"));
 }
+
+#[test]
+fn the_origin_of_a_mirror_cannot_choose_subjects_of_its_account() {
+    let server = Server::start(&format!(
+        r#"{JETSTREAM} accounts {{
+            A {{
+                jetstream: on, users: [{{user: a, password: a}}]
+                imports: [{{stream: {{account: X, subject: "d.>"}}}}, {{service: {{account: X, subject: "api.>"}}}}]
+            }}
+            X {{ users: [{{user: x, password: x}}], exports: [{{stream: "d.>"}}, {{service: "api.>"}}] }}
+        }}"#
+    ));
+    let (mut owner, mut origin) = (server.client("a"), server.client("x"));
+    let (asked, secret) = (origin.subscribe("api.>"), owner.subscribe("secret"));
+    let resumed = owner.subscribe("$JS.FC.>");
+    origin.flush();
+    let mirror = json!({"name": "S", "external": {"api": "api", "deliver": "d"}});
+    owner.api_ok("STREAM.CREATE.M", &json!({"name": "M", "mirror": mirror}));
+    let request = origin.next(asked);
+    let config = &request.json()["config"];
+    let created = json!({"stream_name": "S", "name": "c", "config": config});
+    origin.publish(&request.reply, "", "", created.to_string());
+    for reply in ["secret", "$JS.FC.S.c.1"] {
+        let to = config["deliver_subject"].as_str().unwrap();
+        origin.publish(to, reply, "NATS/1.0 100 FlowControl Request\r\n\r\n", "");
+    }
+    owner.next(resumed);
+    assert!(owner.drain(secret).is_empty());
+}

@@ -466,6 +466,14 @@ impl Origin {
         ));
     }
 
+    /// Answers a flow control request. It may come from another account, which must not choose other
+    /// subjects of this one.
+    fn resume(&self, posts: &mut Posts, to: &[u8], headers: &[u8]) {
+        if to.starts_with(b"$JS.FC.") || to.starts_with(b"_R_.") {
+            self.post(posts, to, "", headers, b"");
+        }
+    }
+
     /// Handles a heartbeat or a flow control request.
     fn control(
         self: &Arc<Self>,
@@ -479,7 +487,7 @@ impl Origin {
             let headers = format!(
                 "NATS/1.0\r\nNats-Last-Consumer: {consumer_seq}\r\nNats-Last-Stream: {stream_seq}\r\n\r\n"
             );
-            return self.post(posts, arrival.reply, "", headers.as_bytes(), b"");
+            return self.resume(posts, arrival.reply, headers.as_bytes());
         }
         let last = headers::value(arrival.headers, b"Nats-Last-Consumer");
         let last = last.and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
@@ -490,7 +498,7 @@ impl Origin {
             (state.stalls, state.error) = (0, None);
             return;
         };
-        self.post(posts, to, "", b"", b"");
+        self.resume(posts, to, b"");
         state.stalls = state.stalls.saturating_add(1);
         if state.stalls == STALLED_AFTER {
             state.error = Some(errors::SOURCE_CONSUMER_FLOW_CONTROL_STALLED);
