@@ -43,6 +43,14 @@ pub const GREETING_MAX: usize = 1024 * 1024;
 /// Largest route pool size that a peer may request.
 pub const ROUTE_POOL_MAX: usize = 1000;
 
+/// Memory for the requests from other accounts that one account's services have yet to answer, bytes.
+/// Beyond it, the oldest requests of the accounts that have the most are forgotten.
+pub const PENDING_RESPONSES_BYTES: usize = 64 * 1024 * 1024;
+/// Most pending requests that one `UNSUB` cancels. Others end at their export's threshold.
+pub const CANCELLED_PER_UNSUB: usize = 4096;
+/// Most requests from other servers whose latency one account measures at a time.
+pub const MEASURED_REQUESTS: usize = 10_000;
+
 /// Size of each worker thread's input buffer, bytes.
 pub const READ_SCRATCH: usize = 256 * 1024;
 /// Messages whose line and payload have at least this many bytes on average count as large.

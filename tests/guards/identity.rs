@@ -203,3 +203,31 @@ fn the_origin_of_a_mirror_cannot_choose_subjects_of_its_account() {
     owner.next(resumed);
     assert!(owner.drain(secret).is_empty());
 }
+
+#[test]
+fn a_reply_subject_does_not_choose_a_subject_of_the_system_account() {
+    let servers = cluster(
+        2,
+        r#"accounts {
+            A { users: [{user: a, password: a}], imports: [{service: {account: X, subject: help}}] }
+            X { users: [{user: x, password: x}], exports: [{service: help, latency: measured}] }
+            SYS { users: [{user: sys, password: sys}] }
+        }
+        system_account: SYS"#,
+    );
+    let (mut service, mut system) = (servers[1].client("x"), servers[1].client("sys"));
+    let (asked, parts) = (service.subscribe("help"), system.subscribe("$SYS.LATENCY.>"));
+    system.flush();
+    let mut requesters = [(servers[0].client("x"), "a.abcdefgh.T"), (servers[0].client("a"), "r")];
+    for (requester, reply) in &mut requesters {
+        let answers = requester.subscribe(reply);
+        eventually("the request is answered", || {
+            requester.publish("help", reply, "", "");
+            for request in service.drain(asked) {
+                service.publish(&request.reply, "", "", "done");
+            }
+            requester.drain(answers).into_iter().find(|answer| answer.body == b"done")
+        });
+    }
+    assert_ne!(system.next(parts).subject, "$SYS.LATENCY.M2.abcdefgh");
+}

@@ -8,6 +8,7 @@ use super::super::account::Account;
 use super::super::batch::Publisher;
 use super::super::hub::Hub;
 use crate::base::duration::GoDuration;
+use crate::base::limits::MEASURED_REQUESTS;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Mono, json};
 use crate::model::{ClientInfo, Time, short_hash};
@@ -121,15 +122,27 @@ pub(in super::super) fn is_measured(reply: &[u8]) -> bool {
     reply.ends_with(MEASURED.as_bytes())
 }
 
+/// The hash of the requester's server, if a relay can have made this reply subject. Clients cannot
+/// use such subjects.
+fn requester_server(reply: &[u8]) -> Option<&str> {
+    let rest = without_path(reply).strip_prefix(b"_R_.")?.strip_suffix(MEASURED.as_bytes())?;
+    let ([.., b'.'], hash) = rest.split_last_chunk::<8>()? else { return None };
+    std::str::from_utf8(hash).ok().filter(|_| hash.iter().all(u8::is_ascii_alphanumeric))
+}
+
 /// Starts to time a measured request that came from another server.
 #[cold]
 pub(in super::super) fn time_request(by: &Publisher<'_>, subject: &[u8], reply: &[u8]) {
     let (account, hub) = (by.scope.account, by.hub.clone());
     let Some(system) = hub.system.get().cloned() else { return };
-    let Some(terms) = account.links.terms(account.id, &String::from_utf8_lossy(subject)) else {
+    let Some(server) = requester_server(reply) else { return };
+    let terms = account.links.terms(account.id, &String::from_utf8_lossy(subject));
+    let Some(terms) = terms.filter(|terms| terms.latency.is_some()) else { return };
+    let answers = &account.links.remote.answers;
+    if answers.0.lock().len() >= MEASURED_REQUESTS {
         return;
-    };
-    let answer = account.links.remote.answers.add(reply);
+    }
+    let (answer, to) = (answers.add(reply), format!("{LATENCY_SUBJECT}.{server}"));
     let (account, req_id) = (account.name.clone(), String::from_utf8_lossy(reply).into_owned());
     let (asked, start) = (by.now, Time::from_unix_ns(hub.env.clock().wall_ns()));
     by.hub.tasks.spawn_abortable(async move {
@@ -139,7 +152,6 @@ pub(in super::super) fn time_request(by: &Publisher<'_>, subject: &[u8], reply: 
         let service = GoDuration((total.0 - responder.rtt.0).max(0));
         let responder = serde_json::to_value(responder).ok();
         let m2 = ResponderPart { status: 200, responder, start, service, total };
-        let to = format!("{LATENCY_SUBJECT}.{}", req_id.rsplit('.').nth(1).unwrap_or_default());
         if let Some(system) = system.upgrade() {
             system.publish_plain(&to, json::compact(&RemoteLatency { account, req_id, m2 }));
         }
