@@ -30,6 +30,8 @@ pub(super) struct Measured {
     asked: Mono,
     /// The headers that asked for the measurement.
     headers: Headers,
+    /// About the memory that the measurement takes.
+    pub bytes: usize,
     /// Appended to the reply subject, so that the responder's server also measures.
     pub suffix: String,
     /// Receives the measurement of the responder's server.
@@ -105,7 +107,12 @@ impl Measured {
         let drawn = percent >= 100 || percent > 0 && by.hub.rng().below(100) < percent;
         let headers = if drawn { Headers::new() } else { sampled(block)? };
         let requester = by.connection().map(Arc::downgrade).unwrap_or_default();
+        // A node of the map, and the lists and texts of one header.
+        const PER_HEADER: usize = 256;
+        let lines = headers.iter().flat_map(|(key, values)| values.iter().map(move |v| (key, v)));
+        let kept: usize = lines.map(|(key, value)| PER_HEADER + key.len() + value.len()).sum();
         Some(Arc::new(Self {
+            bytes: 2 * size_of::<Self>() + kept,
             latency: latency.clone(),
             requester,
             share,

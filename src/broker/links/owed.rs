@@ -6,12 +6,14 @@
 use super::super::account::Account;
 use super::Terms;
 use super::latency::Measured;
+use crate::base::limits::{CANCELLED_PER_UNSUB, PENDING_RESPONSES_BYTES};
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::{Mono, Rng};
 use crate::config::accounts::ServiceResponse;
 use crate::wire::subject;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -51,6 +53,12 @@ impl Owed {
         self.since.after(self.terms.threshold)
     }
 
+    /// About the memory that it takes.
+    #[inline]
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.reply.len() + self.measured.as_ref().map_or(0, |one| one.bytes)
+    }
+
     /// Whether it expects a single response and measures no latency.
     pub(super) fn is_plain(&self) -> bool {
         self.terms.response == ServiceResponse::Singleton && self.measured.is_none()
@@ -71,6 +79,8 @@ pub(super) struct Debts {
 #[derive(Debug)]
 struct State {
     owed: HashMap<Token, Owed>,
+    /// The sum of [`Owed::bytes`].
+    bytes: usize,
     /// Index by the requester's reply subject, used when a requester unsubscribes.
     by_reply: BTreeSet<(Reply, Token)>,
     /// Tokens that are not in `by_reply` yet. Most are answered before anybody unsubscribes.
@@ -84,10 +94,36 @@ impl State {
     #[inline]
     fn remove(&mut self, token: Token) -> Option<Owed> {
         let owed = self.owed.remove(&token)?;
+        self.bytes -= owed.bytes();
         if !self.by_reply.is_empty() {
             self.by_reply.remove(&(owed.reply.clone(), token));
         }
         Some(owed)
+    }
+
+    /// Forgets a quarter of the table: the oldest requests of the accounts that have the most.
+    #[cold]
+    fn make_room(&mut self) {
+        let entry = |(token, owed): (&Token, &Owed)| {
+            (owed.requester.as_ptr().addr(), Reverse(owed.since.0), *token, owed.bytes())
+        };
+        let mut entries: Vec<_> = self.owed.iter().map(entry).collect();
+        entries.sort_unstable();
+        // Each request, by the bytes of the newer ones of its account.
+        let mut ranked = Vec::with_capacity(entries.len());
+        for of_account in entries.chunk_by(|one, next| one.0 == next.0) {
+            let mut newer = 0;
+            for (_, _, token, bytes) in of_account {
+                ranked.push((newer, *token));
+                newer += bytes;
+            }
+        }
+        ranked.sort_unstable();
+        while self.bytes > PENDING_RESPONSES_BYTES / 4 * 3
+            && let Some((_, token)) = ranked.pop()
+        {
+            self.remove(token);
+        }
     }
 }
 
@@ -97,6 +133,8 @@ pub(super) struct Pending<'a> {
     state: Guard<'a, State>,
     /// Set if a new response is due before the timer runs.
     sweep: Option<Mono>,
+    /// Whether requests were forgotten to make room.
+    pub overflowed: bool,
 }
 
 impl Pending<'_> {
@@ -107,6 +145,11 @@ impl Pending<'_> {
         if state.sweep.is_none_or(|sweep| due < sweep) {
             (state.sweep, self.sweep) = (Some(due), Some(due));
         }
+        if state.bytes > PENDING_RESPONSES_BYTES {
+            state.make_room();
+            self.overflowed = true;
+        }
+        state.bytes += owed.bytes();
         if state.unindexed.len() > 2 * state.owed.len() {
             state.unindexed.retain(|token| state.owed.contains_key(token));
         }
@@ -145,7 +188,7 @@ impl Debts {
         let prefix = format!("_R_.{}.", rng.letters(TOKEN_LEN));
         let prefix = prefix.as_bytes().try_into().expect("a prefix of that length");
         let (owed, by_reply, unindexed) = Default::default();
-        let state = State { owed, by_reply, unindexed, sweep: None, rng };
+        let state = State { owed, bytes: 0, by_reply, unindexed, sweep: None, rng };
         Self { prefix, state: Mutex::new(Rank::Leaf, state) }
     }
 
@@ -174,7 +217,7 @@ impl Debts {
     }
 
     pub(super) fn lock(&self) -> Pending<'_> {
-        Pending { debts: self, state: self.state.lock(), sweep: None }
+        Pending { debts: self, state: self.state.lock(), sweep: None, overflowed: false }
     }
 
     pub(super) fn get(&self, reply: &[u8]) -> Option<Owed> {
@@ -193,6 +236,7 @@ impl Debts {
         let (token, state) = (self.token(reply)?, &mut *self.state.lock());
         let owed = state.owed.get_mut(&token)?;
         let measured = owed.measured.take();
+        state.bytes -= measured.as_ref().map_or(0, |measured| measured.bytes);
         owed.since = now;
         if last || owed.terms.response == ServiceResponse::Singleton {
             state.remove(token);
@@ -220,6 +264,7 @@ impl Debts {
         by_reply
             .range((Reply::from_slice(literal), Token::default())..)
             .take_while(|(reply, _)| reply.starts_with(literal))
+            .take(CANCELLED_PER_UNSUB)
             .filter(|(reply, _)| subject::matches(reply, pattern))
             .filter(|(_, token)| owed.get(token).is_some_and(|owed| owed.is_to(requester)))
             .cloned()
@@ -252,6 +297,21 @@ mod tests {
         let terms = Terms { threshold: Duration::from_secs(threshold_s), ..Terms::default() };
         let reply = b"inbox"[..].into();
         Owed { requester: Weak::new(), reply, terms, since: Mono(0), measured: None }
+    }
+
+    #[test]
+    fn a_full_table_forgets_the_oldest_requests_of_the_account_with_the_most() {
+        let debts = Debts::new(Rng::from_seed(1));
+        let other = Arc::new(Account::new(1, "other", crate::broker::hash::Seed(1), false));
+        let of_other = debts.lock().add(Owed { requester: Arc::downgrade(&other), ..owed(120) });
+        let add = |at| {
+            let reply = Reply::from_slice(&[b'r'; 4096]);
+            debts.lock().add(Owed { reply, since: Mono(at), ..owed(120) })
+        };
+        let replies: Vec<_> = (1..=PENDING_RESPONSES_BYTES as u64 / 4096).map(add).collect();
+        assert!(debts.state.lock().bytes <= PENDING_RESPONSES_BYTES);
+        assert!(debts.get(&of_other).is_some() && debts.get(&replies[0]).is_none());
+        assert!(replies[replies.len() / 2..].iter().all(|reply| debts.get(reply).is_some()));
     }
 
     #[test]

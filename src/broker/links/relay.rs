@@ -361,8 +361,16 @@ impl Relay {
         self.listening.call_once(|| self.listen());
         let mut pending = self.debts.lock();
         let added = add(&mut pending);
+        let overflowed = pending.overflowed;
         if let Some(at) = pending.unlock() {
             self.sweep_from(at);
+        }
+        if overflowed && let Some(account) = self.account.upgrade() {
+            self.hub.log.warn(format_args!(
+                "Too many requests wait for the services of account {:?}: the oldest get no \
+                 response. Answer them, or lower the export's response_threshold",
+                account.name
+            ));
         }
         added
     }
