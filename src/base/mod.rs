@@ -24,6 +24,7 @@ pub mod secret;
 pub mod signals;
 pub mod tasks;
 pub mod text;
+pub mod turns;
 pub mod zone;
 
 pub use clock::{Clock, Mono};

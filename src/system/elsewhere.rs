@@ -12,6 +12,7 @@
 //! ```
 
 use super::System;
+use super::inbox::INBOX;
 use super::message::{Body, Encoding, Message};
 use super::requests::Request;
 use crate::base::json;
@@ -77,8 +78,7 @@ impl System {
             return;
         }
         let hash = self.hash();
-        let own =
-            [self.inbox(), format!("$SYS._INBOX.{hash}.*"), format!("{LATENCY_SUBJECT}.{hash}")];
+        let own = [self.inbox(), format!("{INBOX}{hash}.*"), format!("{LATENCY_SUBJECT}.{hash}")];
         for subject in PATTERNS.map(str::to_owned).into_iter().chain(own) {
             let endpoint = Arc::downgrade(self.endpoint());
             let sub = Subscription::new(endpoint, subject.as_bytes(), b"", b"told");
@@ -91,7 +91,6 @@ impl System {
         match told.subject.split('.').collect::<Vec<_>>()[..] {
             [_, "SERVER", id, "SHUTDOWN"] => self.forget_server(id),
             [_, "SERVER", id, "LAMEDUCK"] => self.forget_connections(id),
-            [_, "_INBOX", ..] => self.take_answer(told),
             [_, "LATENCY", ..] => {
                 if let Ok(latency) = json::from_slice::<RemoteLatency>(&told.payload)
                     && let Some(account) = self.ctx.accounts.get(&latency.account)

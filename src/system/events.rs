@@ -2,6 +2,7 @@
 
 use super::System;
 use super::message::{Body, Encoding, Message};
+use super::queues::{Job, Lane};
 use crate::base::json;
 use crate::broker::links::remote_latency::SystemPublisher;
 use crate::broker::{Account, CloseReason, Trace};
@@ -171,13 +172,15 @@ impl Observer for System {
         if self.has_ended() {
             return;
         }
-        self.send_later(Message {
+        let report = Message {
             account: trace.account.clone(),
             subject: trace.dest.clone(),
             reply: Vec::new(),
             encoding: Encoding::of(trace.accepted_encoding()),
             body: Body::with_server(&trace.report()),
-        });
+        };
+        // Other accounts' traces continue in the system account if its exports allow that.
+        self.queue(Lane::Of(&trace.account.name), Job::Publish(report));
     }
 }
 

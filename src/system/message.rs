@@ -1,8 +1,9 @@
 //! Encodes system messages and publishes them in order.
 
 use super::System;
-use super::turns::Pushed;
+use super::queues::{Job, Lane};
 use crate::base::json;
+use crate::base::turns::Pushed;
 use crate::broker::{Account, Post, service};
 use crate::config::feature_flags;
 use crate::model::Time;
@@ -54,6 +55,17 @@ pub(super) struct Message {
     pub(super) reply: Vec<u8>,
     pub(super) encoding: Encoding,
     pub(super) body: Body,
+}
+
+impl Message {
+    /// The memory that its texts take.
+    pub(super) fn bytes(&self) -> usize {
+        let body = match &self.body {
+            Body::Plain(text) => text.len(),
+            Body::Around(head, tail) => head.len() + tail.len(),
+        };
+        self.subject.len() + self.reply.len() + body
+    }
 }
 
 /// The content encoding of a body.
@@ -131,34 +143,49 @@ fn gzip(text: &[u8]) -> Vec<u8> {
 }
 
 impl System {
-    /// Publishes a message after those that came before it. Returns at once if another thread is
-    /// publishing.
+    /// Publishes a message after those that came before it in its account. Returns at once if another
+    /// thread is publishing.
     pub(super) fn send(&self, message: Message) {
-        if self.outbox.push(message) == Pushed::MustWork {
+        if self.enqueue(message) {
             self.publish_waiting();
         }
     }
 
     /// [`System::send`] from within a delivery.
     pub(super) fn send_later(&self, message: Message) {
-        if self.outbox.push(message) == Pushed::MustWork
+        if self.enqueue(message)
             && let Some(system) = self.me.upgrade()
         {
             self.ctx.tasks.spawn(async move { system.publish_waiting() });
         }
     }
 
+    /// Returns whether the caller must publish what is in the outbox.
+    fn enqueue(&self, message: Message) -> bool {
+        if message.account.is_system {
+            return self.outbox.push("", message, 0) == Pushed::MustWork;
+        }
+        let account = message.account.clone();
+        self.queue(Lane::Of(&account.name), Job::Publish(message));
+        false
+    }
+
     fn publish_waiting(&self) {
         while let Some(message) = self.outbox.pop() {
-            // A panic would otherwise leave the outbox busy forever.
-            if catch_unwind(AssertUnwindSafe(|| self.publish(&message))).is_err() {
-                let subject = String::from_utf8_lossy(&message.subject);
-                self.ctx.hub.log.error(format_args!("Publishing to {subject} panicked"));
-            }
+            self.publish(&message);
         }
     }
 
-    fn publish(&self, message: &Message) {
+    /// Publishes a message now. Not to be called from within a delivery.
+    pub(super) fn publish(&self, message: &Message) {
+        // A panic would otherwise leave the caller's queue busy forever.
+        if catch_unwind(AssertUnwindSafe(|| self.encode_and_post(message))).is_err() {
+            let subject = String::from_utf8_lossy(&message.subject);
+            self.ctx.hub.log.error(format_args!("Publishing to {subject} panicked"));
+        }
+    }
+
+    fn encode_and_post(&self, message: &Message) {
         let Message { account, subject, reply, encoding, body } = message;
         let text = match body {
             Body::Plain(text) => text,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! events.rs       connection, account and server events
-//! requests.rs     routes, queues and answers requests
+//! requests.rs     routes and answers requests
 //! parameters.rs   request JSON: server filters and options
 //! control.rs      requests that change something: reload, disconnect clients
 //! user.rs         the requester's user info
@@ -10,7 +10,7 @@
 //! elsewhere.rs    other servers' events and connection counts
 //! inbox.rs        requests to other servers, and their answers
 //! message.rs      encodes and publishes messages in order
-//! turns.rs        a queue without a worker of its own
+//! queues.rs       keeps accounts from delaying each other
 //! ```
 //!
 //! Clients of the system account may ask and see everything here. Clients of other accounts may ask
@@ -24,30 +24,27 @@ mod inbox;
 mod message;
 mod parameters;
 mod profile;
+mod queues;
 mod requests;
 mod subscribers;
-mod turns;
 mod user;
 
 pub use control::{Control, Reloaded};
 
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::turns::Turns;
 use crate::broker::{Account, Endpoint, Service, Subscription, service};
 use crate::conn::{Context, Observer};
 use crate::monitor::links::SYSTEM_SERVICES;
 use crate::monitor::{Monitor, QueueLength, SystemQueues};
 use message::Message;
-use requests::Request;
+use queues::Queues;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
-use tokio::sync::{Notify, mpsc};
-use turns::Turns;
-
-/// Capacity of each request queue. Further requests are dropped.
-const REQUESTS_MAX: usize = 10_000;
+use tokio::sync::Notify;
 
 /// The services and events of the system account.
 #[derive(Debug)]
@@ -59,21 +56,17 @@ pub struct System {
     /// The system account.
     account: Arc<Account>,
     endpoint: OnceLock<Arc<Endpoint>>,
-    /// Messages in the order in which they are published.
+    /// The system account's own messages, in the order in which they are published.
     outbox: Turns<Message>,
     sequence: AtomicU64,
-    /// Requests that are answered from memory.
-    quick: Turns<Request>,
-    /// Requests that may wait for the disk or produce large responses.
-    slow: Turns<Request>,
+    queues: Queues,
     /// The subscriptions in each served account, by the account's id.
     served: Mutex<BTreeMap<u32, Vec<Arc<Subscription>>>>,
     /// When each other server was last heard from, by id.
     heard: Mutex<BTreeMap<String, Mono>>,
     /// Notified when a server is heard for the first time.
     newcomer: Notify,
-    /// Requests to other servers that wait for answers, by reply subject.
-    asking: Mutex<BTreeMap<String, mpsc::UnboundedSender<Request>>>,
+    asking: Mutex<inbox::Asking>,
     /// Set once the shutdown event is queued; no further events follow.
     ended: AtomicBool,
 }
@@ -96,12 +89,11 @@ impl System {
             endpoint: OnceLock::new(),
             outbox: Turns::new(usize::MAX),
             sequence: AtomicU64::new(0),
-            quick: Turns::new(REQUESTS_MAX),
-            slow: Turns::new(REQUESTS_MAX),
+            queues: Queues::default(),
             served: Mutex::new(Rank::AccountRegistry, BTreeMap::new()),
             heard: Mutex::new(Rank::AccountRegistry, BTreeMap::new()),
             newcomer: Notify::new(),
-            asking: Mutex::new(Rank::Leaf, BTreeMap::new()),
+            asking: Mutex::new(Rank::Leaf, inbox::Asking::default()),
             ended: AtomicBool::new(false),
         });
         let service: Weak<dyn Service> = Arc::<Self>::downgrade(&system) as _;
@@ -182,10 +174,13 @@ impl System {
 
 impl SystemQueues for System {
     fn lengths(&self) -> Vec<(&'static str, QueueLength)> {
+        let length = |(pending, in_progress)| QueueLength { pending, in_progress };
+        let Queues { quick, slow, of_accounts } = &self.queues;
+        let (own, others) = (slow.length(), of_accounts.length());
         vec![
-            ("System sendQ", self.outbox.length()),
-            ("System recvQ", self.slow.length()),
-            ("System recvQ Pings", self.quick.length()),
+            ("System sendQ", length(self.outbox.length())),
+            ("System recvQ", length((own.0 + others.0, own.1 + others.1))),
+            ("System recvQ Pings", length(quick.length())),
         ]
     }
 }

@@ -1,11 +1,12 @@
-//! Routes, queues and answers requests to the system account.
+//! Routes and answers requests to the system account.
 
 use super::System;
 use super::elsewhere;
+use super::inbox::INBOX;
 use super::message::{Body, Encoding, Message};
 use super::parameters::{self as form, Form, Parameters};
+use super::queues::{Job, Lane};
 use super::subscribers::NSUBS;
-use super::turns::{Pushed, Turns};
 use crate::base::json;
 use crate::broker;
 use crate::broker::batch::Publisher;
@@ -14,7 +15,6 @@ use crate::broker::{Account, Arrival, Posts, Sender, Service};
 use crate::conn::{Client, Context};
 use crate::monitor::documents::Document;
 use serde::{Deserialize, Serialize};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 /// What a request is about.
@@ -124,6 +124,8 @@ pub(super) struct Request {
     pub(super) asker: String,
     /// The id of the requesting client, if it is known and one of this server.
     client: Option<u64>,
+    /// The account for which the work is done, unless that is the system account.
+    pub(super) tenant: Option<String>,
 }
 
 /// The fields used from a requester's description.
@@ -161,7 +163,30 @@ impl Request {
         };
         let (reply, payload) = (arrival.reply.to_vec(), arrival.payload.to_vec());
         let (account, encoding) = (account.clone(), Encoding::accepted(arrival.headers));
-        Some(Self { subject, reply, encoding, payload, account, asker, client })
+        let mut request =
+            Self { subject, reply, encoding, payload, account, asker, client, tenant: None };
+        request.tenant = if !request.account.is_system {
+            Some(request.account.name.clone())
+        } else if !arrival.is_native(by) {
+            Some(request.asker.clone())
+        } else if request.reply.starts_with(INBOX.as_bytes()) {
+            // Another server passes on the request of an account.
+            request.route()?.1.map(str::to_owned)
+        } else {
+            None
+        };
+        Some(request)
+    }
+
+    /// The memory that its texts take.
+    pub(super) fn bytes(&self) -> usize {
+        self.subject.len() + self.reply.len() + self.payload.len() + 2 * self.asker.len()
+    }
+
+    /// The message that answers it.
+    pub(super) fn response(&self, body: Body) -> Message {
+        let (account, subject) = (self.account.clone(), self.reply.clone());
+        Message { account, subject, reply: Vec::new(), encoding: self.encoding, body }
     }
 
     /// A copy without the payload, for responding later.
@@ -244,40 +269,23 @@ impl Service for System {
             if is_for_others && arrival.sub.kind() == broker::Kind::Internal {
                 continue;
             }
-            let is_slow =
-                matches!(kind, Kind::Document(_) | Kind::Subscribers | Kind::LocalSubscribers);
-            match self.queue(is_slow).push(request) {
-                Pushed::Waits => {}
-                Pushed::MustWork => {
-                    let system = self.clone();
-                    self.ctx.tasks.spawn_blocking(move || system.work_off(is_slow));
-                }
-                Pushed::Refused => {
-                    let line = "Too many requests to the system account: some get no answer";
-                    if self.ctx.first_in_a_while(line) {
-                        self.ctx.hub.log.warn(format_args!("{line}"));
-                    }
-                }
+            if request.subject.starts_with(INBOX) {
+                self.take_answer(&request.subject, request.payload);
+                continue;
             }
+            let tenant = request.tenant.clone();
+            let lane = match (&tenant, kind) {
+                (Some(account), _) => Lane::Of(account),
+                (_, Kind::Document(_) | Kind::Subscribers | Kind::LocalSubscribers) => Lane::Slow,
+                _ => Lane::Quick,
+            };
+            self.queue(lane, Job::Respond(request));
         }
     }
 }
 
 impl System {
-    fn queue(&self, is_slow: bool) -> &Turns<Request> {
-        if is_slow { &self.slow } else { &self.quick }
-    }
-
-    fn work_off(self: &Arc<Self>, is_slow: bool) {
-        while let Some(request) = self.queue(is_slow).pop() {
-            if catch_unwind(AssertUnwindSafe(|| self.respond(&request))).is_err() {
-                let subject = &request.subject;
-                self.ctx.hub.log.error(format_args!("A request to {subject} panicked"));
-            }
-        }
-    }
-
-    fn respond(self: &Arc<Self>, request: &Request) {
+    pub(super) fn respond(self: &Arc<Self>, request: &Request) {
         let Some(((name, kind, form), account)) = request.route() else { return };
         if *kind == Kind::Told {
             return self.hear(request);
@@ -347,9 +355,13 @@ impl System {
     }
 
     pub(super) fn answer(&self, request: &Request, body: Body) {
-        let encoding = request.encoding;
-        let (account, subject) = (request.account.clone(), request.reply.clone());
-        self.send(Message { account, subject, reply: Vec::new(), encoding, body });
+        self.send_for(request, request.response(body));
+    }
+
+    /// Publishes a message that `request` causes. Other accounts than the system account wait for
+    /// that in their own turn.
+    pub(super) fn send_for(&self, request: &Request, message: Message) {
+        if request.tenant.is_some() { self.publish(&message) } else { self.send(message) }
     }
 
     fn identity(&self) -> Vec<u8> {

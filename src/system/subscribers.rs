@@ -70,7 +70,7 @@ impl System {
             queue: words.next().map(|queue| BASE64.encode(queue.as_bytes())),
         };
         let (mut total, expected) = (query.count(&account), account.elsewhere.servers());
-        let ask = || self.ask_servers(NSUBS, Body::Plain(json::compact(&query)));
+        let ask = || self.ask_servers(request, NSUBS, Body::Plain(json::compact(&query)));
         let Some(mut answers) = (expected > 0).then(ask).flatten() else {
             return self.answer(request, number(total));
         };
@@ -79,7 +79,7 @@ impl System {
             let adding = async {
                 for _ in 0..expected {
                     let Some(answer) = answers.arrivals.recv().await else { return };
-                    total = total.saturating_add(json::from_slice(&answer.payload).unwrap_or(0));
+                    total = total.saturating_add(json::from_slice(&answer).unwrap_or(0));
                 }
             };
             system.ctx.hub.env.clock().timeout(TIMEOUT, adding).await;
