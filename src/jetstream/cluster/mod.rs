@@ -130,6 +130,7 @@ pub struct Cluster {
     meta: Mutex<Meta>,
     group: OnceLock<Arc<Group>>,
     questions: Questions,
+    deferred: requests::Deferred,
     subs: Mutex<Vec<Arc<Subscription>>>,
     /// Held while streams and consumers are brought in line with the table.
     settling: Mutex<()>,
@@ -163,6 +164,7 @@ impl Cluster {
             meta: Mutex::new(Rank::Cluster, Meta::default()),
             group: OnceLock::new(),
             questions: Questions::default(),
+            deferred: requests::Deferred::default(),
             subs: Mutex::new(Rank::Leaf, Vec::new()),
             settling: Mutex::new(Rank::Assigned, ()),
             failures: Failures::default(),

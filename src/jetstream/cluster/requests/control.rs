@@ -107,35 +107,38 @@ fn read<T: DeserializeOwned + Default>(payload: &[u8]) -> Result<T, ApiError> {
 }
 
 impl Cluster {
-    /// Handles a request that the caller has authorized.
+    /// Handles a request of the system account.
     pub(super) fn take_control(self: &Arc<Self>, control: Control, request: Request) {
         // Without a leader, each server can lower its quorum.
         if !self.is_leader() && !matches!(control, Control::Rescue) {
             return;
         }
         let cluster = self.clone();
-        self.ctx.tasks.spawn_blocking(move || {
-            let Some(answer) = cluster.control(&control, &request).transpose() else { return };
-            let refused = answer.is_err();
-            let answer = api::response(control.kind(), answer);
-            let mut text = answer.get().to_owned();
-            // Every server responds to a rescue, so errors name their server too.
-            if refused && matches!(control, Control::Rescue) {
-                let of = |text: &str| serde_json::Value::from(text).to_string();
-                let Identity { name, id, .. } = &cluster.ctx.identity;
-                text.truncate(text.len() - 1);
-                text += &format!(r#","server":{},"server_id":{}}}"#, of(name), of(id));
-            }
-            if !request.reply.is_empty() {
-                cluster.send(&request.reply, b"", text.as_bytes());
-            }
-            cluster.tell_system(&ApiAudit {
-                server: &cluster.ctx.identity.name,
-                client: &Some(Asker::Elsewhere(cluster.operator_of(&request).for_advisory())),
-                subject: &String::from_utf8_lossy(&request.subject),
-                request: &String::from_utf8_lossy(&request.payload),
-                response: &text,
-            });
+        self.ctx.tasks.spawn_blocking(move || cluster.answer_control(&control, &request));
+    }
+
+    /// Carries out an authorized request, and answers it. Blocks.
+    pub(super) fn answer_control(&self, control: &Control, request: &Request) {
+        let Some(answer) = self.control(control, request).transpose() else { return };
+        let refused = answer.is_err();
+        let answer = api::response(control.kind(), answer);
+        let mut text = answer.get().to_owned();
+        // Every server responds to a rescue, so errors name their server too.
+        if refused && matches!(control, Control::Rescue) {
+            let of = |text: &str| serde_json::Value::from(text).to_string();
+            let Identity { name, id, .. } = &self.ctx.identity;
+            text.truncate(text.len() - 1);
+            text += &format!(r#","server":{},"server_id":{}}}"#, of(name), of(id));
+        }
+        if !request.reply.is_empty() {
+            self.send(&request.reply, b"", text.as_bytes());
+        }
+        self.tell_system(&ApiAudit {
+            server: &self.ctx.identity.name,
+            client: &Some(Asker::Elsewhere(self.operator_of(request).for_advisory())),
+            subject: &String::from_utf8_lossy(&request.subject),
+            request: &String::from_utf8_lossy(&request.payload),
+            response: &text,
         });
     }
 

@@ -35,6 +35,9 @@ pub use streams::{cancel_move, create, delete, restore, update};
 use super::Cluster;
 use super::assignment::{RaftGroup, Requester};
 use super::table::Table;
+use crate::base::limits::QUEUED_PER_ACCOUNT;
+use crate::base::lock::{Mutex, Rank};
+use crate::base::turns::{Pushed, Turns};
 use crate::broker::batch::Publisher;
 use crate::broker::links::request_info::{Asker, asker};
 use crate::broker::{Arrival, Posts, service};
@@ -42,7 +45,9 @@ use crate::jetstream::api::{self, Call, Handler, Outcome, Request};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::group::Group;
 use control::Control;
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Weak};
 
 /// The meta leader's result for a request: a response, or none until its proposal is committed.
 pub type Decision = Result<Option<Vec<u8>>, ApiError>;
@@ -58,6 +63,32 @@ pub enum Place {
     Stream(usize),
     /// The leader of the consumer that this token and the next one name.
     Consumer(usize),
+}
+
+/// The requests of one account that wait for [`Cluster::defer`].
+type Queue = Turns<(Option<Control>, Request)>;
+
+/// The queues by account name. Each has its own worker, since a request may wait for the resolver.
+#[derive(Debug)]
+pub(super) struct Deferred(Mutex<BTreeMap<String, Weak<Queue>>>);
+
+impl Default for Deferred {
+    fn default() -> Self {
+        Self(Mutex::new(Rank::Leaf, BTreeMap::new()))
+    }
+}
+
+impl Deferred {
+    /// The account's queue, which lasts while it has a worker.
+    fn of(&self, account: &str) -> Arc<Queue> {
+        let mut queues = self.0.lock();
+        queues.get(account).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let queue = Arc::new(Turns::new(QUEUED_PER_ACCOUNT));
+            queues.retain(|_, queue| queue.strong_count() > 0);
+            queues.insert(account.to_owned(), Arc::downgrade(&queue));
+            queue
+        })
+    }
 }
 
 /// Requests that go straight to the server that can answer them.
@@ -83,15 +114,44 @@ impl Cluster {
         let system = by.scope.account.name.as_str();
         let name = relayed.as_ref().map_or(system, Requester::account).to_owned();
         let request = Request { relayed, ..Request::new(arrival, by) };
-        if let Some(control) =
-            Control::of(subject).filter(|control| name == system || control.is_open_to(&name))
-        {
-            self.take_control(control, request);
-        } else if let Some(account) = self.account(&name) {
-            api::take(&account, request, posts);
-        } else if self.is_leader() {
-            let cluster = self.clone();
-            self.ctx.tasks.spawn_blocking(move || cluster.take_stranger(&name, request));
+        match Control::of(subject) {
+            Some(control) if name == system => self.take_control(control, request),
+            Some(control) if control.is_open_to(&name) => self.defer(name, Some(control), request),
+            _ => match self.account(&name) {
+                Some(account) => api::take(&account, request, posts),
+                None => self.defer(name, None, request),
+            },
+        }
+    }
+
+    /// Has the leader handle an account's request that has no place in a queue of JetStream.
+    fn defer(self: &Arc<Self>, account: String, control: Option<Control>, request: Request) {
+        if !self.is_leader() {
+            return;
+        }
+        let Request { subject, reply, headers, payload, .. } = &request;
+        let bytes = subject.len() + reply.len() + 2 * headers.len() + payload.len();
+        let queue = self.deferred.of(&account);
+        match queue.push(&account, (control, request), bytes) {
+            Pushed::Waits => {}
+            Pushed::Refused => self.ctx.hub.log.debug(format_args!(
+                "Too many JetStream requests of account {account:?}: one gets no answer"
+            )),
+            Pushed::MustWork => {
+                let cluster = self.clone();
+                self.ctx.tasks.spawn_blocking(move || {
+                    while let Some((control, request)) = queue.pop() {
+                        // A panic would otherwise leave the queue busy forever.
+                        let handled = catch_unwind(AssertUnwindSafe(|| match control {
+                            Some(control) => cluster.answer_control(&control, &request),
+                            None => cluster.take_stranger(&account, request),
+                        }));
+                        if handled.is_err() {
+                            cluster.ctx.hub.log.error(format_args!("A JetStream request panicked"));
+                        }
+                    }
+                });
+            }
         }
     }
 
