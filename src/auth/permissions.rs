@@ -123,6 +123,11 @@ impl Checker {
         allowed && !self.denies_publish(subject)
     }
 
+    /// Whether there is any subject that the user may not publish to.
+    pub fn restricts_publishing(&self) -> bool {
+        self.publish.allow.is_some() || self.publish.deny.is_some()
+    }
+
     /// Whether publishing to `subject` is explicitly denied. Some kinds of connections need certain
     /// subjects to work, and only this is checked for them.
     pub fn denies_publish(&self, subject: &[u8]) -> bool {

@@ -509,6 +509,8 @@ impl Batch {
                     // up is skipped.
                     let is_back = !self.origin.is_empty() && sub.origin() == self.origin;
                     let gets_it = !is_back
+                        && (run.marks & OWN_SUBJECT != 0
+                            || !endpoint.is_barred_from(subject, sub.queue()))
                         && deliverable(run.publisher, endpoint, sub, subject)
                         && sub.deliver(1) == 1;
                     if !gets_it {

@@ -275,7 +275,12 @@ pub(super) fn fill_for(
     matched: &mut Matched,
 ) {
     matched.valid = subject::is_valid_literal_subject(subject);
-    matched.verdict = verdict(scope, subject);
+    // Servers send Raft messages to their very subjects, never through a mapping or an import.
+    let is_diverted = matched.deliver_as.is_some() || !scope.relayed.is_empty();
+    matched.verdict = match is_diverted && subject.starts_with(b"$NRG.") {
+        true => Verdict::Reserved,
+        false => verdict(scope, subject),
+    };
     if matched.verdict == Verdict::Reserved {
         return;
     }

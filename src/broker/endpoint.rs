@@ -445,9 +445,23 @@ impl Endpoint {
         special.as_ref().is_some_and(|s| s.permissions.denies_delivery(subject, queue))
     }
 
+    /// Whether this is a leaf connection that may not be in `queue` on the routed `subject`. Its
+    /// wildcard subscriptions may exceed its `allow` list.
+    pub fn is_barred_from(&self, subject: &[u8], queue: &[u8]) -> bool {
+        let allows = |special: &Special| special.permissions.can_subscribe(subject, Some(queue));
+        matches!(self.kind, Kind::Leaf | Kind::Hub)
+            && !is_internal(subject)
+            && !self.special.lock().as_deref().is_none_or(allows)
+    }
+
     /// Whether permissions allow forwarding a message on `subject` to the peer server, plainly or
     /// for one of the queue `members`. Its wildcard subscriptions may match denied subjects.
-    pub fn may_forward(&self, subject: &[u8], members: &[Arc<Subscription>]) -> bool {
+    pub fn may_forward(
+        &self,
+        account: &Account,
+        subject: &[u8],
+        members: &[Arc<Subscription>],
+    ) -> bool {
         let subject = split_return_path(subject).map_or(subject, |(_, subject)| subject);
         let special = self.special.lock();
         let Some(Special { permissions, .. }) = special.as_deref() else { return true };
@@ -456,7 +470,9 @@ impl Endpoint {
                 !member.queue().is_empty()
                     && permissions.can_subscribe(subject, Some(member.queue()))
             })
-            || is_internal(subject) && !permissions.denies_delivery(subject, None)
+            || is_internal(subject)
+                && !permissions.denies_delivery(subject, None)
+                && !account.relays_response(subject)
     }
 
     /// Remembers that a request with this reply subject was delivered here.

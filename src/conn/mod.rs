@@ -15,6 +15,7 @@ pub mod mqtt;
 pub mod observer;
 pub mod peer;
 pub mod registry;
+mod replies;
 pub mod route;
 pub mod settings;
 pub mod timers;

@@ -1,1 +1,196 @@
 //! Permissions hold for the subject that a message ends up at.
+
+use crate::kit::{Client, PATIENCE, Server, free_port};
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+
+/// A hub with the account A, in which the user `l` has `permissions`, and A's owner. X imports its
+/// service `asked`. The stream S takes `ok.s` and `secret.>`.
+struct Hub {
+    server: Server,
+    leafs: u16,
+    owner: Client,
+}
+
+impl Hub {
+    fn start(permissions: &str) -> Self {
+        let leafs = free_port();
+        let server = Server::start(&format!(
+            r#"jetstream {{ store_dir: "<store>", domain: hub }}
+            leafnodes {{ listen: 127.0.0.1:{leafs} }}
+            accounts {{
+                A {{
+                    jetstream: on
+                    users: [{{user: a, password: a}}, {{user: l, password: l, permissions: {{{permissions}}}}}]
+                    mappings: {{"ok.mapped": "secret.mapped"}}
+                    exports: [{{service: asked}}]
+                }}
+                X {{
+                    users: [{{user: x, password: x}}]
+                    imports: [{{service: {{account: A, subject: asked}}}}]
+                }}
+            }}"#
+        ));
+        let mut owner = server.client("a");
+        owner.api_ok("STREAM.CREATE.S", &json!({"name": "S", "subjects": ["ok.s", "secret.>"]}));
+        Self { server, leafs, owner }
+    }
+
+    fn leaf(&self) -> Leaf {
+        let socket = TcpStream::connect(("127.0.0.1", self.leafs)).unwrap();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        let mut leaf = Leaf(BufReader::new(socket));
+        let connect = json!({"user": "l", "pass": "l", "name": "L", "headers": true});
+        leaf.exchange(&format!("CONNECT {connect}\r\n"));
+        leaf
+    }
+
+    /// The subjects in the stream S, once the requests before are answered.
+    fn stored(&mut self) -> Value {
+        self.owner.api("STREAM.DELETE.NONE", &json!(null));
+        let mut info = self.owner.api_ok("STREAM.INFO.S", &json!({"subjects_filter": ">"}));
+        info["state"]["subjects"].take()
+    }
+}
+
+/// A leaf node that checks no permissions itself.
+struct Leaf(BufReader<TcpStream>);
+
+impl Leaf {
+    /// Sends operations, and returns the lines of the messages that arrive until they are handled.
+    fn exchange(&mut self, operations: &str) -> Vec<String> {
+        self.0.get_mut().write_all(format!("{operations}PING\r\n").as_bytes()).unwrap();
+        let lines = (&mut self.0).lines().map(Result::unwrap).take_while(|line| line != "PONG");
+        lines.filter(|line| line.starts_with("LMSG") || line.starts_with("HMSG")).collect()
+    }
+}
+
+#[test]
+fn a_leaf_node_cannot_name_another_subject_behind_an_ack_subject() {
+    let mut hub = Hub::start(r#"publish: ["ok.>", "$JS.API.INFO"]"#);
+    hub.leaf().exchange(
+        "LMSG ok.s $JS.ACK.a.b.1.1.1.1.1@secret.y 0\r\n\r\n\
+         LMSG $JS.API.INFO $JS.ACK.a.b.1.1.1.1.1@$JS.API.STREAM.DELETE.S 0\r\n\r\n",
+    );
+    assert_eq!(hub.stored(), json!({"ok.s": 1}));
+}
+
+#[test]
+fn the_server_publishes_to_no_forbidden_reply_subject_of_a_leaf_node() {
+    let mut hub = Hub::start(r#"publish: ["ok.>", "$JS.API.STREAM.NAMES"]"#);
+    let mut leaf = hub.leaf();
+    let mut got = leaf.exchange(
+        "LS+ inbox\r\nLMSG ok.s secret.ack 0\r\n\r\nLMSG ok.s inbox 0\r\n\r\n\
+         LMSG $JS.API.STREAM.NAMES secret.names 0\r\n\r\n",
+    );
+    got.extend(leaf.exchange(""));
+    assert!(matches!(&got[..], [ack] if ack.starts_with("LMSG inbox")), "{got:?}");
+    hub.owner.api_ok("STREAM.NAMES", &json!(null));
+    assert_eq!(hub.stored(), json!({"ok.s": 2}));
+}
+
+#[test]
+fn a_denial_covers_what_a_leaf_node_reaches_through_mappings() {
+    let mut hub = Hub::start(r#"publish: {deny: ["secret.>", "$JS.API.STREAM.DELETE.*"]}"#);
+    hub.leaf().exchange(
+        "LMSG ok.mapped 0\r\n\r\nLMSG $JS.hub.API.STREAM.DELETE.S inbox 0\r\n\r\nLMSG ok.s 0\r\n\r\n",
+    );
+    assert_eq!(hub.stored(), json!({"ok.s": 1}));
+}
+
+#[test]
+fn a_trace_goes_to_no_denied_subject_through_a_mapping() {
+    let mut hub = Hub::start(r#"publish: {deny: "secret.>"}"#);
+    let mut client = hub.server.client("l");
+    let traces = client.subscribe("ok.traces");
+    for dest in ["ok.mapped", "ok.traces"] {
+        client.publish("ok.x", "", &format!("NATS/1.0\r\nNats-Trace-Dest: {dest}\r\n\r\n"), "");
+    }
+    client.next(traces);
+    assert_eq!(hub.stored(), Value::Null);
+}
+
+#[test]
+fn an_allow_list_keeps_a_leaf_node_from_the_subjects_of_servers() {
+    let mut hub = Hub::start(r#"publish: "ok.>", subscribe: "ok.>""#);
+    let all = hub.owner.subscribe(">");
+    hub.owner.flush();
+    let mut leaf = hub.leaf();
+    leaf.exchange(
+        "LS+ $MQTT.>\r\nLMSG $MQTT.msgs.secret 0\r\n\r\nLMSG $MQTT.sess.x 0\r\n\r\n\
+         LMSG $LDS.x 0\r\n\r\nLMSG $GR.x 0\r\n\r\nLMSG ok.x 0\r\n\r\n",
+    );
+    assert_eq!(hub.owner.next(all).subject, "ok.x");
+    hub.owner.publish("$MQTT.msgs.secret", "", "", "");
+    hub.owner.flush();
+    assert_eq!(leaf.exchange(""), [""; 0]);
+}
+
+#[test]
+fn a_leaf_node_cannot_pull_with_an_ack() {
+    let mut hub = Hub::start(r#"publish: "ok.>""#);
+    hub.owner.request("secret.x", "", "");
+    let consumer = json!({"durable_name": "c", "ack_policy": "explicit"});
+    hub.owner.api_ok("CONSUMER.CREATE.S.c", &json!({"stream_name": "S", "config": consumer}));
+    hub.leaf().exchange("LS+ ok.in\r\nLMSG $JS.ACK.S.c.1.9.9.1.0 ok.in 4\r\n+NXT\r\n");
+    let info = hub.owner.api_ok("CONSUMER.INFO.S.c", &json!(null));
+    assert_eq!(info["delivered"]["consumer_seq"], 0);
+}
+
+#[test]
+fn a_leaf_node_does_not_overhear_the_responses_for_other_accounts() {
+    let mut hub = Hub::start(r#"subscribe: "ok.>""#);
+    let mut leaf = hub.leaf();
+    leaf.exchange("LS+ _R_.>\r\n");
+    let (asked, mut requester) = (hub.owner.subscribe("asked"), hub.server.client("x"));
+    hub.owner.flush();
+    requester.publish("asked", "answer", "", "");
+    let request = hub.owner.next(asked);
+    hub.owner.publish(&request.reply, "", "", "secret");
+    hub.owner.flush();
+    assert_eq!(leaf.exchange(""), [""; 0]);
+}
+
+#[test]
+fn a_leaf_node_is_picked_for_no_queue_group_that_it_may_not_join() {
+    let mut hub = Hub::start(r#"subscribe: ["ok.>", "ok.x mine"]"#);
+    let mut leaf = hub.leaf();
+    leaf.exchange("LS+ * workers 1\r\nLS+ ok.* workers 1\r\n");
+    for subject in ["ok.x", "work"] {
+        assert!(hub.owner.request(subject, "", "").headers.starts_with("NATS/1.0 503"));
+    }
+    assert_eq!(leaf.exchange(""), [""; 0]);
+}
+
+#[test]
+fn a_leaf_node_that_calls_itself_a_hub_keeps_its_permissions() {
+    let (leafs, gateway) = (free_port(), free_port());
+    let server = Server::start(&format!(
+        r#"leafnodes {{ listen: 127.0.0.1:{leafs} }}
+        gateway {{ name: G, listen: 127.0.0.1:{gateway} }}
+        accounts {{
+            A {{ users: [{{user: a, password: a}}, {{user: l, password: l, permissions: {{publish: "ok.>"}}}}] }}
+            SYS {{}}
+        }}
+        system_account: SYS"#
+    ));
+    let mut owner = server.client("a");
+    let all = owner.subscribe("*.x");
+    owner.flush();
+    let mut leaf = Client::open(leafs);
+    let connect = json!({"user": "l", "pass": "l", "name": "L", "is_hub": true});
+    let cluster = &nats_server::model::short_hash("G")[..6];
+    leaf.send(format!("CONNECT {connect}\r\n"));
+    leaf.send(format!("LMSG _GR_.{cluster}.server.secret.x 0\r\n\r\nLMSG ok.x 0\r\n\r\n"));
+    assert_eq!(owner.next(all).subject, "ok.x");
+}
+
+#[test]
+fn a_leaf_node_cannot_speak_in_the_raft_groups_of_its_account() {
+    let mut hub = Hub::start("");
+    let all = hub.owner.subscribe(">");
+    hub.owner.flush();
+    hub.leaf().exchange("LMSG $NRG.AE.group 0\r\n\r\nLMSG ok.x 0\r\n\r\n");
+    assert_eq!(hub.owner.next(all).subject, "ok.x");
+}

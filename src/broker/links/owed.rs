@@ -210,8 +210,9 @@ impl Debts {
         reply
     }
 
+    /// What identifies the request, if `reply` is a reply subject of this table.
     #[inline]
-    fn token(&self, reply: &[u8]) -> Option<Token> {
+    pub(super) fn token(&self, reply: &[u8]) -> Option<Token> {
         let (letters, suffix) = reply.strip_prefix(&self.prefix)?.split_first_chunk()?;
         matches!(suffix, [] | [b'.', ..]).then(|| token_of(*letters))
     }

@@ -27,7 +27,6 @@ mod leaf;
 mod member;
 mod mqtt;
 mod ops;
-mod replies;
 mod session;
 mod snapshot;
 mod trace;

@@ -1,6 +1,5 @@
 //! Handles the operations of a client, except CONNECT.
 
-use super::replies::{Reply, without_reply};
 use super::session::{Caller, State};
 use crate::base::Mono;
 use crate::base::text::quote;
@@ -8,6 +7,7 @@ use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::sublist::Collect;
 use crate::broker::{Batch, CloseReason, Matched, Publication, Subscription};
+use crate::conn::replies::{Reply, Requester, is_reserved, without_reply};
 use crate::wire::parser::{Op, Pub, parse_size, split_args};
 use crate::wire::{headers, subject};
 use std::ops::ControlFlow;
@@ -84,6 +84,23 @@ impl Caller {
             batch.deliver(by, p, result);
         } else if !batch.deliver_now(by, p, result.clone(), data) {
             self.nobody_responds(batch, result.delivered_as(p.subject), p.reply);
+        }
+    }
+
+    /// Checks the reply subject of an admitted message.
+    #[inline]
+    pub(super) fn check_reply(&self, p: &Publication<'_>, result: &Matched, now: Mono) -> Reply {
+        if p.reply.is_empty() {
+            return Reply::Keep;
+        }
+        if is_reserved(p.reply) {
+            return Reply::Refuse;
+        }
+        let Some(user) = &self.permissions else { return Reply::Keep };
+        let from = Requester { ctx: self.ctx(), account: &self.account, endpoint: &self.endpoint };
+        match from.may_get_response(user, p.reply) {
+            true => Reply::Keep,
+            false => from.check_foreign_reply(result.delivered_as(p.subject), p.reply, now),
         }
     }
 

@@ -1,10 +1,10 @@
 //! Message tracing for messages that clients publish.
 
-use super::replies::{Reply, without_reply};
 use super::session::{Caller, State};
 use crate::base::Mono;
 use crate::broker::batch::Publisher;
 use crate::broker::{Batch, Publication};
+use crate::conn::replies::{Reply, destinations, without_reply};
 use crate::conn::trace::{Asked, Changed};
 use crate::wire::headers;
 use crate::wire::parser::parse_size;
@@ -13,7 +13,10 @@ use std::sync::Arc;
 impl Caller {
     fn asked(&self, by: &Publisher<'_>, p: &Publication<'_>) -> Asked {
         let allows = |subject: &[u8]| {
-            self.permissions.as_ref().is_none_or(|permissions| permissions.can_publish(subject))
+            self.permissions.as_ref().is_none_or(|user| {
+                let mapped = destinations(&self.account, subject).unwrap_or_default();
+                user.can_publish(subject) && mapped.iter().all(|to| user.can_publish(to))
+            })
         };
         Asked::read(by, p, allows, |problem| self.client.log_error(problem))
     }

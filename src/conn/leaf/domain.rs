@@ -9,8 +9,9 @@ use crate::broker::Account;
 use crate::config::jetstream::JetStreamOptions;
 use crate::config::leafnode::RemoteLeaf;
 use std::fmt::Debug;
+use std::sync::atomic::Ordering;
 
-const OF_CLIENTS: [&str; 3] = ["$JS.API.>", "$KV.>", "$OBJ.>"];
+pub(super) const OF_CLIENTS: [&str; 3] = ["$JS.API.>", "$KV.>", "$OBJ.>"];
 const OF_SERVERS: [&str; 2] = ["$JSC.>", "$NRG.>"];
 
 /// Notified of each leaf connection before it carries messages.
@@ -53,6 +54,17 @@ impl Leaf {
     pub fn extends_jetstream(&self) -> bool {
         let (options, ctl) = (&self.ctx.settings.load().options.jetstream, self.ctl());
         ctl.account.is_system && is_same_domain(options, &ctl.account, &ctl.domain)
+    }
+
+    /// Whether the peer can be a member of Raft groups whose traffic is in `account`: some leaf
+    /// connection shares the system account, and this one is within the domain.
+    #[cold]
+    pub(super) fn may_replicate(&self, account: &Account) -> bool {
+        let Some(system) = self.ctx.accounts.system() else { return false };
+        let options = &self.ctx.settings.load().options.jetstream;
+        let here = system.stats.leaf_connections.load(Ordering::Relaxed);
+        let is_shared = here + system.elsewhere.total().leafs > 0 || self.remote.is_some();
+        account.is_system || is_shared && is_same_domain(options, system, &self.ctl().domain)
     }
 
     /// The remote's options, if the connection is solicited and its handshake is complete.

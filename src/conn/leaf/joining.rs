@@ -8,6 +8,7 @@ use crate::broker::interest::{Interest, Teller};
 use crate::broker::{Account, CloseReason, Kind};
 use crate::conn::context::Phase;
 use crate::conn::peer::pulse::Pulsing;
+use crate::wire::subject::collide;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -15,10 +16,12 @@ impl Leaf {
     /// Sets the connection's permissions, and adds the JetStream subjects that must not cross it.
     pub(super) fn limit(&self, mut permissions: Permissions, account: &Account) {
         // MQTT clients of a leaf node may keep their sessions on the other side; only `deny`
-        // forbids it.
-        for side in permissions.publish.iter_mut().chain(&mut permissions.subscribe) {
-            if let Some(allowed) = side.allow.as_mut().filter(|allowed| !allowed.is_empty()) {
-                allowed.push("$MQTT.>".to_owned());
+        // forbids it. A hub decides itself whether its leaf nodes may.
+        if self.remote.is_some() || reaches_mqtt_streams(&permissions) {
+            for side in permissions.publish.iter_mut().chain(&mut permissions.subscribe) {
+                if let Some(allowed) = side.allow.as_mut().filter(|allowed| !allowed.is_empty()) {
+                    allowed.push("$MQTT.>".to_owned());
+                }
             }
         }
         let [incoming, outgoing] = self.jetstream_denies(account);
@@ -151,6 +154,18 @@ impl Leaf {
     pub(super) fn is_hub(&self) -> bool {
         self.kind() == Kind::Leaf
     }
+}
+
+/// Whether the servers on one side may manage MQTT's streams on the other, in any domain. They can
+/// then read and change all that is under `$MQTT.` anyway.
+fn reaches_mqtt_streams(permissions: &Permissions) -> bool {
+    const ASKED: [&[u8]; 2] =
+        [b"$JS.API.STREAM.INFO.$MQTT_sess", b"$JS.*.API.STREAM.INFO.$MQTT_sess"];
+    let covers = |entry: &String| ASKED.iter().any(|asked| collide(entry.as_bytes(), asked));
+    let sent = permissions.publish.as_ref().and_then(|side| side.allow.as_ref());
+    let is_named = |entry: &&String| entry.starts_with("$JS.");
+    let heard = permissions.subscribe.iter().flat_map(|side| side.allow.iter().flatten());
+    sent.is_none_or(|allow| allow.iter().any(covers)) || heard.filter(is_named).any(covers)
 }
 
 /// The subjects that an account maps to others.

@@ -6,6 +6,7 @@
 //! dial.rs      TCP, HTTP proxies, the WebSocket upgrade
 //! opening.rs   the soliciting side of the handshake
 //! session.rs   protocol operations
+//! inbound.rs   which of the peer's messages its permissions let in
 //! joining.rs   permissions, account limits and interest after the handshake
 //! domain.rs    which of JetStream's subjects cross
 //! registry.rs  the leaf connections of a server
@@ -18,6 +19,7 @@
 mod accept;
 mod dial;
 mod domain;
+mod inbound;
 mod joining;
 mod listed;
 mod opening;

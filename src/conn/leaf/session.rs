@@ -1,6 +1,7 @@
 //! Handles the protocol operations of a leaf connection.
 
 use super::Leaf;
+use super::inbound::{Inbound, Verdict};
 use crate::auth::authenticator::UserLimits;
 use crate::auth::permissions::Checker;
 use crate::base::text::quote;
@@ -9,7 +10,7 @@ use crate::conn::client::LeafLogin;
 use crate::conn::peer::pulse::Pulsing;
 use crate::conn::peer::reader::{Dialect, Event, Read, Reader, Rules, SubArgs, SubFields};
 use crate::wire::peer::{Message, Names, Op};
-use crate::wire::subject::{has_wildcard, is_internal, is_valid_subject, split_return_path};
+use crate::wire::subject::{has_wildcard, is_internal, is_valid_subject};
 use std::sync::Arc;
 
 /// The leaf node protocol has no account names.
@@ -71,7 +72,7 @@ impl Dialect for Session<'_> {
         let lowest = |limits: [Option<usize>; 3]| limits.into_iter().flatten().min();
         let user = self.user_limits;
         self.max_subs = lowest([settings.max_subs(), account.subscriptions, user.subs]);
-        self.inbound = self.leaf.inbound.load_full();
+        self.inbound = self.leaf.inbound.load_full().filter(|user| user.restricts_publishing());
         let max_payload =
             lowest([settings.limits(true).max_payload, account.payload, user.payload]);
         Rules { names: NAMES, registered: true, max_payload }
@@ -105,24 +106,37 @@ impl Session<'_> {
     #[inline]
     fn message(&self, read: &mut Read<'_>, message: &Message<'_>) {
         let leaf = self.leaf;
-        // Check permissions without the gateway reply prefix.
-        let back = split_return_path(message.subject);
-        let subject = back.map_or(message.subject, |(_, subject)| subject);
-        let allows = |subject: &[u8]| {
-            self.inbound.as_ref().is_none_or(|inbound| inbound.can_publish(subject))
-                || is_internal(subject)
-        };
-        let allowed = allows(subject)
-            || back.is_some() && !leaf.is_hub()
-            || leaf.endpoint.reply_allowed(subject, read.now);
-        if !allowed {
-            if leaf.is_hub() {
-                leaf.violation("Publish", message.subject);
+        let inbound = Inbound { leaf, account: &self.account, user: self.inbound.as_deref() };
+        let bare;
+        let message = match inbound.judge(message, read.now) {
+            Verdict::Deliver => message,
+            Verdict::DeliverBare => {
+                self.refused("Reply subject removed from", message);
+                bare = Message { reply: b"", canonical: false, ..*message };
+                &bare
             }
-        } else if let Some(denied) = read.relay(leaf.endpoint.origin(), message, allows) {
+            Verdict::Drop => return self.refused("Dropped", message),
+            Verdict::Violation if leaf.is_hub() => {
+                return leaf.violation("Publish", message.subject);
+            }
+            Verdict::Violation => return,
+        };
+        if let Some(denied) = read.relay(leaf.endpoint.origin(), message, |to| inbound.allows(to)) {
             let error =
                 format!("-ERR 'Permissions Violation for Publish to {}'\r\n", quote(&denied));
             read.batch.control(&leaf.endpoint, error.as_bytes());
+        }
+    }
+
+    /// The peer gets no error, so the log must explain what became of its message.
+    #[cold]
+    fn refused(&self, what: &str, message: &Message<'_>) {
+        if self.leaf.ctx.first_in_a_while(&format!("{what} a message in {}", self.account.name)) {
+            let (subject, reply) = (quote(message.subject), quote(message.reply));
+            self.leaf.log_error(&format!(
+                "{what} a message to {subject} with the reply subject {reply}: the leaf node has no \
+                 permission for a subject that it leads to"
+            ));
         }
     }
 

@@ -1,14 +1,15 @@
-//! Keeps a client from using a reply subject to have the server publish where its user may not.
+//! Keeps a client or a leaf node from using a reply subject to have the server publish where its user
+//! may not.
 //!
-//! Only the client's own server knows the user, so it decides before the message leaves.
+//! Only the connection's own server knows the user, so it decides before the message leaves.
 //! docs/operations.md, "Reply subjects", has the rules.
 
-use super::session::Caller;
+use super::Context;
 use crate::auth::permissions::Checker;
 use crate::base::Mono;
 use crate::broker::endpoint::flag;
 use crate::broker::sublist::Collect;
-use crate::broker::{Account, Endpoint, Matched, Publication, Subscription};
+use crate::broker::{Account, Endpoint, Publication, Subscription};
 use crate::config::accounts::{Import, ImportKind, ImportedSubjects};
 use crate::wire::subject;
 use smallvec::SmallVec;
@@ -18,13 +19,15 @@ use std::sync::Arc;
 const APIS: [&[u8]; 3] = [b"$JS.", b"$JSC.", b"$SYS."];
 /// Prefixes of key-value and object stores, which are streams wherever they are.
 const BUCKETS: [&[u8]; 2] = [b"$KV.", b"$O."];
+/// Prefixes of the reply subjects on which the servers behind a leaf node wait.
+const OF_SERVERS: [&[u8]; 4] = [b"$JS.FC.", b"$JSC.", b"$NRG.", b"$SYS._INBOX"];
 /// The end of a fast batch's reply subjects. They control the batch, so they cannot be dropped.
 const FAST_BATCH: &[u8] = b".$FI";
 /// Most service imports to follow for one message.
 const IMPORTS_MAX: usize = 64;
 
-/// What to do about the reply subject of a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What to do about the reply subject of a message, the mildest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reply {
     /// Deliver the message as it is.
     Keep,
@@ -69,50 +72,44 @@ impl Collect for Subscribers<'_> {
     }
 }
 
-impl Caller {
-    /// Checks the reply subject of an admitted message.
-    #[inline]
-    pub(super) fn check_reply(&self, p: &Publication<'_>, result: &Matched, now: Mono) -> Reply {
-        if p.reply.is_empty() {
-            return Reply::Keep;
-        }
-        if is_reserved(p.reply) {
-            return Reply::Refuse;
-        }
-        match &self.permissions {
-            Some(user) if !self.may_get_response(user, p.reply) => {
-                self.check_foreign_reply(result.delivered_as(p.subject), p.reply, now)
-            }
-            _ => Reply::Keep,
-        }
-    }
+/// A connection that sends messages with reply subjects.
+pub(super) struct Requester<'a> {
+    pub ctx: &'a Context,
+    pub account: &'a Account,
+    pub endpoint: &'a Arc<Endpoint>,
+}
 
+impl Requester<'_> {
     /// Whether the server may publish to `reply` for this user.
-    fn may_get_response(&self, user: &Checker, reply: &[u8]) -> bool {
+    pub(super) fn may_get_response(&self, user: &Checker, reply: &[u8]) -> bool {
         // Nearly all requests end here.
         if reply.starts_with(b"_INBOX") && user.can_subscribe(reply, None) {
             return true;
         }
+        if self.endpoint.kind.is_server() && OF_SERVERS.iter().any(|own| reply.starts_with(own)) {
+            return user.can_subscribe(reply, None);
+        }
         let allows =
             |to: &[u8]| user.can_publish(to) || user.can_be_inbox(to) && self.is_inbox(user, to);
         // Mappings apply to API responses, but not to acks and deliveries.
-        let mapped = destinations(&self.account, reply).unwrap_or_default();
+        let mapped = destinations(self.account, reply).unwrap_or_default();
         allows(reply) && mapped.iter().all(|to| allows(to))
     }
 
     /// Whether the user's permissions list `reply` or this connection subscribes to it, and no
     /// stream or API responds there.
     fn is_inbox(&self, user: &Checker, reply: &[u8]) -> bool {
-        let found = self.subscribers(&self.account, reply);
-        (user.lists_subscriptions() || found.has_caller)
-            && self.responder(&self.account, reply, &found, &mut 0) == Responder::Clients
+        let found = self.subscribers(self.account, reply);
+        // A leaf node's subscriptions may be on their way, or at another server of the cluster.
+        (user.lists_subscriptions() || found.has_caller || self.endpoint.kind.is_server())
+            && self.responder(self.account, reply, &found, &mut 0) == Responder::Clients
     }
 
     /// Checks a message to `to` whose reply subject the user has no rights to.
     #[cold]
-    fn check_foreign_reply(&self, to: &[u8], reply: &[u8], now: Mono) -> Reply {
-        let found = self.subscribers(&self.account, to);
-        match self.responder(&self.account, to, &found, &mut 0) {
+    pub(super) fn check_foreign_reply(&self, to: &[u8], reply: &[u8], now: Mono) -> Reply {
+        let found = self.subscribers(self.account, to);
+        match self.responder(self.account, to, &found, &mut 0) {
             Responder::Clients => Reply::Keep,
             Responder::Api => Reply::Refuse,
             Responder::Stream if reply.ends_with(FAST_BATCH) => Reply::Refuse,
@@ -123,7 +120,7 @@ impl Caller {
     }
 
     fn subscribers(&self, account: &Account, to: &[u8]) -> Subscribers<'_> {
-        let (caller, services) = (&self.endpoint, SmallVec::new());
+        let (caller, services) = (self.endpoint, SmallVec::new());
         let mut found = Subscribers { caller, has_caller: false, has_servers: false, services };
         account.sublist.collect(to, &mut found);
         found
@@ -144,7 +141,7 @@ impl Caller {
         let mut services = found.services.iter().filter_map(|one| one.service()?.upgrade());
         let is_stream = BUCKETS.iter().any(|bucket| to.starts_with(bucket))
             || services.any(|service| service.acknowledges())
-            || found.has_servers && self.hub.cluster_acknowledges(&account.name, to);
+            || found.has_servers && self.ctx.hub.cluster_acknowledges(&account.name, to);
         let mut responder = if is_stream { Responder::Stream } else { Responder::Clients };
         if found.services.iter().any(|one| one.flags() & flag::RELAY != 0) {
             for import in account.imports().iter() {
@@ -166,12 +163,12 @@ impl Caller {
         if !subject::matches(to, subjects.here.as_bytes()) {
             return None;
         }
-        Some((self.ctx().accounts.get(&import.account)?, subjects.target(to)))
+        Some((self.ctx.accounts.get(&import.account)?, subjects.target(to)))
     }
 }
 
 /// The subjects that the account's mappings may turn `to` into; `None` if none applies.
-fn destinations(account: &Account, to: &[u8]) -> Option<Vec<Vec<u8>>> {
+pub(super) fn destinations(account: &Account, to: &[u8]) -> Option<Vec<Vec<u8>>> {
     account.mappings()?.destinations(to)
 }
 
@@ -182,7 +179,7 @@ pub(super) fn without_reply<'a>(p: &Publication<'a>) -> Publication<'a> {
 
 /// Whether only servers may use this reply subject.
 #[inline]
-fn is_reserved(reply: &[u8]) -> bool {
+pub(super) fn is_reserved(reply: &[u8]) -> bool {
     const ACK: &[u8] = b"$JS.ACK.";
     matches!(reply.first(), Some(b'_' | b'$'))
         && (reply.starts_with(b"_R_.")
