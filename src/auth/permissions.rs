@@ -141,6 +141,18 @@ impl Checker {
         self.can_subscribe(reply, None) && (reply.starts_with(b"_") || !self.denies_publish(reply))
     }
 
+    /// Whether a request to `to` can earn the user the right to publish to its reply subject.
+    pub fn may_respond_to(&self, to: &[u8]) -> bool {
+        // Entries for queue groups count, too.
+        let covers = |entry: &String| {
+            entry.split_whitespace().next().is_some_and(|all| subject::matches(to, all.as_bytes()))
+        };
+        let mut allowed = self.listed.subscribe.iter().flat_map(|side| side.allow.iter().flatten());
+        self.responses.is_some()
+            && !self.denies_subscribe(to, None)
+            && (!self.lists_subscriptions() || allowed.any(covers))
+    }
+
     /// Whether the user may only subscribe to the subjects of an `allow` list.
     pub fn lists_subscriptions(&self) -> bool {
         self.subscribe.allow.is_some()

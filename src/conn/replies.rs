@@ -107,9 +107,19 @@ impl Requester<'_> {
 
     /// Checks a message to `to` whose reply subject the user has no rights to.
     #[cold]
-    pub(super) fn check_foreign_reply(&self, to: &[u8], reply: &[u8], now: Mono) -> Reply {
+    pub(super) fn check_foreign_reply(
+        &self,
+        user: &Checker,
+        to: &[u8],
+        reply: &[u8],
+        now: Mono,
+    ) -> Reply {
         let found = self.subscribers(self.account, to);
         match self.responder(self.account, to, &found, &mut 0) {
+            // By answering its own request, the user could publish anywhere.
+            Responder::Clients if !reply.starts_with(b"_") && user.may_respond_to(to) => {
+                Reply::Remove
+            }
             Responder::Clients => Reply::Keep,
             Responder::Api => Reply::Refuse,
             Responder::Stream if reply.ends_with(FAST_BATCH) => Reply::Refuse,

@@ -194,3 +194,15 @@ fn a_leaf_node_cannot_speak_in_the_raft_groups_of_its_account() {
     hub.leaf().exchange("LMSG $NRG.AE.group 0\r\n\r\nLMSG ok.x 0\r\n\r\n");
     assert_eq!(hub.owner.next(all).subject, "ok.x");
 }
+
+#[test]
+fn a_responder_earns_no_rights_by_asking_itself() {
+    let mut hub = Hub::start(r#"publish: "ok.>", allow_responses: true"#);
+    let mut client = hub.server.client("l");
+    let asked = client.subscribe("ok.x");
+    client.publish("ok.x", "secret.x", "", "");
+    client.next(asked);
+    client.publish("secret.x", "", "", "");
+    client.flush();
+    assert_eq!(hub.stored(), Value::Null);
+}

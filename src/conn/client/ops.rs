@@ -100,7 +100,7 @@ impl Caller {
         let from = Requester { ctx: self.ctx(), account: &self.account, endpoint: &self.endpoint };
         match from.may_get_response(user, p.reply) {
             true => Reply::Keep,
-            false => from.check_foreign_reply(result.delivered_as(p.subject), p.reply, now),
+            false => from.check_foreign_reply(user, result.delivered_as(p.subject), p.reply, now),
         }
     }
 
@@ -117,7 +117,7 @@ impl Caller {
             self.ok(batch);
         }
         // The client gets no error, so the log must explain why its ack is missing.
-        const REMOVED: &str = "Reply subject removed from a message to a stream";
+        const REMOVED: &str = "Reply subject removed from a message";
         if self.ctx().first_in_a_while(REMOVED) {
             let reply = quote(p.reply);
             self.client.log_warn(&format!("{REMOVED}: the user has no permission for {reply}"));

@@ -83,7 +83,7 @@ impl Inbound<'_> {
             return Verdict::Deliver;
         }
         let all = destinations(self.account, subject).unwrap_or_else(|| vec![subject.to_vec()]);
-        match all.iter().map(|to| from.check_foreign_reply(to, reply, now)).max() {
+        match all.iter().map(|to| from.check_foreign_reply(user, to, reply, now)).max() {
             None | Some(Reply::Keep) => Verdict::Deliver,
             Some(Reply::Remove) => Verdict::DeliverBare,
             Some(Reply::Refuse) => Verdict::Drop,
