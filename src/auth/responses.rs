@@ -2,6 +2,7 @@
 
 use super::users::ResponsePermission;
 use crate::base::Mono;
+use crate::base::limits::TRACKED_REPLIES_BYTES;
 use hashbrown::HashMap;
 
 /// Number of recent reply subjects after which older ones are forgotten; see [`ReplyTracker`].
@@ -22,7 +23,11 @@ pub struct ReplyTracker {
 }
 
 #[derive(Debug, Default)]
-struct Replies(HashMap<Box<[u8]>, Reply>);
+struct Replies {
+    by_subject: HashMap<Box<[u8]>, Reply>,
+    /// The sum of the subjects' lengths.
+    bytes: usize,
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Reply {
@@ -42,7 +47,9 @@ impl ReplyTracker {
     pub fn delivered(&mut self, reply: &[u8], now: Mono) {
         self.forget_stale(now);
         self.older.remove(reply);
-        self.recent.0.insert(reply.into(), Reply { since: now, answers: 0 });
+        if self.recent.by_subject.insert(reply.into(), Reply { since: now, answers: 0 }).is_none() {
+            self.recent.bytes += reply.len();
+        }
     }
 
     /// Whether a response on `subject` is allowed now. Counts the response.
@@ -55,7 +62,9 @@ impl ReplyTracker {
     /// messages.
     pub fn forget_stale(&mut self, now: Mono) {
         let is_old = self.permission.expires.is_some_and(|after| now.since(self.since) > after);
-        if is_old || self.recent.0.len() >= GENERATION_MAX {
+        let is_full = self.recent.by_subject.len() >= GENERATION_MAX
+            || self.recent.bytes >= TRACKED_REPLIES_BYTES;
+        if is_old || is_full {
             self.older = std::mem::take(&mut self.recent);
             self.since = now;
         }
@@ -64,7 +73,7 @@ impl ReplyTracker {
 
 impl Replies {
     fn answer(&mut self, subject: &[u8], permission: ResponsePermission, now: Mono) -> bool {
-        let Some(reply) = self.0.get_mut(subject) else { return false };
+        let Some(reply) = self.by_subject.get_mut(subject) else { return false };
         reply.answers = reply.answers.saturating_add(1);
         let late = permission.expires.is_some_and(|after| now.since(reply.since) > after);
         if late || permission.max_msgs > 0 && reply.answers >= permission.max_msgs {
@@ -74,8 +83,12 @@ impl Replies {
     }
 
     fn remove(&mut self, subject: &[u8]) {
-        if self.0.remove(subject).is_some() && self.0.len() < self.0.capacity() / 8 {
-            self.0.shrink_to(self.0.len() * 2);
+        if self.by_subject.remove(subject).is_none() {
+            return;
+        }
+        self.bytes -= subject.len();
+        if self.by_subject.len() < self.by_subject.capacity() / 8 {
+            self.by_subject.shrink_to(self.by_subject.len() * 2);
         }
     }
 }
@@ -86,6 +99,16 @@ mod tests {
     use std::time::Duration;
 
     const S: u64 = 1_000_000_000;
+
+    #[test]
+    fn long_subjects_are_forgotten_sooner() {
+        let permission = ResponsePermission { max_msgs: 1, expires: None };
+        let mut tracker = ReplyTracker::new(permission, Mono(0));
+        for letter in b'a'..=b'e' {
+            tracker.delivered(&vec![letter; TRACKED_REPLIES_BYTES / 2], Mono(0));
+        }
+        assert_eq!(kept(&tracker), 3);
+    }
 
     #[test]
     fn answers_are_counted_and_expire() {
@@ -114,11 +137,11 @@ mod tests {
     }
 
     fn kept(tracker: &ReplyTracker) -> usize {
-        tracker.recent.0.len() + tracker.older.0.len()
+        tracker.recent.by_subject.len() + tracker.older.by_subject.len()
     }
 
     fn room(tracker: &ReplyTracker) -> usize {
-        tracker.recent.0.capacity() + tracker.older.0.capacity()
+        tracker.recent.by_subject.capacity() + tracker.older.by_subject.capacity()
     }
 
     #[test]

@@ -53,6 +53,9 @@ pub const QUEUED_PER_ACCOUNT: usize = 16 * 1024 * 1024;
 pub const QUEUED_FOR_SYSTEM: usize = 64 * 1024 * 1024;
 /// Most requests of one account that wait for the answers of other servers.
 pub const FORWARDED_PER_ACCOUNT: usize = 10_000;
+/// Bytes of unanswered reply subjects after which a connection with `allow_responses` loses the right
+/// to answer those that came before them.
+pub const TRACKED_REPLIES_BYTES: usize = 64 * 1024 * 1024;
 /// Most pending requests that one `UNSUB` cancels. Others end at their export's threshold.
 pub const CANCELLED_PER_UNSUB: usize = 4096;
 /// Most requests from other servers whose latency one account measures at a time.
