@@ -134,9 +134,9 @@ impl Checker {
         self.publish.deny.as_ref().is_some_and(|deny| deny.matches_plain(subject, Star::CoversRest))
     }
 
-    /// Whether `reply` may be an inbox of the user. Most users may not publish to their own inboxes,
-    /// so it is enough that they may subscribe. An explicit denial to publish wins, except for the
-    /// conventional inboxes, which start with `_`.
+    /// Whether `reply` may be an inbox of the user. Most users may not publish to their own
+    /// inboxes, so it is enough that they may subscribe. An explicit denial to publish wins, except
+    /// for the conventional inboxes, which start with `_`.
     pub fn can_be_inbox(&self, reply: &[u8]) -> bool {
         self.can_subscribe(reply, None) && (reply.starts_with(b"_") || !self.denies_publish(reply))
     }

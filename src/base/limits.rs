@@ -43,18 +43,19 @@ pub const GREETING_MAX: usize = 1024 * 1024;
 /// Largest route pool size that a peer may request.
 pub const ROUTE_POOL_MAX: usize = 1000;
 
-/// Memory for the requests from other accounts that one account's services have yet to answer, bytes.
-/// Beyond it, the oldest requests of the accounts that have the most are forgotten.
+/// Memory for the requests from other accounts that one account's services have yet to answer,
+/// bytes. Beyond it, the oldest requests of the accounts that have the most are forgotten.
 pub const PENDING_RESPONSES_BYTES: usize = 64 * 1024 * 1024;
 /// Memory for one account's waiting requests to the system service and the trace events for it,
-/// bytes. Further ones are dropped. Accounts without JetStream have as much for requests to its API.
+/// bytes. Further ones are dropped. Accounts without JetStream have as much for requests to its
+/// API.
 pub const QUEUED_PER_ACCOUNT: usize = 16 * 1024 * 1024;
 /// Memory for each of the system account's own two queues of requests, bytes.
 pub const QUEUED_FOR_SYSTEM: usize = 64 * 1024 * 1024;
 /// Most requests of one account that wait for the answers of other servers.
 pub const FORWARDED_PER_ACCOUNT: usize = 10_000;
-/// Bytes of unanswered reply subjects after which a connection with `allow_responses` loses the right
-/// to answer those that came before them.
+/// Bytes of unanswered reply subjects after which a connection with `allow_responses` loses the
+/// right to answer those that came before them.
 pub const TRACKED_REPLIES_BYTES: usize = 64 * 1024 * 1024;
 /// Most pending requests that one `UNSUB` cancels. Others end at their export's threshold.
 pub const CANCELLED_PER_UNSUB: usize = 4096;

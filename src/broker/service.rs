@@ -26,8 +26,8 @@ pub struct Arrival<'a> {
     pub payload: &'a [u8],
 }
 
-/// Who sent a message. Its text does not tell, since clients choose the subjects, headers and bodies
-/// of much that the server sends.
+/// Who sent a message. Its text does not tell, since clients choose the subjects, headers and
+/// bodies of much that the server sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sender {
     /// A client, a leaf node or another server.

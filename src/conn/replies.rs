@@ -1,5 +1,5 @@
-//! Keeps a client or a leaf node from using a reply subject to have the server publish where its user
-//! may not.
+//! Keeps a client or a leaf node from using a reply subject to have the server publish where its
+//! user may not.
 //!
 //! Only the connection's own server knows the user, so it decides before the message leaves.
 //! docs/operations.md, "Reply subjects", has the rules.
@@ -136,8 +136,8 @@ impl Requester<'_> {
         found
     }
 
-    /// Who responds to the mapped subject `to`, whose subscribers are `found`. `followed` counts the
-    /// imports so far.
+    /// Who responds to the mapped subject `to`, whose subscribers are `found`. `followed` counts
+    /// the imports so far.
     fn responder(
         &self,
         account: &Account,

@@ -49,8 +49,8 @@ impl System {
         short_hash(&self.ctx.info.load().server_name)
     }
 
-    /// Asks the other servers on behalf of `request`; `None` if too many requests of its account wait
-    /// for answers already.
+    /// Asks the other servers on behalf of `request`; `None` if too many requests of its account
+    /// wait for answers already.
     pub(super) fn ask_servers(
         self: &Arc<Self>,
         request: &Request,

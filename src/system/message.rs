@@ -143,8 +143,8 @@ fn gzip(text: &[u8]) -> Vec<u8> {
 }
 
 impl System {
-    /// Publishes a message after those that came before it in its account. Returns at once if another
-    /// thread is publishing.
+    /// Publishes a message after those that came before it in its account. Returns at once if
+    /// another thread is publishing.
     pub(super) fn send(&self, message: Message) {
         if self.enqueue(message) {
             self.publish_waiting();

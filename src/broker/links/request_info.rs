@@ -1,8 +1,8 @@
 //! The header `Nats-Request-Info`, which tells a service in another account who sent a request.
 //!
-//! [`RequestInfo::headers`] writes it into all that a service import relays, or refuses the message.
-//! So a message without it comes from its own account, on whichever server it arrives. [`asker`]
-//! decides whether to believe it.
+//! [`RequestInfo::headers`] writes it into all that a service import relays, or refuses the
+//! message. So a message without it comes from its own account, on whichever server it arrives.
+//! [`asker`] decides whether to believe it.
 
 use super::super::batch::Publisher;
 use super::super::endpoint::flag;

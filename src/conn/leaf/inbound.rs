@@ -1,7 +1,7 @@
 //! Checks the messages of a leaf connection against the peer's permissions.
 //!
-//! A peer knows its permissions, so a plainly forbidden subject ends the connection. Its clients can
-//! cause all other refusals, which therefore only cost the message.
+//! A peer knows its permissions, so a plainly forbidden subject ends the connection. Its clients
+//! can cause all other refusals, which therefore only cost the message.
 
 use super::Leaf;
 use super::domain::OF_CLIENTS;
@@ -104,8 +104,8 @@ impl Inbound<'_> {
             && destinations(self.account, reply).is_none()
     }
 
-    /// Whether the peer may reach the subjects that a message to `subject` goes on to. As upstream, an
-    /// `allow` list names the subjects before mappings.
+    /// Whether the peer may reach the subjects that a message to `subject` goes on to. As upstream,
+    /// an `allow` list names the subjects before mappings.
     fn may_end_up(&self, user: &Checker, subject: &[u8], is_listed: bool) -> bool {
         if let Some(topic) = MQTT_STORES.iter().find_map(|store| subject.strip_prefix(*store)) {
             return user.can_publish(topic);

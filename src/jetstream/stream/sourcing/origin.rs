@@ -466,8 +466,8 @@ impl Origin {
         ));
     }
 
-    /// Answers a flow control request. It may come from another account, which must not choose other
-    /// subjects of this one.
+    /// Answers a flow control request. It may come from another account, which must not choose
+    /// other subjects of this one.
     fn resume(&self, posts: &mut Posts, to: &[u8], headers: &[u8]) {
         if to.starts_with(b"$JS.FC.") || to.starts_with(b"_R_.") {
             self.post(posts, to, "", headers, b"");
