@@ -143,6 +143,11 @@ impl Checker {
         allowed && !self.denies_publish(subject)
     }
 
+    /// Whether there is any subject that the user may not publish to.
+    pub fn restricts_publishing(&self) -> bool {
+        self.publish.allow.is_some() || self.publish.deny.is_some()
+    }
+
     /// Whether publishing to `subject` is explicitly denied. Some kinds of connections need certain
     /// subjects to work, and only this is checked for them.
     pub fn denies_publish(&self, subject: &[u8]) -> bool {
@@ -161,11 +166,23 @@ impl Checker {
         self.subscribe.denies_carried(subject)
     }
 
-    /// Whether `reply` may be an inbox of the user. Most users may not publish to their own inboxes,
-    /// so it is enough that they may subscribe. An explicit denial to publish wins, except for the
-    /// conventional inboxes, which start with `_`.
+    /// Whether `reply` may be an inbox of the user. Most users may not publish to their own
+    /// inboxes, so it is enough that they may subscribe. An explicit denial to publish wins, except
+    /// for the conventional inboxes, which start with `_`.
     pub fn can_be_inbox(&self, reply: &[u8]) -> bool {
         self.can_subscribe(reply, None) && (reply.starts_with(b"_") || !self.denies_publish(reply))
+    }
+
+    /// Whether a request to `to` can earn the user the right to publish to its reply subject.
+    pub fn may_respond_to(&self, to: &[u8]) -> bool {
+        // Entries for queue groups count, too.
+        let covers = |entry: &String| {
+            entry.split_whitespace().next().is_some_and(|all| subject::matches(to, all.as_bytes()))
+        };
+        let mut allowed = self.listed.subscribe.iter().flat_map(|side| side.allow.iter().flatten());
+        self.responses.is_some()
+            && !self.denies_subscribe(to, None)
+            && (!self.lists_subscriptions() || allowed.any(covers))
     }
 
     /// Whether the user may only subscribe to the subjects of an `allow` list.

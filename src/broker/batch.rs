@@ -155,12 +155,22 @@ pub struct Publisher<'a> {
     pub hub: &'a Arc<Hub>,
     /// The publishing connection.
     pub endpoint: &'a Arc<Endpoint>,
+    /// The messages are [`Posts`]. Those of several services are delivered together, so `endpoint`
+    /// then says nothing about who sent them.
+    pub posted: bool,
     /// Account and permissions.
     pub scope: Scope<'a>,
     /// The leaf node cluster that the messages came from and must not return to; usually empty.
     pub origin: &'a [u8],
     /// The time that the whole batch uses.
     pub now: Mono,
+}
+
+impl Publisher<'_> {
+    /// The connection that sent the messages; `None` if the server did.
+    pub fn connection(&self) -> Option<&Arc<Endpoint>> {
+        (!self.posted).then_some(self.endpoint)
+    }
 }
 
 impl Batch {
@@ -527,6 +537,8 @@ impl Batch {
                     // up is skipped.
                     let is_back = !self.origin.is_empty() && sub.origin() == self.origin;
                     let gets_it = !is_back
+                        && (run.marks & OWN_SUBJECT != 0
+                            || !endpoint.is_barred_from(subject, sub.queue()))
                         && deliverable(run.publisher, endpoint, sub, subject)
                         && sub.deliver(1) == 1;
                     if !gets_it {
@@ -726,7 +738,7 @@ impl Batch {
         };
         if let Some(service) = target.endpoint.service() {
             let Some(service) = service.upgrade() else { return (0, 0, Sent::Closed) };
-            let taken = delivery.arrivals(&target.notes);
+            let taken = delivery.arrivals(&target.notes, service.hears());
             service.take(&taken, by, &mut self.posts);
             self.poster = Some(target.endpoint.clone());
             let bytes =

@@ -1,6 +1,5 @@
 //! Handles the operations of a client, except CONNECT.
 
-use super::replies::{Reply, without_reply};
 use super::session::{Caller, State};
 use crate::base::Mono;
 use crate::base::text::quote;
@@ -8,6 +7,7 @@ use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::sublist::Collect;
 use crate::broker::{Batch, CloseReason, Matched, Publication, Subscription};
+use crate::conn::replies::{Reply, Requester, is_reserved, without_reply};
 use crate::wire::line::{Arg, Sizes, client_message};
 use crate::wire::parser::{Op, Pub, parse_size, split_args};
 use crate::wire::{headers, subject};
@@ -88,6 +88,23 @@ impl Caller {
         }
     }
 
+    /// Checks the reply subject of an admitted message.
+    #[inline]
+    pub(super) fn check_reply(&self, p: &Publication<'_>, result: &Matched, now: Mono) -> Reply {
+        if p.reply.is_empty() {
+            return Reply::Keep;
+        }
+        if is_reserved(p.reply) {
+            return Reply::Refuse;
+        }
+        let Some(user) = &self.permissions else { return Reply::Keep };
+        let from = Requester { ctx: self.ctx(), account: &self.account, endpoint: &self.endpoint };
+        match from.may_get_response(user, p.reply) {
+            true => Reply::Keep,
+            false => from.check_foreign_reply(user, result.delivered_as(p.subject), p.reply, now),
+        }
+    }
+
     #[cold]
     fn publish_without_reply(
         &self,
@@ -101,7 +118,7 @@ impl Caller {
             self.ok(batch);
         }
         // The client gets no error, so the log must explain why its ack is missing.
-        const REMOVED: &str = "Reply subject removed from a message to a stream";
+        const REMOVED: &str = "Reply subject removed from a message";
         if self.ctx().first_in_a_while(REMOVED) {
             let reply = quote(p.reply);
             self.client.log_warn(&format!("{REMOVED}: the user has no permission for {reply}"));
