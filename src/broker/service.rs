@@ -86,9 +86,7 @@ pub enum Hears {
     Servers,
     /// What is published in its account, also through service imports.
     Account,
-    /// Also messages of imported streams and deliveries of consumers, under their routed subject.
-    Messages,
-    /// Deliveries keep their stored subject.
+    /// Also messages of imported streams, and deliveries of consumers with their stored subject.
     Deliveries,
 }
 
@@ -104,7 +102,6 @@ impl Hears {
     ) -> Option<Arrival<'a>> {
         match self {
             Self::Deliveries => Some(arrival),
-            Self::Messages => Some(Arrival { subject: arrival.to, ..arrival }),
             _ if imported || arrival.is_delivery() => None,
             Self::Account => Some(arrival),
             Self::Servers => arrival.is_native(by).then_some(arrival),

@@ -89,8 +89,10 @@ impl Requester<'_> {
         if self.endpoint.kind.is_server() && OF_SERVERS.iter().any(|own| reply.starts_with(own)) {
             return user.can_subscribe(reply, None);
         }
-        let allows =
-            |to: &[u8]| user.can_publish(to) || user.can_be_inbox(to) && self.is_inbox(user, to);
+        let allows = |to: &[u8]| {
+            (user.can_publish(to) || user.can_be_inbox(to) && self.is_inbox(user, to))
+                && !user.denies_publish_by_mqtt(to)
+        };
         // Mappings apply to API responses, but not to acks and deliveries.
         let mapped = destinations(self.account, reply).unwrap_or_default();
         allows(reply) && mapped.iter().all(|to| allows(to))

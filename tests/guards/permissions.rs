@@ -206,3 +206,18 @@ fn a_responder_earns_no_rights_by_asking_itself() {
     client.flush();
     assert_eq!(hub.stored(), Value::Null);
 }
+
+#[test]
+fn a_delivery_into_a_stream_keeps_its_subject_unless_that_is_one_of_the_stream() {
+    let mut hub = Hub::start("");
+    let transform = json!({"src": "t.>", "dest": ">"});
+    let config = json!({"name": "T", "subjects": ["t.>"], "subject_transform": transform});
+    hub.owner.api_ok("STREAM.CREATE.T", &config);
+    for subject in ["t.orders.1", "t.secret.1"] {
+        hub.owner.request(subject, "", "");
+    }
+    let request = json!({"stream_name": "T", "config": {"deliver_subject": "ok.s"}});
+    hub.owner.api_ok("CONSUMER.CREATE.T.c", &request);
+    let expected = json!({"orders.1": 1, "ok.s": 1});
+    crate::kit::eventually("both are stored", || (hub.stored() == expected).then_some(()));
+}

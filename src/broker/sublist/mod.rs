@@ -9,6 +9,7 @@ mod entry;
 mod trie;
 mod watch;
 
+use super::endpoint::Endpoint;
 use super::hash::{Place, Seed, Table};
 use super::interest::Interest;
 use super::kind::Kind;
@@ -200,6 +201,22 @@ impl Sublist {
     pub fn has_interest(&self, subject: &[u8]) -> bool {
         let (plain, groups) = self.num_interest(subject);
         plain + groups > 0
+    }
+
+    /// Whether a subscription of `endpoint` matches the literal `subject`.
+    pub fn has_interest_of(&self, subject: &[u8], endpoint: &Endpoint) -> bool {
+        struct Find<'a>(&'a Endpoint, bool);
+        impl Collect for Find<'_> {
+            fn plain(&mut self, subs: &[Arc<Subscription>]) {
+                self.1 |= subs.iter().any(|sub| std::ptr::eq(sub.endpoint().as_ptr(), self.0));
+            }
+            fn group(&mut self, subs: &[Arc<Subscription>]) {
+                self.plain(subs);
+            }
+        }
+        let mut find = Find(endpoint, false);
+        self.collect(subject, &mut find);
+        find.1
     }
 
     /// How many plain subscriptions and how many members of queue groups match the literal

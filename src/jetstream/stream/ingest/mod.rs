@@ -148,13 +148,16 @@ struct Turn<'a> {
 
 impl Service for Stream {
     fn hears(&self) -> Hears {
-        Hears::Messages
+        Hears::Deliveries
     }
 
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
         let own = self.account.upgrade().filter(|own| own.account.id != by.scope.account.id);
         let imported = own.map(|own| own.account.as_imported(arrivals, by.scope.account));
         let arrivals = imported.as_deref().unwrap_or(arrivals);
+        let is_foreign = imported.is_some() || by.scope.from.is_leaf_link();
+        let routed = self.as_routed(arrivals, is_foreign || !by.scope.relayed.is_empty());
+        let arrivals = routed.as_deref().unwrap_or(arrivals);
         match posts.trace() {
             None => self.receive(arrivals, posts),
             Some(trace) => self.take_traced(arrivals, &trace, posts),
@@ -171,6 +174,27 @@ impl Service for Stream {
 }
 
 impl Stream {
+    /// The messages under the subjects to store them by, if one is a consumer's delivery. That keeps
+    /// its stored subject, which no permission covers. So it must not come from another account or a
+    /// leaf node, nor pass for a message that was published to this stream.
+    #[inline]
+    fn as_routed<'a>(
+        &self,
+        arrivals: &[Arrival<'a>],
+        is_foreign: bool,
+    ) -> Option<Vec<Arrival<'a>>> {
+        let is_delivery =
+            |one: &Arrival<'_>| !std::ptr::eq(one.to, one.subject) && one.to != one.subject;
+        let own = arrivals.iter().any(is_delivery).then(|| self.account.upgrade())??;
+        let is_own = |shown| own.account.sublist.has_interest_of(shown, self.endpoint());
+        let routed =
+            |one: &Arrival<'a>| match is_delivery(one) && (is_foreign || is_own(one.subject)) {
+                true => Arrival { subject: one.to, ..*one },
+                false => *one,
+            };
+        Some(arrivals.iter().map(routed).collect())
+    }
+
     /// Ingests messages, or queues them for the thread that is already ingesting.
     fn receive(self: Arc<Self>, arrivals: &[Arrival<'_>], posts: &mut Posts) {
         match self.inbox.offer(arrivals, self.waiting_max()) {
