@@ -35,7 +35,7 @@ pub struct OpenMode {
     pub truncate: bool,
     /// Append every write, even if another process appends, too.
     pub append: bool,
-    /// Permission bits of a created file; 0 means `0o640`.
+    /// Permission bits of a created file; 0 means `0o600`.
     pub mode: u32,
 }
 
@@ -86,7 +86,7 @@ pub trait Fs: Send + Sync + Debug {
     fn metadata(&self, path: &Path) -> io::Result<Metadata>;
     /// The paths of all files and directories in a directory, sorted by name.
     fn read_dir(&self, path: &Path) -> io::Result<Vec<PathBuf>>;
-    /// Creates a directory and its parents. Does not make them durable.
+    /// Creates a directory and its parents, for their owner alone. Does not make them durable.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Renames a file or directory. A file may replace a file, and a directory an empty directory.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;

@@ -2,7 +2,7 @@
 
 use super::{File, Fs, Metadata, OpenMode};
 use std::io::{self, IoSlice, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 
@@ -109,7 +109,7 @@ impl Sync<'_> {
 }
 
 fn open(path: &Path, mode: OpenMode) -> io::Result<std::fs::File> {
-    let bits = if mode.mode == 0 { 0o640 } else { mode.mode };
+    let bits = if mode.mode == 0 { 0o600 } else { mode.mode };
     std::fs::OpenOptions::new()
         .read(!mode.no_read)
         .write(mode.write)
@@ -163,7 +163,7 @@ impl Fs for OsFs {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        std::fs::create_dir_all(path)
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

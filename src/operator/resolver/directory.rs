@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const EXTENSION: &str = ".jwt";
-const FILE_MODE: u32 = 0o640;
+const FILE_MODE: u32 = 0o600;
 /// The default number of accounts in a cache.
 const CACHE_LIMIT: usize = 1000;
 /// Longest time between two searches for expired files.

@@ -16,7 +16,7 @@ const WINDOW_MIN: usize = 4 * 1024;
 /// Size of a read for callers that read sequentially.
 const WINDOW_MAX: usize = 256 * 1024;
 /// Permissions of files.
-pub(super) const FILE_MODE: u32 = 0o640;
+pub(super) const FILE_MODE: u32 = 0o600;
 
 /// The location of a stream's blocks, and a read-ahead buffer for one of them.
 pub(super) struct Disk {
