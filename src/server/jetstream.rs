@@ -96,7 +96,7 @@ impl Server {
             let has_key = !options.jetstream.key.is_empty();
             return Err(if has_key { JetStreamError::KeyAndTpm } else { JetStreamError::Tpm });
         }
-        store_dir::prepare(env, &dir)?;
+        let lock = store_dir::claim(env, log, &dir).await?;
         let is_account = |name: &str| ctx.accounts.get(name).is_some();
         for (from, to) in store_dir::relocate(env, &dir, is_account)? {
             log.info(format_args!("JetStream relocated account {from:?} to {to:?}"));
@@ -125,6 +125,7 @@ impl Server {
         // Mirrors and sources contact their origins once timers run, so enable all accounts first.
         let timers = jetstream.clone();
         tasks.spawn_abortable(async move { timers.run_deadlines().await });
+        *self.0.store_lock.lock() = Some(lock);
         self.0.jetstream.store(Some(jetstream));
         if let Some(cluster) = context.cluster() {
             tasks.spawn_abortable(self.clone().migrate_leaders(cluster.clone()));
@@ -264,9 +265,16 @@ impl Server {
         log.info(format_args!("Initiating JetStream Shutdown..."));
         self.tell_clients();
         let tasks = jetstream.context().tasks.clone();
-        self.0.endings.blocking(move || jetstream.stop()).await;
+        let lock = self.0.store_lock.lock().take();
+        // The thread holds the lock, since it goes on writing even if this task is cancelled.
+        let stop = move || {
+            jetstream.stop();
+            lock
+        };
+        let lock = self.0.endings.blocking(stop).await;
         tasks.cancel();
         tasks.wait().await;
+        drop(lock);
         log.info(format_args!("JetStream Shutdown"));
     }
 }

@@ -53,6 +53,7 @@ pub use store_dir::StoreDirError;
 use crate::auth::nkey::PublicKey;
 use crate::auth::permissions::CheckerIds;
 use crate::base::Env;
+use crate::base::fs::DirLock;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::tasks::TaskScope;
 use crate::config::options::Options;
@@ -97,6 +98,8 @@ pub(crate) struct Inner {
     pub(crate) has_ended: std::sync::atomic::AtomicBool,
     /// JetStream, while it is on.
     pub(crate) jetstream: Arc<ArcSwapOption<JetStream>>,
+    /// The lock of the store directory, while JetStream is on.
+    pub(crate) store_lock: Mutex<Option<DirLock>>,
     /// The system account's services, if the server has a system account.
     pub(crate) system: OnceLock<Arc<System>>,
     /// Tasks that renew the stapled OCSP responses.

@@ -12,6 +12,7 @@ use crate::auth::users::{ConnectionType, NkeyUser, Permissions, User};
 use crate::base::Env;
 use crate::base::fs::Gate;
 use crate::base::limits::{COMPATIBLE_VERSION, MAX_PAYLOAD_WARN};
+use crate::base::lock::{Mutex, Rank};
 use crate::base::secret::Secret;
 use crate::base::tasks::TaskScope;
 use crate::broker::account::{Accounts, GLOBAL_ACCOUNT};
@@ -266,6 +267,7 @@ impl Server {
             ended: Notify::new(),
             has_ended: false.into(),
             jetstream,
+            store_lock: Mutex::new(Rank::Leaf, None),
             system: OnceLock::new(),
             stapling: ocsp::stapling(),
             reloading: tokio::sync::Mutex::new(()),

@@ -1,15 +1,20 @@
-//! Locates, creates and checks the JetStream store directory.
+//! Locates, creates, locks and checks the JetStream store directory.
 
 use crate::base::Env;
-use crate::base::fs::reason;
+use crate::base::fs::{DirLock, Sharing, reason};
+use crate::logging::Logger;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use thiserror::Error;
 
 /// JetStream's subdirectory of the configured `store_dir`.
 const JETSTREAM: &str = "jetstream";
 /// A file that is written and removed to test for write access.
 const PROBE: &str = "_test_";
+/// How often, and at what interval, the lock is tried. A server that was just told to stop may
+/// still hold it.
+const LOCK_TRIES: (u32, Duration) = (20, Duration::from_millis(50));
 
 /// Why the store directory is unusable.
 #[derive(Debug, Error)]
@@ -28,6 +33,12 @@ pub enum StoreDirError {
     /// The directory's content cannot be read or moved.
     #[error("{}", reason(.0))]
     Unusable(#[from] io::Error),
+    /// Another process has locked the directory.
+    #[error(
+        "storage directory {} is in use by another process; stop it, or configure another store_dir",
+        .0.display()
+    )]
+    InUse(PathBuf),
     /// The directory is not writable.
     #[error("storage directory is not writable")]
     ReadOnly,
@@ -46,15 +57,20 @@ pub(super) fn locate(env: &Env, configured: &str) -> (PathBuf, bool) {
     }
 }
 
-/// Creates the directory, or checks that the existing one is writable.
-pub(super) fn prepare(env: &Env, dir: &Path) -> Result<(), StoreDirError> {
+/// Creates the directory if necessary, locks it, and checks that it is writable. Nothing in it may
+/// be changed without the lock.
+pub(super) async fn claim(env: &Env, log: &Logger, dir: &Path) -> Result<DirLock, StoreDirError> {
+    create(env, dir)?;
+    let lock = lock(env, log, dir).await?;
+    let (fs, probe) = (env.fs(), dir.join(PROBE));
+    let tried = fs.write(&probe, b"", 0).and_then(|()| fs.remove_file(&probe));
+    tried.map(|()| lock).map_err(|_| StoreDirError::ReadOnly)
+}
+
+fn create(env: &Env, dir: &Path) -> Result<(), StoreDirError> {
     let fs = env.fs();
     match fs.metadata(dir) {
-        Ok(found) if found.is_dir => {
-            let probe = dir.join(PROBE);
-            let tried = fs.write(&probe, b"", 0o600).and_then(|()| fs.remove_file(&probe));
-            tried.map_err(|_| StoreDirError::ReadOnly)
-        }
+        Ok(found) if found.is_dir => Ok(()),
         Err(e) if e.kind() == ErrorKind::NotFound => {
             let made = fs.create_dir_all(dir);
             made.map_err(|source| StoreDirError::Create { path: dir.to_owned(), source })?;
@@ -64,6 +80,26 @@ pub(super) fn prepare(env: &Env, dir: &Path) -> Result<(), StoreDirError> {
         }
         _ => Err(StoreDirError::NoDirectory),
     }
+}
+
+/// Locks the directory itself. A lock file would be one more entry among the accounts.
+async fn lock(env: &Env, log: &Logger, dir: &Path) -> Result<DirLock, StoreDirError> {
+    for _ in 0..LOCK_TRIES.0 {
+        match env.fs().lock_dir(dir, Sharing::Exclusive) {
+            Ok(lock) => return Ok(lock),
+            Err(e) if e.kind() == ErrorKind::WouldBlock => env.clock().sleep(LOCK_TRIES.1).await,
+            Err(e) => {
+                log.warn(format_args!(
+                    "Storage directory {} cannot be locked ({}); make sure that no other server \
+                     uses it",
+                    dir.display(),
+                    reason(&e)
+                ));
+                return Ok(DirLock::default());
+            }
+        }
+    }
+    Err(StoreDirError::InUse(dir.to_owned()))
 }
 
 /// Migrates the legacy layout, where account directories are siblings of `dir`, by moving them into

@@ -1,10 +1,12 @@
 //! The store belongs to one process and to its owner.
 
-use crate::kit::{ACCOUNTS, JETSTREAM, Server, cluster};
+use crate::kit::{ACCOUNTS, JETSTREAM, Server, cluster, eventually};
+use rustix::process::Signal;
 use serde_json::json;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
 
 /// All files and folders below `dir`.
 pub fn tree(dir: &Path) -> Vec<PathBuf> {
@@ -26,4 +28,55 @@ fn the_store_is_its_owners_alone() {
             assert_eq!(mode, if path.is_dir() { 0o700 } else { 0o600 }, "{}", path.display());
         }
     }
+}
+
+/// A running server with one message in the stream `S` of account A.
+fn server_with_message() -> Server {
+    let server = Server::start(&format!("{JETSTREAM}{ACCOUNTS}"));
+    let mut a = server.client("a");
+    a.api_ok("STREAM.CREATE.S", &json!({"name": "S"}));
+    a.request("S", "", "m");
+    server
+}
+
+#[test]
+fn a_second_server_leaves_the_store_alone() {
+    let server = server_with_message();
+    // A server that starts removes such a folder.
+    let unfinished = server.store().join("jetstream/A/streams/.T.load");
+    fs::create_dir(&unfinished).unwrap();
+    let mut second = Server::stopped("n2", "");
+    second.port = server.port;
+    second.configure(&format!("jetstream {{ store_dir: {:?} }}{ACCOUNTS}", server.store()));
+    let output = second.command().output().unwrap();
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && log.contains("is in use by another process"), "{log}");
+    assert!(unfinished.exists());
+}
+
+#[test]
+fn the_lock_ends_with_a_killed_server() {
+    let mut server = server_with_message();
+    server.signal(Signal::KILL);
+    eventually("the server is gone", || (!server.is_running()).then_some(()));
+    server.run();
+    assert_eq!(server.client("a").api_ok("STREAM.INFO.S", &json!(null))["state"]["messages"], 1);
+}
+
+#[test]
+fn store_commands_read_but_do_not_write_beside_a_server() {
+    let mut server = server_with_message();
+    fs::write(server.path("T.json"), r#"{"name": "T"}"#).unwrap();
+    let store = |server: &Server, args: &[&str]| -> Output {
+        let binary = std::env::var("GUARDS_BINARY");
+        let mut command =
+            Command::new(binary.as_deref().unwrap_or(env!("CARGO_BIN_EXE_nats-server")));
+        command.current_dir(server.path("")).arg("store").args(args).output().unwrap()
+    };
+    let load = ["load", "store/jetstream/A/streams/T", "--stream", "T.json", "--empty"];
+    let refused = store(&server, &load);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("in use by a server"), "{refused:?}");
+    assert!(store(&server, &["dump", "store/jetstream/A/streams/S"]).status.success());
+    server.stop();
+    assert!(store(&server, &load).status.success());
 }

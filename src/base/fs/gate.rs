@@ -3,7 +3,7 @@
 //!
 //! Go: `server/dios.go`.
 
-use super::{File, Fs, Metadata, OpenMode};
+use super::{DirLock, File, Fs, Metadata, OpenMode, Sharing};
 use crate::base::Clock;
 use crate::base::lock::{Mutex, Rank};
 use std::collections::VecDeque;
@@ -190,6 +190,7 @@ impl Fs for GatedFs {
         remove_dir(path: &Path) -> ();
         remove_dir_all(path: &Path) -> ();
         sync_dir(path: &Path) -> ();
+        lock_dir(path: &Path, sharing: Sharing) -> DirLock;
         read(path: &Path) -> Vec<u8>;
         write(path: &Path, content: &[u8], mode: u32) -> ();
     });

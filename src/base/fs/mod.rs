@@ -13,7 +13,7 @@ pub use gate::{
     Gate, GateStats, GatedFs, OPERATIONS_DEFAULT, OPERATIONS_MAX, OPERATIONS_MIN, Pass,
 };
 pub use mem::MemFs;
-pub use os::OsFs;
+pub use os::{DirLock, OsFs};
 pub use pipes::PipesKept;
 
 use std::fmt::Debug;
@@ -48,6 +48,15 @@ pub struct Metadata {
     pub is_dir: bool,
     /// Last change, nanoseconds since the Unix epoch.
     pub modified_ns: i64,
+}
+
+/// Who else may hold the lock of a directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sharing {
+    /// Nobody.
+    Exclusive,
+    /// Others that share it.
+    Shared,
 }
 
 /// An open file.
@@ -107,6 +116,13 @@ pub trait Fs: Send + Sync + Debug {
     /// Free bytes on the file system that holds the path, if known.
     fn available(&self, _path: &Path) -> Option<u64> {
         None
+    }
+
+    /// Locks a directory against other processes, until the lock is dropped or the process ends.
+    /// Writes nothing. Fails with [`io::ErrorKind::WouldBlock`] if another one holds the lock. A
+    /// file system in memory is not shared with other processes.
+    fn lock_dir(&self, _path: &Path, _sharing: Sharing) -> io::Result<DirLock> {
+        Ok(DirLock::default())
     }
 
     /// Reads a whole file.

@@ -1,6 +1,6 @@
 //! The machine's file system.
 
-use super::{File, Fs, Metadata, OpenMode};
+use super::{File, Fs, Metadata, OpenMode, Sharing};
 use std::io::{self, IoSlice, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::panic::resume_unwind;
@@ -12,6 +12,19 @@ const PARTS_MAX: usize = 1024;
 /// The machine's file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsFs;
+
+/// The lock of a directory; see [`Fs::lock_dir`].
+#[derive(Debug, Default)]
+pub struct DirLock(Option<std::fs::File>);
+
+impl Drop for DirLock {
+    fn drop(&mut self) {
+        // Closing does not unlock while a child process still has a copy of the descriptor.
+        if let Some(dir) = &self.0 {
+            let _ = dir.unlock();
+        }
+    }
+}
 
 #[derive(Debug)]
 struct OsFile {
@@ -202,6 +215,15 @@ impl Fs for OsFs {
                 Err(_) => one.run(),
             })
         })
+    }
+
+    fn lock_dir(&self, path: &Path, sharing: Sharing) -> io::Result<DirLock> {
+        let dir = std::fs::File::open(path)?;
+        match sharing {
+            Sharing::Exclusive => dir.try_lock()?,
+            Sharing::Shared => dir.try_lock_shared()?,
+        }
+        Ok(DirLock(Some(dir)))
     }
 
     fn available(&self, path: &Path) -> Option<u64> {

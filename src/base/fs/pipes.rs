@@ -5,7 +5,7 @@
 //! content of non-regular files. A later read returns newly written data if there is any, and the
 //! cached content otherwise.
 
-use super::{File, Fs, Metadata, OpenMode, OsFs};
+use super::{DirLock, File, Fs, Metadata, OpenMode, OsFs, Sharing};
 use crate::base::lock::{Mutex, Rank};
 use rustix::fs::{OFlags, fcntl_setfl};
 use std::collections::BTreeMap;
@@ -42,6 +42,7 @@ impl Fs for PipesKept {
         remove_dir(path: &Path) -> ();
         remove_dir_all(path: &Path) -> ();
         sync_dir(path: &Path) -> ();
+        lock_dir(path: &Path, sharing: Sharing) -> DirLock;
         sync_together(files: &[Box<dyn File>], dirs: &[PathBuf]) -> ();
         write(path: &Path, content: &[u8], mode: u32) -> ();
     }

@@ -2,7 +2,7 @@
 
 use super::objects::Objects;
 use super::{Args, Keys, SOUND, text, unwritable};
-use crate::base::fs::reason;
+use crate::base::fs::{DirLock, Sharing, reason};
 use crate::base::{Env, json};
 use crate::model::{FileStreamInfo, StorageType, StreamConfig, Time};
 use crate::store::file::build::{BuildError, Builder, Message, Place};
@@ -15,7 +15,7 @@ use data_encoding::BASE64;
 use serde::de::{Error, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer};
 use std::fmt;
-use std::io::{BufRead, Read, Write};
+use std::io::{BufRead, ErrorKind, Read, Write};
 use std::path::Path;
 
 /// Longest message as JSON, bytes: the largest record in base64, and room for the other fields.
@@ -112,7 +112,10 @@ pub(super) fn run(
     let info = FileStreamInfo { created: Time::from_unix_ns(env.clock().wall_ns()), config };
     let mut entropy = |buf: &mut [u8]| env.entropy(buf);
     let place = Place { fs: env.fs(), dir: &dir, keys: ring.as_ref(), entropy: &mut entropy };
+    let _lock = lock(env, &dir)?;
     let mut stream = Builder::new(place, &info).map_err(|e| e.to_string())?;
+    // The builder may just have created the store.
+    let _lock = lock(env, &dir)?;
     let mut schedules = info.config.allow_msg_schedules.then(Schedules::new);
     let loaded = add_all(&mut stream, input, &mut |message| {
         let Some(schedules) = &mut schedules else { return };
@@ -138,6 +141,23 @@ pub(super) fn run(
     stream.finish().map_err(|e| e.to_string())?;
     writeln!(out, "{}: {loaded}", info.config.name).map_err(|e| unwritable(&e))?;
     Ok(SOUND)
+}
+
+/// Keeps servers out of the store that the stream's folder is in, if there is one. Other streams
+/// may be loaded meanwhile.
+fn lock(env: &Env, dir: &Path) -> Result<Option<DirLock>, String> {
+    let in_store = dir.parent().is_some_and(|parent| parent.ends_with(layout::STREAMS));
+    let Some(store) = dir.ancestors().nth(3).filter(|_| in_store) else { return Ok(None) };
+    let path = store.display();
+    match env.fs().lock_dir(store, Sharing::Shared) {
+        Ok(lock) => return Ok(Some(lock)),
+        Err(e) if e.kind() == ErrorKind::WouldBlock => {
+            return Err(format!("{path}: in use by a server; stop it first"));
+        }
+        Err(e) if e.kind() == ErrorKind::NotFound => {}
+        Err(e) => env.print_error(&format!("nats-server: {path}: not locked: {}\n", reason(&e))),
+    }
+    Ok(None)
 }
 
 fn config(env: &Env, args: &Args) -> Result<StreamConfig, String> {

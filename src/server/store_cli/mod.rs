@@ -48,8 +48,8 @@ Encrypted stores: --config FILE reads keys and cipher from the server's configur
 NATS_STORE_KEY, NATS_STORE_OLD_KEY and NATS_STORE_CIPHER (chacha or aes) are used. The account's
 name is part of every key: STREAM_DIR is then .../ACCOUNT/streams/NAME.
 
-Run dump and load while no server uses the store. check looks again at what seems damaged while
-files change.
+Run dump and load while no server uses the store; load refuses one that is locked. check looks
+again at what seems damaged while files change.
 ";
 
 /// Exit status: everything is sound.
