@@ -1,6 +1,7 @@
 //! [`Env`] is the server's only access to the machine.
 
-use super::fs::{Fs, Gate, GatedFs, MemFs, PipesKept};
+use super::fs::{FilePool, Fs, Gate, GatedFs, MemFs, PipesKept};
+use super::limits::OPEN_FILES_SHARE;
 use super::lock::{Mutex, Rank};
 use super::net::Net;
 use super::sampler::Sampler;
@@ -20,6 +21,8 @@ use std::time::Duration;
 pub struct Env {
     inner: Arc<Inner>,
     fs: Arc<dyn Fs>,
+    /// `fs`, if that is a pool.
+    pool: Option<FilePool>,
 }
 
 #[derive(Debug)]
@@ -53,7 +56,7 @@ impl Env {
             seeds: Mutex::new(Rank::Leaf, Rng::from_seed(u64::from_le_bytes(seed))),
             simulated: None,
         };
-        Self { inner: Arc::new(inner), fs }
+        Self { inner: Arc::new(inner), fs, pool: None }
     }
 
     /// A machine in memory that depends only on `seed`. Create it on the runtime that uses it.
@@ -82,7 +85,7 @@ impl Env {
             seeds: Mutex::new(Rank::Leaf, Rng::from_seed(seed)),
             simulated: Some(vars),
         };
-        Self { inner: Arc::new(inner), fs }
+        Self { inner: Arc::new(inner), fs, pool: None }
     }
 
     /// Another simulated machine on this one's network, with a clock and a disk of its own.
@@ -97,18 +100,34 @@ impl Env {
             signal_mask: OnceLock::new(),
             command_line: OnceLock::new(),
         };
-        Self { inner: Arc::new(inner), fs }
+        Self { inner: Arc::new(inner), fs, pool: None }
     }
 
     /// The same environment, with all file operations limited by `gate`.
     pub fn gated(&self, gate: &Gate) -> Self {
         let fs = Arc::new(GatedFs::new(self.fs.clone(), gate.clone()));
-        Self { inner: self.inner.clone(), fs }
+        Self { inner: self.inner.clone(), fs, pool: None }
+    }
+
+    /// The same environment, with open files that share a budget of descriptors. A simulated
+    /// machine has no descriptors.
+    pub fn pooled(self) -> Self {
+        if self.inner.simulated.is_some() {
+            return self;
+        }
+        let budget = usize::try_from(open_files_limit() / OPEN_FILES_SHARE).unwrap_or(usize::MAX);
+        let pool = FilePool::new(self.fs, budget);
+        Self { inner: self.inner, fs: Arc::new(pool.clone()), pool: Some(pool) }
+    }
+
+    /// The pool of an environment from [`Env::pooled`].
+    pub fn file_pool(&self) -> Option<&FilePool> {
+        self.pool.as_ref()
     }
 
     /// The same environment without a gate, for reads that must not wait for a stuck disk.
     pub fn ungated(&self) -> Self {
-        Self { inner: self.inner.clone(), fs: self.inner.fs.clone() }
+        Self { inner: self.inner.clone(), fs: self.inner.fs.clone(), pool: None }
     }
 
     /// The clock.
@@ -338,6 +357,11 @@ impl Env {
             None => rustix::system::uname().nodename().to_string_lossy().into_owned(),
         }
     }
+}
+
+/// How many file descriptors the process may have (`ulimit -n`).
+pub(super) fn open_files_limit() -> u64 {
+    rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
 fn os_entropy(buf: &mut [u8]) {

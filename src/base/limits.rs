@@ -21,6 +21,15 @@ pub const MAX_PAYLOAD_WARN: usize = 8 * 1024 * 1024;
 pub const MAX_PENDING: usize = 64 * 1024 * 1024;
 /// Default limit on connections.
 pub const MAX_CONNECTIONS: usize = 64 * 1024;
+/// Connections leave one in this many file descriptors to files, so that they cannot keep the
+/// store from working.
+pub const DESCRIPTOR_RESERVE_SHARE: u64 = 16;
+/// Least and most descriptors in that reserve.
+pub const DESCRIPTOR_RESERVE: (u64, u64) = (8, 256);
+/// The store keeps at most one in this many file descriptors open between its operations.
+pub const OPEN_FILES_SHARE: u64 = 4;
+/// The store closes a file after one to two such periods without use.
+pub const OPEN_FILE_IDLE: Duration = Duration::from_secs(2);
 /// Interval between server PINGs.
 pub const PING_INTERVAL: Duration = Duration::from_secs(2 * 60);
 /// Unanswered PINGs before a connection is stale.

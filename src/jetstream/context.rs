@@ -8,6 +8,7 @@ use super::reservations::Reservations;
 use super::stream::Stream;
 use super::stream::ingest::open::Open;
 use super::usage::Usage;
+use crate::base::fs::FilePool;
 use crate::base::limits::MAX_PAYLOAD;
 use crate::base::tasks::TaskScope;
 use crate::broker::{Account, Hub, service};
@@ -137,6 +138,12 @@ impl Context {
     /// Wall clock, nanoseconds since the Unix epoch: the time of messages.
     pub fn now_ns(&self) -> i64 {
         self.hub.env.clock().wall_ns()
+    }
+
+    /// Whether the disk cannot be used just now, for lack of file descriptors or memory. Work that
+    /// has begun waits for the end of that, so new work must be refused.
+    pub fn is_disk_stalled(&self) -> bool {
+        self.hub.env.file_pool().is_some_and(FilePool::is_stalled)
     }
 
     /// Handles a stream's write error. Other streams may fail as well, so JetStream shuts down; the

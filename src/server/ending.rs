@@ -37,6 +37,7 @@ impl Server {
     }
 
     async fn stop_everything(&self) {
+        self.wait_out_shortages(None);
         self.resign();
         if self.stop_accepting().await {
             self.0.log.debug(format_args!("Client accept loop exiting.."));

@@ -3,6 +3,8 @@
 use super::Server;
 use super::store_dir::{self, StoreDirError};
 use crate::base::Env;
+use crate::base::fs::FilePool;
+use crate::base::limits::OPEN_FILE_IDLE;
 use crate::base::tasks::TaskScope;
 use crate::base::text::{friendly_bytes, go_duration};
 use crate::broker::Account;
@@ -101,6 +103,7 @@ impl Server {
         for (from, to) in store_dir::relocate(env, &dir, is_account)? {
             log.info(format_args!("JetStream relocated account {from:?} to {to:?}"));
         }
+        self.wait_out_shortages(Some(&dir));
         let room = with_room(env, &dir, options.jetstream.clone());
         self.describe_jetstream(&room, &dir);
         let tasks = TaskScope::new();
@@ -125,6 +128,11 @@ impl Server {
         // Mirrors and sources contact their origins once timers run, so enable all accounts first.
         let timers = jetstream.clone();
         tasks.spawn_abortable(async move { timers.run_deadlines().await });
+        if let Some(pool) = ctx.hub.env.file_pool() {
+            // Recovery has opened every stream.
+            pool.close_all();
+            tasks.spawn_abortable(self.clone().close_idle_files(pool.clone()));
+        }
         *self.0.store_lock.lock() = Some(lock);
         self.0.jetstream.store(Some(jetstream));
         if let Some(cluster) = context.cluster() {
@@ -140,6 +148,30 @@ impl Server {
             }
         });
         Ok(())
+    }
+
+    /// Lets the disk operations in `store` wait while descriptors or memory are short. `None` ends
+    /// that, so that a shortage cannot hold up a shutdown.
+    pub(super) fn wait_out_shortages(&self, store: Option<&Path>) {
+        if let Some(pool) = self.0.ctx.hub.env.file_pool() {
+            pool.wait_in(store);
+        }
+    }
+
+    /// Closes the files of idle streams, and reports a lasting shortage. Never returns.
+    async fn close_idle_files(self, pool: FilePool) {
+        loop {
+            self.0.env.clock().sleep(OPEN_FILE_IDLE).await;
+            if pool.is_stalled() {
+                self.0.log.warn(format_args!(
+                    "JetStream is out of file descriptors or memory, and refuses writes meanwhile"
+                ));
+            }
+            if !pool.is_empty() {
+                let pool = pool.clone();
+                self.0.tasks.blocking(move || pool.close_idle()).await;
+            }
+        }
     }
 
     /// Logs the JetStream banner and configuration.
@@ -264,6 +296,7 @@ impl Server {
         let log = &self.0.log;
         log.info(format_args!("Initiating JetStream Shutdown..."));
         self.tell_clients();
+        self.wait_out_shortages(None);
         let tasks = jetstream.context().tasks.clone();
         let lock = self.0.store_lock.lock().take();
         // The thread holds the lock, since it goes on writing even if this task is cancelled.

@@ -186,6 +186,7 @@ impl Fs for GatedFs {
         read_dir(path: &Path) -> Vec<PathBuf>;
         create_dir_all(path: &Path) -> ();
         rename(from: &Path, to: &Path) -> ();
+        link(from: &Path, to: &Path) -> ();
         remove_file(path: &Path) -> ();
         remove_dir(path: &Path) -> ();
         remove_dir_all(path: &Path) -> ();

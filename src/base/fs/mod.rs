@@ -7,6 +7,7 @@ mod gate;
 mod mem;
 mod os;
 mod pipes;
+mod pool;
 
 pub use crash::{CrashFs, Fault};
 pub use gate::{
@@ -15,6 +16,7 @@ pub use gate::{
 pub use mem::MemFs;
 pub use os::{DirLock, OsFs};
 pub use pipes::PipesKept;
+pub use pool::FilePool;
 
 use std::fmt::Debug;
 use std::io;
@@ -35,6 +37,9 @@ pub struct OpenMode {
     pub truncate: bool,
     /// Append every write, even if another process appends, too.
     pub append: bool,
+    /// Keep the descriptor, so that the file stays readable after it is removed or replaced.
+    /// Otherwise a [`FilePool`] may close the file, and open its path again.
+    pub pinned: bool,
     /// Permission bits of a created file; 0 means `0o600`.
     pub mode: u32,
 }
@@ -99,6 +104,10 @@ pub trait Fs: Send + Sync + Debug {
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Renames a file or directory. A file may replace a file, and a directory an empty directory.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+    /// Gives a file a second name. Not every file system can.
+    fn link(&self, _from: &Path, _to: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Removes a file.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
     /// Removes an empty directory.

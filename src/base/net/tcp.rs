@@ -1,7 +1,10 @@
 //! TCP connections and listeners, based on tokio.
 
+use crate::base::env::open_files_limit;
+use crate::base::limits::{DESCRIPTOR_RESERVE, DESCRIPTOR_RESERVE_SHARE};
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::os::fd::AsRawFd;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -52,7 +55,12 @@ impl TcpListener {
     }
 
     pub(super) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
-        let (stream, peer) = self.listener.accept().await?;
+        let accept = |cx: &mut Context<'_>| {
+            // Look at the descriptor that a connection would get, so that it can stay in the queue.
+            spare_reserve(&rustix::io::fcntl_dupfd_cloexec(&self.listener, 0)?)?;
+            self.listener.poll_accept(cx)
+        };
+        let (stream, peer) = std::future::poll_fn(accept).await?;
         stream.set_nodelay(true)?;
         // A client that connected with IPv4 gets its IPv4 address, whichever socket accepted it.
         Ok((TcpStream(stream), SocketAddr::new(peer.ip().to_canonical(), peer.port())))
@@ -60,6 +68,17 @@ impl TcpListener {
 
     pub(super) fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(SocketAddr::new(self.ip, self.listener.local_addr()?.port()))
+    }
+}
+
+/// Fails as if descriptors had run out if this one is among the highest, which are left to files.
+/// The system always hands out the lowest that is free.
+fn spare_reserve(descriptor: &impl AsRawFd) -> io::Result<()> {
+    let (limit, (least, most)) = (open_files_limit(), DESCRIPTOR_RESERVE);
+    let reserve = (limit / DESCRIPTOR_RESERVE_SHARE).clamp(least, most);
+    match u64::from(descriptor.as_raw_fd().unsigned_abs()) + reserve < limit {
+        true => Ok(()),
+        false => Err(rustix::io::Errno::MFILE.into()),
     }
 }
 

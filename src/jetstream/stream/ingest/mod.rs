@@ -189,6 +189,9 @@ fn as_imported<'a>(arrivals: &[Arrival<'a>], from: &Account, own: &Account) -> V
 impl Stream {
     /// Ingests messages, or queues them for the thread that is already ingesting.
     fn receive(self: Arc<Self>, arrivals: &[Arrival<'_>], posts: &mut Posts) {
+        if self.ctx.is_disk_stalled() && self.syncs.get().is_some() {
+            return self.refuse_full(arrivals, posts);
+        }
         match self.inbox.offer(arrivals, self.waiting_max()) {
             Offered::Begin => {}
             Offered::Left => return,

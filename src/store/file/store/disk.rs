@@ -69,12 +69,20 @@ impl Disk {
 
     /// Opens an existing block.
     pub fn open_block(&self, index: u32) -> io::Result<BlockFile> {
+        self.open_block_at(
+            index,
+            &self.block_path(index),
+            OpenMode { write: true, ..OpenMode::default() },
+        )
+    }
+
+    /// Opens an existing block under any of its file's names.
+    pub fn open_block_at(&self, index: u32, path: &Path, mode: OpenMode) -> io::Result<BlockFile> {
         let fs = self.env.fs();
-        let path = layout::block_key(&self.dir, index);
+        let key_path = layout::block_key(&self.dir, index);
         let asset = layout::block_asset(&self.stream, index);
-        let key = files::asset_key(fs, &path, &asset, self.keys.as_deref()).map_err(to_io)?;
-        let mode = OpenMode { write: true, ..OpenMode::default() };
-        let file = Arc::from(fs.open(&self.block_path(index), mode)?);
+        let key = files::asset_key(fs, &key_path, &asset, self.keys.as_deref()).map_err(to_io)?;
+        let file = Arc::from(fs.open(path, mode)?);
         Ok(BlockFile { file, key })
     }
 

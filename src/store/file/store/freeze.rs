@@ -1,7 +1,8 @@
 //! A point-in-time view of the messages, so that a slow snapshot does not block writers.
 //!
-//! Block files only grow or are replaced by other files. An open file can therefore be read as it
-//! was, whatever is removed meanwhile.
+//! Block files only grow or are replaced by other files. A second name for each file, in a folder
+//! beside the stream's, therefore keeps it as it was, whatever is removed meanwhile. Where the file
+//! system has no such links, the files are held open instead.
 
 use super::super::compress::{self, Unpacked};
 use super::super::files::{Block, BlockError};
@@ -11,15 +12,20 @@ use super::super::snapshot::{Consumer, SnapshotError, archive, write_block};
 use super::super::state::BlockState;
 use super::FileStore;
 use super::disk::{BlockFile, Disk};
+use crate::base::fs::OpenMode;
 use crate::model::StreamState;
 use crate::store::s2_stream::Chunks;
 use crate::store::stream::{StoreError, StreamStore};
+use std::io;
+use std::path::PathBuf;
 
 /// The messages of a stream as they were at one moment.
 pub struct Frozen {
     disk: Disk,
     state: StreamState,
     blocks: Vec<(BlockState, BlockFile)>,
+    /// The folder of the links.
+    links: PathBuf,
 }
 
 impl FileStore {
@@ -31,18 +37,37 @@ impl FileStore {
         self.flush()?;
         let disk =
             Disk::new(&self.disk.env, &self.disk.dir, &self.disk.stream, self.disk.keys.clone());
-        let mut blocks = Vec::new();
-        for state in self.blocks.iter().map(|block| block.state()) {
-            if state.messages > 0 {
-                let file = disk.open_block(state.index)?;
-                blocks.push((state, file));
-            }
+        let mut id = [0; 8];
+        disk.env.entropy(&mut id);
+        let links = layout::beside(&self.dir, &format!("snapshot-{:x}", u64::from_le_bytes(id)));
+        // Without the folder linking fails, too.
+        let _ = disk.env.fs().create_dir_all(&links);
+        let mut frozen = Frozen { disk, state: self.short_state(), blocks: Vec::new(), links };
+        for block in self.blocks.iter().filter(|block| block.messages > 0) {
+            let file = frozen.hold(block.index)?;
+            frozen.blocks.push((block.state(), file));
         }
-        Ok(Frozen { disk, state: self.short_state(), blocks })
+        Ok(frozen)
+    }
+}
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        self.blocks.clear();
+        // The next start removes a folder that stays.
+        let _ = self.disk.env.fs().remove_dir_all(&self.links);
     }
 }
 
 impl Frozen {
+    /// Keeps a block's present file readable.
+    fn hold(&self, index: u32) -> io::Result<BlockFile> {
+        let (path, link) = (self.disk.block_path(index), layout::block(&self.links, index));
+        let pinned = self.disk.env.fs().link(&path, &link).is_err();
+        let mode = OpenMode { pinned, ..OpenMode::default() };
+        self.disk.open_block_at(index, if pinned { &path } else { &link }, mode)
+    }
+
     /// The stream's state when it was captured.
     pub fn state(&self) -> &StreamState {
         &self.state
