@@ -40,6 +40,8 @@ pub const WRITE_DEADLINE: Duration = Duration::from_secs(10);
 pub const AUTH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time a TLS handshake may take.
 pub const TLS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Most deleted sequences that a stream's info lists. A longer list would exceed [`MAX_PENDING`].
+pub const DELETED_DETAILS_MAX: u64 = 8_000_000;
 /// Closed connections kept for /connz.
 pub const MAX_CLOSED_CLIENTS: usize = 10_000;
 /// How long lame duck mode spreads the closing of connections.

@@ -7,6 +7,8 @@
 
 mod kit;
 
+mod archives;
+
 mod before_login;
 
 mod claims;

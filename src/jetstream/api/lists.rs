@@ -2,6 +2,7 @@
 
 use super::{Answer, Call};
 use crate::base::json;
+use crate::base::limits::DELETED_DETAILS_MAX;
 use crate::jetstream::cluster::{Alternate, ClusterInfo};
 use crate::jetstream::consumer::{Consumer, ConsumerInfo};
 use crate::jetstream::errors::ApiError;
@@ -193,7 +194,12 @@ pub(super) fn stream_info(call: &Call<'_>) -> Answer {
     let stream = call.account.stream(&call.name(2))?;
     let mut info = stream.info();
     if request.deleted_details {
-        info.state.deleted = stream.lock().store.get().state().deleted;
+        let locked = stream.lock();
+        if locked.store.get().fast_state().num_deleted > DELETED_DETAILS_MAX {
+            let text = "too many deleted messages to list, ask without deleted_details";
+            return Err(crate::jetstream::errors::stream_general_error(text));
+        }
+        info.state.deleted = locked.store.get().state().deleted;
     }
     let mut page = Page::default();
     if !request.subjects_filter.is_empty() {

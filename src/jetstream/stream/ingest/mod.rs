@@ -60,7 +60,7 @@ use crate::jetstream::account::JsAccount;
 use crate::jetstream::context::Context;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::StreamConfig;
-use crate::store::stream::{Effects, StoreError, StoredMessage, StreamStore};
+use crate::store::stream::{Effects, Filter, StoreError, StoredMessage, StreamStore};
 use crate::wire::subject;
 use answers::More;
 use asks::Asks;
@@ -400,8 +400,17 @@ impl Intake {
             1.. => store.seq_from_time(now_ns.saturating_sub(window_ns)),
             _ => last_seq,
         };
-        for seq in first.max(1)..=last_seq {
-            if store.load(seq, &mut self.found).is_err() {
+        let mut next = first.max(1);
+        while next <= last_seq {
+            let loaded = store.load_next(Filter::All, next, &mut self.found);
+            let seq = match loaded {
+                Ok(()) => self.found.seq,
+                Err(StoreError::Eof | StoreError::Closed) => break,
+                Err(StoreError::BadMessage(seq)) => seq.max(next),
+                Err(_) => next,
+            };
+            next = seq + 1;
+            if loaded.is_err() {
                 continue;
             }
             let id = Asks::read(self.found.headers()).msg_id.unwrap_or_default();
