@@ -42,6 +42,11 @@ pub const AUTH_TIMEOUT: Duration = Duration::from_secs(2);
 pub const TLS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Most deleted sequences that a stream's info lists. A longer list would exceed [`MAX_PENDING`].
 pub const DELETED_DETAILS_MAX: u64 = 8_000_000;
+/// Bytes that a restore may spend on consumers, indexes and gaps between sequences, beyond as many
+/// as its messages have, before they count against the account's storage.
+pub const RESTORE_OVERHEAD_FREE: u64 = 16 << 20;
+/// The same bytes at which a restore is refused, whatever the account may store.
+pub const RESTORE_OVERHEAD_MAX: u64 = 512 << 20;
 /// Closed connections kept for /connz.
 pub const MAX_CLOSED_CLIENTS: usize = 10_000;
 /// How long lame duck mode spreads the closing of connections.

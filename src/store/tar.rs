@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
 
 const BLOCK: u64 = 512;
-/// Maximum size of an extended header, bytes.
-const EXTENDED_MAX: u64 = 1 << 20;
+/// Maximum size of all extended headers before a file, bytes.
+const EXTENDED_MAX: u64 = 16 << 10;
 
 /// Why a tar archive cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -60,7 +60,7 @@ impl<R: Read> Reader<R> {
     ///
     /// If the next entry is not a regular file, or the archive is damaged or truncated.
     pub fn next_entry(&mut self) -> Result<Option<Entry>, TarError> {
-        let mut extended = BTreeMap::new();
+        let (mut extended, mut extended_len) = (BTreeMap::new(), 0);
         loop {
             self.skip()?;
             let mut header = [0; BLOCK as usize];
@@ -71,7 +71,8 @@ impl<R: Read> Reader<R> {
             let (name, mut size) = (name(&header)?, checked_size(&header)?);
             match header[156] {
                 kind @ (b'x' | b'g') => {
-                    if size > EXTENDED_MAX {
+                    extended_len += BLOCK + size;
+                    if extended_len > EXTENDED_MAX {
                         return Err(TarError::Header);
                     }
                     self.begin(size);

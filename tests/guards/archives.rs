@@ -3,6 +3,11 @@
 
 use crate::kit::{Client, JETSTREAM, Server};
 use nats_server::store::archive::{Entry, Writer};
+use nats_server::store::file::compress::compress;
+use nats_server::store::file::hash::KeyedHash;
+use nats_server::store::file::index::Index;
+use nats_server::store::file::record::append_message;
+use nats_server::store::file::state::{BlockState, Totals};
 use nats_server::wire::s2;
 use serde_json::{Value, json};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -91,4 +96,124 @@ fn a_long_gap_between_two_messages_costs_nothing() {
     assert_eq!(restore(&mut a, &archive(&[], messages))["state"]["messages"], 2);
     let details = a.api("STREAM.INFO.S", &json!({"deleted_details": true}));
     assert_refused(&details, "too many deleted messages");
+}
+
+/// An archive of a server before 2.15, with these files after the configuration.
+fn tar(files: &[(&str, &[u8])]) -> Vec<u8> {
+    let mut out = Vec::new();
+    for (name, content) in [("meta.inf", &br#"{"name":"S"}"#[..])].iter().chain(files) {
+        let mut head = [0_u8; 512];
+        head[..name.len()].copy_from_slice(name.as_bytes());
+        head[124..135].copy_from_slice(format!("{:011o}", content.len()).as_bytes());
+        head[148..156].fill(b' ');
+        let sum: u32 = head.iter().map(|byte| u32::from(*byte)).sum();
+        head[148..154].copy_from_slice(format!("{sum:06o}").as_bytes());
+        out.extend([&head[..], content].concat());
+        out.resize(out.len().next_multiple_of(512), 0);
+    }
+    out.resize(out.len() + 1024, 0);
+    packed(&out)
+}
+
+/// The first block of the stream `S`, with a message for each sequence.
+fn block(seqs: &[u64], subject: &str, payload: &[u8]) -> Vec<u8> {
+    let (mut block, hash) = (Vec::new(), KeyedHash::for_block("S", 1));
+    for seq in seqs {
+        append_message(&mut block, &hash, *seq, 1, subject.as_bytes(), b"", payload).unwrap();
+    }
+    block
+}
+
+#[test]
+fn messages_that_nobody_could_publish_are_refused() {
+    let server = server();
+    let mut a = server.client("a");
+    for subject in ["s 0\r\n\r\nRMSG B x", "a b", "", "a..b"] {
+        let new = archive(&[], vec![message(1, subject, "", b"m")]);
+        let old = tar(&[("msgs/1.blk", &block(&[1], subject, b"m"))]);
+        for archive in [new, old] {
+            assert_refused(&restore(&mut a, &archive), "invalid subject");
+        }
+    }
+    let headers = format!("NATS/1.0\r\nK: {}\r\n\r\n", "v".repeat(70_000));
+    let long = archive(&[], vec![message(1, "S", &headers, b"m")]);
+    assert_refused(&restore(&mut a, &long), "64 KB of headers");
+    let odd = archive(&[], vec![message(1, "a.*", "", b"m"), message(2, "a.>.b", "", b"m")]);
+    assert_eq!(restore(&mut a, &odd)["state"]["messages"], 2);
+}
+
+#[test]
+fn consumers_that_nobody_could_create_are_refused() {
+    let server = server();
+    let mut a = server.client("a");
+    for (consumers, why) in [
+        (vec![json!({}); 3], "maximum consumers limit reached"),
+        (vec![json!({"deliver_subject": "a b"})], "failed to add consumer"),
+        (vec![json!({"deliver_subject": "S"})], "cycle"),
+        (vec![json!({"filter_subject": "a..b"})], "failed to add consumer"),
+        (vec![json!({"durable_name": "../x"})], "under its name"),
+    ] {
+        assert_refused(&restore(&mut a, &archive(&consumers, vec![])), why);
+    }
+    let meta = br#"{"deliver_subject":"a b"}"#;
+    let sum = KeyedHash::named("S/c").hex(meta);
+    let old = tar(&[("obs/c/meta.inf", meta), ("obs/c/meta.sum", sum.as_bytes())]);
+    assert_refused(&restore(&mut a, &old), "failed to add consumer");
+    let allowed = archive(&[json!({"durable_name": "c0"}), json!({"num_replicas": 3})], vec![]);
+    assert_eq!(restore(&mut a, &allowed)["state"]["consumer_count"], 2);
+}
+
+#[test]
+fn all_that_an_archive_brings_counts_against_the_account() {
+    let server = server();
+    let mut a = server.client("a");
+    let mut compressed = Vec::new();
+    compress(&block(&[1, 2, 3], "S", &vec![0; 900_000]), &mut compressed);
+    let sparse = (1..3000).map(|n| message(n * 60_000, "S", "", b""));
+    for archive in [
+        tar(&[("msgs/1.blk", &compressed)]),
+        tar(&[("msgs/1.blk", &block(&[1, 400_000_000], "S", b""))]),
+        tar(&[("obs/c/o.dat", &vec![0; 20 << 20])]),
+        archive(&[], sparse.collect()),
+    ] {
+        assert_refused(&restore(&mut a, &archive), "insufficient storage");
+    }
+    assert_eq!(a.api_ok("INFO", &json!(null))["storage"], 0);
+}
+
+#[test]
+fn an_archive_counts_while_it_arrives() {
+    let server = server();
+    let mut a = server.client("a");
+    let large =
+        || vec![message(1, "S", "", &vec![0; 700_000]), message(2, "S", "", &vec![0; 700_000])];
+    let begun = begin(&mut a, "T");
+    let first = packed(&unfinished(&[], large()).finish().unwrap());
+    a.request(begun["deliver_subject"].as_str().unwrap(), "", first);
+    assert_refused(&restore(&mut a, &archive(&[], large())), "insufficient storage");
+}
+
+#[test]
+fn an_archived_index_is_not_believed() {
+    let server = server();
+    let block = block(&[1], "S", &[0; 10_000]);
+    let totals =
+        Totals { messages: 1, bytes: 1, first_seq: 1, first_ns: 1, last_seq: 1, last_ns: 1 };
+    let state = BlockState {
+        index: 1,
+        messages: 1,
+        bytes: 1,
+        first_seq: 1,
+        first_ns: 1,
+        last_seq: 1,
+        last_ns: 1,
+        ..BlockState::default()
+    };
+    let last_hash = *block.last_chunk().unwrap();
+    let mut index = Vec::new();
+    Index { totals, blocks: vec![state], last_block: 1, last_hash, ..Index::default() }
+        .encode(&mut index);
+    index.extend(KeyedHash::named("S").sum(&[&index]));
+    let archive = tar(&[("msgs/1.blk", &block), ("msgs/index.db", &index)]);
+    assert_eq!(restore(&mut server.client("a"), &archive)["state"]["bytes"], block.len());
 }

@@ -2,12 +2,16 @@
 
 use super::{Store, Stream};
 use crate::jetstream::account::JsAccount;
+use crate::jetstream::consumer::config::{self as consumer, Plan};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
 use crate::jetstream::stream::config::{self, Creation, Setting};
-use crate::model::{FileStreamInfo, StorageType, StreamConfig, Time};
+use crate::model::{
+    ConsumerAction, ConsumerConfig, FileConsumerInfo, FileStreamInfo, StorageType, StreamConfig,
+    Time,
+};
 use crate::store::file::build::Place;
-use crate::store::file::restore::{self, Limits, RestoreError};
+use crate::store::file::restore::{self, Admission, Limits, RestoreError};
 use crate::store::file::store::OpenError;
 use crate::store::stream::StoreError;
 use std::io::Read;
@@ -87,22 +91,72 @@ impl JsAccount {
         let on_disk = StreamConfig { storage: StorageType::File, ..config.clone() };
         let now_ns = ctx.now_ns();
         let info = FileStreamInfo { created, config: on_disk };
-        let limits = Limits {
-            message: ctx.max_payload.load(Ordering::Relaxed) as u64,
-            stream: self.room(config),
-        };
-        restore::restore(place, &info, limits, now_ns, input).map_err(|e| {
+        let admission = AsCreated { account: self, config, reserved: 0, consumers: Vec::new() };
+        restore::restore(place, &info, admission, now_ns, input).map_err(|e| {
             match self.stream(&config.name) {
                 Ok(_) => Failure::Taken(errors::STREAM_NAME_EXIST_RESTORE_FAILED),
                 Err(_) => Failure::Restore(e),
             }
         })?;
         let stream = match config.storage {
-            StorageType::File => Stream::recover(self, &dir).map_err(Failure::Recover)?,
-            StorageType::Memory => Stream::load(self, &dir, config)?,
+            StorageType::File => Stream::recover(self, &dir).map_err(Failure::Recover),
+            StorageType::Memory => Stream::load(self, &dir, config),
         };
+        // Files without a stream would count against nobody's limits.
+        let stream = stream.inspect_err(|_| _ = env.fs().remove_dir_all(&dir))?;
         self.adopt(&stream).map_err(Failure::Taken)?;
         Ok(stream)
+    }
+}
+
+/// Admits what the account could create and publish. The bytes count as used while they arrive.
+struct AsCreated<'a> {
+    account: &'a JsAccount,
+    config: &'a StreamConfig,
+    reserved: i64,
+    consumers: Vec<(String, Arc<ConsumerConfig>)>,
+}
+
+impl Admission for AsCreated<'_> {
+    fn limits(&self) -> Limits {
+        let message = self.account.ctx.max_payload.load(Ordering::Relaxed) as u64;
+        Limits { message, stream: self.account.room(self.config) }
+    }
+
+    fn is_for_memory(&self) -> bool {
+        self.config.storage == StorageType::Memory
+    }
+
+    fn reserve(&mut self, bytes: u64) -> bool {
+        let fits = bytes <= self.account.room(self.config);
+        let Some(bytes) = i64::try_from(bytes).ok().filter(|_| fits) else { return false };
+        self.account.change_usage(self.config, bytes);
+        self.reserved += bytes;
+        true
+    }
+
+    fn admit(&mut self, info: &mut FileConsumerInfo) -> Result<(), String> {
+        let (options, limits) = (self.account.ctx.options.load(), self.account.limits.load());
+        let (stream, server) = (self.config, &options.limits);
+        let setting = consumer::Setting { stream, server, account: &limits, pedantic: false };
+        let siblings = match consumer::needs_siblings(&setting, self.consumers.len()) {
+            true => &self.consumers[..],
+            false => &[],
+        };
+        // A backup may be restored with fewer replicas than it had.
+        let ConsumerConfig { num_replicas, metadata, .. } = info.config.clone();
+        let asked = ConsumerConfig { num_replicas: num_replicas.min(0), ..info.config.clone() };
+        let plan = consumer::plan(asked, ConsumerAction::Create, &setting, siblings, |_| false);
+        let (Plan::New(config) | Plan::Change(_, config)) = plan.map_err(|e| e.to_string())?;
+        info.config = ConsumerConfig { num_replicas, metadata, ..config };
+        self.consumers.push((info.name.clone(), Arc::new(info.config.clone())));
+        Ok(())
+    }
+}
+
+impl Drop for AsCreated<'_> {
+    fn drop(&mut self) {
+        self.account.change_usage(self.config, -self.reserved);
     }
 }
 

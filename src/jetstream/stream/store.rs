@@ -121,7 +121,11 @@ impl Store {
         }
         let mut message = StoredMessage::default();
         let mut next = state.first_seq.max(1);
-        while from.load_next(Filter::All, next, &mut message).is_ok() {
+        loop {
+            match from.load_next(Filter::All, next, &mut message) {
+                Err(StoreError::Eof) => break,
+                loaded => loaded?,
+            }
             if message.seq > next {
                 to.skip_many(next, message.seq - next, message.time_ns)?;
             }

@@ -76,13 +76,34 @@ pub fn decompress(block: &[u8], out: &mut Vec<u8>) -> Unpacked {
     if *algorithm == NONE && Record::decode_unverified(block).is_ok() {
         return Unpacked::Plain;
     }
-    match unpack(*algorithm, rest, block.len(), out) {
+    match unpack(*algorithm, rest, block.len(), BLOCK_LEN_MAX, out) {
         Ok(()) => Unpacked::Whole,
         Err(e) => Unpacked::Damaged(e),
     }
 }
 
-fn unpack(algorithm: u8, rest: &[u8], have: usize, out: &mut Vec<u8>) -> Result<(), CompressError> {
+/// The length of the records that a compressed block announces; `None` for other blocks.
+pub fn announced_len(block: &[u8]) -> Option<u64> {
+    is_packed(block).then(|| Cursor::new(&block[HEAD_LEN..]).uvarint().unwrap_or(0))
+}
+
+/// Like [`decompress`], for a block that has an [`announced_len`]. Appends no more than that.
+///
+/// # Errors
+///
+/// If the block is damaged.
+pub fn decompress_strictly(block: &[u8], out: &mut Vec<u8>) -> Result<(), CompressError> {
+    let max = announced_len(block).unwrap_or(0).min(BLOCK_LEN_MAX as u64) as usize;
+    unpack(S2, block.get(HEAD_LEN..).unwrap_or_default(), block.len(), max, out)
+}
+
+fn unpack(
+    algorithm: u8,
+    rest: &[u8],
+    have: usize,
+    max: usize,
+    out: &mut Vec<u8>,
+) -> Result<(), CompressError> {
     let short = CompressError::TooShort { have };
     let mut rest = Cursor::new(rest);
     let expected = rest.uvarint().ok_or(short)?;
@@ -92,7 +113,7 @@ fn unpack(algorithm: u8, rest: &[u8], have: usize, out: &mut Vec<u8>) -> Result<
         NONE => out.extend_from_slice(body),
         S2 => {
             let from = out.len();
-            s2::decode(packed, BLOCK_LEN_MAX, out)?;
+            s2::decode(packed, max, out)?;
             out.extend_from_slice(last);
             let found = out.len() - from;
             if found as u64 != expected {

@@ -139,6 +139,12 @@ impl Index {
     }
 }
 
+/// The number of messages that the content of an index claims. It bounds the memory that decoding
+/// takes for deleted sequences.
+pub(super) fn messages(content: &[u8]) -> Option<u64> {
+    Cursor::new(content.get(2..)?).uvarint()
+}
+
 /// Appends the content of an index. The caller seals it with the stream's key if the store is
 /// encrypted, and appends its hash.
 pub fn encode(
@@ -218,8 +224,12 @@ fn body(version: u8, cursor: &mut Cursor<'_>) -> Option<Index> {
     }
     let count = cursor.uvarint()?;
     let mut blocks = Vec::new();
+    let mut gaps_max = totals.messages;
     for i in 1..=count {
-        let block = block(version, cursor, totals.first_ns)?;
+        // A message follows every gap but a block's last one.
+        gaps_max = gaps_max.saturating_add(1);
+        let block = block(version, cursor, totals.first_ns, gaps_max)?;
+        gaps_max -= block.deleted.ranges().len() as u64;
         // Upstream keeps empty blocks only if they are the last.
         if block.messages > 0 || i == count {
             blocks.push(block);
@@ -231,7 +241,7 @@ fn body(version: u8, cursor: &mut Cursor<'_>) -> Option<Index> {
     ascending.then_some(Index { totals, subjects, blocks, last_block, last_hash })
 }
 
-fn block(version: u8, cursor: &mut Cursor<'_>, base_ns: i64) -> Option<BlockState> {
+fn block(version: u8, cursor: &mut Cursor<'_>, base_ns: i64, gaps_max: u64) -> Option<BlockState> {
     let mut block = BlockState {
         index: u32::try_from(cursor.uvarint()?).ok()?,
         bytes: cursor.uvarint()?,
@@ -253,7 +263,12 @@ fn block(version: u8, cursor: &mut Cursor<'_>, base_ns: i64) -> Option<BlockStat
     if deleted > 0 {
         let (set, len) = SeqSet::decode(cursor.rest()).ok()?;
         cursor.bytes(len)?;
-        set.iter().for_each(|seq| block.deleted.push(seq, seq));
+        for seq in set.iter() {
+            block.deleted.push(seq, seq);
+            if block.deleted.ranges().len() as u64 > gaps_max {
+                return None;
+            }
+        }
         let ranges = block.deleted.ranges();
         let inside = |seq: &(u64, u64)| block.first_seq <= seq.0 && seq.1 <= block.last_seq;
         if block.deleted.len() != deleted || !ranges.iter().all(inside) {

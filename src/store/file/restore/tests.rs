@@ -1,3 +1,5 @@
+use super::super::hash::KeyedHash;
+use super::super::recover;
 use super::super::snapshot::tests::{
     DIR, NO_LIMITS, NOW, archived, consumer as sample, info, made, open, restored, rings, stored,
 };

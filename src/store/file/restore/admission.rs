@@ -1,0 +1,158 @@
+//! Checks and counts the content of an archive before it is written, in both formats alike.
+
+use super::RestoreError;
+use crate::base::limits::{RESTORE_OVERHEAD_FREE, RESTORE_OVERHEAD_MAX};
+use crate::model::{ConsumerState, FileConsumerInfo, StreamConfig};
+use crate::store::consumer::core::validate;
+use crate::store::file::build::DELETED_MAX;
+use crate::store::file::record::SEQ_MAX;
+use crate::store::stream::StoreError;
+use crate::wire::{headers, subject};
+
+/// What a file or folder costs, however short it is, bytes.
+pub(super) const FILE_COST: u64 = 4096;
+/// A memory store has slots of this many bytes for this many sequences around each message.
+const MEMORY_SLOTS: (u64, u64) = (64, 512);
+
+/// Limits on a restored stream.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// Largest message with its headers, bytes (`max_payload`).
+    pub message: u64,
+    /// Largest stream that its account allows, bytes.
+    pub stream: u64,
+}
+
+/// Decides what an archive may bring.
+pub trait Admission {
+    /// The limits when the restore begins.
+    fn limits(&self) -> Limits;
+
+    /// Whether the stream will be moved to memory.
+    fn is_for_memory(&self) -> bool {
+        false
+    }
+
+    /// Takes that many more bytes from room that others use, too. Returns whether they fit.
+    fn reserve(&mut self, _bytes: u64) -> bool {
+        true
+    }
+
+    /// Checks a consumer, and completes its configuration.
+    ///
+    /// # Errors
+    /// Why the stream cannot have that consumer.
+    fn admit(&mut self, _consumer: &mut FileConsumerInfo) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+impl Admission for Limits {
+    fn limits(&self) -> Limits {
+        *self
+    }
+}
+
+/// What a restore has used so far.
+pub(super) struct Meter<'a> {
+    admission: &'a mut dyn Admission,
+    pub limits: Limits,
+    has_schedules: bool,
+    /// Bytes of messages.
+    bytes: u64,
+    /// Bytes of everything else, on disk or in memory.
+    overhead: u64,
+    reserved: u64,
+}
+
+impl<'a> Meter<'a> {
+    pub fn new(admission: &'a mut dyn Admission, config: &StreamConfig) -> Self {
+        let mut limits = admission.limits();
+        if let Ok(max @ 1..) = u64::try_from(config.max_msg_size) {
+            limits.message = limits.message.min(max);
+        }
+        let has_schedules = config.allow_msg_schedules;
+        Self { admission, limits, has_schedules, bytes: 0, overhead: 0, reserved: 0 }
+    }
+
+    /// Counts bytes of messages.
+    pub fn add_bytes(&mut self, bytes: u64) -> Result<(), RestoreError> {
+        self.bytes = self.bytes.saturating_add(bytes);
+        self.reserve()
+    }
+
+    /// Counts other bytes.
+    pub fn add_overhead(&mut self, bytes: u64) -> Result<(), RestoreError> {
+        self.overhead = self.overhead.saturating_add(bytes);
+        if self.overhead.saturating_sub(self.bytes) > RESTORE_OVERHEAD_MAX {
+            return Err(RestoreError::Overhead);
+        }
+        self.reserve()
+    }
+
+    /// Counts missing sequences inside a block, which has a bit for each.
+    pub fn add_gap(&mut self, missing: u64) -> Result<(), RestoreError> {
+        let (slot, slots) = MEMORY_SLOTS;
+        let in_memory = if self.admission.is_for_memory() { missing.min(slots) * slot } else { 0 };
+        self.add_overhead(missing.div_ceil(8).max(in_memory))
+    }
+
+    /// Counts missing sequences between two messages. After many, the next block begins.
+    pub fn add_gap_or_block(&mut self, missing: u64) -> Result<(), RestoreError> {
+        self.add_gap(missing.min(DELETED_MAX))
+    }
+
+    fn reserve(&mut self) -> Result<(), RestoreError> {
+        let free = self.bytes.saturating_add(RESTORE_OVERHEAD_FREE);
+        let total = self.bytes.saturating_add(self.overhead.saturating_sub(free));
+        let more = total.saturating_sub(self.reserved);
+        if total > self.limits.stream || more > 0 && !self.admission.reserve(more) {
+            return Err(RestoreError::StreamTooLarge);
+        }
+        self.reserved += more;
+        Ok(())
+    }
+
+    /// Refuses a message that no client could have published.
+    pub fn check_message(&self, seq: u64, name: &[u8], block: &[u8]) -> Result<(), RestoreError> {
+        let target = || headers::value(block, b"Nats-Schedule-Target").filter(|to| !to.is_empty());
+        let is_schedule = self.has_schedules && headers::value(block, b"Nats-Schedule").is_some();
+        let why = if !is_subject(name) {
+            "an invalid subject"
+        } else if block.len() > usize::from(u16::MAX) {
+            "more than 64 KB of headers"
+        } else if is_schedule && target().is_some_and(|to| !is_subject(to)) {
+            "an invalid schedule target"
+        } else {
+            return Ok(());
+        };
+        Err(RestoreError::Message(seq, why))
+    }
+
+    /// Refuses a consumer that no client could have created.
+    pub fn check_consumer(
+        &mut self,
+        info: &mut FileConsumerInfo,
+        state: &ConsumerState,
+    ) -> Result<(), RestoreError> {
+        let delivered = state.delivered;
+        let plausible = match delivered.stream_seq.max(delivered.consumer_seq) {
+            ..=SEQ_MAX => validate(state),
+            _ => Err(StoreError::BadState("sequence out of range")),
+        };
+        plausible.map_err(|e| RestoreError::Consumer(info.name.clone(), e))?;
+        let names = [&info.config.name, &info.config.durable_name];
+        if let Some(other) = names.into_iter().find(|own| !own.is_empty() && **own != info.name) {
+            return Err(super::unexpected("a consumer under its name", other));
+        }
+        self.admission.admit(info).map_err(|why| RestoreError::Refused(info.name.clone(), why))
+    }
+}
+
+/// Clients that are not pedantic can publish to subjects with wildcards in any place.
+fn is_subject(name: &[u8]) -> bool {
+    let tame = |byte: &u8| if *byte == b'>' { b'*' } else { *byte };
+    name.len() <= usize::from(u16::MAX)
+        && (subject::is_valid_subject(name)
+            || subject::is_valid_subject(&name.iter().map(tame).collect::<Vec<_>>()))
+}

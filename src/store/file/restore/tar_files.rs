@@ -1,0 +1,287 @@
+//! Restores from the tar archives of servers before 2.15, which hold the stream's own files.
+
+use super::admission::{FILE_COST, Meter};
+use super::{DOCUMENT_MAX, RestoreError, Restored, text, unexpected};
+use crate::base::fs::Fs;
+use crate::model::{ConsumerState, FileConsumerInfo, FileStreamInfo};
+use crate::store::consumer::codec;
+use crate::store::file::build::{Builder, Place};
+use crate::store::file::compress::{self, BLOCK_LEN_MAX};
+use crate::store::file::crypt::KeyRing;
+use crate::store::file::files::{BlockError, BlockReader, FileError};
+use crate::store::file::hash::{HASH_LEN, KeyedHash};
+use crate::store::file::index::{self, Index};
+use crate::store::file::layout;
+use crate::store::file::record::{Kind, Record, SEQ_MAX};
+use crate::store::file::recover::{self, Cause, IndexUse, RecoverError};
+use crate::store::tar;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
+
+/// Maximum size of an archived `index.db`, bytes.
+const INDEX_MAX: u64 = 1 << 30;
+/// The server writes the index last, so it may know of this many messages more than the blocks.
+const INDEX_LEAD_MAX: u64 = 1 << 20;
+
+/// The files of a consumer in a tar archive, in any order.
+#[derive(Default)]
+struct ConsumerFiles {
+    meta: Option<Vec<u8>>,
+    sum: Option<Vec<u8>>,
+    state: Option<Vec<u8>>,
+}
+
+impl ConsumerFiles {
+    fn is_complete(&self) -> bool {
+        self.meta.is_some() && self.sum.is_some() && self.state.is_some()
+    }
+
+    fn len(&self) -> u64 {
+        [&self.meta, &self.sum, &self.state]
+            .into_iter()
+            .flatten()
+            .map(|file| file.len() as u64)
+            .sum()
+    }
+}
+
+/// The meaning of a file's name in a tar archive.
+enum FileName<'a> {
+    Meta,
+    MetaSum,
+    Block(u32),
+    Index,
+    Consumer(&'a str, &'a str),
+    /// A file that the server can rebuild from the messages.
+    Derived,
+    /// The reason why the server could not complete the archive.
+    Errors,
+}
+
+impl<'a> FileName<'a> {
+    fn parse(name: &'a str) -> Option<Self> {
+        let parts: Vec<&str> = name.strip_prefix("./").unwrap_or(name).split('/').collect();
+        Some(match parts[..] {
+            [layout::META] => Self::Meta,
+            [layout::META_SUM] => Self::MetaSum,
+            ["errors.txt"] => Self::Errors,
+            [layout::MESSAGES, layout::INDEX] => Self::Index,
+            [layout::MESSAGES, file] => match layout::block_index(file.as_ref()) {
+                Some(index) => Self::Block(index),
+                None => Self::Derived,
+            },
+            [layout::CONSUMERS, consumer, file] if layout::is_asset_name(consumer) => {
+                Self::Consumer(consumer, file)
+            }
+            _ => return None,
+        })
+    }
+}
+
+pub(super) fn restore<R: Read>(
+    place: Place<'_>,
+    info: &FileStreamInfo,
+    meter: &mut Meter<'_>,
+    mut tar: tar::Reader<R>,
+) -> Result<Restored, RestoreError> {
+    let read = |entry: &tar::Entry, tar: &mut tar::Reader<R>, max: u64| {
+        if entry.size > max {
+            return Err(RestoreError::DocumentTooLarge(entry.name.clone()));
+        }
+        let mut content = Vec::new();
+        tar.read_to_end(&mut content)?;
+        Ok(content)
+    };
+    // Every server writes the configuration first.
+    let first = tar.next_entry()?.ok_or(RestoreError::Truncated)?;
+    if !matches!(FileName::parse(&first.name), Some(FileName::Meta)) {
+        return Err(unexpected(layout::META, &first.name));
+    }
+    meter.add_overhead(first.size)?;
+    let meta = read(&first, &mut tar, DOCUMENT_MAX)?;
+    let archived = FileStreamInfo::decode(&meta)
+        .map_err(|e| RestoreError::Json(layout::META.to_owned(), e))?;
+    if archived.config.name != info.config.name {
+        return Err(RestoreError::Name);
+    }
+    let name = info.config.name.clone();
+    let created = Some(archived.created).filter(|created| !created.is_zero());
+    let info =
+        FileStreamInfo { created: created.unwrap_or(info.created), config: info.config.clone() };
+    let Place { fs, dir, keys, entropy } = place;
+    let mut builder = Builder::for_restore(Place { fs, dir, keys, entropy }, &info)?;
+    let mut consumers: BTreeMap<String, ConsumerFiles> = BTreeMap::new();
+    let mut seen = BTreeSet::new();
+    let mut restored = Restored { created, consumers: Vec::new() };
+    // The bytes in `consumers`, the records in all blocks, and the messages that the index claims.
+    let (mut waiting, mut records, mut indexed) = (0, 0, 0);
+    while let Some(entry) = tar.next_entry()? {
+        if !seen.insert(entry.name.clone()) {
+            return Err(RestoreError::Twice(entry.name));
+        }
+        let what = FileName::parse(&entry.name);
+        let what = what.ok_or_else(|| unexpected("a file of a stream", &entry.name))?;
+        meter.add_overhead(FILE_COST + entry.name.len() as u64)?;
+        match what {
+            FileName::Block(_) => meter.add_bytes(entry.size)?,
+            _ => meter.add_overhead(entry.size)?,
+        }
+        match what {
+            FileName::Meta => return Err(RestoreError::Twice(entry.name)),
+            FileName::MetaSum => {
+                let sum = read(&entry, &mut tar, DOCUMENT_MAX)?;
+                check_sum(&meta, &sum, &name, layout::META)?;
+            }
+            FileName::Block(index) => {
+                let block = read(&entry, &mut tar, BLOCK_LEN_MAX as u64)?;
+                let hash = KeyedHash::for_block(&name, index);
+                records += check_block(&entry.name, &block, &hash, meter)?;
+                builder.add_block(index, block)?;
+            }
+            FileName::Index => {
+                let mut content = read(&entry, &mut tar, INDEX_MAX)?;
+                let hash = KeyedHash::named(&name);
+                let Some(at) = content.len().checked_sub(HASH_LEN) else { continue };
+                if hash.sum(&[&content[..at]])[..] != content[at..] {
+                    return Err(RestoreError::Checksum(entry.name));
+                }
+                content.truncate(at);
+                indexed = indexed.max(index::messages(&content).unwrap_or(0));
+                builder.add_index(content)?;
+            }
+            FileName::Consumer(consumer, file) => {
+                let content = read(&entry, &mut tar, DOCUMENT_MAX - waiting)?;
+                waiting += entry.size;
+                let files = consumers.entry(consumer.to_owned()).or_default();
+                match file {
+                    layout::META => files.meta = Some(content),
+                    layout::META_SUM => files.sum = Some(content),
+                    layout::CONSUMER_STATE => files.state = Some(content),
+                    _ => return Err(unexpected("a file of a consumer", &entry.name)),
+                }
+                if files.is_complete()
+                    && let Some((consumer, files)) = consumers.remove_entry(consumer)
+                {
+                    waiting -= files.len();
+                    restored.consumers.push(add_consumer(
+                        &mut builder,
+                        meter,
+                        &name,
+                        consumer,
+                        files,
+                    )?);
+                }
+            }
+            FileName::Derived => {}
+            FileName::Errors => {
+                let content = read(&entry, &mut tar, DOCUMENT_MAX)?;
+                return Err(RestoreError::Failed(text(&content)));
+            }
+        }
+    }
+    for (consumer, files) in consumers {
+        restored.consumers.push(add_consumer(&mut builder, meter, &name, consumer, files)?);
+    }
+    if indexed > records + INDEX_LEAD_MAX {
+        return Err(RestoreError::Truncated);
+    }
+    builder.write_meta()?;
+    verify(&mut builder, fs, keys, &name)?;
+    builder.take_place()?;
+    Ok(restored)
+}
+
+/// Checks and counts the records of a block; returns their number.
+fn check_block(
+    file: &str,
+    block: &[u8],
+    hash: &KeyedHash,
+    meter: &mut Meter<'_>,
+) -> Result<u64, RestoreError> {
+    let damaged = |cause: Cause| RestoreError::Damaged { file: file.to_owned(), cause };
+    let mut unpacked = Vec::new();
+    let mut rest = block;
+    if let Some(len) = compress::announced_len(block) {
+        meter.add_bytes(len.saturating_sub(block.len() as u64))?;
+        let checked = compress::decompress_strictly(block, &mut unpacked);
+        checked.map_err(|e| damaged(BlockError::from(e).into()))?;
+        rest = &unpacked;
+    }
+    let (mut count, mut last) = (0, 0);
+    while !rest.is_empty() {
+        let record = Record::decode(rest, hash).map_err(|e| damaged(e.into()))?;
+        (rest, count) = (&rest[record.len..], count + 1);
+        if record.kind == Kind::Message {
+            meter.check_message(record.seq, record.subject, record.headers)?;
+        }
+        if record.kind != Kind::Tombstone && record.seq > last {
+            if last > 0 {
+                meter.add_gap(record.seq - last - 1)?;
+            }
+            last = record.seq;
+        }
+    }
+    Ok(count)
+}
+
+/// Reads the staged files as a start would. Opening believes a sound index, so this replaces the
+/// archive's by one of what the blocks really hold.
+fn verify(
+    builder: &mut Builder<'_>,
+    fs: &dyn Fs,
+    keys: Option<&KeyRing>,
+    name: &str,
+) -> Result<(), RestoreError> {
+    let options = recover::Options { keys, verify: true, now_ns: None };
+    let found = recover::stream_named(fs, builder.aside(), name, options)?;
+    // The server writes the index last, so it may know of changes after the blocks were read.
+    let is_later = |cause: &Cause| matches!(cause, Cause::Behind | Cause::Removed | Cause::Tail);
+    let damage = found.damage.into_iter().find(|damage| !is_later(&damage.cause));
+    if let Some(damage) = damage {
+        let file = damage.file.strip_prefix(builder.aside()).unwrap_or(&damage.file);
+        let file = file.display().to_string();
+        return Err(RestoreError::Damaged { file, cause: damage.cause });
+    }
+    if found.totals.last_seq > SEQ_MAX {
+        return Err(RestoreError::Order(found.totals.last_seq));
+    }
+    let (mut blocks, folder) = (found.blocks, found.messages_dir);
+    let last = blocks.last().filter(|_| found.index == IndexUse::Sound);
+    let Some(last_block) = last.map(|block| block.index) else { return Ok(()) };
+    blocks.retain(|block| block.messages > 0 || block.index == last_block);
+    let last_hash = BlockReader::new(fs, &folder, name, keys).last_hash(last_block);
+    let last_hash = last_hash.map_err(RecoverError::from)?.0.unwrap_or_default();
+    let mut content = Vec::new();
+    let (totals, subjects) = (found.totals, found.subjects);
+    Index { totals, subjects, blocks, last_block, last_hash }.encode(&mut content);
+    let path = folder.join(layout::INDEX);
+    fs.remove_file(&path).map_err(FileError::io(&path)).map_err(RecoverError::from)?;
+    Ok(builder.add_index(content)?)
+}
+
+fn check_sum(content: &[u8], sum: &[u8], hashed: &str, file: &str) -> Result<(), RestoreError> {
+    let matches = KeyedHash::named(hashed).hex(content).as_bytes() == sum;
+    if matches { Ok(()) } else { Err(RestoreError::Checksum(file.to_owned())) }
+}
+
+fn add_consumer(
+    builder: &mut Builder<'_>,
+    meter: &mut Meter<'_>,
+    stream: &str,
+    name: String,
+    files: ConsumerFiles,
+) -> Result<FileConsumerInfo, RestoreError> {
+    let path = |file: &str| format!("{}/{name}/{file}", layout::CONSUMERS);
+    let missing = |file| unexpected(file, &format!("{}/{name}", layout::CONSUMERS));
+    let meta = files.meta.ok_or_else(|| missing(layout::META))?;
+    let sum = files.sum.ok_or_else(|| missing(layout::META_SUM))?;
+    check_sum(&meta, &sum, &format!("{stream}/{name}"), &path(layout::META))?;
+    let info =
+        FileConsumerInfo::decode(&meta).map_err(|e| RestoreError::Json(path(layout::META), e))?;
+    let state = files.state.as_deref().map_or(Ok(ConsumerState::default()), codec::decode_file);
+    let state = state.map_err(|e| RestoreError::State(path(layout::CONSUMER_STATE), e))?;
+    let mut info = FileConsumerInfo { name, ..info };
+    meter.check_consumer(&mut info, &state)?;
+    builder.add_consumer(&info, files.state.as_deref())?;
+    Ok(info)
+}
