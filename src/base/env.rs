@@ -130,6 +130,10 @@ impl Env {
         Self { inner: self.inner.clone(), fs: self.inner.fs.clone(), pool: None }
     }
 
+    pub(super) fn is_simulated(&self) -> bool {
+        self.inner.simulated.is_some()
+    }
+
     /// The clock.
     pub fn clock(&self) -> &Clock {
         &self.inner.clock

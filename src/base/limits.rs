@@ -47,6 +47,11 @@ pub const DELETED_DETAILS_MAX: u64 = 8_000_000;
 pub const RESTORE_OVERHEAD_FREE: u64 = 16 << 20;
 /// The same bytes at which a restore is refused, whatever the account may store.
 pub const RESTORE_OVERHEAD_MAX: u64 = 512 << 20;
+/// Most restores and snapshots of one account that run on a server at the same time.
+pub const TRANSFERS_MAX: usize = 16;
+/// Most bytes of chunks that wait to be read by all restores of an account. Its snapshots may also
+/// hold copies of this much more than it stores in memory.
+pub const TRANSFER_BYTES_MAX: u64 = 64 << 20;
 /// Closed connections kept for /connz.
 pub const MAX_CLOSED_CLIENTS: usize = 10_000;
 /// How long lame duck mode spreads the closing of connections.

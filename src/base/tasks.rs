@@ -5,11 +5,13 @@
 //!
 //! Tasks reach tokio as trait objects, since it compiles its task machinery anew for each type.
 
+use super::Env;
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc::{self, Sender};
 use std::task::{Context, Poll};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
@@ -74,6 +76,28 @@ struct Inner {
 
 /// The result of blocking work.
 type Output = Box<dyn Any + Send>;
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// A thread outside the shared pool that waits for its work. It ends if this is dropped.
+pub struct OwnThread(Runner);
+
+enum Runner {
+    Thread(Sender<Job>),
+    /// A simulated machine has only the pool, which stops its clock while work runs.
+    Pool(TaskScope),
+}
+
+impl OwnThread {
+    /// Starts the work.
+    pub fn run(self, work: impl FnOnce() + Send + 'static) {
+        match self.0 {
+            // Cannot fail: the thread waits for this.
+            Runner::Thread(thread) => drop(thread.send(Box::new(work))),
+            Runner::Pool(scope) => scope.spawn_blocking(work),
+        }
+    }
+}
 
 struct Live(Arc<Inner>);
 
@@ -157,6 +181,22 @@ impl TaskScope {
             work();
             Box::new(())
         }));
+    }
+
+    /// Starts a thread for work that waits for a client, and so must not hold one of the shared
+    /// pool. `None` if the system has no more threads.
+    pub fn own_thread(&self, env: &Env, name: &str) -> Option<OwnThread> {
+        if env.is_simulated() {
+            return Some(OwnThread(Runner::Pool(self.clone())));
+        }
+        let (sender, receiver) = mpsc::channel::<Job>();
+        self.0.live.fetch_add(1, Ordering::AcqRel);
+        let (live, runtime) = (Live(self.0.clone()), tokio::runtime::Handle::current());
+        let started = env.thread(name, move || {
+            let (_live, _runtime) = (live, runtime.enter());
+            receiver.recv().into_iter().for_each(|work| work());
+        });
+        started.then_some(OwnThread(Runner::Thread(sender)))
     }
 
     fn start_blocking(&self, work: Box<dyn FnOnce() -> Output + Send>) -> JoinHandle<Output> {

@@ -6,6 +6,7 @@ use super::context::Context;
 use super::errors::{self, ApiError};
 use super::events::{self, Action, StreamAction};
 use super::stream::{Offline, Stream};
+use super::transfers::Transfers;
 use super::usage::{Tiers, Usage};
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
@@ -32,6 +33,8 @@ pub struct JsAccount {
     pub tiers: Tiers,
     /// Queued API requests.
     pub requests: Queue,
+    /// Restores and snapshots that are under way.
+    pub transfers: Transfers,
     pub(super) streams: Mutex<BTreeMap<String, Arc<Stream>>>,
     pub(super) offline: Mutex<BTreeMap<String, Offline>>,
     endpoint: OnceLock<Arc<Endpoint>>,
@@ -58,6 +61,7 @@ impl JsAccount {
             usage: Usage::default(),
             tiers: Tiers::default(),
             requests: Queue::default(),
+            transfers: Transfers::default(),
             streams: Mutex::new(Rank::Streams, BTreeMap::new()),
             offline: Mutex::new(Rank::Leaf, BTreeMap::new()),
             endpoint: OnceLock::new(),

@@ -105,6 +105,21 @@ impl JsAccount {
         self.check_among(&streams, pedantic, check)
     }
 
+    /// Checks that a new stream also fits into the limits beside those that are being restored.
+    pub(super) fn check_beside_restores(&self, new: &StreamConfig) -> Result<(), ApiError> {
+        let mut streams = self.transfers.restoring();
+        if streams.is_empty() {
+            return Ok(());
+        }
+        streams.extend(self.streams().iter().map(|stream| stream.config()));
+        streams.sort_by(|a, b| a.name.cmp(&b.name));
+        streams.dedup_by(|a, b| a.name == b.name);
+        self.check_among(&streams, false, |setting| {
+            config::check_streams(new, setting)?;
+            config::check_room(new, None, setting)
+        })
+    }
+
     /// Like [`JsAccount::check`], against the given streams, sorted by name.
     ///
     /// # Errors
@@ -142,6 +157,7 @@ impl JsAccount {
         match self.check(pedantic, |setting| config::check_new(config, setting))? {
             Creation::Same => self.stream(&name),
             Creation::New(config) => {
+                self.check_beside_restores(&config)?;
                 let stream = Stream::create(self, *config, Time::from_unix_ns(self.ctx.now_ns()))?;
                 self.streams.lock().insert(name, stream.clone());
                 stream.start_consumers();

@@ -14,6 +14,7 @@
 //! | [`events`] | advisories under `$JS.EVENT.` |
 //! | [`metadata`] | what servers write into the metadata of streams and consumers |
 //! | [`reservations`] | bytes that streams have reserved |
+//! | [`transfers`] | restores and snapshots that are under way |
 //! | [`usage`] | bytes that streams use |
 //!
 //! A [`stream::Stream`] receives a message like any subscriber, on the publisher's thread
@@ -33,6 +34,7 @@ pub mod group;
 pub mod metadata;
 pub mod reservations;
 pub mod stream;
+pub mod transfers;
 pub mod usage;
 
 pub use account::JsAccount;

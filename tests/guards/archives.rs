@@ -1,7 +1,7 @@
 //! An archive is checked and counted like the requests that would have made its stream, and its
 //! transfer holds nothing that other accounts need.
 
-use crate::kit::{Client, JETSTREAM, Server};
+use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
 use nats_server::store::archive::{Entry, Writer};
 use nats_server::store::file::compress::compress;
 use nats_server::store::file::hash::KeyedHash;
@@ -216,4 +216,49 @@ fn an_archived_index_is_not_believed() {
     index.extend(KeyedHash::named("S").sum(&[&index]));
     let archive = tar(&[("msgs/1.blk", &block), ("msgs/index.db", &index)]);
     assert_eq!(restore(&mut server.client("a"), &archive)["state"]["bytes"], block.len());
+}
+
+#[test]
+fn restores_under_way_count_as_streams() {
+    let server = server();
+    let mut a = server.client("a");
+    assert!(begin(&mut a, "R1")["error"].is_null() && begin(&mut a, "R2")["error"].is_null());
+    assert_refused(&begin(&mut a, "R3"), "maximum number of streams");
+    assert_refused(&a.api("STREAM.CREATE.S", &json!({"name": "S"})), "maximum number of streams");
+}
+
+#[test]
+fn an_account_has_a_limited_number_of_transfers() {
+    let server = server();
+    let mut b = server.client("b");
+    b.api_ok("STREAM.CREATE.S", &json!({"name": "S"}));
+    let begun: Vec<Value> = (0..17).map(|n| begin(&mut b, &format!("R{n}"))).collect();
+    assert_refused(&begun[16], "too many snapshots and restores");
+    let snapshot = json!({"deliver_subject": "backup"});
+    assert_refused(&b.api("STREAM.SNAPSHOT.S", &snapshot), "too many snapshots and restores");
+    assert!(restore(&mut server.client("a"), &archive(&[], vec![]))["error"].is_null());
+    b.request(begun[0]["deliver_subject"].as_str().unwrap(), "", "");
+    b.api_ok("STREAM.SNAPSHOT.S", &snapshot);
+}
+
+#[test]
+fn a_cluster_forgets_the_stream_of_a_refused_restore() {
+    let servers = cluster(2, &format!("{JETSTREAM}{ACCOUNTS}"));
+    let mut a = servers[0].client("a");
+    let (inbox, answers) = a.inbox();
+    for n in 0..33 {
+        a.publish(
+            &format!("$JS.API.STREAM.RESTORE.R{n}"),
+            &inbox,
+            "",
+            r#"{"config":{"storage":"file"}}"#,
+        );
+    }
+    let answers: Vec<Value> = (0..33).map(|_| a.next(answers).json()).collect();
+    let (begun, refused): (Vec<_>, Vec<_>) = answers.iter().partition(|one| one["error"].is_null());
+    assert_refused(refused.first().unwrap_or(&begun[0]), "too many snapshots and restores");
+    eventually("only the running restores are left", || {
+        let total = a.api_ok("STREAM.NAMES", &json!(null))["total"].as_u64().unwrap();
+        (total <= begun.len() as u64).then_some(())
+    });
 }

@@ -28,6 +28,7 @@ use super::errors::{self, ApiError};
 use super::events::{self, ApiAudit, Asker, LimitReached};
 use super::metadata;
 use crate::base::json;
+use crate::base::tasks::OwnThread;
 use crate::broker::{Account, Post, Posts, service};
 use crate::model::ClientInfo;
 use crate::wire::json::Decoder;
@@ -57,8 +58,8 @@ pub struct Call<'a> {
     is_late: Cell<bool>,
 }
 
-/// Slow work that runs after the response is sent.
-type After = Box<dyn FnOnce() + Send>;
+/// Slow work that runs after the response is sent, and its thread.
+type After = (OwnThread, Box<dyn FnOnce() + Send>);
 
 /// The response's fields as a JSON object, or an error.
 pub type Answer = Result<Vec<u8>, ApiError>;
@@ -409,8 +410,8 @@ fn respond(account: &Arc<JsAccount>, request: &Request) {
             });
         }
     }
-    if let Some(after) = call.after.take() {
-        account.ctx.tasks.spawn_blocking(after);
+    if let Some((thread, work)) = call.after.take() {
+        thread.run(work);
     }
 }
 
@@ -562,8 +563,8 @@ impl Call<'_> {
     }
 
     /// Schedules slow work for after the response.
-    pub fn afterwards(&self, work: impl FnOnce() + Send + 'static) {
-        *self.after.borrow_mut() = Some(Box::new(work));
+    pub fn afterwards(&self, thread: OwnThread, work: impl FnOnce() + Send + 'static) {
+        *self.after.borrow_mut() = Some((thread, Box::new(work)));
     }
 
     /// The subject after `$JS.API.`, from token `index` on.

@@ -6,7 +6,9 @@
 use super::snapshot::Listening;
 use super::{Answer, Call, envelope};
 use crate::base::json;
+use crate::base::limits::TRANSFER_BYTES_MAX;
 use crate::base::lock::{Condvar, Mutex, Rank};
+use crate::base::tasks::OwnThread;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Endpoint, Post, Posts, Service, service};
 use crate::jetstream::account::JsAccount;
@@ -14,19 +16,19 @@ use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::{self, Asker, RestoreComplete, RestoreCreate};
 use crate::jetstream::stream::Stream;
 use crate::jetstream::stream::restore::Failure;
+use crate::jetstream::transfers::{Kind, Permit};
 use crate::model::{StorageType, StreamConfig, StreamState, Time};
 use crate::store::file::restore::RestoreError;
 use crate::store::s2_stream::ChunkReader;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// The timeout for the next chunk.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// The maximum bytes buffered but not yet read.
-const WAITING_MAX: usize = 64 << 20;
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename = "JSApiStreamRestoreRequest")]
@@ -63,23 +65,29 @@ pub(super) fn restore(call: &Call<'_>) -> Answer {
     let account = call.account;
     let config = account.check_restore(requested(call)?)?;
     let created = Time::from_unix_ns(account.ctx.now_ns());
-    let (answer, restore) = begin(account, config, created, call.client());
-    call.afterwards(move || drop(restore.run()));
+    let (answer, restore, thread) = begin(account, config, created, call.client())?;
+    call.afterwards(thread, move || drop(restore.run()));
     Ok(answer)
 }
 
-/// Subscribes for an archive's chunks. Returns the response naming that subject, and the restore to
-/// run.
+/// Subscribes for an archive's chunks. Returns the response naming that subject, the restore, and
+/// the thread to run it on.
+///
+/// # Errors
+/// If too many transfers are under way.
 pub(in crate::jetstream) fn begin(
     account: &Arc<JsAccount>,
     config: StreamConfig,
     created: Time,
     client: Option<Asker>,
-) -> (Vec<u8>, Restore) {
+) -> Result<(Vec<u8>, Restore, OwnThread), ApiError> {
+    let kind = Kind::Restore(Arc::new(config.clone()));
+    let (permit, thread) = account.begin_transfer(kind).map_err(errors::stream_restore)?;
     let (ctx, name) = (&account.ctx, config.name.clone());
     let inbox = Arc::new(Inbox {
         state: Mutex::new(Rank::Leaf, State::default()),
         more: Condvar::default(),
+        unread: account.transfers.unread.clone(),
     });
     let weak: Weak<dyn Service> = Arc::<Inbox>::downgrade(&inbox) as _;
     let endpoint = service::endpoint(&ctx.hub, weak);
@@ -95,10 +103,11 @@ pub(in crate::jetstream) fn begin(
         created,
         client,
         inbox,
+        permit: Some(permit),
         _endpoint: endpoint,
         _listening: listening,
     };
-    (json::compact(&Begun { deliver_subject: &deliver_subject }), restore)
+    Ok((json::compact(&Begun { deliver_subject: &deliver_subject }), restore, thread))
 }
 
 /// Maps a restore failure to its API error.
@@ -120,13 +129,27 @@ fn refusal(failure: &Failure, storage: StorageType) -> ApiError {
 struct Inbox {
     state: Mutex<State>,
     more: Condvar,
+    /// The bytes in the inboxes of all the account's restores.
+    unread: Arc<AtomicU64>,
+}
+
+/// A chunk and its reply subject.
+type Chunk = (Vec<u8>, Vec<u8>);
+
+fn size(chunk: &Chunk) -> u64 {
+    (size_of::<Chunk>() + chunk.0.len() + chunk.1.len()) as u64
+}
+
+impl Drop for Inbox {
+    fn drop(&mut self) {
+        let left = self.state.get_mut().chunks.iter().map(size).sum();
+        self.unread.fetch_sub(left, Ordering::Relaxed);
+    }
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// Each chunk with its reply subject.
-    chunks: VecDeque<(Vec<u8>, Vec<u8>)>,
-    bytes: usize,
+    chunks: VecDeque<Chunk>,
     /// A chunk without a reply subject came, or too many at once.
     broken: Option<&'static str>,
 }
@@ -137,11 +160,12 @@ impl Service for Inbox {
         for arrival in arrivals {
             if arrival.reply.is_empty() {
                 state.broken = Some("requires reply subject for each chunk");
-            } else if state.bytes > WAITING_MAX {
+            } else if self.unread.load(Ordering::Relaxed) > TRANSFER_BYTES_MAX {
                 state.broken = Some("got more chunks than it reads");
             } else if state.broken.is_none() {
-                state.bytes += arrival.payload.len();
-                state.chunks.push_back((arrival.payload.to_vec(), arrival.reply.to_vec()));
+                let chunk = (arrival.payload.to_vec(), arrival.reply.to_vec());
+                self.unread.fetch_add(size(&chunk), Ordering::Relaxed);
+                state.chunks.push_back(chunk);
             }
         }
         drop(state);
@@ -156,6 +180,7 @@ pub(in crate::jetstream) struct Restore {
     created: Time,
     client: Option<Asker>,
     inbox: Arc<Inbox>,
+    permit: Option<Permit>,
     _endpoint: Arc<Endpoint>,
     _listening: Listening,
 }
@@ -163,7 +188,8 @@ pub(in crate::jetstream) struct Restore {
 impl Restore {
     /// Restores the stream from the chunks and responds to the last one. Returns the stream on
     /// success. Blocks.
-    pub fn run(self) -> Option<Arc<Stream>> {
+    pub fn run(mut self) -> Option<Arc<Stream>> {
+        let permit = self.permit.take();
         let (account, stream, client) = (&self.account, &*self.config.name, &self.client);
         let ctx = &account.ctx;
         let clock = ctx.hub.env.clock();
@@ -210,6 +236,8 @@ impl Restore {
                 Err(refusal(e, self.config.storage))
             }
         };
+        // The client may ask for its next stream as soon as it has the response.
+        drop(permit);
         if let Some(reply) = last {
             self.reply(&reply, &envelope("stream_create", answer));
         }
@@ -217,7 +245,7 @@ impl Restore {
     }
 
     /// The next chunk and its reply subject. Blocks.
-    fn next(&self, name: &str) -> io::Result<(Vec<u8>, Vec<u8>)> {
+    fn next(&self, name: &str) -> io::Result<Chunk> {
         let clock = self.account.ctx.hub.env.clock();
         let begun = clock.now();
         let mut state = self.inbox.state.lock();
@@ -225,9 +253,13 @@ impl Restore {
             if let Some(reason) = state.broken {
                 return Err(io::Error::other(format!("restore for stream '{name}' {reason}")));
             }
-            if let Some((chunk, reply)) = state.chunks.pop_front() {
-                state.bytes -= chunk.len();
-                return Ok((chunk, reply));
+            // A client that keeps sending must not keep JetStream from stopping.
+            if self.account.ctx.tasks.is_cancelled() {
+                return Err(io::Error::other("JetStream is stopping"));
+            }
+            if let Some(chunk) = state.chunks.pop_front() {
+                self.inbox.unread.fetch_sub(size(&chunk), Ordering::Relaxed);
+                return Ok(chunk);
             }
             let Some(left) = PATIENCE.checked_sub(clock.now().since(begun)) else {
                 let text = format!("restore for stream '{name}' is stalled");

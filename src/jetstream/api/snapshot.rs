@@ -12,7 +12,8 @@ use crate::jetstream::account::JsAccount;
 use crate::jetstream::errors;
 use crate::jetstream::events::{self, Asker, SnapshotComplete, SnapshotCreate};
 use crate::jetstream::stream::Frozen;
-use crate::model::{StreamConfig, StreamState, Time};
+use crate::jetstream::transfers::{Kind, Permit};
+use crate::model::{StorageType, StreamConfig, StreamState, Time};
 use crate::store::s2_stream::Chunks;
 use crate::wire::subject;
 use serde::{Deserialize, Serialize};
@@ -56,6 +57,9 @@ pub(super) fn snapshot(call: &Call<'_>) -> Answer {
     if !subject::is_valid_publish_subject(&to) || to.starts_with(b"$JS.API.") {
         return Err(errors::SNAPSHOT_DELIVER_SUBJECT_INVALID);
     }
+    let in_memory = stream.config().storage == StorageType::Memory;
+    let kind = Kind::Snapshot(if in_memory { stream.state().bytes } else { 0 });
+    let (permit, thread) = account.begin_transfer(kind).map_err(errors::stream_snapshot)?;
     let what = if request.jsck { "health check and snapshot" } else { "snapshot" };
     let name = format!("{} > {}", account.account.name, stream.name);
     account.ctx.hub.log.info(format_args!("Starting {what} for stream '{name}'"));
@@ -67,13 +71,12 @@ pub(super) fn snapshot(call: &Call<'_>) -> Answer {
     let transfer = Transfer {
         account: account.clone(),
         stream: stream.name.clone(),
-        frozen,
         client: call.client(),
         to,
         chunk_len: chunk,
         unanswered_max: (window / chunk).max(1) as u64,
     };
-    call.afterwards(move || transfer.run());
+    call.afterwards(thread, move || transfer.run(frozen, permit));
     Ok(json::compact(&begun))
 }
 
@@ -95,7 +98,6 @@ impl Service for Answers {
 struct Transfer {
     account: Arc<JsAccount>,
     stream: String,
-    frozen: Frozen,
     client: Option<Asker>,
     to: Vec<u8>,
     chunk_len: usize,
@@ -103,14 +105,16 @@ struct Transfer {
 }
 
 impl Transfer {
-    fn run(self) {
+    fn run(self, frozen: Frozen, permit: Permit) {
         let (account, stream) = (&self.account, &*self.stream);
         let (ctx, client) = (&account.ctx, &self.client);
         let clock = ctx.hub.env.clock();
         let (start, begun) = (Time::from_unix_ns(ctx.now_ns()), clock.now());
-        let state = self.frozen.state();
+        let state = frozen.state();
         events::tell(account, &SnapshotCreate { stream, state: &state, client });
-        let (sent, any) = self.send();
+        let (sent, any) = self.send(&frozen);
+        // The client may ask for the next snapshot as soon as it has the end of this one.
+        drop((frozen, permit));
         let end = match &sent {
             Ok(()) if any => "NATS/1.0 204\r\n\r\n".to_owned(),
             Ok(()) => String::new(),
@@ -146,7 +150,7 @@ impl Transfer {
     }
 
     /// Sends all chunks. Also returns whether any of them required an ack.
-    fn send(&self) -> (Result<(), Failure>, bool) {
+    fn send(&self, frozen: &Frozen) -> (Result<(), Failure>, bool) {
         let ctx = &self.account.ctx;
         let answers =
             Arc::new(Answers { count: Mutex::new(Rank::Leaf, 0), more: Condvar::default() });
@@ -170,7 +174,7 @@ impl Transfer {
             }
             Ok(())
         };
-        let made = self.frozen.archive(ctx.now_ns(), Chunks::new(self.chunk_len, &mut sink));
+        let made = frozen.archive(ctx.now_ns(), Chunks::new(self.chunk_len, &mut sink));
         drop(listening);
         let done = match (failure, made) {
             (Some(failure), _) => Err(failure),
@@ -185,6 +189,10 @@ impl Transfer {
         let begun = clock.now();
         let mut count = answers.count.lock();
         loop {
+            // A client that keeps answering must not keep JetStream from stopping.
+            if self.account.ctx.tasks.is_cancelled() {
+                return Err(Failure::Other("JetStream is stopping".to_owned()));
+            }
             let waited = clock.now().since(begun);
             drop(count);
             let interest = self.account.account.sublist.has_interest(&self.to);

@@ -57,10 +57,21 @@ impl Cluster {
         let assignment = assigned.stream.clone();
         let client = assignment.client.as_ref().map(Requester::for_advisory);
         let config = StreamConfig::clone(&assignment.config);
-        let (answer, restore) =
+        let begun =
             api::restore::begin(account, config, assignment.created, client.map(Asker::Elsewhere));
         let (cluster, account) = (self.clone(), account.clone());
-        self.ctx.tasks.spawn_blocking(move || {
+        let (answer, restore, thread) = match begun {
+            Ok(begun) => begun,
+            Err(refusal) => {
+                return self.ctx.tasks.spawn_abortable(async move {
+                    let gone = Change::StreamGone(Arc::new(assignment.unasked()));
+                    cluster.forward(&gone);
+                    assignment.request().send(&account, "stream_restore", Err(refusal));
+                    cluster.repeat_end(account, vec![gone]).await;
+                });
+            }
+        };
+        thread.run(move || {
             let mut done = StreamAssignment { restore: None, ..assignment.unasked() };
             if assignment.group.is_replicated() {
                 let mut alone = assignment.unasked();

@@ -67,7 +67,8 @@ impl JsAccount {
         if self.stream(&config.name).is_ok() {
             return Err(errors::STREAM_NAME_EXIST_RESTORE_FAILED);
         }
-        self.check(false, |setting| check_restore(config, setting))
+        let config = self.check(false, |setting| check_restore(config, setting))?;
+        self.check_beside_restores(&config).map(|()| config)
     }
 
     /// Creates a stream from a validated configuration and an archive's messages and consumers.
