@@ -52,6 +52,10 @@ pub const TRANSFERS_MAX: usize = 16;
 /// Most bytes of chunks that wait to be read by all restores of an account. Its snapshots may also
 /// hold copies of this much more than it stores in memory.
 pub const TRANSFER_BYTES_MAX: u64 = 64 << 20;
+/// Most threads of the shared pool that do background work for one account at the same time.
+pub const ACCOUNT_THREADS_MAX: usize = 32;
+/// Most bytes of an account's API requests in one queue, or put off until later.
+pub const API_QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Closed connections kept for /connz.
 pub const MAX_CLOSED_CLIENTS: usize = 10_000;
 /// How long lame duck mode spreads the closing of connections.

@@ -21,6 +21,7 @@ pub mod net;
 pub mod rng;
 pub mod sampler;
 pub mod secret;
+pub mod share;
 pub mod signals;
 pub mod tasks;
 pub mod text;

@@ -8,7 +8,9 @@ use super::events::{self, Action, StreamAction};
 use super::stream::{Offline, Stream};
 use super::transfers::Transfers;
 use super::usage::{Tiers, Usage};
+use crate::base::limits::ACCOUNT_THREADS_MAX;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::share::ThreadShare;
 use crate::broker::batch::Publisher;
 use crate::broker::{Account, Arrival, Endpoint, Posts, Service, Subscription, service};
 use crate::config::accounts::AccountJetStream;
@@ -33,6 +35,8 @@ pub struct JsAccount {
     pub tiers: Tiers,
     /// Queued API requests.
     pub requests: Queue,
+    /// Its share of the blocking threads, for work that clients can cause in any amount.
+    pub threads: ThreadShare,
     /// Restores and snapshots that are under way.
     pub transfers: Transfers,
     pub(super) streams: Mutex<BTreeMap<String, Arc<Stream>>>,
@@ -61,6 +65,7 @@ impl JsAccount {
             usage: Usage::default(),
             tiers: Tiers::default(),
             requests: Queue::default(),
+            threads: ThreadShare::new(&ctx.tasks, ACCOUNT_THREADS_MAX),
             transfers: Transfers::default(),
             streams: Mutex::new(Rank::Streams, BTreeMap::new()),
             offline: Mutex::new(Rank::Leaf, BTreeMap::new()),

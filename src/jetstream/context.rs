@@ -1,5 +1,6 @@
 //! State shared by all of JetStream on a server.
 
+use super::api::{Backlog, Request};
 use super::cluster::Cluster;
 use super::deadlines::Deadlines;
 use super::events::{self, OutOfStorage};
@@ -9,7 +10,8 @@ use super::stream::Stream;
 use super::stream::ingest::open::Open;
 use super::usage::Usage;
 use crate::base::fs::FilePool;
-use crate::base::limits::MAX_PAYLOAD;
+use crate::base::limits::{ACCOUNT_THREADS_MAX, MAX_PAYLOAD};
+use crate::base::share::ThreadShare;
 use crate::base::tasks::TaskScope;
 use crate::broker::{Account, Hub, service};
 use crate::config::feature_flags::Features;
@@ -69,6 +71,8 @@ pub struct Context {
     pub fast: Arc<Open>,
     /// The Raft groups that this server belongs to.
     pub groups: Groups,
+    /// The requests of accounts that have no JetStream here, and the threads that handle them.
+    strangers: (Backlog, ThreadShare),
     broken: watch::Sender<bool>,
     cluster: OnceLock<Weak<Cluster>>,
 }
@@ -130,6 +134,7 @@ impl Context {
             atomic: Arc::default(),
             fast: Arc::default(),
             groups: Groups::default(),
+            strangers: (Backlog::default(), ThreadShare::new(tasks, ACCOUNT_THREADS_MAX)),
             broken: watch::Sender::default(),
             cluster: OnceLock::new(),
         })
@@ -138,6 +143,16 @@ impl Context {
     /// Wall clock, nanoseconds since the Unix epoch: the time of messages.
     pub fn now_ns(&self) -> i64 {
         self.hub.env.clock().wall_ns()
+    }
+
+    /// Handles a request that has no account's queue to wait in. Drops it if too many wait.
+    pub fn queue_stranger(&self, request: Request, handle: impl FnOnce(Request) + Send + 'static) {
+        let (backlog, threads) = &self.strangers;
+        let Some(ticket) = backlog.admit(&request) else { return };
+        threads.spawn(move || {
+            handle(request);
+            drop(ticket);
+        });
     }
 
     /// Whether the disk cannot be used just now, for lack of file descriptors or memory. Work that

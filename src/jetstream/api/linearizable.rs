@@ -24,11 +24,14 @@ pub(super) fn get(call: &Call<'_>) -> Answer {
     let Some(group) = call.account.stream(&call.name(3))?.group() else {
         return get_confirmed(call);
     };
+    let ticket = call.account.requests.put_off.admit(call.request);
+    let ticket = ticket.ok_or(errors::STREAM_TOO_MANY_REQUESTS)?;
     let confirmed = group.confirm_read();
     let (account, request) = (call.account.clone(), call.request.clone());
     call.account.ctx.tasks.spawn_abortable(async move {
         let confirmed = account.ctx.hub.env.clock().timeout(PATIENCE, confirmed).await;
-        account.ctx.tasks.clone().spawn_blocking(move || {
+        account.threads.clone().spawn(move || {
+            drop(ticket);
             let call = Call::new(&account, &request);
             let answer = match confirmed {
                 Some(Ok(())) => get_confirmed(&call),

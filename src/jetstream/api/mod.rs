@@ -17,8 +17,8 @@ mod snapshot;
 pub(in crate::jetstream) mod streams;
 
 pub use others::Other;
+pub use request::{Backlog, Queue, Request};
 use request::{Lane, Pushed};
-pub use request::{Queue, Request};
 
 use super::account::JsAccount;
 use super::cluster::assignment::Requester;
@@ -393,20 +393,25 @@ fn respond(account: &Arc<JsAccount>, request: &Request) {
         Outcome::Answer(answer) => deliver(&call, kind, answer),
         Outcome::Silence => {}
         Outcome::Late(error) => {
+            let Some(ticket) = account.requests.put_off.admit(request) else { return };
             let (account, request) = (account.clone(), request.clone());
             account.ctx.tasks.clone().spawn_abortable(async move {
                 account.ctx.hub.env.clock().sleep(LATE).await;
                 deliver(&Call::new(&account, &request), kind, Err(error));
+                drop(ticket);
             });
         }
         Outcome::Again if request.tries >= AGAIN.1 => {}
         Outcome::Again => {
+            let Some(ticket) = account.requests.put_off.admit(request) else { return };
             let (account, tries) = (account.clone(), request.tries + 1);
             let request = Request { tries, ..request.clone() };
             account.ctx.tasks.clone().spawn(async move {
                 account.ctx.hub.env.clock().sleep(AGAIN.0).await;
-                let tasks = account.ctx.tasks.clone();
-                tasks.spawn_blocking(move || respond(&account, &request));
+                account.threads.clone().spawn(move || {
+                    drop(ticket);
+                    respond(&account, &request);
+                });
             });
         }
     }

@@ -1,11 +1,12 @@
 //! API requests and the queue they wait in.
 
+use crate::base::limits::API_QUEUE_BYTES_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Endpoint};
 use crate::jetstream::cluster::assignment::Requester;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 /// A message to `$JS.API.`.
@@ -42,6 +43,13 @@ impl Request {
             relayed: None,
             tries: 0,
         }
+    }
+}
+
+impl Request {
+    /// Its bytes.
+    fn len(&self) -> usize {
+        self.subject.len() + self.reply.len() + self.headers.len() + self.payload.len()
     }
 }
 
@@ -97,12 +105,36 @@ pub enum Pushed {
 pub struct Queue {
     change: Mutex<Waiting>,
     info: Mutex<Waiting>,
+    /// Requests that were put off, until an election ends or a quorum answers.
+    pub put_off: Backlog,
     total: AtomicU64,
     errors: AtomicU64,
 }
 
-/// The maximum payload bytes queued in one lane.
-const BYTES_MAX: usize = 64 << 20;
+/// The memory that a request counts as, besides its bytes: itself, and a task that holds it.
+const REQUEST_COST: usize = 2048;
+
+/// Counts requests that wait outside a lane. Clones share the count.
+#[derive(Clone, Debug, Default)]
+pub struct Backlog(Arc<AtomicUsize>);
+
+/// A request's place in a [`Backlog`], until it is dropped.
+#[derive(Debug)]
+pub struct Ticket(Backlog, usize);
+
+impl Backlog {
+    /// Counts a request; `None` if too many wait.
+    pub fn admit(&self, request: &Request) -> Option<Ticket> {
+        let ticket = Ticket(self.clone(), REQUEST_COST + request.len());
+        (self.0.fetch_add(ticket.1, Ordering::Relaxed) < API_QUEUE_BYTES_MAX).then_some(ticket)
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        self.0.0.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
 
 #[derive(Debug, Default)]
 struct Waiting {
@@ -115,7 +147,13 @@ struct Waiting {
 impl Default for Queue {
     fn default() -> Self {
         let lane = || Mutex::new(Rank::Leaf, Waiting::default());
-        Self { change: lane(), info: lane(), total: AtomicU64::new(0), errors: AtomicU64::new(0) }
+        Self {
+            change: lane(),
+            info: lane(),
+            put_off: Backlog::default(),
+            total: AtomicU64::new(0),
+            errors: AtomicU64::new(0),
+        }
     }
 }
 
@@ -130,9 +168,9 @@ impl Queue {
     /// Queues a request. A lane that reaches `limit` requests is dropped entirely.
     pub fn push(&self, lane: Lane, request: Request, limit: usize) -> Pushed {
         let mut waiting = self.lane(lane).lock();
-        waiting.bytes += request.payload.len();
+        waiting.bytes += request.len();
         waiting.requests.push_back(request);
-        if waiting.requests.len() >= limit.max(1) || waiting.bytes > BYTES_MAX {
+        if waiting.requests.len() >= limit.max(1) || waiting.bytes > API_QUEUE_BYTES_MAX {
             waiting.bytes = 0;
             let dropped = std::mem::take(&mut waiting.requests);
             drop(waiting);
@@ -148,7 +186,7 @@ impl Queue {
     pub fn pop(&self, lane: Lane) -> Option<Request> {
         let mut waiting = self.lane(lane).lock();
         let next = waiting.requests.pop_front();
-        waiting.bytes -= next.as_ref().map_or(0, |next| next.payload.len());
+        waiting.bytes -= next.as_ref().map_or(0, Request::len);
         waiting.busy = next.is_some();
         next
     }
@@ -196,9 +234,20 @@ mod tests {
         assert_eq!(queue.push(Lane::Info, request(1), 3), Pushed::NeedsWorker, "each has its own");
         assert_eq!(queue.push(Lane::Change, request(1), 3), Pushed::Dropped(3));
         assert!(queue.pop(Lane::Change).is_none());
-        assert_eq!(queue.push(Lane::Change, request(BYTES_MAX), 3), Pushed::NeedsWorker);
+        assert_eq!(queue.push(Lane::Change, request(API_QUEUE_BYTES_MAX), 3), Pushed::NeedsWorker);
         assert_eq!(queue.push(Lane::Change, request(1), 3), Pushed::Dropped(2), "by size");
         assert!(queue.pop(Lane::Change).is_none() && queue.pop(Lane::Info).is_some());
+    }
+
+    #[test]
+    fn headers_count_in_lanes_and_backlogs() {
+        let large = Request { headers: vec![0; API_QUEUE_BYTES_MAX], ..request(1) };
+        let queue = Queue::default();
+        let ticket = queue.put_off.admit(&large);
+        assert!(ticket.is_some() && queue.put_off.admit(&request(1)).is_none());
+        drop(ticket);
+        assert!(queue.put_off.admit(&request(1)).is_some());
+        assert_eq!(queue.push(Lane::Info, large, 3), Pushed::Dropped(1));
     }
 
     #[test]

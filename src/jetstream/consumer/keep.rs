@@ -146,7 +146,11 @@ impl Consumer {
     pub(super) fn save_soon(self: &Arc<Self>, state: &mut State) {
         if !std::mem::replace(&mut state.saving, true) {
             let consumer = self.clone();
-            self.ctx.tasks.spawn_blocking(move || consumer.save());
+            let save = move || consumer.save();
+            match self.stream.upgrade() {
+                Some(stream) => stream.spawn_blocking(save),
+                None => self.ctx.tasks.spawn_blocking(save),
+            }
         }
     }
 

@@ -257,6 +257,14 @@ impl Stream {
         self.endpoint.get().expect("set when it was made")
     }
 
+    /// Runs blocking work on the threads of the stream's account.
+    pub(super) fn spawn_blocking(&self, work: impl FnOnce() + Send + 'static) {
+        match self.account.upgrade() {
+            Some(account) => account.threads.spawn(work),
+            None => self.ctx.tasks.spawn_blocking(work),
+        }
+    }
+
     /// The value of [`STREAM_IDENTITY`].
     pub fn identity(&self) -> String {
         identity(self.created)

@@ -90,7 +90,7 @@ impl Cluster {
             api::take(&account, request, posts);
         } else if self.is_leader() {
             let cluster = self.clone();
-            self.ctx.tasks.spawn_blocking(move || cluster.take_stranger(&name, request));
+            self.ctx.queue_stranger(request, move |request| cluster.take_stranger(&name, request));
         }
     }
 

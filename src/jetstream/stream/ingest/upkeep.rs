@@ -27,7 +27,7 @@ pub fn begin(stream: &Arc<Stream>) {
         return stream.begin();
     }
     let stream = stream.clone();
-    stream.ctx.tasks.clone().spawn_blocking(move || {
+    stream.clone().spawn_blocking(move || {
         let done = run(&stream);
         stream.lock().intake.is_kept_up = false;
         if let Err(StoreError::Io(e)) = done {

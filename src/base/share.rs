@@ -1,0 +1,96 @@
+//! One party's share of the pool of blocking threads.
+
+use super::lock::{Mutex, Rank};
+use super::tasks::TaskScope;
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::Arc;
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// Runs blocking work in order on a limited number of threads, so that the rest of the pool stays
+/// free for others. Clones share the limit.
+#[derive(Clone)]
+pub struct ThreadShare(Arc<Shared>);
+
+struct Shared {
+    tasks: TaskScope,
+    threads: usize,
+    queue: Mutex<Queue>,
+}
+
+#[derive(Default)]
+struct Queue {
+    waiting: VecDeque<Job>,
+    running: usize,
+}
+
+impl ThreadShare {
+    /// A share of up to `threads` threads in `tasks`.
+    pub fn new(tasks: &TaskScope, threads: usize) -> Self {
+        let queue = Mutex::new(Rank::Leaf, Queue::default());
+        Self(Arc::new(Shared { tasks: tasks.clone(), threads, queue }))
+    }
+
+    /// Runs `work` once one of the threads is free. It must not wait for other work of this share.
+    pub fn spawn(&self, work: impl FnOnce() + Send + 'static) {
+        let mut queue = self.0.queue.lock();
+        if queue.running >= self.0.threads {
+            return queue.waiting.push_back(Box::new(work));
+        }
+        queue.running += 1;
+        drop(queue);
+        self.start(Box::new(work));
+    }
+
+    fn start(&self, job: Job) {
+        let share = self.clone();
+        self.0.tasks.spawn_blocking(move || {
+            let _running = Running(share);
+            job();
+        });
+    }
+}
+
+/// Starts the next job when one ends, even by a panic.
+struct Running(ThreadShare);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let mut queue = self.0.0.queue.lock();
+        let Some(next) = queue.waiting.pop_front() else {
+            queue.running -= 1;
+            return;
+        };
+        drop(queue);
+        self.0.start(next);
+    }
+}
+
+impl fmt::Debug for ThreadShare {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ThreadShare").field("threads", &self.0.threads).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc;
+
+    #[tokio::test]
+    async fn work_beyond_the_share_waits_without_a_thread() {
+        let tasks = TaskScope::new();
+        let share = ThreadShare::new(&tasks, 1);
+        let ((release, released), (done, order)) = (mpsc::channel::<()>(), mpsc::channel());
+        share.spawn(move || released.recv().expect("the first job panics"));
+        for n in 0..10 {
+            let done = done.clone();
+            share.spawn(move || done.send(n).unwrap());
+        }
+        assert_eq!(tasks.live(), 1);
+        drop(release);
+        tasks.wait().await;
+        assert!(order.try_iter().eq(0..10));
+    }
+}
