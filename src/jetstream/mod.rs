@@ -44,6 +44,7 @@ use crate::base::lock::{Mutex, Rank};
 use crate::broker::Account;
 use crate::config::accounts::AccountJetStream;
 use crate::raft::log::LogError;
+use crate::store::file::layout;
 use api::Other;
 use cluster::Cluster;
 use errors::ApiError;
@@ -100,13 +101,17 @@ impl JetStream {
     /// (`has_disk_limit`).
     ///
     /// # Errors
-    /// If the limits do not fit.
+    /// If the limits do not fit, or the account's name cannot be that of its folder.
     pub fn check_promise(
         &self,
         name: &str,
         limits: &AccountJetStream,
         has_disk_limit: bool,
     ) -> Result<(), ApiError> {
+        if !layout::is_account_name(name) {
+            let text = format!("account name {name:?} cannot be a folder of the store, rename it");
+            return Err(errors::stream_general_error(text));
+        }
         let promised = self.accounts().into_iter().map(|account| account.limits.load_full());
         let promised: Vec<_> = promised.collect();
         let before = self.account(name).map(|account| account.limits.load_full());
@@ -156,6 +161,9 @@ impl JetStream {
     /// Deletes an account's streams, or its leftover files if it no longer has JetStream. Blocks.
     pub(crate) fn purge_account(&self, name: &str) {
         let log = &self.ctx.hub.log;
+        if !layout::is_account_name(name) {
+            return log.warn(format_args!("Purge request for the invalid account name {name:?}"));
+        }
         let Some(account) = self.account(name) else {
             log.info(format_args!("Purge request for account {name} (hasAccount: false)"));
             let removed = self.ctx.hub.env.fs().remove_dir_all(&self.ctx.dir.join(name));

@@ -80,3 +80,15 @@ fn store_commands_read_but_do_not_write_beside_a_server() {
     server.stop();
     assert!(store(&server, &load).status.success());
 }
+
+#[test]
+fn an_account_keeps_to_its_own_folder() {
+    for name in ["..", "../outside", "<store>/absolute", "A/streams/S"] {
+        let accounts = format!("accounts {{ {name:?} {{ jetstream: on }} }}");
+        let server = Server::stopped("n1", &format!("{JETSTREAM}{accounts}"));
+        // A server that gets past its accounts ends here.
+        let _taken = std::net::TcpListener::bind(("127.0.0.1", server.port)).unwrap();
+        let log = String::from_utf8(server.command().output().unwrap().stderr).unwrap();
+        assert!(log.contains("cannot be a folder of the store"), "{log}");
+    }
+}

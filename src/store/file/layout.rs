@@ -119,6 +119,14 @@ pub fn is_asset_name(name: &str) -> bool {
         && !name.contains([' ', '\t', '\r', '\n', '\x0c', '.', '*', '>', '\\', '/', '\0'])
 }
 
+/// Whether an account of this name has a folder to itself inside the store. A name with slashes
+/// makes nested folders, which must not be those that the server keeps in an account's folder.
+pub fn is_account_name(name: &str) -> bool {
+    const OWN: [&str; 4] = [STREAMS, "_js_", "set_aside", "adopt"];
+    let is_folder = |part: &str| !["", ".", ".."].contains(&part) && !part.contains('\0');
+    name.split('/').all(is_folder) && !name.split('/').skip(1).any(|part| OWN.contains(&part))
+}
+
 /// The asset name of a consumer, which its key file belongs to.
 pub fn consumer_asset(stream: &str, consumer: &str) -> String {
     format!("{stream}.{consumer}")
