@@ -13,6 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
@@ -37,12 +39,12 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
 
 /// Number of threads that serve the network on the current runtime.
 pub fn workers() -> usize {
-    tokio::runtime::Handle::current().metrics().num_workers()
+    Handle::current().metrics().num_workers()
 }
 
 /// Number of unfinished tasks on the current runtime.
 pub fn alive() -> usize {
-    tokio::runtime::Handle::current().metrics().num_alive_tasks()
+    Handle::current().metrics().num_alive_tasks()
 }
 
 /// Runs `task`; returns whether it panicked.
@@ -53,6 +55,21 @@ pub async fn panics(task: impl Future<Output = ()>) -> bool {
         turn.map_or(Poll::Ready(true), |poll| poll.map(|()| false))
     })
     .await
+}
+
+/// Blocks the calling thread, even a network thread, while the runtime goes on without it.
+pub(super) fn pause(duration: Duration) {
+    let runtime = Handle::try_current().ok();
+    let Some(runtime) = runtime.filter(|own| own.runtime_flavor() == RuntimeFlavor::MultiThread)
+    else {
+        return std::thread::sleep(duration);
+    };
+    tokio::task::block_in_place(|| {
+        // The worker that watched sockets and timers may be waiting for a lock that the caller
+        // holds. A new task wakes another one, which takes that over.
+        runtime.spawn(std::future::ready(()));
+        std::thread::sleep(duration);
+    });
 }
 
 /// Half of the machine's cores, at least one. Limits long computations, so that the network keeps
@@ -191,7 +208,7 @@ impl TaskScope {
         }
         let (sender, receiver) = mpsc::channel::<Job>();
         self.0.live.fetch_add(1, Ordering::AcqRel);
-        let (live, runtime) = (Live(self.0.clone()), tokio::runtime::Handle::current());
+        let (live, runtime) = (Live(self.0.clone()), Handle::current());
         let started = env.thread(name, move || {
             let (_live, _runtime) = (live, runtime.enter());
             receiver.recv().into_iter().for_each(|work| work());

@@ -167,10 +167,9 @@ impl Server {
                     "JetStream is out of file descriptors or memory, and refuses writes meanwhile"
                 ));
             }
-            if !pool.is_empty() {
-                let pool = pool.clone();
-                self.0.tasks.blocking(move || pool.close_idle()).await;
-            }
+            // This also keeps a blocking thread alive, for times when the system starts no more.
+            let pool = pool.clone();
+            self.0.tasks.blocking(move || pool.close_idle()).await;
         }
     }
 

@@ -75,6 +75,7 @@ fn without_any_descriptor_messages_are_refused_until_there_are_some_again() {
         server.log().contains("refuses writes").then_some(())
     });
     assert_eq!(b.request("T", "", "m").json()["error"]["code"], 429);
+    assert_eq!(b.api("STREAM.CREATE.U", &json!({"name": "U"}))["error"]["code"], 503);
     prlimit(pid, Resource::Nofile, before).unwrap();
     assert_eq!(a.next(acks).json()["seq"], 2);
     assert_eq!(b.request("T", "", "m").json()["seq"], 1);

@@ -11,6 +11,7 @@
 
 use super::{DirLock, File, Fs, Metadata, OpenMode, Sharing};
 use crate::base::lock::{Mutex, Rank};
+use crate::base::tasks;
 use arc_swap::ArcSwapOption;
 use rustix::io::Errno;
 use std::collections::VecDeque;
@@ -84,11 +85,6 @@ impl FilePool {
         self.0.stalled.load(Ordering::Relaxed) > 0
     }
 
-    /// Whether no file holds a descriptor.
-    pub fn is_empty(&self) -> bool {
-        self.0.open.lock().is_empty()
-    }
-
     /// Closes the files that were not used since the last call.
     pub fn close_idle(&self) {
         let count = self.0.open.lock().len();
@@ -142,7 +138,7 @@ impl FilePool {
                 outcome => break outcome,
             }
             if tries > 0 {
-                std::thread::sleep(PAUSE);
+                tasks::pause(PAUSE);
             }
             self.close_all();
             tries += 1;
@@ -300,7 +296,7 @@ mod tests {
         }
         pool.close_idle();
         pool.close_idle();
-        assert!(pool.is_empty());
+        assert!(pool.0.open.lock().is_empty());
         files.iter().for_each(|file| file.sync_data().unwrap());
         pool.sync_dir(Path::new("/")).unwrap();
         let after = disk.crash(0);

@@ -386,6 +386,9 @@ fn respond(account: &Arc<JsAccount>, request: &Request) {
         (Some(cluster), handler) => cluster.answer(&call, *place, *handler, is_enough),
         (None, _) if *of_clusters => errors::CLUSTER_REQUIRED.into(),
         (None, _) if !is_enough => errors::REQUIRED_API_LEVEL.into(),
+        (None, _) if account.ctx.is_disk_stalled() && Lane::of(subject) == Lane::Change => {
+            errors::INSUFFICIENT_RESOURCES.into()
+        }
         (None, Some(handler)) => Outcome::Answer(handler(&call)),
         (None, None) => Outcome::Silence,
     };
