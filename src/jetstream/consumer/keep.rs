@@ -146,11 +146,15 @@ impl Consumer {
     pub(super) fn save_soon(self: &Arc<Self>, state: &mut State) {
         if !std::mem::replace(&mut state.saving, true) {
             let consumer = self.clone();
-            let save = move || consumer.save();
-            match self.stream.upgrade() {
-                Some(stream) => stream.spawn_blocking(save),
-                None => self.ctx.tasks.spawn_blocking(save),
-            }
+            self.spawn_blocking(move || consumer.save());
+        }
+    }
+
+    /// Runs blocking work on the threads of the consumer's account.
+    pub(super) fn spawn_blocking(&self, work: impl FnOnce() + Send + 'static) {
+        match self.stream.upgrade() {
+            Some(stream) => stream.spawn_blocking(work),
+            None => self.ctx.tasks.spawn_blocking(work),
         }
     }
 

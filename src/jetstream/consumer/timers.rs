@@ -95,7 +95,7 @@ impl Timed for Consumer {
             }
             if self.is_abandoned(&mut state, posts) {
                 let consumer = self.clone();
-                self.ctx.tasks.spawn_blocking(move || consumer.remove_abandoned());
+                self.spawn_blocking(move || consumer.remove_abandoned());
                 return;
             }
             goes_on
