@@ -138,6 +138,8 @@ fn messages_that_nobody_could_publish_are_refused() {
     let headers = format!("NATS/1.0\r\nK: {}\r\n\r\n", "v".repeat(70_000));
     let long = archive(&[], vec![message(1, "S", &headers, b"m")]);
     assert_refused(&restore(&mut a, &long), "64 KB of headers");
+    let large = tar(&[("msgs/1.blk", &block(&[1], "S", &vec![0; 1_500_000]))]);
+    assert_refused(&restore(&mut a, &large), "exceeds maximum size");
     let odd = archive(&[], vec![message(1, "a.*", "", b"m"), message(2, "a.>.b", "", b"m")]);
     assert_eq!(restore(&mut a, &odd)["state"]["messages"], 2);
 }

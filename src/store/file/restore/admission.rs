@@ -67,11 +67,7 @@ pub(super) struct Meter<'a> {
 
 impl<'a> Meter<'a> {
     pub fn new(admission: &'a mut dyn Admission, config: &StreamConfig) -> Self {
-        let mut limits = admission.limits();
-        if let Ok(max @ 1..) = u64::try_from(config.max_msg_size) {
-            limits.message = limits.message.min(max);
-        }
-        let has_schedules = config.allow_msg_schedules;
+        let (limits, has_schedules) = (admission.limits(), config.allow_msg_schedules);
         Self { admission, limits, has_schedules, bytes: 0, overhead: 0, reserved: 0 }
     }
 

@@ -213,7 +213,7 @@ fn entries<R: BufRead>(
         builder.add_consumer(&info, Some(&codec::encode(&state, now_ns)))?;
         consumers.insert(info.name.clone(), info);
     }
-    messages(&mut archive, &mut builder, meter, now_ns, &state)?;
+    messages(&mut archive, &mut builder, info, meter, now_ns, &state)?;
     builder.finish()?;
     Ok(Restored { created: None, consumers: consumers.into_values().collect() })
 }
@@ -233,10 +233,13 @@ fn consumer(
 fn messages<R: BufRead>(
     archive: &mut archive::Reader<R>,
     builder: &mut Builder<'_>,
+    info: &FileStreamInfo,
     meter: &mut Meter<'_>,
     now_ns: i64,
     state: &StreamState,
 ) -> Result<(), RestoreError> {
+    let configured = u64::try_from(info.config.max_msg_size).ok().filter(|max| *max > 0);
+    let message_max = meter.limits.message.min(configured.unwrap_or(u64::MAX));
     // All sequences before the first one are used up.
     let mut last = state.first_seq.saturating_sub(1);
     let mut stored = 0;
@@ -250,7 +253,7 @@ fn messages<R: BufRead>(
         if seq == 0 {
             return Err(unexpected("a message", &text(&entry.name)));
         }
-        if entry.header_size.saturating_add(entry.payload_size) > meter.limits.message {
+        if entry.header_size.saturating_add(entry.payload_size) > message_max {
             return Err(RestoreError::MessageTooLarge(seq));
         }
         if seq <= last {

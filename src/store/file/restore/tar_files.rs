@@ -212,6 +212,9 @@ fn check_block(
         let record = Record::decode(rest, hash).map_err(|e| damaged(e.into()))?;
         (rest, count) = (&rest[record.len..], count + 1);
         if record.kind == Kind::Message {
+            if (record.headers.len() + record.payload.len()) as u64 > meter.limits.message {
+                return Err(RestoreError::MessageTooLarge(record.seq));
+            }
             meter.check_message(record.seq, record.subject, record.headers)?;
         }
         if record.kind != Kind::Tombstone && record.seq > last {
