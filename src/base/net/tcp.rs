@@ -57,7 +57,10 @@ impl TcpListener {
     pub(super) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let accept = |cx: &mut Context<'_>| {
             // Look at the descriptor that a connection would get, so that it can stay in the queue.
-            spare_reserve(&rustix::io::fcntl_dupfd_cloexec(&self.listener, 0)?)?;
+            // If there is none, accepting reports that.
+            if let Ok(next) = rustix::io::fcntl_dupfd_cloexec(&self.listener, 0) {
+                spare_reserve(&next)?;
+            }
             self.listener.poll_accept(cx)
         };
         let (stream, peer) = std::future::poll_fn(accept).await?;
