@@ -128,7 +128,7 @@ fn hostile_names_and_numbers_are_refused() {
     let told = refused(|entries| entries[4].0.sequence = u64::MAX);
     assert!(matches!(told, RestoreError::Build(BuildError::Sequence { .. })), "{told}");
     let told = refused(|entries| entries[4].0.name = vec![b'a'; 70_000]);
-    assert!(matches!(told, RestoreError::Build(BuildError::TooLarge(_))), "{told}");
+    assert!(matches!(told, RestoreError::Message(..)), "{told}");
     let state = "{\"config\":{},\"state\":{\"ack_floor\":{\"stream_seq\":9}}}";
     let told = refused(|entries| {
         (entries[1].0.payload_size, entries[1].1) = (state.len() as u64, state.into());
