@@ -200,14 +200,14 @@ fn an_archived_index_is_not_believed() {
     let server = server();
     let block = block(&[1], "S", &[0; 10_000]);
     let totals =
-        Totals { messages: 1, bytes: 1, first_seq: 1, first_ns: 1, last_seq: 1, last_ns: 1 };
+        Totals { messages: 5, bytes: 1, first_seq: 1, first_ns: 1, last_seq: 5, last_ns: 1 };
     let state = BlockState {
         index: 1,
-        messages: 1,
+        messages: 5,
         bytes: 1,
         first_seq: 1,
         first_ns: 1,
-        last_seq: 1,
+        last_seq: 5,
         last_ns: 1,
         ..BlockState::default()
     };
@@ -217,7 +217,9 @@ fn an_archived_index_is_not_believed() {
         .encode(&mut index);
     index.extend(KeyedHash::named("S").sum(&[&index]));
     let archive = tar(&[("msgs/1.blk", &block), ("msgs/index.db", &index)]);
-    assert_eq!(restore(&mut server.client("a"), &archive)["state"]["bytes"], block.len());
+    let state = &restore(&mut server.client("a"), &archive)["state"];
+    assert_eq!((&state["messages"], &state["bytes"]), (&json!(1), &json!(block.len())));
+    assert_eq!(state["last_seq"], 5, "sequences never go back");
 }
 
 #[test]

@@ -5,15 +5,16 @@ use super::{DOCUMENT_MAX, RestoreError, Restored, text, unexpected};
 use crate::base::fs::Fs;
 use crate::model::{ConsumerState, FileConsumerInfo, FileStreamInfo};
 use crate::store::consumer::codec;
-use crate::store::file::build::{Builder, Place};
+use crate::store::file::build::{BuildError, Builder, Place};
 use crate::store::file::compress::{self, BLOCK_LEN_MAX};
 use crate::store::file::crypt::KeyRing;
 use crate::store::file::files::{BlockError, BlockReader, FileError};
 use crate::store::file::hash::{HASH_LEN, KeyedHash};
 use crate::store::file::index::{self, Index};
 use crate::store::file::layout;
-use crate::store::file::record::{Kind, Record, SEQ_MAX};
+use crate::store::file::record::{Kind, Record, SEQ_MAX, TooLarge, append_skipped};
 use crate::store::file::recover::{self, Cause, IndexUse, RecoverError};
+use crate::store::file::state::{BlockState, Totals};
 use crate::store::tar;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -250,7 +251,17 @@ fn verify(
     }
     let (mut blocks, folder) = (found.blocks, found.messages_dir);
     let last = blocks.last().filter(|_| found.index == IndexUse::Sound);
-    let Some(last_block) = last.map(|block| block.index) else { return Ok(()) };
+    let Some(mut last_block) = last.map(|block| block.index) else { return Ok(()) };
+    let Totals { last_seq, last_ns, .. } = found.totals;
+    if blocks.iter().all(|block| block.last_seq < last_seq) {
+        // An index must end where its blocks do, so the last sequence gets a block.
+        last_block = last_block.checked_add(1).ok_or(BuildError::from(TooLarge))?;
+        let (mut record, hash) = (Vec::new(), KeyedHash::for_block(name, last_block));
+        append_skipped(&mut record, &hash, last_seq, last_ns).map_err(BuildError::from)?;
+        builder.add_block(last_block, record)?;
+        let (index, first_seq) = (last_block, last_seq + 1);
+        blocks.push(BlockState { index, first_seq, last_seq, last_ns, ..BlockState::default() });
+    }
     blocks.retain(|block| block.messages > 0 || block.index == last_block);
     let last_hash = BlockReader::new(fs, &folder, name, keys).last_hash(last_block);
     let last_hash = last_hash.map_err(RecoverError::from)?.0.unwrap_or_default();
