@@ -26,6 +26,15 @@ pub const MAX_PENDING: usize = 64 * 1024 * 1024;
 pub const PEER_PENDING_FACTOR: usize = 4;
 /// Default limit on connections.
 pub const MAX_CONNECTIONS: usize = 64 * 1024;
+/// Connections leave one in this many file descriptors to files, so that they cannot keep the
+/// store from working.
+pub const DESCRIPTOR_RESERVE_SHARE: u64 = 16;
+/// Least and most descriptors in that reserve.
+pub const DESCRIPTOR_RESERVE: (u64, u64) = (8, 256);
+/// The store keeps at most one in this many file descriptors open between its operations.
+pub const OPEN_FILES_SHARE: u64 = 4;
+/// The store closes a file after one to two such periods without use.
+pub const OPEN_FILE_IDLE: Duration = Duration::from_secs(2);
 /// Interval between server PINGs.
 pub const PING_INTERVAL: Duration = Duration::from_secs(2 * 60);
 /// Unanswered PINGs before a connection is stale.
@@ -68,6 +77,22 @@ pub const TEMPLATE_SUBJECTS_MAX: usize = 4096;
 pub const TEMPLATE_BYTES_MAX: usize = 1024 * 1024;
 /// Deepest nesting of the JSON values that are decoded. Values that are skipped may nest deeper.
 pub const JSON_DEPTH_MAX: usize = 32;
+/// Most deleted sequences that a stream's info lists. A longer list would exceed [`MAX_PENDING`].
+pub const DELETED_DETAILS_MAX: u64 = 8_000_000;
+/// Bytes that a restore may spend on consumers, indexes and gaps between sequences, beyond as many
+/// as its messages have, before they count against the account's storage.
+pub const RESTORE_OVERHEAD_FREE: u64 = 16 << 20;
+/// The same bytes at which a restore is refused, whatever the account may store.
+pub const RESTORE_OVERHEAD_MAX: u64 = 512 << 20;
+/// Most restores and snapshots of one account that run on a server at the same time.
+pub const TRANSFERS_MAX: usize = 16;
+/// Most bytes of chunks that wait to be read by all restores of an account. Its snapshots may also
+/// hold copies of this much more than it stores in memory.
+pub const TRANSFER_BYTES_MAX: u64 = 64 << 20;
+/// Most threads of the shared pool that do background work for one account at the same time.
+pub const ACCOUNT_THREADS_MAX: usize = 32;
+/// Most bytes of an account's API requests in one queue, or put off until later.
+pub const API_QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Closed connections kept for /connz.
 pub const MAX_CLOSED_CLIENTS: usize = 10_000;
 /// Most bytes that are kept of each name that a refused client gave.

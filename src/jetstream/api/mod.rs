@@ -17,8 +17,8 @@ mod snapshot;
 pub(in crate::jetstream) mod streams;
 
 pub use others::Other;
-use request::{Lane, Pushed};
 pub use request::{Queue, Request};
+use request::{Lane, Pushed};
 
 use super::account::JsAccount;
 use super::cluster::assignment::Requester;
@@ -28,6 +28,7 @@ use super::errors::{self, ApiError};
 use super::events::{self, ApiAudit, Asker, LimitReached};
 use super::metadata;
 use crate::base::json;
+use crate::base::tasks::OwnThread;
 use crate::broker::{Account, Post, Posts, service};
 use crate::model::ClientInfo;
 use crate::wire::json::Decoder;
@@ -57,8 +58,8 @@ pub struct Call<'a> {
     is_late: Cell<bool>,
 }
 
-/// Slow work that runs after the response is sent.
-type After = Box<dyn FnOnce() + Send>;
+/// Slow work that runs after the response is sent, and its thread.
+type After = (OwnThread, Box<dyn FnOnce() + Send>);
 
 /// The response's fields as a JSON object, or an error.
 pub type Answer = Result<Vec<u8>, ApiError>;
@@ -385,6 +386,9 @@ fn respond(account: &Arc<JsAccount>, request: &Request) {
         (Some(cluster), handler) => cluster.answer(&call, *place, *handler, is_enough),
         (None, _) if *of_clusters => errors::CLUSTER_REQUIRED.into(),
         (None, _) if !is_enough => errors::REQUIRED_API_LEVEL.into(),
+        (None, _) if account.ctx.is_disk_stalled() && Lane::of(subject) == Lane::Change => {
+            errors::INSUFFICIENT_RESOURCES.into()
+        }
         (None, Some(handler)) => Outcome::Answer(handler(&call)),
         (None, None) => Outcome::Silence,
     };
@@ -392,25 +396,30 @@ fn respond(account: &Arc<JsAccount>, request: &Request) {
         Outcome::Answer(answer) => deliver(&call, kind, answer),
         Outcome::Silence => {}
         Outcome::Late(error) => {
+            let Some(ticket) = account.requests.put_off.admit(request) else { return };
             let (account, request) = (account.clone(), request.clone());
             account.ctx.tasks.clone().spawn_abortable(async move {
                 account.ctx.hub.env.clock().sleep(LATE).await;
                 deliver(&Call::new(&account, &request), kind, Err(error));
+                drop(ticket);
             });
         }
         Outcome::Again if request.tries >= AGAIN.1 => {}
         Outcome::Again => {
+            let Some(ticket) = account.requests.put_off.admit(request) else { return };
             let (account, tries) = (account.clone(), request.tries + 1);
             let request = Request { tries, ..request.clone() };
             account.ctx.tasks.clone().spawn(async move {
                 account.ctx.hub.env.clock().sleep(AGAIN.0).await;
-                let tasks = account.ctx.tasks.clone();
-                tasks.spawn_blocking(move || respond(&account, &request));
+                account.threads.clone().spawn(move || {
+                    drop(ticket);
+                    respond(&account, &request);
+                });
             });
         }
     }
-    if let Some(after) = call.after.take() {
-        account.ctx.tasks.spawn_blocking(after);
+    if let Some((thread, work)) = call.after.take() {
+        thread.run(work);
     }
 }
 
@@ -562,8 +571,8 @@ impl Call<'_> {
     }
 
     /// Schedules slow work for after the response.
-    pub fn afterwards(&self, work: impl FnOnce() + Send + 'static) {
-        *self.after.borrow_mut() = Some(Box::new(work));
+    pub fn afterwards(&self, thread: OwnThread, work: impl FnOnce() + Send + 'static) {
+        *self.after.borrow_mut() = Some((thread, Box::new(work)));
     }
 
     /// The subject after `$JS.API.`, from token `index` on.

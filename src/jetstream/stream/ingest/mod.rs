@@ -59,7 +59,7 @@ use crate::jetstream::account::JsAccount;
 use crate::jetstream::context::Context;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::StreamConfig;
-use crate::store::stream::{Effects, StoreError, StoredMessage, StreamStore};
+use crate::store::stream::{Effects, Filter, StoreError, StoredMessage, StreamStore};
 use answers::More;
 use asks::Asks;
 use check::{Checked, Origin, Refusal};
@@ -197,6 +197,9 @@ impl Stream {
 
     /// Ingests messages, or queues them for the thread that is already ingesting.
     fn receive(self: Arc<Self>, arrivals: &[Arrival<'_>], posts: &mut Posts) {
+        if self.ctx.is_disk_stalled() && self.syncs.get().is_some() {
+            return self.refuse_full(arrivals, posts);
+        }
         match self.inbox.offer(arrivals, self.waiting_max()) {
             Offered::Begin => {}
             Offered::Left => return,
@@ -405,8 +408,17 @@ impl Intake {
             1.. => store.seq_from_time(now_ns.saturating_sub(window_ns)),
             _ => last_seq,
         };
-        for seq in first.max(1)..=last_seq {
-            if store.load(seq, &mut self.found).is_err() {
+        let mut next = first.max(1);
+        while next <= last_seq {
+            let loaded = store.load_next(Filter::All, next, &mut self.found);
+            let seq = match loaded {
+                Ok(()) => self.found.seq,
+                Err(StoreError::Eof | StoreError::Closed) => break,
+                Err(StoreError::BadMessage(seq)) => seq.max(next),
+                Err(_) => next,
+            };
+            next = seq + 1;
+            if loaded.is_err() {
                 continue;
             }
             let id = Asks::read(self.found.headers()).msg_id.unwrap_or_default();
