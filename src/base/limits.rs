@@ -43,6 +43,52 @@ pub const GREETING_MAX: usize = 1024 * 1024;
 /// Largest route pool size that a peer may request.
 pub const ROUTE_POOL_MAX: usize = 1000;
 
+/// Longest subject, filter, prefix or transform in the configuration of a stream or consumer, and
+/// longest filter in a request to JetStream, bytes.
+pub const MAX_CONFIG_SUBJECT: usize = 4096;
+/// Most subjects, filters, transforms and sources in one such configuration or request.
+pub const MAX_CONFIG_SUBJECTS: usize = 32 * 1024;
+/// Most tokens in all of these together.
+pub const MAX_CONFIG_TOKENS: usize = 128 * 1024;
+/// Most arrangements of `*` among these: `a.*` and `b.*` share one, `*.b` has another. Matching a
+/// subject follows at most one path for each.
+pub const MAX_WILDCARD_LAYOUTS: usize = 128;
+/// Most steps of the search for overlapping subjects in one configuration.
+pub const MAX_OVERLAP_STEPS: usize = 8_000_000;
+/// Most subject transforms of one mirror or source; each message tries them in turn.
+pub const MAX_ORIGIN_TRANSFORMS: usize = 1024;
+/// Most placement tags of a stream, and most priority groups of a consumer.
+pub const MAX_CONFIG_NAMES: usize = 256;
+/// Most uses of the subject or its tokens in the destination of one transform or mapping.
+pub const MAX_TRANSFORM_PLACEHOLDERS: usize = 128;
+/// Longest subject that a transform may produce, bytes.
+pub const MAX_TRANSFORMED_SUBJECT: usize = 16 * 1024;
+/// Consumers of mirrors and sources that a stream may have besides those that the account's
+/// `max_consumers` allows, or as many again if that is more.
+pub const MAX_SOURCING_CONSUMERS: usize = 1024;
+/// Most pull requests that wait at one consumer, whatever its `max_waiting`.
+pub const MAX_WAITING_PULLS: usize = 64 * 1024;
+/// Shortest interval between the heartbeats of a pull request.
+pub const MIN_PULL_HEARTBEAT: Duration = Duration::from_millis(10);
+/// Most sequences that `deleted_details` lists.
+pub const MAX_DELETED_DETAILS: u64 = 4_000_000;
+/// Most sequences in flight that a replicated mirror proposes one by one to fill gaps. Beyond that
+/// it proposes ranges.
+pub const MAX_SKIPS_IN_FLIGHT: u64 = 1_000_000;
+/// Bytes of all open atomic batches of a server, which it holds in memory.
+pub const MAX_OPEN_BATCH_BYTES: usize = 1 << 30;
+/// Bytes of open atomic batches that an account may always have, however small its storage limit
+/// is and whatever other accounts hold.
+pub const RESERVED_BATCH_BYTES: usize = 8 << 20;
+/// Batches of each kind that an account may open even if others have used up the server's limit.
+pub const RESERVED_BATCHES: usize = 8;
+/// Bytes that an account's `multi_last` requests may hold until they are sent. Beyond that, an
+/// answer ends early, as at `max_bytes`.
+pub const MAX_HELD_READS: usize = 128 << 20;
+/// Bytes of memory that an account may always use to detect duplicates. If its storage limit is
+/// higher, that applies.
+pub const RESERVED_ID_BYTES: usize = 16 << 20;
+
 /// Size of each worker thread's input buffer, bytes.
 pub const READ_SCRATCH: usize = 256 * 1024;
 /// Messages whose line and payload have at least this many bytes on average count as large.
