@@ -13,6 +13,9 @@ use std::path::Path;
 const ZONE_DIRS: [&str; 4] =
     ["/usr/share/zoneinfo", "/usr/share/lib/zoneinfo", "/usr/lib/locale/TZ", "/etc/zoneinfo"];
 
+/// No zone has a longer name, in bytes.
+const NAME_LEN_MAX: usize = 255;
+
 /// A time zone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Zone(TimeZone);
@@ -22,7 +25,7 @@ pub struct Zone(TimeZone);
 pub struct Steady {
     /// Seconds east of UTC.
     pub offset_s: i32,
-    /// The Unix second of the next change, if there is one.
+    /// The Unix second of the next transition, if there is one. It may keep the offset.
     pub until_s: Option<i64>,
 }
 
@@ -85,12 +88,9 @@ impl Zone {
             Timestamp::MAX
         });
         let offset_s = self.0.to_offset(at).seconds();
-        let mut changes = self.0.following(at).map(|change| change.timestamp().as_second());
-        // Skip transitions that change only the abbreviation, not the offset.
-        let until_s = changes.find(|&second| {
-            let at = Timestamp::from_second(second).unwrap_or(Timestamp::MAX);
-            self.0.to_offset(at).seconds() != offset_s
-        });
+        // A file without a rule for the time after its last transition repeats that transition.
+        let next = self.0.following(at).next().map(|change| change.timestamp().as_second());
+        let until_s = next.filter(|second| *second > unix_s);
         Steady { offset_s, until_s }
     }
 
@@ -114,7 +114,7 @@ impl Zone {
 
 fn find(env: &Env, name: &str) -> Option<Zone> {
     // Prevent path traversal out of the zone directories.
-    if name.contains("..") || name.starts_with(['/', '\\']) {
+    if name.contains("..") || name.starts_with(['/', '\\']) || name.len() > NAME_LEN_MAX {
         return None;
     }
     ZONE_DIRS.iter().find_map(|dir| load(env, &format!("{dir}/{name}")))

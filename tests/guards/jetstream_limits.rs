@@ -1,1 +1,0 @@
-//! What an account makes JetStream hold or do counts against limits.
