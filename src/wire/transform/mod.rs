@@ -9,6 +9,7 @@
 mod parse;
 
 use crate::base::Rng;
+use crate::base::limits::{MAX_TRANSFORM_PLACEHOLDERS, MAX_TRANSFORMED_SUBJECT};
 use crate::wire::subject::{self, is_valid_literal_subject, subset_match, tokens};
 use parse::PlaceHolder;
 use smallvec::SmallVec;
@@ -117,6 +118,9 @@ pub enum DestinationError {
     /// Strict transforms only: a function other than `wildcard`.
     #[error("the only mapping function allowed for import transforms is {{{{Wildcard()}}}}")]
     NotSupportedForImport,
+    /// Each message would take too much work.
+    #[error("more than {MAX_TRANSFORM_PLACEHOLDERS} placeholders")]
+    TooManyPlaceHolders,
 }
 
 /// Why a subject was not transformed.
@@ -128,6 +132,9 @@ pub enum MatchError {
     /// The source does not match.
     #[error("no matching transforms available")]
     NoTransforms,
+    /// The result would be too long for a subject.
+    #[error("transformed subject is longer than {MAX_TRANSFORMED_SUBJECT} bytes")]
+    TooLong,
 }
 
 impl Transform {
@@ -175,6 +182,20 @@ impl Transform {
         self.parts.iter().any(|part| matches!(part, Part::Random(_)))
     }
 
+    /// Refuses a new transform that uses the subject or its tokens too often. Stored ones need not
+    /// pass this.
+    pub fn check_cost(&self) -> Result<(), TransformError> {
+        let uses = |part: &Part| match part {
+            Part::Literal(_) | Part::Random(_) => 0,
+            Part::Partition { tokens, .. } => tokens.len().max(1),
+            Part::Rest | Part::Wildcard(_) | Part::Split { .. } | Part::Cut { .. } => 1,
+        };
+        match self.parts.iter().map(uses).sum::<usize>() > MAX_TRANSFORM_PLACEHOLDERS {
+            true => Err(TransformError::destination(DestinationError::TooManyPlaceHolders, "")),
+            false => Ok(()),
+        }
+    }
+
     /// The source pattern.
     pub fn source(&self) -> &str {
         &self.source
@@ -197,10 +218,15 @@ impl Transform {
         if !all && !subset_match(subject, self.source.as_bytes()) {
             return Err(MatchError::NoTransforms);
         }
-        Ok(self.apply(subject, rng))
+        let result = self.apply(subject, rng);
+        match result.len() > MAX_TRANSFORMED_SUBJECT {
+            true => Err(MatchError::TooLong),
+            false => Ok(result),
+        }
     }
 
-    /// Transforms `subject` without checking whether the source matches it.
+    /// Transforms `subject` without checking whether the source matches it. A result that is longer
+    /// than [`MAX_TRANSFORMED_SUBJECT`] may be incomplete.
     pub fn apply(&self, subject: &[u8], rng: &mut Rng) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.destination.len() + subject.len());
         self.apply_into(subject, rng, &mut out);
@@ -211,7 +237,11 @@ impl Transform {
     pub fn apply_into(&self, subject: &[u8], rng: &mut Rng, out: &mut Vec<u8>) {
         let tokens: SmallVec<[&[u8]; 32]> = tokens(subject).collect();
         let token = |at: usize| tokens.get(at).copied().unwrap_or_default();
+        let end = out.len() + MAX_TRANSFORMED_SUBJECT;
         for (i, part) in self.parts.iter().enumerate() {
+            if out.len() > end {
+                return;
+            }
             if i > 0 {
                 out.push(subject::SEPARATOR);
             }

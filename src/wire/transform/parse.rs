@@ -130,17 +130,21 @@ fn is_call(token: &str) -> bool {
 
 /// The text between the parentheses of the first `{{ name ( .. ) }}` in `token`.
 fn arguments<'a>(token: &'a str, name: &[&str]) -> Option<&'a str> {
+    // A line without the end of a call has none for its later beginnings either.
+    let mut searched = 0;
     token.match_indices("{{").find_map(|(at, open)| {
         let call = strip_name(token[at + open.len()..].trim_start_matches(is_space), name)?;
         let args = call.trim_start_matches(is_space).strip_prefix('(')?;
+        let start = token.len() - args.len();
+        if start <= searched {
+            return None;
+        }
         // The last closing parenthesis before the braces ends the arguments. They must be on one
         // line.
-        args.rmatch_indices(')').map(|(end, _)| (&args[..end], &args[end + 1..])).find_map(
-            |(inside, after)| {
-                let closed = after.trim_start_matches(is_space).starts_with("}}");
-                (closed && !inside.contains('\n')).then_some(inside)
-            },
-        )
+        let line = &args[..args.find('\n').unwrap_or(args.len())];
+        searched = start + line.len();
+        let closes = |end: &usize| args[end + 1..].trim_start_matches(is_space).starts_with("}}");
+        line.rmatch_indices(')').map(|(end, _)| end).find(closes).map(|end| &line[..end])
     })
 }
 
@@ -224,5 +228,5 @@ pub fn validate_mapping(source: &str, destination: &str) -> Result<(), Transform
             return Err(TransformError::destination(DestinationError::InvalidSubject, ""));
         }
     }
-    Transform::new(source, destination).map(|_| ())
+    Transform::new(source, destination)?.map_or(Ok(()), |transform| transform.check_cost())
 }

@@ -1,5 +1,6 @@
 //! What an account makes JetStream hold or do counts against limits.
 
+mod configs;
 mod time;
 
 use crate::kit::{Client, JETSTREAM, Server};

@@ -115,7 +115,7 @@ impl Turn<'_> {
         let subject = match origin {
             // A marker has the subject of stored messages, which is transformed already.
             Origin::Marker => Cow::Borrowed(message.subject),
-            _ => self.rules.subject(message.subject, &mut self.intake.rng),
+            _ => self.rules.checked_subject(message.subject, &mut self.intake.rng)?,
         };
         if config.sealed {
             return Err(errors::STREAM_SEALED.into());

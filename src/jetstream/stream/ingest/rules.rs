@@ -3,8 +3,9 @@
 use super::answers::Acks;
 use crate::base::Rng;
 use crate::jetstream::context::Context;
+use crate::jetstream::errors::{self, ApiError};
 use crate::model::StreamConfig;
-use crate::wire::transform::Transform;
+use crate::wire::transform::{MatchError, Transform};
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -38,12 +39,24 @@ impl Rules {
     }
 
     /// The subject to store a message under: transformed if the transform matches.
-    pub fn subject<'a>(&self, subject: &'a [u8], rng: &mut Rng) -> Cow<'a, [u8]> {
-        let changed = self.transform.as_ref().map(|of| of.match_subject(subject, rng));
-        match changed {
-            Some(Ok(changed)) => Cow::Owned(changed),
-            _ => Cow::Borrowed(subject),
+    ///
+    /// # Errors
+    /// If the transformed subject is too long.
+    pub fn checked_subject<'a>(
+        &self,
+        subject: &'a [u8],
+        rng: &mut Rng,
+    ) -> Result<Cow<'a, [u8]>, ApiError> {
+        match self.transform.as_ref().map(|of| of.match_subject(subject, rng)) {
+            Some(Ok(changed)) => Ok(Cow::Owned(changed)),
+            Some(Err(error @ MatchError::TooLong)) => Err(errors::stream_store_failed(error)),
+            _ => Ok(Cow::Borrowed(subject)),
         }
+    }
+
+    /// Like [`Rules::checked_subject`], for a look ahead at a message that is checked later.
+    pub fn subject<'a>(&self, subject: &'a [u8], rng: &mut Rng) -> Cow<'a, [u8]> {
+        self.checked_subject(subject, rng).unwrap_or(Cow::Borrowed(subject))
     }
 
     /// The TTL of subject delete markers in seconds; 0 means no markers.

@@ -45,7 +45,7 @@ impl Turn<'_> {
         staged: &mut Staged,
     ) -> Result<Checked<'a>, Refusal> {
         let config = &self.rules.config;
-        let subject = self.rules.subject(message.subject, &mut self.intake.rng);
+        let subject = self.rules.checked_subject(message.subject, &mut self.intake.rng)?;
         let mut checked = Checked::new(subject, message.headers, message.payload, asks);
         let incr = self.check_incr(asks, message.payload)?;
         self.check_expected_stream(asks)?;
