@@ -36,9 +36,83 @@ pub enum SublistError {
 /// The nodes for one token position.
 #[derive(Debug)]
 struct Level<T> {
-    literals: HashMap<Box<[u8]>, Node<T>>,
+    literals: Literals<T>,
     wildcard: Option<Box<Node<T>>>,
     full_wildcard: Option<Box<Node<T>>>,
+}
+
+/// The nodes for literal tokens. Most levels have at most one, and a table for each would make a
+/// subject of many tokens take hundreds of times its length.
+#[derive(Debug)]
+enum Literals<T> {
+    None,
+    One(Box<(Box<[u8]>, Node<T>)>),
+    Many(Box<HashMap<Box<[u8]>, Node<T>>>),
+}
+
+impl<T> Literals<T> {
+    fn len(&self) -> usize {
+        match self {
+            Self::None => 0,
+            Self::One(_) => 1,
+            Self::Many(many) => many.len(),
+        }
+    }
+
+    fn get(&self, token: &[u8]) -> Option<&Node<T>> {
+        match self {
+            Self::None => None,
+            Self::One(one) => (*one.0 == *token).then_some(&one.1),
+            Self::Many(many) => many.get(token),
+        }
+    }
+
+    fn get_mut(&mut self, token: &[u8]) -> Option<&mut Node<T>> {
+        match self {
+            Self::None => None,
+            Self::One(one) => (*one.0 == *token).then_some(&mut one.1),
+            Self::Many(many) => many.get_mut(token),
+        }
+    }
+
+    fn get_or_insert(&mut self, token: &[u8]) -> &mut Node<T> {
+        if self.get(token).is_none() {
+            let new = (Box::from(token), Node::default());
+            *self = match mem::replace(self, Self::None) {
+                Self::None => Self::One(Box::new(new)),
+                Self::One(one) => Self::Many(Box::new(HashMap::from_iter([*one, new]))),
+                Self::Many(mut many) => {
+                    many.insert(new.0, new.1);
+                    Self::Many(many)
+                }
+            };
+        }
+        self.get_mut(token).expect("found or inserted")
+    }
+
+    fn remove(&mut self, token: &[u8]) -> Option<Node<T>> {
+        match mem::replace(self, Self::None) {
+            Self::One(one) if *one.0 == *token => Some(one.1),
+            Self::Many(mut many) => {
+                let node = many.remove(token);
+                *self = Self::Many(many);
+                node
+            }
+            unchanged => {
+                *self = unchanged;
+                None
+            }
+        }
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&[u8], &Node<T>)> {
+        let (one, many) = match self {
+            Self::None => (None, None),
+            Self::One(one) => (Some((&one.0, &one.1)), None),
+            Self::Many(many) => (None, Some(&**many)),
+        };
+        one.into_iter().chain(many.into_iter().flatten()).map(|(token, node)| (&**token, node))
+    }
 }
 
 /// The values that end at a token, and the level below it.
@@ -50,7 +124,7 @@ struct Node<T> {
 
 impl<T> Default for Level<T> {
     fn default() -> Self {
-        Self { literals: HashMap::new(), wildcard: None, full_wildcard: None }
+        Self { literals: Literals::None, wildcard: None, full_wildcard: None }
     }
 }
 
@@ -94,7 +168,7 @@ impl<T> Level<T> {
         match token {
             [WILDCARD] => self.wildcard.get_or_insert_default(),
             [FULL_WILDCARD] => self.full_wildcard.get_or_insert_default(),
-            literal => self.literals.entry(literal.into()).or_default(),
+            literal => self.literals.get_or_insert(literal),
         }
     }
 
@@ -108,17 +182,20 @@ impl<T> Level<T> {
 
     /// All tokens with their nodes.
     fn children(&self) -> impl Iterator<Item = (&[u8], &Node<T>)> {
-        let literals = self.literals.iter().map(|(token, node)| (&**token, node));
         let wildcard = self.wildcard.iter().map(|node| (&[WILDCARD][..], &**node));
         let full_wildcard = self.full_wildcard.iter().map(|node| (&[FULL_WILDCARD][..], &**node));
-        literals.chain(wildcard).chain(full_wildcard)
+        self.literals.iter().chain(wildcard).chain(full_wildcard)
     }
 
     /// Drops everything below without recursion, which could overflow the stack.
     fn dismantle(self) {
         let mut left = vec![self];
         while let Some(level) = left.pop() {
-            left.extend(level.literals.into_values().map(|node| node.next));
+            match level.literals {
+                Literals::None => {}
+                Literals::One(one) => left.push(one.1.next),
+                Literals::Many(many) => left.extend(many.into_values().map(|node| node.next)),
+            }
             left.extend(
                 [level.wildcard, level.full_wildcard].into_iter().flatten().map(|n| n.next),
             );

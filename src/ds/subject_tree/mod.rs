@@ -200,8 +200,9 @@ impl<I: Ord> Filter for Interest<'_, I> {
 
     fn advance(&mut self, (): (), path: &[u8], from: usize) -> Option<()> {
         // A fragment may end within a token, so look only at tokens that a separator completes.
-        memchr::memchr_iter(b'.', &path[from..])
-            .all(|at| self.0.has_interest_starting_in(&path[..from + at]))
+        // The longest such prefix decides for the shorter ones.
+        memchr::memrchr(b'.', &path[from..])
+            .is_none_or(|at| self.0.has_interest_starting_in(&path[..from + at]))
             .then_some(())
     }
 
