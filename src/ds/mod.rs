@@ -3,6 +3,7 @@
 pub mod cron;
 pub mod expiries;
 pub mod generic_sublist;
+pub mod overlap;
 pub mod rate_counter;
 pub mod ring;
 pub mod seq_set;

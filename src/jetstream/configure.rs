@@ -154,13 +154,15 @@ impl JsAccount {
     /// Registers a stream that was restored from an archive.
     ///
     /// # Errors
-    /// If the name is taken; the restored stream is then deleted.
+    /// If its name or subjects are taken or its consumers are refused; the restored stream is then deleted.
     pub(super) fn adopt(&self, stream: &Arc<Stream>) -> Result<(), ApiError> {
         // Other streams may have been created while the archive arrived.
         let others: Vec<_> = self.streams().iter().map(|other| other.config()).collect();
-        if config::overlaps(&stream.config().subjects, &stream.name, &others) {
+        let checked = config::check_overlap(&stream.config(), &others)
+            .and_then(|()| stream.check_restored_consumers());
+        if let Err(error) = checked {
             stream.delete()?;
-            return Err(errors::stream_restore(errors::STREAM_SUBJECT_OVERLAP));
+            return Err(errors::stream_restore(error));
         }
         let taken = match self.streams.lock().entry(stream.name.clone()) {
             Entry::Occupied(_) => true,

@@ -22,6 +22,7 @@
 
 pub mod account;
 pub mod api;
+mod bounds;
 pub mod cluster;
 mod configure;
 pub mod consumer;

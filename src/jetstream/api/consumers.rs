@@ -3,7 +3,7 @@
 use super::{Answer, Call, success};
 use crate::base::duration::GoDuration;
 use crate::base::json::{self, is_zero};
-use crate::jetstream::consumer::{Consumer, ConsumerInfo};
+use crate::jetstream::consumer::{Consumer, ConsumerInfo, config};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
 use crate::jetstream::stream::STREAM_IDENTITY;
@@ -27,11 +27,15 @@ impl CreateConsumerRequest {
     /// # Errors
     /// If the request is malformed, or its names differ from the subject's.
     pub fn read(call: &Call<'_>) -> Result<Self, ApiError> {
-        match (&*call.name(1), &*call.name(3)) {
+        let mut request = match (&*call.name(1), &*call.name(3)) {
             ("DURABLE", _) => Self::durable(call),
             (_, "") => Self::ephemeral(call),
             _ => Self::any(call),
+        }?;
+        if (request.config.direct || request.config.sourcing) && is_from_client(call) {
+            config::mark_as_clients(&mut request.config);
         }
+        Ok(request)
     }
 
     /// `CONSUMER.CREATE.<stream>`: not durable, with a name or without.
@@ -85,6 +89,12 @@ impl CreateConsumerRequest {
     pub fn is_passing(&self, retention: RetentionPolicy) -> bool {
         self.config.direct && (!self.config.sourcing || retention == RetentionPolicy::Limits)
     }
+}
+
+/// Whether a client sent the request, and not a stream of this server, of its cluster or of a leaf
+/// node.
+fn is_from_client(call: &Call<'_>) -> bool {
+    serde_json::to_value(call.client()).is_ok_and(|client| client["kind"] == "Client")
 }
 
 /// `CONSUMER.CREATE` and `CONSUMER.DURABLE.CREATE`.

@@ -89,6 +89,7 @@ fn parse(payload: &[u8], subject: Option<&[u8]>) -> Result<GetRequest, &'static 
         return Err(EMPTY);
     }
     let wrong = request.contradicts_itself()
+        || request.is_too_large()
         || !request.last_by_subj.is_empty() && (request.batch > 0 || multi)
         || !request.next_by_subj.is_empty() && multi
         || request.up_to_seq > 0 && request.up_to_time.is_some();

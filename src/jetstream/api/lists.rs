@@ -2,9 +2,11 @@
 
 use super::{Answer, Call};
 use crate::base::json;
+use crate::base::limits::MAX_DELETED_DETAILS;
+use crate::jetstream::bounds;
 use crate::jetstream::cluster::{Alternate, ClusterInfo};
 use crate::jetstream::consumer::{Consumer, ConsumerInfo};
-use crate::jetstream::errors::ApiError;
+use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::stream::StreamInfo;
 use crate::model::StreamConfig;
 use crate::store::stream::Filter;
@@ -125,6 +127,7 @@ fn page_of_streams(
     limit: usize,
 ) -> Result<(Page, Vec<Arc<StreamConfig>>), ApiError> {
     let request: StreamNamesRequest = call.optional_body()?;
+    bounds::check_filters([&request.subject])?;
     let filter = request.subject.as_bytes();
     if !filter.is_empty() {
         let collides = |own: &String| subject::collide(own.as_bytes(), filter);
@@ -191,9 +194,17 @@ struct StreamDetails {
 pub(super) fn stream_info(call: &Call<'_>) -> Answer {
     let request: StreamInfoRequest = call.optional_body()?;
     let stream = call.account.stream(&call.name(2))?;
+    bounds::check_filters([&request.subjects_filter])?;
     let mut info = stream.info();
     if request.deleted_details {
-        info.state.deleted = stream.lock().store.get().state().deleted;
+        let state = stream.lock();
+        // A gap takes no room in the store, however long it is.
+        if state.store.get().fast_state().num_deleted > MAX_DELETED_DETAILS {
+            return Err(errors::stream_general_error(format_args!(
+                "deleted details would exceed the maximum of {MAX_DELETED_DETAILS} sequences"
+            )));
+        }
+        info.state.deleted = state.store.get().state().deleted;
     }
     let mut page = Page::default();
     if !request.subjects_filter.is_empty() {

@@ -2,6 +2,7 @@
 
 use super::{Answer, Call, success};
 use crate::base::json::{self, is_zero};
+use crate::jetstream::bounds::{self, is_long_pattern};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::stream::Stream;
 use crate::jetstream::stream::replica::{self, Delete, Purge};
@@ -36,7 +37,7 @@ fn check_open(stream: &Stream, denied: bool, error: ApiError) -> Result<(), ApiE
 /// `STREAM.PURGE.<stream>`.
 pub(super) fn purge(call: &Call<'_>) -> Answer {
     let request: PurgeRequest = call.optional_body()?;
-    if request.seq > 0 && request.keep > 0 {
+    if request.seq > 0 && request.keep > 0 || is_long_pattern(request.filter.as_bytes()) {
         return Err(errors::BAD_REQUEST);
     }
     let stream = call.account.stream(&call.name(2))?;
@@ -124,6 +125,13 @@ impl GetRequest {
         places > 1 || by_last && !self.next_by_subj.is_empty()
     }
 
+    /// Whether matching the request's filters against a stream's subjects would take too long.
+    pub(super) fn is_too_large(&self) -> bool {
+        is_long_pattern(self.last_by_subj.as_bytes())
+            || is_long_pattern(self.next_by_subj.as_bytes())
+            || bounds::check_filters(&self.multi_last).is_err()
+    }
+
     /// Whether the request selects no message.
     pub(super) fn means_nothing(&self) -> bool {
         self.seq == 0
@@ -153,7 +161,8 @@ struct Message<'a> {
 pub(super) fn get(call: &Call<'_>) -> Answer {
     let request: GetRequest = call.required_body()?;
     let several = request.batch > 0 || request.max_bytes > 0;
-    if several || request.means_nothing() || request.contradicts_itself() {
+    if several || request.means_nothing() || request.contradicts_itself() || request.is_too_large()
+    {
         return Err(errors::BAD_REQUEST);
     }
     let stream = call.account.stream(&call.name(3))?;

@@ -140,6 +140,31 @@ impl Cluster {
         outcome
     }
 
+    /// As [`Cluster::decide`], with a slow `check` of what `read` takes from the table. All accounts
+    /// need the table's lock, so the check runs without it, and again if its input has changed.
+    ///
+    /// # Errors
+    /// If a step fails, or this server no longer leads.
+    pub fn check_and_decide<Read: PartialEq, Checked>(
+        &self,
+        read: impl Fn(&Table) -> Result<Read, ApiError>,
+        check: impl Fn(&Read) -> Result<Checked, ApiError>,
+        decide: impl Fn(&Table, Checked) -> Result<Vec<Change>, ApiError>,
+    ) -> Result<(), ApiError> {
+        loop {
+            let input = self.look(&read)??;
+            let checked = check(&input)?;
+            let mut is_current = false;
+            self.decide(|table| {
+                is_current = read(table)? == input;
+                if is_current { decide(table, checked) } else { Ok(Vec::new()) }
+            })?;
+            if is_current {
+                return Ok(());
+            }
+        }
+    }
+
     /// As [`Cluster::decide`], for changes that no client waits for and that the next leader would
     /// make, too.
     pub(super) fn propose(&self, changes: impl FnOnce(&Table) -> Vec<Change>) {

@@ -27,8 +27,9 @@ impl Stream {
         let account = self.account.upgrade().ok_or(errors::STREAM_INVALID)?;
         let (stream, limits) = (self.config(), account.limits.load());
         let options = self.ctx.options.load();
+        let limits = limits.tier(stream.num_replicas).ok_or(errors::NO_LIMITS)?;
         let setting =
-            Setting { stream: &stream, server: &options.limits, account: &limits, pedantic };
+            Setting { stream: &stream, server: &options.limits, account: limits, pedantic };
         let named = |consumer: Arc<Consumer>| (consumer.name.clone(), consumer.config());
         let consumers: Vec<_> = match config::needs_siblings(&setting, self.num_consumers()) {
             true => self.consumers().into_iter().map(named).collect(),
@@ -59,6 +60,25 @@ impl Stream {
                 Ok(consumer)
             }
         }
+    }
+
+    /// Checks the consumers that came out of an archive, and holds them to the limits. Blocks.
+    ///
+    /// # Errors
+    /// If the stream must not be restored with them.
+    pub(in crate::jetstream) fn check_restored_consumers(&self) -> Result<(), ApiError> {
+        let account = self.account.upgrade().ok_or(errors::STREAM_INVALID)?;
+        let (stream, limits) = (self.config(), account.limits.load());
+        let (options, consumers) = (self.ctx.options.load(), self.consumers());
+        let account = limits.tier(stream.num_replicas).ok_or(errors::NO_LIMITS)?;
+        let setting =
+            Setting { stream: &stream, server: &options.limits, account, pedantic: false };
+        let configs: Vec<_> = consumers.iter().map(|consumer| consumer.config()).collect();
+        for (consumer, limited) in consumers.iter().zip(config::check_restored(&configs, &setting)?)
+        {
+            limited.map_or(Ok(()), |config| consumer.update(config))?;
+        }
+        Ok(())
     }
 
     /// Creates a consumer from a validated configuration. Blocks.

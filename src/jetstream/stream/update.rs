@@ -6,6 +6,7 @@ use crate::broker::Subscription;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::StreamConfig;
 use crate::store::stream::Effects;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Stream {
@@ -47,9 +48,9 @@ impl Stream {
     pub(super) fn subscribe(&self, subjects: &[String]) {
         let Some(account) = self.account.upgrade() else { return };
         let (endpoint, seed) = (self.endpoint(), self.ctx.hub.seed);
+        let wanted: BTreeSet<_> = subjects.iter().map(String::as_bytes).collect();
         for sub in endpoint.subs() {
-            let wanted = subjects.iter().any(|subject| subject.as_bytes() == sub.subject());
-            if !wanted && endpoint.remove_sub(seed, &sub) {
+            if !wanted.contains(sub.subject()) && endpoint.remove_sub(seed, &sub) {
                 account.account.sublist.remove(&sub);
                 sub.close();
             }

@@ -41,6 +41,46 @@ fn refuses_bad_streams(client: &mut Client) {
 }
 
 #[test]
+fn a_server_refuses_bad_names_and_subjects() {
+    let (_server, mut client) = start("");
+    refuses_bad_streams(&mut client);
+}
+
+#[test]
+fn a_cluster_refuses_bad_names_and_subjects() {
+    let servers = cluster(2, &accounts(""));
+    refuses_bad_streams(&mut servers[0].client("a"));
+}
+
+#[test]
+fn long_lists_are_checked_in_time() {
+    let (_server, mut client) = start("");
+    let memory = |subjects| json!({"storage": "memory", "subjects": subjects});
+    stream(&mut client, "S", memory(numbered("s.#.*", 15_000)));
+    let mut others = numbered("t.#.*", 15_000);
+    others.push("s.14999.x".to_owned());
+    assert_refused(&configure(&mut client, "CREATE", "T", memory(others)), "overlap");
+    let mut filters = numbered("s.#.*", 20_000);
+    filters.push("s.19999.x".to_owned());
+    assert_refused(&consumer(&mut client, "c", json!({"filter_subjects": filters})), "overlap");
+}
+
+#[test]
+fn lists_have_limits() {
+    let (_server, mut client) = start("");
+    stream(&mut client, "S", json!({"allow_direct": true}));
+    let layout = |n: u32| (0..8).map(|bit| if n >> bit & 1 == 1 { ".*" } else { ".a" }).collect();
+    let layouts = (0..256).map(|n| format!("{n}{}", String::as_str(&layout(n)))).collect();
+    let deep = numbered(&format!("#{}", ".a".repeat(1000)), 200);
+    for (filters, why) in [(layouts, "wildcards"), (deep, "tokens"), (numbered("#", 40_000), "sub")]
+    {
+        assert_refused(&consumer(&mut client, "c", json!({"filter_subjects": filters})), why);
+        let get = json!({"multi_last": filters}).to_string();
+        assert!(client.request("$JS.API.DIRECT.GET.S", "", get).headers.contains("408"));
+    }
+}
+
+#[test]
 fn a_transform_cannot_blow_a_subject_up() {
     let (_server, mut client) = start("");
     let transform = json!({"src": "s.*", "dest": vec!["$1"; 100].join(".")});

@@ -1,6 +1,7 @@
 //! What an account makes JetStream hold or do counts against limits.
 
 mod configs;
+mod consumers;
 mod time;
 
 use crate::kit::{Client, JETSTREAM, Server};

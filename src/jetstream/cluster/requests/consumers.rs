@@ -15,7 +15,7 @@ use crate::jetstream::consumer::config::{self, Plan, Setting};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::stream::Offline;
 use crate::jetstream::stream::identity;
-use crate::model::{ConsumerConfig, StorageType, Time};
+use crate::model::{ConsumerConfig, StorageType, StreamConfig, Time};
 use std::sync::Arc;
 
 /// The length of a generated consumer name.
@@ -37,10 +37,14 @@ pub fn create(cluster: &Arc<Cluster>, call: &Call<'_>, is_enough: bool) -> Outco
         && request.config.direct
     {
         let (account, stream) = (&call.account.account.name, &request.stream_name);
-        let retention = cluster.look_anywhere(|table| {
-            table.get(account, stream).map(|one| one.stream.config.retention)
-        });
-        if retention.is_some_and(|retention| request.is_passing(retention)) {
+        let known = cluster
+            .look_anywhere(|table| table.get(account, stream).map(|one| one.stream.config.clone()));
+        // Only the meta leader knows all consumers that count towards a limit.
+        let is_counted = |stream: &StreamConfig| {
+            config::is_counted(&request.config)
+                && config::is_limited(stream, &call.account.limits.load())
+        };
+        if known.is_some_and(|known| request.is_passing(known.retention) && !is_counted(&known)) {
             let leads = call.account.stream(stream).is_ok_and(|stream| stream.leads());
             return match leads {
                 true => Outcome::Answer(consumers::create(call)),
@@ -59,20 +63,31 @@ fn create_everywhere(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
     }
     let account = call.account;
     let (whose, created) = (&account.account.name, Time::from_unix_ns(cluster.ctx.now_ns()));
-    cluster.decide(|table| {
-        let known = table.get(whose, &stream_name).ok_or(errors::STREAM_NOT_FOUND)?;
-        check_identity(call, &config, &identity(known.stream.created))?;
-        let (limits, options) =
-            (limits_for(&account.limits.load(), &config, known)?, cluster.ctx.options.load());
-        let stream = &*known.stream.config;
-        let setting = Setting { stream, server: &options.limits, account: &limits, pedantic };
+    let since = cluster.look(|table| Some(table.get(whose, &stream_name)?.stream.created))?;
+    let since = since.ok_or(errors::STREAM_NOT_FOUND)?;
+    check_identity(call, &config, &identity(since))?;
+    // The cluster would keep the assignment of a direct consumer after its end.
+    config.direct = false;
+    let read = |table: &Table| {
+        let known = table.get(whose, &stream_name).filter(|known| known.stream.created == since);
+        let known = known.ok_or(errors::STREAM_NOT_FOUND)?;
         let named = |(name, one): (&String, &Arc<ConsumerAssignment>)| {
             let is_named = !one.config.name.is_empty() || !one.config.durable_name.is_empty();
             (name.clone(), if is_named { one.config.clone() } else { Arc::new(one.named_config()) })
         };
         let all: Vec<_> = known.consumers.iter().map(named).collect();
+        Ok((known.stream.config.clone(), limits_for(&account.limits.load(), &config, known)?, all))
+    };
+    let check = |(stream, limits, all): &(Arc<StreamConfig>, AccountJetStream, Vec<_>)| {
+        let options = cluster.ctx.options.load();
+        let setting = Setting { stream, server: &options.limits, account: limits, pedantic };
         let is_bound = |subject: &str| account.account.has_interest(subject.as_bytes());
-        let assignment = match config::plan(config, action, &setting, &all, is_bound)? {
+        config::plan(config.clone(), action, &setting, all, is_bound)
+    };
+    cluster.check_and_decide(read, check, |table, plan| {
+        let known = table.get(whose, &stream_name).ok_or(errors::STREAM_NOT_FOUND)?;
+        let stream = &*known.stream.config;
+        let assignment = match plan {
             Plan::Change(name, config) => {
                 let consumer = known.consumers.get(&name).ok_or(errors::CONSUMER_NOT_FOUND)?;
                 if cluster.peers.all_offline(&consumer.group.peers) {
@@ -126,7 +141,7 @@ fn limits_for(
         let others = known
             .consumers
             .values()
-            .filter(|one| !one.config.sourcing && tier(&one.config) != tier(config));
+            .filter(|one| config::is_counted(&one.config) && tier(&one.config) != tier(config));
         limits.max_consumers = limits.max_consumers.saturating_add(others.count() as i64);
     }
     Ok(limits)

@@ -4,13 +4,13 @@
 use super::{Cluster, Decision};
 use crate::jetstream::api::{self, Call};
 use crate::jetstream::cluster::assignment::StreamAssignment;
-use crate::jetstream::cluster::table::Change;
-use crate::jetstream::errors;
+use crate::jetstream::cluster::table::{Change, Table};
+use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
 use crate::jetstream::stream::Offline;
 use crate::jetstream::stream::config::{self, Creation};
 use crate::jetstream::stream::restore::check_restore;
-use crate::model::{StreamState, Time};
+use crate::model::{StreamConfig, StreamState, Time};
 use std::sync::Arc;
 
 /// Attaches the request to an assignment, so that the stream's leader can respond.
@@ -31,11 +31,12 @@ pub fn create(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
     }
     let (account, name, client) = (call.account, config.name.clone(), call.requester());
     let created = Time::from_unix_ns(cluster.ctx.now_ns());
-    cluster.decide(|table| {
-        let streams = table.configs(&account.account.name);
-        let creation =
-            account.check_among(&streams, pedantic, |setting| config::check_new(config, setting));
-        let assignment = match creation? {
+    let read = |table: &Table| Ok(table.configs(&account.account.name));
+    let check = |streams: &Vec<_>| {
+        account.check_among(streams, pedantic, |setting| config::check_new(config.clone(), setting))
+    };
+    cluster.check_and_decide(read, check, |table, creation| {
+        let assignment = match creation {
             Creation::Same => {
                 let known = table.get(&account.account.name, &name);
                 StreamAssignment::clone(&known.ok_or(errors::STREAM_NOT_FOUND)?.stream)
@@ -44,7 +45,7 @@ pub fn create(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
                 let mut rng = cluster.ctx.hub.rng();
                 let group =
                     cluster.chooser(table, |chooser| chooser.group(&client, &config, &mut rng))?;
-                let new = StreamAssignment::new(client, created, *config, group);
+                let new = StreamAssignment::new(client.clone(), created, *config, group);
                 StreamAssignment { sync: cluster.inbox("SYNC"), ..new }
             }
         };
@@ -57,13 +58,14 @@ pub fn create(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
 pub fn restore(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
     let (config, client) = (api::restore::requested(call)?, call.requester());
     let (account, created) = (call.account, Time::from_unix_ns(cluster.ctx.now_ns()));
-    cluster.decide(|table| {
-        let streams = table.configs(&account.account.name);
-        let config =
-            account.check_among(&streams, false, |setting| check_restore(config, setting))?;
+    let read = |table: &Table| Ok(table.configs(&account.account.name));
+    let check = |streams: &Vec<_>| {
+        account.check_among(streams, false, |setting| check_restore(config.clone(), setting))
+    };
+    cluster.check_and_decide(read, check, |table, config| {
         let mut rng = cluster.ctx.hub.rng();
         let group = cluster.chooser(table, |chooser| chooser.group(&client, &config, &mut rng))?;
-        let new = StreamAssignment::new(client, created, config, group);
+        let new = StreamAssignment::new(client.clone(), created, config, group);
         let restore = Some(StreamState::default());
         let assignment = StreamAssignment { sync: cluster.inbox("SYNC"), restore, ..new };
         Ok(vec![Change::Stream(asked(call, assignment))])
@@ -75,29 +77,37 @@ pub fn restore(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
 pub fn update(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
     let (config, pedantic) = api::streams::config(call)?;
     let (account, name) = (call.account, call.name(2));
-    cluster.decide(|table| {
-        let streams = table.configs(&account.account.name);
-        let mut config =
-            account.check_among(&streams, pedantic, |setting| config::check(config, setting))?;
-        if config.name != name {
-            return Err(errors::STREAM_MISMATCH);
-        }
-        let known = table.get(&account.account.name, &name).ok_or(errors::STREAM_NOT_FOUND)?;
-        if cluster.peers.all_offline(&known.stream.group.peers) {
-            return Err(errors::STREAM_OFFLINE);
-        }
-        if let Some(reason) = Offline::stream_reason(&known.stream) {
-            return Err(errors::stream_offline_reason(reason));
-        }
-        metadata::set_stream_level(&mut config);
-        let old = &known.stream.config;
-        let new = account.check_among(&streams, pedantic, |setting| {
+    let read = |table: &Table| {
+        let known = table.get(&account.account.name, &name).map(|known| &known.stream);
+        let old = known.ok_or(errors::STREAM_NOT_FOUND).and_then(|stream| {
+            if cluster.peers.all_offline(&stream.group.peers) {
+                return Err(errors::STREAM_OFFLINE);
+            }
+            match Offline::stream_reason(stream) {
+                Some(reason) => Err(errors::stream_offline_reason(reason)),
+                None => Ok(stream.config.clone()),
+            }
+        });
+        Ok((table.configs(&account.account.name), old))
+    };
+    let check = |(streams, old): &(Vec<_>, Result<Arc<StreamConfig>, ApiError>)| {
+        account.check_among(streams, pedantic, |setting| {
+            let mut config = config::check(config.clone(), setting)?;
+            if config.name != name {
+                return Err(errors::STREAM_MISMATCH);
+            }
+            let old = old.clone()?;
+            metadata::set_stream_level(&mut config);
             if config.num_replicas > old.num_replicas {
                 config::check_streams(&config, setting)?;
                 config::check_room(&config, None, setting)?;
             }
-            config::check_update(old, config, setting)
-        })?;
+            config::check_update(&old, config, setting)
+        })
+    };
+    cluster.check_and_decide(read, check, |table, new| {
+        let known = table.get(&account.account.name, &name).ok_or(errors::STREAM_NOT_FOUND)?;
+        let old = &known.stream.config;
         let consumers = known.consumers.iter().map(|(name, one)| (&**name, &*one.config));
         config::check_consumers(old, &new, consumers)?;
         let group = cluster.updated_group(table, &known.stream, &new, &call.requester())?;

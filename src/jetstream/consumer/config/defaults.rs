@@ -58,6 +58,12 @@ pub fn fill(config: &mut ConsumerConfig, setting: &Setting<'_>) -> Result<(), Ap
         let limits = limits.into_iter().filter(|limit| *limit > 0);
         config.max_ack_pending = limits.fold(MAX_ACK_PENDING, i64::min);
     }
+    if config.max_ack_pending < 0
+        && let Some(limit) = ack_pending_limit(config, setting)
+    {
+        setting.or_pedantic("max_ack_pending can not be unlimited if a limit is configured")?;
+        config.max_ack_pending = limit;
+    }
     if pulls && config.max_batch == 0 && setting.server.max_request_batch > 0 {
         setting.or_pedantic("max_request_batch must be set if it's JetStream limits are set")?;
         config.max_batch = setting.server.max_request_batch;
@@ -70,6 +76,13 @@ pub fn fill(config: &mut ConsumerConfig, setting: &Setting<'_>) -> Result<(), Ap
         config.idle_heartbeat = SOURCE_HEARTBEAT;
     }
     Ok(())
+}
+
+/// The lowest limit on the consumer's unacknowledged messages, if it can have any.
+pub(super) fn ack_pending_limit(config: &ConsumerConfig, setting: &Setting<'_>) -> Option<i64> {
+    let of_stream = setting.stream.consumer_limits.max_ack_pending;
+    let limits = [setting.server.max_ack_pending, setting.account.max_ack_pending, of_stream];
+    limits.into_iter().filter(|limit| *limit > 0 && config.ack_policy != AckPolicy::None).min()
 }
 
 /// Normalizes negative values, which mean either the default or no limit.

@@ -76,6 +76,11 @@ pub(super) fn check_push(config: &ConsumerConfig, stream: &StreamConfig) -> Resu
     if config.max_ack_pending > 0 && config.ack_policy == AckPolicy::None {
         return Err(errors::CONSUMER_MAX_PENDING_ACK_POLICY_REQUIRED);
     }
+    check_heartbeat(config)
+}
+
+/// Refuses heartbeats that would keep the timers busy.
+pub(super) fn check_heartbeat(config: &ConsumerConfig) -> Result<(), ApiError> {
     match config.idle_heartbeat.0 > 0 && config.idle_heartbeat.0 < 100 * MILLISECOND_NS {
         true => Err(errors::CONSUMER_SMALL_HEARTBEAT),
         false => Ok(()),

@@ -8,6 +8,7 @@
 //! | `start.rs` | filters and where a consumer begins |
 //! | `siblings.rs` | conflicts with the stream's other consumers |
 //! | `plan.rs` | whether a request creates or updates a consumer |
+//! | `restored.rs` | consumers that come out of an archive |
 //! | `update.rs` | the fields that an update may change |
 //!
 //! As with streams, nothing here looks at a running consumer, and the order of the checks is
@@ -16,6 +17,7 @@
 mod defaults;
 mod delivery;
 mod plan;
+mod restored;
 mod siblings;
 mod start;
 #[cfg(test)]
@@ -25,12 +27,14 @@ mod update;
 pub use defaults::fill;
 use defaults::fill_threshold;
 pub use plan::{Plan, name, plan};
-pub use siblings::{Siblings, needs_siblings};
+pub use restored::check_restored;
+pub use siblings::{Siblings, is_counted, is_limited, mark_as_clients, needs_siblings};
 use siblings::{check_new, check_partition};
 use update::check_update;
 
 use crate::config::accounts::AccountJetStream;
 use crate::config::jetstream::JetStreamLimits;
+use crate::jetstream::bounds;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
 use crate::jetstream::stream::config::{DESCRIPTION_LEN_MAX, invalid};
@@ -67,6 +71,7 @@ pub fn check(
 ) -> Result<ConsumerConfig, ApiError> {
     fill(&mut config, setting)?;
     check_names(&config)?;
+    bounds::check_consumer(&config)?;
     check_replicas(&config, setting.stream)?;
     delivery::check_acknowledgements(&config)?;
     if config.description.len() > DESCRIPTION_LEN_MAX {

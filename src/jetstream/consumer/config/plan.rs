@@ -1,9 +1,9 @@
 //! Decides whether a request creates a consumer or updates the one of that name.
 
+use super::siblings::{check_count, is_counted};
 use super::{Setting, check, check_new, check_partition, check_update, fill_threshold};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
-use crate::jetstream::stream::config::NAME_LEN_MAX;
 use crate::model::{ConsumerAction, ConsumerConfig, RetentionPolicy};
 use std::sync::Arc;
 
@@ -53,9 +53,6 @@ pub fn plan(
             return Err(errors::CONSUMER_DOES_NOT_EXIST);
         }
         check_new(&config, setting, &siblings)?;
-        if config.durable_name.len() > NAME_LEN_MAX {
-            return Err(errors::consumer_name_too_long(NAME_LEN_MAX));
-        }
         fill_threshold(&mut config);
         return Ok(Plan::New(config));
     };
@@ -64,6 +61,9 @@ pub fn plan(
         if config != **old {
             return Err(errors::CONSUMER_ALREADY_EXISTS);
         }
+    }
+    if is_counted(&config) != is_counted(old) {
+        check_count(&config, setting, &siblings)?;
     }
     if setting.stream.retention == RetentionPolicy::WorkQueue {
         check_partition(&config, &siblings)?;

@@ -1,10 +1,11 @@
 //! Validates a consumer's filters and start position.
 
 use super::filters;
+use crate::ds::overlap::{Relation, Steps, SubjectIndex};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::stream::config::invalid;
 use crate::model::{ConsumerConfig, DeliverPolicy};
-use crate::wire::subject::{is_valid_subject, subset_match};
+use crate::wire::subject::is_valid_subject;
 
 /// Filters must be valid subjects, and none may contain another.
 pub(super) fn check_filters(config: &ConsumerConfig) -> Result<(), ApiError> {
@@ -16,12 +17,13 @@ pub(super) fn check_filters(config: &ConsumerConfig) -> Result<(), ApiError> {
     if config.filter_subjects.iter().any(String::is_empty) {
         return Err(errors::CONSUMER_EMPTY_FILTER);
     }
+    let (index, mut steps) = (SubjectIndex::new(filters(config)), Steps::default());
     for (at, filter) in filters(config).enumerate() {
         if !is_valid_subject(filter.as_bytes()) {
             return Err(bad_subject());
         }
-        let mut others = filters(config).enumerate().filter(|(other, _)| *other != at);
-        if others.any(|(_, other)| subset_match(filter.as_bytes(), other.as_bytes())) {
+        let found = index.find(Relation::Covers, filter.as_bytes(), Some(at), &mut steps);
+        if found.map_err(invalid)?.is_some() {
             return Err(errors::CONSUMER_OVERLAPPING_SUBJECT_FILTERS);
         }
     }

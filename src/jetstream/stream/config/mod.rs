@@ -29,11 +29,12 @@ pub use defaults::{DESCRIPTION_LEN_MAX, NAME_LEN_MAX};
 pub use limits::{Room, Rooms, check_room, check_streams};
 pub use new::{Creation, check_new};
 pub use recovered::repair;
-pub use subjects::overlaps;
+pub use subjects::check_overlap;
 pub use update::{check_consumers, check_update};
 
 use crate::config::accounts::AccountJetStream;
 use crate::config::jetstream::JetStreamLimits;
+use crate::jetstream::bounds;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::StreamConfig;
 use std::fmt::Display;
@@ -80,6 +81,7 @@ pub fn invalid(text: impl Display) -> ApiError {
 /// If the configuration is invalid.
 pub fn check(mut config: StreamConfig, setting: &Setting<'_>) -> Result<StreamConfig, ApiError> {
     defaults::check_names(&config)?;
+    bounds::check_stream(&config)?;
     defaults::fill_limits(&mut config, setting)?;
     defaults::fill_duplicate_window(&mut config, setting)?;
     defaults::check_features(&mut config, setting)?;
@@ -94,5 +96,6 @@ pub fn check(mut config: StreamConfig, setting: &Setting<'_>) -> Result<StreamCo
     if config.placement.as_ref().is_some_and(|placement| !placement.preferred.is_empty()) {
         return Err(invalid("preferred server not permitted in placement"));
     }
+    origins::check_filters(&config).map_err(errors::stream_create)?;
     Ok(config)
 }

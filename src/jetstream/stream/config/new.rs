@@ -1,11 +1,11 @@
 //! Checks that apply only to a new stream.
 
 use super::limits::{check_max_bytes, check_room, check_streams};
-use super::subjects::{check_filter, overlaps};
+use super::subjects::check_overlap;
 use super::{Setting, check, invalid};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
-use crate::model::{StreamConfig, StreamSource};
+use crate::model::StreamConfig;
 use crate::store::stream::seq_max;
 
 /// The effect of a request to create a stream.
@@ -55,22 +55,6 @@ pub fn check_new(mut config: StreamConfig, setting: &Setting<'_>) -> Result<Crea
             false => Err(errors::STREAM_NAME_EXIST),
         };
     }
-    check_source_filters(&config).map_err(errors::stream_create)?;
-    match overlaps(&config.subjects, &config.name, setting.streams) {
-        true => Err(errors::STREAM_SUBJECT_OVERLAP),
-        false => Ok(Creation::New(Box::new(config))),
-    }
-}
-
-/// Checks that the filters of mirrors and sources are valid subjects.
-fn check_source_filters(config: &StreamConfig) -> Result<(), String> {
-    let check = |source: &StreamSource, whose: &str| {
-        let filter = &source.filter_subject;
-        check_filter(filter)
-            .map_err(|_| format!("subject filter '{filter}' for the {whose} invalid subject"))
-    };
-    if let Some(mirror) = &config.mirror {
-        check(mirror, "mirror")?;
-    }
-    config.sources.iter().try_for_each(|source| check(source, "source:"))
+    check_overlap(&config, setting.streams)?;
+    Ok(Creation::New(Box::new(config)))
 }

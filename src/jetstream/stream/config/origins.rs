@@ -2,10 +2,11 @@
 
 use super::subjects::check_filter;
 use super::{Setting, invalid};
+use crate::ds::overlap::{Relation, Steps, SubjectIndex};
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::{StreamConfig, StreamConsumerSource, StreamSource};
 use crate::store::file::layout::is_asset_name;
-use crate::wire::subject::{self, collide, is_valid_publish_subject, subset_match};
+use crate::wire::subject::{collide, is_valid_publish_subject};
 use crate::wire::transform::validate_mapping;
 use std::collections::{BTreeSet, VecDeque};
 
@@ -14,6 +15,7 @@ const API_PREFIX: &str = "$JS.API";
 
 /// Validates the mirror or the sources. A mirror answers direct gets if its origin does.
 pub(super) fn check(config: &mut StreamConfig, setting: &Setting<'_>) -> Result<(), ApiError> {
+    let steps = &mut Steps::default();
     if let Some(mirror) = &config.mirror {
         check_mirror_features(config)?;
         check_mirror(mirror)?;
@@ -21,26 +23,36 @@ pub(super) fn check(config: &mut StreamConfig, setting: &Setting<'_>) -> Result<
             // A mirror's own markers would use sequences that belong to the origin's messages.
             return Err(invalid("subject delete markers forbidden on mirrors"));
         }
-        check_mirror_transforms(mirror)?;
-        if mirror.external.is_none() {
-            if !is_asset_name(&mirror.name) {
-                return Err(errors::MIRROR_INVALID_STREAM_NAME);
+        check_mirror_transforms(mirror, steps)?;
+        if !is_asset_name(&mirror.name) {
+            return Err(errors::MIRROR_INVALID_STREAM_NAME);
+        }
+        if let Some(origin) = setting.stream(&mirror.name).filter(|_| mirror.external.is_none()) {
+            if is_smaller(config, origin) {
+                return Err(errors::MIRROR_MAX_MESSAGE_SIZE_TOO_BIG);
             }
-            if let Some(origin) = setting.stream(&mirror.name) {
-                if is_smaller(config, origin) {
-                    return Err(errors::MIRROR_MAX_MESSAGE_SIZE_TOO_BIG);
-                }
-                if config.mirror_direct != origin.allow_direct {
-                    let text = "origin stream has direct get set, mirror has it disabled";
-                    setting.or_pedantic(text)?;
-                    config.mirror_direct = origin.allow_direct;
-                }
+            if config.mirror_direct != origin.allow_direct {
+                setting.or_pedantic("origin stream has direct get set, mirror has it disabled")?;
+                config.mirror_direct = origin.allow_direct;
             }
         }
     }
-    check_sources(config, setting)?;
-    check_prefixes(config, setting)?;
-    check_cycle(config, setting)
+    check_sources(config, setting, steps)?;
+    check_prefixes(config, setting, steps)?;
+    check_cycle(config, setting, steps)
+}
+
+/// Checks that the filters of mirrors and sources are valid subjects.
+pub(super) fn check_filters(config: &StreamConfig) -> Result<(), String> {
+    let check = |source: &StreamSource, whose: &str| {
+        let filter = &source.filter_subject;
+        check_filter(filter)
+            .map_err(|_| format!("subject filter '{filter}' for the {whose} invalid subject"))
+    };
+    if let Some(mirror) = &config.mirror {
+        check(mirror, "mirror")?;
+    }
+    config.sources.iter().try_for_each(|source| check(source, "source:"))
 }
 
 /// Whether messages of the origin may be too large for the stream.
@@ -84,21 +96,26 @@ fn is_consumer_valid(source: &StreamSource, consumer: &StreamConsumerSource) -> 
         && source.filter_subject.is_empty()
 }
 
-fn check_mirror_transforms(mirror: &StreamSource) -> Result<(), ApiError> {
+fn check_mirror_transforms(mirror: &StreamSource, steps: &mut Steps) -> Result<(), ApiError> {
     let transforms = &mirror.subject_transforms;
+    let index = SubjectIndex::new(transforms.iter().map(|transform| &transform.src));
     for (at, transform) in transforms.iter().enumerate() {
         check_filter(&transform.src).map_err(errors::mirror_invalid_subject_filter)?;
         validate_mapping(&transform.src, &transform.dest)
             .map_err(errors::mirror_invalid_transform_destination)?;
-        let mut others = transforms.iter().enumerate().filter(|(other, _)| *other != at);
-        if others.any(|(_, other)| collide(transform.src.as_bytes(), other.src.as_bytes())) {
+        let found = index.find(Relation::Overlaps, transform.src.as_bytes(), Some(at), steps);
+        if found.map_err(invalid)?.is_some() {
             return Err(errors::MIRROR_OVERLAPPING_SUBJECT_FILTERS);
         }
     }
     Ok(())
 }
 
-fn check_sources(config: &StreamConfig, setting: &Setting<'_>) -> Result<(), ApiError> {
+fn check_sources(
+    config: &StreamConfig,
+    setting: &Setting<'_>,
+    steps: &mut Steps,
+) -> Result<(), ApiError> {
     if !config.sources.is_empty() && config.allow_msg_schedules {
         return Err(errors::SOURCE_WITH_MSG_SCHEDULES);
     }
@@ -113,7 +130,7 @@ fn check_sources(config: &StreamConfig, setting: &Setting<'_>) -> Result<(), Api
         if !source.filter_subject.is_empty() && !source.subject_transforms.is_empty() {
             return Err(errors::SOURCE_MULTIPLE_FILTERS_NOT_ALLOWED);
         }
-        check_source_transforms(source)?;
+        check_source_transforms(source, steps)?;
         if let Some(consumer) = &source.consumer {
             if !is_consumer_valid(source, consumer) {
                 return Err(errors::SOURCE_DURABLE_CONSUMER_CFG_INVALID);
@@ -133,16 +150,17 @@ fn check_sources(config: &StreamConfig, setting: &Setting<'_>) -> Result<(), Api
     Ok(())
 }
 
-fn check_source_transforms(source: &StreamSource) -> Result<(), ApiError> {
+fn check_source_transforms(source: &StreamSource, steps: &mut Steps) -> Result<(), ApiError> {
     let transforms = &source.subject_transforms;
     for transform in transforms {
         check_filter(&transform.src).map_err(errors::source_invalid_subject_filter)?;
         validate_mapping(&transform.src, &transform.dest)
             .map_err(errors::source_invalid_transform_destination)?;
     }
+    let index = SubjectIndex::new(transforms.iter().map(|transform| &transform.src));
     for (at, transform) in transforms.iter().enumerate() {
-        let mut others = transforms.iter().enumerate().filter(|(other, _)| *other != at);
-        if others.any(|(_, other)| subset_match(transform.src.as_bytes(), other.src.as_bytes())) {
+        let found = index.find(Relation::Covers, transform.src.as_bytes(), Some(at), steps);
+        if found.map_err(invalid)?.is_some() {
             return Err(errors::SOURCE_OVERLAPPING_SUBJECT_FILTERS);
         }
     }
@@ -150,12 +168,20 @@ fn check_source_transforms(source: &StreamSource) -> Result<(), ApiError> {
 }
 
 /// Checks that the prefixes of external sources overlap neither local streams nor the API.
-fn check_prefixes(config: &StreamConfig, setting: &Setting<'_>) -> Result<(), ApiError> {
+fn check_prefixes(
+    config: &StreamConfig,
+    setting: &Setting<'_>,
+    steps: &mut Steps,
+) -> Result<(), ApiError> {
     let origins = || config.mirror.iter().chain(&config.sources);
     let local = origins().filter(|origin| origin.external.is_none());
+    let mut names = BTreeSet::new();
+    // Only `>` lets a subject match a longer one.
     let read: Vec<_> = local
+        .filter(|origin| names.insert(&origin.name))
         .filter_map(|origin| setting.stream(&origin.name))
         .flat_map(|origin| &origin.subjects)
+        .filter(|subject| subject.ends_with('>'))
         .collect();
     let external = || origins().filter_map(|origin| origin.external.as_ref());
     for prefix in external().map(|external| &external.deliver).filter(|p| !p.is_empty()) {
@@ -163,6 +189,7 @@ fn check_prefixes(config: &StreamConfig, setting: &Setting<'_>) -> Result<(), Ap
             return Err(errors::stream_invalid_external_delivery_subj(prefix));
         }
         for subject in &read {
+            steps.take(prefix.len() + subject.len()).map_err(invalid)?;
             if collide(subject.as_bytes(), format!("{prefix}.{subject}").as_bytes()) {
                 return Err(errors::stream_external_del_prefix_overlaps(prefix, subject));
             }
@@ -183,40 +210,30 @@ fn check_prefixes(config: &StreamConfig, setting: &Setting<'_>) -> Result<(), Ap
 
 /// Refuses cycles of sources. A source whose filter matches none of the reader's subjects does not
 /// close a cycle.
-fn check_cycle(config: &StreamConfig, setting: &Setting<'_>) -> Result<(), ApiError> {
-    let cycle = || Err(invalid("detected cycle"));
-    let mut visited = BTreeSet::new();
+fn check_cycle(
+    config: &StreamConfig,
+    setting: &Setting<'_>,
+    steps: &mut Steps,
+) -> Result<(), ApiError> {
+    // Several paths may lead to a stream, and it is queued only once.
+    let (mut visited, mut queued) = (BTreeSet::new(), BTreeSet::new());
     let mut to_visit = VecDeque::from([config]);
     while let Some(reader) = to_visit.pop_front() {
         visited.insert(&reader.name);
-        for source in reader.sources.iter().filter(|source| source.external.is_none()) {
-            if visited.contains(&source.name) {
-                if lets_through(&source.filter_subject, &reader.subjects) {
-                    return cycle();
-                }
+        let mut filters = Vec::new();
+        let origins = reader.sources.iter().chain(&reader.mirror);
+        for origin in origins.filter(|origin| origin.external.is_none()) {
+            if !visited.contains(&origin.name) {
+                to_visit.extend(setting.stream(&origin.name).filter(|it| queued.insert(&it.name)));
+            } else if origin.filter_subject.is_empty() || reader.mirror.is_some() {
+                return Err(invalid("detected cycle"));
             } else {
-                visit(setting.stream(&source.name), &mut to_visit);
+                filters.push(&origin.filter_subject);
             }
         }
-        if let Some(mirror) = reader.mirror.as_ref().filter(|mirror| mirror.external.is_none()) {
-            if visited.contains(&mirror.name) {
-                return cycle();
-            }
-            visit(setting.stream(&mirror.name), &mut to_visit);
+        if SubjectIndex::new(filters).overlaps_any(&reader.subjects, steps).map_err(invalid)? {
+            return Err(invalid("detected cycle"));
         }
     }
     Ok(())
-}
-
-/// Queues a stream unless it is queued already; several paths may lead to it.
-fn visit<'a>(stream: Option<&'a StreamConfig>, to_visit: &mut VecDeque<&'a StreamConfig>) {
-    let Some(stream) = stream else { return };
-    if to_visit.iter().all(|queued| queued.name != stream.name) {
-        to_visit.push_back(stream);
-    }
-}
-
-fn lets_through(filter: &str, subjects: &[String]) -> bool {
-    filter.is_empty()
-        || subjects.iter().any(|subject| subject::collide(subject.as_bytes(), filter.as_bytes()))
 }

@@ -1,6 +1,7 @@
 //! Repairs stored configurations that only older servers accepted.
 
 use super::invalid;
+use crate::base::limits::MAX_CONFIG_SUBJECT;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::StreamConfig;
 use crate::wire::subject::is_valid_subject;
@@ -18,7 +19,8 @@ pub fn repair(config: &mut StreamConfig, clustered: bool) -> Result<(), ApiError
         config.subjects.clear();
         config.duplicate_window.0 = 0;
     }
-    for subject in &mut config.subjects {
+    // A subject beyond the limit for new ones must not keep the stored messages from their owner.
+    for subject in config.subjects.iter_mut().filter(|it| it.len() <= MAX_CONFIG_SUBJECT) {
         if !is_valid_subject(subject.as_bytes()) {
             *subject = subject.trim().to_owned();
         }

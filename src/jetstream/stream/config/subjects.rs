@@ -2,11 +2,11 @@
 
 use super::{Setting, invalid};
 use crate::base::text::quote;
+use crate::ds::overlap::{Relation, Steps, SubjectIndex};
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::StreamConfig;
 use crate::wire::subject::{collide, is_valid_subject, subset_match};
 use crate::wire::transform::{Transform, validate_mapping};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 const ALL: &str = ">";
@@ -17,17 +17,14 @@ pub(super) fn check(config: &mut StreamConfig) -> Result<(), ApiError> {
         config.subjects.push(config.name.clone());
         return Ok(());
     }
-    let mut seen = BTreeSet::new();
+    let (index, mut steps) = (SubjectIndex::new(&config.subjects), Steps::default());
     for (at, subject) in config.subjects.iter().enumerate() {
         if !is_valid_subject(subject.as_bytes()) {
             return Err(invalid("invalid subject"));
         }
-        if !seen.insert(subject) {
-            return Err(invalid("duplicate subjects detected"));
-        }
         check_reserved(subject, config)?;
-        let overlaps = |other: &&String| collide(other.as_bytes(), subject.as_bytes());
-        if let Some(other) = config.subjects[at + 1..].iter().find(overlaps) {
+        let found = index.find(Relation::Overlaps, subject.as_bytes(), Some(at), &mut steps);
+        if let Some(other) = found.map_err(invalid)?.map(|other| &config.subjects[other]) {
             let (subject, other) = (quote(subject.as_bytes()), quote(other.as_bytes()));
             return Err(invalid(format_args!("subject {subject} overlaps with {other}")));
         }
@@ -58,12 +55,18 @@ fn check_reserved(subject: &str, config: &StreamConfig) -> Result<(), ApiError> 
     Ok(())
 }
 
-/// Whether any of `subjects` overlaps those of a stream other than `name`.
-pub fn overlaps(subjects: &[String], name: &str, streams: &[Arc<StreamConfig>]) -> bool {
-    let others = streams.iter().filter(|stream| stream.name != name);
-    others
-        .flat_map(|other| &other.subjects)
-        .any(|theirs| subjects.iter().any(|subject| collide(subject.as_bytes(), theirs.as_bytes())))
+/// Checks a stream's subjects against those of the other `streams`.
+///
+/// # Errors
+/// If two overlap.
+pub fn check_overlap(config: &StreamConfig, streams: &[Arc<StreamConfig>]) -> Result<(), ApiError> {
+    let others = streams.iter().filter(|stream| stream.name != config.name);
+    let theirs = others.flat_map(|other| &other.subjects);
+    let index = SubjectIndex::new(&config.subjects);
+    match index.overlaps_any(theirs, &mut Steps::default()).map_err(invalid)? {
+        true => Err(errors::STREAM_SUBJECT_OVERLAP),
+        false => Ok(()),
+    }
 }
 
 /// Validates a filter; an empty one matches all subjects.
@@ -106,9 +109,12 @@ pub(super) fn check_republish(
         let text = "stream configuration for republish destination forms a cycle";
         return Err(invalid(text));
     }
-    Transform::new(&republish.src, &republish.dest).map(drop).map_err(|_| {
+    // A destination with white space is accepted, but a message is republished only if its own
+    // destination is a valid subject.
+    let transform = Transform::new(&republish.src, &republish.dest).map_err(|_| {
         let (from, to) = (&republish.src, &republish.dest);
         let text = "stream configuration for republish with transform";
         invalid(format_args!("{text} from '{from}' to '{to}' not valid"))
-    })
+    })?;
+    transform.map_or(Ok(()), |transform| transform.check_cost().map_err(invalid))
 }

@@ -1,7 +1,7 @@
 //! The fields of a stream's configuration that an update may change.
 
 use super::limits::check_room;
-use super::subjects::overlaps;
+use super::subjects::check_overlap;
 use super::{Setting, check, invalid};
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::{ConsumerConfig, DiscardPolicy, RetentionPolicy, StreamConfig};
@@ -55,9 +55,7 @@ pub fn check_update(
         seal(&mut new);
     }
     check_room(&new, Some(old), setting)?;
-    if overlaps(&new.subjects, &new.name, setting.streams) {
-        return Err(errors::STREAM_SUBJECT_OVERLAP);
-    }
+    check_overlap(&new, setting.streams)?;
     Ok(new)
 }
 

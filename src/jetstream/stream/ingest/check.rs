@@ -6,6 +6,8 @@
 use super::Turn;
 use super::asks::{Asks, given, sequence};
 use super::counters::{Counter, Integer};
+use crate::base::limits::RESERVED_ID_BYTES;
+use crate::jetstream::bounds;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::StorageType;
 use crate::store::file::record;
@@ -217,6 +219,9 @@ impl Turn<'_> {
     }
 
     pub(super) fn check_last(&mut self, subject: &[u8], expected: u64) -> Result<(), ApiError> {
+        if bounds::is_long_pattern(subject) {
+            return Err(errors::stream_wrong_last_sequence(0));
+        }
         let found = match self.store.load_last(Filter::of(subject), &mut self.intake.found) {
             Ok(()) => self.intake.found.seq,
             Err(StoreError::NotFound) if expected == 0 => return Ok(()),
