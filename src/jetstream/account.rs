@@ -5,6 +5,7 @@ use super::consumer;
 use super::context::Context;
 use super::errors::{self, ApiError};
 use super::events::{self, Action, StreamAction};
+use super::held::Holdings;
 use super::stream::{Offline, Stream};
 use super::usage::{Tiers, Usage};
 use crate::base::lock::{Mutex, Rank};
@@ -30,6 +31,8 @@ pub struct JsAccount {
     pub usage: Usage,
     /// Usage by tier, on this server and on the others.
     pub tiers: Tiers,
+    /// The memory that it holds outside its streams.
+    pub held: Holdings,
     /// Queued API requests.
     pub requests: Queue,
     pub(super) streams: Mutex<BTreeMap<String, Arc<Stream>>>,
@@ -57,6 +60,7 @@ impl JsAccount {
             limits: ArcSwap::from_pointee(limits),
             usage: Usage::default(),
             tiers: Tiers::default(),
+            held: Holdings::default(),
             requests: Queue::default(),
             streams: Mutex::new(Rank::Streams, BTreeMap::new()),
             offline: Mutex::new(Rank::Leaf, BTreeMap::new()),

@@ -4,9 +4,9 @@ use super::cluster::Cluster;
 use super::deadlines::Deadlines;
 use super::events::{self, OutOfStorage};
 use super::group::Groups;
+use super::held::Tally;
 use super::reservations::Reservations;
 use super::stream::Stream;
-use super::stream::ingest::open::Open;
 use super::usage::Usage;
 use crate::base::limits::MAX_PAYLOAD;
 use crate::base::tasks::TaskScope;
@@ -63,9 +63,9 @@ pub struct Context {
     /// The server's maximum payload, in bytes.
     pub max_payload: AtomicUsize,
     /// Atomic batches that are open.
-    pub atomic: Arc<Open>,
+    pub atomic: Arc<Tally>,
     /// Fast batches that are open.
-    pub fast: Arc<Open>,
+    pub fast: Arc<Tally>,
     /// The Raft groups that this server belongs to.
     pub groups: Groups,
     broken: watch::Sender<bool>,

@@ -31,6 +31,7 @@ pub mod deadlines;
 pub mod errors;
 pub mod events;
 pub mod group;
+mod held;
 pub mod metadata;
 pub mod reservations;
 pub mod stream;

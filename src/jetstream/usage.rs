@@ -163,6 +163,16 @@ impl JsAccount {
         server.min(self.account_room(stream).unwrap_or(0))
     }
 
+    /// The account's limit for a stream's kind of storage, in bytes.
+    pub fn storage_max(&self, stream: &StreamConfig) -> usize {
+        let all = self.limits.load();
+        let max = all.tier(stream.num_replicas).map_or(0, |limits| match stream.storage {
+            StorageType::File => limits.max_store,
+            StorageType::Memory => limits.max_memory,
+        });
+        usize::try_from(max).unwrap_or(usize::MAX)
+    }
+
     /// Bytes by which the account's limits let a stream grow; `None` if its tier has no limits. A
     /// tier's limit counts each message once; an untiered limit counts every replica.
     fn account_room(&self, stream: &StreamConfig) -> Option<u64> {

@@ -6,11 +6,13 @@
 use super::Request;
 use super::messages::GetRequest;
 use crate::base::json;
+use crate::base::limits::MAX_HELD_READS;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Post, Posts, Work};
 use crate::ds::generic_sublist::SimpleSublist;
 use crate::jetstream::account::JsAccount;
 use crate::jetstream::consumer;
+use crate::jetstream::held::Held;
 use crate::jetstream::metadata;
 use crate::jetstream::stream::Stream;
 use crate::model::Time;
@@ -48,7 +50,7 @@ pub(super) fn get(account: &Arc<JsAccount>, names: &[u8], request: &Request, pos
     }
     match parse(&request.payload, subject) {
         Ok(request) if request.multi_last.is_empty() => one_or_more(&stream, request, to, posts),
-        Ok(request) => multi(&stream, &request, to, posts),
+        Ok(request) => multi(account, &stream, &request, to, posts),
         Err(status) => to.status(posts, status),
     }
 }
@@ -263,14 +265,20 @@ impl Work for Batch {
 }
 
 /// Sends the last message of several subjects, from one consistent view of the stream.
-fn multi(stream: &Arc<Stream>, request: &GetRequest, to: To, posts: &mut Posts) {
+fn multi(
+    account: &JsAccount,
+    stream: &Arc<Stream>,
+    request: &GetRequest,
+    to: To,
+    posts: &mut Posts,
+) {
     const NONE: &str = "404 No Results";
     let mut subjects = SimpleSublist::default();
     for subject in &request.multi_last {
         // An invalid subject matches nothing.
         let _ = subjects.insert(subject.as_bytes(), ());
     }
-    let mut messages = VecDeque::new();
+    let (mut messages, mut held) = (VecDeque::new(), account.held.reads.hold());
     let (read, up_to) = {
         let mut state = stream.lock();
         let store = state.store.get_mut();
@@ -290,7 +298,10 @@ fn multi(stream: &Arc<Stream>, request: &GetRequest, to: To, posts: &mut Posts) 
         let mut visit = |message: &StoredMessage, pending: u64| {
             bytes += size(message);
             messages.push_back((message.clone(), pending));
-            match bytes >= bytes_max(request) || Some(messages.len()) == most {
+            // The first turn's messages are sent at once.
+            let is_full =
+                bytes >= TURN_BYTES as u64 && held.grow(size(message) as usize) > MAX_HELD_READS;
+            match is_full || bytes >= bytes_max(request) || Some(messages.len()) == most {
                 true => ControlFlow::Break(()),
                 false => ControlFlow::Continue(()),
             }
@@ -303,7 +314,7 @@ fn multi(stream: &Arc<Stream>, request: &GetRequest, to: To, posts: &mut Posts) 
         Ok((_, pending)) => {
             let rest = Rest { messages, last: 0, pending, up_to };
             let rest = Mutex::new(Rank::Leaf, rest);
-            Arc::new(Multi { stream: stream.clone(), to, rest }).run(posts);
+            Arc::new(Multi { stream: stream.clone(), to, rest, _held: held }).run(posts);
         }
         Err(StoreError::TooManyResults) => to.status(posts, "413 Too Many Results"),
         Err(error) if stream.repair_after(&error) => to.status(posts, DAMAGED),
@@ -317,6 +328,7 @@ struct Multi {
     stream: Arc<Stream>,
     to: To,
     rest: Mutex<Rest>,
+    _held: Held,
 }
 
 #[derive(Debug)]

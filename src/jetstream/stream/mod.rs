@@ -180,7 +180,7 @@ impl Stream {
         mut store: Store,
     ) -> Arc<Self> {
         let config = Arc::new(config);
-        let intake = Intake::new(&account.ctx, config.clone(), store.get_mut());
+        let intake = Intake::new(account, config.clone(), store.get_mut());
         let syncs = matches!(store, Store::File(_));
         let removals = Removals::new(store.get());
         let state = State { store, readers: Readers::default(), removals, intake };

@@ -2,6 +2,7 @@
 
 mod configs;
 mod consumers;
+mod memory;
 mod time;
 
 use crate::kit::{Client, JETSTREAM, Server};

@@ -8,7 +8,7 @@ use super::answers::More;
 use super::asks::{Asks, given};
 use super::check::Refusal;
 use super::inbox::Letters;
-use super::open::Held;
+use super::open::Slot;
 use super::staged::Staged;
 use super::timers::Task;
 use super::{Incoming, Turn};
@@ -29,7 +29,7 @@ pub struct Batches(pub(super) HashMap<Vec<u8>, Batch>);
 #[derive(Debug)]
 pub struct Batch {
     messages: Letters,
-    held: Held,
+    slot: Slot,
     /// When an idle batch is abandoned, in nanoseconds since the Unix epoch.
     pub(super) ends_ns: i64,
 }
@@ -155,11 +155,11 @@ impl Turn<'_> {
         }
         if commit != Commit::Before {
             let message = Incoming { reply: b"", headers: &block, ..*message };
-            batch.messages.push(&message);
-            if !batch.held.grow(message.len()) {
+            if let Err(error) = batch.slot.grow(message.len(), self.account.storage_max(config)) {
                 self.abandon(id, Abandoned::Large);
-                return Err(errors::ATOMIC_PUBLISH_TOO_MANY_INFLIGHT);
+                return Err(error);
             }
+            batch.messages.push(&message);
         }
         Ok(commit)
     }
@@ -167,9 +167,10 @@ impl Turn<'_> {
     fn open_atomic(&mut self, id: &[u8]) -> Result<(), ApiError> {
         let (of_stream, of_server) = self.batch_limits().atomic;
         let open = &mut self.intake.atomic.0;
-        let held = (open.len() < of_stream).then(|| self.stream.ctx.atomic.begin(of_server));
-        let held = held.flatten().ok_or(errors::ATOMIC_PUBLISH_TOO_MANY_INFLIGHT)?;
-        let batch = Batch { messages: Letters::default(), held, ends_ns: self.now_ns };
+        let (account, server) = (&self.account.held.atomic, &self.stream.ctx.atomic);
+        let slot = Slot::open(account, server, of_server).filter(|_| open.len() < of_stream);
+        let slot = slot.ok_or(errors::ATOMIC_PUBLISH_TOO_MANY_INFLIGHT)?;
+        let batch = Batch { messages: Letters::default(), slot, ends_ns: self.now_ns };
         open.insert(id.to_vec(), batch);
         Ok(())
     }

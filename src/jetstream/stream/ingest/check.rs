@@ -326,6 +326,9 @@ impl Turn<'_> {
         if self.store.last_seq() >= seq_max(kind) {
             return Err(errors::stream_store_failed("the stream has no sequences left"));
         }
+        if !checked.id.is_empty() {
+            self.check_id_room()?;
+        }
         let max = u64::try_from(self.rules.config.max_bytes).ok().filter(|max| *max > 0);
         // Beyond `max_bytes`, a batch only displaces older messages.
         let staged = max.map_or(staged, |max| staged.min(max.saturating_sub(self.store.bytes())));
@@ -336,6 +339,21 @@ impl Turn<'_> {
             _ => return self.check_room(staged, size).map(|()| size),
         };
         Err(errors::stream_store_failed(too_large))
+    }
+
+    /// Checks that the account may remember another message id. Ids outlast their messages, so no
+    /// limit of the stream bounds them.
+    fn check_id_room(&self) -> Result<(), ApiError> {
+        let (held, config) = (self.account.held.ids.bytes(), &self.rules.config);
+        let is_full = held >= RESERVED_ID_BYTES
+            && config.duplicate_window.0 > 0
+            && held >= self.account.storage_max(config);
+        match is_full {
+            true => Err(errors::stream_store_failed(
+                "message ids exceed the account's storage limit, shorten the duplicate window",
+            )),
+            false => Ok(()),
+        }
     }
 
     /// Checks that `size` bytes on top of `staged` fit within the account and server limits.

@@ -8,7 +8,7 @@ use super::answers::{Flow, More};
 use super::asks::Asks;
 use super::atomic::ID_LEN_MAX;
 use super::check::Refusal;
-use super::open::Held;
+use super::open::Slot;
 use super::staged::Staged;
 use super::{Incoming, Turn};
 use crate::base::{json, text};
@@ -44,7 +44,7 @@ struct LastMessage {
 /// A batch that is under way.
 #[derive(Debug)]
 pub struct Batch {
-    _held: Held,
+    _slot: Slot,
     /// The batch sequence of the last message received.
     last: u64,
     /// The stream sequence of that message.
@@ -189,12 +189,13 @@ impl Turn<'_> {
     fn open_fast(&mut self, place: &Place) -> Result<&mut Batch, ApiError> {
         let (of_stream, of_server) = self.batch_limits().fast;
         let open = &mut self.intake.fast.0;
-        let held = (open.len() < of_stream).then(|| self.stream.ctx.fast.begin(of_server));
-        let held = held.flatten().ok_or(errors::BATCH_PUBLISH_TOO_MANY_INFLIGHT)?;
+        let (account, server) = (&self.account.held.fast, &self.stream.ctx.fast);
+        let slot = Slot::open(account, server, of_server).filter(|_| open.len() < of_stream);
+        let slot = slot.ok_or(errors::BATCH_PUBLISH_TOO_MANY_INFLIGHT)?;
         // A lone batch gets the window that it asks for; further ones start small.
         let every = if open.is_empty() { place.flow.min(FLOW_MAX) } else { 1 };
         let batch = Batch {
-            _held: held,
+            _slot: slot,
             last: 0,
             stream_seq: 0,
             told: 0,

@@ -92,6 +92,11 @@ impl Ids {
         None
     }
 
+    /// The memory that the ids need, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.entries.len() * (size_of::<Entry>() + size_of::<u64>())
+    }
+
     /// The number of distinct ids.
     #[cfg(test)]
     pub fn len(&self) -> usize {

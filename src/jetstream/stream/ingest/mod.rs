@@ -57,8 +57,8 @@ use crate::broker::batch::Publisher;
 use crate::broker::{Account, Arrival, Post, Posts, Service, service};
 use crate::config::accounts::ImportKind;
 use crate::jetstream::account::JsAccount;
-use crate::jetstream::context::Context;
 use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::held::Held;
 use crate::model::StreamConfig;
 use crate::store::stream::{Effects, StoreError, StoredMessage, StreamStore};
 use crate::wire::subject;
@@ -110,6 +110,8 @@ pub struct Intake {
     rules: Arc<Rules>,
     rng: Rng,
     ids: Ids,
+    /// What the ids count against the account.
+    ids_held: Held,
     /// Id of the last message; empty if it had none.
     last_id: Vec<u8>,
     atomic: atomic::Batches,
@@ -315,6 +317,7 @@ impl Stream {
             work(&mut turn);
             let wants_sync = turn.finish();
             let Turn { is_changed, failed, .. } = turn;
+            intake.ids_held.set(intake.ids.bytes());
             if failed.is_none() {
                 intake.propose_batches(self, posts);
             }
@@ -360,11 +363,17 @@ impl Stream {
 
 impl Intake {
     /// Creates the state for `store`, and reads the ids within the duplicate window. Blocks.
-    pub fn new(ctx: &Context, config: Arc<StreamConfig>, store: &mut dyn StreamStore) -> Self {
+    pub fn new(
+        account: &JsAccount,
+        config: Arc<StreamConfig>,
+        store: &mut dyn StreamStore,
+    ) -> Self {
+        let ctx = &account.ctx;
         let mut rng = ctx.hub.rng();
         let mut intake = Self {
             rules: Arc::new(Rules::new(ctx, config)),
             ids: Ids::new(&mut rng),
+            ids_held: account.held.ids.hold(),
             rng,
             last_id: Vec::new(),
             atomic: atomic::Batches::default(),
@@ -388,6 +397,7 @@ impl Intake {
         self.atomic = atomic::Batches::default();
         self.fast = fast::Batches::default();
         self.written.parked.clear();
+        self.ids_held.set(0);
     }
 
     fn recover(&mut self, store: &mut dyn StreamStore, now_ns: i64) {

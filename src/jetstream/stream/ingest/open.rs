@@ -1,8 +1,10 @@
 //! How many batches may be open, how large they may be, and for how long.
 
+use crate::base::limits::{MAX_OPEN_BATCH_BYTES, RESERVED_BATCH_BYTES, RESERVED_BATCHES};
 use crate::config::jetstream::JetStreamOptions;
+use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::held::{Held, Tally};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// Limits for batches, from the configuration or upstream's defaults.
@@ -42,45 +44,38 @@ impl Limits {
     }
 }
 
-/// The server-wide size limit of open atomic batches, which are held in memory.
-const BYTES_MAX: usize = 1 << 30;
-
-/// Counts the open batches of one kind, over all streams.
-#[derive(Debug, Default)]
-pub struct Open {
-    batches: AtomicUsize,
-    bytes: AtomicUsize,
-}
-
-impl Open {
-    /// Reserves a slot for a batch, unless `max` are open.
-    pub fn begin(self: &Arc<Self>, max: usize) -> Option<Held> {
-        let held = Held { open: self.clone(), bytes: 0 };
-        // Over the limit, dropping `held` undoes the increment.
-        let before = self.batches.fetch_add(1, Ordering::Relaxed);
-        (before < max).then_some(held)
-    }
-}
-
-/// One batch's slot and bytes; released on drop.
+/// An open batch's share of the limits of its account and of the server; released on drop.
+///
+/// Each account has a small reserve that does not depend on the server's limits, since another
+/// account can use those up.
 #[derive(Debug)]
-pub struct Held {
-    open: Arc<Open>,
-    bytes: usize,
+pub struct Slot {
+    of_account: Held,
+    of_server: Held,
 }
 
-impl Held {
-    /// Adds bytes to the batch. Returns whether the total is within the limit.
-    pub fn grow(&mut self, bytes: usize) -> bool {
-        self.bytes += bytes;
-        self.open.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= BYTES_MAX
+impl Slot {
+    /// Opens a batch, unless the server has `max` of its kind.
+    pub fn open(account: &Arc<Tally>, server: &Arc<Tally>, max: usize) -> Option<Self> {
+        let slot = Self { of_account: account.hold(), of_server: server.hold() };
+        (server.holders() <= max || account.holders() <= RESERVED_BATCHES.min(max)).then_some(slot)
     }
-}
 
-impl Drop for Held {
-    fn drop(&mut self) {
-        self.open.batches.fetch_sub(1, Ordering::Relaxed);
-        self.open.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    /// Adds bytes to the batch. The account's batches may have `account_max` together.
+    ///
+    /// # Errors
+    /// If that exceeds a limit.
+    pub fn grow(&mut self, bytes: usize, account_max: usize) -> Result<(), ApiError> {
+        let (of_account, of_server) = (self.of_account.grow(bytes), self.of_server.grow(bytes));
+        if of_account <= RESERVED_BATCH_BYTES {
+            Ok(())
+        } else if of_account > account_max {
+            Err(errors::ACCOUNT_RESOURCES_EXCEEDED)
+        } else if of_server > MAX_OPEN_BATCH_BYTES {
+            Err(errors::ATOMIC_PUBLISH_TOO_MANY_INFLIGHT)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -89,12 +84,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_dropped_makes_room() {
-        let open = Arc::new(Open::default());
-        let mut one = open.begin(1).unwrap();
-        assert!(open.begin(1).is_none());
-        assert!(one.grow(BYTES_MAX) && !one.grow(1));
-        drop(one);
-        assert!(open.begin(1).unwrap().grow(BYTES_MAX));
+    fn an_account_keeps_its_reserve_when_the_server_is_full() {
+        let [greedy, modest, server] = std::array::from_fn(|_| Arc::new(Tally::default()));
+        let mut first = Slot::open(&greedy, &server, 1).unwrap();
+        assert!(Slot::open(&greedy, &server, 1).is_none());
+        assert_eq!(first.grow(MAX_OPEN_BATCH_BYTES, usize::MAX), Ok(()));
+        assert!(first.grow(1, usize::MAX).is_err());
+        let mut second = Slot::open(&modest, &server, 1).unwrap();
+        assert_eq!(second.grow(RESERVED_BATCH_BYTES, usize::MAX), Ok(()));
+        assert!(second.grow(1, usize::MAX).is_err());
     }
 }

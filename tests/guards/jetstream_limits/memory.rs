@@ -1,0 +1,71 @@
+//! Small requests that ask for much memory.
+
+use super::*;
+use crate::kit::eventually;
+
+/// More than a server needs for any of these tests, in MiB.
+const PEAK: u64 = 250;
+
+fn megabyte() -> Vec<u8> {
+    vec![b'x'; 1_000_000]
+}
+
+#[test]
+fn answers_to_multi_last_are_not_all_held_at_once() {
+    let (server, mut client) = start("");
+    stream(
+        &mut client,
+        "S",
+        json!({"subjects": ["s.*"], "allow_direct": true, "storage": "memory"}),
+    );
+    for subject in numbered("s.#", 20) {
+        client.request(&subject, "", megabyte());
+    }
+    let get = r#"{"multi_last":["s.*"]}"#;
+    client.send(format!("PUB $JS.API.DIRECT.GET.S nobody {}\r\n{get}\r\n", get.len()).repeat(40));
+    client.request("$JS.API.DIRECT.GET.S.s.0", "", "");
+    assert!(server.peak_memory() < PEAK);
+}
+
+fn batch(id: &str, seq: usize) -> String {
+    headers(&[&format!("Nats-Batch-Id: {id}"), &format!("Nats-Batch-Sequence: {seq}")])
+}
+
+#[test]
+fn open_batches_count_against_their_account() {
+    let (_server, mut client) = start("max_file: 1MB, max_mem: 0");
+    stream(&mut client, "S", json!({"allow_atomic": true}));
+    let mut answers =
+        numbered("#", 20).into_iter().map(|id| client.request("S", &batch(&id, 1), megabyte()));
+    let refusal = answers.find(|answer| !answer.body.is_empty()).expect("a refusal");
+    assert_refused(&refusal.json(), "resource limits exceeded for account");
+}
+
+#[test]
+fn an_account_cannot_take_all_batches_of_the_server() {
+    let config =
+        accounts("").replace("store_dir", "limits { batch { max_inflight_total: 3 } }, store_dir");
+    let server = Server::start(&config);
+    for user in ["a", "b"] {
+        let mut client = server.client(user);
+        stream(&mut client, "S", json!({"allow_atomic": true}));
+        for id in numbered("#", 3) {
+            assert_eq!(client.request("S", &batch(&id, 1), "").body, b"");
+        }
+        assert_refused(&client.request("S", &batch("more", 1), "").json(), "too many inflight");
+    }
+}
+
+#[test]
+fn message_ids_count_against_their_account() {
+    let (_server, mut client) = start("max_file: 0, max_mem: 1MB");
+    stream(&mut client, "S", json!({"storage": "memory", "max_msgs": 1}));
+    let mut block = headers(&["Nats-Msg-Id: #"]);
+    let line = format!("HPUB S {0} {0}\r\n{block}\r\n", block.len() + 5);
+    for ids in Vec::from_iter(100_000..530_000).chunks(10_000) {
+        client.send(ids.iter().map(|id| line.replace('#', &id.to_string())).collect::<String>());
+    }
+    block = block.replace('#', "last");
+    assert_refused(&client.request("S", &block, "").json(), "shorten the duplicate window");
+    assert_eq!(error(&client.request("S", "", "").json()), "");
+}
