@@ -1,6 +1,6 @@
 //! JetStream of one account.
 
-use super::api::{self, Queue, Request};
+use super::api::{Pacer, Queue, Request};
 use super::consumer;
 use super::context::Context;
 use super::errors::{self, ApiError};
@@ -170,6 +170,7 @@ impl JsAccount {
 
 impl Service for JsAccount {
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
+        let mut pacer = Pacer::new(&self);
         // Process consecutive acks as one batch.
         for arrivals in arrivals.chunk_by(|one, next| one.sub.sid() == next.sub.sid()) {
             match arrivals[0].sub.sid() {
@@ -177,10 +178,11 @@ impl Service for JsAccount {
                 FLOW_CONTROL => arrivals
                     .iter()
                     .for_each(|arrival| consumer::flow_control(&self, arrival, posts)),
-                _ => arrivals
-                    .iter()
-                    .for_each(|arrival| api::take(&self, Request::new(arrival, by), posts)),
+                _ => {
+                    arrivals.iter().for_each(|arrival| pacer.take(Request::new(arrival, by), posts))
+                }
             }
         }
+        pacer.finish(posts);
     }
 }

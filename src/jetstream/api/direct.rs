@@ -27,7 +27,7 @@ const MULTI_MAX: usize = 1024;
 /// The default and maximum size of a batch, in bytes.
 const BATCH_BYTES: u64 = 64 << 20;
 /// Bytes and messages that are sent in one turn.
-const TURN_BYTES: usize = 256 << 10;
+pub(super) const TURN_BYTES: usize = 256 << 10;
 const TURN_MESSAGES: usize = 256;
 /// The status of a read that found damage. A 404 would deny a message that other replicas have.
 const DAMAGED: &str = "500 Replica Damaged";

@@ -11,12 +11,14 @@ mod linearizable;
 pub(in crate::jetstream) mod lists;
 mod messages;
 mod others;
+mod pacer;
 mod request;
 pub(in crate::jetstream) mod restore;
 mod snapshot;
 pub(in crate::jetstream) mod streams;
 
 pub use others::Other;
+pub(in crate::jetstream) use pacer::Pacer;
 use request::{Lane, Pushed};
 pub use request::{Queue, Request};
 

@@ -11,6 +11,23 @@ fn megabyte() -> Vec<u8> {
 }
 
 #[test]
+fn direct_gets_of_one_read_are_answered_in_turns() {
+    let (server, mut client) = start("");
+    stream(&mut client, "S", json!({"subjects": ["s.*"], "allow_direct": true}));
+    client.request("s.large", "", megabyte());
+    client.request("s.small", "", "last");
+    for get in [r#"{"seq":1}"#, r#"{"seq":1,"batch":1}"#, r#"{"multi_last":["s.large"]}"#] {
+        let (inbox, sid) = client.inbox();
+        let gets = format!("PUB $JS.API.DIRECT.GET.S nobody {}\r\n{get}\r\n", get.len());
+        client.send(
+            gets.repeat(400) + &format!("PUB $JS.API.DIRECT.GET.S.s.small {inbox} 0\r\n\r\n"),
+        );
+        assert_eq!(client.next(sid).body, b"last");
+        assert!(server.peak_memory() < PEAK, "{get}");
+    }
+}
+
+#[test]
 fn answers_to_multi_last_are_not_all_held_at_once() {
     let (server, mut client) = start("");
     stream(
