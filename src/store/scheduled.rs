@@ -4,8 +4,13 @@ use super::message;
 use super::schedules::Schedule;
 use super::stream::{Filter, StoredMessage, StreamStore};
 use crate::base::Env;
+use crate::base::limits::MAX_CONFIG_SUBJECT;
 use crate::model::Time;
 use crate::wire::headers;
+use crate::wire::subject::is_valid_publish_subject;
+
+/// Bytes that are read and produced at once.
+const PART_BYTES: usize = 1 << 20;
 
 /// A message that a schedule produces.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,10 +27,14 @@ pub struct Scheduled {
 
 /// Takes the messages that are due by `now_ns`, in the order of their schedules' sequences. A
 /// schedule is not due again until its message was stored. Invalid schedules are removed.
+///
+/// Small schedules may each copy a large message, so one call takes only a part, and the others
+/// stay due.
 pub fn take_due(store: &mut dyn StreamStore, env: &Env, now_ns: i64) -> Vec<Scheduled> {
     let due = store.schedules().map_or_else(Vec::new, |schedules| schedules.due(now_ns));
     let mut all = Vec::with_capacity(due.len());
     let mut schedule = StoredMessage::default();
+    let mut bytes = 0;
     for (seq, at_ns) in due {
         let loaded = store.load(seq, &mut schedule).is_ok();
         let made = if loaded { make(store, env, &schedule, at_ns, now_ns) } else { None };
@@ -34,9 +43,20 @@ pub fn take_due(store: &mut dyn StreamStore, env: &Env, now_ns: i64) -> Vec<Sche
             Some(_) => schedules.mark_inflight(schedule.subject()),
             None => schedules.remove(seq),
         }
+        bytes += schedule.headers().len() + schedule.payload().len();
+        bytes += made.as_ref().map_or(0, |made| made.headers.len() + made.payload.len());
         all.extend(made);
+        if bytes >= PART_BYTES {
+            break;
+        }
     }
     all
+}
+
+/// Whether a schedule may name this subject as its target or source. Restored schedules have not
+/// been checked before.
+pub fn is_schedule_subject(subject: &[u8]) -> bool {
+    subject.len() <= MAX_CONFIG_SUBJECT && is_valid_publish_subject(subject)
 }
 
 /// Creates the message of a schedule that was due at `at_ns`.
@@ -49,7 +69,7 @@ fn make(
 ) -> Option<Scheduled> {
     let asked = |key| headers::value(schedule.headers(), key).filter(|value| !value.is_empty());
     let pattern = message::schedule_pattern(env, schedule.headers())?;
-    let target = asked(b"Nats-Schedule-Target")?;
+    let target = asked(b"Nats-Schedule-Target").filter(|target| is_schedule_subject(target))?;
     let ttl = asked(b"Nats-Schedule-TTL");
     if ttl.is_some_and(|ttl| message::parse_ttl_s(ttl).is_none()) {
         return None;
@@ -57,7 +77,7 @@ fn make(
     // Take headers and payload from the source subject, if the schedule names one.
     let mut found = StoredMessage::default();
     let content = match asked(b"Nats-Schedule-Source") {
-        Some(source) if store.load_last(Filter::of(source), &mut found).is_ok() => &found,
+        Some(source) if store.load_last(Filter::Literal(source), &mut found).is_ok() => &found,
         _ => schedule,
     };
     let mut block = content.headers().to_vec();

@@ -15,6 +15,9 @@ const SECOND_NS: i64 = 1_000_000_000;
 /// Minimum delay of the schedule timer, so that due schedules cannot starve writes.
 const PAUSE_NS: i64 = 250_000_000;
 
+/// The most schedules that are handled at once.
+pub const DUE_MAX: usize = 1024;
+
 /// When a schedule publishes its message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Schedule {
@@ -149,12 +152,14 @@ impl Schedules {
 
     /// Sequences and times of the schedules that are due by `now_ns` and not in flight, by
     /// sequence. They stay due until they are marked, rearmed or removed.
+    /// Only the earliest [`DUE_MAX`] are returned.
     pub fn due(&self, now_ns: i64) -> Vec<(u64, i64)> {
         let idle = |seq| {
             let entry = self.by_seq.get(&seq).and_then(|subject| self.by_subject.get(subject));
             entry.is_some_and(|entry| !entry.inflight)
         };
-        let mut due: Vec<_> = self.times.due(now_ns).filter(|(seq, _)| idle(*seq)).collect();
+        let mut due: Vec<_> =
+            self.times.due(now_ns).filter(|(seq, _)| idle(*seq)).take(DUE_MAX).collect();
         due.sort_unstable();
         due
     }

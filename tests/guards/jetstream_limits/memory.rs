@@ -44,6 +44,29 @@ fn answers_to_multi_last_are_not_all_held_at_once() {
     assert!(server.peak_memory() < PEAK);
 }
 
+#[test]
+fn due_schedules_copy_their_source_one_after_the_other() {
+    let (server, mut client) = start("");
+    let config = json!({
+        "subjects": ["s.>"], "allow_msg_schedules": true, "storage": "memory",
+        "max_msgs_per_subject": 1,
+    });
+    stream(&mut client, "S", config);
+    client.request("s.large", "", megabyte());
+    let schedule = headers(&[
+        "Nats-Schedule: @at 2020-01-01T00:00:00Z",
+        "Nats-Schedule-Target: s.out",
+        "Nats-Schedule-Source: s.large",
+    ]);
+    for subject in numbered("s.plan.#", 300) {
+        client.publish(&subject, "", &schedule, "");
+    }
+    eventually("all schedules have run", || {
+        (client.api("STREAM.INFO.S", &Value::Null)["state"]["last_seq"] == 601).then_some(())
+    });
+    assert!(server.peak_memory() < PEAK);
+}
+
 fn batch(id: &str, seq: usize) -> String {
     headers(&[&format!("Nats-Batch-Id: {id}"), &format!("Nats-Batch-Sequence: {seq}")])
 }

@@ -395,13 +395,18 @@ impl Turn<'_> {
         }
     }
 
+    /// Whether so much is in flight that further messages have to wait.
+    pub(super) fn is_congested(&self) -> bool {
+        self.intake.leading().is_some_and(|leading| leading.bytes >= IN_FLIGHT_BYTES)
+    }
+
     /// Whether the messages in flight cannot change the outcome of this one's checks.
     fn is_ready_for(&mut self, message: &Incoming<'_>) -> bool {
         let Some(leading) = self.intake.leading() else { return !self.is_replicated() };
         if leading.in_flight.is_empty() {
             return true;
         }
-        if leading.bytes >= IN_FLIGHT_BYTES || self.may_be_full_for(message) {
+        if self.is_congested() || self.may_be_full_for(message) {
             return false;
         }
         if message.headers.is_empty() {

@@ -3,6 +3,7 @@
 use super::asks::{Asks, given};
 use super::check::{Checked, Origin};
 use super::staged::Staged;
+use super::timers::Task;
 use super::{Incoming, Turn};
 use crate::base::zone::Zone;
 use crate::jetstream::errors::{self, ApiError};
@@ -13,6 +14,8 @@ use crate::wire::{headers, subject};
 
 /// The retry delay for a schedule whose message was rejected.
 const RETRY_NS: i64 = 1_000_000_000;
+/// The break between two parts of the due schedules, in which other timers and publishers run.
+const BREAK_NS: i64 = 5_000_000;
 
 impl Turn<'_> {
     /// Validates the headers that create or cancel a schedule. Earlier messages of the same batch
@@ -24,6 +27,9 @@ impl Turn<'_> {
         staged: Option<&Staged>,
     ) -> Result<bool, ApiError> {
         let is_allowed = self.rules.config.allow_msg_schedules;
+        if !is_allowed && given(asks.schedule).is_some() {
+            return Err(errors::MESSAGE_SCHEDULES_DISABLED);
+        }
         let is_one = match self.is_schedule(asks) {
             Ok(false) => false,
             _ if !is_allowed => return Err(errors::MESSAGE_SCHEDULES_DISABLED),
@@ -88,9 +94,9 @@ impl Turn<'_> {
             return Err(errors::MESSAGE_TTL_DISABLED);
         }
         let own = &*checked.subject;
-        let may_be = |other: &[u8]| other != own && subject::is_valid_publish_subject(other);
+        let may_be = |other: &[u8]| other != own && scheduled::is_schedule_subject(other);
         let is_here = |other: &[u8]| {
-            config.subjects.iter().any(|subject| subject::collide(subject.as_bytes(), other))
+            config.subjects.iter().any(|subject| subject::matches(other, subject.as_bytes()))
         };
         let target = given(asks.schedule_target).filter(|target| may_be(target));
         let target = target.ok_or(errors::MESSAGE_SCHEDULES_TARGET_INVALID)?;
@@ -119,13 +125,18 @@ impl Turn<'_> {
             || given(headers::value(found.headers(), b"Nats-Schedule")).is_some()
     }
 
-    /// Stores the messages of due schedules.
+    /// Stores the messages of some due schedules, and sets the deadline for the others.
     pub(super) fn run_schedules(&mut self) {
+        if self.is_congested() {
+            return self.plan(Task::Schedules, self.now_ns);
+        }
         let env = &self.stream.ctx.hub.env;
+        let mut is_refused = false;
         for made in scheduled::take_due(self.store, env, self.now_ns) {
             let Scheduled { subject, headers, payload, .. } = &made;
             let message = Incoming { subject, reply: b"", headers, payload };
             let is_taken = self.take_own(&message, Origin::Schedule);
+            is_refused |= !is_taken;
             // Otherwise the schedule would count as in flight forever.
             if !is_taken
                 && let Some(schedules) = self.store.schedules()
@@ -134,5 +145,10 @@ impl Turn<'_> {
                 schedules.rearm(scheduler, self.now_ns.saturating_add(RETRY_NS));
             }
         }
+        let now_ns = self.now_ns;
+        if !is_refused && self.store.schedules().is_some_and(|all| !all.due(now_ns).is_empty()) {
+            self.intake.agenda.plan(Task::Schedules, now_ns.saturating_add(BREAK_NS));
+        }
+        self.plan_schedules();
     }
 }

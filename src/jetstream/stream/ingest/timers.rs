@@ -132,7 +132,6 @@ impl Turn<'_> {
         }
         if schedules && self.speaks() {
             self.run_schedules();
-            self.plan_schedules();
         }
         if ids {
             let window_ns = self.rules.config.duplicate_window.0;
