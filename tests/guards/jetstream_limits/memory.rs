@@ -109,3 +109,30 @@ fn message_ids_count_against_their_account() {
     assert_refused(&client.request("S", &block, "").json(), "shorten the duplicate window");
     assert_eq!(error(&client.request("S", "", "").json()), "");
 }
+
+#[test]
+fn a_long_gap_is_neither_listed_nor_searched() {
+    let (mut server, mut client) = start("");
+    // The client stands in for the origin, whose sequences jump.
+    let requests = client.subscribe("x.api.>");
+    let mirror = json!({"mirror": {"name": "O", "external": {"api": "x.api"}}});
+    stream(&mut client, "S", mirror);
+    let request = client.next(requests);
+    let config = &request.json()["config"];
+    client.publish(&request.reply, "", "", json!({"config": config}).to_string());
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_nanos();
+    for (count, seq) in [(1, 1), (2, 5_000_000), (3, 1_u64 << 50)] {
+        let ack = format!("$JS.ACK.O.c.1.{seq}.{count}.{now}.0");
+        client.publish(config["deliver_subject"].as_str().unwrap(), &ack, "", "");
+        client.flush();
+        if count == 2 {
+            let details = client.api("STREAM.INFO.S", &json!({"deleted_details": true}));
+            assert_refused(&details, "deleted details");
+        }
+    }
+    // Without its origin, the stream looks for message ids when it starts.
+    assert_eq!(error(&configure(&mut client, "UPDATE", "S", json!({}))), "");
+    server.stop();
+    server.run();
+    assert_eq!(server.client("a").api("STREAM.INFO.S", &Value::Null)["state"]["messages"], 3);
+}

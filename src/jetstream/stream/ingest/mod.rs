@@ -60,7 +60,7 @@ use crate::jetstream::account::JsAccount;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::held::Held;
 use crate::model::StreamConfig;
-use crate::store::stream::{Effects, StoreError, StoredMessage, StreamStore};
+use crate::store::stream::{Effects, Filter, StoreError, StoredMessage, StreamStore};
 use crate::wire::subject;
 use answers::More;
 use asks::Asks;
@@ -407,10 +407,18 @@ impl Intake {
             1.. => store.seq_from_time(now_ns.saturating_sub(window_ns)),
             _ => last_seq,
         };
-        for seq in first.max(1)..=last_seq {
-            if store.load(seq, &mut self.found).is_err() {
-                continue;
-            }
+        // Gaps can be of any length, so go from message to message.
+        let mut next = first.max(1);
+        while next <= last_seq {
+            let seq = match store.load_next(Filter::All, next, &mut self.found) {
+                Ok(()) => self.found.seq,
+                Err(StoreError::BadMessage(seq)) => {
+                    next = next.max(seq) + 1;
+                    continue;
+                }
+                Err(_) => break,
+            };
+            next = seq + 1;
             let id = Asks::read(self.found.headers()).msg_id.unwrap_or_default();
             if !id.is_empty() {
                 self.ids.insert(id, seq, window_ns, self.found.time_ns);

@@ -12,6 +12,7 @@ use super::counters::Counter;
 use super::inbox::Letters;
 use super::timers::Task;
 use super::{HOLD, Incoming, Intake, Turn};
+use crate::base::limits::MAX_SKIPS_IN_FLIGHT;
 use crate::broker::posts::Mark;
 use crate::broker::{Posts, service};
 use crate::jetstream::errors;
@@ -516,8 +517,10 @@ impl Turn<'_> {
     /// Proposes to skip `num` sequences from `first` on, which is the next one.
     pub(super) fn propose_gap(&mut self, first: u64, num: u64) {
         let has_ranges = self.stream.ctx.features.raft_delete_range;
+        // The origin decides how long a gap is, and each skipped message takes memory.
+        let in_flight = self.last_seq().saturating_sub(self.store.last_seq()).saturating_add(num);
         let Some(leading) = self.leading() else { return };
-        if num <= SHORT_GAP || !has_ranges {
+        if (num <= SHORT_GAP || !has_ranges) && in_flight <= MAX_SKIPS_IN_FLIGHT {
             (0..num).for_each(|_| leading.push_message(&[MESSAGE], Message::default()));
         } else {
             leading.push(&[&Gap { first, num }.encode()]);

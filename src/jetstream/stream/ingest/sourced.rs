@@ -9,7 +9,7 @@ use crate::broker::Posts;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::stream::Stream;
 use crate::model::DiscardPolicy;
-use crate::store::stream::StoreError;
+use crate::store::stream::{StoreError, seq_max};
 use crate::wire::headers;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ impl Stream {
     /// Skips the sequences up to `seq`, after which the mirror's origin begins.
     pub fn skip_to(self: &Arc<Self>, seq: u64, posts: &mut Posts) {
         self.turn(posts, |turn| {
-            if let Err(error) = turn.make_place(seq + 1) {
+            if let Err(error) = turn.make_place(seq.saturating_add(1)) {
                 let name = &turn.stream.name;
                 turn.stream.ctx.hub.log.warn(format_args!("Stream {name}: {error}"));
             }
@@ -112,6 +112,9 @@ impl Turn<'_> {
     /// Skips the origin's deleted sequences, so that `seq` is the next one. Returns false if `seq`
     /// is stored already.
     fn make_place(&mut self, seq: u64) -> Result<bool, ApiError> {
+        if seq > seq_max(self.store.kind()) {
+            return Err(errors::stream_store_failed("the stream has no sequences left"));
+        }
         let next = self.last_seq() + 1;
         if seq > next && self.is_replicated() {
             self.propose_gap(next, seq - next);
