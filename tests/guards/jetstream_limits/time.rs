@@ -19,6 +19,30 @@ fn a_time_zone_without_a_last_rule_is_answered() {
 }
 
 #[test]
+fn header_lines_without_a_colon_are_read_once() {
+    let server = Server::start(&format!("{}\nmax_payload: 4MB", accounts("")));
+    let mut client = server.client("a");
+    stream(&mut client, "S", json!({}));
+    let mut lines = vec!["Nats-"; 300_000];
+    lines.push("A: b");
+    assert_refused(&client.request("S", &headers(&lines), "").json(), "header size");
+}
+
+#[test]
+fn slow_messages_are_stored_in_their_order() {
+    let (_server, mut client) = start("");
+    stream(&mut client, "S", json!({"allow_msg_counter": true, "max_msgs": 1}));
+    client.request("S", &headers(&[&format!("Nats-Incr: 1{}", "0".repeat(20_000))]), "");
+    let ((inbox, sid), one) = (client.inbox(), headers(&["Nats-Incr: 1"]));
+    client.send(format!("HPUB S {inbox} {0} {0}\r\n{one}\r\n", one.len()).repeat(300));
+    for n in 1..=300 {
+        let ack = client.next(sid).json();
+        assert_eq!(ack["seq"], n + 1);
+        assert!(ack["val"].as_str().unwrap().ends_with(&format!("0{n}")));
+    }
+}
+
+#[test]
 fn filters_are_matched_against_subjects_of_many_tokens() {
     let (_server, mut client) = start("");
     stream(&mut client, "S", json!({"subjects": ["s.>"], "storage": "memory"}));

@@ -10,6 +10,10 @@ use std::borrow::Cow;
 /// The header that the server adds to a message from another account.
 const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
 
+/// No known header has a longer name. Without a bound, each line that lacks a colon would be
+/// searched to the end of the block.
+const KEY_LEN_MAX: usize = 64;
+
 /// The raw value of the first occurrence of each header. Most messages have none.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Asks<'a> {
@@ -46,7 +50,7 @@ impl<'a> Asks<'a> {
         while let Some(at) = memmem::find(rest, b"\r\n") {
             rest = &rest[at + 2..];
             let Some(line) = rest.strip_prefix(b"Nats-") else { continue };
-            let Some(colon) = memchr(b':', line) else { break };
+            let Some(colon) = memchr(b':', &line[..line.len().min(KEY_LEN_MAX)]) else { continue };
             let Some(slot) = asks.slot(&line[..colon]) else { continue };
             if slot.is_none() {
                 let value = &line[colon + 1..];
@@ -55,6 +59,14 @@ impl<'a> Asks<'a> {
             }
         }
         asks
+    }
+
+    /// Whether a small message with these headers may cause much work: a search of all subjects, a
+    /// purge, a long number, a file or a whole batch.
+    pub fn may_be_slow(&self) -> bool {
+        let Self { expected_subject_seq, rollup, incr, schedule, schedule_zone, .. } = self;
+        let slow = [expected_subject_seq, rollup, incr, schedule, schedule_zone, &self.scheduler];
+        slow.into_iter().chain([&self.batch_commit]).any(Option::is_some)
     }
 
     /// The field for a header name, given without `Nats-`.

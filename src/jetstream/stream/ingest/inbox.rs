@@ -118,7 +118,7 @@ impl Inbox {
         self.0.lock().letters.len()
     }
 
-    /// Releases the stream after the ingesting thread panicked, even if messages are queued.
+    /// Releases the stream after the ingesting thread has failed, even if messages are queued.
     pub fn give_up(&self) {
         self.0.lock().is_busy = false;
     }

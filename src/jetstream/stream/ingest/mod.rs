@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `mod.rs` | a turn: one hold of the stream's lock, from message to ack |
 //! | `inbox.rs` | messages that arrive while another thread is ingesting |
+//! | `at_work.rs` | the thread that ingests, and the messages that it leaves for later turns |
 //! | `asks.rs`, `answers.rs` | request headers; acks |
 //! | `check.rs`, `schedules.rs`, `counters.rs` | the first stage: may refuse, changes nothing |
 //! | `apply.rs` | the second stage: stores a checked message |
@@ -26,6 +27,7 @@ mod agreed;
 mod answers;
 mod apply;
 mod asks;
+mod at_work;
 mod atomic;
 mod check;
 mod counters;
@@ -52,9 +54,9 @@ pub use syncing::Syncer;
 use super::readers::Readers;
 use super::removals::Removals;
 use super::{State, Store, Stream};
-use crate::base::Rng;
+use crate::base::{Mono, Rng};
 use crate::broker::batch::Publisher;
-use crate::broker::{Account, Arrival, Post, Posts, Service, service};
+use crate::broker::{Account, Arrival, Post, Posts, Service};
 use crate::config::accounts::ImportKind;
 use crate::jetstream::account::JsAccount;
 use crate::jetstream::errors::{self, ApiError};
@@ -64,13 +66,16 @@ use crate::store::stream::{Effects, Filter, StoreError, StoredMessage, StreamSto
 use crate::wire::subject;
 use answers::More;
 use asks::Asks;
+use at_work::AtWork;
 use check::{Checked, Origin, Refusal};
 use ids::Ids;
 use inbox::Offered;
 use pipeline::Pipeline;
 use rules::Rules;
 use smallvec::SmallVec;
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 use syncing::Written;
 use timers::{Agenda, Task};
 
@@ -78,8 +83,10 @@ use timers::{Agenda, Task};
 const HOLD: usize = 256;
 /// How many subjects the store looks up in one batch.
 const TOGETHER: usize = 64;
-/// How many messages of other connections a thread stores before a task takes over.
-const FOR_OTHERS: usize = 4 * HOLD;
+/// After this time, a turn leaves its other messages for later.
+const SLOW_TURN: Duration = Duration::from_millis(5);
+/// The clock is read at one in this many messages, and at each that may be slow.
+const TIMED_EVERY: usize = 32;
 /// The default limits on a stream's buffered messages and bytes.
 const WAITING_MAX: (usize, usize) = (100_000, 128 << 20);
 
@@ -148,6 +155,11 @@ struct Turn<'a> {
     is_changed: bool,
     wants_sync: bool,
     failed: Option<StoreError>,
+    /// When the turn began, and whether slow messages have used up its time.
+    began: Mono,
+    is_spent: bool,
+    /// The messages that it has ingested.
+    taken: usize,
 }
 
 impl Service for Stream {
@@ -196,44 +208,18 @@ impl Stream {
             Offered::Left => return,
             Offered::Full(left) => return self.refuse_full(&arrivals[left..], posts),
         }
-        let at_work = AtWork(&self);
-        for some in arrivals.chunks(HOLD) {
-            self.turn(posts, |turn| turn.take_arrivals(some));
+        let at_work = AtWork::new(self);
+        for (part, some) in arrivals.chunks(HOLD).enumerate() {
+            let mut taken = some.len();
+            at_work.stream.turn(posts, |turn| taken = turn.take_arrivals(some));
+            if taken < some.len() {
+                let mut letters = Letters::default();
+                let rest = &arrivals[part * HOLD + taken..];
+                rest.iter().for_each(|arrival| letters.push(&Incoming::new(arrival)));
+                return at_work.postpone(letters, 0, posts);
+            }
         }
         at_work.go_on(posts);
-    }
-}
-
-/// Held by the ingesting thread until the inbox is empty.
-struct AtWork<'a>(&'a Arc<Stream>);
-
-impl AtWork<'_> {
-    /// Stores the messages that other threads left in the inbox. A task takes over if there are
-    /// many.
-    fn go_on(self, posts: &mut Posts) {
-        let stream = self.0;
-        let mut taken = 0;
-        while let Some(letters) = stream.inbox.take() {
-            for first in (0..letters.len()).step_by(HOLD) {
-                stream.turn(posts, |turn| turn.take_letters(&letters, first));
-            }
-            taken += letters.len();
-            if taken >= FOR_OTHERS {
-                let stream = stream.clone();
-                return stream.ctx.tasks.clone().spawn(async move {
-                    let hub = stream.ctx.hub.clone();
-                    service::publish(&hub, stream.endpoint(), |posts| AtWork(&stream).go_on(posts));
-                });
-            }
-        }
-    }
-}
-
-impl Drop for AtWork<'_> {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            self.0.inbox.give_up();
-        }
     }
 }
 
@@ -313,6 +299,9 @@ impl Stream {
                 is_changed: false,
                 wants_sync: false,
                 failed: None,
+                began: now,
+                is_spent: false,
+                taken: 0,
             };
             work(&mut turn);
             let wants_sync = turn.finish();
@@ -455,17 +444,32 @@ impl Intake {
 }
 
 impl Turn<'_> {
-    fn take_arrivals(&mut self, arrivals: &[Arrival<'_>]) {
+    /// Ingests messages until the turn is spent. Returns how many.
+    fn take_arrivals(&mut self, arrivals: &[Arrival<'_>]) -> usize {
+        let mut taken = 0;
         for some in arrivals.chunks(TOGETHER) {
             let subjects: SmallVec<[_; TOGETHER]> = some.iter().map(|one| one.subject).collect();
             self.store.look_ahead(&subjects);
-            some.iter().for_each(|one| self.take(&Incoming::new(one)));
+            for one in some {
+                if self.is_spent {
+                    return taken;
+                }
+                self.take(&Incoming::new(one));
+                taken += 1;
+            }
         }
+        taken
     }
 
-    fn take_letters(&mut self, letters: &Letters, first: usize) {
-        let some = (first..letters.len().min(first + HOLD)).filter_map(|at| letters.get(at));
-        some.for_each(|message| self.take(&message));
+    /// Ingests these letters until the turn is spent. Returns the first one that is left.
+    fn take_letters(&mut self, letters: &Letters, some: Range<usize>) -> usize {
+        for at in some.clone() {
+            if self.is_spent {
+                return at;
+            }
+            letters.get(at).iter().for_each(|message| self.take(message));
+        }
+        some.end
     }
 
     /// Ingests one message, and acks it if it has a reply subject.
@@ -477,6 +481,11 @@ impl Turn<'_> {
         let headers = asks::stored(message.headers);
         let message = &Incoming { headers: &headers, ..*message };
         let asks = Asks::read(message.headers);
+        self.taken += 1;
+        if asks.may_be_slow() || self.taken.is_multiple_of(TIMED_EVERY) {
+            let now = self.stream.ctx.hub.env.clock().now();
+            self.is_spent = now.since(self.began) >= SLOW_TURN;
+        }
         if let Some(place) = fast::Place::read(relayed.as_deref().unwrap_or(message.reply)) {
             return self.take_fast(message, &asks, place);
         }
