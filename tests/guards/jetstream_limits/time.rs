@@ -43,6 +43,26 @@ fn slow_messages_are_stored_in_their_order() {
 }
 
 #[test]
+fn a_full_queue_of_pulls_refuses_more_without_a_search() {
+    const WAITING: usize = 10_000;
+    let (_server, mut client) = start("");
+    stream(&mut client, "S", json!({}));
+    consumer(&mut client, "c", json!({"ack_policy": "explicit", "max_waiting": WAITING}));
+    let sid = client.subscribe("pull.*");
+    let pull = "PUB $JS.API.CONSUMER.MSG.NEXT.S.c pull.# 0\r\n\r\n";
+    client.send(numbered(pull, 2 * WAITING).concat());
+    for _ in 0..WAITING {
+        assert!(client.next(sid).headers.contains("409 Exceeded MaxWaiting"));
+    }
+    // Behind so many others, a pull that is gone still makes room, and one that expires ends.
+    client.send(format!("UNSUB {sid}\r\n"));
+    crate::kit::eventually("a pull is accepted and expires", || {
+        let answer = client.request("$JS.API.CONSUMER.MSG.NEXT.S.c", "", r#"{"expires":1000000}"#);
+        answer.headers.contains("408").then_some(())
+    });
+}
+
+#[test]
 fn filters_are_matched_against_subjects_of_many_tokens() {
     let (_server, mut client) = start("");
     stream(&mut client, "S", json!({"subjects": ["s.>"], "storage": "memory"}));

@@ -122,7 +122,7 @@ impl Core {
     pub fn nak(&mut self, token: Token, delay: Option<i64>, now: i64, out: &mut dyn Outlet) {
         let Token { seq, consumer_seq, deliveries } = token;
         let known = consumer_seq > self.floor.consumer_seq
-            && consumer_seq <= self.delivered.consumer_seq + 1
+            && consumer_seq <= self.delivered.consumer_seq.saturating_add(1)
             && self.pending.get(seq).is_some();
         if !known {
             return;
@@ -143,7 +143,7 @@ impl Core {
             self.changed = true;
             self.tell(Update::Delivered { consumer_seq, seq, deliveries, time });
         }
-        self.again.retain(|queued| *queued != seq);
+        self.unqueue(seq);
         self.watch_acks(seq, now);
     }
 
@@ -174,8 +174,8 @@ impl Core {
             None => self.floor = self.delivered,
             Some(first) if seq == lowest => {
                 let floor = &mut self.floor;
-                floor.consumer_seq = floor.consumer_seq.max(first.consumer_seq - 1);
-                floor.stream_seq = floor.stream_seq.max(first.seq - 1);
+                floor.consumer_seq = floor.consumer_seq.max(first.consumer_seq.saturating_sub(1));
+                floor.stream_seq = floor.stream_seq.max(first.seq.saturating_sub(1));
             }
             Some(_) => {}
         }

@@ -3,6 +3,9 @@
 use super::{Core, Event, Interest, Outlet, Rest};
 use crate::model::PriorityPolicy;
 
+/// How many requests that stand by are checked for a subscriber, for each message.
+const LOOKED_UP: usize = 16;
+
 /// The pinned client, which gets all messages of its priority group.
 #[derive(Debug)]
 pub struct Pin {
@@ -18,7 +21,7 @@ pub struct Pin {
 
 impl Core {
     /// Moves the request that gets the next message to the front. The message has `size` bytes, and
-    /// `left` messages are undelivered.
+    /// `left` messages are undelivered. Returns whether the message uses up the request's bytes.
     ///
     /// # Errors
     /// When no request may get it now.
@@ -28,7 +31,7 @@ impl Core {
         left: u64,
         now: i64,
         out: &mut dyn Outlet,
-    ) -> Result<(), Rest> {
+    ) -> Result<bool, Rest> {
         let size = i64::try_from(size).unwrap_or(i64::MAX);
         let policy = self.config.priority_policy;
         let (mut passed, mut rest) = (0, Rest::Idle);
@@ -55,7 +58,11 @@ impl Core {
                             && !met(group.min_pending, left)
                             && !met(group.min_ack_pending, self.pending.len() as u64)
                     });
-            let interest = out.wants(&request.reply);
+            // Every message passes over those that stand by, so look up only the first of them.
+            let interest = match stands_by && passed >= LOOKED_UP {
+                true => Interest::Ready,
+                false => out.wants(&request.reply),
+            };
             if interest == Interest::None {
                 self.requests.pop();
                 continue;
@@ -69,8 +76,10 @@ impl Core {
             if stands_by || interest == Interest::Behind {
                 self.requests.cycle();
                 passed += 1;
+                self.passed += 1;
                 continue;
             }
+            let fills = request.bytes > 0 && request.bytes == size;
             if request.bytes > 0 {
                 if size > request.bytes {
                     request.status("409 Message Size Exceeds MaxBytes").send(&request.reply, out);
@@ -78,14 +87,11 @@ impl Core {
                     continue;
                 }
                 request.bytes -= size;
-                if request.bytes == 0 {
-                    request.left = 1;
-                }
             }
             if policy == PriorityPolicy::PinnedClient && self.pin.is_none() {
                 self.pin_front(now, out);
             }
-            return Ok(());
+            return Ok(fills);
         }
         Err(rest)
     }

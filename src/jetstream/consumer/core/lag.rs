@@ -61,8 +61,8 @@ impl Core {
                 if self.pending.get(seq).is_some() || self.redelivered.contains_key(&seq) {
                     vanished.push(seq);
                 }
-                if !self.first.is_empty() {
-                    self.first.retain(|first| *first != seq);
+                if let Ok(at) = self.first.binary_search(&seq) {
+                    self.first.remove(at);
                 }
             }
             vanished.into_iter().for_each(|seq| self.vanished(seq, out));
@@ -150,7 +150,7 @@ impl Core {
     /// Forgets a delivered message that the stream removed, which frees its place in
     /// `max_ack_pending`.
     pub(super) fn vanished(&mut self, seq: u64, out: &mut dyn Outlet) {
-        let deliveries = self.redelivered.remove(&seq).unwrap_or(0) + 1;
+        let deliveries = self.redelivered.remove(&seq).unwrap_or(0).saturating_add(1);
         self.changed = true;
         if let Some(entry) = self.take_pending(seq) {
             self.tell_removed(entry.consumer_seq, seq);

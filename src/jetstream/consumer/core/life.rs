@@ -36,6 +36,7 @@ impl Core {
             check_at: None,
             lag: super::Lag::default(),
             requests: super::Requests::default(),
+            passed: 0,
             pin: None,
             push,
             pace: None,

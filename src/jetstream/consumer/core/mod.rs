@@ -48,6 +48,9 @@ use requests::Requests;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+/// A turn ends after it has passed over this many requests that stand by.
+const PASSED_MAX: usize = 10_000;
+
 /// Whether a subject has subscribers that can take a message now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Interest {
@@ -218,6 +221,8 @@ pub struct Core {
     check_at: Option<i64>,
     lag: Lag,
     requests: Requests,
+    /// How often this turn has passed over a request.
+    passed: usize,
     pin: Option<Box<Pin>>,
     push: Option<Box<Push>>,
     pace: Option<Box<Pace>>,
@@ -323,10 +328,11 @@ impl Core {
         out: &mut dyn Outlet,
     ) -> Rest {
         let mut reply = Vec::new();
+        self.passed = 0;
         let rest = match self.sync(source, out) {
             Ok(()) if self.paused(wall_ns) => Rest::Idle,
             Ok(()) => loop {
-                if out.is_full() {
+                if out.is_full() || self.passed >= PASSED_MAX {
                     break Rest::Full;
                 }
                 if let Some(rest) = self.deliver_one(source, &mut reply, now, out) {
@@ -342,8 +348,8 @@ impl Core {
         // A `no_wait` request ends when no message is left, but not while `max_ack_pending` holds
         // messages back.
         let end = !matches!(rest, Rest::Full | Rest::Behind | Rest::AckPending);
-        if end && self.requests.any_no_wait() {
-            self.requests.sweep(now, true, &self.idle(), out);
+        if end && self.requests.has_impatient() {
+            self.requests.end_impatient(now, &self.idle(), out);
         }
         self.rest = match rest {
             // No waiting request can take the next message.
@@ -367,7 +373,7 @@ impl Core {
             _ => {}
         }
         if let Some(seq) = self.next_again(source, out) {
-            let deliveries = self.redelivered.get(&seq).copied().unwrap_or(0) + 2;
+            let deliveries = self.redelivered.get(&seq).copied().unwrap_or(0).saturating_add(2);
             return self.send(source, reply, deliveries, now, out);
         }
         let most = usize::try_from(self.config.max_ack_pending).unwrap_or(usize::MAX);
@@ -431,7 +437,7 @@ impl Core {
         }
         let again = deliveries > 1;
         let left = self.left().saturating_sub(u64::from(!again));
-        let consumer_seq = self.delivered.consumer_seq + 1;
+        let consumer_seq = self.delivered.consumer_seq.saturating_add(1);
         let numbers = [deliveries, message.seq, consumer_seq, message.time_ns as u64, left];
         self.ack_subject(numbers, reply);
         let (mut own_headers, mut pinned) = (Vec::new(), Vec::new());
@@ -454,9 +460,10 @@ impl Core {
             }
             out.message(to, message.subject(), reply, headers, payload);
         } else {
-            if let Err(rest) = self.choose(size, left + 1, now, out) {
-                return Some(rest);
-            }
+            let fills = match self.choose(size, left + 1, now, out) {
+                Ok(fills) => fills,
+                Err(rest) => return Some(rest),
+            };
             if let Some(id) = self.pin_header() {
                 pinned.extend_from_slice(headers);
                 headers::append(&mut pinned, b"Nats-Pin-Id", id.as_bytes());
@@ -464,7 +471,7 @@ impl Core {
             }
             let Some(request) = self.requests.front() else { return Some(Rest::Idle) };
             out.message(&request.reply, message.subject(), reply, headers, payload);
-            let served = self.requests.served(self.config.priority_policy, now);
+            let served = self.requests.served(self.config.priority_policy, fills, now);
             if let Some(request) = served.filter(|request| request.bytes > 0) {
                 request.status("409 Batch Completed").send(&request.reply, out);
             }
@@ -482,7 +489,7 @@ impl Core {
     /// Notes that message `seq` was delivered.
     fn sent(&mut self, seq: u64, deliveries: u64, now: i64) {
         self.changed = true;
-        self.delivered.consumer_seq += 1;
+        self.delivered.consumer_seq = self.delivered.consumer_seq.saturating_add(1);
         let consumer_seq = self.delivered.consumer_seq;
         self.last_delivery = Some(now);
         self.last_used = now;
@@ -586,9 +593,10 @@ impl Core {
         self.expire(now, out);
         self.unpin_late(now, out);
         self.beat(now, out);
-        if self.requests.next_due().is_some_and(|at| at <= now) {
+        if self.requests.is_due(now) {
             // As upstream, a heartbeat ends `no_wait` requests that `max_ack_pending` holds up.
-            self.requests.sweep(now, self.rest == Rest::AckPending, &self.idle(), out);
+            let end = self.rest == Rest::AckPending || self.requests.take_ending();
+            self.requests.sweep(now, end, &self.idle(), out);
         }
     }
 }

@@ -43,7 +43,7 @@ impl Pace {
         let mut at = self.within.saturating_add(self.takes.min(self.ahead));
         self.replay.take_if(|replay| message.seq > replay.until);
         if let Some((stored, delivered)) = self.replay.as_ref().and_then(|replay| replay.last) {
-            let gap = message.time_ns - stored;
+            let gap = message.time_ns.saturating_sub(stored);
             if gap > AT_ONCE {
                 at = at.max(delivered.saturating_add(gap));
             }

@@ -2,6 +2,7 @@
 
 use super::requests::Request;
 use super::{Core, Event, Interest, Outlet, Source, status};
+use crate::base::limits::MAX_WAITING_PULLS;
 use crate::model::PriorityPolicy;
 
 impl Core {
@@ -71,8 +72,9 @@ impl Core {
 
     /// Whether `max_waiting` is reached. Requests without a subscriber do not count.
     fn is_crowded(&mut self, now: i64, out: &mut dyn Outlet) -> bool {
-        let most = usize::try_from(self.config.max_waiting).unwrap_or(usize::MAX);
-        if most == 0 || self.requests.len() < most {
+        let most = usize::try_from(self.config.max_waiting).ok().filter(|most| *most > 0);
+        let most = most.map_or(MAX_WAITING_PULLS, |most| most.min(MAX_WAITING_PULLS));
+        if self.requests.len() < most {
             return false;
         }
         self.requests.sweep(now, false, &self.idle(), out);

@@ -3,11 +3,20 @@
 use super::{Core, Event, Outlet, Source, Update};
 use crate::model::AckPolicy;
 use crate::store::stream::StoreError;
+use std::collections::BTreeSet;
 
 /// Deadlines within this time are handled together.
 const SLACK: i64 = 1_000_000;
+/// Each check looks at all pending messages, so with many it is this much for each of them.
+const SLACK_EACH: i64 = 200;
+/// A longer queue of redeliveries keeps outdated entries, which are skipped when their turn comes.
+const SHORT_QUEUE: usize = 1024;
 
 impl Core {
+    fn slack(&self) -> i64 {
+        SLACK.max(self.pending.len() as i64 * SLACK_EACH)
+    }
+
     /// This message's ack wait, from `backoff` if there is one.
     pub(super) fn ack_wait(&self, seq: u64) -> i64 {
         let backoff = &self.config.backoff;
@@ -21,7 +30,7 @@ impl Core {
         let wait = self.ack_wait(seq);
         if wait > 0 && self.config.ack_policy != AckPolicy::FlowControl {
             let time = self.pending.get(seq).map_or(now, |entry| entry.time);
-            let at = time.saturating_add(wait).saturating_add(SLACK);
+            let at = time.saturating_add(wait).saturating_add(self.slack());
             self.check_at = Some(self.check_at.map_or(at, |other| other.min(at)));
         }
     }
@@ -44,7 +53,7 @@ impl Core {
                 next = Some(next.map_or(at, |next| next.min(at)));
             }
         }
-        self.check_at = next.map(|at| at.saturating_add(SLACK));
+        self.check_at = next.map(|at| at.saturating_add(self.slack()));
         for seq in late {
             if !self.exhausted(seq, out) {
                 self.queue(seq);
@@ -58,6 +67,18 @@ impl Core {
             entry.queued = true;
             self.again.push_back(seq);
         }
+        if self.again.len() > SHORT_QUEUE + 2 * self.pending.len() {
+            let mut seen = BTreeSet::new();
+            let is_queued = |seq: u64| self.pending.get(seq).is_some_and(|entry| entry.queued);
+            self.again.retain(|seq| is_queued(*seq) && seen.insert(*seq));
+        }
+    }
+
+    /// Takes a message that is no longer marked as queued out of the queue, if that is cheap.
+    pub(super) fn unqueue(&mut self, seq: u64) {
+        if self.again.len() <= SHORT_QUEUE {
+            self.again.retain(|queued| *queued != seq);
+        }
     }
 
     /// Queues all pending messages for redelivery.
@@ -68,7 +89,7 @@ impl Core {
 
     /// Gives up on a message that has reached `max_deliver`. Returns whether it has.
     pub(super) fn exhausted(&mut self, seq: u64, out: &mut dyn Outlet) -> bool {
-        let deliveries = self.redelivered.get(&seq).copied().unwrap_or(0) + 1;
+        let deliveries = self.redelivered.get(&seq).copied().unwrap_or(0).saturating_add(1);
         let most = u64::try_from(self.config.max_deliver).unwrap_or(0);
         if most == 0 || deliveries < most {
             return false;

@@ -3,10 +3,18 @@
 use super::status::{self, PullStatus};
 use super::{Interest, Outlet};
 use crate::base::duration::GoDuration;
+use crate::base::limits::MIN_PULL_HEARTBEAT;
+use crate::jetstream::stream::config::NAME_LEN_MAX;
 use crate::model::{ConsumerConfig, PriorityPolicy};
 use crate::wire::json::{self, Decoder};
 use serde::Deserialize;
 use std::collections::VecDeque;
+
+/// Up to this many waiting requests are looked through whenever that may be of use.
+const FEW: usize = 64;
+/// With more, the time between two such sweeps is this long for each request, in nanoseconds. That
+/// keeps their cost at a small part of a thread, however many requests wait and arrive.
+const SWEEP_PAUSE: i64 = 5_000;
 
 /// The JSON body of a pull request.
 #[derive(Debug, Default, Deserialize)]
@@ -112,11 +120,15 @@ impl Request {
         if heartbeat > 0 && heartbeat.saturating_mul(2) > wish.expires.0 {
             return Err("400 Bad Request - heartbeat value too large".to_owned());
         }
+        if wish.group.len().max(wish.id.len()) > NAME_LEN_MAX {
+            return Err("400 Bad Request - group or pin id too long".to_owned());
+        }
         self.left = wish.batch;
         self.bytes = wish.max_bytes;
         self.no_wait = wish.no_wait;
         self.expires = (wish.expires.0 != 0).then(|| now.saturating_add(wish.expires.0));
-        self.heartbeat = heartbeat.max(0);
+        let least = MIN_PULL_HEARTBEAT.as_nanos() as i64;
+        self.heartbeat = if heartbeat > 0 { heartbeat.max(least) } else { 0 };
         self.next_heartbeat = now.saturating_add(self.heartbeat);
         self.group = Some(Box::new(Group {
             name: wish.group,
@@ -167,6 +179,21 @@ impl Request {
         self.expires.is_some_and(|at| now >= at)
     }
 
+    /// Its expiry or its next heartbeat, whichever comes first.
+    fn next_due(&self) -> Option<i64> {
+        let heartbeat = (self.heartbeat > 0).then_some(self.next_heartbeat);
+        self.expires.into_iter().chain(heartbeat).min()
+    }
+
+    fn wanted(&self) -> u128 {
+        u128::try_from(self.left).unwrap_or(0)
+    }
+
+    /// Whether it ends as soon as no message is left.
+    fn is_impatient(&self) -> bool {
+        self.no_wait && (self.expires.is_none() || self.delivered > 0)
+    }
+
     fn priority(&self) -> i64 {
         self.group.as_ref().map_or(i64::MAX, |group| group.priority)
     }
@@ -181,6 +208,16 @@ impl Request {
 #[derive(Debug, Default)]
 pub struct Requests {
     queue: VecDeque<Request>,
+    /// The sum of the messages that they want.
+    wanted: u128,
+    /// No request expires or needs a heartbeat before this time.
+    due: Option<i64>,
+    /// False if no request is impatient.
+    has_impatient: bool,
+    /// The impatient requests are to end at the next sweep.
+    is_ending: bool,
+    /// A long queue is not swept before this time.
+    paused_until: Option<i64>,
 }
 
 impl Requests {
@@ -202,12 +239,18 @@ impl Requests {
     /// Keeps only the requests for which `keep` returns true.
     pub fn retain(&mut self, keep: impl FnMut(&Request) -> bool) {
         self.queue.retain(keep);
+        self.recount();
+    }
+
+    fn recount(&mut self) {
+        self.wanted = self.queue.iter().map(Request::wanted).sum();
+        self.due = self.queue.iter().filter_map(Request::next_due).min();
+        self.has_impatient = self.queue.iter().any(Request::is_impatient);
     }
 
     /// The total number of messages that the requests still want.
     pub fn wanted(&self) -> u64 {
-        let wanted = self.queue.iter().map(|request| u64::try_from(request.left).unwrap_or(0));
-        wanted.fold(0, u64::saturating_add)
+        u64::try_from(self.wanted).unwrap_or(u64::MAX)
     }
 
     /// Appends a request, after the others of its priority if priorities apply.
@@ -218,21 +261,25 @@ impl Requests {
             }
             _ => self.queue.len(),
         };
+        self.wanted += request.wanted();
+        self.due = self.due.into_iter().chain(request.next_due()).min();
+        self.has_impatient |= request.is_impatient();
         self.queue.insert(at, request);
     }
 
-    /// The request to serve next.
+    /// The request to serve next. Only [`Requests::served`] may change its count and its times.
     pub fn front(&mut self) -> Option<&mut Request> {
         self.queue.front_mut()
     }
 
     /// Removes the first request.
     pub fn pop(&mut self) -> Option<Request> {
-        let request = self.queue.pop_front();
+        let request = self.queue.pop_front()?;
+        self.wanted -= request.wanted();
         if self.queue.is_empty() {
-            self.queue = VecDeque::new();
+            *self = Self::default();
         }
-        request
+        Some(request)
     }
 
     /// Moves the first request to the end.
@@ -243,31 +290,35 @@ impl Requests {
     }
 
     /// Counts a delivery to the first request and moves it to the end of its priority. Returns the
-    /// request if it is complete.
-    pub fn served(&mut self, policy: PriorityPolicy, now: i64) -> Option<Request> {
-        let request = self.queue.front_mut()?;
+    /// request if it is complete, which it also is after the message that `fills` its bytes.
+    pub fn served(&mut self, policy: PriorityPolicy, fills: bool, now: i64) -> Option<Request> {
+        let is_last = fills || self.queue.front()?.left <= 1;
+        let mut request = if is_last { self.pop()? } else { self.queue.pop_front()? };
         request.delivered += 1;
-        request.left = request.left.saturating_sub(1);
-        if request.left <= 0 {
-            return self.pop();
+        if is_last {
+            request.left = if fills { 0 } else { request.left.saturating_sub(1) };
+            return Some(request);
         }
+        self.wanted -= request.wanted();
+        request.left -= 1;
         request.next_heartbeat = now.saturating_add(request.heartbeat);
-        if self.queue.len() > 1 {
-            let request = self.queue.pop_front()?;
-            self.add(request, policy);
-        }
+        self.add(request, policy);
         None
     }
 
     /// Ends requests that expired or lost their subscriber, and sends due heartbeats. With `end`,
-    /// no message is left, so `no_wait` requests end too.
+    /// no message is left, so `no_wait` requests end too. A long queue that was swept a moment ago
+    /// stays as it is.
     pub fn sweep(&mut self, now: i64, end: bool, idle: &status::Idle, out: &mut dyn Outlet) {
+        if !self.may_sweep(now) {
+            return;
+        }
         self.queue.retain_mut(|request| {
             if request.expired(now) {
                 request.status("408 Request Timeout").send(&request.reply, out);
                 return false;
             }
-            if end && request.no_wait && (request.expires.is_none() || request.delivered > 0) {
+            if end && request.is_impatient() {
                 status::send("404 No Messages", &request.reply, out);
                 return false;
             }
@@ -280,29 +331,66 @@ impl Requests {
             }
             true
         });
+        self.recount();
+        self.pause(now);
     }
 
-    /// Whether any request has `no_wait` set.
-    pub fn any_no_wait(&self) -> bool {
-        self.queue.iter().any(|request| request.no_wait)
+    fn may_sweep(&self, now: i64) -> bool {
+        self.paused_until.is_none_or(|until| now >= until)
     }
 
-    /// The earliest expiry or heartbeat.
+    fn pause(&mut self, now: i64) {
+        let pause = self.queue.len() as i64 * SWEEP_PAUSE;
+        self.paused_until = (self.queue.len() > FEW).then(|| now.saturating_add(pause));
+    }
+
+    /// Ends the `no_wait` requests because no message is left. If the queue cannot be swept now,
+    /// that becomes due after the pause.
+    pub fn end_impatient(&mut self, now: i64, idle: &status::Idle, out: &mut dyn Outlet) {
+        match self.may_sweep(now) {
+            true => self.sweep(now, true, idle, out),
+            false => (self.due, self.is_ending) = (Some(now), true),
+        }
+    }
+
+    /// Whether [`Requests::end_impatient`] was put off since the last call.
+    pub fn take_ending(&mut self) -> bool {
+        std::mem::take(&mut self.is_ending)
+    }
+
+    /// Whether a request may have to end when no message is left.
+    pub fn has_impatient(&self) -> bool {
+        self.has_impatient
+    }
+
+    /// Whether it is time to sweep for an expiry or a heartbeat.
+    pub fn is_due(&mut self, now: i64) -> bool {
+        if self.next_due().is_none_or(|at| at > now) {
+            return false;
+        }
+        // The request that set the deadline may have been served. The recount of a long queue is
+        // left to the sweep, which pauses afterwards.
+        if self.queue.len() <= FEW {
+            self.recount();
+        }
+        self.due.is_some_and(|at| at <= now)
+    }
+
+    /// No later than the earliest expiry or heartbeat, unless sweeps are paused.
     pub fn next_due(&self) -> Option<i64> {
-        let heartbeat = |r: &Request| (r.heartbeat > 0).then_some(r.next_heartbeat);
-        self.queue.iter().flat_map(|request| [request.expires, heartbeat(request)]).flatten().min()
+        self.due.map(|at| self.paused_until.map_or(at, |until| at.max(until)))
     }
 
     /// Ends all requests with a status.
     pub fn end(&mut self, text: &str, out: &mut dyn Outlet) {
-        for request in std::mem::take(&mut self.queue) {
+        for request in std::mem::take(self).queue {
             status::send(text, &request.reply, out);
         }
     }
 
     /// Ends all requests at shutdown, so that clients pull again as soon as they have reconnected.
     pub fn end_with_server(&mut self, out: &mut dyn Outlet) {
-        for request in std::mem::take(&mut self.queue) {
+        for request in std::mem::take(self).queue {
             request.status("409 Server Shutdown").send(&request.reply, out);
         }
     }
@@ -386,7 +474,7 @@ mod tests {
         let mut order = String::new();
         while let Some(front) = requests.front() {
             order.push(char::from(front.reply[0]));
-            requests.served(policy, 0);
+            requests.served(policy, false, 0);
         }
         assert_eq!(order, "bdbdbdacacac");
     }
