@@ -4,13 +4,19 @@
 //! deadline; a call that finds nothing to do costs little.
 
 use crate::base::Mono;
+use crate::base::limits::TURN_TIME;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Endpoint, Hub, Posts, service};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 use tokio::sync::Notify;
+
+/// Owners set no deadline further ahead than this. One that an earlier deadline has replaced stays
+/// in the queue until its time, and clients choose these times.
+pub const HORIZON: Duration = Duration::from_secs(600);
 
 /// An owner of deadlines.
 pub trait Timed: Send + Sync + fmt::Debug {
@@ -62,6 +68,7 @@ impl Deadlines {
         let clock = hub.env.clock();
         loop {
             let now = clock.now();
+            let mut turn = now;
             let (due, next) = {
                 let mut queue = self.queue.lock();
                 let later = queue.due.split_off(&(Mono(now.0 + 1), 0));
@@ -73,6 +80,10 @@ impl Deadlines {
                 let call = || service::publish(hub, &by, |posts| owner.clone().due(now, posts));
                 if catch_unwind(AssertUnwindSafe(call)).is_err() {
                     hub.log.error(format_args!("A timer of {owner:?} panicked"));
+                }
+                if clock.now().since(turn) >= TURN_TIME {
+                    tokio::task::yield_now().await;
+                    turn = clock.now();
                 }
             }
             match next {

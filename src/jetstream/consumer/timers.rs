@@ -7,7 +7,7 @@ use crate::base::Mono;
 use crate::broker::{Account, Endpoint, Posts, Work};
 use crate::jetstream::cluster::assignment::ConsumerAssignment;
 use crate::jetstream::cluster::table::Change;
-use crate::jetstream::deadlines::{Deadlines, Timed};
+use crate::jetstream::deadlines::{Deadlines, HORIZON, Timed};
 use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -196,7 +196,7 @@ impl Consumer {
         let Some(next) = [due, state.save_at].into_iter().flatten().min() else { return };
         // A past deadline could not be met just now; wait a little, so that the timer does not
         // spin.
-        let next = next.max(now.after(Duration::from_millis(1)));
+        let next = next.clamp(now.after(Duration::from_millis(1)), now.after(HORIZON));
         if state.timer.is_none_or(|at| at > next) {
             state.timer = Some(next);
             let me: Weak<Self> = Arc::downgrade(self);

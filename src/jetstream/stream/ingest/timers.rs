@@ -6,7 +6,7 @@ use super::{Incoming, Stream, Turn, upkeep};
 use crate::base::Mono;
 use crate::base::text::go_duration;
 use crate::broker::{Endpoint, Posts};
-use crate::jetstream::deadlines::Timed;
+use crate::jetstream::deadlines::{HORIZON, Timed};
 use crate::store::stream::Effects;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -72,7 +72,7 @@ impl Agenda {
             return None;
         }
         let pause = u64::try_from(next.saturating_sub(now_ns)).unwrap_or(0);
-        let at = now.after(Duration::from_nanos(pause));
+        let at = now.after(Duration::from_nanos(pause).min(HORIZON));
         self.armed = Some((next, at));
         Some(at)
     }
