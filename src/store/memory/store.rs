@@ -393,7 +393,8 @@ impl StreamStore for MemoryStore {
     }
 
     fn track_sources(&mut self, names: &[Vec<u8>]) {
-        self.sources.0.retain(|name, _| names.contains(name));
+        let tracked: std::collections::BTreeSet<_> = names.iter().collect();
+        self.sources.0.retain(|name, _| tracked.contains(name));
         for name in names {
             self.sources.0.entry(name.clone()).or_default();
         }

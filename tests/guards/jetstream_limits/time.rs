@@ -75,3 +75,20 @@ fn filters_are_matched_against_subjects_of_many_tokens() {
     let config = json!({"filter_subjects": filters, "deliver_policy": "last_per_subject"});
     assert_eq!(consumer(&mut client, "c", config)["num_pending"], 200);
 }
+
+#[test]
+fn an_origin_cannot_choose_where_its_mirror_publishes() {
+    let (_server, mut client) = start("");
+    let (requests, private) = (client.subscribe("x.api.>"), client.subscribe("private"));
+    let replies = client.subscribe("$JS.FC.O.c.1");
+    stream(&mut client, "S", json!({"mirror": {"name": "O", "external": {"api": "x.api"}}}));
+    let request = client.next(requests);
+    let config = &request.json()["config"];
+    client.publish(&request.reply, "", "", json!({"config": config}).to_string());
+    for to in ["private", "$JS.FC.O.c.1"] {
+        let stalled = format!("NATS/1.0 100 Idle Heartbeat\r\nNats-Consumer-Stalled: {to}\r\n\r\n");
+        client.publish(config["deliver_subject"].as_str().unwrap(), "", &stalled, "");
+    }
+    client.next(replies);
+    assert!(client.drain(private).is_empty());
+}

@@ -25,6 +25,7 @@ pub use progress::Delivery;
 use super::Stream;
 use crate::base::lock::{Mutex, Rank};
 use request::Asker;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The origins of a stream.
@@ -62,28 +63,34 @@ impl Sourcing {
         let mut fresh = Vec::new();
         let gone = {
             let mut origins = self.0.lock();
-            let mut old = std::mem::take(&mut *origins);
-            for source in config.mirror.iter().chain(&config.sources) {
-                let consumer = asker.consumer_name(source);
-                let known =
-                    old.iter().position(|old| old.source == *source && old.consumer == consumer);
-                origins.push(known.map(|at| old.remove(at)).unwrap_or_else(|| {
+            let by_name = |origin: Arc<Origin>| (origin.source.index_name(), origin);
+            let mut old: BTreeMap<_, _> = origins.drain(..).map(by_name).collect();
+            let mut gone = Vec::new();
+            for (source, consumer) in asker.origins() {
+                let mut known = old.remove(&source.index_name());
+                gone.extend(known.take_if(|it| it.source != *source || it.consumer != consumer));
+                origins.push(known.unwrap_or_else(|| {
                     let origin = Origin::new(stream, &js.account, source.clone(), consumer);
                     fresh.push(origin.clone());
                     origin
                 }));
             }
-            old
+            gone.extend(old.into_values());
+            gone
         };
+        // A source whose filter changed keeps its consumer.
+        let kept: BTreeSet<_> = fresh.iter().map(|origin| origin.delete_subject()).collect();
         for origin in gone {
-            // A source whose filter changed keeps its consumer.
-            match fresh.iter().any(|new| new.delete_subject() == origin.delete_subject()) {
+            match kept.contains(&origin.delete_subject()) {
                 true => origin.stop(),
                 false => origin.release(),
             }
         }
         stream.track_sources();
-        fresh.iter().for_each(|origin| origin.start(stream));
+        let sources: Vec<_> = fresh.iter().map(|origin| &origin.source).collect();
+        for (origin, known) in fresh.iter().zip(past::read_so_far(stream, &sources)) {
+            origin.start(stream, known);
+        }
     }
 
     /// Stops following all origins.

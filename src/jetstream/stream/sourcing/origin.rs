@@ -15,8 +15,8 @@ use crate::jetstream::stream::ingest::{Incoming, Letters, Sourced};
 use crate::jetstream::stream::{STREAM_IDENTITY, Stream};
 use crate::model::{AckPolicy, ConsumerConfig, SequencePair, StreamSource};
 use crate::store::sources::SourceState;
-use crate::wire::headers;
 use crate::wire::transform::Transform;
+use crate::wire::{headers, subject};
 use serde::Deserialize;
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock, Weak};
@@ -36,8 +36,10 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2 * 60);
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
 const RESET_WITHIN: Duration = Duration::from_secs(5);
 /// The buffer limit for messages that arrive before the API response. The excess is requested
-/// again.
-const EARLY_MAX: usize = 64 << 20;
+/// again. A consumer's first window of flow control is half as large.
+const EARLY_MAX: usize = 4 << 20;
+/// Messages are stored once the copies of their headers and subjects have this many bytes.
+const GATHERED_MAX: usize = 256 << 10;
 /// After this many stalled heartbeats in a row, the flow control replies are presumed lost.
 const STALLED_AFTER: u32 = 3;
 /// A mirror with less lag counts as caught up, since a busy origin is always a little ahead.
@@ -173,13 +175,9 @@ impl Origin {
         self.endpoint.get().expect("set when it was made")
     }
 
-    /// Recovers the position, and schedules the first request.
-    pub(super) fn start(self: &Arc<Self>, stream: &Stream) {
+    /// Schedules the first request, for the messages after those that are `known`.
+    pub(super) fn start(self: &Arc<Self>, stream: &Stream, known: SourceState) {
         let now = self.ctx.hub.env.clock().now();
-        let known = match self.is_mirror {
-            true => SourceState { seq: stream.state().last_seq, ident: Vec::new() },
-            false => past::read_so_far(stream, &self.source),
-        };
         let begin = past::begin(stream, &self.source);
         let mut state = self.state.lock();
         if !self.is_mirror {
@@ -290,11 +288,11 @@ impl Origin {
         let options = self.ctx.options.load();
         let start = match state.progress.stream_seq {
             0 => state.begin,
-            last => Start::Seq(last + 1),
+            last => Start::Seq(last.saturating_add(1)),
         };
         let (reply, token) = (self.reply_subject(&mut state.rng), state.rng.letters(16));
         let asker = Asker { stream: &config, account: &self.account.name, domain: &options.domain };
-        let ask = asker.ask(&self.source, start, state.terms, &token);
+        let ask = asker.ask(&self.source, &self.consumer, start, state.terms, &token);
         self.listen(&[(&reply, ANSWER), (&ask.deliver_subject, MESSAGE)]);
         let mut headers = Vec::new();
         if let Some(level) = state.terms.api_level() {
@@ -488,7 +486,10 @@ impl Origin {
             (state.stalls, state.error) = (0, None);
             return;
         };
-        self.post(posts, to, "", b"", b"");
+        // Whoever may publish to the deliver subject writes this header.
+        if to.starts_with(b"$JS.FC.") && subject::is_valid_publish_subject(to) {
+            self.post(posts, to, "", b"", b"");
+        }
         state.stalls = state.stalls.saturating_add(1);
         if state.stalls == STALLED_AFTER {
             state.error = Some(errors::SOURCE_CONSUMER_FLOW_CONTROL_STALLED);
@@ -525,10 +526,14 @@ impl Origin {
             }
             headers::append(&mut block, b"Nats-Stream-Source", &from);
         }
-        let transformed = self
-            .transforms
-            .iter()
-            .find_map(|transform| transform.match_subject(arrival.subject, &mut state.rng).ok());
+        let matches = |transform: &&Transform| {
+            subject::subset_match(arrival.subject, transform.source().as_bytes())
+        };
+        // A message whose subject cannot be transformed keeps it, so that later ones go on.
+        let transformed =
+            self.transforms.iter().find(matches).and_then(|transform| {
+                transform.match_subject(arrival.subject, &mut state.rng).ok()
+            });
         Sourced {
             subject: transformed.map_or(Cow::Borrowed(arrival.subject), Cow::Owned),
             headers: block,
@@ -545,7 +550,7 @@ impl Origin {
         now: Mono,
         posts: &mut Posts,
     ) {
-        let mut gathered = Vec::new();
+        let (mut gathered, mut bytes) = (Vec::new(), 0);
         for message in messages {
             if state.phase != Phase::Following {
                 break;
@@ -565,7 +570,13 @@ impl Origin {
             let before = state.progress;
             match state.progress.next(&delivery) {
                 Next::Store => {
-                    gathered.push((self.adopt(state, &message, &delivery), before));
+                    let sourced = self.adopt(state, &message, &delivery);
+                    bytes += sourced.subject.len() + sourced.headers.len();
+                    gathered.push((sourced, before));
+                    if bytes >= GATHERED_MAX {
+                        bytes = 0;
+                        self.store(state, &mut gathered, now, posts);
+                    }
                 }
                 Next::Ignore => {}
                 Next::Again => {

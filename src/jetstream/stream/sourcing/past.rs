@@ -6,6 +6,7 @@ use crate::model::{StreamSource, StreamState};
 use crate::store::message;
 use crate::store::sources::SourceState;
 use crate::store::stream::{Filter, StoredMessage};
+use std::collections::HashMap;
 
 /// The start position of a source without saved progress. Messages that the stream has removed may
 /// have come from that source, and must not return.
@@ -21,35 +22,79 @@ pub(super) fn begin(stream: &Stream, source: &StreamSource) -> Start {
 /// Messages to scan before releasing the stream's lock.
 const AT_ONCE: usize = 1000;
 
-/// The saved progress of a source. For a source that was added again, its last stored message gives
-/// the progress.
-pub(super) fn read_so_far(stream: &Stream, source: &StreamSource) -> SourceState {
-    let known = stream.lock().store.get().sources_state();
-    match known.0.get(source.index_name().as_bytes()) {
-        Some(state) => state.clone(),
-        None => last_message(stream, source).unwrap_or_default(),
+/// The saved progress of each of these origins. For a source that was added again, its last stored
+/// message gives the progress.
+pub(super) fn read_so_far(stream: &Stream, sources: &[&StreamSource]) -> Vec<SourceState> {
+    if stream.config().mirror.is_some() {
+        let last = SourceState { seq: stream.state().last_seq, ident: Vec::new() };
+        return vec![last; sources.len()];
     }
+    let saved = stream.lock().store.get().sources_state();
+    let mut search = Search::default();
+    for (at, source) in sources.iter().enumerate() {
+        let name = source.index_name().into_bytes();
+        let known = saved.0.get(&name).cloned();
+        if known.is_none() {
+            search.missing += 1;
+            search.by_name.insert(name, at);
+            for stream in [source.name.clone(), source.stream_name()] {
+                search.by_stream.entry(stream.into_bytes()).or_default().push(at);
+            }
+        }
+        search.found.push(known);
+    }
+    search.run(stream);
+    search.found.into_iter().map(Option::unwrap_or_default).collect()
 }
 
-fn last_message(stream: &Stream, source: &StreamSource) -> Option<SourceState> {
-    let name = source.index_name().into_bytes();
-    let mut message = StoredMessage::default();
-    let mut seq = stream.state().last_seq;
-    loop {
-        let mut held = stream.lock();
-        for _ in 0..AT_ONCE {
-            held.store.get_mut().load_prev(Filter::All, seq, &mut message).ok()?;
-            if let Some((_, state)) =
-                message::source(message.headers()).filter(|(found, _)| *found == name)
-            {
-                return Some(state);
+/// One backward scan for the last messages of all sources without saved progress.
+#[derive(Default)]
+struct Search {
+    found: Vec<Option<SourceState>>,
+    missing: usize,
+    /// Positions in `found`, by what the messages call the source.
+    by_name: HashMap<Vec<u8>, usize>,
+    /// The same for messages of servers before 2.10, which named only the stream.
+    by_stream: HashMap<Vec<u8>, Vec<usize>>,
+}
+
+impl Search {
+    fn run(&mut self, stream: &Stream) {
+        let mut message = StoredMessage::default();
+        let mut seq = stream.state().last_seq;
+        loop {
+            let mut held = stream.lock();
+            for _ in 0..AT_ONCE {
+                let store = held.store.get_mut();
+                if self.missing == 0
+                    || seq == 0
+                    || store.load_prev(Filter::All, seq, &mut message).is_err()
+                {
+                    return;
+                }
+                self.look_at(message.headers());
+                seq = message.seq.saturating_sub(1);
             }
-            // A server before 2.10 named only the stream.
-            let older = message::source_stream(message.headers());
-            if let Some((_, seq)) = older.filter(|(stream, _)| source.reads(stream)) {
-                return Some(SourceState { seq, ident: Vec::new() });
+        }
+    }
+
+    fn look_at(&mut self, headers: &[u8]) {
+        if let Some((name, state)) = message::source(headers)
+            && let Some(at) = self.by_name.remove(&name)
+        {
+            self.note(at, state);
+        }
+        if let Some((stream, seq)) = message::source_stream(headers) {
+            for at in self.by_stream.remove(stream).unwrap_or_default() {
+                self.note(at, SourceState { seq, ident: Vec::new() });
             }
-            seq = message.seq.checked_sub(1).filter(|seq| *seq > 0)?;
+        }
+    }
+
+    fn note(&mut self, at: usize, state: SourceState) {
+        if self.found[at].is_none() {
+            self.found[at] = Some(state);
+            self.missing -= 1;
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::model::{
     AckPolicy, ConsumerConfig, DeliverPolicy, StreamConfig, StreamSource, Time, short_hash,
 };
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 /// The consumer's heartbeat interval.
 const HEARTBEAT: GoDuration = GoDuration(1_000_000_000);
@@ -114,18 +114,29 @@ impl Asker<'_> {
         short_hash(&id)
     }
 
-    /// The consumer name for a source. Sources that read the same stream get distinct names.
-    pub fn consumer_name(&self, source: &StreamSource) -> String {
+    /// The mirror or the sources, each with the name of its consumer.
+    pub fn origins(&self) -> impl Iterator<Item = (&StreamSource, String)> {
+        let mut readers = HashMap::<&str, usize>::new();
+        for source in &self.stream.sources {
+            *readers.entry(&source.name).or_default() += 1;
+        }
+        self.stream.mirror.iter().chain(&self.stream.sources).map(move |source| {
+            let is_shared = readers.get(source.name.as_str()).is_some_and(|count| *count > 1);
+            (source, self.consumer_name(source, is_shared))
+        })
+    }
+
+    /// Sources that read the same stream get distinct names.
+    fn consumer_name(&self, source: &StreamSource, is_shared: bool) -> String {
         if let Some(consumer) = &source.consumer {
             return consumer.name.clone();
         }
         if self.stream.mirror.is_some() {
             return format!("JS_MIRROR_{}", self.id());
         }
-        let same = self.stream.sources.iter().filter(|other| other.name == source.name);
-        let id = match same.count() {
-            0 | 1 => self.id(),
-            _ => format!("{} {}", self.id(), source.index_name()),
+        let id = match is_shared {
+            false => self.id(),
+            true => format!("{} {}", self.id(), source.index_name()),
         };
         format!("JS_SRC_{}", short_hash(&id))
     }
@@ -139,9 +150,16 @@ impl Asker<'_> {
             .collect()
     }
 
-    /// Builds the request for a source's messages from `start` on. `token` is unique to this
-    /// attempt.
-    pub fn ask(&self, source: &StreamSource, start: Start, terms: Terms, token: &str) -> Ask {
+    /// Builds the request for a source's messages from `start` on. `name` is its consumer's, and
+    /// `token` is unique to this attempt.
+    pub fn ask(
+        &self,
+        source: &StreamSource,
+        name: &str,
+        start: Start,
+        terms: Terms,
+        token: &str,
+    ) -> Ask {
         if let Some(consumer) = &source.consumer {
             let seq = match start {
                 Start::Seq(seq) => format!("{{\"seq\":{seq}}}").into_bytes(),
@@ -159,11 +177,10 @@ impl Asker<'_> {
             "" => format!("$JS.{kind}.{token}"),
             prefix => format!("{prefix}.{kind}.{token}").replace("..", "."),
         };
-        let name = self.consumer_name(source);
         let sourcing = terms != Terms::Plain;
         let mut config = ConsumerConfig {
             // Servers that know `sourcing` make the name unique themselves.
-            name: if sourcing { name } else { format!("{name}_{token}") },
+            name: if sourcing { name.to_owned() } else { format!("{name}_{token}") },
             deliver_subject: deliver_subject.clone(),
             ack_policy: AckPolicy::None,
             ack_wait: ACK_WAIT,
@@ -240,7 +257,8 @@ mod tests {
     }
 
     fn ask(stream: &StreamConfig, source: &StreamSource, start: Start) -> Ask {
-        Asker { stream, account: "$G", domain: "" }.ask(source, start, Terms::Identity, "X")
+        let asker = Asker { stream, account: "$G", domain: "" };
+        asker.ask(source, &asker.consumer_name(source, false), start, Terms::Identity, "X")
     }
 
     #[test]
@@ -280,6 +298,7 @@ mod tests {
         let sources = vec![source("O"), second.clone()];
         let stream = StreamConfig { sources, ..StreamConfig::default() };
         let asker = Asker { stream: &stream, account: "$G", domain: "" };
-        assert_ne!(asker.consumer_name(&source("O")), asker.consumer_name(&second));
+        let names: Vec<_> = asker.origins().map(|(_, name)| name).collect();
+        assert_ne!(names[0], names[1]);
     }
 }

@@ -352,7 +352,8 @@ impl StreamStore for FileStore {
 
     fn track_sources(&mut self, names: &[Vec<u8>]) {
         let before = self.sources.0.len();
-        self.sources.0.retain(|name, _| names.contains(name));
+        let tracked: std::collections::BTreeSet<_> = names.iter().collect();
+        self.sources.0.retain(|name, _| tracked.contains(name));
         self.dirty |= self.sources.0.len() != before;
         for name in names {
             self.sources.0.entry(name.clone()).or_default();
