@@ -113,26 +113,26 @@ fn message_ids_count_against_their_account() {
 #[test]
 fn a_long_gap_is_neither_listed_nor_searched() {
     let (mut server, mut client) = start("");
-    // The client stands in for the origin, whose sequences jump.
-    let requests = client.subscribe("x.api.>");
-    let mirror = json!({"mirror": {"name": "O", "external": {"api": "x.api"}}});
-    stream(&mut client, "S", mirror);
+    let requests = client.subscribe("$JS.API.CONSUMER.CREATE.O");
+    stream(&mut client, "O", json!({}));
+    client.request("O", "", "");
+    stream(&mut client, "S", json!({"mirror": {"name": "O"}}));
+    let state = |client: &mut Client| client.api("STREAM.INFO.S", &Value::Null)["state"].take();
+    eventually("the mirror has the message", || {
+        (state(&mut client)["messages"] == 1).then_some(())
+    });
+    // A second answer says that the origin goes on much later.
+    let answer = json!({"config": {}, "delivered": {"stream_seq": 1_u64 << 50}});
     let request = client.next(requests);
-    let config = &request.json()["config"];
-    client.publish(&request.reply, "", "", json!({"config": config}).to_string());
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_nanos();
-    for (count, seq) in [(1, 1), (2, 5_000_000), (3, 1_u64 << 50)] {
-        let ack = format!("$JS.ACK.O.c.1.{seq}.{count}.{now}.0");
-        client.publish(config["deliver_subject"].as_str().unwrap(), &ack, "", "");
-        client.flush();
-        if count == 2 {
-            let details = client.api("STREAM.INFO.S", &json!({"deleted_details": true}));
-            assert_refused(&details, "deleted details");
-        }
-    }
+    client.publish(&request.reply, "", "", answer.to_string());
+    client.flush();
     // Without its origin, the stream looks for message ids when it starts.
     assert_eq!(error(&configure(&mut client, "UPDATE", "S", json!({}))), "");
+    assert_eq!(client.request("S", "", "").json()["seq"], (1_u64 << 50) + 1);
     server.stop();
     server.run();
-    assert_eq!(server.client("a").api("STREAM.INFO.S", &Value::Null)["state"]["messages"], 3);
+    let mut client = server.client("a");
+    assert_eq!(state(&mut client)["messages"], 2);
+    let details = client.api("STREAM.INFO.S", &json!({"deleted_details": true}));
+    assert_refused(&details, "deleted details");
 }

@@ -20,11 +20,12 @@ fn a_time_zone_without_a_last_rule_is_answered() {
 
 #[test]
 fn header_lines_without_a_colon_are_read_once() {
-    let server = Server::start(&format!("{}\nmax_payload: 4MB", accounts("")));
+    let server = Server::start(&format!("{}\nmax_payload: 32MB", accounts("")));
     let mut client = server.client("a");
     stream(&mut client, "S", json!({}));
-    let mut lines = vec!["Nats-"; 300_000];
-    lines.push("A: b");
+    let mut lines = vec!["Nats-"; 200_000];
+    let long = "x".repeat(24 << 20);
+    lines.extend([long.as_str(), "A: b"]);
     assert_refused(&client.request("S", &headers(&lines), "").json(), "header size");
 }
 
