@@ -23,6 +23,7 @@
 
 pub mod account;
 pub mod api;
+mod bounds;
 pub mod cluster;
 mod configure;
 pub mod consumer;
@@ -31,6 +32,7 @@ pub mod deadlines;
 pub mod errors;
 pub mod events;
 pub mod group;
+mod held;
 pub mod metadata;
 pub mod reservations;
 pub mod stream;

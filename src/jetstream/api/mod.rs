@@ -11,14 +11,16 @@ mod linearizable;
 pub(in crate::jetstream) mod lists;
 mod messages;
 mod others;
+mod pacer;
 mod request;
 pub(in crate::jetstream) mod restore;
 mod snapshot;
 pub(in crate::jetstream) mod streams;
 
 pub use others::Other;
-pub use request::{Queue, Request};
+pub(in crate::jetstream) use pacer::Pacer;
 use request::{Lane, Pushed};
+pub use request::{Queue, Request};
 
 use super::account::JsAccount;
 use super::cluster::assignment::Requester;

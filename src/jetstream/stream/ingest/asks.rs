@@ -3,12 +3,16 @@
 use super::Incoming;
 use crate::base::{json, text};
 use crate::wire::headers;
-use memchr::{memchr2, memmem};
+use memchr::{memchr, memmem};
 use serde::Deserialize;
 use std::borrow::Cow;
 
 /// The header that the server adds to a message from another account.
 const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
+
+/// No known header has a longer name. Without a bound, each line that lacks a colon would be
+/// searched to the end of the block.
+const KEY_LEN_MAX: usize = 64;
 
 /// The raw value of the first occurrence of each header. Most messages have none.
 #[derive(Clone, Copy, Debug, Default)]
@@ -46,10 +50,8 @@ impl<'a> Asks<'a> {
         while let Some(at) = memmem::find(rest, b"\r\n") {
             rest = &rest[at + 2..];
             let Some(line) = rest.strip_prefix(b"Nats-") else { continue };
-            let Some(colon) = memchr2(b':', b'\n', line) else { break };
-            let Some(slot) = asks.slot(&line[..colon]).filter(|_| line[colon] == b':') else {
-                continue;
-            };
+            let Some(colon) = memchr(b':', &line[..line.len().min(KEY_LEN_MAX)]) else { continue };
+            let Some(slot) = asks.slot(&line[..colon]) else { continue };
             if slot.is_none() {
                 let value = &line[colon + 1..];
                 let value = &value[value.iter().take_while(|byte| **byte == b' ').count()..];
@@ -57,6 +59,14 @@ impl<'a> Asks<'a> {
             }
         }
         asks
+    }
+
+    /// Whether a small message with these headers may cause much work: a search of all subjects, a
+    /// purge, a long number, a file or a whole batch.
+    pub fn may_be_slow(&self) -> bool {
+        let Self { expected_subject_seq, rollup, incr, schedule, schedule_zone, .. } = self;
+        let slow = [expected_subject_seq, rollup, incr, schedule, schedule_zone, &self.scheduler];
+        slow.into_iter().chain([&self.batch_commit]).any(Option::is_some)
     }
 
     /// The field for a header name, given without `Nats-`.
