@@ -77,8 +77,6 @@ pub const TEMPLATE_SUBJECTS_MAX: usize = 4096;
 pub const TEMPLATE_BYTES_MAX: usize = 1024 * 1024;
 /// Deepest nesting of the JSON values that are decoded. Values that are skipped may nest deeper.
 pub const JSON_DEPTH_MAX: usize = 32;
-/// Most deleted sequences that a stream's info lists. A longer list would exceed [`MAX_PENDING`].
-pub const DELETED_DETAILS_MAX: u64 = 8_000_000;
 /// Bytes that a restore may spend on consumers, indexes and gaps between sequences, beyond as many
 /// as its messages have, before they count against the account's storage.
 pub const RESTORE_OVERHEAD_FREE: u64 = 16 << 20;
