@@ -66,6 +66,13 @@ fn without_any_descriptor_messages_are_refused_until_there_are_some_again() {
     create_with_small_blocks(&mut a, "S");
     b.api_ok("STREAM.CREATE.T", &json!({"name": "T"}));
     fill_block(&mut a, "S");
+    // One inbox for all, since responses after an UNSUB wait for the deliveries under way.
+    let (replies, answers) = b.inbox();
+    b.flush();
+    let mut ask = |subject: &str, body: &str| {
+        b.publish(subject, &replies, "", body);
+        b.next(answers).json()
+    };
     let pid = Pid::from_raw(server.pid().cast_signed());
     let none = Rlimit { current: Some(0), ..getrlimit(Resource::Nofile) };
     let before = prlimit(pid, Resource::Nofile, none).unwrap();
@@ -74,11 +81,11 @@ fn without_any_descriptor_messages_are_refused_until_there_are_some_again() {
     eventually("the shortage is reported", || {
         server.log().contains("refuses writes").then_some(())
     });
-    assert_eq!(b.request("T", "", "m").json()["error"]["code"], 429);
-    assert_eq!(b.api("STREAM.CREATE.U", &json!({"name": "U"}))["error"]["code"], 503);
+    assert_eq!(ask("T", "m")["error"]["code"], 429);
+    assert_eq!(ask("$JS.API.STREAM.CREATE.U", r#"{"name":"U"}"#)["error"]["code"], 503);
     prlimit(pid, Resource::Nofile, before).unwrap();
     assert_eq!(a.next(acks).json()["seq"], 2);
-    assert_eq!(b.request("T", "", "m").json()["seq"], 1);
+    assert_eq!(ask("T", "m")["seq"], 1);
     assert_eq!(server.get("/healthz")["status"], "ok");
 }
 
