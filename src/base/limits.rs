@@ -226,8 +226,8 @@ pub const LARGE_REST: usize = 32 * 1024;
 /// stack.
 pub const MAX_PATTERN_TOKENS: usize = 4096;
 /// Longest MQTT topic or topic filter as a subject, bytes. With the prefixes under which it is
-/// stored, it must fit into a line between servers.
-pub const MQTT_SUBJECT_MAX: usize = 8 * 1024;
+/// stored, it must fit into the filter of a consumer.
+pub const MQTT_SUBJECT_MAX: usize = MAX_CONFIG_SUBJECT - 96;
 /// Longest MQTT client id, bytes. It is part of subjects and of each log line about the client.
 pub const MQTT_CLIENT_ID_MAX: usize = 1024;
 /// Longest name from a client or a record that MQTT puts into a request or a header: that of a

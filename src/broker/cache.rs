@@ -13,7 +13,9 @@ use super::links::{ExportId, Importer};
 use super::matched::{Builder, Matched, Verdict};
 use crate::auth::permissions::Checker;
 use crate::base::Rng;
-use crate::base::limits::{CACHED_SUBJECT_MAX, CACHED_SUBSCRIPTIONS, MATCH_CACHE_SLOTS};
+use crate::base::limits::{
+    CACHED_SUBJECT_MAX, CACHED_SUBSCRIPTIONS, MATCH_CACHE_SLOTS, MAX_TRANSFORMED_SUBJECT,
+};
 use crate::wire::line::Arg;
 use crate::wire::subject;
 use std::rc::Rc;
@@ -278,13 +280,17 @@ fn fill(scope: &Scope<'_>, key: &[u8], matched: &mut Matched) {
 /// Fills in the targets of the mapped subject `to`. An empty queue list from another server is
 /// ignored, because it refers to the unmapped subject.
 fn fill_mapped(scope: &Scope<'_>, to: &[u8], queues: Option<&[u8]>, matched: &mut Matched) {
-    // A transform can make a subject that no line can carry. Nobody gets such a message.
-    if Arg::new(to).is_err() {
+    if !is_deliverable(to) {
         matched.verdict = verdict(scope, to);
         return;
     }
     matched.deliver_as = Some(to.into());
     fill_for(scope, to, queues.filter(|queues| !queues.is_empty()), matched);
+}
+
+/// Whether a transform made a whole subject that a line can carry. Otherwise nobody gets the message.
+fn is_deliverable(transformed: &[u8]) -> bool {
+    transformed.len() <= MAX_TRANSFORMED_SUBJECT && Arg::new(transformed).is_ok()
 }
 
 /// Fills in the verdict and the targets of a subject, without applying mappings.
@@ -310,7 +316,7 @@ pub(super) fn fill_for(
         free_tail = 0;
         for Importer { account, subjects } in importers.iter() {
             if let (Some(as_subject), Some(importer)) = (subjects.seen(subject), account.upgrade())
-                && Arg::new(&as_subject).is_ok()
+                && is_deliverable(&as_subject)
             {
                 builder.import(account, &as_subject, subjects);
                 importer.sublist.collect(&as_subject, &mut builder);

@@ -95,7 +95,7 @@ fn a_long_gap_between_two_messages_costs_nothing() {
     let messages = vec![message(1, "S", "", b"m"), message(1 << 60, "S", "", b"m")];
     assert_eq!(restore(&mut a, &archive(&[], messages))["state"]["messages"], 2);
     let details = a.api("STREAM.INFO.S", &json!({"deleted_details": true}));
-    assert_refused(&details, "too many deleted messages");
+    assert_refused(&details, "deleted details would exceed");
 }
 
 /// An archive of a server before 2.15, with these files after the configuration.

@@ -96,13 +96,13 @@ fn a_subject_with_a_line_end_reaches_nobody() {
 }
 
 #[test]
-fn a_mapped_subject_that_no_route_carries_stays_on_its_server() {
+fn a_mapped_subject_that_no_route_carries_reaches_nobody() {
     let long = ["{{wildcard(1)}}"; 20].join(".");
     let accounts = ACCOUNTS.replace("A { ", &format!("A {{ mappings {{ \"m.*\": \"{long}\" }}, "));
     let mut pair = Pair::of(cluster(2, &accounts));
     let own = pair.sender.subscribe(">");
     pair.sender.publish(&format!("m.{}", "x".repeat(4000)), "", "", "");
-    assert_eq!(pair.sender.next(own).subject.len(), 20 * 4001 - 1);
+    assert!(pair.sender.drain(own).is_empty());
     assert_eq!(pair.crossed(), [""; 0]);
 }
 

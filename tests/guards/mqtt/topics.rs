@@ -23,7 +23,7 @@ fn the_servers_own_topics_take_no_message() {
 fn long_names_and_control_characters_are_refused() {
     let broker = Broker::start("");
     // A dot takes two bytes of the subject.
-    let (longest, longer) = ("a".repeat(8192), ".".repeat(4097));
+    let (longest, longer) = ("a".repeat(4000), ".".repeat(2001));
     for name in [&longer, "a\x0bb", "a\x1bb"] {
         let mut client = broker.device("", "any");
         assert_eq!(client.subscribe(&[name, &longest], 1), Some(vec![0x80, 1]));
