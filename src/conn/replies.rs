@@ -2,7 +2,7 @@
 //! user may not.
 //!
 //! Only the connection's own server knows the user, so it decides before the message leaves.
-//! docs/operations.md, "Reply subjects", has the rules.
+//! docs/security.md, "Reply subjects", has the rules.
 
 use super::Context;
 use crate::auth::permissions::Checker;

@@ -58,10 +58,10 @@ fn filters_are_limited_in_a_packet_and_in_a_session() {
     assert_eq!(broker.device("many", "any").subscribe(&vec!["a"; 16_385], 0), None);
     let mut client = broker.device("long", "any");
     let mut subscribe = |from: usize| {
-        let filters: Vec<String> = (from..from + 100).map(|n| format!("{n:08000}")).collect();
+        let filters: Vec<String> = (from..from + 200).map(|n| format!("{n:04000}")).collect();
         client.subscribe(&filters, 0).unwrap()
     };
-    assert_eq!([subscribe(0), subscribe(100)], [[0; 100]; 2]);
-    assert_eq!(subscribe(200).last(), Some(&0x80));
-    assert_eq!(subscribe(0), [0; 100], "those that it has");
+    assert_eq!([subscribe(0), subscribe(200)], [[0; 200]; 2]);
+    assert_eq!(subscribe(400).last(), Some(&0x80));
+    assert_eq!(subscribe(0), [0; 200], "those that it has");
 }
