@@ -118,10 +118,8 @@ impl Requester<'_> {
     ) -> Reply {
         let found = self.subscribers(self.account, to);
         match self.responder(self.account, to, &found, &mut 0) {
-            // By answering its own request, the user could publish anywhere.
-            Responder::Clients if !reply.starts_with(b"_") && user.may_respond_to(to) => {
-                Reply::Remove
-            }
+            // By answering its own request, the user could publish to any stream or API.
+            Responder::Clients if user.may_respond_to(to) && self.is_served(reply) => Reply::Remove,
             Responder::Clients => Reply::Keep,
             Responder::Api => Reply::Refuse,
             Responder::Stream if reply.ends_with(FAST_BATCH) => Reply::Refuse,
@@ -129,6 +127,15 @@ impl Requester<'_> {
             Responder::Stream if self.endpoint.reply_allowed(reply, now) => Reply::Keep,
             Responder::Stream => Reply::Remove,
         }
+    }
+
+    /// Whether a stream or an API takes messages that are published to `subject`.
+    fn is_served(&self, subject: &[u8]) -> bool {
+        let all = destinations(self.account, subject).unwrap_or_else(|| vec![subject.to_vec()]);
+        all.iter().any(|to| {
+            let found = self.subscribers(self.account, to);
+            self.responder(self.account, to, &found, &mut 0) != Responder::Clients
+        })
     }
 
     fn subscribers(&self, account: &Account, to: &[u8]) -> Subscribers<'_> {
