@@ -56,6 +56,8 @@ static LOG: LazyLock<Vec<Mask>> = LazyLock::new(|| {
         (r"(Git:      |Go build: ).*", "$1<build>"),
         (r"((?:Name|ID): +)N[A-Z2-7]{55}", "$1<id>"),
         (r"(?m)^\d{4}/\d\d/\d\d \d\d:\d\d:\d\d ", "<time> "),
+        // Compared in its escaped form.
+        (r"(\[TRC\].*)\r", r"$1\r"),
         // An address of Go's memory, where a type has no text of its own.
         (r"0x[0-9a-f]{6,}", "<pointer>"),
     ])

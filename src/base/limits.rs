@@ -188,7 +188,8 @@ pub const TURN_TIME: Duration = Duration::from_millis(1);
 /// A connection whose read takes this long yields in the middle of it, and the deliveries that its
 /// messages cause continue in a task.
 pub const LONG_TURN_TIME: Duration = Duration::from_millis(10);
-/// A client or leaf node is not read while this many tasks continue deliveries that it caused.
+/// A client or leaf node waits for the deliveries that it causes. It goes on if they seem endless,
+/// unless it has caused this many such chains.
 pub const POSTPONED_MAX: u32 = 16;
 /// A message causes others (by imports and republishing) at most this many times in a row.
 pub const CHAIN_MAX: usize = 256;

@@ -133,7 +133,7 @@ pub struct Endpoint {
     /// Round trip time to the peer server, in microseconds.
     distance: AtomicU32,
     close_reason: AtomicU8,
-    /// How many [`Postponed`] there are.
+    /// The sum of the weights of its [`Postponed`].
     postponed: AtomicU32,
     reader: OnceLock<Waker>,
     subs: Mutex<Subs>,
@@ -147,14 +147,30 @@ pub struct Endpoint {
 
 /// Stands for deliveries that an endpoint's messages caused, while a task continues them.
 #[derive(Debug)]
-pub(super) struct Postponed(Weak<Endpoint>);
+pub(super) struct Postponed {
+    endpoint: Weak<Endpoint>,
+    /// Its share of [`POSTPONED_MAX`].
+    weight: u32,
+}
+
+impl Postponed {
+    /// Lets the connection go on, since the deliveries may never end.
+    pub(super) fn release(&mut self) {
+        self.lower_to(1);
+    }
+
+    fn lower_to(&mut self, weight: u32) {
+        let less = std::mem::replace(&mut self.weight, weight) - weight;
+        if let Some(endpoint) = self.endpoint.upgrade().filter(|_| less > 0) {
+            endpoint.postponed.fetch_sub(less, Ordering::AcqRel);
+            endpoint.wake();
+        }
+    }
+}
 
 impl Drop for Postponed {
     fn drop(&mut self) {
-        if let Some(endpoint) = self.0.upgrade() {
-            endpoint.postponed.fetch_sub(1, Ordering::AcqRel);
-            endpoint.wake();
-        }
+        self.lower_to(0);
     }
 }
 
@@ -373,10 +389,10 @@ impl Endpoint {
         self.kind.is_shared() && self.out.is_congested()
     }
 
-    /// Counts deliveries that continue in a task, until the result is dropped.
+    /// Makes the reader wait for deliveries that continue in a task.
     pub(super) fn postpone(self: &Arc<Self>) -> Postponed {
-        self.postponed.fetch_add(1, Ordering::AcqRel);
-        Postponed(Arc::downgrade(self))
+        self.postponed.fetch_add(POSTPONED_MAX, Ordering::AcqRel);
+        Postponed { endpoint: Arc::downgrade(self), weight: POSTPONED_MAX }
     }
 
     /// Whether the reader must wait for deliveries that the connection caused; it is woken when one

@@ -230,10 +230,16 @@ async fn go_on(
     poster: Arc<Endpoint>,
     rest: Posts,
     mut chain: Chain,
-    _postponed: Postponed,
+    mut postponed: Postponed,
 ) {
-    let mut rest = Some(rest);
+    /// The connection that caused a chain waits for so many of its steps.
+    const AWAITED_STEPS: usize = 32 * 1024;
+    let (mut rest, mut steps) = (Some(rest), 0_usize);
     while let Some(posts) = rest {
+        steps = steps.saturating_add(chain.turn.steps);
+        if steps > AWAITED_STEPS {
+            postponed.release();
+        }
         if let Some(link) = chain.congested.take() {
             link.out.uncongested().await;
         }

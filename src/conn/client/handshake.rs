@@ -336,7 +336,9 @@ async fn fill(
     let mut buf = [0; 1024];
     while input.len() < n {
         let left = end.since(clock.now());
-        match clock.timeout(left, stream.read(&mut buf)).await {
+        // The first bytes tell what follows. As upstream, a parser's error quotes only those.
+        let most = if input.is_empty() { n.min(buf.len()) } else { buf.len() };
+        match clock.timeout(left, stream.read(&mut buf[..most])).await {
             Some(Ok(0)) | None => break,
             Some(Ok(got)) => input.extend_from_slice(&buf[..got]),
             Some(Err(_)) => return Err(CloseReason::ReadError),

@@ -146,9 +146,10 @@ async fn a_default_user_must_exist(cx: Cx) {
 async fn time_to_authenticate(cx: Cx) {
     crate::exercises!("mqtt_surface", "close condition|no CONNECT in auth timeout");
     let own = "authorization { user: mqtt, password: client, timeout: 0.05 }";
-    let server = broker_with(&cx, own, "authorization { timeout: 30 }").await;
+    let mut server = broker_with(&cx, own, "authorization { timeout: 30 }").await;
     Client::tcp(address(&server).await).await.expect_closed().await;
     server.closed_for("Authentication Timeout").await;
+    server.stop().await;
     // Otherwise that of all clients counts. Afterwards the connection stays.
     let own = "authorization { user: mqtt, password: client }";
     let server = broker_with(&cx, own, "authorization { timeout: 0.5 }").await;
@@ -206,20 +207,22 @@ async fn over_tls(server: &Server, tls: &TlsClient) -> std::io::Result<u8> {
 async fn encrypted(cx: Cx) {
     crate::exercises!("mqtt_surface", "config|tls");
     let authority = Authority::new(cx.dir(), "authority");
-    let server = broker_with(&cx, &tls(&authority, "timeout: 2"), "").await;
+    let mut server = broker_with(&cx, &tls(&authority, "timeout: 2"), "").await;
     server.log_line("Listening for MQTT clients on tls://").await;
     assert_eq!(over_tls(&server, &TlsClient::new()).await.unwrap(), ACCEPTED);
     server.allow_errors("TLS handshake error");
     let mut plain = Client::tcp(address(&server).await).await;
     plain.send(&Hello::new("plain").packet()).await;
     server.closed_for("TLS Handshake Failure").await;
+    server.stop().await;
 
-    let server = broker_with(&cx, &tls(&authority, "verify: true"), "").await;
+    let mut server = broker_with(&cx, &tls(&authority, "verify: true"), "").await;
     server.allow_errors("TLS handshake error");
     let with_cert = TlsClient::new().identity(&authority.issue(&["client"]));
     assert_eq!(over_tls(&server, &with_cert).await.unwrap(), ACCEPTED);
     drop(Client::tls(address(&server).await, &TlsClient::new()).await);
     server.closed_for("TLS Handshake Failure").await;
+    server.stop().await;
 
     let server = broker_with(&cx, &tls(&authority, "timeout: 0.05"), "").await;
     server.allow_errors("TLS handshake error");
