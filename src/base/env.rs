@@ -228,12 +228,11 @@ impl Env {
         if self.inner.simulated.is_some() { 1 } else { std::process::id() }
     }
 
-    /// Blocks this thread for `duration`. A simulated machine returns at once, because nothing else
-    /// could run meanwhile.
+    /// Blocks this thread for `duration`. A simulated machine's time does not pass meanwhile, so it
+    /// blocks for a millisecond at most, which keeps a thread that polls from spinning.
     pub fn pause(&self, duration: Duration) {
-        if self.inner.simulated.is_none() {
-            std::thread::sleep(duration);
-        }
+        let longest = self.inner.simulated.as_ref().map_or(duration, |_| Duration::from_millis(1));
+        std::thread::sleep(duration.min(longest));
     }
 
     /// The name by which this process was called (`argv[0]`).

@@ -1,0 +1,178 @@
+//! Bounds the memory and the work of each step, for all three servers together. Work is CPU time,
+//! which other load on the machine hardly changes. A watchdog enforces the bounds from its own
+//! thread, so it also catches a thread that never comes back.
+
+use crate::report;
+use nats_server::base::Env;
+use rustix::time::{ClockId, clock_gettime};
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+const MB: u64 = 1 << 20;
+/// Memory that a step may take for a moment: several times `max_pending` and the limits of the
+/// noisy accounts, plus a multiple of its input.
+const PEAK: u64 = 128 * MB;
+const PEAK_PER_BYTE: u64 = 32;
+/// Memory that a step may leave in use, however large its input. The disks are in memory, too.
+const KEPT: u64 = 48 * MB;
+/// CPU time of a step in a debug build, plus a share for each byte sent or received.
+const WORK: Duration = Duration::from_secs(3);
+const WORK_PER_BYTE: Duration = Duration::from_micros(4);
+/// Bytes of a step that raise its bounds. Floods beyond this have to be cheap for each byte.
+const COUNTED: u64 = 4 * MB;
+
+const TICK: Duration = Duration::from_millis(2);
+/// Ticks in a row in which all threads sleep, after which they count as deadlocked.
+const DEADLOCK_TICKS: u32 = 15_000;
+
+static LIVE: AtomicU64 = AtomicU64::new(0);
+static HIGHEST: AtomicU64 = AtomicU64::new(0);
+/// Memory and CPU time at the start of the step, and its bytes so far.
+static LIVE_BEFORE: AtomicU64 = AtomicU64::new(0);
+static CPU_BEFORE: AtomicU64 = AtomicU64::new(0);
+static SENT: AtomicU64 = AtomicU64::new(0);
+static RECEIVED: AtomicU64 = AtomicU64::new(0);
+static WATCHDOG_CPU: AtomicU64 = AtomicU64::new(0);
+static ALL_ASLEEP: AtomicBool = AtomicBool::new(false);
+static TICKS_UNSEEN: AtomicU64 = AtomicU64::new(0);
+static TICKED: Notify = Notify::const_new();
+
+struct Counting;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
+
+fn grow(bytes: usize) {
+    let live = LIVE.fetch_add(bytes as u64, Relaxed) + bytes as u64;
+    if live > HIGHEST.load(Relaxed) {
+        HIGHEST.store(live, Relaxed);
+    }
+}
+
+// SAFETY: every call goes to the system's allocator unchanged.
+#[allow(unsafe_code)]
+unsafe impl GlobalAlloc for Counting {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        grow(layout.size());
+        unsafe { System.alloc(layout) }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        LIVE.fetch_sub(layout.size() as u64, Relaxed);
+        unsafe { System.dealloc(block, layout) }
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        LIVE.fetch_sub(layout.size() as u64, Relaxed);
+        grow(size);
+        unsafe { System.realloc(block, layout, size) }
+    }
+}
+
+fn nanoseconds(clock: ClockId) -> u64 {
+    let time = clock_gettime(clock);
+    time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
+}
+
+/// CPU time of the process without the watchdog's.
+pub fn cpu() -> Duration {
+    let watchdog = WATCHDOG_CPU.load(Relaxed);
+    Duration::from_nanos(nanoseconds(ClockId::ProcessCPUTime).saturating_sub(watchdog))
+}
+
+/// Starts the measurements of a step.
+pub fn begin() {
+    renew_work();
+    LIVE_BEFORE.store(LIVE.load(Relaxed), Relaxed);
+    HIGHEST.store(0, Relaxed);
+    SENT.store(0, Relaxed);
+    RECEIVED.store(0, Relaxed);
+}
+
+/// Forgives the work so far.
+pub fn renew_work() {
+    CPU_BEFORE.store(cpu().as_nanos() as u64, Relaxed);
+}
+
+pub fn sent(bytes: usize) {
+    SENT.fetch_add(bytes as u64, Relaxed);
+}
+
+pub fn received(bytes: usize) {
+    RECEIVED.fetch_add(bytes as u64, Relaxed);
+}
+
+fn work() -> Duration {
+    cpu().saturating_sub(Duration::from_nanos(CPU_BEFORE.load(Relaxed)))
+}
+
+fn above_start(level: &AtomicU64) -> u64 {
+    level.load(Relaxed).saturating_sub(LIVE_BEFORE.load(Relaxed))
+}
+
+fn usage() -> String {
+    let (peak, kept) = (above_start(&HIGHEST) / MB, above_start(&LIVE) / MB);
+    let (sent, work) = (SENT.load(Relaxed), work().as_millis());
+    format!("{sent} bytes took {work} ms of CPU and {peak} MB, of which {kept} MB are in use")
+}
+
+fn enforce() {
+    let sent = SENT.load(Relaxed);
+    if above_start(&HIGHEST) > PEAK + PEAK_PER_BYTE * sent.min(COUNTED) {
+        report::excess("too much memory", &usage());
+    }
+    let bytes = sent + RECEIVED.load(Relaxed);
+    let counted = bytes.min(COUNTED) + bytes / 16;
+    if work() > WORK + WORK_PER_BYTE * u32::try_from(counted).unwrap_or(u32::MAX) {
+        report::excess("too much work", &usage());
+    }
+}
+
+/// Ends the measurements of a step, once the servers are at rest.
+pub fn end() {
+    enforce();
+    if above_start(&LIVE) > KEPT {
+        report::excess("memory is kept", &usage());
+    }
+    println!("  {}", usage());
+}
+
+/// Waits for the watchdog's next tick; returns whether all other threads were asleep then.
+pub async fn tick() -> bool {
+    TICKED.notified().await;
+    TICKS_UNSEEN.store(0, Relaxed);
+    ALL_ASLEEP.swap(false, Relaxed)
+}
+
+/// Whether the calling thread is the only one that runs or waits for a core.
+fn others_sleep(machine: &Env) -> bool {
+    let threads = machine.fs().read_dir(Path::new("/proc/self/task")).unwrap_or_default();
+    let states = threads.iter().flat_map(|it| machine.fs().read_to_string(&it.join("stat")));
+    states.filter(|state| !state.contains(") S ")).count() <= 1
+}
+
+pub fn start_watchdog() {
+    begin();
+    let machine = Env::os();
+    let watch = move || {
+        let (mut before, mut asleep_for) = (cpu(), 0);
+        loop {
+            machine.pause(TICK);
+            WATCHDOG_CPU.store(nanoseconds(ClockId::ThreadCPUTime), Relaxed);
+            enforce();
+            let used = cpu().saturating_sub(std::mem::replace(&mut before, cpu()));
+            let asleep = used < TICK / 2 && others_sleep(&machine);
+            let is_ignored = TICKS_UNSEEN.fetch_add(1, Relaxed) > 0;
+            asleep_for = if asleep && is_ignored { asleep_for + 1 } else { 0 };
+            if asleep_for > DEADLOCK_TICKS {
+                report::excess("a deadlock", "the network thread sleeps");
+            }
+            ALL_ASLEEP.store(asleep, Relaxed);
+            TICKED.notify_one();
+        }
+    };
+    assert!(Env::os().thread("watchdog", watch));
+}

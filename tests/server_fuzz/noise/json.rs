@@ -1,0 +1,98 @@
+//! Spoils valid JSON documents in one place or two.
+
+use super::Noise;
+use super::text::LARGE;
+use serde_json::{Map, Value};
+
+/// Stands in a document for text that no [`Value`] can hold.
+const HOLE: &str = "__hole__";
+
+/// Collects the pointers to all values in a document. Texts come twice, as they travel furthest.
+fn places(value: &Value, at: &str, all: &mut Vec<String>) {
+    match value {
+        Value::Object(fields) => {
+            fields.iter().for_each(|(key, value)| places(value, &format!("{at}/{key}"), all));
+        }
+        Value::Array(items) => {
+            all.push(at.to_owned());
+            items.iter().enumerate().for_each(|(n, item)| places(item, &format!("{at}/{n}"), all));
+        }
+        Value::String(_) => all.push(at.to_owned()),
+        _ => {}
+    }
+    all.push(at.to_owned());
+}
+
+impl Noise {
+    /// An object with some of the fields of `all`, each once in `n` times.
+    pub(super) fn some_of(&mut self, n: usize, all: Value) -> Value {
+        let Value::Object(fields) = all else { return all };
+        Value::Object(fields.into_iter().filter(|_| self.one_in(n)).collect::<Map<_, _>>())
+    }
+
+    /// The document, spoilt more often than not.
+    pub(super) fn document(&mut self, value: Value) -> Vec<u8> {
+        if self.one_in(3) { value.to_string().into_bytes() } else { self.spoilt(value, "") }
+    }
+
+    /// The document, spoilt at or below the pointer `within`.
+    pub(super) fn spoilt(&mut self, mut value: Value, within: &str) -> Vec<u8> {
+        let mut all = Vec::new();
+        places(value.pointer(within).unwrap_or(&Value::Null), within, &mut all);
+        let place = self.pick(&all);
+        let Some(old) = value.pointer_mut(&place) else { return value.to_string().into_bytes() };
+        let new = self.replacement(&std::mem::replace(old, HOLE.into()));
+        let text = value.to_string();
+        let (before, after) = text.split_once(&format!("\"{HOLE}\"")).expect("it was put there");
+        let mut text = [before, &new, after].concat().into_bytes();
+        match self.below(30) {
+            0 => self.damage(&mut text),
+            1 => text.make_ascii_uppercase(),
+            _ => {}
+        }
+        text
+    }
+
+    fn replacement(&mut self, old: &Value) -> String {
+        match old {
+            _ if self.one_in(16) => self.nested(),
+            _ if self.one_in(16) => self.word(r#"null true [] {} "" [null] 1"#).to_owned(),
+            Value::String(text) => Value::from(self.spoil(text, LARGE / 4)).to_string(),
+            Value::Number(_) => self.number().to_owned(),
+            Value::Bool(flag) => (!flag).to_string(),
+            Value::Array(items) if !items.is_empty() => {
+                format!("[{}]", self.variations(&items[0].to_string()))
+            }
+            Value::Object(fields) if !fields.is_empty() => {
+                let text = old.to_string();
+                format!("{{{}}}", self.variations(&text[1..text.len() - 1]))
+            }
+            _ => self.nested(),
+        }
+    }
+
+    /// Many copies of an element, which mostly differ at the end of their first text.
+    fn variations(&mut self, element: &str) -> String {
+        let count = self.size((LARGE * 3 / 4 / (element.len() + 6)).max(1));
+        let texts = element.match_indices('"').map(|(at, _)| at);
+        let end = texts.clone().nth(if element.starts_with('{') { 3 } else { 1 });
+        let Some(end) = end.filter(|_| !self.one_in(4)) else {
+            return vec![element; count].join(",");
+        };
+        let (start, rest) = (element[..end].trim_end_matches(['>', '*']), &element[end..]);
+        (0..count).map(|n| format!("{start}{n:x}{rest}")).collect::<Vec<_>>().join(",")
+    }
+
+    pub(super) fn nested(&mut self) -> String {
+        let depth = self.pick(&[100, 1000, 4000, 9000, 20_000]);
+        let (open, close) = self.pick(&[("[", "]"), ("[", "]"), ("{\"a\":", "}")]);
+        format!("{}1{}", open.repeat(depth), close.repeat(depth))
+    }
+}
+
+/// Adds the fields of one object to another.
+pub fn merge(into: &mut Value, more: Value) {
+    if let (Value::Object(into), Value::Object(more)) = (into, more) {
+        into.extend(more);
+    }
+}

@@ -1,0 +1,193 @@
+//! A connection to a server. A task reads all that arrives and shows it to the checks.
+
+use crate::step::{Letter, Who, mqtt_connect, mqtt_id, websocket_frame, websocket_request};
+use crate::topology::Port;
+use crate::{checks, meter, time};
+use memchr::memchr;
+use nats_server::base::Env;
+use nats_server::base::net::Stream;
+use serde_json::{Value, json};
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::io::ErrorKind;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a write waits for a server to read.
+const WRITE_PATIENCE: Duration = Duration::from_secs(3);
+/// How many reply subjects a connection remembers.
+const REPLIES: usize = 3;
+/// The reply subject of requests whose answer is kept.
+pub const INBOX: &str = "inbox.kept";
+
+pub struct Message<'a> {
+    pub subject: &'a [u8],
+    pub reply: &'a [u8],
+    pub payload: &'a [u8],
+}
+
+#[derive(Default)]
+pub struct Seen {
+    pub is_closed: bool,
+    pub pongs: usize,
+    /// The last reply subjects.
+    pub replies: VecDeque<Vec<u8>>,
+    /// The last payload that came to a subject that starts with [`INBOX`], with that subject.
+    pub answer: Option<(Vec<u8>, Vec<u8>)>,
+    /// The last bytes that came.
+    pub last: Vec<u8>,
+    /// What the checks count.
+    pub tally: checks::Tally,
+}
+
+pub struct Peer {
+    who: Who,
+    stream: Rc<Stream>,
+    pub seen: Rc<RefCell<Seen>>,
+}
+
+impl Peer {
+    /// Connects without sending anything.
+    pub async fn open(network: &Env, who: Who, port: u16) -> Self {
+        let stream = network.net().connect("127.0.0.1", port).await.expect("the server listens");
+        let peer = Self { who, stream: Rc::new(stream), seen: Rc::default() };
+        tokio::task::spawn_local(read(who, peer.stream.clone(), peer.seen.clone()));
+        peer
+    }
+
+    pub async fn login(network: &Env, who: Who) -> Self {
+        let peer = Self::open(network, who, who.port.of(who.server)).await;
+        if who.port == Port::Mqtt {
+            let id = mqtt_id(who);
+            peer.write(&mqtt_connect(0xc0, &[id.as_bytes(), who.user.as_bytes(), b"p"])).await;
+            let is_answered = || {
+                let seen = peer.seen.borrow();
+                (seen.is_closed || !seen.last.is_empty()).then_some(())
+            };
+            time::until(WRITE_PATIENCE, is_answered).await;
+            return peer;
+        }
+        if who.port == Port::WebSocket {
+            let offer = b"Sec-WebSocket-Extensions: permessage-deflate\r\n";
+            peer.write(&websocket_request("/", if who.server == 0 { offer } else { b"" })).await;
+            time::pass(time::MOMENT).await;
+        }
+        let connect = json!({
+            "user": who.user, "pass": "p", "name": who.user, "server_id": "RAW", "protocol": 1,
+            "headers": true, "no_responders": true, "verbose": false,
+        });
+        peer.send(format!("CONNECT {connect}\r\n").as_bytes()).await;
+        time::pass(time::MOMENT).await;
+        peer
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.seen.borrow().is_closed
+    }
+
+    pub async fn send(&self, bytes: &[u8]) {
+        match self.who.port {
+            Port::WebSocket => self.write(&websocket_frame(0x82, bytes)).await,
+            _ => self.write(bytes).await,
+        }
+    }
+
+    /// Writes bytes as they are. Gives the connection up if the server does not read them.
+    pub async fn write(&self, mut bytes: &[u8]) {
+        let mut waited = Duration::ZERO;
+        while !bytes.is_empty() {
+            match self.stream.try_write(bytes) {
+                Ok(written) => {
+                    meter::sent(written);
+                    (bytes, waited) = (&bytes[written..], Duration::ZERO);
+                }
+                Err(e) if e.kind() == ErrorKind::WouldBlock && waited < WRITE_PATIENCE => {
+                    let pause = waited.max(time::MOMENT);
+                    tokio::select! {
+                        biased;
+                        _ = self.stream.writable() => {}
+                        () = time::pass(pause) => waited += pause,
+                    }
+                }
+                Err(_) => return self.stream.shutdown(),
+            }
+        }
+    }
+
+    /// Sends a request and returns its answer, if that is JSON. The connection must have
+    /// subscribed to the subjects below [`INBOX`].
+    pub async fn request(&self, subject: &str, body: &str, patience: Duration) -> Option<Value> {
+        let number = {
+            let tally = &mut self.seen.borrow_mut().tally;
+            tally.requests += 1;
+            tally.requests
+        };
+        let inbox = format!("{INBOX}.{}.{number}", self.who.server);
+        self.send(&Letter::new(&inbox, body).to(subject)).await;
+        let answer = || self.seen.borrow_mut().answer.take_if(|it| it.0 == inbox.as_bytes());
+        serde_json::from_slice(&time::until(patience, answer).await?.1).ok()
+    }
+}
+
+impl Drop for Peer {
+    fn drop(&mut self) {
+        self.stream.shutdown();
+    }
+}
+
+async fn read(who: Who, stream: Rc<Stream>, seen: Rc<RefCell<Seen>>) {
+    let (mut chunk, mut input) = (vec![0; 64 << 10], Vec::new());
+    while let Ok(n @ 1..) = stream.read(&mut chunk).await {
+        meter::received(n);
+        let (bytes, mut seen) = (&chunk[..n], seen.borrow_mut());
+        checks::bytes(who, bytes);
+        seen.last = bytes[n.saturating_sub(200)..].to_vec();
+        if who.port == Port::Client && who.user != checks::STRANGER {
+            input.extend_from_slice(bytes);
+            let mut used = 0;
+            while let Some(length) = operation(who, &input[used..], &mut seen) {
+                used += length;
+            }
+            input.drain(..used);
+        }
+    }
+    seen.borrow_mut().is_closed = true;
+}
+
+/// Takes the first operation of the input and returns its length, if it is complete.
+fn operation(who: Who, input: &[u8], seen: &mut Seen) -> Option<usize> {
+    let start = memchr(b'\n', input)? + 1;
+    let line = input[..start].trim_ascii_end();
+    let fields: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
+    let number = |field: &[u8]| str::from_utf8(field).ok()?.parse::<usize>().ok();
+    let parts = match fields[..] {
+        [b"MSG", subject, _, size] => Some((subject, &b""[..], Some(0), number(size))),
+        [b"MSG", subject, _, reply, size] => Some((subject, reply, Some(0), number(size))),
+        [b"HMSG", subject, _, head, size] => Some((subject, &b""[..], number(head), number(size))),
+        [b"HMSG", subject, _, reply, head, size] => {
+            Some((subject, reply, number(head), number(size)))
+        }
+        [b"PONG"] => {
+            seen.pongs += 1;
+            return Some(start);
+        }
+        [b"PING" | b"INFO" | b"-ERR" | b"+OK", ..] => return Some(start),
+        _ => None,
+    };
+    let parts = parts.and_then(|(subject, reply, head, size)| Some((subject, reply, head?, size?)));
+    let Some((subject, reply, head, size)) = parts.filter(|(.., head, size)| head <= size) else {
+        checks::garbled(line);
+        return Some(start);
+    };
+    let end = start.checked_add(size)?.checked_add(2).filter(|end| *end <= input.len())?;
+    let message = Message { subject, reply, payload: &input[start + head..start + size] };
+    checks::message(who, &message, &input[..end], &mut seen.tally);
+    if subject.starts_with(INBOX.as_bytes()) {
+        seen.answer = Some((subject.to_vec(), message.payload.to_vec()));
+    }
+    if !message.reply.is_empty() {
+        seen.replies.push_front(message.reply.to_vec());
+        seen.replies.truncate(REPLIES);
+    }
+    Some(end)
+}
