@@ -18,10 +18,11 @@ const PEAK: u64 = 128 * MB;
 const PEAK_PER_BYTE: u64 = 32;
 /// Memory that a step may leave in use, however large its input. The disks are in memory, too.
 const KEPT: u64 = 48 * MB;
-/// CPU time of a step in a debug build, plus a share for each byte sent or received.
+/// CPU time of a step in a debug build, plus a share for each byte of its input. Bytes that the
+/// servers send get a sixteenth of that.
 const WORK: Duration = Duration::from_secs(3);
 const WORK_PER_BYTE: Duration = Duration::from_micros(4);
-/// Bytes of a step that raise its bounds. Floods beyond this have to be cheap for each byte.
+/// Bytes of a step that raise its bounds. Those of a longer flood count like output.
 const COUNTED: u64 = 4 * MB;
 
 const TICK: Duration = Duration::from_millis(2);
@@ -124,8 +125,7 @@ fn enforce() {
     if above_start(&HIGHEST) > PEAK + PEAK_PER_BYTE * sent.min(COUNTED) {
         report::excess("too much memory", &usage());
     }
-    let bytes = sent + RECEIVED.load(Relaxed);
-    let counted = bytes.min(COUNTED) + bytes / 16;
+    let counted = sent.min(COUNTED) + (sent + RECEIVED.load(Relaxed)) / 16;
     if work() > WORK + WORK_PER_BYTE * u32::try_from(counted).unwrap_or(u32::MAX) {
         report::excess("too much work", &usage());
     }

@@ -19,11 +19,12 @@ impl Noise {
         Letter { reply, headers, payload }
     }
 
-    /// A body that fits the events and the requests of the system account.
-    pub(super) fn system_body(&mut self) -> Value {
-        let (id, name) = (self.filled("%i %t"), self.word("n0 n1"));
+    /// A body that fits an event or a request of the system account.
+    pub(super) fn system_body(&mut self, subject: &str) -> Value {
+        let (id, name) = (self.filled("%i %t %t"), self.word("n0 n1"));
         let server = json!({"id": id, "name": name, "cluster": "C", "seq": 1, "jetstream": true});
-        match self.below(5) {
+        let is_request = subject.starts_with("$JS.") || subject.starts_with("$SYS.REQ.");
+        match if is_request { self.below(2) } else { 2 } {
             0 => json!({"peer": name, "server": name, "quorum_needed": 1, "seq": 1, "cid": 7}),
             1 => self.some_of(2, json!({
                 "auth": true, "subscriptions_detail": true, "acc": "THIRD", "state": 2, "cid": 7,
@@ -41,6 +42,18 @@ pub fn publish(noise: &mut Noise) {
     let subject = if noise.one_in(2) { noise.plain_subject() } else { noise.subject() };
     let (subject, letter) = (noise.maybe_spoil(10, &subject, IN_LINE), noise.letter());
     noise.publish(&subject, &letter);
+}
+
+/// A large block of headers, to the places at which servers read or change it.
+pub fn many_headers(noise: &mut Noise) {
+    let headers = match noise.below(4) {
+        0 => noise.for_stream(0),
+        1 => noise.trace(),
+        _ => noise.asker(),
+    };
+    let headers = noise.repeated(&headers[0].0, &headers[0].1);
+    let subject = noise.word("s0.a s1.a other.help.a other.help.a news.a $JS.API.INFO");
+    noise.publish(subject, &Letter { headers, ..Letter::new("inbox.a", "") });
 }
 
 pub fn subscribe(noise: &mut Noise) {
@@ -90,7 +103,7 @@ pub fn system_request(noise: &mut Noise) {
     for _ in 0..3 {
         let subject =
             if noise.one_in(4) { noise.service_subject() } else { noise.system_subject(1) };
-        let body = noise.system_body();
+        let body = noise.system_body(&subject);
         let body = if noise.one_in(2) { Vec::new() } else { noise.document(body) };
         let letter = Letter { headers: noise.headers(), ..Letter::new("inbox.a", body) };
         noise.publish(&subject, &letter);

@@ -23,12 +23,12 @@ impl Noise {
     pub(super) fn stream_config(&mut self, n: usize) -> (Value, &'static str) {
         let mut config = self.plain_stream(n);
         let transform = |to: &str| json!({"src": format!("s{n}.*"), "dest": to});
-        let (more, pointer) = match self.below(9) {
+        let (more, pointer) = match self.below(11) {
             0 | 1 if n >= 2 => {
                 config = json!({"name": config["name"], "mirror_direct": self.one_in(2)});
                 (json!({"mirror": self.origin()}), "/mirror")
             }
-            2 | 3 if n >= 2 => (json!({"sources": [self.origin()]}), "/sources"),
+            2 | 3 | 9 | 10 if n >= 2 => (json!({"sources": [self.origin()]}), "/sources"),
             4 => {
                 let to = format!("{}.{{{{wildcard(1)}}}}", self.word("x x news s1"));
                 let to = if self.one_in(3) { self.target() } else { to };

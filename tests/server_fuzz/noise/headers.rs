@@ -97,7 +97,8 @@ impl Noise {
         let headers = match self.below(6) {
             0 => return Vec::new(),
             1 | 2 => self.asker(),
-            3 | 4 => self.trace(),
+            3 | 4 if self.traces => self.trace(),
+            3 => self.asker(),
             _ => self.single(),
         };
         self.spoilt_block(headers)
@@ -125,7 +126,7 @@ impl Noise {
     }
 
     fn look_alike(&mut self, name: &str) -> String {
-        match self.below(6) {
+        match self.below(8) {
             0 => name.to_lowercase(),
             1 => name.to_uppercase(),
             2 => format!("{name} "),
@@ -134,8 +135,8 @@ impl Noise {
     }
 
     /// Runs of one header, of its look-alikes and of others.
-    fn repeated(&mut self, name: &str, value: &str) -> Vec<u8> {
-        let (mut block, size) = (b"NATS/1.0\r\n".to_vec(), self.size(LARGE / 2));
+    pub(super) fn repeated(&mut self, name: &str, value: &str) -> Vec<u8> {
+        let (mut block, size) = (b"NATS/1.0\r\n".to_vec(), self.size(LARGE / 2).max(LARGE / 2 * self.below(2)));
         let value = if self.one_in(4) { value } else { "" };
         let mut names = [self.look_alike(name), name.to_owned()];
         names.rotate_left(usize::from(self.one_in(4)));

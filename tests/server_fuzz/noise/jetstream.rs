@@ -29,7 +29,7 @@ impl Noise {
     /// Waits for the election of a replicated stream's leader.
     fn elect(&mut self, config: &Value) {
         if config["num_replicas"] == 2 {
-            self.actions.push(Action::Wait(std::time::Duration::from_millis(300)));
+            self.wait(1);
         }
     }
 
@@ -39,6 +39,8 @@ impl Noise {
         if let Some(target) = target {
             config = json!({"durable_name": name, "ack_policy": "none", "deliver_subject": target});
         }
+        // One replica needs no election, and so is there for the next action.
+        config["num_replicas"] = self.pick(&[1, 1, 1, 0]).into();
         let request = json!({"stream_name": stream, "config": config});
         self.api(&format!("CONSUMER.CREATE.{stream}.{name}"), request.to_string());
     }
@@ -102,8 +104,14 @@ pub fn setup(noise: &mut Noise) {
     }
 }
 
-/// Creates or updates a stream.
-pub fn stream(noise: &mut Noise) {
+/// Creates or updates streams.
+pub fn streams(noise: &mut Noise) {
+    for _ in 0..=noise.below(3) {
+        stream(noise);
+    }
+}
+
+fn stream(noise: &mut Noise) {
     let n = noise.pick(&[0, 1, 2, 2, 2, 3, 3, 3]);
     let (config, pointer) = noise.stream_config(n);
     let is_update = n < 2 || noise.one_in(2) && pointer != "/mirror";
@@ -117,7 +125,8 @@ pub fn stream(noise: &mut Noise) {
     let body =
         if noise.one_in(5) { config.to_string().into() } else { noise.spoilt(config, pointer) };
     noise.api(&format!("STREAM.{}.S{n}", if is_update { "UPDATE" } else { "CREATE" }), body);
-    noise.publish(&format!("s{n}.a"), &Letter::new("inbox.a", TAINT));
+    let token = if noise.one_in(3) { "a".repeat(noise.size(IN_LINE)) } else { "a".to_owned() };
+    noise.publish(&format!("s{n}.{token}"), &Letter::new("inbox.a", TAINT));
 }
 
 pub fn consumer(noise: &mut Noise) {
@@ -257,9 +266,56 @@ pub fn repeat(noise: &mut Noise) {
     }
 }
 
+/// Thousands of small things that a server has to keep, then a request that concerns them all.
+pub fn crowd(noise: &mut Noise) {
+    let mut config = noise.plain_stream(3);
+    merge(&mut config, json!({"allow_msg_schedules": true, "max_msgs_per_subject": 2}));
+    noise.renew_stream(&config);
+    let consumer = json!({"stream_name": "S3", "config": {"durable_name": "c0", "num_replicas": 1,
+        "ack_policy": "explicit", "max_waiting": 100_000}});
+    noise.api("CONSUMER.CREATE.S3.c0", consumer.to_string());
+    let (who, count) = (noise.client(), noise.size(4000));
+    let mut letter = Letter::new(noise.word("nobody.{n} x.{n}"), "");
+    let subject = match noise.below(4) {
+        0 => {
+            letter.payload = r#"{"batch":1,"expires":1000000000}"#.into();
+            noise.word("$JS.API.CONSUMER.MSG.NEXT.S3.c0 other.API.CONSUMER.MSG.NEXT.S0.c0")
+        }
+        1 => "other.help.{n}",
+        _ => {
+            let (name, value) =
+                noise.pick(&[("Nats-Msg-Id", "{n}"), ("Nats-TTL", "1s"), ("Nats-Rollup", "sub")]);
+            letter.headers = block(&vec![(name.to_owned(), value.to_owned())]);
+            noise.word("s3.{n} s3.{n}.a s3.a")
+        }
+    };
+    noise.actions.push(Action::Series { who, subject: subject.to_owned(), letter, count });
+    let end = noise.word(REQUESTS).replace("%s", "S3").replace("%c", "c0");
+    let body = noise.request_body(&end).to_string().replace("s0.", "s3.").replace("s1.", "s3.");
+    let body = noise.document(serde_json::from_str(&body).expect("it is still JSON"));
+    noise.api(&end, body);
+    noise.wait(2);
+    noise.api("STREAM.DELETE.S3", "");
+}
+
+/// Adds to a counter.
+pub fn count(noise: &mut Noise) {
+    noise.renew_stream(&json!({"name": "S3", "subjects": ["s3.>"], "allow_msg_counter": true}));
+    for _ in 0..3 {
+        let amount =
+            if noise.one_in(2) { noise.number().into() } else { "9".repeat(noise.size(60_000)) };
+        let sources = json!({"S0": {"s0.a": amount}}).to_string();
+        let all = [("Nats-Incr".to_owned(), amount), ("Nats-Counter-Sources".to_owned(), sources)];
+        let headers = all[..=noise.below(2)].to_vec();
+        let letter = Letter { headers: noise.spoilt_block(headers), ..Letter::new("inbox.a", "") };
+        noise.publish("s3.a", &letter);
+    }
+}
+
 /// Stores a message under a subject of the system, and has JetStream send it on to a service.
 pub fn pass_on(noise: &mut Noise) {
-    let (subject, target) = (noise.system_subject(3), noise.target());
+    let subject = noise.system_subject(3);
+    let target = if noise.one_in(3) { noise.target() } else { noise.service_subject() };
     let mut config = json!({"name": "S2", "subjects": [subject], "storage": "memory",
         "no_ack": true, "allow_direct": true});
     let mut entrance = subject.clone();
@@ -273,7 +329,7 @@ pub fn pass_on(noise: &mut Noise) {
     }
     noise.renew_stream(&config);
     let headers = if noise.one_in(3) { block(&noise.asker()) } else { Vec::new() };
-    let letter = Letter { headers, ..Letter::new("", noise.system_body().to_string()) };
+    let letter = Letter { headers, ..Letter::new("", noise.system_body(&subject).to_string()) };
     noise.publish(&entrance, &letter);
     let (end, body) = match way {
         0 => return,
@@ -293,8 +349,8 @@ pub fn pass_on(noise: &mut Noise) {
 pub fn ring(noise: &mut Noise) {
     let ways = [noise.below(4), noise.below(4)];
     for ((own, next), way) in [(2, 3), (3, 2)].into_iter().zip(ways) {
-        let mut config = json!({"name": format!("S{own}"), "subjects": [format!("s{own}.>")],
-            "storage": "memory", "max_msgs": 10, "placement": {"cluster": "C"}});
+        let mut config = json!({"name": format!("S{own}"), "subjects": [format!("s{own}.a")],
+            "storage": noise.word("memory file"), "max_msgs": 10});
         match way {
             0 => config["republish"] = json!({"src": ">", "dest": format!("s{next}.a")}),
             1 => config["sources"] = json!([{"name": format!("S{next}")}]),

@@ -54,7 +54,7 @@ impl Noise {
                     _ => {}
                 }
                 if self.one_in(3) {
-                    letter.payload = self.system_body().to_string().into();
+                    letter.payload = self.system_body(&subject).to_string().into();
                 }
                 message(&if self.one_in(2) { self.plain_subject() } else { subject }, &letter)
             }

@@ -29,6 +29,7 @@ type Scene = fn(&mut Noise);
 /// The scenes with their weights.
 const SCENES: &[(&str, usize, Scene)] = &[
     ("publish", 14, clients::publish),
+    ("many headers", 2, clients::many_headers),
     ("subscribe", 4, clients::subscribe),
     ("fan-out", 1, clients::fan_out),
     ("service", 8, clients::service),
@@ -36,15 +37,17 @@ const SCENES: &[(&str, usize, Scene)] = &[
     ("raw operation", 2, clients::raw),
     ("limited client", 2, clients::limited),
     ("frames", 2, clients::frames),
-    ("stream", 16, jetstream::stream),
+    ("streams", 12, jetstream::streams),
     ("consumer", 10, jetstream::consumer),
     ("many consumers", 1, jetstream::many_consumers),
     ("api request", 10, jetstream::request),
     ("store", 12, jetstream::store),
     ("read", 5, jetstream::read),
     ("repeat", 3, jetstream::repeat),
+    ("crowd", 2, jetstream::crowd),
+    ("count", 1, jetstream::count),
     ("pass on", 6, jetstream::pass_on),
-    ("ring", 1, jetstream::ring),
+    ("ring", 2, jetstream::ring),
     ("restore", 5, archives::restore),
     ("leaf node", 6, leaf::operations),
     ("mqtt", 6, mqtt::packets),
@@ -59,6 +62,8 @@ pub struct Noise {
     server_ids: [String; 2],
     /// Indexes of [`SCENES`], each as often as its weight.
     deck: Vec<usize>,
+    /// Whether this seed asks for traces, which any message can do.
+    traces: bool,
     /// The noisy account of the current step.
     account: &'static str,
     actions: Vec<Action>,
@@ -67,9 +72,16 @@ pub struct Noise {
 impl Noise {
     pub fn new(seed: u64, server_ids: [String; 2]) -> Self {
         let rng = Rng::from_seed(seed);
-        let mut noise = Self { rng, server_ids, deck: vec![0], account: "A", actions: Vec::new() };
+        let mut noise = Self {
+            rng,
+            server_ids,
+            deck: vec![SCENES.len() - 1],
+            traces: seed.is_multiple_of(2),
+            account: "A",
+            actions: Vec::new(),
+        };
         for (index, (_, weight, _)) in SCENES.iter().enumerate() {
-            let times = weight * noise.pick(&[0, 1, 1, 3]);
+            let times = weight * noise.pick(&[0, 0, 1, 3]);
             noise.deck.extend(std::iter::repeat_n(index, times));
         }
         noise
