@@ -7,6 +7,7 @@ use nats_server::base::Env;
 use rustix::time::{ClockId, clock_gettime};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::path::Path;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -29,6 +30,7 @@ const TICK: Duration = Duration::from_millis(2);
 /// Ticks in a row in which all threads sleep, after which they count as deadlocked.
 const DEADLOCK_TICKS: u32 = 15_000;
 
+static SLACK: LazyLock<u64> = LazyLock::new(|| crate::setting("FUZZ_SLACK").unwrap_or(1));
 static LIVE: AtomicU64 = AtomicU64::new(0);
 static HIGHEST: AtomicU64 = AtomicU64::new(0);
 /// Memory and CPU time at the start of the step, and its bytes so far.
@@ -122,11 +124,11 @@ fn usage() -> String {
 
 fn enforce() {
     let sent = SENT.load(Relaxed);
-    if above_start(&HIGHEST) > PEAK + PEAK_PER_BYTE * sent.min(COUNTED) {
+    if above_start(&HIGHEST) / *SLACK > PEAK + PEAK_PER_BYTE * sent.min(COUNTED) {
         report::excess("too much memory", &usage());
     }
     let counted = sent.min(COUNTED) + (sent + RECEIVED.load(Relaxed)) / 16;
-    if work() > WORK + WORK_PER_BYTE * u32::try_from(counted).unwrap_or(u32::MAX) {
+    if work() / *SLACK as u32 > WORK + WORK_PER_BYTE * u32::try_from(counted).unwrap_or(u32::MAX) {
         report::excess("too much work", &usage());
     }
 }
@@ -134,7 +136,7 @@ fn enforce() {
 /// Ends the measurements of a step, once the servers are at rest.
 pub fn end() {
     enforce();
-    if above_start(&LIVE) > KEPT {
+    if above_start(&LIVE) / *SLACK > KEPT {
         report::excess("memory is kept", &usage());
     }
     println!("  {}", usage());

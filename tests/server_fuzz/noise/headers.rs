@@ -136,7 +136,8 @@ impl Noise {
 
     /// Runs of one header, of its look-alikes and of others.
     pub(super) fn repeated(&mut self, name: &str, value: &str) -> Vec<u8> {
-        let (mut block, size) = (b"NATS/1.0\r\n".to_vec(), self.size(LARGE / 2).max(LARGE / 2 * self.below(2)));
+        let (mut block, size) =
+            (b"NATS/1.0\r\n".to_vec(), self.size(LARGE / 2).max(LARGE / 2 * self.below(2)));
         let value = if self.one_in(4) { value } else { "" };
         let mut names = [self.look_alike(name), name.to_owned()];
         names.rotate_left(usize::from(self.one_in(4)));
