@@ -38,6 +38,8 @@ static LIVE_BEFORE: AtomicU64 = AtomicU64::new(0);
 static CPU_BEFORE: AtomicU64 = AtomicU64::new(0);
 static SENT: AtomicU64 = AtomicU64::new(0);
 static RECEIVED: AtomicU64 = AtomicU64::new(0);
+/// Input of earlier steps that still counts, since timers and elections put off some of its work.
+static CARRIED: AtomicU64 = AtomicU64::new(0);
 static WATCHDOG_CPU: AtomicU64 = AtomicU64::new(0);
 static ALL_ASLEEP: AtomicBool = AtomicBool::new(false);
 static TICKS_UNSEEN: AtomicU64 = AtomicU64::new(0);
@@ -127,7 +129,8 @@ fn enforce() {
     if above_start(&HIGHEST) / *SLACK > PEAK + PEAK_PER_BYTE * sent.min(COUNTED) {
         report::excess("too much memory", &usage());
     }
-    let counted = sent.min(COUNTED) + (sent + RECEIVED.load(Relaxed)) / 16;
+    let counted =
+        sent.min(COUNTED).max(CARRIED.load(Relaxed)) + (sent + RECEIVED.load(Relaxed)) / 16;
     if work() / *SLACK as u32 > WORK + WORK_PER_BYTE * u32::try_from(counted).unwrap_or(u32::MAX) {
         report::excess("too much work", &usage());
     }
@@ -139,6 +142,7 @@ pub fn end() {
     if above_start(&LIVE) / *SLACK > KEPT {
         report::excess("memory is kept", &usage());
     }
+    CARRIED.store(SENT.load(Relaxed).min(COUNTED).max(CARRIED.load(Relaxed) * 3 / 4), Relaxed);
     println!("  {}", usage());
 }
 
