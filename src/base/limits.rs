@@ -13,14 +13,28 @@ pub const DEFAULT_PORT: u16 = 4222;
 pub const DEFAULT_HOST: &str = "0.0.0.0";
 /// Longest protocol line without payload, bytes.
 pub const MAX_CONTROL_LINE: usize = 4096;
+/// Lines between servers may be this many times as long as `max_control_line`.
+pub const PEER_LINE_FACTOR: usize = 16;
 /// Longest message payload with its headers, bytes.
 pub const MAX_PAYLOAD: usize = 1024 * 1024;
 /// The server warns about a `max_payload` above this, bytes.
 pub const MAX_PAYLOAD_WARN: usize = 8 * 1024 * 1024;
 /// Largest amount of unwritten output per connection, bytes.
 pub const MAX_PENDING: usize = 64 * 1024 * 1024;
+/// Another server may have this many times `max_pending` unwritten, and at least as many times
+/// [`MAX_PENDING`]. Beyond that a leaf connection is closed; for a route or gateway, publishers wait.
+pub const PEER_PENDING_FACTOR: usize = 4;
 /// Default limit on connections.
 pub const MAX_CONNECTIONS: usize = 64 * 1024;
+/// Connections leave one in this many file descriptors to files, so that they cannot keep the
+/// store from working.
+pub const DESCRIPTOR_RESERVE_SHARE: u64 = 16;
+/// Least and most descriptors in that reserve.
+pub const DESCRIPTOR_RESERVE: (u64, u64) = (8, 256);
+/// The store keeps at most one in this many file descriptors open between its operations.
+pub const OPEN_FILES_SHARE: u64 = 4;
+/// The store closes a file after one to two such periods without use.
+pub const OPEN_FILE_IDLE: Duration = Duration::from_secs(2);
 /// Interval between server PINGs.
 pub const PING_INTERVAL: Duration = Duration::from_secs(2 * 60);
 /// Unanswered PINGs before a connection is stale.
@@ -31,8 +45,56 @@ pub const WRITE_DEADLINE: Duration = Duration::from_secs(10);
 pub const AUTH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time a TLS handshake may take.
 pub const TLS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Most bytes that a peer may send in a TLS handshake.
+pub const TLS_HANDSHAKE_MAX: usize = 256 * 1024;
+/// Time a WebSocket client has for TLS and its HTTP request, unless `handshake_timeout` is set.
+pub const WEBSOCKET_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Longest HTTP request of a WebSocket client, bytes.
+pub const WEBSOCKET_REQUEST_MAX: usize = 128 * 1024;
+/// Most headers in the HTTP request of a WebSocket client, and in the response of a hub.
+pub const WEBSOCKET_HEADERS_MAX: usize = 1024;
+/// Longest MQTT CONNECT, bytes: its fixed parts, and five fields of the greatest length.
+pub const MQTT_CONNECT_MAX: usize = 16 + 5 * (2 + 65_535);
+/// Longest header of a monitoring request among those that the server looks at, bytes.
+pub const MONITOR_HEADER_MAX: usize = 64 * 1024;
+/// Most monitoring requests that are answered at once; as many health checks come on top. Further
+/// ones wait.
+pub const MONITOR_ANSWERS_MAX: usize = 16;
+/// Most logins that an embedding program's hooks check at once. Further ones wait.
+pub const AUTH_HOOKS_MAX: usize = 64;
+/// Most accounts that are fetched from the resolver at once. Further ones wait.
+pub const RESOLVER_FETCHES_MAX: usize = 64;
+/// How long a login waits for its turn at a password hash, a hook or the resolver, and a monitoring
+/// request for its turn, before it is refused.
+pub const LOGIN_WAIT_MAX: Duration = Duration::from_secs(20);
+/// Longest response of a resolver's web server or an OCSP responder, bytes.
+pub const WEB_RESPONSE_MAX: usize = 2 * 1024 * 1024;
+/// Longest JWT, bytes.
+pub const JWT_MAX: usize = 1024 * 1024;
+/// Most subjects in one list of permissions after its templates are replaced.
+pub const TEMPLATE_SUBJECTS_MAX: usize = 4096;
+/// Most bytes of those subjects together. Each tag that a template looks at counts as one.
+pub const TEMPLATE_BYTES_MAX: usize = 1024 * 1024;
+/// Deepest nesting of the JSON values that are decoded. Values that are skipped may nest deeper.
+pub const JSON_DEPTH_MAX: usize = 32;
+/// Bytes that a restore may spend on consumers, indexes and gaps between sequences, beyond as many
+/// as its messages have, before they count against the account's storage.
+pub const RESTORE_OVERHEAD_FREE: u64 = 16 << 20;
+/// The same bytes at which a restore is refused, whatever the account may store.
+pub const RESTORE_OVERHEAD_MAX: u64 = 512 << 20;
+/// Most restores and snapshots of one account that run on a server at the same time.
+pub const TRANSFERS_MAX: usize = 16;
+/// Most bytes of chunks that wait to be read by all restores of an account. Its snapshots may also
+/// hold copies of this much more than it stores in memory.
+pub const TRANSFER_BYTES_MAX: u64 = 64 << 20;
+/// Most threads of the shared pool that do background work for one account at the same time.
+pub const ACCOUNT_THREADS_MAX: usize = 32;
+/// Most bytes of an account's API requests in one queue, or put off until later.
+pub const API_QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Closed connections kept for /connz.
 pub const MAX_CLOSED_CLIENTS: usize = 10_000;
+/// Most bytes that are kept of each name that a refused client gave.
+pub const REFUSED_NAME_MAX: usize = 256;
 /// How long lame duck mode spreads the closing of connections.
 pub const LAME_DUCK_DURATION: Duration = Duration::from_secs(2 * 60);
 /// Wait before the first connection is closed in lame duck mode.
@@ -40,8 +102,77 @@ pub const LAME_DUCK_GRACE: Duration = Duration::from_secs(10);
 
 /// Maximum bytes that a peer server may send in one piece before it has identified itself.
 pub const GREETING_MAX: usize = 1024 * 1024;
+/// Longest name of a leaf node's or hub's cluster, bytes. Each of its subscriptions holds a copy.
+pub const CLUSTER_NAME_MAX: usize = 512;
+/// Most bytes that a leaf node may send up to the end of its CONNECT, before and after
+/// decompression, as a multiple of `max_control_line`. Its INFO and its CONNECT may each take half.
+pub const LEAF_GREETING_FACTOR: usize = 32;
 /// Largest route pool size that a peer may request.
 pub const ROUTE_POOL_MAX: usize = 1000;
+
+/// Memory for the requests from other accounts that one account's services have yet to answer,
+/// bytes. Beyond it, the oldest requests of the accounts that have the most are forgotten.
+pub const PENDING_RESPONSES_BYTES: usize = 64 * 1024 * 1024;
+/// Memory for one account's waiting requests to the system service and the trace events for it,
+/// bytes. Further ones are dropped. Accounts without JetStream have as much for requests to its
+/// API.
+pub const QUEUED_PER_ACCOUNT: usize = 16 * 1024 * 1024;
+/// Memory for each of the system account's own two queues of requests, bytes.
+pub const QUEUED_FOR_SYSTEM: usize = 64 * 1024 * 1024;
+/// Most requests of one account that wait for the answers of other servers.
+pub const FORWARDED_PER_ACCOUNT: usize = 10_000;
+/// Bytes of unanswered reply subjects after which a connection with `allow_responses` loses the
+/// right to answer those that came before them.
+pub const TRACKED_REPLIES_BYTES: usize = 64 * 1024 * 1024;
+/// Most pending requests that one `UNSUB` cancels. Others end at their export's threshold.
+pub const CANCELLED_PER_UNSUB: usize = 4096;
+/// Most requests from other servers whose latency one account measures at a time.
+pub const MEASURED_REQUESTS: usize = 10_000;
+/// Longest subject, filter, prefix or transform in the configuration of a stream or consumer, and
+/// longest filter in a request to JetStream, bytes.
+pub const MAX_CONFIG_SUBJECT: usize = 4096;
+/// Most subjects, filters, transforms and sources in one such configuration or request.
+pub const MAX_CONFIG_SUBJECTS: usize = 32 * 1024;
+/// Most tokens in all of these together.
+pub const MAX_CONFIG_TOKENS: usize = 128 * 1024;
+/// Most arrangements of `*` among these: `a.*` and `b.*` share one, `*.b` has another. Matching a
+/// subject follows at most one path for each.
+pub const MAX_WILDCARD_LAYOUTS: usize = 128;
+/// Most steps of the search for overlapping subjects in one configuration.
+pub const MAX_OVERLAP_STEPS: usize = 8_000_000;
+/// Most subject transforms of one mirror or source; each message tries them in turn.
+pub const MAX_ORIGIN_TRANSFORMS: usize = 1024;
+/// Most placement tags of a stream, and most priority groups of a consumer.
+pub const MAX_CONFIG_NAMES: usize = 256;
+/// Most uses of the subject or its tokens in the destination of one transform or mapping.
+pub const MAX_TRANSFORM_PLACEHOLDERS: usize = 128;
+/// Longest subject that a transform may produce, bytes.
+pub const MAX_TRANSFORMED_SUBJECT: usize = 16 * 1024;
+/// Consumers of mirrors and sources that a stream may have besides those that the account's
+/// `max_consumers` allows, or as many again if that is more.
+pub const MAX_SOURCING_CONSUMERS: usize = 1024;
+/// Most pull requests that wait at one consumer, whatever its `max_waiting`.
+pub const MAX_WAITING_PULLS: usize = 64 * 1024;
+/// Shortest interval between the heartbeats of a pull request.
+pub const MIN_PULL_HEARTBEAT: Duration = Duration::from_millis(10);
+/// Most sequences that `deleted_details` lists.
+pub const MAX_DELETED_DETAILS: u64 = 4_000_000;
+/// Most sequences in flight that a replicated mirror proposes one by one to fill gaps. Beyond that
+/// it proposes ranges.
+pub const MAX_SKIPS_IN_FLIGHT: u64 = 1_000_000;
+/// Bytes of all open atomic batches of a server, which it holds in memory.
+pub const MAX_OPEN_BATCH_BYTES: usize = 1 << 30;
+/// Bytes of open atomic batches that an account may always have, however small its storage limit
+/// is and whatever other accounts hold.
+pub const RESERVED_BATCH_BYTES: usize = 8 << 20;
+/// Batches of each kind that an account may open even if others have used up the server's limit.
+pub const RESERVED_BATCHES: usize = 8;
+/// Bytes that an account's `multi_last` requests may hold until they are sent. Beyond that, an
+/// answer ends early, as at `max_bytes`.
+pub const MAX_HELD_READS: usize = 128 << 20;
+/// Bytes of memory that an account may always use to detect duplicates. If its storage limit is
+/// higher, that applies.
+pub const RESERVED_ID_BYTES: usize = 16 << 20;
 
 /// Size of each worker thread's input buffer, bytes.
 pub const READ_SCRATCH: usize = 256 * 1024;
@@ -54,6 +185,23 @@ pub const READ_WINDOW_LARGE: usize = 128 * 1024;
 /// How long a connection may process its input before it yields to others. Yielding more often
 /// wakes other threads for nothing and does not shorten the neighbours' latency.
 pub const TURN_TIME: Duration = Duration::from_millis(1);
+/// A connection whose read takes this long yields in the middle of it, and the deliveries that its
+/// messages cause continue in a task.
+pub const LONG_TURN_TIME: Duration = Duration::from_millis(10);
+/// A client or leaf node is not read while this many tasks continue deliveries that it caused.
+pub const POSTPONED_MAX: u32 = 16;
+/// A message causes others (by imports and republishing) at most this many times in a row.
+pub const CHAIN_MAX: usize = 256;
+/// From this depth of such a chain on, each step has at most [`CHAIN_DEEP_MESSAGES`].
+pub const CHAIN_DEEP: usize = 8;
+/// More messages than one batch of a connection holds.
+pub const CHAIN_DEEP_MESSAGES: usize = 32 * 1024;
+/// Most messages that the server publishes in answer to one batch.
+pub const POSTS_MAX: usize = 256 * 1024;
+/// The server publishes no further message in answer to one batch once they have this many bytes.
+pub const POSTED_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// One server's report of a traced message takes no more events once they have this many bytes.
+pub const TRACE_REPORT_MAX: usize = 4 * 1024 * 1024;
 /// Reads that a connection may process before it yields to others, however short they are.
 pub const BATCHES_PER_TURN: usize = 16;
 /// A batch delivers after this many bytes of messages, so that its output stays in the processor's
@@ -62,9 +210,14 @@ pub const INPUT_PER_FLUSH: usize = 128 * 1024;
 /// A batch with this many pending deliveries takes no more messages. It delivers first and, if that
 /// took a whole turn, yields before it looks at the rest of the input.
 pub const DELIVERIES_PER_FLUSH: usize = 256 * 1024;
-/// A batch takes at least this many messages before it delivers early, so that each write to one of
-/// very many connections carries enough.
+/// A batch takes at least this many deliveries for each connection before it delivers early, so that
+/// each write to one of very many connections carries enough.
 pub const MESSAGES_PER_FLUSH: usize = 256;
+/// A batch writes a connection's output whenever it has this many bytes, so that `max_pending` stops
+/// a large fan-out before it is formatted.
+pub const OUTPUT_PER_WRITE: usize = 1024 * 1024;
+/// Longest subject, with the queue groups that another server names, that a match cache keeps.
+pub const CACHED_SUBJECT_MAX: usize = 1024;
 /// Most subscriptions in all match results of one thread's cache.
 pub const CACHED_SUBSCRIPTIONS: usize = 256 * 1024;
 /// A payload with at least this many bytes still to arrive is read on its own, up to its end.
@@ -72,6 +225,18 @@ pub const LARGE_REST: usize = 32 * 1024;
 /// Most tokens of a subscription with wildcards. This bounds the depth of the trie, and so the
 /// stack.
 pub const MAX_PATTERN_TOKENS: usize = 4096;
+/// Longest MQTT topic or topic filter as a subject, bytes. With the prefixes under which it is
+/// stored, it must fit into a line between servers.
+pub const MQTT_SUBJECT_MAX: usize = 8 * 1024;
+/// Longest MQTT client id, bytes. It is part of subjects and of each log line about the client.
+pub const MQTT_CLIENT_ID_MAX: usize = 1024;
+/// Longest name from a client or a record that MQTT puts into a request or a header: that of a
+/// stream, a consumer or a user, bytes.
+pub const MQTT_NAME_MAX: usize = 255;
+/// Most topic filters in one MQTT SUBSCRIBE or UNSUBSCRIBE.
+pub const MQTT_FILTERS_MAX: usize = 16 * 1024;
+/// Most bytes of all topic filters of an MQTT session. Each change writes them all again.
+pub const MQTT_SESSION_MAX: usize = 2 * 1024 * 1024;
 /// Slots of a worker thread's match cache (a power of two).
 pub const MATCH_CACHE_SLOTS: usize = 8192;
 /// Message tails of at least this many bytes are written directly from the input, not copied.

@@ -15,15 +15,18 @@ pub mod duration;
 pub mod env;
 pub mod fs;
 pub mod json;
+pub mod lane;
 pub mod limits;
 pub mod lock;
 pub mod net;
 pub mod rng;
 pub mod sampler;
 pub mod secret;
+pub mod share;
 pub mod signals;
 pub mod tasks;
 pub mod text;
+pub mod turns;
 pub mod zone;
 
 pub use clock::{Clock, Mono};

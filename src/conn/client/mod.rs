@@ -27,7 +27,6 @@ mod leaf;
 mod member;
 mod mqtt;
 mod ops;
-mod replies;
 mod session;
 mod snapshot;
 mod trace;
@@ -42,6 +41,7 @@ pub(super) use trace::traced_payload;
 use super::context::Context;
 use super::websocket::Cookies;
 use crate::auth::authenticator::Who;
+use crate::auth::claims::sources::Source;
 use crate::auth::permissions::Checker;
 use crate::auth::users::{CALLOUT_SUBJECT, ConnectionType};
 use crate::base::Mono;
@@ -86,6 +86,8 @@ struct Ctl {
     said: Option<Arc<Connect>>,
     /// Whether a CONNECT was accepted.
     registered: bool,
+    /// Whether an auth callout admitted the client.
+    by_callout: bool,
     /// Whether the account counts this client as connected.
     counted: bool,
     /// How log lines name its user.
@@ -131,6 +133,7 @@ impl Client {
             account,
             said: None,
             registered: false,
+            by_callout: false,
             counted: false,
             user_label: None,
             label_suffix: Box::default(),
@@ -223,6 +226,11 @@ impl Client {
     /// The client's address; `None` if it is in this process.
     pub fn ip(&self) -> Option<IpAddr> {
         self.ctl().peer.map(|peer| peer.ip())
+    }
+
+    /// How it reached the server, for the restrictions in a user's claims.
+    fn source(&self, proxied: bool) -> Source {
+        Source { connection: self.connection, ip: self.ip(), proxied }
     }
 
     fn is_in_process(&self) -> bool {

@@ -1,6 +1,5 @@
 //! Handles the operations of a client, except CONNECT.
 
-use super::replies::{Reply, without_reply};
 use super::session::{Caller, State};
 use crate::base::Mono;
 use crate::base::text::quote;
@@ -8,6 +7,8 @@ use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::sublist::Collect;
 use crate::broker::{Batch, CloseReason, Matched, Publication, Subscription};
+use crate::conn::replies::{Reply, Requester, is_reserved, without_reply};
+use crate::wire::line::{Arg, Sizes, client_message};
 use crate::wire::parser::{Op, Pub, parse_size, split_args};
 use crate::wire::{headers, subject};
 use std::ops::ControlFlow;
@@ -87,6 +88,23 @@ impl Caller {
         }
     }
 
+    /// Checks the reply subject of an admitted message.
+    #[inline]
+    pub(super) fn check_reply(&self, p: &Publication<'_>, result: &Matched, now: Mono) -> Reply {
+        if p.reply.is_empty() {
+            return Reply::Keep;
+        }
+        if is_reserved(p.reply) {
+            return Reply::Refuse;
+        }
+        let Some(user) = &self.permissions else { return Reply::Keep };
+        let from = Requester { ctx: self.ctx(), account: &self.account, endpoint: &self.endpoint };
+        match from.may_get_response(user, p.reply) {
+            true => Reply::Keep,
+            false => from.check_foreign_reply(user, result.delivered_as(p.subject), p.reply, now),
+        }
+    }
+
     #[cold]
     fn publish_without_reply(
         &self,
@@ -100,7 +118,7 @@ impl Caller {
             self.ok(batch);
         }
         // The client gets no error, so the log must explain why its ack is missing.
-        const REMOVED: &str = "Reply subject removed from a message to a stream";
+        const REMOVED: &str = "Reply subject removed from a message";
         if self.ctx().first_in_a_while(REMOVED) {
             let reply = quote(p.reply);
             self.client.log_warn(&format!("{REMOVED}: the user has no permission for {reply}"));
@@ -168,15 +186,13 @@ impl Caller {
         }
         let mut own = Own(self, None);
         self.account.sublist.collect(reply, &mut own);
-        let Some(sub) = own.1 else { return };
-        let mut header = b"NATS/1.0 503\r\nNats-Subject: ".to_vec();
-        header.extend_from_slice(subject);
-        header.extend_from_slice(b"\r\n\r\n");
-        let mut line = b"HMSG ".to_vec();
-        line.extend_from_slice(reply);
-        line.push(b' ');
-        line.extend_from_slice(sub.sid());
-        line.extend_from_slice(format!(" {0} {0}\r\n", header.len()).as_bytes());
+        let (Some(sub), Ok(_), Ok(reply)) = (own.1, Arg::new(subject), Arg::new(reply)) else {
+            return;
+        };
+        let header = [b"NATS/1.0 503\r\nNats-Subject: ", subject, b"\r\n\r\n"].concat();
+        let (mut line, sizes) =
+            (Vec::new(), Sizes { headers: Some(header.len()), total: header.len() });
+        client_message(&mut line, reply, sub.sid_arg(), None, sizes);
         line.extend_from_slice(&header);
         line.extend_from_slice(b"\r\n");
         batch.control(&self.endpoint, &line);

@@ -32,7 +32,8 @@ impl Connection {
         }
         client.name_mqtt(&connect.client_id);
         self.trace_in("CONNECT", &describe(&connect));
-        let identified = self.inner.identify_by(credentials(&connect)).await;
+        let reads_jwts = client.ctx().operator.is_some() || self.inner.admits_strangers();
+        let identified = self.inner.identify_by(credentials(&connect, reads_jwts)).await;
         identified.map_err(|reason| Ended(reason, None))?;
         let account = client.account();
         let unable = |problem: String| Ended::from(format!("unable to connect: {problem}"));
@@ -71,8 +72,7 @@ impl Connection {
             let state = session.lock();
             state.subs.iter().map(|(subject, qos)| Asked::new(subject.clone(), *qos)).collect()
         };
-        self.subscribe_to(&mut subs, false).await;
-        Ok(())
+        self.subscribe_to(&mut subs, false).await
     }
 
     /// Attaches the client to its session, disconnecting any previous holder. Also returns
@@ -129,6 +129,7 @@ impl Connection {
         let clean = {
             let mut state = session.lock();
             state.holder = Weak::new();
+            state.inflight.end_retained();
             state.routes = Default::default();
             state.clean
         };
@@ -138,24 +139,26 @@ impl Connection {
             // returns.
             return;
         }
+        // Before anything is awaited, since no reload reaches the connection any more.
+        if let Some(will) = self.will.take()
+            && let Err(Ended(_, Some(problem))) = self.publish_will(&will)
+        {
+            self.inner.who.client.log_error(&problem);
+        }
         if clean {
             sessions.remove(&session);
             if let Err(problem) = session.clear(&sessions.api, false).await {
                 self.inner.who.client.log_error(&problem);
             }
         }
-        if let Some(will) = self.will.take()
-            && let Err(Ended(_, Some(problem))) = self.publish_will(&will)
-        {
-            self.inner.who.client.log_error(&problem);
-        }
     }
 }
 
-/// The credentials in a CONNECT. The password may also be a token or a JWT.
-fn credentials(connect: &Connect) -> Options {
+/// The credentials in a CONNECT. The password may also be a token or, if the server `reads_jwts`,
+/// a JWT.
+fn credentials(connect: &Connect, reads_jwts: bool) -> Options {
     let password = connect.password.clone().unwrap_or_default();
-    let is_jwt = decode::<User>(&password).is_ok();
+    let is_jwt = reads_jwts && decode::<User>(&password).is_ok();
     let jwt = if is_jwt { password.clone() } else { Default::default() };
     Options {
         user: connect.user.clone().unwrap_or_default(),

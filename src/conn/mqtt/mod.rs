@@ -8,8 +8,10 @@
 //! receiver.rs     PUBLISH to a client
 //! inflight.rs     messages that the client has not acked
 //! session.rs      a client's persistent session
+//! consumers.rs    the configurations of its consumers
 //! sessions.rs     the sessions of an account
 //! retained.rs     retained messages
+//! matches.rs      those that a SUBSCRIBE gets
 //! streams.rs      the streams that hold all this
 //! api.rs          requests to JetStream
 //! names.rs        stream, subject and header names shared with upstream
@@ -22,7 +24,9 @@
 mod api;
 mod connect;
 mod connection;
+mod consumers;
 mod inflight;
+mod matches;
 mod names;
 mod publish;
 mod receiver;
@@ -35,7 +39,9 @@ mod subscribe;
 pub use connection::{serve, serve_upgraded};
 
 use super::context::Context;
+use crate::base::limits::TURN_TIME;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::{Clock, Mono};
 use crate::broker::Account;
 use hashbrown::HashMap;
 use sessions::Sessions;
@@ -46,6 +52,8 @@ use tokio::sync::OnceCell;
 
 /// The default of `max_ack_pending`.
 const MAX_ACK_PENDING: u16 = 1024;
+/// Most requests that one job has under way.
+const AT_ONCE: usize = 64;
 
 /// State shared by a server's MQTT clients.
 #[derive(Debug)]
@@ -103,9 +111,28 @@ fn max_ack_pending(options: &crate::config::mqtt::MqttOptions) -> u16 {
     if options.max_ack_pending == 0 { MAX_ACK_PENDING } else { options.max_ack_pending }
 }
 
+/// Lets other tasks run during a long job. An `await` alone does not, if its answer is there.
+struct Pace {
+    clock: Clock,
+    until: Mono,
+}
+
+impl Pace {
+    fn new(clock: &Clock) -> Self {
+        Self { clock: clock.clone(), until: clock.now().after(TURN_TIME) }
+    }
+
+    /// Yields if the turn is over.
+    async fn keep(&mut self) {
+        if self.clock.now() >= self.until {
+            tokio::task::yield_now().await;
+            self.until = self.clock.now().after(TURN_TIME);
+        }
+    }
+}
+
 /// Awaits all futures with bounded concurrency, and returns their results in order.
 async fn all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
-    const AT_ONCE: usize = 64;
     let (mut futures, mut results) = (futures.into_iter(), Vec::new());
     loop {
         let mut some: Vec<_> =

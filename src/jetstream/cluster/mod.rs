@@ -130,6 +130,7 @@ pub struct Cluster {
     meta: Mutex<Meta>,
     group: OnceLock<Arc<Group>>,
     questions: Questions,
+    deferred: requests::Deferred,
     subs: Mutex<Vec<Arc<Subscription>>>,
     /// Held while streams and consumers are brought in line with the table.
     settling: Mutex<()>,
@@ -163,6 +164,7 @@ impl Cluster {
             meta: Mutex::new(Rank::Cluster, Meta::default()),
             group: OnceLock::new(),
             questions: Questions::default(),
+            deferred: requests::Deferred::default(),
             subs: Mutex::new(Rank::Leaf, Vec::new()),
             settling: Mutex::new(Rank::Assigned, ()),
             failures: Failures::default(),
@@ -370,6 +372,8 @@ impl Service for Cluster {
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
         for arrival in arrivals {
             match arrival.sub.sid() {
+                API => self.take_request(arrival, by, posts),
+                _ if !arrival.is_native(by) => {}
                 STATSZ => {
                     let domain = &self.ctx.options.load().domain;
                     let has_old = || !self.peers.needing_system_traffic().is_empty();
@@ -387,7 +391,6 @@ impl Service for Cluster {
                     }
                 }
                 SHUTDOWN | LAME_DUCK => self.peers.left(arrival.payload),
-                API => self.take_request(arrival, by, posts),
                 USAGE => self.take_usage(arrival),
                 STREAM_RESULT | CONSUMER_RESULT => self.take_result(arrival),
                 STREAM_RECONCILE | CONSUMER_RECONCILE if self.is_leader() => {
