@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::process::Command;
 
 /// Seeds of a default run: about a minute of CPU in a debug build.
-const COUNT: u64 = 12;
+const COUNT: u64 = 14;
 
 pub fn run() {
     let (first, seconds) = (setting("FUZZ_FIRST").unwrap_or(1), setting("FUZZ_SECONDS"));

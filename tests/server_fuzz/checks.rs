@@ -130,6 +130,7 @@ pub fn log(n: u16, node: &Node) {
 
 /// Asks until there is an answer without an error. Leaders may change meanwhile.
 async fn ask(peer: &Peer, subject: &str, body: &str) -> Result<Value, String> {
+    meter::renew_work();
     let mut last = None;
     for _ in 0..ATTEMPTS {
         match peer.request(subject, body, PATIENCE).await {
@@ -222,7 +223,6 @@ impl Bystanders {
 
     /// Whether JetStream and the system account still serve them, and have lost nothing.
     pub async fn are_served(&mut self) -> bool {
-        meter::renew_work();
         let served = self.use_services().await;
         served.map_err(|(kind, detail)| finding(kind, detail)).is_ok()
     }

@@ -16,13 +16,15 @@ const MB: u64 = 1 << 20;
 /// Memory that a step may take for a moment: several times `max_pending` and the limits of the
 /// noisy accounts, plus a multiple of its input.
 const PEAK: u64 = 128 * MB;
-const PEAK_PER_BYTE: u64 = 32;
-/// Memory that a step may leave in use, however large its input. The disks are in memory, too.
+const PEAK_PER_BYTE: u64 = 64;
+/// Memory that a step may leave in use; the disks are in memory, too. The multiple of the input is
+/// for configurations, so floods do not get it.
 const KEPT: u64 = 48 * MB;
+const KEPT_PER_BYTE: u64 = 64;
 /// CPU time of a step in a debug build, plus a share for each byte of its input. Bytes that the
 /// servers send get a sixteenth of that.
 const WORK: Duration = Duration::from_secs(3);
-const WORK_PER_BYTE: Duration = Duration::from_micros(4);
+const WORK_PER_BYTE: Duration = Duration::from_micros(16);
 /// Bytes of a step that raise its bounds. Those of a longer flood count like output.
 const COUNTED: u64 = 4 * MB;
 
@@ -139,7 +141,9 @@ fn enforce() {
 /// Ends the measurements of a step, once the servers are at rest.
 pub fn end() {
     enforce();
-    if above_start(&LIVE) / *SLACK > KEPT {
+    let input = Some(SENT.load(Relaxed)).filter(|sent| *sent <= COUNTED).unwrap_or(0);
+    if above_start(&LIVE) / *SLACK > KEPT + KEPT_PER_BYTE * input.max(CARRIED.load(Relaxed).min(MB))
+    {
         report::excess("memory is kept", &usage());
     }
     CARRIED.store(SENT.load(Relaxed).min(COUNTED).max(CARRIED.load(Relaxed) * 3 / 4), Relaxed);

@@ -17,7 +17,7 @@ const STEPS_PER_REVIEW: usize = 10;
 /// Connections that stay open without a login.
 const STRANGERS: usize = 16;
 /// CPU time after which servers that do not come to rest are asked whether messages circle.
-const RESTLESS: Duration = Duration::from_millis(500);
+const RESTLESS: Duration = Duration::from_millis(300);
 /// The stack of the server's own network threads.
 const STACK: usize = 2 << 20;
 
@@ -33,8 +33,10 @@ pub fn seed(seed: u64) -> ! {
     }));
     meter::start_watchdog();
     let network_thread = std::thread::Builder::new().stack_size(STACK).spawn(move || {
+        // The fuzzer gets a turn after each of the servers' tasks, as if it had a thread of its own.
         let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_time().start_paused(true).build().expect("a runtime");
+        let runtime =
+            runtime.enable_time().start_paused(true).event_interval(1).build().expect("a runtime");
         tokio::task::LocalSet::new().block_on(&runtime, async {
             Box::pin(World::start(seed).await.run(seed)).await;
             report::end()
@@ -98,9 +100,11 @@ impl World {
         let mut readings = Vec::new();
         while !time::rest(time::MOMENT * 4, RESTLESS).await {
             readings.push(self.bystanders.sequences(&self.nodes).await);
+            if matches!(readings[..], [.., a, b] if a < b) {
+                meter::renew_work();
+            }
             if matches!(readings[..], [.., a, b, c] if a < b && b < c) {
                 println!("  messages circle");
-                meter::renew_work();
                 return false;
             }
         }
