@@ -38,16 +38,17 @@ struct Turn {
     steps: usize,
     /// The step at which to read the clock next.
     next_look: usize,
-    end: Option<Mono>,
+    /// The time and the step of the first look.
+    first: Option<(Mono, usize)>,
 }
 
 impl Turn {
     const STEPS_PER_LOOK: usize = 32;
-    /// Ends a turn where the clock stands still, as in simulations.
-    const STEPS_MAX: usize = 64 * 1024;
+    /// So many steps end a turn in which the clock stands still, as in simulations.
+    const STEPS_IN_NO_TIME: usize = 512;
 
     fn new(length: Duration) -> Self {
-        Self { length, steps: 0, next_look: Self::STEPS_PER_LOOK, end: None }
+        Self { length, steps: 0, next_look: Self::STEPS_PER_LOOK, first: None }
     }
 
     fn is_long(&self) -> bool {
@@ -60,8 +61,9 @@ impl Turn {
             return false;
         }
         let now = clock.now();
-        let is_over =
-            now >= *self.end.get_or_insert(now.after(self.length)) || self.steps > Self::STEPS_MAX;
+        let (start, step) = *self.first.get_or_insert((now, self.steps));
+        let is_over = now >= start.after(self.length)
+            || now == start && self.steps - step > Self::STEPS_IN_NO_TIME;
         if !is_over {
             self.next_look = self.steps + Self::STEPS_PER_LOOK;
         }
