@@ -10,6 +10,7 @@ use crate::jetstream::stream::STREAM_IDENTITY;
 use crate::model::{AckPolicy, ConsumerAction, ConsumerConfig, RetentionPolicy, Time};
 use crate::wire::headers;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// A request to create or update a consumer.
 #[derive(Default, Deserialize)]
@@ -126,7 +127,8 @@ fn finish(call: &Call<'_>, request: CreateConsumerRequest) -> Answer {
         }
     }
     check_identity(call, &config, &stream.identity())?;
-    let consumer = stream.create_consumer(config, action, pedantic).map_err(|error| {
+    let created = stream.create_consumer(config, action, pedantic);
+    let (consumer, hold) = created.map_err(|error| {
         if error.err_code != errors::consumer_store_failed("").err_code {
             return error;
         }
@@ -136,6 +138,7 @@ fn finish(call: &Call<'_>, request: CreateConsumerRequest) -> Answer {
         log.warn(format_args!("Consumer create failed for '{whose} > {stream_name}': {text}"));
         errors::consumer_create("error creating store for consumer")
     })?;
+    call.hold.set(hold);
     Ok(described(&consumer))
 }
 
@@ -160,7 +163,7 @@ pub(in crate::jetstream) fn check_identity(
 }
 
 /// The body of a consumer create response.
-pub(in crate::jetstream) fn described(consumer: &Consumer) -> Vec<u8> {
+pub(in crate::jetstream) fn described(consumer: &Arc<Consumer>) -> Vec<u8> {
     json::compact(&consumer.info())
 }
 
@@ -258,6 +261,7 @@ pub(super) fn reset(call: &Call<'_>) -> Answer {
     let request: ResetRequest = call.body()?;
     let stream = call.account.stream(&call.name(2))?;
     let consumer = stream.consumer(&call.name(3))?;
+    call.hold.set(Some(consumer.hold()));
     let reset_seq = consumer.reset(request.seq)?;
     // The identity lets the client notice a recreated stream.
     if headers::value(&call.request.headers, STREAM_IDENTITY.as_bytes()).is_some() {

@@ -23,7 +23,7 @@ pub use request::{Queue, Request};
 use super::account::JsAccount;
 use super::cluster::assignment::Requester;
 use super::cluster::requests::{self, Place};
-use super::consumer;
+use super::consumer::{self, Hold};
 use super::errors::{self, ApiError};
 use super::events::{self, ApiAudit, Asker, LimitReached};
 use super::metadata;
@@ -55,6 +55,8 @@ pub struct Call<'a> {
     is_forgiven: Cell<bool>,
     /// The response is deferred until a proposal commits.
     is_late: Cell<bool>,
+    /// Keeps a consumer from delivering before the response is sent.
+    hold: Cell<Option<Hold>>,
 }
 
 /// Slow work that runs after the response is sent.
@@ -257,6 +259,9 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
         return direct::get(account, names, &request, posts);
     }
     let lane = Lane::of(subject);
+    let names = subject.strip_prefix(b"CONSUMER.INFO.");
+    let hold = names.and_then(|names| consumer::hold_for_info(account, names)).map(Arc::new);
+    let request = Request { hold, ..request };
     let options = account.ctx.options.load();
     let limit = match lane {
         Lane::Info => options.info_queue_limit,
@@ -506,6 +511,7 @@ impl<'a> Call<'a> {
             after: RefCell::default(),
             is_forgiven: Cell::default(),
             is_late: Cell::default(),
+            hold: Cell::default(),
         }
     }
 }

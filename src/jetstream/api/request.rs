@@ -4,6 +4,7 @@ use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Endpoint};
 use crate::jetstream::cluster::assignment::Requester;
+use crate::jetstream::consumer::Hold;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -27,6 +28,8 @@ pub struct Request {
     pub relayed: Option<Requester>,
     /// How often the request found no leader.
     pub tries: u8,
+    /// Keeps a consumer from beginning to deliver while the request waits.
+    pub hold: Option<Arc<Hold>>,
 }
 
 impl Request {
@@ -41,6 +44,7 @@ impl Request {
             is_answer: arrival.is_answer(by),
             relayed: None,
             tries: 0,
+            hold: None,
         }
     }
 }
@@ -185,6 +189,7 @@ mod tests {
             is_answer: false,
             relayed: None,
             tries: 0,
+            hold: None,
         }
     }
 

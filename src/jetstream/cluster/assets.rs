@@ -465,10 +465,13 @@ impl Cluster {
         }
         let old = before.and_then(|before| before.consumer.as_ref());
         let config = assignment.named_config();
-        let consumer = match stream.consumer(name) {
-            Ok(consumer) if *consumer.config() == config => consumer,
-            Ok(consumer) => consumer.update(config).map(|_| consumer.clone())?,
-            Err(_) => stream.add_consumer(config, assignment.created)?,
+        let (consumer, _hold) = match stream.consumer(name) {
+            Ok(consumer) if *consumer.config() == config => (consumer, None),
+            Ok(consumer) => (consumer.clone(), consumer.update_held(config)?),
+            Err(_) => {
+                let (consumer, hold) = stream.add_consumer(config, assignment.created)?;
+                (consumer, Some(hold))
+            }
         };
         if let Some(replica) = consumer.replica() {
             let is_asked = old.is_some_and(|old| old.reply != assignment.reply);

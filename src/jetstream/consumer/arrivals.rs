@@ -27,7 +27,7 @@ fn names(rest: &[u8], short: usize) -> Option<Names<'_>> {
     Some((tokens.next()?, tokens.next()?, tokens.rest()?))
 }
 
-fn find(account: &JsAccount, stream: &[u8], consumer: &[u8]) -> Option<Arc<Consumer>> {
+pub(super) fn find(account: &JsAccount, stream: &[u8], consumer: &[u8]) -> Option<Arc<Consumer>> {
     let (stream, consumer) =
         (std::str::from_utf8(stream).ok()?, std::str::from_utf8(consumer).ok()?);
     account.stream(stream).ok()?.consumer(consumer).ok()

@@ -11,6 +11,7 @@ use crate::jetstream::metadata;
 use crate::model::{ConsumerConfig, SequencePair, Time};
 use crate::store::stream::StoredMessage;
 use serde::Serialize;
+use std::sync::Arc;
 
 /// A consumer as responses describe it.
 #[derive(Clone, Debug, Serialize)]
@@ -80,11 +81,14 @@ pub struct PriorityGroupState {
 }
 
 impl Consumer {
-    /// Updates `num_pending`, and drops requests that lost their subscriber.
-    fn refresh(&self, posts: &mut Posts) {
+    /// Updates `num_pending` and `push_bound`, and drops requests that lost their subscriber.
+    fn refresh(self: &Arc<Self>, posts: &mut Posts) {
         let stream = self.stream.upgrade().filter(|stream| !stream.is_damaged());
         let account = stream.as_ref().and_then(|stream| stream.account.upgrade());
         let mut state = self.state.lock();
+        if state.listeners.is_some() {
+            self.look_for_listeners(&mut state);
+        }
         if let (Some(stream), Some(account)) = (&stream, &account) {
             let mut out = Out::new(self, &account.account, posts);
             let (mut messages, mut message) = (stream.lock(), StoredMessage::default());
@@ -101,7 +105,7 @@ impl Consumer {
     }
 
     /// The consumer's information. Must not be called during a delivery.
-    pub fn info(&self) -> ConsumerInfo {
+    pub fn info(self: &Arc<Self>) -> ConsumerInfo {
         self.publish(|posts| self.refresh(posts));
         let (now, wall_ns) = (self.now(), self.ctx.now_ns());
         let stream = self.stream.upgrade();

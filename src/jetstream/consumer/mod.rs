@@ -5,6 +5,7 @@
 //! | `mod.rs` | creating, updating and removing a consumer |
 //! | `core/` | the state machine, without clock, disk and network |
 //! | `turn.rs` | which thread delivers, and for how long |
+//! | `hold.rs` | no deliveries before a client has its answer |
 //! | `outlet.rs` | sending messages and statuses to clients |
 //! | `arrivals.rs` | pull requests, acknowledgements, answers to flow control |
 //! | `timers.rs` | timers, and interest in the deliver subject |
@@ -22,6 +23,7 @@ pub mod config;
 mod arrivals;
 mod core;
 mod events;
+mod hold;
 mod info;
 mod keep;
 mod outlet;
@@ -30,6 +32,7 @@ mod timers;
 mod turn;
 
 pub use arrivals::{acknowledge, flow_control, next, no_responders};
+pub use hold::{Hold, hold_for_info};
 pub use info::{ConsumerInfo, PriorityGroupState, SequenceInfo};
 pub use replica::Replica;
 
@@ -47,6 +50,7 @@ use crate::model::{
 use crate::store::file::consumer_store::FileConsumerStore;
 use crate::store::stream::StoredMessage;
 use arc_swap::ArcSwapOption;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Weak};
 use timers::Listeners;
 use turn::Steps;
@@ -67,6 +71,8 @@ pub struct Consumer {
     /// The broker endpoint that publishes the consumer's messages.
     endpoint: Arc<Endpoint>,
     steps: Steps,
+    /// The number of [`Hold`]s.
+    holds: AtomicUsize,
     state: Mutex<State>,
     /// The consumer's file store; `None` for a memory consumer.
     kept: Mutex<Option<Box<FileConsumerStore>>>,
@@ -212,6 +218,7 @@ impl Consumer {
             created,
             endpoint: account.endpoint().clone(),
             steps: Steps::new(me),
+            holds: AtomicUsize::new(0),
             state: Mutex::new(Rank::Consumer, state),
             kept: Mutex::new(Rank::ConsumerStore, kept.map(Box::new)),
             replica: ArcSwapOption::empty(),
@@ -281,6 +288,17 @@ impl Consumer {
         }
         self.call_soon();
         Ok(())
+    }
+
+    /// Like [`Consumer::update`], for a client that awaits the consumer's state. Deliveries to a new
+    /// receiver wait for the returned hold. Blocks.
+    ///
+    /// # Errors
+    /// On an I/O error.
+    pub fn update_held(self: &Arc<Self>, config: ConsumerConfig) -> Result<Option<Hold>, ApiError> {
+        let is_moved = config.sourcing || config.deliver_subject != self.config().deliver_subject;
+        let hold = is_moved.then(|| self.hold());
+        self.update(config).map(|()| hold)
     }
 
     /// Adapts to a change of the stream's retention policy.

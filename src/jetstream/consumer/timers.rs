@@ -3,7 +3,7 @@
 use super::core::Life;
 use super::outlet::Out;
 use super::{Consumer, State};
-use crate::base::Mono;
+use crate::base::{Env, Mono};
 use crate::broker::{Account, Endpoint, Posts, Work};
 use crate::jetstream::cluster::assignment::ConsumerAssignment;
 use crate::jetstream::cluster::table::Change;
@@ -18,15 +18,20 @@ use tokio::sync::watch::Receiver;
 /// How long a changed state may stay unwritten.
 const SAVE_AFTER: Duration = Duration::from_millis(100);
 
+/// The time from a subscription to the first delivery. A request for the consumer's information
+/// that was sent with the subscription is read within it, and answered first.
+const BOUND_AFTER: Duration = Duration::from_millis(1);
+
 /// A waker that runs the consumer from the timer task.
 struct Alarm {
     consumer: Weak<Consumer>,
     deadlines: Arc<Deadlines>,
+    env: Env,
 }
 
 impl Wake for Alarm {
     fn wake(self: Arc<Self>) {
-        self.deadlines.set(self.consumer.clone(), Mono(0));
+        self.deadlines.set(self.consumer.clone(), self.env.clock().now().after(BOUND_AFTER));
     }
 }
 
@@ -137,8 +142,8 @@ impl Consumer {
             state.listeners = Some(Box::new(Listeners(watches)));
         }
         let Some(listeners) = &mut state.listeners else { return };
-        let deadlines = self.ctx.deadlines.clone();
-        let alarm = Arc::new(Alarm { consumer: Arc::downgrade(self), deadlines });
+        let (deadlines, env) = (self.ctx.deadlines.clone(), self.ctx.hub.env.clone());
+        let alarm = Arc::new(Alarm { consumer: Arc::downgrade(self), deadlines, env });
         let active = listeners.look(&alarm.into());
         state.core.set_active(active, self.now());
     }

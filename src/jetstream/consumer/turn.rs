@@ -71,7 +71,7 @@ impl Work for Consumer {
             state.again = true;
             return;
         }
-        if !state.closed && !state.rests {
+        if !state.closed && !state.rests && !self.is_held() {
             self.turn(&mut state, posts);
         }
     }

@@ -1,8 +1,8 @@
 //! Creates and updates the consumers of a stream.
 
 use super::{Stream, retention};
-use crate::jetstream::consumer::Consumer;
 use crate::jetstream::consumer::config::{self, Plan, Setting};
+use crate::jetstream::consumer::{Consumer, Hold};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::{self, Action};
 use crate::model::{ConsumerAction, ConsumerConfig, Time};
@@ -14,7 +14,8 @@ use std::sync::atomic::Ordering;
 const NAME_LEN: usize = 8;
 
 impl Stream {
-    /// Creates a consumer, or updates the one of that name. Blocks.
+    /// Creates a consumer, or updates the one of that name. Keep the hold until the client has its
+    /// answer. Blocks.
     ///
     /// # Errors
     /// If the configuration is invalid, is not an allowed update, or contradicts `action`.
@@ -23,7 +24,7 @@ impl Stream {
         config: ConsumerConfig,
         action: ConsumerAction,
         pedantic: bool,
-    ) -> Result<Arc<Consumer>, ApiError> {
+    ) -> Result<(Arc<Consumer>, Option<Hold>), ApiError> {
         let account = self.account.upgrade().ok_or(errors::STREAM_INVALID)?;
         let (stream, limits) = (self.config(), account.limits.load());
         let options = self.ctx.options.load();
@@ -40,28 +41,29 @@ impl Stream {
                 if config.name.is_empty() && config.durable_name.is_empty() {
                     config.name = self.free_name();
                 }
-                let consumer = self.add_consumer(config, Time::from_unix_ns(self.ctx.now_ns()))?;
+                let (consumer, hold) =
+                    self.add_consumer(config, Time::from_unix_ns(self.ctx.now_ns()))?;
                 if let Some(cluster) = self.ctx.cluster() {
                     cluster.host(self, &consumer)?;
                 }
                 self.tell_consumer(&consumer.name, Action::Create);
                 consumer.tell_initial_pause();
-                Ok(consumer)
+                Ok((consumer, Some(hold)))
             }
             Plan::Change(name, config) => {
                 let consumer = self.consumer(&name)?;
                 let sourcing = config.sourcing;
-                consumer.update(config)?;
+                let hold = consumer.update_held(config)?;
                 if sourcing {
                     // A source that repeats its request has lost the messages in flight.
                     consumer.reset(0)?;
                 }
-                Ok(consumer)
+                Ok((consumer, hold))
             }
         }
     }
 
-    /// Creates a consumer from a validated configuration. Blocks.
+    /// Creates a consumer from a validated configuration. It delivers when the hold ends. Blocks.
     ///
     /// # Errors
     /// On an I/O error.
@@ -69,8 +71,9 @@ impl Stream {
         self: &Arc<Self>,
         config: ConsumerConfig,
         created: Time,
-    ) -> Result<Arc<Consumer>, ApiError> {
+    ) -> Result<(Arc<Consumer>, Hold), ApiError> {
         let consumer = Consumer::create(self, config, created)?;
+        let hold = consumer.hold();
         // A consumer without files would leave those of a damaged predecessor for the next start.
         if consumer.is_volatile()
             && self.is_unopened(&consumer.name)
@@ -90,7 +93,7 @@ impl Stream {
             retention::tidy(self);
         }
         consumer.start();
-        Ok(consumer)
+        Ok((consumer, hold))
     }
 
     /// Deletes the files of a consumer that could not be opened. Blocks.

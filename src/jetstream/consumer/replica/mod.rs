@@ -246,6 +246,8 @@ impl Replica {
         let Some(consumer) = self.consumer.upgrade() else { return };
         let Some(stream) = consumer.stream.upgrade() else { return };
         let Some(account) = stream.account.upgrade() else { return };
+        // The responses below report the state before the first delivery.
+        let _hold = consumer.hold();
         let ended = match self.deliver(&consumer, &stream, &account, term) {
             Ok(ended) => ended,
             Err(e) => {
@@ -293,8 +295,6 @@ impl Replica {
                 consumer.tell_initial_pause();
             }
         }
-        // Deliver only after responding: the response reports the state before the first delivery.
-        consumer.call_soon();
     }
 
     /// Leaves the response to an assignment's request to the current or next leader. Returns false

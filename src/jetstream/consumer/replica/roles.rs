@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 impl Replica {
     /// Prepares the consumer to deliver: from the committed state if it was a follower, else from
-    /// its current position. The caller starts it with [`Consumer::call_soon`]. Returns the
+    /// its current position. It starts when the caller's hold ends. Returns the
     /// statuses that end the previous leader's pull requests. Blocks.
     pub(super) fn deliver(
         &self,
