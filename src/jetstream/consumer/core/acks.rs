@@ -71,8 +71,7 @@ impl Core {
                 self.tell(Update::Acked { consumer_seq, seq });
                 if let Some(entry) = self.take_pending(seq) {
                     if sampled {
-                        let (consumer_seq, delay) =
-                            (entry.consumer_seq, now.saturating_sub(entry.time));
+                        let delay = now.saturating_sub(entry.time);
                         out.event(Event::Acked { seq, consumer_seq, deliveries, delay });
                     }
                     self.is_done(seq);
