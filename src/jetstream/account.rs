@@ -156,7 +156,10 @@ impl JsAccount {
         if leads {
             stream.release_origins();
         }
+        let consumers = stream.consumers().into_iter().filter(|consumer| consumer.leads());
+        let consumers: Vec<_> = consumers.map(|consumer| consumer.name.clone()).collect();
         stream.delete()?;
+        consumers.iter().for_each(|consumer| stream.tell_consumer(consumer, Action::Delete));
         if leads {
             self.tell_stream(name, Action::Delete);
         }
