@@ -228,17 +228,14 @@ fn stream_detail(stream: &Stream, wanted: &Wanted<'_>) -> StreamDetail {
         || ClusterInfo { leader: stream.ctx.identity.name.clone(), ..ClusterInfo::default() };
     let mut groups = Vec::new();
     for consumer in stream.consumers().into_iter().filter(|_| wanted.consumers) {
-        // Unlike an API response, this config has no metadata about the responding server.
         let config = consumer.config();
         if let Some(replica) = consumer.replica().filter(|_| wanted.raft && !config.direct) {
             let raft_group = replica.assignment().group.name.clone();
             groups.push(ConsumerGroup { name: consumer.name.clone(), raft_group });
         }
         let list = if config.direct { &mut direct } else { &mut others };
-        list.push(ConsumerInfo {
-            config: wanted.config.then(|| crate::model::ConsumerConfig::clone(&config)),
-            ..consumer.info()
-        });
+        let info = consumer.info();
+        list.push(ConsumerInfo { config: info.config.filter(|_| wanted.config), ..info });
     }
     if !wanted.direct_consumers {
         direct.clear();

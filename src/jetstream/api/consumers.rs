@@ -162,9 +162,9 @@ pub(in crate::jetstream) fn check_identity(
     Ok(())
 }
 
-/// The body of a consumer create response.
+/// The body of a response that describes one consumer.
 pub(in crate::jetstream) fn described(consumer: &Arc<Consumer>) -> Vec<u8> {
-    json::compact(&consumer.info())
+    json::compact(&consumer.info_with_server())
 }
 
 /// Makes the consumer of a source durable, with acknowledgements by flow control. A stream that
@@ -187,7 +187,7 @@ pub(super) fn info(call: &Call<'_>) -> Answer {
         return Err(errors::consumer_offline_reason(reason));
     }
     let consumer = call.account.stream(&stream)?.consumer(&name)?;
-    Ok(json::compact(&consumer.info()))
+    Ok(described(&consumer))
 }
 
 /// `CONSUMER.DELETE.<stream>.<consumer>`.
@@ -267,7 +267,7 @@ pub(super) fn reset(call: &Call<'_>) -> Answer {
     if headers::value(&call.request.headers, STREAM_IDENTITY.as_bytes()).is_some() {
         call.answer_with(STREAM_IDENTITY, &stream.identity());
     }
-    Ok(json::compact(&Reset { info: consumer.info(), reset_seq }))
+    Ok(json::compact(&Reset { info: consumer.info_with_server(), reset_seq }))
 }
 
 #[derive(Default, Deserialize)]

@@ -168,8 +168,7 @@ pub(super) fn stream_list(call: &Call<'_>) -> Answer {
             if let Some(offline) = call.account.offline_stream(&config.name) {
                 missing.add(&config.name, offline.reason);
             } else if let Ok(stream) = call.account.stream(&config.name) {
-                // Lists omit the server version and API level from the metadata.
-                streams.push(StreamInfo { config: StreamConfig::clone(&config), ..stream.info() });
+                streams.push(stream.listed_info());
             }
         }
         (streams, missing)

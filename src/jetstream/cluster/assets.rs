@@ -8,7 +8,7 @@ use super::{CONSUMER_RESULT, Cluster, STREAM_RESULT};
 use crate::base::json;
 use crate::jetstream::account::JsAccount;
 use crate::jetstream::api::{self, Later};
-use crate::jetstream::consumer::Consumer;
+use crate::jetstream::consumer::{self, Consumer};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::Action;
 use crate::jetstream::group::Group;
@@ -473,6 +473,7 @@ impl Cluster {
                 (consumer, Some(hold))
             }
         };
+        consumer.set_nameless(consumer::config::name(&assignment.config).is_empty());
         if let Some(replica) = consumer.replica() {
             let is_asked = old.is_some_and(|old| old.reply != assignment.reply);
             let assignment = if is_asked { assignment } else { &Arc::new(assignment.unasked()) };

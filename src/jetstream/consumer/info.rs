@@ -12,6 +12,7 @@ use crate::model::{ConsumerConfig, SequencePair, Time};
 use crate::store::stream::StoredMessage;
 use serde::Serialize;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// A consumer as responses describe it.
 #[derive(Clone, Debug, Serialize)]
@@ -87,7 +88,11 @@ impl Consumer {
         let account = stream.as_ref().and_then(|stream| stream.account.upgrade());
         let mut state = self.state.lock();
         if state.listeners.is_some() {
+            let was_active = state.core.is_active();
             self.look_for_listeners(&mut state);
+            if state.core.is_active() != was_active {
+                self.call_soon();
+            }
         }
         if let (Some(stream), Some(account)) = (&stream, &account) {
             let mut out = Out::new(self, &account.account, posts);
@@ -102,6 +107,19 @@ impl Consumer {
             let _ = state.core.sync(&mut source, &mut out);
             state.core.forget_gone(&mut out);
         }
+    }
+
+    /// Notes whether the client left the name to the server. Information then has none in `config`.
+    pub fn set_nameless(&self, is_nameless: bool) {
+        self.is_nameless.store(is_nameless, Ordering::Relaxed);
+    }
+
+    /// The information with this server's version and API level in its metadata. Lists and
+    /// monitoring have neither.
+    pub fn info_with_server(self: &Arc<Self>) -> ConsumerInfo {
+        let mut info = self.info();
+        info.config.iter_mut().for_each(|config| metadata::add_server(&mut config.metadata));
+        info
     }
 
     /// The consumer's information. Must not be called during a delivery.
@@ -133,7 +151,9 @@ impl Consumer {
             (num_ack_pending, num_redelivered) = (agreed.pending.len(), agreed.redelivered.len());
         }
         let mut config = ConsumerConfig::clone(core.config());
-        metadata::add_server(&mut config.metadata);
+        if self.is_nameless.load(Ordering::Relaxed) {
+            config.name.clear();
+        }
         let once = config.max_deliver == 1;
         let paused = core.paused(wall_ns);
         let until = config.pause_until.filter(|_| paused);

@@ -50,7 +50,7 @@ use crate::model::{
 use crate::store::file::consumer_store::FileConsumerStore;
 use crate::store::stream::StoredMessage;
 use arc_swap::ArcSwapOption;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Weak};
 use timers::Listeners;
 use turn::Steps;
@@ -73,6 +73,8 @@ pub struct Consumer {
     steps: Steps,
     /// The number of [`Hold`]s.
     holds: AtomicUsize,
+    /// The server chose the name.
+    is_nameless: AtomicBool,
     state: Mutex<State>,
     /// The consumer's file store; `None` for a memory consumer.
     kept: Mutex<Option<Box<FileConsumerStore>>>,
@@ -219,6 +221,7 @@ impl Consumer {
             endpoint: account.endpoint().clone(),
             steps: Steps::new(me),
             holds: AtomicUsize::new(0),
+            is_nameless: AtomicBool::new(false),
             state: Mutex::new(Rank::Consumer, state),
             kept: Mutex::new(Rank::ConsumerStore, kept.map(Box::new)),
             replica: ArcSwapOption::empty(),

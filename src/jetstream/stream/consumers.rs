@@ -38,11 +38,13 @@ impl Stream {
         let is_bound = |subject: &str| account.account.has_interest(subject.as_bytes());
         match config::plan(config, action, &setting, &consumers, is_bound)? {
             Plan::New(mut config) => {
-                if config.name.is_empty() && config.durable_name.is_empty() {
+                let is_nameless = config::name(&config).is_empty();
+                if is_nameless {
                     config.name = self.free_name();
                 }
                 let (consumer, hold) =
                     self.add_consumer(config, Time::from_unix_ns(self.ctx.now_ns()))?;
+                consumer.set_nameless(is_nameless);
                 if let Some(cluster) = self.ctx.cluster() {
                     cluster.host(self, &consumer)?;
                 }
@@ -54,6 +56,7 @@ impl Stream {
                 let consumer = self.consumer(&name)?;
                 let sourcing = config.sourcing;
                 let hold = consumer.update_held(config)?;
+                consumer.set_nameless(false);
                 if sourcing {
                     // A source that repeats its request has lost the messages in flight.
                     consumer.reset(0)?;

@@ -33,15 +33,21 @@ pub struct StreamInfo {
 }
 
 impl Stream {
-    /// The stream's information.
+    /// The stream's information, with this server's version and API level in its metadata.
     pub fn info(&self) -> StreamInfo {
+        let mut info = self.listed_info();
+        metadata::add_server(&mut info.config.metadata);
+        info
+    }
+
+    /// The stream's information in a list, which says nothing about the server.
+    pub fn listed_info(&self) -> StreamInfo {
         let mut state = self.state();
         // Some consumers may be on other servers.
         let everywhere = self.replica().and_then(|replica| replica.consumer_count());
         let here = || self.client_consumers().len() as u64;
         state.consumer_count = everywhere.unwrap_or_else(here);
         let mut config = StreamConfig::clone(&self.config());
-        metadata::add_server(&mut config.metadata);
         if let Some(replica) = self.replica() {
             // Report the requested retention, even while a migration delays the change.
             config.retention = replica.assignment().config.retention;

@@ -90,18 +90,12 @@ fn create_everywhere(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
                 }
                 changed
             }
-            Plan::New(mut config) => {
+            Plan::New(config) => {
                 let mut rng = cluster.ctx.hub.rng();
-                while config.name.is_empty() && config.durable_name.is_empty() {
-                    let name = rng.letters(NAME_LEN);
-                    if !known.consumers.contains_key(&name) {
-                        config.name = name;
-                    }
+                let mut name = config::name(&config).to_owned();
+                while name.is_empty() || known.consumers.contains_key(&name) {
+                    name = rng.letters(NAME_LEN);
                 }
-                let name = match config.durable_name.is_empty() {
-                    true => config.name.clone(),
-                    false => config.durable_name.clone(),
-                };
                 let group = new_group(cluster, table, known, &config)?;
                 let (client, place) = (call.requester(), (&*stream_name, &*name));
                 ConsumerAssignment::new(client, created, place, config, group)

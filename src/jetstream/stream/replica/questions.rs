@@ -50,7 +50,7 @@ impl Replica {
             }
             stream.ctx.hub.env.pause(DELAY);
         }
-        cluster.send(to, b"", &json::compact(&stream.info()));
+        cluster.send(to, b"", &json::compact(&stream.listed_info()));
     }
 }
 
