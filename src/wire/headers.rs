@@ -58,6 +58,21 @@ pub fn replace(block: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     append(block, key, value);
 }
 
+/// A copy of the block without the headers `keys`, for a sender that adds its own. Clients read only
+/// the first of two.
+pub fn without(block: &[u8], keys: &[&[u8]]) -> Vec<u8> {
+    let is_named = |line: &[u8], key: &[u8]| {
+        line.strip_prefix(key).is_some_and(|rest| rest.first() == Some(&b':'))
+    };
+    let mut copy = Vec::with_capacity(block.len());
+    for line in block.split_inclusive(|byte| *byte == b'\n') {
+        if !keys.iter().any(|key| is_named(line, key)) {
+            copy.extend_from_slice(line);
+        }
+    }
+    copy
+}
+
 fn write_line(block: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     if key.is_empty() || !key.iter().all(is_key_byte) {
         return;

@@ -29,6 +29,16 @@ const TURN_BYTES: usize = 256 << 10;
 const TURN_MESSAGES: usize = 256;
 /// The status of a read that found damage. A 404 would deny a message that other replicas have.
 const DAMAGED: &str = "500 Replica Damaged";
+/// The headers that describe a message; the last two only in a batch. A message that another stream
+/// has republished is stored with that stream's.
+const OWN_HEADERS: [&[u8]; 6] = [
+    b"Nats-Stream",
+    b"Nats-Subject",
+    b"Nats-Sequence",
+    b"Nats-Time-Stamp",
+    b"Nats-Num-Pending",
+    b"Nats-Last-Sequence",
+];
 
 /// Handles a direct get. `names` is the rest of its subject: `<stream>[.<subject>]`.
 pub(super) fn get(account: &Arc<JsAccount>, names: &[u8], request: &Request, posts: &mut Posts) {
@@ -122,7 +132,8 @@ impl To {
         message: &StoredMessage,
         batch: Option<(u64, u64)>,
     ) {
-        let mut block = message.headers().to_vec();
+        let own = if batch.is_some() { &OWN_HEADERS[..] } else { &OWN_HEADERS[..4] };
+        let mut block = headers::without(message.headers(), own);
         let mut digits = itoa::Buffer::new();
         headers::append(&mut block, b"Nats-Stream", stream.name.as_bytes());
         headers::append(&mut block, b"Nats-Subject", message.subject());

@@ -434,10 +434,10 @@ impl Core {
         let consumer_seq = self.delivered.consumer_seq + 1;
         let numbers = [deliveries, message.seq, consumer_seq, message.time_ns as u64, left];
         self.ack_subject(numbers, reply);
-        let (mut own_headers, mut pinned) = (Vec::new(), Vec::new());
+        let (mut own_headers, mut pinned);
         let (mut headers, mut payload) = (message.headers(), message.payload());
         if self.config.headers_only {
-            own_headers.extend_from_slice(headers);
+            own_headers = headers::without(headers, &[b"Nats-Msg-Size"]);
             let size = payload.len().to_string();
             headers::append(&mut own_headers, b"Nats-Msg-Size", size.as_bytes());
             (headers, payload) = (&own_headers[..], &[][..]);
@@ -458,7 +458,7 @@ impl Core {
                 return Some(rest);
             }
             if let Some(id) = self.pin_header() {
-                pinned.extend_from_slice(headers);
+                pinned = headers::without(headers, &[b"Nats-Pin-Id"]);
                 headers::append(&mut pinned, b"Nats-Pin-Id", id.as_bytes());
                 headers = &pinned;
             }

@@ -143,11 +143,21 @@ impl Turn<'_> {
     /// Republishes a stored message. `before` is the previous sequence on its subject, so that
     /// subscribers can detect gaps.
     fn republish(&mut self, checked: &Checked<'_>, target: &[u8], seq: u64, before: u64) {
+        /// The last one is only added with `headers_only`.
+        const OWN_HEADERS: [&[u8]; 6] = [
+            b"Nats-Stream",
+            b"Nats-Subject",
+            b"Nats-Sequence",
+            b"Nats-Time-Stamp",
+            b"Nats-Last-Sequence",
+            b"Nats-Msg-Size",
+        ];
         let config = &self.rules.config;
         let headers_only = config.republish.as_ref().is_some_and(|to| to.headers_only);
+        let own = if headers_only { &OWN_HEADERS[..] } else { &OWN_HEADERS[..5] };
         let mut block = match &*checked.headers {
             b"" => headers::VERSION_LINE.to_vec(),
-            block => block[..block.len().saturating_sub(2)].to_vec(),
+            block => headers::without(&block[..block.len().saturating_sub(2)], own),
         };
         let time = Time::from_unix_ns(checked.time_ns.unwrap_or(self.now_ns));
         for (key, value) in
