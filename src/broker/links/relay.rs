@@ -569,10 +569,12 @@ fn passes(passed: &[ExportId], export: ExportId) -> Option<Passed> {
 }
 
 impl Account {
-    /// Whether requests to `subject` go to a service of another account.
+    /// Whether requests to `subject` go to a service of another account than the system account,
+    /// from which all accounts of a cluster import JetStream's API.
     pub fn imports_service(&self, subject: &[u8]) -> bool {
         let covers = |import: &Arc<ServiceImport>| {
             crate::wire::subject::matches(subject, import.subjects.here.as_bytes())
+                && import.exporter.upgrade().is_some_and(|exporter| !exporter.is_system)
         };
         self.links.relay.get().is_some_and(|relay| relay.imports.lock().values().any(covers))
     }

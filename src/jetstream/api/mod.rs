@@ -394,6 +394,10 @@ fn respond(account: &Arc<JsAccount>, request: &Request) {
         (None, None) => Outcome::Silence,
     };
     match outcome {
+        // The stream is another account's, whose answer would arrive second.
+        Outcome::Answer(Err(error))
+            if error == errors::STREAM_NOT_FOUND
+                && account.account.imports_service(&request.subject) => {}
         Outcome::Answer(answer) => deliver(&call, kind, answer),
         Outcome::Silence => {}
         Outcome::Late(error) => {
@@ -469,10 +473,10 @@ pub(in crate::jetstream) fn not_enabled(account: &Account, subject: &[u8]) -> Op
         let is_ignored = to_leader.iter().any(|begin| subject.starts_with(begin));
         return (!is_ignored).then(|| envelope("system", Err(errors::NOT_ENABLED_FOR_ACCOUNT)));
     }
-    // JetStream behind a leaf node may respond, and our error would arrive first.
+    // JetStream behind a leaf node or an import may respond, and our error would arrive first.
     let leafs =
         account.stats.leaf_connections.load(Ordering::Relaxed) + account.elsewhere.total().leafs;
-    if leafs > 0 && !account.is_system {
+    if leafs > 0 && !account.is_system || account.imports_service(&[PREFIX, subject].concat()) {
         return None;
     }
     let route = ROUTES.iter().find(|route| subject::matches(subject, route.subject))?;
