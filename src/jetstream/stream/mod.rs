@@ -223,7 +223,7 @@ impl Stream {
     fn speak(self: &Arc<Self>) {
         self.subscribe(&self.config().subjects);
         self.begin();
-        self.sourcing.follow(self);
+        self.sourcing.follow(self, None);
     }
 
     /// Stops ingesting, because another server leads.

@@ -38,7 +38,7 @@ impl Stream {
         }
         retention::messages_removed(self);
         if self.leads() {
-            self.sourcing.follow(self);
+            self.sourcing.follow(self, Some(&old));
         }
         Ok(())
     }

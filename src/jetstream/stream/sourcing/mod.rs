@@ -24,6 +24,7 @@ pub use progress::Delivery;
 
 use super::Stream;
 use crate::base::lock::{Mutex, Rank};
+use crate::model::StreamConfig;
 use request::Asker;
 use std::sync::Arc;
 
@@ -53,9 +54,11 @@ impl Stream {
 }
 
 impl Sourcing {
-    /// Starts and stops origins to match the configuration. Unchanged ones keep running.
-    pub fn follow(&self, stream: &Arc<Stream>) {
+    /// Starts and stops origins to match the configuration. Unchanged ones keep running. `before` is
+    /// the configuration that an update has replaced.
+    pub fn follow(&self, stream: &Arc<Stream>, before: Option<&StreamConfig>) {
         let config = stream.config();
+        let added = before.map(|before| past::added(before, &config)).unwrap_or_default();
         let Some(js) = stream.account.upgrade() else { return };
         let options = stream.ctx.options.load();
         let asker = Asker { stream: &config, account: &js.account.name, domain: &options.domain };
@@ -83,7 +86,9 @@ impl Sourcing {
             }
         }
         stream.track_sources();
-        fresh.iter().for_each(|origin| origin.start(stream));
+        for origin in fresh {
+            origin.start(stream, added.contains(&origin.source.index_name()));
+        }
     }
 
     /// Stops following all origins.

@@ -174,13 +174,13 @@ impl Origin {
     }
 
     /// Recovers the position, and schedules the first request.
-    pub(super) fn start(self: &Arc<Self>, stream: &Stream) {
+    pub(super) fn start(self: &Arc<Self>, stream: &Stream, is_added: bool) {
         let now = self.ctx.hub.env.clock().now();
         let known = match self.is_mirror {
             true => SourceState { seq: stream.state().last_seq, ident: Vec::new() },
             false => past::read_so_far(stream, &self.source),
         };
-        let begin = past::begin(stream, &self.source);
+        let begin = past::begin(stream, &self.source, is_added);
         let mut state = self.state.lock();
         if !self.is_mirror {
             state.begin = begin;

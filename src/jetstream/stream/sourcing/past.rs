@@ -2,16 +2,31 @@
 
 use super::request::Start;
 use crate::jetstream::stream::Stream;
-use crate::model::{StreamSource, StreamState};
+use crate::model::{StreamConfig, StreamSource, StreamState};
 use crate::store::message;
 use crate::store::sources::SourceState;
 use crate::store::stream::{Filter, StoredMessage};
+use std::collections::BTreeSet;
 
-/// The start position of a source without saved progress. Messages that the stream has removed may
-/// have come from that source, and must not return.
-pub(super) fn begin(stream: &Stream, source: &StreamSource) -> Start {
-    let StreamState { first_seq, last_ts: last, .. } = stream.state();
+/// The index names of the sources that an update adds. One that replaces a source of the same
+/// stream, as with another filter, does not count: it may select messages that were read.
+pub(super) fn added(old: &StreamConfig, new: &StreamConfig) -> BTreeSet<String> {
+    let names = |config: &StreamConfig| -> BTreeSet<_> {
+        config.sources.iter().map(StreamSource::index_name).collect()
+    };
+    let (before, after) = (names(old), names(new));
+    let gone = old.sources.iter().filter(|source| !after.contains(&source.index_name()));
+    let replaced: BTreeSet<_> = gone.map(StreamSource::stream_name).collect();
+    let others = new.sources.iter().filter(|source| !replaced.contains(&source.stream_name()));
+    others.map(StreamSource::index_name).filter(|name| !before.contains(name)).collect()
+}
+
+/// The start position of a source without saved progress. Unless it was just added, messages that
+/// the stream has removed may have come from that source, and must not return.
+pub(super) fn begin(stream: &Stream, source: &StreamSource, is_added: bool) -> Start {
+    let StreamState { messages, first_seq, last_seq, last_ts: last, .. } = stream.state();
     match Start::configured(source) {
+        configured if is_added || messages == last_seq => configured,
         Start::All if first_seq > 1 && !last.is_zero() => Start::Time(last),
         Start::Time(time) if time.unix_ns() < last.unix_ns() => Start::Time(last),
         configured => configured,
