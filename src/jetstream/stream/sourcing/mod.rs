@@ -5,6 +5,7 @@
 //! | `mod.rs` | the origins of a stream |
 //! | `origin.rs` | follows one origin through a consumer |
 //! | `request.rs` | the request for that consumer |
+//! | `link.rs` | shorter timeouts after a connection has returned |
 //! | `progress.rs` | detects duplicates and gaps |
 //! | `past.rs` | recovers the position after a restart |
 //! | `info.rs` | its entry in stream information |
@@ -13,6 +14,7 @@
 //! or on an upstream server.
 
 mod info;
+mod link;
 mod origin;
 mod past;
 mod progress;

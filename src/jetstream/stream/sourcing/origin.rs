@@ -1,6 +1,7 @@
 //! Follows one origin: requests a push consumer there, and requests it again after silence or a
 //! gap.
 
+use super::link::{self, Link};
 use super::past;
 use super::progress::{Delivery, Next, Progress};
 use super::request::{Asker, SILENCE, Start, Terms, reach, reply_tokens};
@@ -80,6 +81,7 @@ pub(super) struct State {
     terms: Terms,
     asked: Option<Mono>,
     fails: u32,
+    link: Link,
     /// The number of `Nats-Consumer-Stalled` heartbeats since the last message.
     stalls: u32,
     /// The origin keeps the consumer until it is deleted: its retention depends on consumers.
@@ -147,6 +149,7 @@ impl Origin {
             terms: Terms::first(stream.config().mirror.is_some()),
             asked: None,
             fails: 0,
+            link: Link::default(),
             stalls: 0,
             is_durable: false,
             armed: None,
@@ -316,27 +319,52 @@ impl Origin {
         state.progress.restart();
         state.early = Letters::default();
         (state.phase, state.asked) = (Phase::Asked, Some(now));
-        self.arm(state, now.after(self.patience()));
+        self.arm(state, now.after(self.patience(state, now)));
     }
 
     /// Retries soon unless the consumer is delivering; a new connection may reach the origin.
     pub(super) fn retry(self: &Arc<Self>) {
+        self.hurry(&mut self.state.lock(), self.ctx.hub.env.clock().now());
+    }
+
+    fn hurry(self: &Arc<Self>, state: &mut State, now: Mono) {
         /// Time for the connection to exchange interest.
         const SOON: Duration = Duration::from_millis(250);
-        let (now, mut state) = (self.ctx.hub.env.clock().now(), self.state.lock());
-        if matches!(state.phase, Phase::Resting(_) | Phase::Asked) {
-            (state.fails, state.asked) = (0, None);
-            self.again(&mut state, now.after(SOON));
+        state.link.join(now);
+        match state.phase {
+            Phase::Resting(_) | Phase::Asked => {
+                (state.fails, state.asked) = (0, None);
+                self.again(state, now.after(SOON));
+            }
+            Phase::Following => self.arm(state, now.after(SOON)),
+            Phase::Stopped | Phase::Releasing => {}
         }
     }
 
-    /// The timeout of a request.
-    fn patience(&self) -> Duration {
-        if self.source.consumer.is_some() { RESET_WITHIN } else { ANSWERED_WITHIN }
+    /// Notices that an external origin is back, also if it connects to another server.
+    fn look(self: &Arc<Self>, state: &mut State, now: Mono) {
+        if self.source.external.is_none()
+            || matches!(state.phase, Phase::Stopped | Phase::Releasing)
+        {
+            return;
+        }
+        if state.link.note(self.account.has_interest(self.delete_subject().as_bytes())) {
+            self.hurry(state, now);
+        }
+        self.arm(state, now.after(link::LOOK));
+    }
+
+    /// The timeout of a request that was sent at `asked`.
+    fn patience(&self, state: &State, asked: Mono) -> Duration {
+        let usual = if self.source.consumer.is_some() { RESET_WITHIN } else { ANSWERED_WITHIN };
+        state.link.patience(asked, usual)
     }
 
     /// Schedules another consumer request, with backoff.
     fn again(self: &Arc<Self>, state: &mut State, now: Mono) {
+        if state.link.is_starting(now) {
+            state.fails = 0;
+        }
         let backoff = (BACKOFF * state.fails).min(BACKOFF_MAX);
         let at = state.asked.map_or(now, |asked| asked.after(PAUSE).max(now)).after(backoff);
         state.phase = Phase::Resting(at);
@@ -640,11 +668,13 @@ impl Timed for Origin {
             return;
         }
         state.armed = None;
+        self.look(state, now);
         match state.phase {
             Phase::Resting(at) if at <= now => self.ask(state, now, posts),
             Phase::Resting(at) => self.arm(state, at),
             Phase::Asked => {
-                let late = state.asked.unwrap_or(now).after(self.patience());
+                let asked = state.asked.unwrap_or(now);
+                let late = asked.after(self.patience(state, asked));
                 if late <= now {
                     state.fails += 1;
                     self.again(state, now);
@@ -653,7 +683,8 @@ impl Timed for Origin {
                 }
             }
             Phase::Following => {
-                let late = state.heard.unwrap_or(now).after(SILENCE.to_std());
+                let heard = state.heard.unwrap_or(now);
+                let late = heard.after(state.link.silence(heard, SILENCE.to_std()));
                 if late <= now {
                     self.again(state, now);
                 } else {

@@ -1,0 +1,48 @@
+//! The connection to an origin behind a leaf node or a gateway. When it returns, the origin may
+//! have restarted and lost the consumer, so the usual timeouts would only delay the copy.
+
+use crate::base::Mono;
+use std::time::Duration;
+
+/// The interval between checks whether the origin's API has subscribers.
+pub const LOOK: Duration = Duration::from_secs(1);
+/// The timeout for a heartbeat or a response after a connection has returned.
+const SOON: Duration = Duration::from_millis(2500);
+/// The time that a restarted origin gets to become ready, as by an election.
+const STARTING: Duration = Duration::from_secs(15);
+
+/// What is known about the way to an origin.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Link {
+    /// Whether the origin's API had subscribers at the last check.
+    is_up: Option<bool>,
+    /// When a connection that may lead to the origin was last made.
+    joined: Option<Mono>,
+}
+
+impl Link {
+    /// Notes a new connection.
+    pub fn join(&mut self, now: Mono) {
+        self.joined = Some(now);
+    }
+
+    /// Notes the result of a check. Returns whether the API is back.
+    pub fn note(&mut self, is_up: bool) -> bool {
+        self.is_up.replace(is_up) == Some(false) && is_up
+    }
+
+    /// Whether a failed request may only mean that the origin is still starting.
+    pub fn is_starting(&self, now: Mono) -> bool {
+        self.is_up == Some(true) && self.joined.is_some_and(|at| now < at.after(STARTING))
+    }
+
+    /// The timeout of a request that was sent at `asked`.
+    pub fn patience(&self, asked: Mono, usual: Duration) -> Duration {
+        if self.is_starting(asked) { SOON } else { usual }
+    }
+
+    /// The timeout of a consumer that was last heard at `heard`.
+    pub fn silence(&self, heard: Mono, usual: Duration) -> Duration {
+        if self.joined.is_some_and(|at| heard < at) { SOON } else { usual }
+    }
+}
