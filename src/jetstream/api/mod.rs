@@ -14,6 +14,7 @@ mod others;
 mod request;
 pub(in crate::jetstream) mod restore;
 mod snapshot;
+mod spokes;
 pub(in crate::jetstream) mod streams;
 
 pub use others::Other;

@@ -1,12 +1,16 @@
 //! Responds "not enabled" to API requests from accounts without JetStream. The system account can
 //! also purge other accounts here.
 
-use super::{PREFIX, envelope, not_enabled};
+use super::{PREFIX, Request, envelope, not_enabled, spokes};
 use crate::broker::batch::Publisher;
-use crate::broker::{Account, Arrival, Endpoint, Post, Posts, Service, Subscription, service};
+use crate::broker::{
+    Account, Arrival, Endpoint, Kind, Post, Posts, Service, Subscription, service,
+};
+use crate::jetstream::cluster::assignment::Requester;
 use crate::jetstream::consumer;
 use crate::jetstream::errors;
-use crate::jetstream::{Context, JetStream};
+use crate::jetstream::{Context, JetStream, JsAccount};
+use crate::wire::headers;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// An account without JetStream on a JetStream-enabled server.
@@ -45,6 +49,19 @@ impl Other {
         }
     }
 
+    /// The client and its account, if a leaf node relays the request of an account with JetStream.
+    fn relayed(
+        &self,
+        arrival: &Arrival<'_>,
+        by: &Publisher<'_>,
+    ) -> Option<(Requester, Arc<JsAccount>)> {
+        let is_spoke = self.account.is_system && by.endpoint.kind == Kind::Leaf;
+        let info = headers::value(arrival.headers, b"Nats-Request-Info").filter(|_| is_spoke)?;
+        let client = Requester::read(info);
+        let account = self.jetstream.upgrade()?.account(client.account())?;
+        Some((client, account))
+    }
+
     /// Starts deleting all of an account's JetStream data.
     fn purge(&self, name: &str) -> Vec<u8> {
         let kind = "account_purge";
@@ -63,14 +80,20 @@ impl Other {
 }
 
 impl Service for Other {
-    fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, posts: &mut Posts) {
-        for Arrival { subject, reply, .. } in arrivals {
+    fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
+        for arrival in arrivals {
+            let Arrival { subject, reply, .. } = arrival;
             let Some(request) = subject.strip_prefix(PREFIX) else { continue };
             if reply.is_empty() || reply.starts_with(PREFIX) {
                 continue;
             }
             let direct = [&b"DIRECT.GET."[..], b"CONSUMER.MSG.NEXT."];
-            if !self.account.is_system && direct.iter().any(|begin| request.starts_with(begin)) {
+            if let Some((client, account)) = self.relayed(arrival, by) {
+                let request = Request { relayed: Some(client), ..Request::new(arrival, by) };
+                spokes::take(&account, request, by, posts);
+            } else if !self.account.is_system
+                && direct.iter().any(|begin| request.starts_with(begin))
+            {
                 consumer::no_responders(&self.account, subject, reply, posts);
             } else if let Some(payload) = self.answer(request) {
                 posts.post(&Post {

@@ -2,8 +2,11 @@
 //! It only observes there, so that the hub keeps its leader when the link fails.
 
 use super::{Cluster, META};
+use crate::jetstream::context::Context;
 use crate::jetstream::group::Group;
 use crate::raft::wire::Extension;
+use std::sync::Arc;
+use std::time::Duration;
 
 /// What a starting server knows of a hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,6 +17,21 @@ pub enum HubLink {
     Possible,
     /// The hub has the same domain.
     Extended,
+}
+
+/// How long the hub's meta leader may stay unknown without a warning.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Warns if the hub shows no meta leader, since nothing else tells why JetStream is unavailable.
+async fn explain_waiting(ctx: Arc<Context>) {
+    ctx.hub.env.clock().sleep(PATIENCE).await;
+    let group = ctx.cluster().and_then(|cluster| cluster.group());
+    if group.is_some_and(|group| group.status().is_observer && group.leader().is_none()) {
+        ctx.hub.log.warn(format_args!(
+            "JetStream is waiting for the meta leader of its hub's cluster. A hub that is a single \
+             server has none: give the leaf nodes a JetStream domain of their own"
+        ));
+    }
 }
 
 impl Cluster {
@@ -29,6 +47,9 @@ impl Cluster {
             .log
             .info(format_args!("Turning JetStream metadata controller Observer Mode {text}"));
         group.set_observer(observes);
+        if observes {
+            self.ctx.tasks.spawn_abortable(explain_waiting(self.ctx.clone()));
+        }
     }
 
     /// The system account has connected to a hub. Returns whether JetStream has to start again,
