@@ -12,6 +12,9 @@ use crate::conf::{ConfError, Key, Map, Pos, Value, ValueKind, whole_number};
 use std::fmt;
 use std::time::Duration;
 
+/// The error for the cluster name `_`, which routes use for a leaf node without a cluster.
+pub(super) const RESERVED_CLUSTER_NAME: &str = "cluster name is reserved";
+
 /// An error with its position. Formats as `file:line:col: message`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
@@ -271,12 +274,13 @@ impl<'a> Item<'a> {
         self.string().map(str::to_owned)
     }
 
-    /// Reads a name, which may not contain spaces. `whose` (such as `server`) labels the error.
+    /// Reads the name of a `server`, `cluster` or `gateway`, as `whose` says.
     pub(super) fn name_of(self, whose: &str) -> Result<String, ConfigError> {
         match self.text()? {
             name if name.contains(' ') => {
                 Err(self.error(format!("{whose} name cannot contain spaces")))
             }
+            name if name == "_" && whose != "server" => Err(self.error(RESERVED_CLUSTER_NAME)),
             name => Ok(name),
         }
     }

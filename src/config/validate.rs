@@ -207,6 +207,9 @@ impl Options {
         if cluster.name.contains(' ') {
             return Err("cluster name cannot contain spaces".to_owned());
         }
+        if cluster.name == "_" || self.gateway.name == "_" {
+            return Err(super::read::RESERVED_CLUSTER_NAME.to_owned());
+        }
         cluster.compression.normalize("s2_fast")?;
         if !self.gateway.name.is_empty() && self.gateway.name != cluster.name {
             if !cluster.name.is_empty() {
