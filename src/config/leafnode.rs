@@ -126,8 +126,8 @@ pub struct RemoteLeaf {
     pub ignore_discovered_servers: bool,
 }
 
-/// HTTP proxy of a remote reached over WebSocket.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// HTTP proxy of a remote.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct LeafProxy {
     /// `http://` or `https://` URL; empty is none.
     pub url: String,
@@ -137,6 +137,8 @@ pub struct LeafProxy {
     pub password: Secret,
     /// Time to establish the tunnel.
     pub timeout: Duration,
+    /// TLS towards an `https://` proxy.
+    pub tls: Option<TlsOptions>,
     /// Whether a negative timeout was configured.
     pub(super) negative_timeout: bool,
 }
@@ -406,10 +408,34 @@ fn proxy(entry: Item<'_>, proxy: &mut LeafProxy, cx: &mut Cx<'_>) -> Result<(), 
                 proxy.negative_timeout = timeout.0 < 0;
                 proxy.timeout = timeout.to_std();
             }
+            "tls" => proxy.tls = Some(proxy_tls(entry, cx)?),
             _ => cx.unknown(entry),
         }
     }
     Ok(())
+}
+
+/// Reads the `tls` block of a proxy. Keys that would have no effect there are errors.
+fn proxy_tls(entry: Item<'_>, cx: &mut Cx<'_>) -> Result<TlsOptions, ConfigError> {
+    const KEYS: [&str; 11] = [
+        "allow_insecure_cipher_suites",
+        "ca_file",
+        "cert_file",
+        "certificates",
+        "certs",
+        "cipher_suites",
+        "curve_preferences",
+        "insecure",
+        "key_file",
+        "min_version",
+        "timeout",
+    ];
+    if let ValueKind::Map(map) = entry.kind()
+        && let Some(other) = entries(map).find(|field| !KEYS.contains(&field.key().as_str()))
+    {
+        return Err(other.error(format!("{} is not supported for proxy TLS", quote(other.name))));
+    }
+    tls::block(entry, tls::Context::Client, cx)
 }
 
 /// Replaces `~` and variables in a path. Go: expandPath.
@@ -466,11 +492,12 @@ impl RemoteLeaf {
 
     /// Refuses an invalid proxy.
     pub(super) fn check_proxy(&self) -> Result<(), String> {
-        let LeafProxy { username, password, timeout, negative_timeout, .. } = &self.proxy;
+        let LeafProxy { username, password, timeout, negative_timeout, tls, .. } = &self.proxy;
         if self.proxy.url.is_empty() {
             let others = !username.is_empty()
                 || !password.is_empty()
                 || !timeout.is_zero()
+                || tls.is_some()
                 || *negative_timeout;
             return match others {
                 true => Err("proxy URL must be specified when other proxy options are set".into()),
@@ -484,6 +511,12 @@ impl RemoteLeaf {
         }
         if url.host.is_empty() {
             return Err("proxy URL must specify a host".to_owned());
+        }
+        if tls.is_some() && url.scheme != "https" {
+            let scheme = &url.scheme;
+            return Err(format!(
+                "proxy TLS configuration requires an https proxy URL, got: {scheme}"
+            ));
         }
         if self.proxy.negative_timeout {
             return Err("proxy timeout must be >= 0".to_owned());

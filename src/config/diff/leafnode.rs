@@ -62,8 +62,10 @@ fn check_remote(old: &RemoteLeaf, new: &RemoteLeaf) -> Result<(), String> {
         local_isolation "LocalIsolation", request_isolation "RequestIsolation",
         ignore_discovered_servers "IgnoreDiscoveredServers",
     }
-    match old.proxy == new.proxy {
+    let mut proxy = old.proxy.clone();
+    proxy.tls.clone_from(&new.proxy.tls);
+    match proxy == new.proxy {
         true => Ok(()),
-        false => Err("field \"Proxy\"".to_owned()),
+        false => Err("field \"Proxy\": only the proxy TLS configuration can be changed".to_owned()),
     }
 }

@@ -4,27 +4,27 @@ use super::Leaf;
 use crate::base::net::Stream;
 use crate::broker::CloseReason;
 use crate::broker::websocket::{Carrier, WebsocketSession};
-use crate::config::leafnode::{LeafProxy, RemoteLeaf};
+use crate::config::leafnode::RemoteLeaf;
 use crate::config::url::Url;
 use crate::conn::context::Context;
 use crate::tls::session::TlsSession;
 use crate::wire::websocket::Framing;
 use crate::wire::websocket::handshake::{Agreed, Opening, Response, head_len};
-use data_encoding::BASE64;
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Longest head of an HTTP response.
 const HEAD_MAX: usize = 16 * 1024;
 
 impl Context {
-    /// Connects to an address of a hub.
+    /// Connects to an address of a hub. Also returns the address of the hub, or of the proxy.
     pub(super) async fn dial(
         &self,
         remote: &RemoteLeaf,
         url: &Url,
         longest: Duration,
-    ) -> Result<Stream, String> {
+    ) -> Result<(Stream, Option<SocketAddr>), String> {
         let clock = self.hub.env.clock();
         if !remote.proxy.url.is_empty() {
             let longest = match remote.proxy.timeout {
@@ -35,37 +35,9 @@ impl Context {
             let late = || Err("failed to connect to proxy: i/o timeout".to_owned());
             return clock.timeout(longest, tunnel).await.unwrap_or_else(late);
         }
-        self.dial_url(url, longest).await
-    }
-
-    /// Opens an HTTP CONNECT tunnel to `target`.
-    async fn tunnel(&self, proxy: &LeafProxy, target: &str) -> Result<Stream, String> {
-        let mut url = Url::parse(&proxy.url)?;
-        url.default_port(if url.scheme == "https" { 443 } else { 80 });
-        let (host, port) = url.host_and_port().ok_or("failed to connect to proxy: bad address")?;
-        let stream = self.hub.env.net().connect(&host, port).await.map_err(|e| {
-            format!(
-                "failed to connect to proxy: dial tcp {}: {}",
-                url.host,
-                crate::base::fs::reason(&e)
-            )
-        })?;
-        let mut request = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n");
-        if !proxy.username.is_empty() && !proxy.password.is_empty() {
-            let user = format!("{}:{}", proxy.username, &*proxy.password);
-            let user = BASE64.encode(user.as_bytes());
-            request.push_str(&format!("Proxy-Authorization: Basic {user}\r\n"));
-        }
-        request.push_str("\r\n");
-        let sent = stream.write_all(request.as_bytes()).await;
-        sent.map_err(|e| format!("failed to write CONNECT request: {e}"))?;
-        let head = read_head(Carrier::new(&stream, None)).await;
-        let answer = head.map_err(|e| e.to_string()).and_then(|head| Response::parse(&head));
-        let answer = answer.map_err(|e| format!("failed to read proxy response: {e}"))?;
-        match answer.status {
-            200 => Ok(stream),
-            status => Err(format!("proxy CONNECT failed: {status} {}", answer.reason)),
-        }
+        let stream = self.dial_url(url, longest).await?;
+        let peer = stream.peer_addr();
+        Ok((stream, peer))
     }
 }
 
@@ -108,7 +80,7 @@ impl Leaf {
 }
 
 /// Reads the head of an HTTP response bytewise, so that the hub's INFO after it stays unread.
-async fn read_head(carrier: Carrier<'_>) -> io::Result<Vec<u8>> {
+pub(super) async fn read_head(carrier: Carrier<'_>) -> io::Result<Vec<u8>> {
     let (mut head, mut byte) = (Vec::new(), [0]);
     while head_len(&head, head.len().saturating_sub(1)).is_none() {
         let n = std::future::poll_fn(|cx| carrier.poll_read(cx, &mut byte)).await?;
@@ -120,7 +92,7 @@ async fn read_head(carrier: Carrier<'_>) -> io::Result<Vec<u8>> {
     Ok(head)
 }
 
-async fn write(carrier: Carrier<'_>, mut bytes: &[u8]) -> io::Result<()> {
+pub(super) async fn write(carrier: Carrier<'_>, mut bytes: &[u8]) -> io::Result<()> {
     loop {
         let (sent, blocked) = carrier.write(bytes)?;
         bytes = &bytes[sent..];

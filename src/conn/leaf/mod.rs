@@ -3,7 +3,8 @@
 //! ```text
 //! accept.rs    the hub's side: INFO, TLS, CONNECT, authentication
 //! remote.rs    the leaf node's side: connecting and reconnecting to a hub
-//! dial.rs      TCP, HTTP proxies, the WebSocket upgrade
+//! dial.rs      TCP, the WebSocket upgrade
+//! tunnel.rs    HTTP proxies
 //! opening.rs   the soliciting side of the handshake
 //! session.rs   protocol operations
 //! joining.rs   permissions, account limits and interest after the handshake
@@ -25,6 +26,7 @@ mod registry;
 mod remote;
 mod session;
 mod snapshot;
+mod tunnel;
 
 pub use accept::{accept, accept_upgraded};
 pub use domain::Watcher;

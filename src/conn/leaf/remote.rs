@@ -10,6 +10,7 @@ use crate::conn::context::{Context, Phase};
 use crate::conn::input::until_closed;
 use crate::conn::peer::dial::{DIAL, is_reported};
 use crate::conn::peer::pulse::watch;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -100,7 +101,11 @@ impl Context {
     }
 
     /// Connects to an address of a hub.
-    async fn connect_to_hub(&self, remote: &RemoteLeaf, url: &Url) -> Result<Stream, String> {
+    async fn connect_to_hub(
+        &self,
+        remote: &RemoteLeaf,
+        url: &Url,
+    ) -> Result<(Stream, Option<SocketAddr>), String> {
         let configured = self.settings.load().options.leafnode.dial_timeout;
         let longest = [remote.dial_timeout, configured, DIAL].into_iter().find(|t| !t.is_zero());
         self.dial(remote, url, longest.unwrap_or(DIAL)).await
@@ -109,7 +114,7 @@ impl Context {
     /// Serves a connection to a hub until it ends.
     async fn serve_hub(
         self: Arc<Self>,
-        stream: Stream,
+        (stream, peer): (Stream, Option<SocketAddr>),
         remote: &Arc<RemoteLeaf>,
         url: &Url,
     ) -> Ended {
@@ -131,7 +136,7 @@ impl Context {
                 }
             },
         };
-        let (id, peer) = (self.registry.next_id(), stream.peer_addr());
+        let id = self.registry.next_id();
         let kind = if remote.hub { Kind::Leaf } else { Kind::Hub };
         let endpoint = Arc::new(Endpoint::of_server(id, stream, self.hub.clone(), kind));
         endpoint.set_flag(flag::NO_ECHO, true);
