@@ -9,7 +9,7 @@ use crate::config::url::Url;
 use crate::conn::context::Context;
 use crate::tls::session::TlsSession;
 use crate::wire::websocket::Framing;
-use crate::wire::websocket::handshake::{Agreed, Opening, Response, head_len};
+use crate::wire::websocket::handshake::{Agreed, Opening, head_len};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;

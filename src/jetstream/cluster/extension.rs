@@ -25,7 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Warns if the hub shows no meta leader, since nothing else tells why JetStream is unavailable.
 async fn explain_waiting(ctx: Arc<Context>) {
     ctx.hub.env.clock().sleep(PATIENCE).await;
-    let group = ctx.cluster().and_then(|cluster| cluster.group());
+    let group = ctx.cluster().and_then(|cluster| cluster.group().cloned());
     if group.is_some_and(|group| group.status().is_observer && group.leader().is_none()) {
         ctx.hub.log.warn(format_args!(
             "JetStream is waiting for the meta leader of its hub's cluster. A hub that is a single \
