@@ -71,8 +71,7 @@ impl Connection {
             let state = session.lock();
             state.subs.iter().map(|(subject, qos)| Asked::new(subject.clone(), *qos)).collect()
         };
-        self.subscribe_to(&mut subs, false).await;
-        Ok(())
+        self.subscribe_to(&mut subs, false).await
     }
 
     /// Attaches the client to its session, disconnecting any previous holder. Also returns
@@ -129,6 +128,7 @@ impl Connection {
         let clean = {
             let mut state = session.lock();
             state.holder = Weak::new();
+            state.inflight.end_retained();
             state.routes = Default::default();
             state.clean
         };
@@ -138,16 +138,17 @@ impl Connection {
             // returns.
             return;
         }
+        // Before anything is awaited, since no reload reaches the connection any more.
+        if let Some(will) = self.will.take()
+            && let Err(Ended(_, Some(problem))) = self.publish_will(&will)
+        {
+            self.inner.who.client.log_error(&problem);
+        }
         if clean {
             sessions.remove(&session);
             if let Err(problem) = session.clear(&sessions.api, false).await {
                 self.inner.who.client.log_error(&problem);
             }
-        }
-        if let Some(will) = self.will.take()
-            && let Err(Ended(_, Some(problem))) = self.publish_will(&will)
-        {
-            self.inner.who.client.log_error(&problem);
         }
     }
 }

@@ -1,18 +1,23 @@
 //! A client's session: its subscriptions, their consumers, and the stored record of both.
 
 use super::api::{Api, ApiError, Nothing, kind, unless};
+use super::consumers;
 use super::inflight::Inflight;
 use super::names::{MESSAGES, RELEASES, SESSIONS, UNRELEASED};
 use super::receiver::Receiver;
 use crate::base::json::{self, is_zero};
+use crate::base::limits::MQTT_SESSION_MAX;
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::model::{ConsumerConfig, short_hash};
 use crate::wire::json::Decoder;
 use crate::wire::mqtt::Qos;
+use crate::wire::mqtt::topic::Pattern;
 use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+
+const DELETE_CONSUMER: &str = "CONSUMER.DELETE";
 
 /// The session of a client id.
 #[derive(Debug)]
@@ -33,8 +38,7 @@ pub(super) struct State {
     pub(super) clean: bool,
     /// Sequence of its record; 0 if there is none.
     pub(super) record: u64,
-    /// The QoS of each subscription, by subject.
-    pub(super) subs: BTreeMap<String, Qos>,
+    pub(super) subs: Subs,
     /// The consumers of subscriptions with QoS 1 and 2, by subscription id.
     pub(super) consumers: BTreeMap<String, Box<ConsumerConfig>>,
     /// The consumer of PUBRELs.
@@ -45,6 +49,50 @@ pub(super) struct State {
     pub(super) unreleased: usize,
     /// How messages for each subscription of the connection reach the client, by subscription id.
     pub(super) routes: HashMap<Box<[u8]>, Route>,
+}
+
+/// The QoS of each subscription, by subject.
+#[derive(Debug, Default)]
+pub(super) struct Subs {
+    all: BTreeMap<Pattern, Qos>,
+    /// Their size in a record.
+    bytes: usize,
+}
+
+impl Subs {
+    fn size(subject: &Pattern) -> usize {
+        subject.len() + r#""":0,"#.len()
+    }
+
+    pub(super) fn contains(&self, subject: &Pattern) -> bool {
+        self.all.contains_key(subject)
+    }
+
+    pub(super) fn has_room_for(&self, subject: &Pattern) -> bool {
+        self.bytes + Self::size(subject) <= MQTT_SESSION_MAX || self.contains(subject)
+    }
+
+    /// Returns whether anything changed.
+    pub(super) fn insert(&mut self, subject: &Pattern, qos: Qos) -> bool {
+        let before = self.all.insert(subject.clone(), qos);
+        if before.is_none() {
+            self.bytes += Self::size(subject);
+        }
+        before != Some(qos)
+    }
+
+    /// Returns whether anything changed.
+    pub(super) fn remove(&mut self, subject: &Pattern) -> bool {
+        let removed = self.all.remove(subject).is_some();
+        if removed {
+            self.bytes -= Self::size(subject);
+        }
+        removed
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Pattern, &Qos)> {
+        self.all.iter()
+    }
 }
 
 /// How messages for a subscription reach the client.
@@ -63,8 +111,8 @@ pub(super) struct Route {
 pub(super) enum Way {
     /// Directly from the publisher, with QoS 0.
     Direct,
-    /// Through the consumer of this name.
-    Consumer(Arc<str>),
+    /// Through the consumer of this name, if their subject matches the pattern.
+    Consumer { name: Arc<str>, pattern: Box<[u8]> },
     /// PUBRELs, through the consumer of this name.
     Releases(Arc<str>),
 }
@@ -93,7 +141,7 @@ impl Session {
         Self { id: id.to_owned(), hash: short_hash(id), state }
     }
 
-    /// The session in a record with this sequence.
+    /// The session in a record with this sequence, without whatever no server would have written.
     ///
     /// # Errors
     /// If the record is unreadable, or belongs to another client id with the same hash.
@@ -107,12 +155,21 @@ impl Session {
         let session = Self::new(id);
         {
             let mut state = session.lock();
-            (state.record, state.clean, state.subs) = (seq, record.clean, record.subs);
+            (state.record, state.clean) = (seq, record.clean);
+            for (subject, qos) in record.subs {
+                if let (Ok(subject), 0..=2) = (Pattern::checked(subject), qos) {
+                    state.subs.insert(&subject, qos);
+                }
+            }
             // The record does not say how many there are.
             state.unreleased = u16::MAX.into();
-            let consumers = record.cons.into_iter();
-            state.consumers = consumers.filter_map(|(sid, config)| Some((sid, config?))).collect();
-            state.releases = record.pubrel;
+            for (sid, stored) in record.cons {
+                if let Some(config) = stored.and_then(|stored| consumers::restored(&sid, &stored)) {
+                    state.consumers.insert(sid, Box::new(config));
+                }
+            }
+            let releases = record.pubrel.map(|like| consumers::of_releases(&session.hash, &like));
+            state.releases = releases.map(Box::new);
         }
         Ok(session)
     }
@@ -135,7 +192,7 @@ impl Session {
                 origin: api.server.clone(),
                 id: self.id.clone(),
                 clean: state.clean,
-                subs: state.subs.clone(),
+                subs: state.subs.iter().map(|(subject, qos)| (subject.to_string(), *qos)).collect(),
                 cons: consumers.map(|(sid, config)| (sid.clone(), Some(config.clone()))).collect(),
                 pubrel: state.releases.clone(),
             };
@@ -157,14 +214,13 @@ impl Session {
     /// Removes QoS 2 messages that got no PUBREL. The next session reuses their packet identifiers,
     /// and its messages would count as duplicates.
     async fn purge_unreleased(&self, api: &Api) {
-        if std::mem::take(&mut self.lock().unreleased) == 0 || self.id.contains(['*', '>']) {
+        if std::mem::take(&mut self.lock().unreleased) == 0 {
             return;
         }
         let (stream, prefix) = UNRELEASED;
         let request = serde_json::json!({ "filter": format!("{prefix}{}.*", self.id) });
-        let subject = format!("STREAM.PURGE.{stream}");
         // A failure must not keep the client out.
-        let _ = api.request::<Nothing>(kind::DELETE, &subject, &request).await;
+        let _ = api.request::<Nothing>(kind::DELETE, "STREAM.PURGE", &[stream], &request).await;
     }
 
     /// Deletes the session's consumers and record; awaits JetStream's responses only if `waits`.
@@ -173,7 +229,7 @@ impl Session {
         let (consumers, releases, record) = {
             let mut state = self.lock();
             state.inflight.clear();
-            state.subs.clear();
+            state.subs = Subs::default();
             let consumers = std::mem::take(&mut state.consumers);
             (consumers, state.releases.take(), std::mem::take(&mut state.record))
         };
@@ -182,7 +238,7 @@ impl Session {
         for (stream, config) in consumers.chain(releases) {
             let name = &config.durable_name;
             if !waits {
-                delete_consumer_only(api, stream, name);
+                api.request_only(DELETE_CONSUMER, &[stream, name], &());
                 continue;
             }
             let deleted = delete_consumer(api, stream, name).await;
@@ -231,12 +287,7 @@ impl State {
 
 /// Deletes a consumer if it is there.
 pub(super) async fn delete_consumer(api: &Api, stream: &str, name: &str) -> Result<(), ApiError> {
-    let subject = format!("CONSUMER.DELETE.{stream}.{name}");
-    let deleted = api.request::<Nothing>(kind::DELETE_CONSUMER, &subject, &()).await;
+    let deleted =
+        api.request::<Nothing>(kind::DELETE_CONSUMER, DELETE_CONSUMER, &[stream, name], &()).await;
     unless(deleted, ApiError::NO_CONSUMER).map(drop)
-}
-
-/// Deletes a consumer without waiting for the answer.
-fn delete_consumer_only(api: &Api, stream: &str, name: &str) {
-    api.request_only(&format!("CONSUMER.DELETE.{stream}.{name}"), &());
 }
