@@ -25,7 +25,7 @@ const CHUNK: i64 = 128 << 10;
 const WINDOW: i64 = 8 << 20;
 /// The ack timeout.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long to wait for interest in the deliver subject, and the polling interval.
+/// How long to wait for a subscription to the deliver subject, and the polling interval.
 const INTEREST: Duration = Duration::from_secs(2);
 const LOOK: Duration = Duration::from_millis(20);
 
@@ -179,6 +179,17 @@ impl Transfer {
         (done, sent > 0)
     }
 
+    /// Whether somebody subscribes to exactly the deliver subject. A wildcard may be the client's
+    /// subscription for responses, which discards chunks.
+    fn is_awaited(&self) -> bool {
+        let account = &self.account.account;
+        let mut places = account.importers_of(&self.to);
+        places.push((account.clone(), self.to.clone()));
+        places.iter().any(|(account, subject)| {
+            account.sublist.watch(subject, b"").is_ok_and(|exact| *exact.borrow())
+        })
+    }
+
     /// Waits until the window allows another chunk. `sent` counts the chunks that required an ack.
     fn wait(&self, answers: &Answers, sent: u64) -> Result<(), Failure> {
         let clock = self.account.ctx.hub.env.clock();
@@ -187,7 +198,8 @@ impl Transfer {
         loop {
             let waited = clock.now().since(begun);
             drop(count);
-            let interest = self.account.account.sublist.has_interest(&self.to);
+            let is_early = sent == 0 && waited < INTEREST && !self.is_awaited();
+            let interest = !is_early && self.account.account.has_interest(&self.to);
             if !interest && (sent > 0 || waited >= INTEREST) {
                 return Err(Failure::NoInterest);
             }
