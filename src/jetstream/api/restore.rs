@@ -61,7 +61,10 @@ pub(in crate::jetstream) fn requested(call: &Call<'_>) -> Result<StreamConfig, A
 /// `STREAM.RESTORE.<stream>`: responds with the subject to send the chunks to.
 pub(super) fn restore(call: &Call<'_>) -> Answer {
     let account = call.account;
-    let config = account.check_restore(requested(call)?)?;
+    let config = account.check_restore(requested(call)?).map_err(|error| {
+        // Clients know this as a failure of the restore, which is when upstream finds it.
+        if error == errors::STREAM_SUBJECT_OVERLAP { errors::stream_restore(error) } else { error }
+    })?;
     let created = Time::from_unix_ns(account.ctx.now_ns());
     let (answer, restore) = begin(account, config, created, call.client());
     call.afterwards(move || drop(restore.run()));
