@@ -1,13 +1,17 @@
 //! JetStream of one account.
 
-use super::api::{self, Queue, Request};
+use super::api::{Pacer, Queue, Request};
 use super::consumer;
 use super::context::Context;
 use super::errors::{self, ApiError};
 use super::events::{self, Action, StreamAction};
+use super::held::Holdings;
 use super::stream::{Offline, Stream};
+use super::transfers::Transfers;
 use super::usage::{Tiers, Usage};
+use crate::base::limits::ACCOUNT_THREADS_MAX;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::share::ThreadShare;
 use crate::broker::batch::Publisher;
 use crate::broker::{Account, Arrival, Endpoint, Posts, Service, Subscription, service};
 use crate::config::accounts::AccountJetStream;
@@ -30,8 +34,14 @@ pub struct JsAccount {
     pub usage: Usage,
     /// Usage by tier, on this server and on the others.
     pub tiers: Tiers,
+    /// The memory that it holds outside its streams.
+    pub held: Holdings,
     /// Queued API requests.
     pub requests: Queue,
+    /// Its share of the blocking threads, for work that clients can cause in any amount.
+    pub threads: ThreadShare,
+    /// Restores and snapshots that are under way.
+    pub transfers: Transfers,
     pub(super) streams: Mutex<BTreeMap<String, Arc<Stream>>>,
     pub(super) offline: Mutex<BTreeMap<String, Offline>>,
     endpoint: OnceLock<Arc<Endpoint>>,
@@ -57,7 +67,10 @@ impl JsAccount {
             limits: ArcSwap::from_pointee(limits),
             usage: Usage::default(),
             tiers: Tiers::default(),
+            held: Holdings::default(),
             requests: Queue::default(),
+            threads: ThreadShare::new(&ctx.tasks, ACCOUNT_THREADS_MAX),
+            transfers: Transfers::default(),
             streams: Mutex::new(Rank::Streams, BTreeMap::new()),
             offline: Mutex::new(Rank::Leaf, BTreeMap::new()),
             endpoint: OnceLock::new(),
@@ -169,6 +182,7 @@ impl JsAccount {
 
 impl Service for JsAccount {
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
+        let mut pacer = Pacer::new(&self);
         // Process consecutive acks as one batch.
         for arrivals in arrivals.chunk_by(|one, next| one.sub.sid() == next.sub.sid()) {
             match arrivals[0].sub.sid() {
@@ -176,10 +190,11 @@ impl Service for JsAccount {
                 FLOW_CONTROL => arrivals
                     .iter()
                     .for_each(|arrival| consumer::flow_control(&self, arrival, posts)),
-                _ => arrivals
-                    .iter()
-                    .for_each(|arrival| api::take(&self, Request::new(arrival, by), posts)),
+                _ => {
+                    arrivals.iter().for_each(|arrival| pacer.take(Request::new(arrival, by), posts))
+                }
             }
         }
+        pacer.finish(posts);
     }
 }

@@ -4,10 +4,11 @@ use super::cluster::Cluster;
 use super::deadlines::Deadlines;
 use super::events::{self, OutOfStorage};
 use super::group::Groups;
+use super::held::Tally;
 use super::reservations::Reservations;
 use super::stream::Stream;
-use super::stream::ingest::open::Open;
 use super::usage::Usage;
+use crate::base::fs::FilePool;
 use crate::base::limits::MAX_PAYLOAD;
 use crate::base::tasks::TaskScope;
 use crate::broker::{Account, Hub, service};
@@ -63,9 +64,9 @@ pub struct Context {
     /// The server's maximum payload, in bytes.
     pub max_payload: AtomicUsize,
     /// Atomic batches that are open.
-    pub atomic: Arc<Open>,
+    pub atomic: Arc<Tally>,
     /// Fast batches that are open.
-    pub fast: Arc<Open>,
+    pub fast: Arc<Tally>,
     /// The Raft groups that this server belongs to.
     pub groups: Groups,
     broken: watch::Sender<bool>,
@@ -137,6 +138,12 @@ impl Context {
     /// Wall clock, nanoseconds since the Unix epoch: the time of messages.
     pub fn now_ns(&self) -> i64 {
         self.hub.env.clock().wall_ns()
+    }
+
+    /// Whether the disk cannot be used just now, for lack of file descriptors or memory. Work that
+    /// has begun waits for the end of that, so new work must be refused.
+    pub fn is_disk_stalled(&self) -> bool {
+        self.hub.env.file_pool().is_some_and(FilePool::is_stalled)
     }
 
     /// Handles a stream's write error. Other streams may fail as well, so JetStream shuts down; the

@@ -12,6 +12,7 @@ use crate::auth::users::{ConnectionType, NkeyUser, Permissions, User};
 use crate::base::Env;
 use crate::base::fs::Gate;
 use crate::base::limits::{COMPATIBLE_VERSION, MAX_PAYLOAD_WARN};
+use crate::base::lock::{Mutex, Rank};
 use crate::base::secret::Secret;
 use crate::base::tasks::TaskScope;
 use crate::broker::account::{Accounts, GLOBAL_ACCOUNT};
@@ -205,7 +206,7 @@ impl Server {
         // Only JetStream reaches the disk through the hub.
         let operations = usize::try_from(options.jetstream.concurrent_ios).unwrap_or(0);
         let disk = Gate::new(operations, env.clock());
-        let hub = Arc::new(Hub::new(env.gated(&disk), log.clone(), tasks.clone()));
+        let hub = Arc::new(Hub::new(env.gated(&disk).pooled(), log.clone(), tasks.clone()));
         let key = KeyPair::create(&env, Kind::Server);
         let id = key.public();
         let curve_key = CurveKeyPair::create(&env);
@@ -266,6 +267,7 @@ impl Server {
             ended: Notify::new(),
             has_ended: false.into(),
             jetstream,
+            store_lock: Mutex::new(Rank::Leaf, None),
             system: OnceLock::new(),
             stapling: ocsp::stapling(),
             reloading: tokio::sync::Mutex::new(()),
@@ -535,6 +537,7 @@ pub(super) fn settings(
         || !options.nkeys.is_empty()
         || !options.username.is_empty()
         || !options.authorization.is_empty()
+        || options.auth_callout.is_some()
         || options.auth_hooks.clients.is_some()
         || options.operator.is_on();
     let policy = Policy {

@@ -86,7 +86,9 @@ async fn copies_go_on_when_the_leaf_node_is_back(cx: Cx) {
 /// A single server with the domain `d`, and the configuration of a leaf node that shares its system
 /// account.
 async fn single_hub(cx: &Cx) -> (Server, String) {
-    let accounts = format!("accounts {{ {SYS} }}");
+    let accounts = format!(
+        "accounts {{ {SYS}, APP {{ jetstream: on, users: [{{user: app}}] }} }}\nno_auth_user: app"
+    );
     let hub = cx
         .server(&format!(
             "jetstream {{ store_dir: '{{dir}}/hub', domain: d }}\n{accounts}\n\

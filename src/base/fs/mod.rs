@@ -7,14 +7,16 @@ mod gate;
 mod mem;
 mod os;
 mod pipes;
+mod pool;
 
 pub use crash::{CrashFs, Fault};
 pub use gate::{
     Gate, GateStats, GatedFs, OPERATIONS_DEFAULT, OPERATIONS_MAX, OPERATIONS_MIN, Pass,
 };
 pub use mem::MemFs;
-pub use os::OsFs;
+pub use os::{DirLock, OsFs};
 pub use pipes::PipesKept;
+pub use pool::FilePool;
 
 use std::fmt::Debug;
 use std::io;
@@ -35,7 +37,10 @@ pub struct OpenMode {
     pub truncate: bool,
     /// Append every write, even if another process appends, too.
     pub append: bool,
-    /// Permission bits of a created file; 0 means `0o640`.
+    /// Keep the descriptor, so that the file stays readable after it is removed or replaced.
+    /// Otherwise a [`FilePool`] may close the file, and open its path again.
+    pub pinned: bool,
+    /// Permission bits of a created file; 0 means `0o600`.
     pub mode: u32,
 }
 
@@ -48,6 +53,15 @@ pub struct Metadata {
     pub is_dir: bool,
     /// Last change, nanoseconds since the Unix epoch.
     pub modified_ns: i64,
+}
+
+/// Who else may hold the lock of a directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sharing {
+    /// Nobody.
+    Exclusive,
+    /// Others that share it.
+    Shared,
 }
 
 /// An open file.
@@ -86,10 +100,14 @@ pub trait Fs: Send + Sync + Debug {
     fn metadata(&self, path: &Path) -> io::Result<Metadata>;
     /// The paths of all files and directories in a directory, sorted by name.
     fn read_dir(&self, path: &Path) -> io::Result<Vec<PathBuf>>;
-    /// Creates a directory and its parents. Does not make them durable.
+    /// Creates a directory and its parents, for their owner alone. Does not make them durable.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Renames a file or directory. A file may replace a file, and a directory an empty directory.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+    /// Gives a file a second name. Not every file system can.
+    fn link(&self, _from: &Path, _to: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Removes a file.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
     /// Removes an empty directory.
@@ -107,6 +125,13 @@ pub trait Fs: Send + Sync + Debug {
     /// Free bytes on the file system that holds the path, if known.
     fn available(&self, _path: &Path) -> Option<u64> {
         None
+    }
+
+    /// Locks a directory against other processes, until the lock is dropped or the process ends.
+    /// Writes nothing. Fails with [`io::ErrorKind::WouldBlock`] if another one holds the lock. A
+    /// file system in memory is not shared with other processes.
+    fn lock_dir(&self, _path: &Path, _sharing: Sharing) -> io::Result<DirLock> {
+        Ok(DirLock::default())
     }
 
     /// Reads a whole file.

@@ -1,8 +1,8 @@
 //! The machine's file system.
 
-use super::{File, Fs, Metadata, OpenMode};
+use super::{File, Fs, Metadata, OpenMode, Sharing};
 use std::io::{self, IoSlice, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 
@@ -12,6 +12,19 @@ const PARTS_MAX: usize = 1024;
 /// The machine's file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsFs;
+
+/// The lock of a directory; see [`Fs::lock_dir`].
+#[derive(Debug, Default)]
+pub struct DirLock(Option<std::fs::File>);
+
+impl Drop for DirLock {
+    fn drop(&mut self) {
+        // Closing does not unlock while a child process still has a copy of the descriptor.
+        if let Some(dir) = &self.0 {
+            let _ = dir.unlock();
+        }
+    }
+}
 
 #[derive(Debug)]
 struct OsFile {
@@ -109,7 +122,7 @@ impl Sync<'_> {
 }
 
 fn open(path: &Path, mode: OpenMode) -> io::Result<std::fs::File> {
-    let bits = if mode.mode == 0 { 0o640 } else { mode.mode };
+    let bits = if mode.mode == 0 { 0o600 } else { mode.mode };
     std::fs::OpenOptions::new()
         .read(!mode.no_read)
         .write(mode.write)
@@ -163,11 +176,15 @@ impl Fs for OsFs {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        std::fs::create_dir_all(path)
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         std::fs::rename(from, to)
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        std::fs::hard_link(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
@@ -202,6 +219,15 @@ impl Fs for OsFs {
                 Err(_) => one.run(),
             })
         })
+    }
+
+    fn lock_dir(&self, path: &Path, sharing: Sharing) -> io::Result<DirLock> {
+        let dir = std::fs::File::open(path)?;
+        match sharing {
+            Sharing::Exclusive => dir.try_lock()?,
+            Sharing::Shared => dir.try_lock_shared()?,
+        }
+        Ok(DirLock(Some(dir)))
     }
 
     fn available(&self, path: &Path) -> Option<u64> {

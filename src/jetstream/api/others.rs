@@ -3,6 +3,7 @@
 
 use super::{PREFIX, Request, envelope, not_enabled, spokes};
 use crate::broker::batch::Publisher;
+use crate::broker::links::request_info::{Asker, asker};
 use crate::broker::{
     Account, Arrival, Endpoint, Kind, Post, Posts, Service, Subscription, service,
 };
@@ -10,7 +11,6 @@ use crate::jetstream::cluster::assignment::Requester;
 use crate::jetstream::consumer;
 use crate::jetstream::errors;
 use crate::jetstream::{Context, JetStream, JsAccount};
-use crate::wire::headers;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// An account without JetStream on a JetStream-enabled server.
@@ -42,21 +42,18 @@ impl Other {
     }
 
     /// The answer to a request, if it gets one.
-    fn answer(&self, subject: &[u8]) -> Option<Vec<u8>> {
-        match subject.strip_prefix(b"ACCOUNT.PURGE.").filter(|_| self.account.is_system) {
+    fn answer(&self, subject: &[u8], asker: Asker<'_>) -> Option<Vec<u8>> {
+        let is_system = self.account.is_system && asker == Asker::Own;
+        match subject.strip_prefix(b"ACCOUNT.PURGE.").filter(|_| is_system) {
             Some(name) => Some(self.purge(&String::from_utf8_lossy(name))),
             None => not_enabled(&self.account, subject),
         }
     }
 
     /// The client and its account, if a leaf node relays the request of an account with JetStream.
-    fn relayed(
-        &self,
-        arrival: &Arrival<'_>,
-        by: &Publisher<'_>,
-    ) -> Option<(Requester, Arc<JsAccount>)> {
+    fn relayed(&self, asker: Asker<'_>, by: &Publisher<'_>) -> Option<(Requester, Arc<JsAccount>)> {
         let is_spoke = self.account.is_system && by.endpoint.kind == Kind::Leaf;
-        let info = headers::value(arrival.headers, b"Nats-Request-Info").filter(|_| is_spoke)?;
+        let (Asker::Described(info), true) = (asker, is_spoke) else { return None };
         let client = Requester::read(info);
         let account = self.jetstream.upgrade()?.account(client.account())?;
         Some((client, account))
@@ -82,20 +79,20 @@ impl Other {
 impl Service for Other {
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
         for arrival in arrivals {
-            let Arrival { subject, reply, .. } = arrival;
+            let (Arrival { subject, reply, .. }, asker) = (arrival, asker(arrival, by));
             let Some(request) = subject.strip_prefix(PREFIX) else { continue };
-            if reply.is_empty() || reply.starts_with(PREFIX) {
+            if asker == Asker::Nobody || reply.is_empty() || reply.starts_with(PREFIX) {
                 continue;
             }
             let direct = [&b"DIRECT.GET."[..], b"CONSUMER.MSG.NEXT."];
-            if let Some((client, account)) = self.relayed(arrival, by) {
+            if let Some((client, account)) = self.relayed(asker, by) {
                 let request = Request { relayed: Some(client), ..Request::new(arrival, by) };
                 spokes::take(&account, request, by, posts);
             } else if !self.account.is_system
                 && direct.iter().any(|begin| request.starts_with(begin))
             {
                 consumer::no_responders(&self.account, subject, reply, posts);
-            } else if let Some(payload) = self.answer(request) {
+            } else if let Some(payload) = self.answer(request, asker) {
                 posts.post(&Post {
                     account: &self.account,
                     to: reply,

@@ -180,7 +180,7 @@ impl Stream {
         mut store: Store,
     ) -> Arc<Self> {
         let config = Arc::new(config);
-        let intake = Intake::new(&account.ctx, config.clone(), store.get_mut());
+        let intake = Intake::new(account, config.clone(), store.get_mut());
         let syncs = matches!(store, Store::File(_));
         let removals = Removals::new(store.get());
         let state = State { store, readers: Readers::default(), removals, intake };
@@ -255,6 +255,14 @@ impl Stream {
     /// The broker endpoint that publishes the stream's messages.
     pub fn endpoint(&self) -> &Arc<Endpoint> {
         self.endpoint.get().expect("set when it was made")
+    }
+
+    /// Runs blocking work on the threads of the stream's account.
+    pub(super) fn spawn_blocking(&self, work: impl FnOnce() + Send + 'static) {
+        match self.account.upgrade() {
+            Some(account) => account.threads.spawn(work),
+            None => self.ctx.tasks.spawn_blocking(work),
+        }
     }
 
     /// The value of [`STREAM_IDENTITY`].

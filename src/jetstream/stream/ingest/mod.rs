@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `mod.rs` | a turn: one hold of the stream's lock, from message to ack |
 //! | `inbox.rs` | messages that arrive while another thread is ingesting |
+//! | `at_work.rs` | the thread that ingests, and the messages that it leaves for later turns |
 //! | `asks.rs`, `answers.rs` | request headers; acks |
 //! | `check.rs`, `schedules.rs`, `counters.rs` | the first stage: may refuse, changes nothing |
 //! | `apply.rs` | the second stage: stores a checked message |
@@ -26,6 +27,7 @@ mod agreed;
 mod answers;
 mod apply;
 mod asks;
+mod at_work;
 mod atomic;
 mod check;
 mod counters;
@@ -52,25 +54,26 @@ pub use syncing::Syncer;
 use super::readers::Readers;
 use super::removals::Removals;
 use super::{State, Store, Stream};
-use crate::base::Rng;
+use crate::base::{Mono, Rng};
 use crate::broker::batch::Publisher;
-use crate::broker::{Account, Arrival, Post, Posts, Service, service};
-use crate::config::accounts::ImportKind;
+use crate::broker::{Arrival, Hears, Post, Posts, Service};
 use crate::jetstream::account::JsAccount;
-use crate::jetstream::context::Context;
 use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::held::Held;
 use crate::model::StreamConfig;
-use crate::store::stream::{Effects, StoreError, StoredMessage, StreamStore};
-use crate::wire::subject;
+use crate::store::stream::{Effects, Filter, StoreError, StoredMessage, StreamStore};
 use answers::More;
 use asks::Asks;
+use at_work::AtWork;
 use check::{Checked, Origin, Refusal};
 use ids::Ids;
 use inbox::Offered;
 use pipeline::Pipeline;
 use rules::Rules;
 use smallvec::SmallVec;
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 use syncing::Written;
 use timers::{Agenda, Task};
 
@@ -78,8 +81,10 @@ use timers::{Agenda, Task};
 const HOLD: usize = 256;
 /// How many subjects the store looks up in one batch.
 const TOGETHER: usize = 64;
-/// How many messages of other connections a thread stores before a task takes over.
-const FOR_OTHERS: usize = 4 * HOLD;
+/// After this time, a turn leaves its other messages for later.
+const SLOW_TURN: Duration = Duration::from_millis(5);
+/// The clock is read at one in this many messages, and at each that may be slow.
+const TIMED_EVERY: usize = 32;
 /// The default limits on a stream's buffered messages and bytes.
 const WAITING_MAX: (usize, usize) = (100_000, 128 << 20);
 
@@ -110,6 +115,8 @@ pub struct Intake {
     rules: Arc<Rules>,
     rng: Rng,
     ids: Ids,
+    /// What the ids count against the account.
+    ids_held: Held,
     /// Id of the last message; empty if it had none.
     last_id: Vec<u8>,
     atomic: atomic::Batches,
@@ -146,13 +153,25 @@ struct Turn<'a> {
     is_changed: bool,
     wants_sync: bool,
     failed: Option<StoreError>,
+    /// When the turn began, and whether slow messages have used up its time.
+    began: Mono,
+    is_spent: bool,
+    /// The messages that it has ingested.
+    taken: usize,
 }
 
 impl Service for Stream {
+    fn hears(&self) -> Hears {
+        Hears::Deliveries
+    }
+
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
         let own = self.account.upgrade().filter(|own| own.account.id != by.scope.account.id);
-        let imported = own.map(|own| as_imported(arrivals, by.scope.account, &own.account));
+        let imported = own.map(|own| own.account.as_imported(arrivals, by.scope.account));
         let arrivals = imported.as_deref().unwrap_or(arrivals);
+        let is_foreign = imported.is_some() || by.scope.from.is_leaf_link();
+        let routed = self.as_routed(arrivals, is_foreign || !by.scope.relayed.is_empty());
+        let arrivals = routed.as_deref().unwrap_or(arrivals);
         match posts.trace() {
             None => self.receive(arrivals, posts),
             Some(trace) => self.take_traced(arrivals, &trace, posts),
@@ -168,70 +187,50 @@ impl Service for Stream {
     }
 }
 
-/// Messages that came by a stream import. Their acks would appear in the stream's own account, where
-/// the publisher has no rights, so only reply subjects that its account imports back remain.
-fn as_imported<'a>(arrivals: &[Arrival<'a>], from: &Account, own: &Account) -> Vec<Arrival<'a>> {
-    let imports = from.imports();
-    let mut arrivals = arrivals.to_vec();
-    for arrival in arrivals.iter_mut().filter(|arrival| !arrival.reply.is_empty()) {
-        let returns = imports.iter().any(|import| {
-            matches!(import.kind, ImportKind::Stream { .. })
-                && import.account == own.name
-                && subject::matches(arrival.reply, import.subject.as_bytes())
-        });
-        if !returns {
-            arrival.reply = b"";
-        }
-    }
-    arrivals
-}
-
 impl Stream {
+    /// The messages under the subjects to store them by, if one is a consumer's delivery. That keeps
+    /// its stored subject, which no permission covers. So it must not come from another account or a
+    /// leaf node, nor pass for a message that was published to this stream.
+    #[inline]
+    fn as_routed<'a>(
+        &self,
+        arrivals: &[Arrival<'a>],
+        is_foreign: bool,
+    ) -> Option<Vec<Arrival<'a>>> {
+        let is_delivery =
+            |one: &Arrival<'_>| !std::ptr::eq(one.to, one.subject) && one.to != one.subject;
+        let own = arrivals.iter().any(is_delivery).then(|| self.account.upgrade())??;
+        let is_own = |shown| own.account.sublist.has_interest_of(shown, self.endpoint());
+        let routed =
+            |one: &Arrival<'a>| match is_delivery(one) && (is_foreign || is_own(one.subject)) {
+                true => Arrival { subject: one.to, ..*one },
+                false => *one,
+            };
+        Some(arrivals.iter().map(routed).collect())
+    }
+
     /// Ingests messages, or queues them for the thread that is already ingesting.
     fn receive(self: Arc<Self>, arrivals: &[Arrival<'_>], posts: &mut Posts) {
+        if self.ctx.is_disk_stalled() && self.syncs.get().is_some() {
+            return self.refuse_full(arrivals, posts);
+        }
         match self.inbox.offer(arrivals, self.waiting_max()) {
             Offered::Begin => {}
             Offered::Left => return,
             Offered::Full(left) => return self.refuse_full(&arrivals[left..], posts),
         }
-        let at_work = AtWork(&self);
-        for some in arrivals.chunks(HOLD) {
-            self.turn(posts, |turn| turn.take_arrivals(some));
+        let at_work = AtWork::new(self);
+        for (part, some) in arrivals.chunks(HOLD).enumerate() {
+            let mut taken = some.len();
+            at_work.stream.turn(posts, |turn| taken = turn.take_arrivals(some));
+            if taken < some.len() {
+                let mut letters = Letters::default();
+                let rest = &arrivals[part * HOLD + taken..];
+                rest.iter().for_each(|arrival| letters.push(&Incoming::new(arrival)));
+                return at_work.postpone(letters, 0, posts);
+            }
         }
         at_work.go_on(posts);
-    }
-}
-
-/// Held by the ingesting thread until the inbox is empty.
-struct AtWork<'a>(&'a Arc<Stream>);
-
-impl AtWork<'_> {
-    /// Stores the messages that other threads left in the inbox. A task takes over if there are
-    /// many.
-    fn go_on(self, posts: &mut Posts) {
-        let stream = self.0;
-        let mut taken = 0;
-        while let Some(letters) = stream.inbox.take() {
-            for first in (0..letters.len()).step_by(HOLD) {
-                stream.turn(posts, |turn| turn.take_letters(&letters, first));
-            }
-            taken += letters.len();
-            if taken >= FOR_OTHERS {
-                let stream = stream.clone();
-                return stream.ctx.tasks.clone().spawn(async move {
-                    let hub = stream.ctx.hub.clone();
-                    service::publish(&hub, stream.endpoint(), |posts| AtWork(&stream).go_on(posts));
-                });
-            }
-        }
-    }
-}
-
-impl Drop for AtWork<'_> {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            self.0.inbox.give_up();
-        }
     }
 }
 
@@ -311,10 +310,14 @@ impl Stream {
                 is_changed: false,
                 wants_sync: false,
                 failed: None,
+                began: now,
+                is_spent: false,
+                taken: 0,
             };
             work(&mut turn);
             let wants_sync = turn.finish();
             let Turn { is_changed, failed, .. } = turn;
+            intake.ids_held.set(intake.ids.bytes());
             if failed.is_none() {
                 intake.propose_batches(self, posts);
             }
@@ -360,11 +363,17 @@ impl Stream {
 
 impl Intake {
     /// Creates the state for `store`, and reads the ids within the duplicate window. Blocks.
-    pub fn new(ctx: &Context, config: Arc<StreamConfig>, store: &mut dyn StreamStore) -> Self {
+    pub fn new(
+        account: &JsAccount,
+        config: Arc<StreamConfig>,
+        store: &mut dyn StreamStore,
+    ) -> Self {
+        let ctx = &account.ctx;
         let mut rng = ctx.hub.rng();
         let mut intake = Self {
             rules: Arc::new(Rules::new(ctx, config)),
             ids: Ids::new(&mut rng),
+            ids_held: account.held.ids.hold(),
             rng,
             last_id: Vec::new(),
             atomic: atomic::Batches::default(),
@@ -388,6 +397,7 @@ impl Intake {
         self.atomic = atomic::Batches::default();
         self.fast = fast::Batches::default();
         self.written.parked.clear();
+        self.ids_held.set(0);
     }
 
     fn recover(&mut self, store: &mut dyn StreamStore, now_ns: i64) {
@@ -397,8 +407,17 @@ impl Intake {
             1.. => store.seq_from_time(now_ns.saturating_sub(window_ns)),
             _ => last_seq,
         };
-        for seq in first.max(1)..=last_seq {
-            if store.load(seq, &mut self.found).is_err() {
+        let mut next = first.max(1);
+        while next <= last_seq {
+            let loaded = store.load_next(Filter::All, next, &mut self.found);
+            let seq = match loaded {
+                Ok(()) => self.found.seq,
+                Err(StoreError::Eof | StoreError::Closed) => break,
+                Err(StoreError::BadMessage(seq)) => seq.max(next),
+                Err(_) => next,
+            };
+            next = seq + 1;
+            if loaded.is_err() {
                 continue;
             }
             let id = Asks::read(self.found.headers()).msg_id.unwrap_or_default();
@@ -437,17 +456,32 @@ impl Intake {
 }
 
 impl Turn<'_> {
-    fn take_arrivals(&mut self, arrivals: &[Arrival<'_>]) {
+    /// Ingests messages until the turn is spent. Returns how many.
+    fn take_arrivals(&mut self, arrivals: &[Arrival<'_>]) -> usize {
+        let mut taken = 0;
         for some in arrivals.chunks(TOGETHER) {
             let subjects: SmallVec<[_; TOGETHER]> = some.iter().map(|one| one.subject).collect();
             self.store.look_ahead(&subjects);
-            some.iter().for_each(|one| self.take(&Incoming::new(one)));
+            for one in some {
+                if self.is_spent {
+                    return taken;
+                }
+                self.take(&Incoming::new(one));
+                taken += 1;
+            }
         }
+        taken
     }
 
-    fn take_letters(&mut self, letters: &Letters, first: usize) {
-        let some = (first..letters.len().min(first + HOLD)).filter_map(|at| letters.get(at));
-        some.for_each(|message| self.take(&message));
+    /// Ingests these letters until the turn is spent. Returns the first one that is left.
+    fn take_letters(&mut self, letters: &Letters, some: Range<usize>) -> usize {
+        for at in some.clone() {
+            if self.is_spent {
+                return at;
+            }
+            letters.get(at).iter().for_each(|message| self.take(message));
+        }
+        some.end
     }
 
     /// Ingests one message, and acks it if it has a reply subject.
@@ -459,6 +493,11 @@ impl Turn<'_> {
         let headers = asks::stored(message.headers);
         let message = &Incoming { headers: &headers, ..*message };
         let asks = Asks::read(message.headers);
+        self.taken += 1;
+        if asks.may_be_slow() || self.taken.is_multiple_of(TIMED_EVERY) {
+            let now = self.stream.ctx.hub.env.clock().now();
+            self.is_spent = now.since(self.began) >= SLOW_TURN;
+        }
         if let Some(place) = fast::Place::read(relayed.as_deref().unwrap_or(message.reply)) {
             return self.take_fast(message, &asks, place);
         }

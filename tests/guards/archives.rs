@@ -1,0 +1,268 @@
+//! An archive is checked and counted like the requests that would have made its stream, and its
+//! transfer holds nothing that other accounts need.
+
+use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
+use nats_server::store::archive::{Entry, Writer};
+use nats_server::store::file::compress::compress;
+use nats_server::store::file::hash::KeyedHash;
+use nats_server::store::file::index::Index;
+use nats_server::store::file::record::append_message;
+use nats_server::store::file::state::{BlockState, Totals};
+use nats_server::wire::s2;
+use serde_json::{Value, json};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// Account A has small limits, B has none.
+fn server() -> Server {
+    Server::start(&format!(
+        "{JETSTREAM}accounts {{
+            A {{
+                jetstream {{ max_file: 2M, max_mem: 2M, max_streams: 2, max_consumers: 2 }}
+                users: [{{user: a, password: a}}]
+            }}
+            B {{ jetstream: on, users: [{{user: b, password: b}}] }}
+        }}"
+    ))
+}
+
+/// An entry of an archive, and its content.
+type Part = (Entry, Vec<u8>);
+
+fn document(name: &str, content: &Value) -> Part {
+    let content = content.to_string().into_bytes();
+    (Entry { name: name.into(), payload_size: content.len() as u64, ..Entry::default() }, content)
+}
+
+fn message(sequence: u64, subject: &str, headers: &str, payload: &[u8]) -> Part {
+    let entry = Entry {
+        name: subject.into(),
+        timestamp: SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as i64,
+        sequence,
+        header_size: headers.len() as u64,
+        payload_size: payload.len() as u64,
+    };
+    (entry, [headers.as_bytes(), payload].concat())
+}
+
+fn packed(content: &[u8]) -> Vec<u8> {
+    let mut packed = Vec::new();
+    s2::encode(content, &mut packed);
+    packed
+}
+
+/// An archive without its end.
+fn unfinished(consumers: &[Value], messages: Vec<Part>) -> Writer<Vec<u8>> {
+    let state = document("state.json", &json!({"consumer_count": consumers.len()}));
+    let consumers = consumers.iter().enumerate().map(|(n, config)| {
+        document(&format!("consumers/c{n}"), &json!({"config": config, "state": {}}))
+    });
+    let mut writer = Writer::new(Vec::new());
+    for (entry, content) in [state].into_iter().chain(consumers).chain(messages) {
+        writer.entry(&entry).unwrap();
+        writer.write(&content).unwrap();
+    }
+    writer
+}
+
+fn archive(consumers: &[Value], messages: Vec<Part>) -> Vec<u8> {
+    let mut writer = unfinished(consumers, messages);
+    writer.entry(&Entry::default()).unwrap();
+    packed(&writer.finish().unwrap())
+}
+
+fn begin(client: &mut Client, name: &str) -> Value {
+    client.api(&format!("STREAM.RESTORE.{name}"), &json!({"config": {"name": name}}))
+}
+
+/// Restores the stream `S`; returns the last answer.
+fn restore(client: &mut Client, archive: &[u8]) -> Value {
+    let begun = begin(client, "S");
+    let to = begun["deliver_subject"].as_str().unwrap();
+    archive.chunks(500_000).for_each(|chunk| _ = client.request(to, "", chunk));
+    client.request(to, "", "").json()
+}
+
+#[track_caller]
+fn assert_refused(answer: &Value, why: &str) {
+    let description = answer["error"]["description"].as_str().unwrap_or_default();
+    assert!(description.contains(why), "{answer:.300}");
+}
+
+#[test]
+fn a_long_gap_between_two_messages_costs_nothing() {
+    let server = server();
+    let mut a = server.client("a");
+    let messages = vec![message(1, "S", "", b"m"), message(1 << 60, "S", "", b"m")];
+    assert_eq!(restore(&mut a, &archive(&[], messages))["state"]["messages"], 2);
+    let details = a.api("STREAM.INFO.S", &json!({"deleted_details": true}));
+    assert_refused(&details, "too many deleted messages");
+}
+
+/// An archive of a server before 2.15, with these files after the configuration.
+fn tar(files: &[(&str, &[u8])]) -> Vec<u8> {
+    let mut out = Vec::new();
+    for (name, content) in [("meta.inf", &br#"{"name":"S"}"#[..])].iter().chain(files) {
+        let mut head = [0_u8; 512];
+        head[..name.len()].copy_from_slice(name.as_bytes());
+        head[124..135].copy_from_slice(format!("{:011o}", content.len()).as_bytes());
+        head[148..156].fill(b' ');
+        let sum: u32 = head.iter().map(|byte| u32::from(*byte)).sum();
+        head[148..154].copy_from_slice(format!("{sum:06o}").as_bytes());
+        out.extend([&head[..], content].concat());
+        out.resize(out.len().next_multiple_of(512), 0);
+    }
+    out.resize(out.len() + 1024, 0);
+    packed(&out)
+}
+
+/// The first block of the stream `S`, with a message for each sequence.
+fn block(seqs: &[u64], subject: &str, payload: &[u8]) -> Vec<u8> {
+    let (mut block, hash) = (Vec::new(), KeyedHash::for_block("S", 1));
+    for seq in seqs {
+        append_message(&mut block, &hash, *seq, 1, subject.as_bytes(), b"", payload).unwrap();
+    }
+    block
+}
+
+#[test]
+fn messages_that_nobody_could_publish_are_refused() {
+    let server = server();
+    let mut a = server.client("a");
+    for subject in ["s 0\r\n\r\nRMSG B x", "a b", "", "a..b"] {
+        let new = archive(&[], vec![message(1, subject, "", b"m")]);
+        let old = tar(&[("msgs/1.blk", &block(&[1], subject, b"m"))]);
+        for archive in [new, old] {
+            assert_refused(&restore(&mut a, &archive), "invalid subject");
+        }
+    }
+    let headers = format!("NATS/1.0\r\nK: {}\r\n\r\n", "v".repeat(70_000));
+    let long = archive(&[], vec![message(1, "S", &headers, b"m")]);
+    assert_refused(&restore(&mut a, &long), "64 KB of headers");
+    let large = tar(&[("msgs/1.blk", &block(&[1], "S", &vec![0; 1_500_000]))]);
+    assert_refused(&restore(&mut a, &large), "exceeds maximum size");
+    let odd = archive(&[], vec![message(1, "a.*", "", b"m"), message(2, "a.>.b", "", b"m")]);
+    assert_eq!(restore(&mut a, &odd)["state"]["messages"], 2);
+}
+
+#[test]
+fn consumers_that_nobody_could_create_are_refused() {
+    let server = server();
+    let mut a = server.client("a");
+    for (consumers, why) in [
+        (vec![json!({}); 3], "maximum consumers limit reached"),
+        (vec![json!({"deliver_subject": "a b"})], "failed to add consumer"),
+        (vec![json!({"deliver_subject": "S"})], "cycle"),
+        (vec![json!({"filter_subject": "a..b"})], "failed to add consumer"),
+        (vec![json!({"durable_name": "../x"})], "under its name"),
+    ] {
+        assert_refused(&restore(&mut a, &archive(&consumers, vec![])), why);
+    }
+    let meta = br#"{"deliver_subject":"a b"}"#;
+    let sum = KeyedHash::named("S/c").hex(meta);
+    let old = tar(&[("obs/c/meta.inf", meta), ("obs/c/meta.sum", sum.as_bytes())]);
+    assert_refused(&restore(&mut a, &old), "failed to add consumer");
+    let allowed = archive(&[json!({"durable_name": "c0"}), json!({"num_replicas": 3})], vec![]);
+    assert_eq!(restore(&mut a, &allowed)["state"]["consumer_count"], 2);
+}
+
+#[test]
+fn all_that_an_archive_brings_counts_against_the_account() {
+    let server = server();
+    let mut a = server.client("a");
+    let mut compressed = Vec::new();
+    compress(&block(&[1, 2, 3], "S", &vec![0; 900_000]), &mut compressed);
+    let sparse = (1..3000).map(|n| message(n * 60_000, "S", "", b""));
+    for archive in [
+        tar(&[("msgs/1.blk", &compressed)]),
+        tar(&[("msgs/1.blk", &block(&[1, 400_000_000], "S", b""))]),
+        tar(&[("obs/c/o.dat", &vec![0; 20 << 20])]),
+        archive(&[], sparse.collect()),
+    ] {
+        assert_refused(&restore(&mut a, &archive), "insufficient storage");
+    }
+    assert_eq!(a.api_ok("INFO", &json!(null))["storage"], 0);
+}
+
+#[test]
+fn an_archive_counts_while_it_arrives() {
+    let server = server();
+    let mut a = server.client("a");
+    let large =
+        || vec![message(1, "S", "", &vec![0; 700_000]), message(2, "S", "", &vec![0; 700_000])];
+    let begun = begin(&mut a, "T");
+    let first = packed(&unfinished(&[], large()).finish().unwrap());
+    a.request(begun["deliver_subject"].as_str().unwrap(), "", first);
+    assert_refused(&restore(&mut a, &archive(&[], large())), "insufficient storage");
+}
+
+#[test]
+fn an_archived_index_is_not_believed() {
+    let server = server();
+    let block = block(&[1], "S", &[0; 10_000]);
+    let totals =
+        Totals { messages: 5, bytes: 1, first_seq: 1, first_ns: 1, last_seq: 5, last_ns: 1 };
+    let state = BlockState {
+        index: 1,
+        messages: 5,
+        bytes: 1,
+        first_seq: 1,
+        first_ns: 1,
+        last_seq: 5,
+        last_ns: 1,
+        ..BlockState::default()
+    };
+    let last_hash = *block.last_chunk().unwrap();
+    let mut index = Vec::new();
+    Index { totals, blocks: vec![state], last_block: 1, last_hash, ..Index::default() }
+        .encode(&mut index);
+    index.extend(KeyedHash::named("S").sum(&[&index]));
+    let archive = tar(&[("msgs/1.blk", &block), ("msgs/index.db", &index)]);
+    let state = &restore(&mut server.client("a"), &archive)["state"];
+    assert_eq!((&state["messages"], &state["bytes"]), (&json!(1), &json!(block.len())));
+    assert_eq!(state["last_seq"], 5, "sequences never go back");
+}
+
+#[test]
+fn restores_under_way_count_as_streams() {
+    let server = server();
+    let mut a = server.client("a");
+    assert!(begin(&mut a, "R1")["error"].is_null() && begin(&mut a, "R2")["error"].is_null());
+    assert_refused(&begin(&mut a, "R3"), "maximum number of streams");
+    assert_refused(&a.api("STREAM.CREATE.S", &json!({"name": "S"})), "maximum number of streams");
+}
+
+#[test]
+fn an_account_has_a_limited_number_of_transfers() {
+    let server = server();
+    let mut b = server.client("b");
+    b.api_ok("STREAM.CREATE.S", &json!({"name": "S"}));
+    let begun: Vec<Value> = (0..17).map(|n| begin(&mut b, &format!("R{n}"))).collect();
+    assert_refused(&begun[16], "too many snapshots and restores");
+    let snapshot = json!({"deliver_subject": "backup"});
+    assert_refused(&b.api("STREAM.SNAPSHOT.S", &snapshot), "too many snapshots and restores");
+    assert!(restore(&mut server.client("a"), &archive(&[], vec![]))["error"].is_null());
+    b.request(begun[0]["deliver_subject"].as_str().unwrap(), "", "");
+    b.api_ok("STREAM.SNAPSHOT.S", &snapshot);
+}
+
+#[test]
+fn a_cluster_forgets_the_stream_of_a_refused_restore() {
+    let servers = cluster(2, &format!("{JETSTREAM}{ACCOUNTS}"));
+    let mut a = servers[0].client("a");
+    let (inbox, answers) = a.inbox();
+    for n in 0..33 {
+        a.publish(
+            &format!("$JS.API.STREAM.RESTORE.R{n}"),
+            &inbox,
+            "",
+            r#"{"config":{"storage":"file"}}"#,
+        );
+    }
+    let answers: Vec<Value> = (0..33).map(|_| a.next(answers).json()).collect();
+    let (begun, refused): (Vec<_>, Vec<_>) = answers.iter().partition(|one| one["error"].is_null());
+    assert_refused(refused.first().unwrap_or(&begun[0]), "too many snapshots and restores");
+    eventually("only the running restores are left", || {
+        let total = a.api_ok("STREAM.NAMES", &json!(null))["total"].as_u64().unwrap();
+        (total <= begun.len() as u64).then_some(())
+    });
+}
