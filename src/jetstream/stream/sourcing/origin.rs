@@ -4,7 +4,7 @@
 use super::link::{self, Link};
 use super::past;
 use super::progress::{Delivery, Next, Progress};
-use super::request::{Asker, SILENCE, Start, Terms, reach, reply_tokens};
+use super::request::{Answer, Asker, Refusal, SILENCE, Start, Terms, reach, reply_tokens};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Mono, Rng, json};
 use crate::broker::batch::Publisher;
@@ -16,11 +16,10 @@ use crate::jetstream::deadlines::Timed;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::stream::ingest::{Incoming, Letters, Sourced};
 use crate::jetstream::stream::{STREAM_IDENTITY, Stream};
-use crate::model::{AckPolicy, ConsumerConfig, SequencePair, StreamSource};
+use crate::model::{AckPolicy, ConsumerConfig, StreamSource};
 use crate::store::sources::SourceState;
 use crate::wire::transform::Transform;
 use crate::wire::{headers, subject};
-use serde::Deserialize;
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -107,24 +106,6 @@ pub(super) enum Phase {
     Stopped,
     /// Stopped, and the deletion of the consumer is not answered yet.
     Releasing,
-}
-
-/// The fields of the API's response that matter here.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Answer {
-    error: Option<Refusal>,
-    config: Option<ConsumerConfig>,
-    delivered: SequencePair,
-    num_pending: u64,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Refusal {
-    code: u16,
-    err_code: u16,
-    description: String,
 }
 
 impl Origin {

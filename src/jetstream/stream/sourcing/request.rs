@@ -1,11 +1,12 @@
-//! Builds the request for the push consumer of a mirror or source.
+//! The request for the push consumer of a mirror or source, and its response.
 
 use crate::base::duration::GoDuration;
 use crate::base::json;
 use crate::model::{
-    AckPolicy, ConsumerConfig, DeliverPolicy, StreamConfig, StreamSource, Time, short_hash,
+    AckPolicy, ConsumerConfig, DeliverPolicy, SequencePair, StreamConfig, StreamSource, Time,
+    short_hash,
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 
 /// The consumer's heartbeat interval.
@@ -102,6 +103,24 @@ struct CreateConsumer<'a> {
     stream_name: &'a str,
     config: &'a ConsumerConfig,
     action: &'a str,
+}
+
+/// The fields of the API's response that matter here.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Answer {
+    pub error: Option<Refusal>,
+    pub config: Option<ConsumerConfig>,
+    pub delivered: SequencePair,
+    pub num_pending: u64,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Refusal {
+    pub code: u16,
+    pub err_code: u16,
+    pub description: String,
 }
 
 impl Asker<'_> {
