@@ -579,7 +579,7 @@ impl Core {
             self.requests.next_due(),
             self.pin.as_ref().map(|pin| pin.ends),
             self.push.as_ref().and_then(|push| push.next_heartbeat()),
-            self.pace.as_ref().and_then(|pace| pace.waits_until()).filter(|at| *at > now),
+            self.pace.as_ref().and_then(|pace| pace.waits_until()),
             self.next_life_check(),
             resumes,
         ]
@@ -590,6 +590,7 @@ impl Core {
 
     /// Handles due deadlines, except for deliveries.
     pub fn tick(&mut self, now: i64, out: &mut dyn Outlet) {
+        self.pace.iter_mut().for_each(|pace| pace.tick(now));
         self.expire(now, out);
         self.unpin_late(now, out);
         self.beat(now, out);

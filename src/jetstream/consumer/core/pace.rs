@@ -62,6 +62,12 @@ impl Pace {
         }
     }
 
+    /// Ends a wait that is over. Until then it counts as a deadline, even one in the past, or a slow
+    /// turn would leave no timer behind.
+    pub fn tick(&mut self, now: i64) {
+        self.waits_until.take_if(|at| *at <= now);
+    }
+
     /// When the next message may be delivered, if one waits for that.
     pub fn waits_until(&self) -> Option<i64> {
         self.waits_until
