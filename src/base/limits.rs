@@ -77,8 +77,6 @@ pub const TEMPLATE_SUBJECTS_MAX: usize = 4096;
 pub const TEMPLATE_BYTES_MAX: usize = 1024 * 1024;
 /// Deepest nesting of the JSON values that are decoded. Values that are skipped may nest deeper.
 pub const JSON_DEPTH_MAX: usize = 32;
-/// Most deleted sequences that a stream's info lists. A longer list would exceed [`MAX_PENDING`].
-pub const DELETED_DETAILS_MAX: u64 = 8_000_000;
 /// Bytes that a restore may spend on consumers, indexes and gaps between sequences, beyond as many
 /// as its messages have, before they count against the account's storage.
 pub const RESTORE_OVERHEAD_FREE: u64 = 16 << 20;
@@ -228,8 +226,8 @@ pub const LARGE_REST: usize = 32 * 1024;
 /// stack.
 pub const MAX_PATTERN_TOKENS: usize = 4096;
 /// Longest MQTT topic or topic filter as a subject, bytes. With the prefixes under which it is
-/// stored, it must fit into a line between servers.
-pub const MQTT_SUBJECT_MAX: usize = 8 * 1024;
+/// stored, it must fit into the filter of a consumer.
+pub const MQTT_SUBJECT_MAX: usize = MAX_CONFIG_SUBJECT - 96;
 /// Longest MQTT client id, bytes. It is part of subjects and of each log line about the client.
 pub const MQTT_CLIENT_ID_MAX: usize = 1024;
 /// Longest name from a client or a record that MQTT puts into a request or a header: that of a
