@@ -15,6 +15,7 @@ mod pacer;
 mod request;
 pub(in crate::jetstream) mod restore;
 mod snapshot;
+mod spokes;
 pub(in crate::jetstream) mod streams;
 
 pub use others::Other;
@@ -25,7 +26,7 @@ pub use request::{Queue, Request};
 use super::account::JsAccount;
 use super::cluster::assignment::Requester;
 use super::cluster::requests::{self, Place};
-use super::consumer;
+use super::consumer::{self, Hold};
 use super::errors::{self, ApiError};
 use super::events::{self, ApiAudit, Asker, LimitReached};
 use super::metadata;
@@ -58,6 +59,8 @@ pub struct Call<'a> {
     is_forgiven: Cell<bool>,
     /// The response is deferred until a proposal commits.
     is_late: Cell<bool>,
+    /// Keeps a consumer from delivering before the response is sent.
+    hold: Cell<Option<Hold>>,
 }
 
 /// Slow work that runs after the response is sent, and its thread.
@@ -260,6 +263,9 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
         return direct::get(account, names, &request, posts);
     }
     let lane = Lane::of(subject);
+    let names = subject.strip_prefix(b"CONSUMER.INFO.");
+    let hold = names.and_then(|names| consumer::hold_for_info(account, names)).map(Arc::new);
+    let request = Request { hold, ..request };
     let options = account.ctx.options.load();
     let limit = match lane {
         Lane::Info => options.info_queue_limit,
@@ -395,6 +401,10 @@ fn respond(account: &Arc<JsAccount>, request: &Request) {
         (None, None) => Outcome::Silence,
     };
     match outcome {
+        // The stream is another account's, whose answer would arrive second.
+        Outcome::Answer(Err(error))
+            if error == errors::STREAM_NOT_FOUND
+                && account.account.imports_service(&request.subject) => {}
         Outcome::Answer(answer) => deliver(&call, kind, answer),
         Outcome::Silence => {}
         Outcome::Late(error) => {
@@ -475,10 +485,10 @@ pub(in crate::jetstream) fn not_enabled(account: &Account, subject: &[u8]) -> Op
         let is_ignored = to_leader.iter().any(|begin| subject.starts_with(begin));
         return (!is_ignored).then(|| envelope("system", Err(errors::NOT_ENABLED_FOR_ACCOUNT)));
     }
-    // JetStream behind a leaf node may respond, and our error would arrive first.
+    // JetStream behind a leaf node or an import may respond, and our error would arrive first.
     let leafs =
         account.stats.leaf_connections.load(Ordering::Relaxed) + account.elsewhere.total().leafs;
-    if leafs > 0 && !account.is_system {
+    if leafs > 0 && !account.is_system || account.imports_service(&[PREFIX, subject].concat()) {
         return None;
     }
     let route = ROUTES.iter().find(|route| subject::matches(subject, route.subject))?;
@@ -517,6 +527,7 @@ impl<'a> Call<'a> {
             after: RefCell::default(),
             is_forgiven: Cell::default(),
             is_late: Cell::default(),
+            hold: Cell::default(),
         }
     }
 }

@@ -8,7 +8,7 @@ use super::{CONSUMER_RESULT, Cluster, STREAM_RESULT};
 use crate::base::json;
 use crate::jetstream::account::JsAccount;
 use crate::jetstream::api::{self, Later};
-use crate::jetstream::consumer::Consumer;
+use crate::jetstream::consumer::{self, Consumer};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::Action;
 use crate::jetstream::group::Group;
@@ -465,11 +465,15 @@ impl Cluster {
         }
         let old = before.and_then(|before| before.consumer.as_ref());
         let config = assignment.named_config();
-        let consumer = match stream.consumer(name) {
-            Ok(consumer) if *consumer.config() == config => consumer,
-            Ok(consumer) => consumer.update(config).map(|_| consumer.clone())?,
-            Err(_) => stream.add_consumer(config, assignment.created)?,
+        let (consumer, _hold) = match stream.consumer(name) {
+            Ok(consumer) if *consumer.config() == config => (consumer, None),
+            Ok(consumer) => (consumer.clone(), consumer.update_held(config)?),
+            Err(_) => {
+                let (consumer, hold) = stream.add_consumer(config, assignment.created)?;
+                (consumer, Some(hold))
+            }
         };
+        consumer.set_nameless(consumer::config::name(&assignment.config).is_empty());
         if let Some(replica) = consumer.replica() {
             let is_asked = old.is_some_and(|old| old.reply != assignment.reply);
             let assignment = if is_asked { assignment } else { &Arc::new(assignment.unasked()) };

@@ -5,6 +5,7 @@
 //! | `mod.rs` | the origins of a stream |
 //! | `origin.rs` | follows one origin through a consumer |
 //! | `request.rs` | the request for that consumer |
+//! | `link.rs` | shorter timeouts after a connection has returned |
 //! | `progress.rs` | detects duplicates and gaps |
 //! | `past.rs` | recovers the position after a restart |
 //! | `info.rs` | its entry in stream information |
@@ -13,6 +14,7 @@
 //! or on an upstream server.
 
 mod info;
+mod link;
 mod origin;
 mod past;
 mod progress;
@@ -24,6 +26,7 @@ pub use progress::Delivery;
 
 use super::Stream;
 use crate::base::lock::{Mutex, Rank};
+use crate::model::StreamConfig;
 use request::Asker;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,9 +57,11 @@ impl Stream {
 }
 
 impl Sourcing {
-    /// Starts and stops origins to match the configuration. Unchanged ones keep running.
-    pub fn follow(&self, stream: &Arc<Stream>) {
+    /// Starts and stops origins to match the configuration. Unchanged ones keep running. `before` is
+    /// the configuration that an update has replaced.
+    pub fn follow(&self, stream: &Arc<Stream>, before: Option<&StreamConfig>) {
         let config = stream.config();
+        let added = before.map(|before| past::added(before, &config)).unwrap_or_default();
         let Some(js) = stream.account.upgrade() else { return };
         let options = stream.ctx.options.load();
         let asker = Asker { stream: &config, account: &js.account.name, domain: &options.domain };
@@ -89,7 +94,7 @@ impl Sourcing {
         stream.track_sources();
         let sources: Vec<_> = fresh.iter().map(|origin| &origin.source).collect();
         for (origin, known) in fresh.iter().zip(past::read_so_far(stream, &sources)) {
-            origin.start(stream, known);
+            origin.start(stream, known, added.contains(&origin.source.index_name()));
         }
     }
 
