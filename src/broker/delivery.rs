@@ -10,12 +10,13 @@ use super::return_path::{ReturnPath, SERVICES};
 use super::routed::Address;
 use super::service::{Arrival, Hears};
 use super::sub::Subscription;
-use super::trace::HOP;
+use super::trace::{HOP, untraced};
 use crate::base::limits::OUTPUT_PER_WRITE;
 use crate::wire::headers;
 use crate::wire::parser::parse_size;
 use crate::wire::subject::is_gateway_reply;
 use smallvec::SmallVec;
+use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -246,6 +247,13 @@ impl<'a> Delivery<'a> {
             if let Some(hop) = self.hop {
                 let block = changed.get_or_insert_with(|| self.source.parts(message).1.to_vec());
                 headers::replace(block, HOP, hop.as_bytes());
+            } else if message.has_headers() && (self.by.posted || target.import.is_some()) {
+                // Nobody has checked a trace destination in this message for this account.
+                let block = changed.map_or_else(|| self.source.parts(message).1.into(), Cow::Owned);
+                changed = match untraced(block) {
+                    Cow::Owned(block) => Some(block),
+                    Cow::Borrowed(_) => None,
+                };
             }
             let address = Address { to, own, queues, path, headers: changed.as_deref() };
             let headers = self.flags & flag::HEADERS != 0;

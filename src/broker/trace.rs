@@ -8,7 +8,7 @@
 use super::account::Account;
 use super::batch::{Batch, Publication, Publisher, Touched};
 use super::endpoint::{Endpoint, flag};
-use super::matched::Matched;
+use super::matched::{Imported, Matched};
 use super::sub::Subscription;
 use crate::base::json;
 use crate::base::limits::TRACE_REPORT_MAX;
@@ -16,6 +16,7 @@ use crate::base::lock::{Mutex, Rank};
 use crate::model::Time;
 use crate::wire::headers;
 use serde::Serialize;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -143,6 +144,16 @@ struct Report<'a> {
 struct Request<'a> {
     header: &'a BTreeMap<String, Vec<String>>,
     msgsize: usize,
+}
+
+/// The headers without a trace destination. The next server would publish a report there, in the
+/// account that the message has reached by then and with nobody's permissions.
+#[inline]
+pub(super) fn untraced(mut block: Cow<'_, [u8]>) -> Cow<'_, [u8]> {
+    if headers::may_ask_for_trace(&block) && headers::value(&block, headers::TRACE_DEST).is_some() {
+        headers::replace(block.to_mut(), headers::TRACE_DEST, headers::TRACE_DEST_DISABLED);
+    }
+    block
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -346,9 +357,7 @@ impl Batch {
             let (target, is_member) = note.target_of(result);
             let import = target.import.as_ref();
             if let Some(import) = import {
-                let account = import.account.upgrade().map(|account| account.name.clone());
-                let (acc, to) = (account.unwrap_or_default(), text(&import.subject));
-                trace.note(Event::StreamExport { ts: now(&endpoint), acc, to });
+                note_export(trace, &endpoint, import);
             }
             if is_member && trace.only {
                 target.subs[0].take_back();
@@ -388,6 +397,17 @@ impl Batch {
         if endpoint.id == by.endpoint.id || !origin.is_empty() && origin == by.origin {
             return false;
         }
+        // A leaf node of an importing account would publish its report in that account.
+        if let Some(import) = &target.import {
+            note_export(trace, endpoint, import);
+            if import.subjects.allow_trace {
+                trace.leave(endpoint, (b"", b""), String::new(), "");
+            }
+            if trace.only {
+                touched.notes.clear();
+            }
+            return true;
+        }
         let (flags, hop) = (endpoint.flags(), trace.next_hop());
         let subject =
             result.delivers_as(target).or(self.traced_to()).unwrap_or(publication.subject);
@@ -407,6 +427,12 @@ impl Batch {
         touched.hop = Some(hop.into());
         true
     }
+}
+
+/// Records that a stream import carries the message to `to`.
+fn note_export(trace: &Trace, to: &Endpoint, import: &Imported) {
+    let acc = import.account.upgrade().map(|account| account.name.clone()).unwrap_or_default();
+    trace.note(Event::StreamExport { ts: now(to), acc, to: text(&import.subject) });
 }
 
 /// Why a client does not get the message; empty if it does.

@@ -13,6 +13,8 @@ mod before_login;
 
 mod claims;
 
+mod crossing;
+
 mod deliveries;
 
 mod descriptors;

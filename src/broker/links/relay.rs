@@ -12,7 +12,7 @@ use super::super::posts::{Post, Posts};
 use super::super::service::{self, Arrival, Hears, Sender, Service};
 use super::super::sub::Subscription;
 use super::super::sublist::Collect;
-use super::super::trace::Trace;
+use super::super::trace::{Trace, untraced};
 use super::latency::{Measured, Metric, Outcome};
 use super::owed::{Debts, Owed, Pending, Reply};
 use super::request_info::RequestInfo;
@@ -24,7 +24,6 @@ use crate::wire::headers;
 use crate::wire::transform::TransformError;
 use arc_swap::ArcSwap;
 use hashbrown::HashMap;
-use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
@@ -615,16 +614,6 @@ fn as_answer(mut passed: Passed) -> Passed {
         passed.push(ExportId::ANSWER);
     }
     passed
-}
-
-/// The headers without a trace destination, which the next server would take for a subject of the
-/// other account.
-#[inline]
-fn untraced(mut block: Cow<'_, [u8]>) -> Cow<'_, [u8]> {
-    if headers::may_ask_for_trace(&block) && headers::value(&block, headers::TRACE_DEST).is_some() {
-        headers::replace(block.to_mut(), headers::TRACE_DEST, headers::TRACE_DEST_DISABLED);
-    }
-    block
 }
 
 impl Account {

@@ -1,0 +1,74 @@
+//! A subject that a client chose for one purpose does not lead the server to publish elsewhere.
+
+use crate::kit::{Client, JETSTREAM, Server, cluster, eventually, free_port};
+use serde_json::json;
+
+/// B imports the stream `news` and the service `help` from A.
+const IMPORTS: &str = r#"
+accounts {
+    A {
+        jetstream: on, users: [{user: a, password: a}]
+        exports: [{stream: news}, {service: help}]
+    }
+    B {
+        jetstream: on, users: [{user: b, password: b}]
+        imports: [{stream: {account: A, subject: news}}, {service: {account: A, subject: help}}]
+    }
+    SYS { users: [{user: sys, password: sys}] }
+}
+system_account: SYS
+"#;
+
+/// Creates the stream S for `subject`.
+fn create(client: &mut Client, subject: &str) {
+    let config = json!({"name": "S", "subjects": [subject], "allow_direct": true});
+    eventually("the stream exists", || {
+        client.api("STREAM.CREATE.S", &config)["error"].is_null().then_some(())
+    });
+}
+
+/// A hub, and a leaf node of B that subscribes to `subject`.
+fn hub_and_leaf(subject: &str) -> (Server, Client, Server, u32) {
+    let port = free_port();
+    let hub =
+        Server::start(&format!("{JETSTREAM}{IMPORTS}leafnodes {{ listen: 127.0.0.1:{port} }}"));
+    let remote = format!("leafnodes {{ remotes: [{{url: \"nats://b:b@127.0.0.1:{port}\"}}] }}");
+    let mut leaf = Server::stopped("importer", &remote);
+    leaf.run();
+    let mut reader = Client::connect(leaf.port, &json!({}));
+    let sid = reader.subscribe(subject);
+    eventually("the hub knows the subscription", || {
+        hub.get("/leafz?subs=1").to_string().contains(&format!("\"{subject}\"")).then_some(())
+    });
+    (hub, reader, leaf, sid)
+}
+
+#[test]
+fn a_trace_does_not_go_on_at_the_leaf_node_of_an_importer() {
+    let (hub, mut reader, _leaf, news) = hub_and_leaf("news");
+    let mut exporter = hub.client("a");
+    let reports = exporter.subscribe("private");
+    for (only, body) in [(true, "traced"), (false, "sent")] {
+        let block =
+            format!("NATS/1.0\r\nNats-Trace-Dest: private\r\nNats-Trace-Only: {only}\r\n\r\n");
+        exporter.publish("news", "", &block, body);
+        assert!(!exporter.next(reports).json().to_string().contains("importer"));
+    }
+    let message = reader.next(news);
+    assert_eq!(message.body, b"sent");
+    assert!(!message.headers.contains("private"), "{}", message.headers);
+}
+
+#[test]
+fn a_stored_message_starts_no_trace() {
+    let (hub, mut reader, _leaf, pushed) = hub_and_leaf("pushed");
+    let (mut exporter, mut importer) = (hub.client("a"), hub.client("b"));
+    create(&mut importer, "news");
+    // A block with a status asks for no trace, and streams store it without the status.
+    exporter.publish("news", "", "NATS/1.0 100\r\nNats-Trace-Dest: private\r\n\r\n", "");
+    exporter.flush();
+    let config = json!({"name": "c", "deliver_subject": "pushed"});
+    importer.api_ok("CONSUMER.CREATE.S.c", &json!({"stream_name": "S", "config": config}));
+    let headers = reader.next(pushed).headers;
+    assert!(!headers.contains("private"), "{headers}");
+}
