@@ -15,6 +15,7 @@ use crate::base::share::ThreadShare;
 use crate::broker::batch::Publisher;
 use crate::broker::{Account, Arrival, Endpoint, Posts, Service, Subscription, service};
 use crate::config::accounts::AccountJetStream;
+use crate::model::short_hash;
 use crate::store::file::layout;
 use arc_swap::ArcSwap;
 use std::collections::BTreeMap;
@@ -28,6 +29,8 @@ pub struct JsAccount {
     pub ctx: Arc<Context>,
     /// The account itself.
     pub account: Arc<Account>,
+    /// The domain and the account's hash, each with its dot, as newer ack subjects have them.
+    pub ack_tokens: String,
     /// The account's limits.
     pub limits: ArcSwap<AccountJetStream>,
     /// The account's usage on this server.
@@ -61,7 +64,10 @@ impl JsAccount {
         account: &Arc<Account>,
         limits: AccountJetStream,
     ) -> Arc<Self> {
+        let options = ctx.options.load();
+        let domain = if options.domain.is_empty() { "_" } else { &*options.domain };
         let new = Arc::new(Self {
+            ack_tokens: format!("{domain}.{}.", short_hash(&account.name)),
             ctx: ctx.clone(),
             account: account.clone(),
             limits: ArcSwap::from_pointee(limits),

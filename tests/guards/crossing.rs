@@ -72,3 +72,30 @@ fn a_stored_message_starts_no_trace() {
     let headers = reader.next(pushed).headers;
     assert!(!headers.contains("private"), "{headers}");
 }
+
+/// Gives an account the stream S with one message, and the consumer c with this deliver subject.
+fn consume(client: &mut Client, deliver_subject: &str) {
+    create(client, "s");
+    client.request("s", "", "");
+    let config =
+        json!({"durable_name": "c", "ack_policy": "explicit", "deliver_subject": deliver_subject});
+    client.api_ok("CONSUMER.CREATE.S.c", &json!({"stream_name": "S", "config": config}));
+}
+
+#[test]
+fn an_ack_for_another_account_or_domain_acknowledges_nothing() {
+    let flags = "feature_flags { js_ack_fc_v2: true }";
+    let server = Server::start(&format!("{JETSTREAM}{IMPORTS}{flags}"));
+    let mut owner = server.client("a");
+    let work = owner.subscribe("work");
+    consume(&mut owner, "work");
+    let ack = owner.next(work).reply;
+    for at in [2, 3] {
+        let mut tokens: Vec<&str> = ack.split('.').collect();
+        tokens[at] = "other";
+        owner.publish(&tokens.join("."), "", "", "");
+    }
+    assert_eq!(owner.api_ok("CONSUMER.INFO.S.c", &json!(null))["num_ack_pending"], 1);
+    owner.request(&ack, "", "");
+    assert_eq!(owner.api_ok("CONSUMER.INFO.S.c", &json!(null))["num_ack_pending"], 0);
+}

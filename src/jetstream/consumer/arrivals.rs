@@ -16,14 +16,13 @@ use std::sync::Arc;
 type Names<'a> = (&'a [u8], &'a [u8], &'a [u8]);
 
 /// Splits what follows `$JS.ACK.` or `$JS.FC.`. Newer subjects have a domain and an account in
-/// front of the names; `short` is how many tokens the older ones have.
-fn names(rest: &[u8], short: usize) -> Option<Names<'_>> {
-    let mut tokens = subject::tokens(rest);
-    match subject::token_count(rest) {
-        count if count == short => {}
-        count if count >= short + 2 => drop((tokens.next(), tokens.next())),
+/// front of the names, which must be this account's; `short` is how many tokens the older ones have.
+fn names<'a>(account: &JsAccount, rest: &'a [u8], short: usize) -> Option<Names<'a>> {
+    let mut tokens = subject::tokens(match subject::token_count(rest) {
+        count if count == short => rest,
+        count if count >= short + 2 => rest.strip_prefix(account.ack_tokens.as_bytes())?,
         _ => return None,
-    }
+    });
     Some((tokens.next()?, tokens.next()?, tokens.rest()?))
 }
 
@@ -122,7 +121,7 @@ impl Consumer {
 pub fn acknowledge(account: &Arc<JsAccount>, arrivals: &[Arrival<'_>], posts: &mut Posts) {
     let mut rest = arrivals;
     while let [first, ..] = rest {
-        let to = first.subject.strip_prefix(b"$JS.ACK.").and_then(|rest| names(rest, 7));
+        let to = first.subject.strip_prefix(b"$JS.ACK.").and_then(|rest| names(account, rest, 7));
         let numbers_at = first.subject.len() - to.map_or(0, |(_, _, numbers)| numbers.len());
         let (prefix, tokens) = (&first.subject[..numbers_at], subject::token_count(first.subject));
         let is_alike = |next: &&Arrival<'_>| {
@@ -244,7 +243,7 @@ impl Consumer {
 
 /// Handles a flow control reply on `$JS.FC.`.
 pub fn flow_control(account: &Arc<JsAccount>, arrival: &Arrival<'_>, posts: &mut Posts) {
-    let rest = arrival.subject.strip_prefix(b"$JS.FC.").and_then(|rest| names(rest, 3));
+    let rest = arrival.subject.strip_prefix(b"$JS.FC.").and_then(|rest| names(account, rest, 3));
     let Some(consumer) = rest.and_then(|(stream, name, _)| find(account, stream, name)) else {
         return no_responders(&account.account, arrival.subject, arrival.reply, posts);
     };

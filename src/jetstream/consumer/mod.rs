@@ -41,9 +41,7 @@ use super::stream::{Stream, retention};
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Endpoint, Posts, service};
-use crate::model::{
-    ConsumerConfig, ConsumerState, FileConsumerInfo, RetentionPolicy, Time, short_hash,
-};
+use crate::model::{ConsumerConfig, ConsumerState, FileConsumerInfo, RetentionPolicy, Time};
 use crate::store::file::consumer_store::FileConsumerStore;
 use crate::store::stream::StoredMessage;
 use arc_swap::ArcSwapOption;
@@ -429,17 +427,9 @@ fn fresh_core(
 
 /// The prefixes of the consumer's ack and flow control subjects.
 fn names(account: &JsAccount, stream: &str, consumer: &str) -> Names {
-    let ctx = &account.ctx;
-    let names = match ctx.features.ack_fc_v2 {
+    let names = match account.ctx.features.ack_fc_v2 {
         false => format!("{stream}.{consumer}."),
-        true => {
-            let domain = match ctx.options.load().domain.as_str() {
-                "" => "_".to_owned(),
-                domain => domain.to_owned(),
-            };
-            let account = short_hash(&account.account.name);
-            format!("{domain}.{account}.{stream}.{consumer}.")
-        }
+        true => format!("{}{stream}.{consumer}.", account.ack_tokens),
     };
     let subject = |kind| format!("$JS.{kind}.{names}").into_bytes().into();
     Names { ack: subject("ACK"), flow: subject("FC") }

@@ -30,7 +30,7 @@ use crate::jetstream::cluster::assignment::ConsumerAssignment;
 use crate::jetstream::cluster::{Cluster, ClusterInfo};
 use crate::jetstream::events::{self, Action};
 use crate::jetstream::group::{Group, Owner};
-use crate::model::{ConsumerState, StorageType, short_hash};
+use crate::model::{ConsumerState, StorageType};
 use crate::raft::log::LogError;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use owner::Agreed;
@@ -309,14 +309,12 @@ impl Replica {
 
     /// Subscribes to the consumer's ack, flow control and pull subjects.
     fn listen(&self, account: &Arc<JsAccount>, stream: &str, name: &str) -> Vec<Arc<Subscription>> {
-        let options = account.ctx.options.load();
-        let domain = if options.domain.is_empty() { "_" } else { &*options.domain };
-        let hash = short_hash(&account.account.name);
+        let tokens = &account.ack_tokens;
         let subjects = [
             format!("$JS.ACK.{stream}.{name}.>"),
-            format!("$JS.ACK.{domain}.{hash}.{stream}.{name}.>"),
+            format!("$JS.ACK.{tokens}{stream}.{name}.>"),
             format!("$JS.FC.{stream}.{name}.>"),
-            format!("$JS.FC.{domain}.{hash}.{stream}.{name}.>"),
+            format!("$JS.FC.{tokens}{stream}.{name}.>"),
             format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{name}"),
         ];
         subjects.iter().map(|subject| account.listen(subject.as_bytes(), b"")).collect()
