@@ -39,6 +39,7 @@ pub struct Account {
     mappings: ArcSwapOption<Mappings>,
     pub(super) links: Links,
     keeper: ArcSwapOption<Weak<dyn Keeper>>,
+    consumers: ArcSwapOption<Weak<dyn Consumers>>,
     pub(super) return_paths: Arc<ReturnPaths>,
     trace: ArcSwapOption<AccountTrace>,
     /// Held by the task whose turn it is to continue long deliveries in this account.
@@ -50,6 +51,12 @@ pub struct Account {
 pub trait Keeper: Send + Sync + std::fmt::Debug {
     /// Called for each message that an import relays to `subject`.
     fn keep(&self, subject: &[u8], headers: &[u8], payload: &[u8], posts: &mut Posts);
+}
+
+/// The JetStream consumers of an account, on all servers.
+pub trait Consumers: Send + Sync + std::fmt::Debug {
+    /// Whether `subject` is an ack subject of one of them.
+    fn take_ack(&self, subject: &[u8]) -> bool;
 }
 
 /// The counters of an account.
@@ -191,6 +198,7 @@ impl Account {
             mappings: ArcSwapOption::empty(),
             links: Links::default(),
             keeper: ArcSwapOption::empty(),
+            consumers: ArcSwapOption::empty(),
             return_paths: Arc::default(),
             trace: ArcSwapOption::empty(),
             turns: tokio::sync::Mutex::new(()),
@@ -216,6 +224,17 @@ impl Account {
     /// The registered [`Keeper`], if it is still alive.
     pub(super) fn keeper(&self) -> Option<Arc<dyn Keeper>> {
         self.keeper.load().as_deref()?.upgrade()
+    }
+
+    /// Registers the account's [`Consumers`].
+    pub fn set_consumers(&self, consumers: Weak<dyn Consumers>) {
+        self.consumers.store(Some(Arc::new(consumers)));
+    }
+
+    /// See [`Consumers::take_ack`].
+    pub(super) fn takes_ack(&self, subject: &[u8]) -> bool {
+        let consumers = self.consumers.load().as_deref().and_then(Weak::upgrade);
+        consumers.is_some_and(|consumers| consumers.take_ack(subject))
     }
 
     /// Replaces the subject mappings and makes cached match results stale.

@@ -32,7 +32,7 @@ pub mod trace;
 pub mod websocket;
 pub mod workspace;
 
-pub use account::{Account, Keeper};
+pub use account::{Account, Consumers, Keeper};
 pub use account_limits::{AccountLimits, Connections};
 pub use batch::{Batch, Publication};
 pub use endpoint::{CloseReason, Endpoint};

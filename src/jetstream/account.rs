@@ -13,7 +13,7 @@ use crate::base::limits::ACCOUNT_THREADS_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::share::ThreadShare;
 use crate::broker::batch::Publisher;
-use crate::broker::{Account, Arrival, Endpoint, Posts, Service, Subscription, service};
+use crate::broker::{Account, Arrival, Consumers, Endpoint, Posts, Service, Subscription, service};
 use crate::config::accounts::AccountJetStream;
 use crate::model::short_hash;
 use crate::store::file::layout;
@@ -83,6 +83,7 @@ impl JsAccount {
         });
         let service: Weak<dyn Service> = Arc::<Self>::downgrade(&new) as _;
         new.endpoint.get_or_init(|| service::endpoint(&ctx.hub, service));
+        account.set_consumers(Arc::<Self>::downgrade(&new) as _);
         new
     }
 
@@ -180,6 +181,12 @@ impl JsAccount {
             self.tell_stream(name, Action::Delete);
         }
         Ok(())
+    }
+}
+
+impl Consumers for JsAccount {
+    fn take_ack(&self, subject: &[u8]) -> bool {
+        consumer::is_ack_of(self, subject)
     }
 }
 

@@ -99,3 +99,18 @@ fn an_ack_for_another_account_or_domain_acknowledges_nothing() {
     owner.request(&ack, "", "");
     assert_eq!(owner.api_ok("CONSUMER.INFO.S.c", &json!(null))["num_ack_pending"], 0);
 }
+
+#[test]
+fn a_service_is_not_made_to_acknowledge_its_own_messages() {
+    let config = format!("{JETSTREAM}{IMPORTS}");
+    for servers in [vec![Server::start(&config)], cluster(2, &config)] {
+        let (mut service, mut importer) = (servers[0].client("a"), servers[0].client("b"));
+        let asked = service.subscribe("help");
+        consume(&mut service, "work");
+        consume(&mut importer, "help");
+        assert_eq!(service.next(asked).reply, "");
+        let config = json!({"name": "other", "deliver_subject": "help"});
+        importer.api_ok("CONSUMER.CREATE.S.other", &json!({"stream_name": "S", "config": config}));
+        assert!(service.next(asked).reply.starts_with("$JS.ACK.S.other."));
+    }
+}

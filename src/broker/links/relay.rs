@@ -301,6 +301,8 @@ impl Relay {
             return false;
         }
         let reply = match arrival.reply {
+            // The service's response would acknowledge a message of its own account.
+            reply if reply.starts_with(ACK) && exporter.takes_ack(reply) => Reply::new(),
             reply if !is_mapped(reply) => Reply::from_slice(reply),
             _ if trace.as_ref().is_some_and(|trace| trace.only) => Reply::new(),
             reply => {

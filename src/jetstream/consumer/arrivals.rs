@@ -117,6 +117,15 @@ impl Consumer {
     }
 }
 
+/// Whether `subject` is an ack subject of one of the account's consumers, on any server.
+pub fn is_ack_of(account: &JsAccount, subject: &[u8]) -> bool {
+    let to = subject.strip_prefix(b"$JS.ACK.").and_then(|rest| names(account, rest, 7));
+    let Some((stream, name, _)) = to else { return false };
+    let Some(cluster) = account.ctx.cluster() else { return find(account, stream, name).is_some() };
+    let (stream, name) = (String::from_utf8_lossy(stream), String::from_utf8_lossy(name));
+    cluster.consumer(&account.account.name, &stream, &name).is_some()
+}
+
 /// Handles the `$JS.ACK.` messages from one read of a connection.
 pub fn acknowledge(account: &Arc<JsAccount>, arrivals: &[Arrival<'_>], posts: &mut Posts) {
     let mut rest = arrivals;

@@ -29,7 +29,7 @@ mod replica;
 mod timers;
 mod turn;
 
-pub use arrivals::{acknowledge, flow_control, next, no_responders};
+pub use arrivals::{acknowledge, flow_control, is_ack_of, next, no_responders};
 pub use info::{ConsumerInfo, PriorityGroupState, SequenceInfo};
 pub use replica::Replica;
 
