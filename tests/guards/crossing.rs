@@ -114,3 +114,42 @@ fn a_service_is_not_made_to_acknowledge_its_own_messages() {
         assert!(service.next(asked).reply.starts_with("$JS.ACK.S.other."));
     }
 }
+
+#[test]
+fn an_answer_through_a_gateway_does_not_reach_a_raft_group() {
+    let ports = [free_port(), free_port()];
+    let remote = |at: usize| format!("{{name: G{at}, url: \"nats://127.0.0.1:{}\"}}", ports[at]);
+    let servers = [0, 1].map(|at| {
+        let (own, route, other) = (ports[at], free_port(), remote(1 - at));
+        let config = format!(
+            "{JETSTREAM}{IMPORTS}
+            cluster {{ name: G{at}, listen: 127.0.0.1:{route}, routes: [nats://127.0.0.1:{route}] }}
+            gateway {{ name: G{at}, listen: 127.0.0.1:{own}, gateways: [{other}] }}"
+        );
+        let mut server = Server::stopped(&format!("n{at}"), &config);
+        server.run();
+        server
+    });
+    for server in &servers {
+        eventually("JetStream has a leader", || {
+            server.get("/jsz")["meta_cluster"]["leader"]
+                .as_str()
+                .filter(|name| !name.is_empty())?;
+            Some(())
+        });
+    }
+    let (mut far, mut near) = (servers[0].client("a"), servers[1].client("a"));
+    create(&mut near, "s");
+    near.request("s", "", "entry");
+    let get = "$JS.API.DIRECT.GET.S.s";
+    let (inbox, answers) = far.inbox();
+    eventually("the other cluster answers", || {
+        far.publish(get, &inbox, "", "");
+        far.drain(answers).into_iter().find(|answer| answer.body == b"entry")
+    });
+    let (group, (inbox, answers)) = (far.subscribe("$NRG.P.group"), far.inbox());
+    far.publish(get, "$NRG.P.group", "", "");
+    far.publish(get, &inbox, "", "");
+    far.next(answers);
+    assert!(far.drain(group).is_empty());
+}

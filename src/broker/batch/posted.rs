@@ -10,6 +10,7 @@ use crate::base::{Clock, Mono};
 use crate::broker::cache::Scope;
 use crate::broker::delivery::OWN_SUBJECT;
 use crate::broker::endpoint::Postponed;
+use crate::broker::matched::Verdict;
 use crate::broker::posts::{Dropped, Envelope, Item, Posts};
 use crate::broker::return_path::{SERVICES, answer_targets};
 use crate::broker::{Account, Endpoint, Hub, Kind, Workspace};
@@ -183,6 +184,7 @@ impl Batch {
                     canonical: true,
                 };
                 if account.return_paths.may_answer()
+                    && result.verdict != Verdict::Reserved
                     && let Some(back) = answer_targets(&by, SERVICES, parts.to)
                 {
                     result = back;
