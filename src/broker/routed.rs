@@ -90,7 +90,9 @@ fn homeward<'a>(by: &Publisher<'_>, message: &peer::Message<'a>) -> (peer::Messa
     let subject_at = message.subject_at + message.subject.len() - subject.len();
     let from = if back.is_some() { Kind::Internal } else { by.scope.from };
     let marks = if split_return_path(message.reply).is_some() { ASKED_AFAR } else { 0 };
-    (peer::Message { subject, subject_at, ..*message }, from, marks)
+    // The match key of an internal sender is all subject, so names of queue groups would extend it.
+    let queues = if back.is_some() { &[][..] } else { message.queues };
+    (peer::Message { subject, subject_at, queues, ..*message }, from, marks)
 }
 
 impl Batch {

@@ -153,3 +153,25 @@ fn an_answer_through_a_gateway_does_not_reach_a_raft_group() {
     far.next(answers);
     assert!(far.drain(group).is_empty());
 }
+
+#[test]
+fn a_queue_group_does_not_extend_the_subject_behind_a_return_path() {
+    let (leafs, gateways) = (free_port(), free_port());
+    let server = Server::start(&format!(
+        r#"leafnodes {{ listen: 127.0.0.1:{leafs} }}
+        gateway {{ name: G, listen: 127.0.0.1:{gateways} }}
+        accounts {{ A {{
+            users: [{{user: a, password: a}}, {{user: l, password: l, permissions: {{publish: ok}}}}]
+            mappings: {{"*.admin": secret}}
+        }}, SYS {{}} }}
+        system_account: SYS"#
+    ));
+    let mut owner = server.client("a");
+    let all = owner.subscribe(">");
+    owner.flush();
+    let mut leaf = Client::open(leafs);
+    let cluster = &nats_server::model::short_hash("G")[..6];
+    leaf.send(format!("CONNECT {}\r\n", json!({"user": "l", "pass": "l", "name": "L"})));
+    leaf.send(format!("LMSG _GR_.{cluster}.server.ok | q.admin 0\r\n\r\n"));
+    assert_eq!(owner.next(all).subject, "ok");
+}
