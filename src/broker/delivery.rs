@@ -277,7 +277,11 @@ impl<'a> Delivery<'a> {
         }
         let (reply, size) = self.source.reply_and_header_size(message);
         let block = self.source.args_and_payload(message).1.get(..parse_size(size)?)?;
-        if reply.is_empty() { None } else { request_info::renamed(self.by.hub, block) }
+        if reply.is_empty() {
+            None
+        } else {
+            request_info::renamed(self.by.hub, self.endpoint, block)
+        }
     }
 
     /// The messages that a service hears, one for each matching subscription.

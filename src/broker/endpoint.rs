@@ -177,6 +177,10 @@ pub trait Owner: Send + Sync + std::fmt::Debug {
     fn trace_delivery(&self, _line: &[u8], _payload: &[u8], _header_len: usize) {}
     /// Traces whole operations that are sent to another server.
     fn trace_output(&self, _: &[u8]) {}
+    /// Whether this server has connected to a hub that has one of these addresses.
+    fn leads_to(&self, _addresses: &[String]) -> bool {
+        false
+    }
     /// Whether a gateway in optimistic mode may have interest in a subject.
     fn may_want(&self, _: &Account, _: &[u8]) -> bool {
         false

@@ -55,8 +55,9 @@ pub struct Hub {
     pub system: OnceLock<Weak<dyn SystemPublisher>>,
     /// The streams of all servers, if JetStream is clustered.
     pub cluster_streams: ArcSwapOption<Weak<dyn ClusterStreams>>,
-    /// The names that hubs have for this server's accounts, where they differ.
-    pub(super) names_at_hubs: ArcSwap<BTreeMap<String, String>>,
+    /// The names that hubs have for this server's accounts, where they differ: by account, then by
+    /// the hub's configured addresses.
+    pub(super) names_at_hubs: ArcSwap<BTreeMap<String, BTreeMap<Vec<String>, String>>>,
     services: AtomicU64,
 }
 

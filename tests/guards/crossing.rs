@@ -175,3 +175,42 @@ fn a_queue_group_does_not_extend_the_subject_behind_a_return_path() {
     leaf.send(format!("LMSG _GR_.{cluster}.server.ok | q.admin 0\r\n\r\n"));
     assert_eq!(owner.next(all).subject, "ok");
 }
+
+#[test]
+fn a_hub_names_an_account_only_for_its_own_connections() {
+    let ports = [free_port(), free_port()];
+    let hub = |port: u16| {
+        let users = "SERVICE { users: [{user: s, password: s}] }, THEIRS { users: [{user: t, password: t}] }";
+        Server::start(&format!("leafnodes {{ listen: 127.0.0.1:{port} }}\naccounts {{ {users} }}"))
+    };
+    let hubs = ports.map(hub);
+    let remote = |account: &str, user: &str, at: usize| {
+        format!("{{account: {account}, url: \"nats://{user}:{user}@127.0.0.1:{}\"}}", ports[at])
+    };
+    // A is THEIRS at the hub of the service, and B at the other one.
+    let remotes = [remote("X", "s", 0), remote("A", "t", 0), remote("B", "t", 1)].join(", ");
+    let import = "imports: [{service: {account: X, subject: help}}]";
+    let mut service = hubs[0].client("s");
+    let asked = service.subscribe("help");
+    service.flush();
+    let config = format!(
+        "leafnodes {{ remotes: [{remotes}] }}
+        accounts {{
+            X {{ exports: [{{service: help}}] }}
+            A {{ users: [{{user: a, password: a}}], {import} }}
+            B {{ users: [{{user: b, password: b}}], {import} }}
+        }}"
+    );
+    let mut leaf = Server::stopped("leaf", &config);
+    leaf.run();
+    eventually("the leaf node knows its hubs", || {
+        let leafz = leaf.get("/leafz?subs=1");
+        (leafz["leafnodes"] == 3 && leafz.to_string().contains("\"help\"")).then_some(())
+    });
+    for (user, account) in [("a", "THEIRS"), ("b", "B")] {
+        let mut requester = leaf.client(user);
+        requester.publish("help", "answer", "", "");
+        let headers = service.next(asked).headers;
+        assert!(headers.contains(&format!("\"acc\":\"{account}\"")), "{headers}");
+    }
+}

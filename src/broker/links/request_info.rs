@@ -5,7 +5,7 @@
 //! [`asker`] decides whether to believe it.
 
 use super::super::batch::Publisher;
-use super::super::endpoint::flag;
+use super::super::endpoint::{Endpoint, flag};
 use super::super::hub::Hub;
 use super::super::service::{Arrival, Sender};
 use crate::base::json;
@@ -96,26 +96,32 @@ impl RequestInfo {
 }
 
 impl Hub {
-    /// Notes the account to which a hub has bound a leaf connection of the account `own`.
-    pub fn note_name_at_hub(&self, own: &str, theirs: &str) {
+    /// Notes the account to which a hub has bound a leaf connection of the account `own`. The hub
+    /// is known by its configured `addresses`, since it can say anything about itself.
+    pub fn note_name_at_hub(&self, own: &str, addresses: &[String], theirs: &str) {
         self.names_at_hubs.rcu(|names| {
             let mut names = BTreeMap::clone(names);
+            let by_hub = names.entry(own.to_owned()).or_default();
             match own == theirs {
-                true => names.remove(own),
-                false => names.insert(own.to_owned(), theirs.to_owned()),
+                true => by_hub.remove(addresses),
+                false => by_hub.insert(addresses.to_vec(), theirs.to_owned()),
             };
+            names.retain(|_, by_hub| !by_hub.is_empty());
             names
         });
     }
 }
 
-/// The headers of a request for a leaf connection, if the hub has another name for the requester's
-/// account. JetStream and the system account's services there look the account up by that name.
-pub(in crate::broker) fn renamed(hub: &Hub, block: &[u8]) -> Option<Vec<u8>> {
+/// The headers of a request for the leaf connection `to`, if its hub has another name for the
+/// requester's account. JetStream and the system account's services there look the account up by
+/// that name.
+pub(in crate::broker) fn renamed(hub: &Hub, to: &Endpoint, block: &[u8]) -> Option<Vec<u8>> {
     let names = Some(hub.names_at_hubs.load()).filter(|names| !names.is_empty())?;
     let info = described(block)?;
     let fields: serde_json::Value = json::from_slice(info).ok()?;
-    let info = with_field(info, "acc", names.get(fields.get("acc")?.as_str()?)?.as_bytes())?;
+    let (by_hub, link) = (names.get(fields.get("acc")?.as_str()?)?, to.owner()?);
+    let (_, name) = by_hub.iter().find(|(addresses, _)| link.leads_to(addresses))?;
+    let info = with_field(info, "acc", name.as_bytes())?;
     headers::with_only(block, REQUEST_INFO, &info)
 }
 

@@ -308,6 +308,12 @@ impl Owner for Leaf {
         self.summary().info()
     }
 
+    fn leads_to(&self, addresses: &[String]) -> bool {
+        let Some(remote) = &self.remote else { return false };
+        remote.urls.iter().any(|url| addresses.contains(&url.host))
+            || self.ctl().hubs.iter().any(|advertised| addresses.contains(advertised))
+    }
+
     fn slow_consumer(&self) {}
 
     fn sub_exhausted(&self, _: &Account, _: &Arc<Subscription>) {}

@@ -254,8 +254,9 @@ impl Leaf {
 
     /// Stores the hub's name for this connection's account, which its answer to CONNECT has.
     fn learn_account(&self, info: &ServerInfo) {
-        if !info.remote_account.is_empty() {
-            self.ctx.hub.note_name_at_hub(&self.account().name, &info.remote_account);
+        if let Some(remote) = self.remote.as_ref().filter(|_| !info.remote_account.is_empty()) {
+            let addresses: Vec<_> = remote.urls.iter().map(|url| url.host.clone()).collect();
+            self.ctx.hub.note_name_at_hub(&self.account().name, &addresses, &info.remote_account);
         }
     }
 
