@@ -96,7 +96,15 @@ impl Sharings<'_> {
                 && subject::subset_match(remote.as_bytes(), export.subject.as_bytes())
         };
         let mut exports = self.exports(exporter).filter(covers);
-        exports.any(|export| !export.token_req || self.allows(exporter, importer, import, token))
+        let names_importer = |export: &Export| match export.account_token_position as usize {
+            0 => true,
+            at => subject::token_at(remote.as_bytes(), at) == importer.claims.subject.as_bytes(),
+        };
+        // One export must allow it alone, since exports may overlap.
+        exports.any(|export| {
+            names_importer(&export)
+                && (!export.token_req || self.allows(exporter, importer, import, token))
+        })
     }
 
     fn allows(

@@ -1,7 +1,9 @@
 //! A subject that a client chose for one purpose does not lead the server to publish elsewhere.
 
+use crate::kit::jwt::Key;
 use crate::kit::{Client, JETSTREAM, Server, cluster, eventually, free_port};
-use serde_json::json;
+use nats_server::auth::nkey::Kind;
+use serde_json::{Value, json};
 
 /// B imports the stream `news` and the service `help` from A.
 const IMPORTS: &str = r#"
@@ -213,4 +215,54 @@ fn a_hub_names_an_account_only_for_its_own_connections() {
         let headers = service.next(asked).headers;
         assert!(headers.contains(&format!("\"acc\":\"{account}\"")), "{headers}");
     }
+}
+
+/// Which of the `published` subjects an account gets that imports these streams, each with a token
+/// for the second subject unless that is empty.
+fn imported(exports: &Value, imports: &[(&str, &str)], published: &[&str]) -> Vec<String> {
+    let [operator, from, to] = [Kind::Operator, Kind::Account, Kind::Account].map(Key::new);
+    let import = |(subject, granted): &(&str, &str)| {
+        let fields = format!(r#""kind":"stream","subject":"{granted}""#);
+        let token = (!granted.is_empty()).then(|| from.issue("activation", &to.public, &fields));
+        json!({"type": "stream", "account": from.public, "subject": subject, "token": token.unwrap_or_default()})
+    };
+    let imports: Value = imports.iter().map(import).collect();
+    let limits = json!({"subs": -1, "payload": -1, "conn": -1, "imports": -1, "exports": -1});
+    let preload = |account: &Key, name: &str, list: &Value| {
+        let fields = format!(r#""limits":{limits},"{name}":{list}"#);
+        format!("{}: {}", account.public, operator.issue("account", &account.public, &fields))
+    };
+    let server = Server::start(&format!(
+        "operator: {}\nresolver: MEMORY\nresolver_preload {{ {}, {} }}",
+        operator.issue("operator", &operator.public, ""),
+        preload(&from, "exports", exports),
+        preload(&to, "imports", &imports),
+    ));
+    let [mut exporter, mut importer] = [&from, &to].map(|account| {
+        let fields = r#""bearer_token":true,"subs":-1,"payload":-1"#;
+        let jwt = account.issue("user", &Key::new(Kind::User).public, fields);
+        Client::connect(server.port, &json!({"jwt": jwt}))
+    });
+    let all = importer.subscribe(">");
+    importer.flush();
+    published.iter().for_each(|subject| exporter.publish(subject, "", "", ""));
+    exporter.flush();
+    importer.drain(all).into_iter().map(|message| message.subject).collect()
+}
+
+#[test]
+fn an_activation_for_one_token_does_not_cover_more() {
+    let exports = json!([{"type": "stream", "subject": ">", "token_req": true}]);
+    let imports = [("a.*", "a.*"), ("b.>", "b.*")];
+    assert_eq!(imported(&exports, &imports, &["a.x", "b.x.secret"]), ["a.x"]);
+}
+
+#[test]
+fn an_export_for_other_accounts_does_not_open_one_that_needs_a_token() {
+    let exports = json!([
+        {"type": "stream", "subject": "a.b.*", "token_req": true},
+        {"type": "stream", "subject": "a.*.x", "account_token_position": 2},
+    ]);
+    let imports = [("a.b.own", "a.b.own"), ("a.b.x", "")];
+    assert_eq!(imported(&exports, &imports, &["a.b.own", "a.b.x"]), ["a.b.own"]);
 }

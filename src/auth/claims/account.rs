@@ -356,6 +356,9 @@ impl Claims<Account> {
                 && subset_match(import.remote_subject().as_bytes(), export.subject.as_bytes())
                 && is_revoked(&export.revocations, &token.subject, token.issued_at)
         });
-        !issues.void_now() && by_account && !expired && !revoked
+        // Validation takes `a.>` for a part of `a.*`.
+        let covers =
+            subset_match(import.remote_subject().as_bytes(), token.body.subject.as_bytes());
+        !issues.void_now() && by_account && covers && !expired && !revoked
     }
 }
