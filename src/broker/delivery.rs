@@ -233,9 +233,7 @@ impl<'a> Delivery<'a> {
                 len => Some(self.source.before(message, len as usize)),
             };
             let subject = to.unwrap_or_else(|| self.source.subject(message));
-            if self.flags & flag::DENY_FILTER != 0
-                && !self.endpoint.may_forward(self.by.scope.account, subject, queues)
-            {
+            if self.flags & flag::DENY_FILTER != 0 && !self.endpoint.may_forward(subject, queues) {
                 continue;
             }
             if remote_latency::is_measured(subject) {

@@ -498,12 +498,7 @@ impl Endpoint {
 
     /// Whether permissions allow forwarding a message on `subject` to the peer server, plainly or
     /// for one of the queue `members`. Its wildcard subscriptions may match denied subjects.
-    pub fn may_forward(
-        &self,
-        account: &Account,
-        subject: &[u8],
-        members: &[Arc<Subscription>],
-    ) -> bool {
+    pub fn may_forward(&self, subject: &[u8], members: &[Arc<Subscription>]) -> bool {
         let subject = split_return_path(subject).map_or(subject, |(_, subject)| subject);
         let special = self.special.lock();
         let Some(Special { permissions, .. }) = special.as_deref() else { return true };
@@ -512,9 +507,10 @@ impl Endpoint {
                 !member.queue().is_empty()
                     && permissions.can_subscribe(subject, Some(member.queue()))
             })
-            || is_internal(subject)
+            // A leaf node could otherwise overhear the responses and acks of everybody else.
+            || self.kind != Kind::Leaf
+                && is_internal(subject)
                 && !permissions.denies_delivery(subject, None)
-                && !account.relays_response(subject)
     }
 
     /// Remembers that a request with this reply subject was delivered here.

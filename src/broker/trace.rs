@@ -411,8 +411,7 @@ impl Batch {
         let (flags, hop) = (endpoint.flags(), trace.next_hop());
         let subject =
             result.delivers_as(target).or(self.traced_to()).unwrap_or(publication.subject);
-        let denied = flags & flag::DENY_FILTER != 0
-            && !endpoint.may_forward(by.scope.account, subject, &target.subs);
+        let denied = flags & flag::DENY_FILTER != 0 && !endpoint.may_forward(subject, &target.subs);
         let (problem, goes) = match flags & flag::TRACES != 0 {
             _ if denied => (PUBLISH_DENIED, false),
             true => ("", true),

@@ -153,6 +153,18 @@ fn a_leaf_node_does_not_overhear_the_responses_for_other_accounts() {
 }
 
 #[test]
+fn a_leaf_node_overhears_neither_acks_nor_responses_for_other_servers() {
+    let mut hub = Hub::start(r#"subscribe: ["ok.>", "_R_.own.>"]"#);
+    let mut leaf = hub.leaf();
+    leaf.exchange("LS+ _R_.>\r\nLS+ $JS.ACK.>\r\n");
+    for subject in ["_R_.other.token", "$JS.ACK.S.c.1.1.1.1.0", "_R_.own.token"] {
+        hub.owner.publish(subject, "", "", "");
+    }
+    hub.owner.flush();
+    assert_eq!(leaf.exchange(""), ["LMSG _R_.own.token 0"]);
+}
+
+#[test]
 fn a_leaf_node_is_picked_for_no_queue_group_that_it_may_not_join() {
     let mut hub = Hub::start(r#"subscribe: ["ok.>", "ok.x mine"]"#);
     let mut leaf = hub.leaf();

@@ -212,7 +212,7 @@ impl Debts {
 
     /// What identifies the request, if `reply` is a reply subject of this table.
     #[inline]
-    pub(super) fn token(&self, reply: &[u8]) -> Option<Token> {
+    fn token(&self, reply: &[u8]) -> Option<Token> {
         let (letters, suffix) = reply.strip_prefix(&self.prefix)?.split_first_chunk()?;
         matches!(suffix, [] | [b'.', ..]).then(|| token_of(*letters))
     }

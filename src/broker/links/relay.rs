@@ -633,11 +633,6 @@ impl Account {
         subject.starts_with(b"_R_.") && !reaches(self, subject, &[])
     }
 
-    /// Whether responses on `subject` are for this server's relay, and so for no other server.
-    pub(in crate::broker) fn relays_response(&self, subject: &[u8]) -> bool {
-        self.links.relay.get().is_some_and(|relay| relay.debts.token(subject).is_some())
-    }
-
     /// Whether `sub` is that of a service import, and any number of requests to `subject` are
     /// certain to have a responder in the exporting account.
     pub(in crate::broker) fn import_responds(&self, sub: &Subscription, subject: &[u8]) -> bool {
