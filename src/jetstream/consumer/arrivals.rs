@@ -16,7 +16,7 @@ use std::sync::Arc;
 type Names<'a> = (&'a [u8], &'a [u8], &'a [u8]);
 
 /// Splits what follows `$JS.ACK.` or `$JS.FC.`. Newer subjects have a domain and an account in
-/// front of the names, which must be this account's; `short` is how many tokens the older ones have.
+/// front of the names, which must be ours; `short` is how many tokens the older ones have.
 fn names<'a>(account: &JsAccount, rest: &'a [u8], short: usize) -> Option<Names<'a>> {
     let mut tokens = subject::tokens(match subject::token_count(rest) {
         count if count == short => rest,
