@@ -13,8 +13,9 @@ use crate::base::limits::ACCOUNT_THREADS_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::share::ThreadShare;
 use crate::broker::batch::Publisher;
-use crate::broker::{Account, Arrival, Endpoint, Posts, Service, Subscription, service};
+use crate::broker::{Account, Arrival, Consumers, Endpoint, Posts, Service, Subscription, service};
 use crate::config::accounts::AccountJetStream;
+use crate::model::short_hash;
 use crate::store::file::layout;
 use arc_swap::ArcSwap;
 use std::collections::BTreeMap;
@@ -28,6 +29,8 @@ pub struct JsAccount {
     pub ctx: Arc<Context>,
     /// The account itself.
     pub account: Arc<Account>,
+    /// The domain and the account's hash, each with its dot, as newer ack subjects have them.
+    pub ack_tokens: String,
     /// The account's limits.
     pub limits: ArcSwap<AccountJetStream>,
     /// The account's usage on this server.
@@ -61,7 +64,10 @@ impl JsAccount {
         account: &Arc<Account>,
         limits: AccountJetStream,
     ) -> Arc<Self> {
+        let options = ctx.options.load();
+        let domain = if options.domain.is_empty() { "_" } else { &*options.domain };
         let new = Arc::new(Self {
+            ack_tokens: format!("{domain}.{}.", short_hash(&account.name)),
             ctx: ctx.clone(),
             account: account.clone(),
             limits: ArcSwap::from_pointee(limits),
@@ -77,6 +83,7 @@ impl JsAccount {
         });
         let service: Weak<dyn Service> = Arc::<Self>::downgrade(&new) as _;
         new.endpoint.get_or_init(|| service::endpoint(&ctx.hub, service));
+        account.set_consumers(Arc::<Self>::downgrade(&new) as _);
         new
     }
 
@@ -177,6 +184,12 @@ impl JsAccount {
             self.tell_stream(name, Action::Delete);
         }
         Ok(())
+    }
+}
+
+impl Consumers for JsAccount {
+    fn take_ack(&self, subject: &[u8]) -> bool {
+        consumer::is_ack_of(self, subject)
     }
 }
 

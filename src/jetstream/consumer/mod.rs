@@ -31,7 +31,7 @@ mod replica;
 mod timers;
 mod turn;
 
-pub use arrivals::{acknowledge, flow_control, next, no_responders};
+pub use arrivals::{acknowledge, flow_control, is_ack_of, next, no_responders};
 pub use hold::{Hold, hold_for_info};
 pub use info::{ConsumerInfo, PriorityGroupState, SequenceInfo};
 pub use replica::Replica;
@@ -44,9 +44,7 @@ use super::stream::{Stream, retention};
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Endpoint, Posts, service};
-use crate::model::{
-    ConsumerConfig, ConsumerState, FileConsumerInfo, RetentionPolicy, Time, short_hash,
-};
+use crate::model::{ConsumerConfig, ConsumerState, FileConsumerInfo, RetentionPolicy, Time};
 use crate::store::file::consumer_store::FileConsumerStore;
 use crate::store::stream::StoredMessage;
 use arc_swap::ArcSwapOption;
@@ -450,17 +448,9 @@ fn fresh_core(
 
 /// The prefixes of the consumer's ack and flow control subjects.
 fn names(account: &JsAccount, stream: &str, consumer: &str) -> Names {
-    let ctx = &account.ctx;
-    let names = match ctx.features.ack_fc_v2 {
+    let names = match account.ctx.features.ack_fc_v2 {
         false => format!("{stream}.{consumer}."),
-        true => {
-            let domain = match ctx.options.load().domain.as_str() {
-                "" => "_".to_owned(),
-                domain => domain.to_owned(),
-            };
-            let account = short_hash(&account.account.name);
-            format!("{domain}.{account}.{stream}.{consumer}.")
-        }
+        true => format!("{}{stream}.{consumer}.", account.ack_tokens),
     };
     let subject = |kind| format!("$JS.{kind}.{names}").into_bytes().into();
     Names { ack: subject("ACK"), flow: subject("FC") }
