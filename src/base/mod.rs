@@ -10,6 +10,7 @@
 pub mod cached_clock;
 pub mod clock;
 pub mod codec;
+pub mod container;
 pub mod contention;
 pub mod duration;
 pub mod env;

@@ -5,6 +5,8 @@
 //!
 //! Tasks reach tokio as trait objects, since it compiles its task machinery anew for each type.
 
+use super::Env;
+use super::container::cores;
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
@@ -22,10 +24,9 @@ const EVENT_INTERVAL: u32 = 8;
 /// It has more workers than cores. While some serve busy connections, a spare one waits for I/O
 /// events, and the kernel schedules it as soon as a quiet connection sends something. With one
 /// worker per core, such a connection waited a millisecond or more.
-pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+pub fn runtime(env: &Env) -> std::io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2 * cores + 4)
+        .worker_threads(2 * cores(env) + 4)
         .enable_all()
         .thread_name("net")
         // Polls of busy connections are long, so check for I/O events after only a few.
@@ -55,8 +56,8 @@ pub async fn panics(task: impl Future<Output = ()>) -> bool {
 
 /// Half of the machine's cores, at least one. Limits long computations, so that the network keeps
 /// the others.
-pub fn half_the_cores() -> usize {
-    (std::thread::available_parallelism().map_or(1, usize::from) / 2).max(1)
+pub fn half_the_cores(env: &Env) -> usize {
+    (cores(env) / 2).max(1)
 }
 
 /// A group of tasks that are cancelled together.

@@ -140,7 +140,7 @@ impl Context {
             mqtt: Mqtt::default(),
             timers: Timers::default(),
             observer: OnceLock::new(),
-            hashing: Arc::new(Semaphore::new(half_the_cores())),
+            hashing: Arc::new(Semaphore::new(half_the_cores(&hub.env))),
             phase: AtomicU8::new(Phase::Running as u8),
             said: Mutex::new(Rank::Leaf, HashMap::new()),
             tls_rate: Mutex::new(Rank::Leaf, None),

@@ -7,7 +7,7 @@ use super::meta_cluster::MetaCluster;
 use super::process::Resources;
 use super::varz::ByPeer;
 use crate::base::json::is_zero;
-use crate::base::tasks::workers;
+use crate::base::container::{cores, go_memory_limit};
 use crate::broker::Account;
 use crate::conn::Context;
 use crate::conn::gateway::GatewaySnapshot;
@@ -48,6 +48,8 @@ pub struct Statsz {
     #[serde(skip_serializing_if = "Option::is_none")]
     jetstream: Option<JetStream>,
     gomaxprocs: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    gomemlimit: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -174,7 +176,8 @@ impl Statsz {
                     limits: Limits::of(&ctx.options.load().limits),
                 }
             }),
-            gomaxprocs: workers(),
+            gomaxprocs: cores(&monitor.ctx.hub.env),
+ gomemlimit: go_memory_limit(&monitor.ctx.hub.env).unwrap_or_default(),
         }
     }
 }

@@ -9,7 +9,7 @@ use super::reply::{Refusal, Reply};
 use crate::auth::claims;
 use crate::base::fs::GateStats;
 use crate::base::json::is_zero;
-use crate::base::tasks::workers;
+use crate::base::container::{cores, go_memory_limit};
 use crate::broker::kind::ByKind;
 use crate::config::feature_flags;
 use crate::config::operator::TrustedOperator;
@@ -139,6 +139,8 @@ struct Process {
     mem: u64,
     cores: usize,
     gomaxprocs: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    gomemlimit: Option<u64>,
     #[serde(serialize_with = "float")]
     cpu: f64,
 }
@@ -340,7 +342,8 @@ impl Process {
             uptime: uptime(i64::try_from(age.as_nanos()).unwrap_or(i64::MAX)),
             mem: resources.memory,
             cores: resources.cores,
-            gomaxprocs: workers(),
+            gomaxprocs: cores(&monitor.ctx.hub.env),
+ gomemlimit: go_memory_limit(&monitor.ctx.hub.env).unwrap_or_default(),
             cpu: monitor.usage.cpu_percent(),
         }
     }

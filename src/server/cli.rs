@@ -73,7 +73,7 @@ fn fail(env: &Env, problem: &dyn std::fmt::Display) -> ExitCode {
 }
 
 fn check_health(env: &Env, args: &[String]) -> ExitCode {
-    let runtime = match crate::base::tasks::runtime() {
+    let runtime = match crate::base::tasks::runtime(env) {
         Ok(runtime) => runtime,
         Err(e) => return fail(env, &e),
     };
@@ -99,7 +99,7 @@ fn serve(env: &Env, options: Options) -> ExitCode {
     env.raise_open_files_limit();
     // Before the runtime starts its threads, so that none takes a signal during `Signals::catch`.
     env.block_signals(true);
-    let runtime = match crate::base::tasks::runtime() {
+    let runtime = match crate::base::tasks::runtime(env) {
         Ok(runtime) => runtime,
         Err(e) => return fail(env, &e),
     };

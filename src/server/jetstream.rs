@@ -1,8 +1,9 @@
 //! Starts and stops JetStream: at startup, at shutdown and on reload.
 
 use super::Server;
+use super::room::{promisable_memory, with_room};
 use super::store_dir::{self, StoreDirError};
-use crate::base::Env;
+use crate::base::container::go_memory_limit;
 use crate::base::tasks::TaskScope;
 use crate::base::text::{friendly_bytes, go_duration};
 use crate::broker::Account;
@@ -101,6 +102,11 @@ impl Server {
         for (from, to) in store_dir::relocate(env, &dir, is_account)? {
             log.info(format_args!("JetStream relocated account {from:?} to {to:?}"));
         }
+        if let Err(text) = go_memory_limit(env) {
+            log.warn(format_args!(
+                "GOMEMLIMIT={text:?} is ignored: it must be a number of bytes, KiB, MiB, GiB or TiB"
+            ));
+        }
         let room = with_room(env, &dir, options.jetstream.clone());
         self.describe_jetstream(&room, &dir);
         let tasks = TaskScope::new();
@@ -173,6 +179,10 @@ impl Server {
         // Disable accounts first, which frees their share for the others.
         all.sort_by_key(|account| wanted.iter().any(|(with, _)| with.name == account.name));
         let (jetstream, has_limit) = (jetstream.clone(), options.jetstream.max_store >= 0);
+        let memory = match options.jetstream.max_memory {
+            ..0 => promisable_memory(&self.0.env),
+            configured => configured,
+        };
         let operator = self.0.ctx.operator.clone();
         let is_removed = move |name: &str| operator.as_ref().is_some_and(|op| op.is_removed(name));
         let adjust = move || {
@@ -180,7 +190,7 @@ impl Server {
             for account in all {
                 let limits = wanted.iter().find(|(with, _)| with.name == account.name);
                 if let Some((_, limits)) = limits
-                    && let Err(e) = jetstream.check_promise(&account.name, limits, has_limit)
+                    && let Err(e) = jetstream.check_promise(&account.name, limits, memory, has_limit)
                 {
                     refusal = Some(e);
                     if jetstream.account(&account.name).is_none() {
@@ -269,21 +279,4 @@ impl Server {
         tasks.wait().await;
         log.info(format_args!("JetStream Shutdown"));
     }
-}
-
-/// Fills in how much disk and memory streams may take where nothing is configured: three quarters of
-/// what the machine has.
-fn with_room(env: &Env, dir: &Path, mut options: JetStreamOptions) -> JetStreamOptions {
-    const DISK: i64 = 1 << 40;
-    const MEMORY: i64 = 256 << 20;
-    let most = |has: Option<u64>| has.and_then(|bytes| i64::try_from(bytes / 4 * 3).ok());
-    if options.max_store < 0 {
-        // The directory must exist before its free space can be measured.
-        let made = env.fs().create_dir_all(dir).is_ok();
-        options.max_store = most(env.fs().available(dir).filter(|_| made)).unwrap_or(DISK);
-    }
-    if options.max_memory < 0 {
-        options.max_memory = most(env.memory()).unwrap_or(MEMORY);
-    }
-    options
 }

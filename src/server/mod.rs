@@ -35,6 +35,7 @@ mod listeners;
 mod ocsp;
 mod operator;
 mod reload;
+mod room;
 mod routes;
 mod signals;
 mod start;

@@ -38,7 +38,7 @@ type Joined = (Arc<Shared>, CommitHandle);
 /// Appends for a while; what that costs, the latency of a reader beside it, and how long a sync of
 /// one message took before.
 pub fn run(root: &Path, load: Always) -> Result<Cost> {
-    let runtime = tasks::runtime().map_err(|e| e.to_string())?;
+    let runtime = tasks::runtime(&nats_server::base::Env::os()).map_err(|e| e.to_string())?;
     let mut stores = Vec::new();
     for n in 0..load.stores {
         stores.push(ours::create(root, &format!("{}{n}", STREAM))?);

@@ -1,0 +1,51 @@
+//! How much memory and disk JetStream may take where the configuration does not say.
+
+use crate::base::Env;
+use crate::base::container::{cgroup_memory_limit, go_memory_limit};
+use crate::base::fs::Fs;
+use crate::config::jetstream::JetStreamOptions;
+use std::path::Path;
+
+/// The limits on a machine that does not tell what it has, bytes.
+const DISK: i64 = 1 << 40;
+const MEMORY: i64 = 256 << 20;
+/// Levels of directories in a store: account, `streams`, stream, `obs`, consumer, and a reserve.
+/// Ends the walk through a loop of links.
+const DEPTH_MAX: usize = 8;
+
+/// Fills in the limits that are not configured: three quarters of what there is. Blocks.
+pub(super) fn with_room(env: &Env, dir: &Path, mut options: JetStreamOptions) -> JetStreamOptions {
+    if options.max_store < 0 {
+        // What the store holds counts as available, or each restart would lower the limit.
+        let with_store = |free: u64| free.saturating_add(size(env.fs(), dir, DEPTH_MAX));
+        options.max_store = env.fs().available(dir).map(with_store).map_or(DISK, three_quarters);
+    }
+    if options.max_memory < 0 {
+        let contained = cgroup_memory_limit(env).map_or(i64::MAX, three_quarters);
+        options.max_memory = promisable_memory(env).min(contained);
+    }
+    options
+}
+
+/// The memory that the limits of all accounts may add up to. The cgroup does not count here:
+/// accounts seldom use all that they may, and must not lose JetStream in a small container.
+pub(super) fn promisable_memory(env: &Env) -> i64 {
+    let limits = env.memory().into_iter().chain(go_memory_limit(env).unwrap_or_default());
+    limits.min().map_or(MEMORY, three_quarters)
+}
+
+fn three_quarters(bytes: u64) -> i64 {
+    i64::try_from(bytes / 4 * 3).unwrap_or(i64::MAX)
+}
+
+/// The bytes of a file, or of the files up to `depth` levels below a directory.
+fn size(fs: &dyn Fs, path: &Path, depth: usize) -> u64 {
+    match fs.metadata(path) {
+        Ok(found) if !found.is_dir => found.len,
+        Ok(_) if depth > 0 => {
+            let entries = fs.read_dir(path).unwrap_or_default();
+            entries.iter().map(|entry| size(fs, entry, depth - 1)).fold(0, u64::saturating_add)
+        }
+        _ => 0,
+    }
+}
