@@ -6,14 +6,13 @@
 //! ```
 //!
 //! The last 8 bytes, the hash of the last record, stay readable without decompressing. A block
-//! without this beginning is not compressed. (A record cannot begin like this: it would be 7 MiB
-//! long and have an absurd sequence. The exception is a message of that size, whose fourth byte is
-//! 0; what follows therefore distinguishes algorithm 0 from a record, see [`decompress`].)
+//! without this beginning is not compressed. A record's length can read as `cmp` too, so
+//! what follows decides; see [`is_packed`] and [`decompress`].
 //!
 //! Go: server/filestore.go CompressionInfo, StoreCompression.
 
 use super::hash::HASH_LEN;
-use super::record::{RECORD_LEN_MAX, Record};
+use super::record::{Header, RECORD_LEN_MAX, Record};
 use crate::base::codec::{Cursor, put_uvarint};
 use crate::wire::s2;
 
@@ -24,6 +23,8 @@ pub const BLOCK_LEN_MAX: usize = 2 * RECORD_LEN_MAX;
 const MAGIC: &[u8] = b"cmp";
 const NONE: u8 = 0;
 const S2: u8 = 1;
+/// The first chunk of an S2 stream.
+const S2_IDENTIFIER: &[u8] = b"\xff\x06\0\0S2sTwO";
 
 /// Why a compressed block cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -61,19 +62,31 @@ pub enum Unpacked {
     Damaged(CompressError),
 }
 
-/// Number of bytes that show whether a block is compressed.
-pub const HEAD_LEN: usize = MAGIC.len() + 1;
+/// Number of bytes that show whether a block is compressed: the mark, the longest varint, and the
+/// identifier of the stream.
+pub const HEAD_LEN: usize = MAGIC.len() + 1 + 10 + S2_IDENTIFIER.len();
 
 /// Whether a block that begins with these bytes is compressed, with one of the algorithms that
 /// servers use.
+///
+/// A record of 24,145,251 bytes begins with the same mark, but has its sequence and time where the
+/// stream has its identifier. Two bytes of that may be damaged.
 pub fn is_packed(head: &[u8]) -> bool {
-    matches!(head.strip_prefix(MAGIC), Some([S2, ..]))
+    let Some([S2, rest @ ..]) = head.strip_prefix(MAGIC) else { return false };
+    let is_identifier =
+        |bytes: &[u8]| bytes.iter().zip(S2_IDENTIFIER).filter(|(a, b)| a != b).count() <= 2;
+    head.len() < HEAD_LEN || rest.windows(S2_IDENTIFIER.len()).take(11).any(is_identifier)
 }
 
 /// Appends the records of a block to `out`, if the block is compressed.
 pub fn decompress(block: &[u8], out: &mut Vec<u8>) -> Unpacked {
     let Some([algorithm, rest @ ..]) = block.strip_prefix(MAGIC) else { return Unpacked::Plain };
-    if *algorithm == NONE && Record::decode_unverified(block).is_ok() {
+    let is_record = match *algorithm {
+        NONE => Record::decode_unverified(block).is_ok(),
+        // The header is enough, since a crash may have torn the record.
+        _ => !is_packed(block) && Header::decode(block).is_ok(),
+    };
+    if is_record {
         return Unpacked::Plain;
     }
     match unpack(*algorithm, rest, block.len(), out) {
