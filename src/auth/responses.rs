@@ -37,6 +37,11 @@ impl ReplyTracker {
         Self { permission, recent, older, since: now }
     }
 
+    /// Applies a new permission, also to the requests that are open.
+    pub fn with_permission(self, permission: ResponsePermission) -> Self {
+        Self { permission, ..self }
+    }
+
     /// Records that a request with this reply subject was delivered, which allows new responses.
     /// Only call it for subjects that the connection may not publish to otherwise.
     pub fn delivered(&mut self, reply: &[u8], now: Mono) {
@@ -67,10 +72,11 @@ impl Replies {
         let Some(reply) = self.0.get_mut(subject) else { return false };
         reply.answers = reply.answers.saturating_add(1);
         let late = permission.expires.is_some_and(|after| now.since(reply.since) > after);
-        if late || permission.max_msgs > 0 && reply.answers >= permission.max_msgs {
+        let left = if permission.max_msgs > 0 { permission.max_msgs - reply.answers } else { 1 };
+        if late || left <= 0 {
             self.remove(subject);
         }
-        !late
+        !late && left >= 0
     }
 
     fn remove(&mut self, subject: &[u8]) {

@@ -449,18 +449,25 @@ impl Endpoint {
 
     /// Sets the permissions that delivery checks. During the change, no message is delivered that
     /// either the old or the new permissions deny.
-    pub fn set_permissions(&self, permissions: Option<Arc<Checker>>, now: Mono) {
-        let special = permissions.map(|permissions| {
-            let replies = permissions.responses().map(|limits| ReplyTracker::new(limits, now));
-            Box::new(Special { permissions, replies })
-        });
-        let tracks = special.as_ref().is_some_and(|s| s.replies.is_some());
-        let checker = special.as_ref().map(|s| s.permissions.clone());
+    ///
+    /// Open requests stay open if the new permissions allow responses, too.
+    pub fn set_permissions(&self, checker: Option<Arc<Checker>>, now: Mono) {
+        let tracks = checker.as_ref().is_some_and(|checker| checker.responses().is_some());
         if checker.is_some() {
             // Check every delivery until it is known whether any subscription needs it.
             self.set_flag(flag::DENY_FILTER, true);
         }
-        *self.special.lock() = special;
+        {
+            let mut special = self.special.lock();
+            let open = special.take().and_then(|before| before.replies);
+            *special = checker.clone().map(|permissions| {
+                let replies = permissions.responses().map(|limits| match open {
+                    Some(open) => open.with_permission(limits),
+                    None => ReplyTracker::new(limits, now),
+                });
+                Box::new(Special { permissions, replies })
+            });
+        }
         self.set_flag(flag::TRACK_REPLIES, tracks);
         let filtered = checker.is_some_and(|checker| {
             let needs = |sub: &Arc<Subscription>| {
@@ -501,6 +508,14 @@ impl Endpoint {
             && !special.permissions.can_publish(reply)
         {
             replies.delivered(reply, now);
+        }
+    }
+
+    /// Forgets all open requests, since their reply subjects mean something else in another account.
+    pub fn forget_replies(&self, now: Mono) {
+        if let Some(special) = self.special.lock().as_deref_mut() {
+            let limits = special.permissions.responses();
+            special.replies = limits.map(|limits| ReplyTracker::new(limits, now));
         }
     }
 

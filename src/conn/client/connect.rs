@@ -282,6 +282,7 @@ impl Session {
         };
         if account.id != self.who.account.id {
             self.leave_account();
+            self.who.endpoint.forget_replies(ctx.hub.env.clock().now());
         }
         if !self.who.client.move_to(account.clone()) {
             self.who.client.exceeds_account_connections();
