@@ -178,7 +178,7 @@ fn import(import: &Import) -> accounts::Import {
     }
 }
 
-fn mappings(claimed: &BTreeMap<String, Vec<account::Destination>>) -> Vec<Mapping> {
+pub(super) fn mappings(claimed: &BTreeMap<String, Vec<account::Destination>>) -> Vec<Mapping> {
     let dest = |destination: &account::Destination| MapDest {
         subject: destination.subject.clone(),
         weight: destination.share(),

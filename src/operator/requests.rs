@@ -310,6 +310,10 @@ impl Operator {
                 format!("{what} validation failed - validation errors: [{errors}]"),
             );
         }
+        let mappings = super::options::mappings(&claims.body.mappings);
+        if let Some(problem) = mappings.iter().find_map(|mapping| mapping.check().err()) {
+            return Status::failed(account, format!("jwt validation failed - {problem}"));
+        }
         if let Some(directory) = dir {
             let (name, jwt) = (account.to_owned(), jwt.to_owned());
             let saved = self.on_disk(directory, move |d, env| d.save(env, &name, &jwt)).await;

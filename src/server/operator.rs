@@ -80,10 +80,14 @@ impl Server {
         let options = self.options();
         for name in changed {
             let configured = accounts.iter().find(|account| account.name == *name);
-            let configured = configured.map(|account| &account.mappings[..]).unwrap_or_default();
-            match account_mappings(name, configured, &options) {
+            let mut usable = configured.map(|account| account.mappings.clone()).unwrap_or_default();
+            let report =
+                |e: String| log.error(format_args!("Error adding mappings of account [{name}]: {e}"));
+            // A JWT from the resolver was not checked like a pushed one. Its other mappings apply.
+            usable.retain(|mapping| mapping.check().map_err(report).is_ok());
+            match account_mappings(name, &usable, &options) {
                 Ok(mappings) => ctx.accounts.get_or_create(name).set_mappings(mappings),
-                Err(e) => log.error(format_args!("Error adding mappings of account [{name}]: {e}")),
+                Err(e) => report(e.to_string()),
             }
         }
         self.configure_accounts(&accounts, |name| changed.contains(name));

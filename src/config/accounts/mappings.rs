@@ -5,8 +5,30 @@ use crate::conf::ValueKind;
 use crate::config::go::{Plain, parse_int, quote};
 use crate::config::read::{ConfigError, Cx, Item, entries};
 use crate::wire::subject;
-use crate::wire::transform::validate_mapping;
+use crate::wire::transform::{Transform, validate_mapping};
 use std::collections::{BTreeMap, BTreeSet};
+
+impl Mapping {
+    /// Checks a mapping from an account's claims, as [`parse`] does those of the configuration.
+    ///
+    /// # Errors
+    /// Why the server cannot apply it.
+    pub fn check(&self) -> Result<(), String> {
+        let source = quote(&self.source);
+        if !subject::is_valid_subject(self.source.as_bytes()) {
+            return Err(format!("mapping {source}: invalid subject"));
+        }
+        let mut seen = BTreeSet::new();
+        for MapDest { subject, cluster, .. } in &self.dests {
+            if !seen.insert((subject, cluster)) {
+                return Err(format!("mapping {source}: duplicate entry for {}", quote(subject)));
+            }
+            Transform::new(&self.source, subject)
+                .map_err(|e| format!("mapping {source} -> {}: {e}", quote(subject)))?;
+        }
+        Ok(())
+    }
+}
 
 /// Reads a map from subjects to destinations.
 pub(in crate::config) fn parse(item: Item<'_>, cx: &mut Cx<'_>) -> Vec<Mapping> {
