@@ -155,12 +155,7 @@ impl Server {
             domain: client.domain.clone(),
             connect_urls,
             ws_connect_urls,
-            leafnode_urls: match (&self.0.ctx.leafs, options.leafnode.no_advertise) {
-                (Some(leafs), false) => {
-                    leafs.info.load().leafnode_urls.first().cloned().into_iter().collect()
-                }
-                _ => Vec::new(),
-            },
+            leafnode_urls: self.0.ctx.leafs.as_ref().and_then(|leafs| Some(vec![leafs.own_url()?])),
             compression: compression::told(&cluster.compression),
             import: route::told_subjects(&permissions.import),
             export: route::told_subjects(&permissions.export),

@@ -114,8 +114,9 @@ pub struct ServerInfo {
     /// Whether the server uses interest-only mode for all accounts.
     #[serde(skip_serializing_if = "is_default")]
     pub gateway_iom: bool,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub leafnode_urls: Vec<String>,
+    /// Leaf nodes before 2.15 take a hub without this list for the wrong port, so it may be empty.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leafnode_urls: Option<Vec<String>>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub xkey: String,
 }

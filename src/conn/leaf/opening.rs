@@ -104,7 +104,7 @@ impl Leaf {
         };
         let info = info?;
         // From 2.15 on, a hub with `no_advertise` names no address, not even its own.
-        if info.client_id == 0 || info.leafnode_urls.is_empty() && !info.info_on_connect {
+        if info.client_id == 0 || info.leafnode_urls.is_none() && !info.info_on_connect {
             self.log_error("attempted to connect to wrong port");
             return Err(CloseReason::WrongPort);
         }
@@ -261,8 +261,9 @@ impl Leaf {
     /// Stores the URLs that the hub advertises for its cluster.
     fn learn_hubs(&self, info: &ServerInfo) {
         let websocket = self.remote.as_ref().is_some_and(|remote| remote.is_websocket());
-        let urls = if websocket { &info.ws_connect_urls } else { &info.leafnode_urls };
-        if !info.ws_connect_urls.is_empty() || !info.leafnode_urls.is_empty() {
+        let plain = info.leafnode_urls.as_deref().unwrap_or_default();
+        let urls = if websocket { &info.ws_connect_urls[..] } else { plain };
+        if !info.ws_connect_urls.is_empty() || !plain.is_empty() {
             self.ctl().hubs.clone_from(urls);
         }
     }

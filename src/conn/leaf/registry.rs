@@ -78,11 +78,17 @@ impl Leafs {
         self.open.lock().values().cloned().collect()
     }
 
+    /// The address that this server advertises to leaf nodes, if any.
+    pub fn own_url(&self) -> Option<String> {
+        self.info.load().leafnode_urls.as_ref()?.first().cloned()
+    }
+
     /// Sends leaf nodes the URLs of this cluster: this server's `own`, and those of the `others`.
     pub(in crate::conn) fn announce(&self, own: String, others: Vec<String>) {
         let mut urls = vec![own];
         urls.extend(others);
         urls.dedup();
+        let urls = Some(urls);
         if self.info.load().leafnode_urls != urls {
             self.info
                 .rcu(|info| ServerInfo { leafnode_urls: urls.clone(), ..ServerInfo::clone(info) });

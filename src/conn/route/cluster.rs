@@ -51,12 +51,9 @@ impl Context {
     /// Tells leaf nodes where they can reach the servers of the cluster.
     pub(super) fn announce_hubs(&self) {
         let (Some(routes), Some(leafs)) = (&self.routes, &self.leafs) else { return };
-        let own = leafs.info.load().leafnode_urls.first().cloned();
-        let Some(own) = own.filter(|_| !self.settings.load().options.leafnode.no_advertise) else {
-            return;
-        };
+        let Some(own) = leafs.own_url() else { return };
         let servers = routes.servers();
-        let others = servers.iter().flat_map(|server| server.leafnode_urls.iter().cloned());
+        let others = servers.iter().flat_map(|server| server.leafnode_urls.iter().flatten().cloned());
         leafs.announce(own, others.collect());
     }
 
