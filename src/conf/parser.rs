@@ -414,7 +414,8 @@ fn integer(text: &str) -> Result<Option<i64>, ConfError> {
         'e' => 6,
         _ => return Ok(None),
     };
-    Ok(Some(number.wrapping_mul(base.pow(power))))
+    let size = number.checked_mul(base.pow(power));
+    size.map(Some).ok_or_else(|| ConfError::IntegerRange(text.to_owned()))
 }
 
 fn float(text: &str) -> Result<f64, ConfError> {

@@ -104,7 +104,7 @@ fn field(entry: Item<'_>, ws: &mut WebsocketOptions, cx: &mut Cx<'_>) -> Result<
 /// Reads a duration, or a number of seconds without the usual warning.
 fn handshake_timeout(entry: Item<'_>) -> Result<Duration, ConfigError> {
     match entry.kind() {
-        ValueKind::Integer(n) => Ok(GoDuration(n.wrapping_mul(1_000_000_000)).to_std()),
+        ValueKind::Integer(n) => Ok(GoDuration(n.saturating_mul(1_000_000_000)).to_std()),
         ValueKind::String(_) => Ok(entry.duration("")?.to_std()),
         _ => Err(entry.error(format!(
             "error parsing handshake timeout: unsupported type {}",
