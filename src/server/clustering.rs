@@ -90,7 +90,8 @@ impl Server {
         ctx.routes.is_some() || ctx.gateways.is_some() || extends && can_extend(options)
     }
 
-    /// Logs which remotes have restricted permissions, since those may keep JetStream's subjects out.
+    /// Logs which remotes have unusable credentials, or restricted permissions, which may keep
+    /// JetStream's subjects out.
     pub(super) fn describe_remotes(&self, options: &Options) {
         for remote in &options.leafnode.remotes {
             let (log, account, path) = (&self.0.log, local_account(remote), &remote.credentials);
@@ -104,8 +105,14 @@ impl Server {
                     ));
                 }
             }
-            let jwt =
-                Credentials::load(&self.0.env, path).ok().and_then(|credentials| credentials.jwt);
+            if path.is_empty() {
+                continue;
+            }
+            // Otherwise this shows only once the hub is reached.
+            let credentials = Credentials::load(&self.0.env, path).inspect_err(|e| {
+                log.error(format_args!("Error reading LeafNode Remote Credentials file {path:?}: {e}"));
+            });
+            let jwt = credentials.ok().and_then(|credentials| credentials.jwt);
             let user = jwt.and_then(|jwt| claims::decode::<User>(&jwt).ok());
             if user.is_some_and(|user| user.body.limits.grants().to_options().is_some()) {
                 let whose = if is_system {
