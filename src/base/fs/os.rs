@@ -183,7 +183,11 @@ impl Fs for OsFs {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        std::fs::File::open(path)?.sync_all()
+        match std::fs::File::open(path)?.sync_all() {
+            // Some network and shared-folder file systems cannot sync directories at all.
+            Err(e) if matches!(e.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => Ok(()),
+            synced => synced,
+        }
     }
 
     fn sync_together(&self, files: &[Box<dyn File>], dirs: &[PathBuf]) -> io::Result<()> {
