@@ -66,7 +66,8 @@ pub(super) fn run(env: &Env, args: &Args, out: &mut dyn Write) -> Result<u8, Str
     let mut written = Ok(());
     let all = filter == ">";
     let visit = |record: &Record<'_>| {
-        if all || subject::matches(record.subject, filter.as_bytes()) {
+        let has_expired = now_ns.is_some_and(|now_ns| found.has_expired(record, now_ns));
+        if !has_expired && (all || subject::matches(record.subject, filter.as_bytes())) {
             written = print(record, out);
         }
         if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

@@ -156,6 +156,14 @@ impl Limits {
     }
 }
 
+impl Recovered {
+    /// Whether a message has expired by `now_ns`. A stream with delete markers still holds it, until
+    /// a server writes its marker.
+    pub fn has_expired(&self, record: &Record<'_>, now_ns: i64) -> bool {
+        Limits::new(&self.info, Some(now_ns)).is_expired(record)
+    }
+}
+
 impl<'r> Scan<'r> {
     pub(super) fn new(
         out: &'r mut Recovered,
