@@ -140,6 +140,13 @@ pub(super) fn run(
     Ok(SOUND)
 }
 
+/// A stream's information, as `nats stream info -j` prints it and a backup has it.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Info {
+    config: Option<StreamConfig>,
+}
+
 fn config(env: &Env, args: &Args) -> Result<StreamConfig, String> {
     let file = args.value("stream").ok_or("which configuration? --stream CONFIG.json")?;
     let path = env.absolute(file).map_err(|e| format!("{file}: {e}"))?;
@@ -147,7 +154,12 @@ fn config(env: &Env, args: &Args) -> Result<StreamConfig, String> {
     let (mut content, mut text) = (&content[..], Vec::new());
     let read = text::utf8(&mut content).and_then(|mut content| content.read_to_end(&mut text));
     read.map_err(|e| format!("{file}: {}", reason(&e)))?;
-    let config: StreamConfig = json::from_slice(&text).map_err(|e| format!("{file}: {e}"))?;
+    let config = match json::from_slice(&text) {
+        Ok(Info { config: Some(config) }) => Ok(config),
+        Ok(Info { config: None }) => json::from_slice::<StreamConfig>(&text),
+        Err(e) => Err(e),
+    };
+    let config = config.map_err(|e| format!("{file}: {e}"))?;
     let name = config.name.as_bytes();
     if !subject::is_valid_literal_subject(name) || name.contains(&b'.') {
         return Err(format!("{file}: no name of a stream: {:?}", config.name));
