@@ -88,7 +88,7 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
         account_detail: None,
     };
     match query.text("acc") {
-        "" => accountz.accounts = accounts.all().iter().map(|a| a.name.clone()).collect(),
+        "" => accountz.accounts = monitor.accounts("").iter().map(|a| a.name.clone()).collect(),
         name => accountz.account_detail = Some(detail(monitor, name)?),
     }
     Ok(Reply::json(&accountz))
@@ -101,7 +101,7 @@ pub fn ask(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
 
 fn detail(monitor: &Monitor, name: &str) -> Result<Detail, Refusal> {
     let missing = || Refusal(format!("Account {name} does not exist"));
-    let account = monitor.ctx.accounts.get(name).ok_or_else(missing)?;
+    let account = monitor.accounts(name).pop().filter(|_| !name.is_empty()).ok_or_else(missing)?;
     let settings = monitor.ctx.settings.load();
     let options = &settings.options;
     let configured = options.accounts.iter().find(|account| account.name == name);

@@ -98,7 +98,7 @@ impl Stat {
 pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     monitor.count("/accstatz");
     let unused = query.bool("unused")?;
-    Ok(Reply::json(&accstatz(monitor, &monitor.ctx.accounts.all(), unused)))
+    Ok(Reply::json(&accstatz(monitor, &monitor.accounts(""), unused)))
 }
 
 /// Handles the system account request, optionally filtered by `acc`. Returns `None` (no reply) if
@@ -107,7 +107,7 @@ pub fn ask(monitor: &Monitor, query: &Query) -> Result<Option<Reply>, Refusal> {
     let unused = query.bool("unused")?;
     let named = query.texts("acc").filter_map(|name| monitor.ctx.accounts.get(name));
     let accounts = match query.text("acc") {
-        "" => monitor.ctx.accounts.all(),
+        "" => monitor.accounts(""),
         _ => named.collect(),
     };
     let found = accstatz(monitor, &accounts, unused);

@@ -61,6 +61,7 @@ use crate::base::fs::Gate;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Clock, Mono};
 use crate::broker::Account;
+use crate::broker::account::GLOBAL_ACCOUNT;
 use crate::conn::Context;
 use crate::jetstream::JetStream;
 use arc_swap::ArcSwapOption;
@@ -153,11 +154,23 @@ impl Monitor {
         known.map_or_else(|| account.to_owned(), |known| known.claims.name.clone())
     }
 
-    /// The account named `filter`, or all accounts if `filter` is empty.
+    /// The account named `filter`, or all accounts if `filter` is empty. Leaves out those that the
+    /// configuration lacks: the broker keeps their interest, in case a reload adds them.
     fn accounts(&self, filter: &str) -> Vec<Arc<Account>> {
-        match filter {
+        let mut accounts = match filter {
             "" => self.ctx.accounts.all(),
             name => self.ctx.accounts.get(name).into_iter().collect(),
+        };
+        if self.ctx.operator.is_none() {
+            let settings = self.ctx.settings.load();
+            let configured: BTreeSet<_> = settings.options.accounts.iter().map(|a| &a.name).collect();
+            accounts.retain(|account| {
+                configured.contains(&account.name)
+                    || account.is_system
+                    || account.name == GLOBAL_ACCOUNT
+                    || account.stats.clients.load(Ordering::Relaxed) > 0
+            });
         }
+        accounts
     }
 }

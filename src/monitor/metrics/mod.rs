@@ -80,7 +80,7 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     for (name, kind, help, value) in TRAFFIC {
         text.one(name, kind, help, value(&monitor.ctx.hub.stats));
     }
-    let accounts = monitor.ctx.accounts.all();
+    let accounts = monitor.accounts("");
     for (name, kind, help, value) in ACCOUNTS {
         text.family(name, kind, help);
         for account in &accounts {
