@@ -6,6 +6,8 @@ use std::time::Duration;
 /// The upstream release whose behaviour this server has. Clients and other servers decide by it
 /// which features they use.
 pub const COMPATIBLE_VERSION: &str = "2.15.1";
+/// The name and version of this server, which tell it from upstream's.
+pub const IMPLEMENTATION: &str = concat!(env!("CARGO_PKG_NAME"), " ", env!("CARGO_PKG_VERSION"));
 
 /// Default client port.
 pub const DEFAULT_PORT: u16 = 4222;

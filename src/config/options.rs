@@ -15,6 +15,7 @@ use super::mqtt::MqttOptions;
 use super::operator::{AuthCallout, OcspCacheOptions, OcspOptions, OperatorOptions};
 use super::websocket::WebsocketOptions;
 use super::{Secret, Url};
+use crate::base::limits::IMPLEMENTATION;
 use crate::auth::hook::AuthHooks;
 use crate::auth::users::{NkeyUser, Permissions, User};
 use crate::base::limits;
@@ -240,6 +241,13 @@ pub struct Options {
 }
 
 impl Options {
+    /// The metadata that the server shows: `server_metadata`, and which implementation it is.
+    pub fn metadata(&self) -> BTreeMap<String, String> {
+        let mut metadata = self.server_metadata.clone();
+        metadata.entry("implementation".to_owned()).or_insert_with(|| IMPLEMENTATION.to_owned());
+        metadata
+    }
+
     /// Configured options that are not supported yet, in the order in which they were read.
     pub fn unsupported(&self) -> &[Unsupported] {
         &self.unsupported

@@ -171,7 +171,6 @@ struct Config {
     config_digest: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tags: Vec<String>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     metadata: BTreeMap<String, String>,
     feature_flags: BTreeMap<String, bool>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -256,7 +255,7 @@ fn varz(monitor: &Monitor) -> Varz {
             config_load_time: Time(settings.loaded_ns),
             config_digest: options.config_digest.clone(),
             tags: options.server_tags.clone(),
-            metadata: options.server_metadata.clone(),
+            metadata: options.metadata(),
             feature_flags: feature_flags::merged(&options.feature_flags),
             trusted_operators_jwt: operators.iter().map(|o| o.jwt.clone()).collect(),
             trusted_operators_claim: operators.iter().filter_map(operator_claims).collect(),

@@ -2,7 +2,7 @@
 
 use super::{Server, StartError};
 use crate::base::Env;
-use crate::base::limits::COMPATIBLE_VERSION;
+use crate::base::limits::{COMPATIBLE_VERSION, IMPLEMENTATION};
 use crate::base::signals::Signals;
 use crate::config::flags::{Command, parse_args, tls_usage, usage};
 use crate::config::options::Options;
@@ -35,8 +35,7 @@ pub fn run_in(env: Env, args: &[String]) -> ExitCode {
             ExitCode::from(e.code)
         }
         Ok(Command::PrintVersion) => {
-            let own = env!("CARGO_PKG_VERSION");
-            env.print(&format!("nats-server: v{COMPATIBLE_VERSION}\nnats-server-rs {own}\n"));
+            env.print(&format!("nats-server: v{COMPATIBLE_VERSION}\n{IMPLEMENTATION}\n"));
             ExitCode::SUCCESS
         }
         Ok(Command::PrintHelp) => {

@@ -3,6 +3,7 @@
 use super::accounts::{self, CompiledAccounts};
 use super::jetstream::JetStreamError;
 use super::{Addresses, Inner, Server, ocsp};
+use crate::base::limits::IMPLEMENTATION;
 use crate::auth::authenticator::{Authenticator, Policy};
 use crate::auth::directory::{Directory, DirectoryError};
 use crate::auth::nkey::{CurveKeyPair, KeyPair, Kind};
@@ -293,6 +294,7 @@ impl Server {
         log.info(format_args!("Starting nats-server"));
         log.info(format_args!("  Version:  {COMPATIBLE_VERSION}"));
         log.info(format_args!("  Git:      [{}]", git_commit().unwrap_or("not set")));
+        log.info(format_args!("  Server:   {IMPLEMENTATION}"));
         log.debug(format_args!("  Go build: {}", toolchain()));
         if !options.cluster.name.is_empty() {
             log.info(format_args!("  Cluster:  {}", options.cluster.name));

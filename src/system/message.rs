@@ -29,8 +29,7 @@ struct ServerInfo<'a> {
     ver: &'a str,
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     tags: &'a [String],
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    metadata: &'a BTreeMap<String, String>,
+    metadata: BTreeMap<String, String>,
     feature_flags: BTreeMap<String, bool>,
     jetstream: bool,
     #[serde(rename = "flags")]
@@ -194,7 +193,7 @@ impl System {
             domain: &info.domain,
             ver: &info.version,
             tags: &options.server_tags,
-            metadata: &options.server_metadata,
+            metadata: options.metadata(),
             feature_flags: feature_flags::merged(&options.feature_flags),
             jetstream: info.jetstream,
             capabilities: if info.jetstream { WITH_JETSTREAM } else { 0 },
