@@ -95,7 +95,7 @@ impl JetStream {
 
     /// Checks that an account's limits fit into the server's, beside other accounts' limits and
     /// streams' reservations. As upstream, disk space is checked only if its limit is configured
-    /// (`has_disk_limit`).
+    /// (`has_disk_limit`). Limits on memory may add up to `memory`, even if the server's is lower.
     ///
     /// # Errors
     /// If the limits do not fit.

@@ -67,7 +67,7 @@ use crate::jetstream::JetStream;
 use arc_swap::ArcSwapOption;
 use json::Time;
 use process::Usage;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 

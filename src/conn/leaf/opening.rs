@@ -264,7 +264,7 @@ impl Leaf {
         let plain = info.leafnode_urls.as_deref().unwrap_or_default();
         let urls = if websocket { &info.ws_connect_urls[..] } else { plain };
         if !info.ws_connect_urls.is_empty() || !plain.is_empty() {
-            self.ctl().hubs.clone_from(urls);
+            self.ctl().hubs = urls.to_vec();
         }
     }
 
