@@ -3,6 +3,7 @@
 use super::System;
 use super::message::{Body, Encoding, Message};
 use crate::base::json;
+use crate::broker::account::GLOBAL_ACCOUNT;
 use crate::broker::links::remote_latency::SystemPublisher;
 use crate::broker::{Account, CloseReason, Trace};
 use crate::conn::client::Snapshot;
@@ -97,7 +98,12 @@ impl Observer for System {
         let subject = format!("$SYS.SERVER.{}.CLIENT.AUTH.ERR", self.ctx.info.load().server_id);
         if self.is_wanted(&subject) {
             let last = Snapshot { stop_ns: Some(self.now_ns()), ..client.snapshot() };
-            self.tell(&subject, "client_disconnect", &self.disconnect(&last, reason.as_str()));
+            let mut event = self.disconnect(&last, reason.as_str());
+            // Unlike a client, a leaf node is in no account until it has logged in.
+            if last.kind == "Leafnode" && last.account == GLOBAL_ACCOUNT {
+                (event.client.account, event.client.name_tag) = ("N/A".to_owned(), String::new());
+            }
+            self.tell(&subject, "client_disconnect", &event);
         }
     }
 
