@@ -44,6 +44,14 @@ fn certificate(error: &CertificateError) -> String {
         CertificateError::NotValidYetContext { time, not_before } => {
             out_of_time(time, "before", not_before)
         }
+        CertificateError::NotValidForNameContext { expected, presented } => {
+            let host = expected.to_str();
+            match presented.is_empty() {
+                true => format!("certificate has no alternative names (subjectAltName), but needs {host}"),
+                false => format!("certificate is valid for {}, not {host}", presented.join(", ")),
+            }
+        }
+        CertificateError::Other(problem) => problem.to_string(),
         other => other.to_string(),
     }
 }

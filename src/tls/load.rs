@@ -2,20 +2,19 @@
 
 use super::names::{Suite, cipher_name, curves, parse_min_version};
 use super::own::{Cert, OwnCerts};
+use super::servers::ServerCerts;
 use super::system::system_roots;
 use super::tickets::JudgedTickets;
-use super::verify::ClientCerts;
+use super::verify::{Purpose, Trust};
 use super::{TlsOptions, client_staple, pem};
 use crate::base::{Clock, Env};
 use rustls::client::Resumption;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::time_provider::TimeProvider;
 use rustls::version::TLS13;
-use rustls::{ClientConfig, DigitallySignedStruct, ProtocolVersion, ServerConfig, SignatureScheme};
-use rustls::{RootCertStore, SupportedProtocolVersion};
+use rustls::{ClientConfig, ProtocolVersion, ServerConfig, SupportedProtocolVersion};
 use sha2::{Digest, Sha256};
 use std::path::Path;
 use std::sync::Arc;
@@ -86,7 +85,7 @@ pub struct ServerTls {
     pub(super) as_clients_wish: Arc<ServerConfig>,
     pub(super) own: Arc<OwnCerts>,
     /// The client certificate verifier, if client certificates are required.
-    clients: Option<Arc<ClientCerts>>,
+    clients: Option<Arc<Trust>>,
     not_after: Option<i64>,
 }
 
@@ -141,7 +140,7 @@ impl LoadedTls {
         let side = |roots: Option<Vec<CertificateDer<'static>>>| -> Result<ServerTls, TlsError> {
             let builder = ServerConfig::builder_with_details(provider.clone(), time(env))
                 .with_protocol_versions(versions(opts)?)?;
-            let verifier = roots.map(|roots| Arc::new(ClientCerts::new(roots, provider.clone())));
+            let verifier = roots.map(|roots| Arc::new(Trust::new(Purpose::Client, roots, provider.clone())));
             let builder = match verifier.clone() {
                 Some(verifier) => builder.with_client_cert_verifier(verifier),
                 None => builder.with_no_client_auth(),
@@ -198,7 +197,7 @@ pub fn server_chain(
         "" => system_roots(env),
         file => pem::load_roots(env, file)?,
     };
-    let known = ClientCerts::new(roots, Arc::new(provider(opts)?));
+    let known = Trust::new(Purpose::Server, roots, Arc::new(provider(opts)?));
     Ok(known.chain(certs).into_iter().map(<[u8]>::to_vec).collect())
 }
 
@@ -250,13 +249,9 @@ fn client_config(
         "" => system_roots(env),
         file => pem::load_roots(env, file)?,
     };
-    let builder = if opts.insecure {
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyServer { provider }))
-    } else {
-        let mut store = RootCertStore::empty();
-        store.add_parsable_certificates(roots);
-        builder.with_root_certificates(store)
-    };
+    let trust = (!opts.insecure).then(|| Trust::new(Purpose::Server, roots, provider.clone()));
+    let verifier = Arc::new(ServerCerts { provider, trust });
+    let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
     Ok(match certs.into_iter().next() {
         Some(cert) => builder
             .with_client_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(cert.key))),
@@ -388,57 +383,6 @@ fn digest(env: &Env, opts: &TlsOptions) -> [u8; 32] {
         hash.update(content);
     }
     hash.finalize().into()
-}
-
-/// Accepts any server certificate (`insecure: true`), but still checks the handshake's signatures.
-#[derive(Debug)]
-struct AnyServer {
-    provider: Arc<CryptoProvider>,
-}
-
-impl ServerCertVerifier for AnyServer {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(
-            message,
-            cert,
-            signed,
-            &self.provider.signature_verification_algorithms,
-        )
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(
-            message,
-            cert,
-            signed,
-            &self.provider.signature_verification_algorithms,
-        )
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
 }
 
 #[cfg(test)]

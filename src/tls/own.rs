@@ -2,14 +2,13 @@
 
 use super::load::{ServerTls, TlsError};
 use super::system::system_roots;
-use super::{TlsOptions, ocsp, pem};
+use super::{TlsOptions, hosts, ocsp, pem};
 use crate::base::Env;
 use crate::wire::x509::PeerCert;
 use arc_swap::ArcSwapOption;
 use rustls::SignatureScheme;
-use rustls::client::verify_server_name;
 use rustls::pki_types::ServerName;
-use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
+use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use std::sync::Arc;
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -34,10 +33,8 @@ impl Cert {
     /// schemes.
     fn suits(&self, name: Option<&ServerName<'_>>, schemes: &[SignatureScheme]) -> bool {
         let named = name.is_none_or(|name| {
-            self.key
-                .end_entity_cert()
-                .and_then(ParsedCertificate::try_from)
-                .is_ok_and(|cert| verify_server_name(&cert, name).is_ok())
+            let cert = self.key.cert.first().and_then(|der| X509Certificate::from_der(der).ok());
+            cert.is_some_and(|(_, cert)| hosts::covers(&cert, name))
         });
         named && self.key.key.choose_scheme(schemes).is_some()
     }

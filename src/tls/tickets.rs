@@ -4,7 +4,7 @@
 //! ticket, however old. This module reverifies that certificate on every resumption. If it is no
 //! longer valid, the ticket is ignored, which forces a full handshake.
 
-use super::verify::ClientCerts;
+use super::verify::Trust;
 use rustls::pki_types::CertificateDer;
 use rustls::server::ProducesTickets;
 use rustls::server::danger::ClientCertVerifier;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(super) struct JudgedTickets {
     pub(super) tickets: Arc<dyn ProducesTickets>,
-    pub(super) certs: Arc<ClientCerts>,
+    pub(super) certs: Arc<Trust>,
     pub(super) time: Arc<dyn TimeProvider>,
 }
 

@@ -1,36 +1,32 @@
-//! Verifies the certificates of clients.
+//! Verifies the certificate chains of clients and servers, by the rules of Go's `crypto/x509`.
 //!
-//! webpki checks them first. It rejects two common kinds that upstream accepts: X.509 v1, which
-//! `openssl x509 -req` creates unless given extensions, and CA certificates used as leaves, such as
-//! self-signed ones. This module therefore rechecks rejected certificates, with the same rules
-//! except for these two.
-//!
-//! webpki accepts any certificate marked as a CA, and any root, as an issuer. But a CA's key usage
-//! may exclude certificate signing, a trusted certificate may be a client's leaf, and a root may be
-//! expired, valid only for servers, or limited in path length. webpki therefore gets only the roots
-//! that may issue client certificates without such constraints.
+//! webpki is not used, because it rejects common kinds that upstream accepts: X.509 v1, which
+//! `openssl x509 -req` creates unless given extensions; CA certificates used as leaves, such as
+//! self-signed ones; `anyExtendedKeyUsage`; critical policies. It also accepts any root as an issuer,
+//! although a trusted certificate may be a leaf, expired, for another purpose, or limited in path
+//! length.
 
+use super::hosts;
 use super::ocsp::has_issued;
-use crate::base::lock::{Mutex, Rank};
 use crate::wire::x509::PeerCert;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{CryptoProvider, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{
     CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime,
 };
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, RootCertStore};
-use rustls::{PeerMisbehaved, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName};
+use rustls::{OtherError, PeerMisbehaved, SignatureScheme};
 use std::cell::Cell;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 use x509_parser::asn1_rs::Any;
-use x509_parser::extensions::{GeneralName, NameConstraints, ParsedExtension};
+use x509_parser::extensions::ParsedExtension;
+use x509_parser::oid_registry::OID_X509_EXT_NAME_CONSTRAINTS;
 use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
-/// Maximum signature checks per client, as in Go. Bounds the work that a client can cause by
+/// Maximum signature checks per peer, as in Go. Bounds the work that a peer can cause by
 /// sending many intermediates with the same name.
 const SIGNATURES_MAX: usize = 100;
 
@@ -45,69 +41,52 @@ pub(super) fn take_refused() -> String {
     REFUSED.take()
 }
 
-/// Requires and verifies client certificates.
+/// A name of a certificate is outside the constraints of an authority above it.
+#[derive(Debug, thiserror::Error)]
+#[error("a root or intermediate certificate is not authorized to sign for this name")]
+struct NameNotAllowed;
+
+/// Which end of a connection a certificate is for.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Purpose {
+    Client,
+    Server,
+}
+
+/// Verifies the certificates of one kind of peer.
 #[derive(Debug)]
-pub(super) struct ClientCerts {
+pub(super) struct Trust {
     provider: Arc<CryptoProvider>,
-    roots: Vec<Root>,
+    purpose: Purpose,
+    /// The trusted certificates. A peer may present one directly or, if it may act as a CA, present a
+    /// certificate that it issued.
+    roots: Vec<CertificateDer<'static>>,
+    /// The subject of each root.
     subjects: Vec<DistinguishedName>,
-    /// webpki ignores constraints on roots, so it gets only valid, unconstrained ones.
-    webpki: Mutex<Webpki>,
 }
 
-/// A trusted certificate. A client may present it directly or, if it may act as a CA, present a
-/// certificate that it issued.
-#[derive(Debug)]
-struct Root {
-    der: CertificateDer<'static>,
-    subject: Box<[u8]>,
-    valid: RangeInclusive<UnixTime>,
-    /// Whether it may issue client certificates through any number of intermediates.
-    is_unlimited: bool,
-}
-
-#[derive(Debug, Default)]
-struct Webpki {
-    /// Indices of the roots that `verifier` was built with.
-    roots: Vec<usize>,
-    verifier: Option<Arc<dyn ClientCertVerifier>>,
-}
-
-impl ClientCerts {
-    /// Verifies clients whose certificates were issued by `roots`.
-    pub(super) fn new(roots: Vec<CertificateDer<'static>>, provider: Arc<CryptoProvider>) -> Self {
-        let root = |der: CertificateDer<'static>| {
-            let cert = Cert::parse(&der).ok()?;
-            let is_unlimited = cert.may_be_root(usize::MAX) && cert.is_for_clients();
-            let (valid, subject) = (cert.valid(), cert.subject.into());
-            Some(Root { der, subject, valid, is_unlimited })
+impl Trust {
+    /// Verifies peers whose certificates were issued by `roots`.
+    pub(super) fn new(
+        purpose: Purpose,
+        roots: Vec<CertificateDer<'static>>,
+        provider: Arc<CryptoProvider>,
+    ) -> Self {
+        let with_subject = |der: CertificateDer<'static>| {
+            let subject = Cert::parse(&der).ok()?.parsed.subject().as_raw().to_vec();
+            Some((der, DistinguishedName::from(subject)))
         };
-        let roots: Vec<_> = roots.into_iter().filter_map(root).collect();
-        let subjects = store(roots.iter()).subjects();
-        let webpki = Mutex::new(Rank::Leaf, Webpki::default());
-        Self { provider, roots, subjects, webpki }
+        let (roots, subjects) = roots.into_iter().filter_map(with_subject).unzip();
+        Self { provider, purpose, roots, subjects }
     }
 
-    fn webpki(&self, now: UnixTime) -> Option<Arc<dyn ClientCertVerifier>> {
-        let good = |(_, root): &(usize, &Root)| root.is_unlimited && root.valid.contains(&now);
-        let roots: Vec<_> = self.roots.iter().enumerate().filter(good).map(|(at, _)| at).collect();
-        let mut webpki = self.webpki.lock();
-        if webpki.roots != roots {
-            let store = store(roots.iter().map(|at| &self.roots[*at]));
-            let builder =
-                WebPkiClientVerifier::builder_with_provider(store.into(), self.provider.clone());
-            *webpki = Webpki { roots, verifier: builder.build().ok() };
-        }
-        webpki.verifier.clone()
-    }
-
-    /// Builds a verified client's chain, from leaf to trusted root.
+    /// Builds a verified peer's chain, from leaf to trusted root.
     pub(super) fn chain<'a>(&'a self, certs: &'a [Vec<u8>]) -> Vec<&'a [u8]> {
-        /// Bounds the work for a client that sends very many certificates.
+        /// Bounds the work for a peer that sends very many certificates.
         const CERTS_MAX: usize = 16;
         let certs = &certs[..certs.len().min(CERTS_MAX)];
         let mut chain: Vec<&[u8]> = certs.first().map(Vec::as_slice).into_iter().collect();
-        let roots = || self.roots.iter().map(|root| &*root.der);
+        let roots = || self.roots.iter().map(|root| &**root);
         while let Some(last) = chain.last().copied() {
             if roots().any(|root| root == last) {
                 break;
@@ -120,27 +99,19 @@ impl ClientCerts {
         chain
     }
 
-    /// Verifies the client certificate `own` at `now`, with `issuers` as candidate intermediates.
+    /// Verifies the certificate `own` at `now`, with `issuers` as candidate intermediates.
     pub(super) fn judge(
         &self,
         own: &CertificateDer<'_>,
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), CertificateError> {
-        let may_issue =
-            |der: &&CertificateDer<'_>| Cert::parse(der).is_ok_and(|cert| cert.may_issue(0));
-        let authorities: Vec<_> = issuers.iter().filter(may_issue).cloned().collect();
-        if let Some(webpki) = self.webpki(now)
-            && webpki.verify_client_cert(own, &authorities, now).is_ok()
-        {
-            return Ok(());
-        }
         let own = Cert::parse(own)?;
         own.check(now, &[])?;
-        let authorities = authorities.iter().map(|der| Cert::parse(der));
-        let authorities = authorities.collect::<Result<Vec<_>, _>>()?;
+        let authorities = issuers.iter().filter_map(|der| Cert::parse(der).ok());
+        let authorities: Vec<_> = authorities.filter(|cert| cert.may_issue(0)).collect();
         let mut search = Search {
-            certs: self,
+            trust: self,
             authorities: &authorities,
             now,
             signatures_left: SIGNATURES_MAX,
@@ -150,9 +121,9 @@ impl ClientCerts {
     }
 }
 
-/// Searches for a path from a client's certificate to a root. Intermediates may be in any order.
+/// Searches for a path from a peer's certificate to a root. Intermediates may be in any order.
 struct Search<'a> {
-    certs: &'a ClientCerts,
+    trust: &'a Trust,
     authorities: &'a [Cert<'a>],
     now: UnixTime,
     signatures_left: usize,
@@ -161,20 +132,20 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// Whether `path` (the client's certificate, its issuer, and so on) extends to a trusted root.
+    /// Whether `path` (the peer's certificate, its issuer, and so on) extends to a trusted root.
     fn reaches_a_root(&mut self, path: &mut Vec<&'a Cert<'a>>) -> bool {
         let Some(last) = path.last().copied() else { return false };
-        for root in &self.certs.roots {
-            if *root.der == *last.der {
-                return self.are_for_clients(path, last);
+        for (root, subject) in self.trust.roots.iter().zip(&self.trust.subjects) {
+            if **root == *last.der {
+                return self.serve_the_purpose(path, last);
             }
-            if *root.subject != *last.issuer {
+            if subject.as_ref() != last.parsed.issuer().as_raw() {
                 continue;
             }
-            let Ok(root) = Cert::parse(&root.der) else { continue };
+            let Ok(root) = Cert::parse(root) else { continue };
             if root.may_be_root(path.len() - 1)
                 && self.issued(&root, path)
-                && self.are_for_clients(path, &root)
+                && self.serve_the_purpose(path, &root)
             {
                 return true;
             }
@@ -201,13 +172,14 @@ impl<'a> Search<'a> {
             return false;
         }
         self.signatures_left -= 1;
-        let of_its_kind = algorithms_of(&self.certs.provider, cert.algorithm);
+        let of_its_kind = algorithms_of(&self.trust.provider, cert.algorithm);
         signed(of_its_kind, issuer.key, cert.signed, cert.signature)
             && issuer.check(self.now, path).map_err(|e| self.problem = e).is_ok()
     }
 
-    fn are_for_clients(&mut self, path: &[&Cert<'_>], root: &Cert<'_>) -> bool {
-        let yes = root.is_for_clients() && path.iter().all(|cert| cert.is_for_clients());
+    fn serve_the_purpose(&mut self, path: &[&Cert<'_>], root: &Cert<'_>) -> bool {
+        let purpose = self.trust.purpose;
+ let yes = root.is_for(purpose) && path.iter().all(|cert| cert.is_for(purpose));
         if !yes {
             self.problem = CertificateError::InvalidPurpose;
         }
@@ -215,13 +187,7 @@ impl<'a> Search<'a> {
     }
 }
 
-fn store<'a>(roots: impl Iterator<Item = &'a Root>) -> RootCertStore {
-    let mut store = RootCertStore::empty();
-    store.add_parsable_certificates(roots.map(|root| root.der.clone()));
-    store
-}
-
-impl ClientCertVerifier for ClientCerts {
+impl ClientCertVerifier for Trust {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &self.subjects
     }
@@ -249,16 +215,7 @@ impl ClientCertVerifier for ClientCerts {
         cert: &CertificateDer<'_>,
         by_client: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = self.provider.signature_verification_algorithms;
-        let known = algorithms.mapping.iter().find(|(scheme, _)| *scheme == by_client.scheme);
-        let (_, algorithms) =
-            known.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
-        let key = Cert::parse(cert)?.key;
-        if signed(algorithms.iter(), key, message, by_client.signature()) {
-            Ok(HandshakeSignatureValid::assertion())
-        } else {
-            Err(CertificateError::BadSignature.into())
-        }
+        tls12_signature(&self.provider, message, cert, by_client)
     }
 
     fn verify_tls13_signature(
@@ -267,15 +224,34 @@ impl ClientCertVerifier for ClientCerts {
         cert: &CertificateDer<'_>,
         by_client: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let cert = Cert::parse(cert)?;
-        let key = SubjectPublicKeyInfoDer::from(cert.parsed.public_key().raw);
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature_with_raw_key(message, &key, by_client, algorithms)
+        tls13_signature(&self.provider, message, cert, by_client)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.provider.signature_verification_algorithms.supported_schemes()
     }
+}
+
+/// Checks the peer's signature in a handshake of TLS 1.2.
+pub(super) fn tls12_signature(provider: &CryptoProvider, message: &[u8], cert: &CertificateDer<'_>, by_peer: &DigitallySignedStruct) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let algorithms = provider.signature_verification_algorithms;
+        let known = algorithms.mapping.iter().find(|(scheme, _)| *scheme == by_peer.scheme);
+        let (_, algorithms) =
+            known.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+        let key = Cert::parse(cert)?.key;
+        if signed(algorithms.iter(), key, message, by_peer.signature()) {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
+        }
+}
+
+/// Checks the peer's signature in a handshake of TLS 1.3.
+pub(super) fn tls13_signature(provider: &CryptoProvider, message: &[u8], cert: &CertificateDer<'_>, by_peer: &DigitallySignedStruct) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let cert = Cert::parse(cert)?;
+        let key = SubjectPublicKeyInfoDer::from(cert.parsed.public_key().raw);
+        let algorithms = &provider.signature_verification_algorithms;
+        verify_tls13_signature_with_raw_key(message, &key, by_peer, algorithms)
 }
 
 /// A certificate, with the parts that are compared byte by byte: DER without tag and length.
@@ -318,10 +294,21 @@ impl<'a> Cert<'a> {
                 | ParsedExtension::BasicConstraints(_)
                 | ParsedExtension::ExtendedKeyUsage(_)
                 | ParsedExtension::SubjectAlternativeName(_)
-                | ParsedExtension::CertificatePolicies(_) => true,
-                ParsedExtension::NameConstraints(constraints) => {
-                    hold_without_names(constraints) && below.iter().all(|cert| !cert.has_names())
+                | ParsedExtension::CRLDistributionPoints(_)
+                // Policies decide nothing, unless an authority requires one.
+                | ParsedExtension::CertificatePolicies(_)
+                | ParsedExtension::PolicyMappings(_)
+                | ParsedExtension::InhibitAnyPolicy(_) => true,
+                ParsedExtension::PolicyConstraints(constraints) => {
+                    !extension.critical || constraints.require_explicit_policy.is_none()
                 }
+                ParsedExtension::NameConstraints(constraints) => {
+                    if !below.iter().all(|cert| hosts::allow(constraints, &cert.parsed)) {
+                        return Err(CertificateError::Other(OtherError(Arc::new(NameNotAllowed))));
+                    }
+                    !extension.critical || hosts::are_known(constraints)
+                }
+                _ if extension.oid == OID_X509_EXT_NAME_CONSTRAINTS => false,
                 _ => !extension.critical,
             };
             if !understood {
@@ -338,20 +325,18 @@ impl<'a> Cert<'a> {
         Ok(())
     }
 
-    /// Whether it has alternative names: hosts, addresses or mailboxes.
-    fn has_names(&self) -> bool {
-        !matches!(self.parsed.subject_alternative_name(), Ok(None))
-    }
-
     fn valid(&self) -> RangeInclusive<UnixTime> {
         let validity = self.parsed.validity();
         time(&validity.not_before)..=time(&validity.not_after)
     }
 
-    fn is_for_clients(&self) -> bool {
+    fn is_for(&self, purpose: Purpose) -> bool {
         match self.parsed.extended_key_usage() {
             Ok(None) => true,
-            Ok(Some(usage)) => usage.value.any || usage.value.client_auth,
+            Ok(Some(usage)) => match purpose {
+Purpose::Client => usage.value.any || usage.value.client_auth,
+Purpose::Server => usage.value.any || usage.value.server_auth,
+},
             Err(_) => false,
         }
     }
@@ -375,21 +360,6 @@ impl<'a> Cert<'a> {
         };
         authority && signs
     }
-}
-
-/// Whether the name constraints restrict only SANs, so a certificate without any satisfies them.
-fn hold_without_names(constraints: &NameConstraints<'_>) -> bool {
-    let permitted = constraints.permitted_subtrees.iter().flatten();
-    let mut all = permitted.chain(constraints.excluded_subtrees.iter().flatten());
-    all.all(|subtree| {
-        matches!(
-            subtree.base,
-            GeneralName::DNSName(_)
-                | GeneralName::RFC822Name(_)
-                | GeneralName::URI(_)
-                | GeneralName::IPAddress(_)
-        )
-    })
 }
 
 fn time(at: &x509_parser::time::ASN1Time) -> UnixTime {
@@ -477,7 +447,7 @@ mod tests {
         /// Verifies a client with this chain, where only `self` is trusted.
         fn judges(&self, chain: &[&Self]) -> Result<(), CertificateError> {
             let provider = Arc::new(aws_lc_rs::default_provider());
-            let certs = ClientCerts::new(vec![self.der.clone()], provider);
+            let certs = Trust::new(Purpose::Client, vec![self.der.clone()], provider);
             let chain: Vec<_> = chain.iter().map(|made| made.der.clone()).collect();
             let now = UnixTime::since_unix_epoch(Duration::from_secs(1_800_000_000));
             match certs.verify_client_cert(&chain[0], &chain[1..], now) {
@@ -568,8 +538,8 @@ mod tests {
         };
         assert!(judged("", IsCa::NoCa) && judged("", authority()), "nothing to be constrained");
         assert!(judged("a.nats.io", IsCa::NoCa) && !judged("a.io", IsCa::NoCa));
-        // The fallback verifier does not evaluate name constraints, so it rejects both.
-        assert!(!judged("a.nats.io", authority()) && !judged("a.io", authority()));
+        assert!(judged("a.nats.io", authority()) && !judged("a.io", authority()));
+        assert!(judged("*.NATS.io", IsCa::NoCa) && !judged("gnats.io", IsCa::NoCa));
     }
 
     #[test]
