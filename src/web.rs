@@ -1,127 +1,213 @@
-//! A minimal HTTP client for account resolvers and OCSP.
+//! Requests to web servers: account resolvers, OCSP responders, the health check. hyper speaks HTTP;
+//! this module connects, and follows redirects.
+
+mod proxy;
+mod target;
 
 use crate::base::Env;
+use crate::base::fs::reason;
+use crate::base::limits::{COMPATIBLE_VERSION, WEB_REDIRECTS_MAX, WEB_RESPONSE_MAX};
 use crate::config::Url;
-use crate::tls::{self, TlsOptions};
-use std::io::{self, ErrorKind};
-
-/// Maximum size of a response, bytes.
-const RESPONSE_MAX: usize = 2 * 1024 * 1024;
+use crate::tls::session::TlsSession;
+use crate::tls::{ClientTls, TlsOptions, Transport};
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, LOCATION};
+use hyper::header::{PROXY_AUTHORIZATION, USER_AGENT};
+use hyper::http::request::Builder;
+use hyper::{Method, StatusCode};
+use hyper_util::rt::TokioIo;
+use std::error::Error;
+use std::io;
+use target::Target;
 
 /// An HTTP request.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub struct Request<'a> {
-    /// `GET` or `POST`.
-    pub method: &'a str,
-    /// The target; `http` or `https`.
+    /// The target; `http` or `https`. Its credentials are sent as Basic authentication.
     pub url: &'a Url,
     /// A suffix to append to the URL's path.
     pub more_path: &'a str,
-    /// The body's `Content-Type`; empty if there is no body.
-    pub content_type: &'a str,
-    /// The body.
-    pub body: &'a [u8],
+    /// `Content-Type` and body of a `POST`; `None` makes a `GET`.
+    pub body: Option<(&'a str, &'a [u8])>,
+    /// The `Authorization` header instead of the URL's credentials. No other server gets it.
+    pub authorization: Option<&'a str>,
+    /// Whether `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY` apply.
+    pub by_proxy: bool,
+}
+
+impl<'a> Request<'a> {
+    /// A `GET` of `url`, without a proxy.
+    pub fn get(url: &'a Url) -> Self {
+        Self { url, more_path: "", body: None, authorization: None, by_proxy: false }
+    }
 }
 
 /// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
-    /// Status code and reason phrase, such as `200 OK`.
-    pub status: String,
+    /// The status; shown as code and reason, such as `200 OK`.
+    pub status: StatusCode,
     /// The body.
     pub body: Vec<u8>,
+    location: Option<String>,
 }
 
 impl Response {
     /// Whether the request succeeded.
     pub fn is_ok(&self) -> bool {
-        self.status.split(' ').next() == Some("200")
-    }
-
-    fn parse(bytes: &[u8]) -> Option<Self> {
-        let end = memchr::memmem::find(bytes, b"\r\n\r\n")?;
-        let head = std::str::from_utf8(&bytes[..end]).ok()?;
-        let (version, status) = head.lines().next()?.split_once(' ')?;
-        let known = version.starts_with("HTTP/");
-        known.then(|| Self { status: status.to_owned(), body: bytes[end + 4..].to_vec() })
+        self.status == StatusCode::OK
     }
 }
 
-/// Sends a request and reads the whole response. The caller must apply a timeout.
+/// Why a request got no response.
+#[derive(Debug, thiserror::Error)]
+pub enum WebError {
+    /// The connection failed.
+    #[error("{}", reason(.0))]
+    Io(#[from] io::Error),
+    /// What answers does not speak HTTP.
+    #[error("malformed HTTP response: {0}")]
+    Malformed(hyper::Error),
+    /// The response exceeds the limit.
+    #[error("the response is too long")]
+    TooLong,
+    /// The redirects do not end.
+    #[error("stopped after {WEB_REDIRECTS_MAX} redirects")]
+    Redirects,
+    /// The URL, or that of a redirect, cannot be asked.
+    #[error("{0}")]
+    Url(String),
+    /// The proxy does not connect.
+    #[error("proxy {0}: {1}")]
+    Proxy(String, String),
+}
+
+impl From<hyper::Error> for WebError {
+    fn from(e: hyper::Error) -> Self {
+        match e.source().and_then(|cause| cause.downcast_ref::<io::Error>()) {
+            Some(cause) => Self::Io(io::Error::new(cause.kind(), reason(cause))),
+            None => Self::Malformed(e),
+        }
+    }
+}
+
+/// Sends a request, follows redirects, and reads the whole response. The caller must apply a timeout.
 ///
 /// # Errors
-/// If the server cannot be reached, or its response is not HTTP.
-pub async fn send(env: &Env, request: &Request<'_>, tls: &TlsOptions) -> io::Result<Response> {
-    let Request { method, url, more_path, content_type, body } = *request;
-    let secure = match url.scheme.as_str() {
-        "http" => false,
-        "https" => true,
-        other => return Err(io::Error::other(format!("unsupported protocol scheme {other:?}"))),
-    };
-    let (host, port) = match url.port() {
-        Some(port) => {
-            let host = url.host.strip_suffix(port).unwrap_or(&url.host);
-            let port = port.parse().map_err(|_| io::Error::from(ErrorKind::InvalidInput))?;
-            (host.trim_end_matches(':'), port)
-        }
-        None => (url.host.as_str(), if secure { 443 } else { 80 }),
-    };
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    // Use HTTP/1.0 to rule out a chunked response.
-    let mut text = format!(
-        "{method} {}{more_path} HTTP/1.0\r\nHost: {}\r\n{}Connection: close\r\n",
-        url.rest,
-        url.host,
-        authorization(url),
-    );
-    if !content_type.is_empty() {
-        text.push_str(&format!(
-            "Content-Type: {content_type}\r\nContent-Length: {}\r\n",
-            body.len()
-        ));
+/// See [`WebError`].
+pub async fn send(env: &Env, request: &Request<'_>, tls: &TlsOptions) -> Result<Response, WebError> {
+    let url = Url { rest: format!("{}{}", request.url.rest, request.more_path), ..request.url.clone() };
+    let (mut target, mut request) = (Target::new(url)?, *request);
+    for _ in 0..=WEB_REDIRECTS_MAX {
+        let response = Box::pin(ask(env, &target, &request, tls)).await?;
+        let location = match (response.status.as_u16(), &response.location) {
+            (301..=303, Some(location)) => {
+                request.body = None;
+                location
+            }
+            (307 | 308, Some(location)) => location,
+            _ => return Ok(response),
+        };
+        let next = target.follow(location)?;
+        request.authorization = request.authorization.filter(|_| next.origin() == target.origin());
+        target = next;
     }
-    text.push_str("\r\n");
-    let text = [text.as_bytes(), body].concat();
-    let stream = env.net().connect(host, port).await?;
-    let response = if secure {
-        tls::ask(env, &stream, tls, host, &text).await?
-    } else {
-        stream.write_all(&text).await?;
-        let (mut response, mut buf) = (Vec::new(), vec![0; 16 * 1024]);
-        loop {
-            match stream.read(&mut buf).await? {
-                0 => break response,
-                n => response.extend_from_slice(&buf[..n]),
-            }
-            if response.len() > RESPONSE_MAX {
-                return Err(io::Error::other("the response is too long"));
+    Err(WebError::Redirects)
+}
+
+/// Sends one request on a connection of its own.
+async fn ask(env: &Env, target: &Target, request: &Request<'_>, tls: &TlsOptions) -> Result<Response, WebError> {
+    let proxy = if request.by_proxy { proxy::for_target(env, target)? } else { None };
+    let mut head = hyper::Request::get(target.path())
+        .header(HOST, target.authority())
+        .header(USER_AGENT, format!("nats-server/{COMPATIBLE_VERSION}"))
+        .header(CONNECTION, "close");
+    if let Some(value) = request.authorization.map(str::to_owned).or_else(|| target.basic()) {
+        head = head.header(AUTHORIZATION, value);
+    }
+    let mut transport = match &proxy {
+        None => connect(env, target, tls).await?,
+        Some(proxy) => {
+            let failed = |e: WebError| WebError::Proxy(proxy.origin(), e.to_string());
+            let transport = connect(env, proxy, &TlsOptions::default()).await.map_err(failed)?;
+            if target.is_secure {
+                let tunnel = tunnel(transport, proxy, target).await.map_err(failed)?;
+                secure(env, tunnel, target, tls).await?
+            } else {
+                head = for_proxy(head, proxy).uri(format!("{}{}", target.origin(), target.path()));
+                transport
             }
         }
     };
-    Response::parse(&response).ok_or_else(|| io::Error::other("malformed HTTP response"))
+    let mut body = Bytes::new();
+    if let Some((content_type, content)) = request.body {
+        head = head.method(Method::POST).header(CONTENT_TYPE, content_type);
+        body = Bytes::copy_from_slice(content);
+    }
+    exchange(&mut transport, head, body).await
 }
 
-/// The Basic `Authorization` header for the URL's credentials; empty if it has none.
-fn authorization(url: &Url) -> String {
-    let Some(user) = &url.username else { return String::new() };
-    let password = url.password.as_deref().unwrap_or_default();
-    let credentials = data_encoding::BASE64.encode(format!("{user}:{password}").as_bytes());
-    format!("Authorization: Basic {credentials}\r\n")
+async fn connect(env: &Env, target: &Target, tls: &TlsOptions) -> Result<Transport, WebError> {
+    let stream = env.net().connect(&target.host, target.port).await?;
+    let plain = Transport { stream, tls: None };
+    if target.is_secure { secure(env, plain, target, tls).await } else { Ok(plain) }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Performs the TLS handshake with `target` on a plain connection.
+async fn secure(env: &Env, plain: Transport, target: &Target, tls: &TlsOptions) -> Result<Transport, WebError> {
+    let tls = ClientTls::load(env, tls).map_err(io::Error::other)?;
+    let session = TlsSession::connect(tls, &target.host)?;
+    session.handshake(&plain.stream).await.map_err(io::Error::other)?;
+    Ok(Transport { tls: Some(session), ..plain })
+}
 
-    #[test]
-    fn responses() {
-        let response = Response::parse(b"HTTP/1.1 200 OK\r\nA: b\r\n\r\n\xff\r\n\r\n").unwrap();
-        assert!(response.is_ok());
-        assert_eq!(response.body, b"\xff\r\n\r\n");
-        let missing = Response::parse(b"HTTP/1.0 404 Not Found\r\n\r\n").unwrap();
-        assert_eq!((missing.status.as_str(), missing.is_ok()), ("404 Not Found", false));
-        for wrong in [&b""[..], b"HTTP/1.1 200 OK\r\n", b"SSH 200 OK\r\n\r\n", b"\xff x\r\n\r\n"] {
-            assert_eq!(Response::parse(wrong), None);
+/// Has the proxy connect `transport` to `target`.
+async fn tunnel(mut transport: Transport, proxy: &Target, target: &Target) -> Result<Transport, WebError> {
+    if proxy.is_secure {
+        return Err(WebError::Url("HTTPS_PROXY must be an http:// URL".to_owned()));
+    }
+    let head = hyper::Request::connect(target.address()).header(HOST, target.address());
+    match exchange(&mut transport, for_proxy(head, proxy), Bytes::new()).await?.status {
+        status if status.is_success() => Ok(transport),
+        status => Err(io::Error::other(status.to_string()).into()),
+    }
+}
+
+fn for_proxy(head: Builder, proxy: &Target) -> Builder {
+    match proxy.basic() {
+        Some(value) => head.header(PROXY_AUTHORIZATION, value),
+        None => head,
+    }
+}
+
+/// Writes a request and reads its response.
+async fn exchange(transport: &mut Transport, head: Builder, body: Bytes) -> Result<Response, WebError> {
+    let request = head.body(Full::new(body)).map_err(|e| WebError::Url(e.to_string()))?;
+    let mut http = hyper::client::conn::http1::Builder::new();
+    // Go's client takes these forms, too.
+    http.title_case_headers(true)
+        .allow_obsolete_multiline_headers_in_responses(true)
+        .allow_spaces_after_header_name_in_responses(true);
+    let (mut sender, connection) = http.handshake(TokioIo::new(transport)).await?;
+    let responding = sender.send_request(request);
+    let reading = async {
+        let (head, mut chunks) = responding.await?.into_parts();
+        let location = head.headers.get(LOCATION);
+        let location = location.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
+        let mut body = Vec::new();
+        while !head.status.is_redirection() && let Some(frame) = chunks.frame().await {
+            body.extend_from_slice(&frame?.into_data().unwrap_or_default());
+            if body.len() > WEB_RESPONSE_MAX {
+                return Err(WebError::TooLong);
+            }
         }
+        Ok(Response { status: head.status, body, location })
+    };
+    tokio::select! {
+        biased;
+        response = reading => response,
+        // Unless it fails, the end of the connection leaves `reading` all that it needs.
+        Err(e) = async { connection.without_shutdown().await.map(drop) } => Err(e.into()),
     }
 }

@@ -6,6 +6,10 @@ use std::time::Duration;
 /// The upstream release whose behaviour this server has. Clients and other servers decide by it
 /// which features they use.
 pub const COMPATIBLE_VERSION: &str = "2.15.1";
+/// Longest response of a resolver's web server or an OCSP responder, bytes.
+pub const WEB_RESPONSE_MAX: usize = 2 * 1024 * 1024;
+/// Most redirects that a request to a web server follows.
+pub const WEB_REDIRECTS_MAX: usize = 10;
 /// The name and version of this server, which tell it from upstream's.
 pub const IMPLEMENTATION: &str = concat!(env!("CARGO_PKG_NAME"), " ", env!("CARGO_PKG_VERSION"));
 

@@ -1,11 +1,11 @@
-//! Adapts a plain or TLS stream to the async I/O traits for hyper, with a timeout on request heads.
+//! The connection of a monitoring client as hyper sees it, with a timeout on request heads.
 
 use super::request_line::RequestLines;
 use crate::base::Clock;
 use crate::base::net::Stream;
-use crate::tls::session::TlsSession;
+use crate::tls::{self, session::TlsSession};
 use bytes::Bytes;
-use std::io::{self, IoSlice};
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,8 +21,7 @@ pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first head must come within [`HEAD_TIMEOUT`] of the connection's start, later ones within
 /// that time of their own first byte: a connection that waits for its next request costs nothing.
 pub struct Transport {
-    stream: Stream,
-    tls: Option<TlsSession>,
+    inner: tls::Transport,
     lines: RequestLines,
     /// Read and encoded, not yet taken by hyper.
     read: Bytes,
@@ -42,8 +41,7 @@ impl Transport {
         heads: Arc<AtomicU64>,
     ) -> Self {
         let mut transport = Self {
-            stream,
-            tls,
+            inner: tls::Transport { stream, tls },
             lines: RequestLines::new(),
             read: Bytes::new(),
             clock,
@@ -58,13 +56,6 @@ impl Transport {
     fn arm(&mut self) {
         let clock = self.clock.clone();
         self.deadline = Some(Box::pin(async move { clock.sleep(HEAD_TIMEOUT).await }));
-    }
-
-    fn poll_clear(&self, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
-        match &self.tls {
-            Some(tls) => tls.poll_read(&self.stream, cx, buf),
-            None => self.stream.poll_read(cx, buf),
-        }
     }
 }
 
@@ -82,7 +73,7 @@ impl AsyncRead for Transport {
         }
         // Loop, because rewriting may drop or buffer all the bytes of a read.
         while this.read.is_empty()
-            && let Poll::Ready(read) = this.poll_clear(cx, buf.initialize_unfilled())
+            && let Poll::Ready(read) = this.inner.poll_clear(cx, buf.initialize_unfilled())
         {
             let n = read?;
             if n == 0 {
@@ -109,43 +100,15 @@ impl AsyncRead for Transport {
 }
 
 impl AsyncWrite for Transport {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        loop {
-            let wrote = match &self.tls {
-                Some(tls) => tls.write(&self.stream, &[IoSlice::new(buf)], 0).map(|(n, _)| n),
-                None => match self.stream.try_write(buf) {
-                    Err(e) if e.kind() == io::ErrorKind::WouldBlock => Ok(0),
-                    wrote => wrote,
-                },
-            };
-            match wrote? {
-                0 if !buf.is_empty() => ready!(self.stream.poll_writable(cx))?,
-                n => return Poll::Ready(Ok(n)),
-            }
-        }
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.inner).poll_write(cx, buf)
     }
 
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Some(tls) = &self.tls else { return Poll::Ready(Ok(())) };
-        while tls.wants_write() {
-            let (_, blocked) = tls.write(&self.stream, &[], 0)?;
-            if blocked {
-                ready!(self.stream.poll_writable(cx))?;
-            }
-        }
-        Poll::Ready(Ok(()))
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.as_mut().poll_flush(cx))?;
-        if let Some(tls) = &self.tls {
-            tls.close(&self.stream);
-        }
-        self.stream.shutdown();
-        Poll::Ready(Ok(()))
+        Pin::new(&mut self.inner).poll_shutdown(cx)
     }
 }

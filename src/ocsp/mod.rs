@@ -20,7 +20,6 @@ pub use servers::ServerStatuses;
 pub use staple::{Listener, Staple, StapleError};
 
 use crate::base::Env;
-use crate::base::fs::reason;
 use crate::config::Url;
 use crate::tls::TlsOptions;
 use crate::web::{self, Request, Response};
@@ -70,21 +69,14 @@ async fn ask_one(
     let text = BASE64.encode(question);
     let text = text.replace('+', "%2B").replace('/', "%2F").replace('=', "%3D");
     let path = format!("/{text}");
+    let get = Request { by_proxy: true, ..Request::get(&url) };
     let request = match method {
-        Method::Get => {
-            Request { method: "GET", url: &url, more_path: &path, content_type: "", body: b"" }
-        }
-        Method::Post => Request {
-            method: "POST",
-            url: &url,
-            more_path: if url.rest.is_empty() { "/" } else { "" },
-            content_type: "application/ocsp-request",
-            body: question,
-        },
+        Method::Get => Request { more_path: &path, ..get },
+        Method::Post => Request { body: Some(("application/ocsp-request", question)), ..get },
     };
     let tls = TlsOptions::default();
     match env.clock().timeout(patience, web::send(env, &request, &tls)).await {
-        Some(response) => response.map_err(|e| reason(&e)),
+        Some(response) => response.map_err(|e| e.to_string()),
         None => Err("no answer in time".to_owned()),
     }
 }

@@ -1,11 +1,13 @@
 //! `nats-server healthz` asks a running server whether it is healthy. Container images often have
 //! no other tool for that.
 
+use super::listeners::host_port;
 use crate::base::Env;
-use crate::base::fs::reason;
 use crate::base::secret::Secret;
 use crate::base::text::parse_host_port;
-use std::io;
+use crate::config::Url;
+use crate::tls::TlsOptions;
+use crate::web::{self, Request, Response, WebError};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -71,26 +73,16 @@ impl Question {
         Ok(Self { secure, host, port, target, authorization: authorization(credentials) })
     }
 
-    /// Returns the whole response as it arrived.
-    async fn ask(&self, env: &Env) -> io::Result<Vec<u8>> {
-        let Self { host, port, target, authorization, .. } = self;
-        let host_header = if host.contains(':') { format!("[{host}]") } else { host.clone() };
-        let request = format!(
-            "GET {target} HTTP/1.1\r\nHost: {host_header}:{port}\r\n{}Connection: close\r\n\r\n",
-            &**authorization
-        );
-        let stream = env.net().connect(host, *port).await?;
-        if self.secure {
-            return crate::tls::ask_anyone(env, &stream, request.as_bytes()).await;
-        }
-        stream.write_all(request.as_bytes()).await?;
-        let (mut response, mut buf) = (Vec::new(), vec![0; 4096]);
-        loop {
-            match stream.read(&mut buf).await? {
-                0 => return Ok(response),
-                n => response.extend_from_slice(&buf[..n]),
-            }
-        }
+    async fn ask(&self, env: &Env) -> Result<Response, WebError> {
+        let url = Url {
+            scheme: if self.secure { "https" } else { "http" }.to_owned(),
+            host: host_port(&self.host, self.port),
+            rest: self.target.clone(),
+            ..Url::default()
+        };
+        let authorization = Some(&*self.authorization).filter(|value| !value.is_empty());
+        let tls = TlsOptions { insecure: true, ..TlsOptions::default() };
+        web::send(env, &Request { authorization, ..Request::get(&url) }, &tls).await
     }
 }
 
@@ -100,9 +92,9 @@ fn authorization(credentials: &str) -> Secret {
         "" => Secret::default(),
         pair if pair.contains(':') => {
             let encoded = data_encoding::BASE64.encode(pair.as_bytes());
-            format!("Authorization: Basic {encoded}\r\n").into()
+            format!("Basic {encoded}").into()
         }
-        token => format!("Authorization: Bearer {token}\r\n").into(),
+        token => format!("Bearer {token}").into(),
     }
 }
 
@@ -120,17 +112,15 @@ pub(super) async fn run(env: &Env, args: &[String]) -> Result<String, String> {
     let question = Question::parse(url)?;
     let at = format!("{}:{}", question.host, question.port);
     let response = match env.clock().timeout(PATIENCE, question.ask(env)).await {
-        Some(Ok(response)) => String::from_utf8_lossy(&response).into_owned(),
-        Some(Err(e)) => return Err(format!("no answer from {at}: {}", reason(&e))),
+        Some(Ok(response)) => response,
+        Some(Err(WebError::Malformed(_))) => return Err(format!("what answers at {at} is no monitoring port")),
+        Some(Err(e)) => return Err(format!("no answer from {at}: {e}")),
         None => return Err(format!("no answer from {at} within {} seconds", PATIENCE.as_secs())),
     };
-    let (head, body) = response.split_once("\r\n\r\n").unwrap_or((&response, ""));
-    match head.split(' ').nth(1) {
-        Some("200") => Ok(format!("{}\n", body.trim_end())),
-        Some(status) if head.starts_with("HTTP/") => {
-            Err(format!("{at} answers with status {status}: {}", body.trim_end()))
-        }
-        _ => Err(format!("what answers at {at} is no monitoring port")),
+    let (status, body) = (response.status.as_u16(), String::from_utf8_lossy(&response.body));
+    match response.is_ok() {
+        true => Ok(format!("{}\n", body.trim_end())),
+        false => Err(format!("{at} answers with status {status}: {}", body.trim_end())),
     }
 }
 
@@ -152,8 +142,8 @@ mod tests {
         check("https://[::1]:1?details=1", true, "::1", 1, "/healthz?details=1");
         check("http://h:1/base/healthz?a=b/c", false, "h", 1, "/base/healthz?a=b/c");
         let header = |url| Question::parse(url).unwrap().authorization.to_string();
-        assert_eq!(header("http://me:pw@h:1"), "Authorization: Basic bWU6cHc=\r\n");
-        assert_eq!(header("https://t0ken@127.0.0.1:1"), "Authorization: Bearer t0ken\r\n");
+        assert_eq!(header("http://me:pw@h:1"), "Basic bWU6cHc=");
+        assert_eq!(header("https://t0ken@127.0.0.1:1"), "Bearer t0ken");
         let refused = Question::parse("https://me:pw@example.org").unwrap_err();
         assert!(refused.contains("this machine") && !refused.contains("pw"), "{refused}");
         for wrong in ["nats://h", "h:99999", "h:x", "h/a b", "h/\r\nx:y"] {

@@ -1,6 +1,5 @@
 //! TLS, based on rustls. No other module uses rustls's types (`tests/tidy.rs`).
 
-mod ask;
 mod blocks;
 mod client_staple;
 mod errors;
@@ -16,9 +15,9 @@ mod servers;
 pub mod session;
 mod system;
 mod tickets;
+mod transport;
 mod verify;
 
-pub use ask::{ask, ask_anyone};
 pub use load::{
     ClientTls, LoadedTls, PeerTls, ServerTls, TlsError, check_names, load_client_config,
     load_server_config, server_chain, warnings,
@@ -28,3 +27,4 @@ pub use names::{
 };
 pub use options::TlsOptions;
 pub use own::{issuer, must_be_stapled};
+pub use transport::Transport;

@@ -2,7 +2,6 @@
 
 use super::FetchError;
 use crate::base::Env;
-use crate::base::fs::reason;
 use crate::config::Url;
 use crate::tls::TlsOptions;
 use crate::web::{self, Request};
@@ -33,17 +32,17 @@ impl Web {
             let url = format!("{}{name}", self.url.without_secrets());
             FetchError::Web { url, problem }
         };
-        let request =
-            Request { method: "GET", url: &self.url, more_path: name, content_type: "", body: b"" };
+        // As upstream, without a proxy: one that is set for OCSP seldom reaches the account server.
+        let request = Request { more_path: name, ..Request::get(&self.url) };
         let asking = web::send(env, &request, &self.tls);
         let response = match env.clock().timeout(TIMEOUT, asking).await {
-            Some(response) => response.map_err(|e| failed(reason(&e)))?,
+            Some(response) => response.map_err(|e| failed(e.to_string()))?,
             None => {
                 return Err(failed("Client.Timeout exceeded while awaiting headers".to_owned()));
             }
         };
         if !response.is_ok() {
-            return Err(failed(response.status));
+            return Err(failed(response.status.to_string()));
         }
         String::from_utf8(response.body).map_err(|_| failed("the response is no text".to_owned()))
     }
