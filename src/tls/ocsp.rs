@@ -1,6 +1,7 @@
 //! OCSP (RFC 6960): builds certificate status requests and verifies the responses.
 
-use super::verify::{Cert, algorithms_of, element, signed};
+use super::verify::{Cert, algorithms_of, bits, element, signed};
+use ::aws_lc_rs::signature::{ECDSA_P256_SHA1_ASN1, RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY, UnparsedPublicKey, VerificationAlgorithm};
 use rustls::crypto::aws_lc_rs;
 use sha1::{Digest, Sha1};
 use x509_parser::asn1_rs::{Any, Class, Tag};
@@ -96,8 +97,24 @@ pub fn has_issued(issuer: &[u8], cert: &[u8]) -> bool {
 }
 
 fn has_signed(issuer: &Cert<'_>, cert: &Cert<'_>) -> bool {
-    let provider = aws_lc_rs::default_provider();
-    signed(algorithms_of(&provider, cert.algorithm), issuer.key, cert.signed, cert.signature)
+    is_signed(cert.algorithm, issuer.key, cert.signed, cert.signature)
+}
+
+/// Whether `key` made `signature`. Responders may sign with SHA-1 (RFC 6960, 4.3), which no
+/// certificate of a peer may.
+fn is_signed(algorithm: &[u8], key: &[u8], message: &[u8], signature: &[u8]) -> bool {
+    let legacy: &'static dyn VerificationAlgorithm = match element(algorithm) {
+        Some(([0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 5], _)) => {
+            &RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY
+        }
+        Some(([0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 1], _)) => &ECDSA_P256_SHA1_ASN1,
+        _ => {
+            let provider = aws_lc_rs::default_provider();
+            return signed(algorithms_of(&provider, algorithm), key, message, signature);
+        }
+    };
+    let key = element(key).and_then(|(_, rest)| bits(rest));
+    key.is_some_and(|key| UnparsedPublicKey::new(legacy, key).verify(message, signature).is_ok())
 }
 
 /// Builds the OCSP request for `cert`, issued by `issuer`; `None` if either fails to parse.
@@ -143,10 +160,7 @@ pub fn read(response: &[u8], cert: &[u8], issuer: &[u8]) -> Result<Answer, OcspE
     let issuer = Cert::parse(issuer).map_err(|_| OcspError::Signature)?;
     let basic = basic(response)?;
     let parts = Basic::parse(basic).ok_or(OcspError::Malformed)?;
-    let provider = aws_lc_rs::default_provider();
-    let signed_by = |key: &[u8]| {
-        signed(algorithms_of(&provider, parts.algorithm), key, parts.data, parts.signature)
-    };
+    let signed_by = |key: &[u8]| is_signed(parts.algorithm, key, parts.data, parts.signature);
     match parts.signer.filter(|signer| *signer != issuer.der) {
         None if signed_by(issuer.key) => {}
         None => return Err(OcspError::Signature),

@@ -398,7 +398,7 @@ pub(super) fn element(der: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 /// The bytes of the bit string at the front of `der`.
-fn bits(der: &[u8]) -> Option<&[u8]> {
+pub(super) fn bits(der: &[u8]) -> Option<&[u8]> {
     match element(der)?.0 {
         [0, bytes @ ..] => Some(bytes),
         _ => None,
