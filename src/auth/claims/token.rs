@@ -4,6 +4,7 @@
 
 use crate::auth::nkey::{Kind, PublicKey, decode_base64url};
 use crate::wire::json::{DecodeError, Decoder};
+use crate::base::text::decode_file;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
@@ -251,11 +252,13 @@ pub fn document(token: &str) -> Option<String> {
     String::from_utf8(decode_base64url(token.split('.').nth(1)?)?).ok()
 }
 
-/// The token in a file, which may have lines of dashes around it, as `nsc` writes them.
-pub fn in_decorated_file(text: &str) -> &str {
+/// The token in a file, without what `nsc` and editors put around it: lines of dashes, blanks, a
+/// byte-order mark.
+pub fn in_file(file: Vec<u8>) -> String {
+    let text = String::from_utf8_lossy(&decode_file(file)).into_owned();
     let is_token = |line: &&str| !line.is_empty() && !line.starts_with('-');
     match text.contains("-----") {
-        true => text.lines().map(str::trim).find(is_token).unwrap_or_default(),
-        false => text.trim(),
+        true => text.lines().map(str::trim).find(is_token).unwrap_or_default().to_owned(),
+        false => text.trim().to_owned(),
     }
 }

@@ -50,16 +50,16 @@ pub(in crate::config) fn operators(
 }
 
 fn operator_jwt(name: &str, cx: &Cx<'_>) -> Result<TrustedOperator, String> {
-    let text = match cx.env.fs().read_to_string(Path::new(name)) {
-        Ok(text) => text,
-        Err(_) if name.starts_with("eyJ") => name.to_owned(),
+    let file = match cx.env.fs().read(Path::new(name)) {
+        Ok(file) => file,
+        Err(_) if name.trim_start().starts_with("eyJ") => name.into(),
         Err(_) if keys::shown(name) != quote(name) => return Err("a seed is no JWT".to_owned()),
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
             return Err(format!("open {name}: no such file or directory"));
         }
         Err(e) => return Err(format!("open {name}: {e}")),
     };
-    let jwt = claims::in_decorated_file(&text).to_owned();
+    let jwt = claims::in_file(file);
     let claims = claims::decode(&jwt).map_err(|e| e.to_string())?;
     Ok(TrustedOperator { jwt, claims })
 }

@@ -140,7 +140,7 @@ impl Directory {
         for file in files {
             let name = file.file_name().and_then(|name| name.to_str());
             let Some(name) = name.and_then(|name| name.strip_suffix(EXTENSION)) else { continue };
-            if let Ok(jwt) = env.fs().read_to_string(&file) {
+            if let Ok(jwt) = read_jwt(env, &file) {
                 self.track(env, &mut index, name, &jwt);
             }
         }
@@ -175,7 +175,7 @@ impl Directory {
     /// If there is none, or it cannot be read.
     pub fn load(&self, env: &Env, name: &str) -> Result<String, StoreError> {
         let path = self.file(name)?;
-        let jwt = env.fs().read_to_string(&path).map_err(disk("open", &path))?;
+        let jwt = read_jwt(env, &path).map_err(disk("open", &path))?;
         let mut index = self.index.lock();
         index.uses += 1;
         let uses = index.uses;
@@ -227,7 +227,7 @@ impl Directory {
         if new.subject != name {
             return Err(StoreError::Subject);
         }
-        let existing = env.fs().read_to_string(&self.file(name)?).ok();
+        let existing = read_jwt(env, &self.file(name)?).ok();
         let existing = existing.and_then(|jwt| claims::decode::<Account>(&jwt).ok());
         let is_newer = |old: Claims<Account>| old.id != new.id && old.issued_at <= new.issued_at;
         if existing.is_some_and(|old| !is_newer(old)) {
@@ -277,7 +277,7 @@ impl Directory {
         let now = env.clock().wall_ns();
         let names: Vec<String> = self.index.lock().items.keys().cloned().collect();
         let read = |name: String| {
-            let jwt = env.fs().read_to_string(&self.file(&name).ok()?).ok()?;
+            let jwt = read_jwt(env, &self.file(&name).ok()?).ok()?;
             let expires = claims::decode::<Account>(&jwt).map_or(0, |claims| claims.expires);
             let expired = expires > 0 && expires.saturating_mul(1_000_000_000) < now;
             (!jwt.is_empty() && !expired).then_some((name, jwt))
@@ -315,4 +315,8 @@ impl Directory {
 fn after(env: &Env, ttl: Duration) -> i64 {
     let ttl = i64::try_from(ttl.as_nanos()).unwrap_or(i64::MAX);
     env.clock().wall_ns().saturating_add(ttl)
+}
+
+fn read_jwt(env: &Env, file: &Path) -> std::io::Result<String> {
+    env.fs().read(file).map(claims::in_file)
 }

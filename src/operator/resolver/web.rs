@@ -1,6 +1,7 @@
 //! Account JWTs from a web server, such as `nats-account-server`.
 
 use super::FetchError;
+use crate::auth::claims;
 use crate::base::Env;
 use crate::config::Url;
 use crate::tls::TlsOptions;
@@ -44,6 +45,6 @@ impl Web {
         if !response.is_ok() {
             return Err(failed(response.status.to_string()));
         }
-        String::from_utf8(response.body).map_err(|_| failed("the response is no text".to_owned()))
+        Ok(claims::in_file(response.body))
     }
 }
