@@ -25,8 +25,10 @@ pub struct Subjects {
 impl Subjects {
     fn to_options(&self) -> Option<SubjectPermission> {
         let allows = self.allow.as_ref().is_some_and(|allow| !allow.is_empty());
-        (allows || !self.deny.is_empty())
-            .then(|| SubjectPermission { allow: self.allow.clone(), deny: self.deny.clone() })
+        (allows || !self.deny.is_empty()).then(|| SubjectPermission {
+            allow: self.allow.as_deref().map(matchable),
+            deny: matchable(&self.deny),
+        })
     }
 
     fn check(&self, with_queues: bool, issues: &mut Issues) {
@@ -48,6 +50,12 @@ impl Subjects {
             }
         }
     }
+}
+
+/// Leaves out entries such as `a.>.b`. They are valid in claims, but match no subject.
+fn matchable(entries: &[String]) -> Vec<String> {
+    let goes_on = |subject: &str| subject.starts_with(">.") || subject.contains(".>.");
+    entries.iter().filter(|entry| !entry.split(' ').any(goes_on)).cloned().collect()
 }
 
 /// Permission to respond to requests.
@@ -81,11 +89,15 @@ impl Grants {
             max_msgs: i32::try_from(resp.max.clamp(-1, i64::from(i32::MAX))).unwrap_or(-1),
             expires: u64::try_from(resp.ttl).ok().map(Duration::from_nanos),
         });
-        let permissions = Permissions {
-            publish: self.publish.to_options(),
-            subscribe: self.subscribe.to_options(),
-            response,
-        };
+        let mut subscribe = self.subscribe.to_options();
+        // An empty list would allow all subscriptions.
+        if let Some(SubjectPermission { allow: Some(left), deny }) = &mut subscribe
+            && left.is_empty()
+            && self.subscribe.allow.as_ref().is_some_and(|listed| !listed.is_empty())
+        {
+            deny.push(">".to_owned());
+        }
+        let permissions = Permissions { publish: self.publish.to_options(), subscribe, response };
         (permissions != Permissions::default()).then_some(permissions)
     }
 
