@@ -348,7 +348,7 @@ pub fn upgrade(data: &[u8]) {
     let Some(len) = handshake::head_len(data, 0) else { return };
     assert!(len <= data.len());
     let Ok(request) = handshake::Request::parse(&data[..len]) else { return };
-    let _ = (request.offers_compression(), request.cookies().count());
+    let _ = (request.compression(), request.cookies().count());
     if let Ok(key) = request.key() {
         assert_eq!(key.len(), 24);
     }

@@ -86,15 +86,15 @@ fn judge(
     };
     origin::check(block, origin, request.value("Host"), carrier.tls.is_some())
         .map_err(|e| Refused::new(403, format!("origin not allowed: {e}")))?;
-    let compressed = block.compression && request.offers_compression();
+    let compression = request.compression().filter(|_| block.compression);
     let unmasked = request.leaves_out_masks();
     let named = (protocol == Protocol::Mqtt).then_some(("Sec-WebSocket-Protocol", "mqtt"));
     let headers = block.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let headers = named.into_iter().chain(headers);
-    let answer = handshake::Accepted { key, compressed, unmasked }.encode(headers);
+    let answer = handshake::Accepted { key, compression, unmasked }.encode(headers);
     let agent = request.value("User-Agent");
     let framing = Framing {
-        compressed,
+        compressed: compression.is_some(),
         frame_max: agent.starts_with("Mozilla/").then_some(BROWSER_FRAME_MAX),
         // Safari cannot read fragmented compressed messages. Other browsers also send `Safari/`,
         // but not `Version/`.

@@ -122,11 +122,10 @@ impl Request {
         Ok(key)
     }
 
-    /// Whether the client offers to compress messages.
-    pub fn offers_compression(&self) -> bool {
+    /// The first offer to compress messages that this server can accept.
+    pub fn compression(&self) -> Option<Offer> {
         let offers = self.values("Sec-WebSocket-Extensions").flat_map(|value| value.split(','));
-        let mut names = offers.filter_map(|offer| offer.split(';').next());
-        names.any(|name| name.trim().eq_ignore_ascii_case(COMPRESSION))
+        offers.filter_map(Offer::parse).next()
     }
 
     /// Whether the client asks to send its frames without masks.
@@ -142,6 +141,41 @@ impl Request {
             let quoted = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
             Some((name, quoted.unwrap_or(value)))
         })
+    }
+}
+
+/// A client's offer to compress messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Offer {
+    /// Whether it names the size of the server's window, which the answer must then repeat.
+    names_window: bool,
+}
+
+impl Offer {
+    /// `None` for another extension, and for an offer that must be declined (RFC 7692, 7.1): one with
+    /// an unknown, repeated or invalid parameter, or a smaller window than the compressor's.
+    fn parse(text: &str) -> Option<Self> {
+        let text = text.to_ascii_lowercase();
+        let mut parts = text.split(';').map(str::trim).filter(|part| !part.is_empty());
+        parts.next().filter(|name| *name == COMPRESSION)?;
+        let (mut offer, mut seen) = (Self::default(), Vec::new());
+        for part in parts {
+            let (name, bits) = match part.split_once('=') {
+                Some((name, value)) => {
+                    (name.trim(), Some(value.trim().trim_matches('"').parse::<u8>().ok()?))
+                }
+                None => (part, None),
+            };
+            match (name, bits) {
+                _ if seen.contains(&name) => return None,
+                ("server_no_context_takeover" | "client_no_context_takeover", None)
+                | ("client_max_window_bits", None | Some(8..=15)) => {}
+                ("server_max_window_bits", Some(15)) => offer.names_window = true,
+                _ => return None,
+            }
+            seen.push(name);
+        }
+        Some(offer)
     }
 }
 
@@ -255,8 +289,8 @@ impl Response {
 pub struct Accepted<'a> {
     /// The request's key.
     pub key: &'a str,
-    /// Whether messages may be compressed.
-    pub compressed: bool,
+    /// The accepted offer, if messages may be compressed.
+    pub compression: Option<Offer>,
     /// Whether the client may leave out masks.
     pub unmasked: bool,
 }
@@ -269,8 +303,9 @@ impl Accepted<'_> {
              Sec-WebSocket-Accept: {}\r\n",
             accept_key(self.key)
         );
-        if self.compressed {
-            answer.push_str(&format!("Sec-WebSocket-Extensions: {COMPRESSION}; {NO_TAKEOVER}\r\n"));
+        if let Some(offer) = self.compression {
+            let window = if offer.names_window { "; server_max_window_bits=15" } else { "" };
+            answer.push_str(&format!("Sec-WebSocket-Extensions: {COMPRESSION}; {NO_TAKEOVER}{window}\r\n"));
         }
         if self.unmasked {
             answer.push_str(&format!("{NO_MASKING}: true\r\n"));

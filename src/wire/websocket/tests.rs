@@ -219,7 +219,7 @@ mod requests {
         let request = Request::parse(SOUND.as_bytes()).unwrap();
         let key = request.key().unwrap();
         assert_eq!((request.path.as_str(), key), ("/x", "dGhlIHNhbXBsZSBub25jZQ=="));
-        let accepted = Accepted { key, compressed: true, unmasked: true };
+        let accepted = Accepted { key, compression: Some(Default::default()), unmasked: true };
         let answer = accepted.encode([("a", "b")].into_iter());
         // The example of RFC 6455.
         assert!(answer.contains("Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n"));
@@ -248,7 +248,7 @@ mod requests {
     fn compression_is_offered_by_its_name() {
         let offers = |value: &str| {
             let text = SOUND.replace("Host: h", &format!("Host: h\r\n{value}"));
-            Request::parse(text.as_bytes()).unwrap().offers_compression()
+            Request::parse(text.as_bytes()).unwrap().compression().is_some()
         };
         assert!(offers(
             "Sec-WebSocket-Extensions: foo, Permessage-Deflate; client_max_window_bits"
