@@ -317,10 +317,10 @@ impl Operator {
     fn verify(&self, name: &str, jwt: &str) -> Result<Claims<Account>, AccountError> {
         let claims = claims::decode::<Account>(jwt)?;
         let trusted = self.trust.keys.contains(&claims.issuer) && claims.subject == name;
-        if trusted && (1..=self.now_s()).contains(&claims.expires) {
+        if trusted && claims.expires != 0 && claims.expires <= self.now_s() {
             self.lapsed.lock().insert(name.to_owned());
         }
-        let valid = !claims.validate(self.now_s()).void_now();
+        let valid = !claims.validate(self.now_s()).void_now() && claims.expires >= 0;
         match trusted && valid {
             true => Ok(claims),
             false => Err(AccountError::Validation),
