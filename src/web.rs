@@ -96,8 +96,13 @@ impl From<hyper::Error> for WebError {
 ///
 /// # Errors
 /// See [`WebError`].
-pub async fn send(env: &Env, request: &Request<'_>, tls: &TlsOptions) -> Result<Response, WebError> {
-    let url = Url { rest: format!("{}{}", request.url.rest, request.more_path), ..request.url.clone() };
+pub async fn send(
+    env: &Env,
+    request: &Request<'_>,
+    tls: &TlsOptions,
+) -> Result<Response, WebError> {
+    let url =
+        Url { rest: format!("{}{}", request.url.rest, request.more_path), ..request.url.clone() };
     let (mut target, mut request) = (Target::new(url)?, *request);
     for _ in 0..=WEB_REDIRECTS_MAX {
         let response = Box::pin(ask(env, &target, &request, tls)).await?;
@@ -117,7 +122,12 @@ pub async fn send(env: &Env, request: &Request<'_>, tls: &TlsOptions) -> Result<
 }
 
 /// Sends one request on a connection of its own.
-async fn ask(env: &Env, target: &Target, request: &Request<'_>, tls: &TlsOptions) -> Result<Response, WebError> {
+async fn ask(
+    env: &Env,
+    target: &Target,
+    request: &Request<'_>,
+    tls: &TlsOptions,
+) -> Result<Response, WebError> {
     let proxy = if request.by_proxy { proxy::for_target(env, target)? } else { None };
     let mut head = hyper::Request::get(target.path())
         .header(HOST, target.authority())
@@ -155,7 +165,12 @@ async fn connect(env: &Env, target: &Target, tls: &TlsOptions) -> Result<Transpo
 }
 
 /// Performs the TLS handshake with `target` on a plain connection.
-async fn secure(env: &Env, plain: Transport, target: &Target, tls: &TlsOptions) -> Result<Transport, WebError> {
+async fn secure(
+    env: &Env,
+    plain: Transport,
+    target: &Target,
+    tls: &TlsOptions,
+) -> Result<Transport, WebError> {
     let tls = ClientTls::load(env, tls).map_err(io::Error::other)?;
     let session = TlsSession::connect(tls, &target.host)?;
     session.handshake(&plain.stream).await.map_err(io::Error::other)?;
@@ -163,7 +178,11 @@ async fn secure(env: &Env, plain: Transport, target: &Target, tls: &TlsOptions) 
 }
 
 /// Has the proxy connect `transport` to `target`.
-async fn tunnel(mut transport: Transport, proxy: &Target, target: &Target) -> Result<Transport, WebError> {
+async fn tunnel(
+    mut transport: Transport,
+    proxy: &Target,
+    target: &Target,
+) -> Result<Transport, WebError> {
     if proxy.is_secure {
         return Err(WebError::Url("HTTPS_PROXY must be an http:// URL".to_owned()));
     }
@@ -182,7 +201,11 @@ fn for_proxy(head: Builder, proxy: &Target) -> Builder {
 }
 
 /// Writes a request and reads its response.
-async fn exchange(transport: &mut Transport, head: Builder, body: Bytes) -> Result<Response, WebError> {
+async fn exchange(
+    transport: &mut Transport,
+    head: Builder,
+    body: Bytes,
+) -> Result<Response, WebError> {
     let request = head.body(Full::new(body)).map_err(|e| WebError::Url(e.to_string()))?;
     let mut http = hyper::client::conn::http1::Builder::new();
     // Go's client takes these forms, too.
@@ -196,7 +219,9 @@ async fn exchange(transport: &mut Transport, head: Builder, body: Bytes) -> Resu
         let location = head.headers.get(LOCATION);
         let location = location.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
         let mut body = Vec::new();
-        while !head.status.is_redirection() && let Some(frame) = chunks.frame().await {
+        while !head.status.is_redirection()
+            && let Some(frame) = chunks.frame().await
+        {
             body.extend_from_slice(&frame?.into_data().unwrap_or_default());
             if body.len() > WEB_RESPONSE_MAX {
                 return Err(WebError::TooLong);

@@ -62,7 +62,8 @@ async fn run(stores: &[(Arc<Log>, CommitHandle)], writers: u64, count: u64) -> D
 }
 
 fn commit(c: &mut Criterion) {
-    let runtime = nats_server::base::tasks::runtime(&nats_server::base::Env::os()).expect("a runtime");
+    let runtime =
+        nats_server::base::tasks::runtime(&nats_server::base::Env::os()).expect("a runtime");
     let mut group = c.benchmark_group("commit");
     group.sample_size(10).throughput(Throughput::Elements(1));
     for threads in [2, 8, 16] {

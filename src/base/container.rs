@@ -29,7 +29,7 @@ pub fn go_memory_limit(env: &Env) -> Result<Option<u64>, String> {
     };
     let bytes = UNITS.iter().find_map(|(unit, shift)| {
         let number: i64 = text.strip_suffix(unit)?.parse().ok()?;
-        u64::try_from(number.checked_mul(1 << shift)?).ok()
+        u64::try_from(number.checked_mul(1_i64 << shift)?).ok()
     });
     bytes.map(Some).ok_or(text)
 }

@@ -305,7 +305,9 @@ fn storage_size(item: Item<'_>, name: &str) -> Result<i64, ConfigError> {
         "T" => 40,
         _ => return Err(error("sizes defined as strings must end in K, M, G, T".to_owned())),
     };
-    number.checked_mul(1 << shift).ok_or_else(|| error(format!("{} is out of the range", quote(text))))
+    number
+        .checked_mul(1 << shift)
+        .ok_or_else(|| error(format!("{} is out of the range", quote(text))))
 }
 
 fn cipher<'a>(entry: Item<'a>, block: Item<'a>) -> Result<StoreCipher, ConfigError> {

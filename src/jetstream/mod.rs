@@ -117,7 +117,9 @@ impl JetStream {
                 promised.iter().fold(0_i64, |sum, of_one| sum.saturating_add(of(of_one).max(0)));
             more <= 0 || room.total < 0 || all.max(room.reserved).saturating_add(more) <= room.total
         };
-        if !fits(Room { total: memory.max(rooms.memory.total), ..rooms.memory }, |limits| limits.max_memory) {
+        if !fits(Room { total: memory.max(rooms.memory.total), ..rooms.memory }, |limits| {
+            limits.max_memory
+        }) {
             return Err(errors::MEMORY_RESOURCES_EXCEEDED);
         }
         if has_disk_limit && !fits(rooms.file, |limits| limits.max_store) {

@@ -163,7 +163,8 @@ impl Monitor {
         };
         if self.ctx.operator.is_none() {
             let settings = self.ctx.settings.load();
-            let configured: BTreeSet<_> = settings.options.accounts.iter().map(|a| &a.name).collect();
+            let configured: BTreeSet<_> =
+                settings.options.accounts.iter().map(|a| &a.name).collect();
             accounts.retain(|account| {
                 configured.contains(&account.name)
                     || account.is_system

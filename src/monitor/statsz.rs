@@ -6,8 +6,8 @@ use super::json::{Time, float};
 use super::meta_cluster::MetaCluster;
 use super::process::Resources;
 use super::varz::ByPeer;
-use crate::base::json::is_zero;
 use crate::base::container::{cores, go_memory_limit};
+use crate::base::json::is_zero;
 use crate::broker::Account;
 use crate::conn::Context;
 use crate::conn::gateway::GatewaySnapshot;
@@ -177,7 +177,7 @@ impl Statsz {
                 }
             }),
             gomaxprocs: cores(&monitor.ctx.hub.env),
- gomemlimit: go_memory_limit(&monitor.ctx.hub.env).unwrap_or_default(),
+            gomemlimit: go_memory_limit(&monitor.ctx.hub.env).unwrap_or_default(),
         }
     }
 }

@@ -7,9 +7,9 @@ use super::process::Resources;
 use super::query::Query;
 use super::reply::{Refusal, Reply};
 use crate::auth::claims;
+use crate::base::container::{cores, go_memory_limit};
 use crate::base::fs::GateStats;
 use crate::base::json::is_zero;
-use crate::base::container::{cores, go_memory_limit};
 use crate::broker::kind::ByKind;
 use crate::config::feature_flags;
 use crate::config::operator::TrustedOperator;
@@ -342,7 +342,7 @@ impl Process {
             mem: resources.memory,
             cores: resources.cores,
             gomaxprocs: cores(&monitor.ctx.hub.env),
- gomemlimit: go_memory_limit(&monitor.ctx.hub.env).unwrap_or_default(),
+            gomemlimit: go_memory_limit(&monitor.ctx.hub.env).unwrap_or_default(),
             cpu: monitor.usage.cpu_percent(),
         }
     }

@@ -110,7 +110,9 @@ impl Server {
             }
             // Otherwise this shows only once the hub is reached.
             let credentials = Credentials::load(&self.0.env, path).inspect_err(|e| {
-                log.error(format_args!("Error reading LeafNode Remote Credentials file {path:?}: {e}"));
+                log.error(format_args!(
+                    "Error reading LeafNode Remote Credentials file {path:?}: {e}"
+                ));
             });
             let jwt = credentials.ok().and_then(|credentials| credentials.jwt);
             let user = jwt.and_then(|jwt| claims::decode::<User>(&jwt).ok());

@@ -113,7 +113,9 @@ pub(super) async fn run(env: &Env, args: &[String]) -> Result<String, String> {
     let at = format!("{}:{}", question.host, question.port);
     let response = match env.clock().timeout(PATIENCE, question.ask(env)).await {
         Some(Ok(response)) => response,
-        Some(Err(WebError::Malformed(_))) => return Err(format!("what answers at {at} is no monitoring port")),
+        Some(Err(WebError::Malformed(_))) => {
+            return Err(format!("what answers at {at} is no monitoring port"));
+        }
         Some(Err(e)) => return Err(format!("no answer from {at}: {e}")),
         None => return Err(format!("no answer from {at} within {} seconds", PATIENCE.as_secs())),
     };

@@ -190,7 +190,8 @@ impl Server {
             for account in all {
                 let limits = wanted.iter().find(|(with, _)| with.name == account.name);
                 if let Some((_, limits)) = limits
-                    && let Err(e) = jetstream.check_promise(&account.name, limits, memory, has_limit)
+                    && let Err(e) =
+                        jetstream.check_promise(&account.name, limits, memory, has_limit)
                 {
                     refusal = Some(e);
                     if jetstream.account(&account.name).is_none() {

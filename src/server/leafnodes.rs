@@ -133,7 +133,9 @@ impl Server {
             version: client.version.clone(),
             proto: trace::PROTO,
             go: client.go.clone(),
-            leafnode_urls: Some(Vec::from_iter((!leafnode.no_advertise).then(|| host_port(&host, port)))),
+            leafnode_urls: Some(Vec::from_iter(
+                (!leafnode.no_advertise).then(|| host_port(&host, port)),
+            )),
             host,
             port,
             headers: client.headers,

@@ -81,8 +81,9 @@ impl Server {
         for name in changed {
             let configured = accounts.iter().find(|account| account.name == *name);
             let mut usable = configured.map(|account| account.mappings.clone()).unwrap_or_default();
-            let report =
-                |e: String| log.error(format_args!("Error adding mappings of account [{name}]: {e}"));
+            let report = |e: String| {
+                log.error(format_args!("Error adding mappings of account [{name}]: {e}"))
+            };
             // A JWT from the resolver was not checked like a pushed one. Its other mappings apply.
             usable.retain(|mapping| mapping.check().map_err(report).is_ok());
             match account_mappings(name, &usable, &options) {

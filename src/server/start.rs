@@ -3,7 +3,6 @@
 use super::accounts::{self, CompiledAccounts};
 use super::jetstream::JetStreamError;
 use super::{Addresses, Inner, Server, ocsp};
-use crate::base::limits::IMPLEMENTATION;
 use crate::auth::authenticator::{Authenticator, Policy};
 use crate::auth::directory::{Directory, DirectoryError};
 use crate::auth::nkey::{CurveKeyPair, KeyPair, Kind};
@@ -12,6 +11,7 @@ use crate::auth::permissions::CheckerIds;
 use crate::auth::users::{ConnectionType, NkeyUser, Permissions, User};
 use crate::base::Env;
 use crate::base::fs::Gate;
+use crate::base::limits::IMPLEMENTATION;
 use crate::base::limits::{COMPATIBLE_VERSION, MAX_PAYLOAD_WARN};
 use crate::base::secret::Secret;
 use crate::base::tasks::TaskScope;

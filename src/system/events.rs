@@ -100,7 +100,7 @@ impl Observer for System {
             let last = Snapshot { stop_ns: Some(self.now_ns()), ..client.snapshot() };
             let mut event = self.disconnect(&last, reason.as_str());
             // Unlike a client, a leaf node is in no account until it has logged in.
-            if last.kind == "Leafnode" && last.account == GLOBAL_ACCOUNT {
+            if last.connection.kind() == "Leafnode" && last.account == GLOBAL_ACCOUNT {
                 (event.client.account, event.client.name_tag) = ("N/A".to_owned(), String::new());
             }
             self.tell(&subject, "client_disconnect", &event);

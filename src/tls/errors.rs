@@ -47,7 +47,9 @@ fn certificate(error: &CertificateError) -> String {
         CertificateError::NotValidForNameContext { expected, presented } => {
             let host = expected.to_str();
             match presented.is_empty() {
-                true => format!("certificate has no alternative names (subjectAltName), but needs {host}"),
+                true => format!(
+                    "certificate has no alternative names (subjectAltName), but needs {host}"
+                ),
                 false => format!("certificate is valid for {}, not {host}", presented.join(", ")),
             }
         }

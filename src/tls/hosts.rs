@@ -20,7 +20,9 @@ pub(super) fn covers(cert: &X509Certificate<'_>, host: &ServerName<'_>) -> bool 
     names(cert).unwrap_or_default().iter().any(|name| match (name, wanted) {
         (GeneralName::IPAddress(bytes), Some(_)) => address(bytes) == wanted,
         (GeneralName::DNSName(name), None) => match name.strip_prefix("*.") {
-            Some(domain) => host.split_once('.').is_some_and(|(_, d)| d.eq_ignore_ascii_case(domain)),
+            Some(domain) => {
+                host.split_once('.').is_some_and(|(_, d)| d.eq_ignore_ascii_case(domain))
+            }
             None => name.eq_ignore_ascii_case(host),
         },
         _ => false,

@@ -140,7 +140,8 @@ impl LoadedTls {
         let side = |roots: Option<Vec<CertificateDer<'static>>>| -> Result<ServerTls, TlsError> {
             let builder = ServerConfig::builder_with_details(provider.clone(), time(env))
                 .with_protocol_versions(versions(opts)?)?;
-            let verifier = roots.map(|roots| Arc::new(Trust::new(Purpose::Client, roots, provider.clone())));
+            let verifier =
+                roots.map(|roots| Arc::new(Trust::new(Purpose::Client, roots, provider.clone())));
             let builder = match verifier.clone() {
                 Some(verifier) => builder.with_client_cert_verifier(verifier),
                 None => builder.with_no_client_auth(),

@@ -1,7 +1,10 @@
 //! OCSP (RFC 6960): builds certificate status requests and verifies the responses.
 
 use super::verify::{Cert, algorithms_of, bits, element, signed};
-use ::aws_lc_rs::signature::{ECDSA_P256_SHA1_ASN1, RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY, UnparsedPublicKey, VerificationAlgorithm};
+use ::aws_lc_rs::signature::{
+    ECDSA_P256_SHA1_ASN1, RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY, UnparsedPublicKey,
+    VerificationAlgorithm,
+};
 use rustls::crypto::aws_lc_rs;
 use sha1::{Digest, Sha1};
 use x509_parser::asn1_rs::{Any, Class, Tag};

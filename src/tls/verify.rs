@@ -179,7 +179,7 @@ impl<'a> Search<'a> {
 
     fn serve_the_purpose(&mut self, path: &[&Cert<'_>], root: &Cert<'_>) -> bool {
         let purpose = self.trust.purpose;
- let yes = root.is_for(purpose) && path.iter().all(|cert| cert.is_for(purpose));
+        let yes = root.is_for(purpose) && path.iter().all(|cert| cert.is_for(purpose));
         if !yes {
             self.problem = CertificateError::InvalidPurpose;
         }
@@ -233,25 +233,34 @@ impl ClientCertVerifier for Trust {
 }
 
 /// Checks the peer's signature in a handshake of TLS 1.2.
-pub(super) fn tls12_signature(provider: &CryptoProvider, message: &[u8], cert: &CertificateDer<'_>, by_peer: &DigitallySignedStruct) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = provider.signature_verification_algorithms;
-        let known = algorithms.mapping.iter().find(|(scheme, _)| *scheme == by_peer.scheme);
-        let (_, algorithms) =
-            known.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
-        let key = Cert::parse(cert)?.key;
-        if signed(algorithms.iter(), key, message, by_peer.signature()) {
-            Ok(HandshakeSignatureValid::assertion())
-        } else {
-            Err(CertificateError::BadSignature.into())
-        }
+pub(super) fn tls12_signature(
+    provider: &CryptoProvider,
+    message: &[u8],
+    cert: &CertificateDer<'_>,
+    by_peer: &DigitallySignedStruct,
+) -> Result<HandshakeSignatureValid, rustls::Error> {
+    let algorithms = provider.signature_verification_algorithms;
+    let known = algorithms.mapping.iter().find(|(scheme, _)| *scheme == by_peer.scheme);
+    let (_, algorithms) = known.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+    let key = Cert::parse(cert)?.key;
+    if signed(algorithms.iter(), key, message, by_peer.signature()) {
+        Ok(HandshakeSignatureValid::assertion())
+    } else {
+        Err(CertificateError::BadSignature.into())
+    }
 }
 
 /// Checks the peer's signature in a handshake of TLS 1.3.
-pub(super) fn tls13_signature(provider: &CryptoProvider, message: &[u8], cert: &CertificateDer<'_>, by_peer: &DigitallySignedStruct) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let cert = Cert::parse(cert)?;
-        let key = SubjectPublicKeyInfoDer::from(cert.parsed.public_key().raw);
-        let algorithms = &provider.signature_verification_algorithms;
-        verify_tls13_signature_with_raw_key(message, &key, by_peer, algorithms)
+pub(super) fn tls13_signature(
+    provider: &CryptoProvider,
+    message: &[u8],
+    cert: &CertificateDer<'_>,
+    by_peer: &DigitallySignedStruct,
+) -> Result<HandshakeSignatureValid, rustls::Error> {
+    let cert = Cert::parse(cert)?;
+    let key = SubjectPublicKeyInfoDer::from(cert.parsed.public_key().raw);
+    let algorithms = &provider.signature_verification_algorithms;
+    verify_tls13_signature_with_raw_key(message, &key, by_peer, algorithms)
 }
 
 /// A certificate, with the parts that are compared byte by byte: DER without tag and length.
@@ -334,9 +343,9 @@ impl<'a> Cert<'a> {
         match self.parsed.extended_key_usage() {
             Ok(None) => true,
             Ok(Some(usage)) => match purpose {
-Purpose::Client => usage.value.any || usage.value.client_auth,
-Purpose::Server => usage.value.any || usage.value.server_auth,
-},
+                Purpose::Client => usage.value.any || usage.value.client_auth,
+                Purpose::Server => usage.value.any || usage.value.server_auth,
+            },
             Err(_) => false,
         }
     }

@@ -25,7 +25,9 @@ pub(super) fn for_target(env: &Env, target: &Target) -> Result<Option<Target>, W
     }
     let scheme = if proxy.contains("://") { "" } else { "http://" };
     let url = Url::parse(&format!("{scheme}{proxy}")).map_err(WebError::Url);
-    url.and_then(Target::new).map(Some).map_err(|e| WebError::Proxy(format!("in {name}"), e.to_string()))
+    url.and_then(Target::new)
+        .map(Some)
+        .map_err(|e| WebError::Proxy(format!("in {name}"), e.to_string()))
 }
 
 /// Whether an entry of `NO_PROXY` covers a server: `*`, a network, an address or a domain, the last
@@ -49,7 +51,8 @@ fn exempts(entry: &str, host: &str, port: u16) -> bool {
     }
     let domain = name.strip_prefix('*').filter(|rest| rest.starts_with('.')).unwrap_or(name);
     let before = host.strip_suffix(domain).filter(|_| address.is_none() && !domain.is_empty());
-    let is_below = |before: &str| domain.starts_with('.') || before.is_empty() || before.ends_with('.');
+    let is_below =
+        |before: &str| domain.starts_with('.') || before.is_empty() || before.ends_with('.');
     entry == "*" || before.is_some_and(is_below)
 }
 

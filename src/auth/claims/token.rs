@@ -3,8 +3,8 @@
 //! The signature of version 2 covers header and claims; that of version 1 only the claims.
 
 use crate::auth::nkey::{Kind, PublicKey, decode_base64url};
-use crate::wire::json::{DecodeError, Decoder};
 use crate::base::text::decode_file;
+use crate::wire::json::{DecodeError, Decoder};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::time::Duration;

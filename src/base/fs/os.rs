@@ -185,7 +185,11 @@ impl Fs for OsFs {
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         match std::fs::File::open(path)?.sync_all() {
             // Some network and shared-folder file systems cannot sync directories at all.
-            Err(e) if matches!(e.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => Ok(()),
+            Err(e)
+                if matches!(e.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) =>
+            {
+                Ok(())
+            }
             synced => synced,
         }
     }

@@ -53,7 +53,8 @@ impl Context {
         let (Some(routes), Some(leafs)) = (&self.routes, &self.leafs) else { return };
         let Some(own) = leafs.own_url() else { return };
         let servers = routes.servers();
-        let others = servers.iter().flat_map(|server| server.leafnode_urls.iter().flatten().cloned());
+        let others =
+            servers.iter().flat_map(|server| server.leafnode_urls.iter().flatten().cloned());
         leafs.announce(own, others.collect());
     }
 

@@ -305,7 +305,9 @@ impl Accepted<'_> {
         );
         if let Some(offer) = self.compression {
             let window = if offer.names_window { "; server_max_window_bits=15" } else { "" };
-            answer.push_str(&format!("Sec-WebSocket-Extensions: {COMPRESSION}; {NO_TAKEOVER}{window}\r\n"));
+            answer.push_str(&format!(
+                "Sec-WebSocket-Extensions: {COMPRESSION}; {NO_TAKEOVER}{window}\r\n"
+            ));
         }
         if self.unmasked {
             answer.push_str(&format!("{NO_MASKING}: true\r\n"));
