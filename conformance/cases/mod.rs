@@ -6,6 +6,7 @@ mod better;
 mod certificates;
 mod conf;
 mod containers;
+mod drop_in;
 mod faults;
 mod field;
 mod internal;
@@ -36,6 +37,7 @@ crate::collect! {
     certificates,
     conf,
     containers,
+    drop_in,
     faults,
     field,
     internal,

@@ -53,6 +53,9 @@ static LOG: LazyLock<Vec<Mask>> = LazyLock::new(|| {
         (r"state=(\d+), i=\d+", "state=$1"),
         (r"rtt: [^ ,\]]+", "rtt: <rtt>"),
         (r"RTT timer in [^ ]+", "RTT timer in <time>"),
+        // What only this server says (`implementation` in docs/deviations.md).
+        (r"(?m)^.*\[.*INF.*\]   Server:   nats-server-rs .*\n", ""),
+        (r"Only in nats-server-rs:\n(    .*\n)+\n", ""),
         (r"(Git:      |Go build: ).*", "$1<build>"),
         (r"((?:Name|ID): +)N[A-Z2-7]{55}", "$1<id>"),
         (r"(?m)^\d{4}/\d\d/\d\d \d\d:\d\d:\d\d ", "<time> "),

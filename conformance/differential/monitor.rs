@@ -176,6 +176,10 @@ fn shape(value: &Value, path: &str, shown: &mut String) {
     if path.ends_with(".git_commit") || path.ends_with(".xkey") {
         return;
     }
+    // `implementation` in docs/deviations.md.
+    if path.ends_with(".metadata.implementation") {
+        return;
+    }
     match value {
         Value::Object(fields) => {
             for (name, value) in fields {

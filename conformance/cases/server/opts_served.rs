@@ -257,7 +257,7 @@ async fn described_by_its_options(cx: Cx) {
         .await;
     let varz = server.varz().await;
     assert_eq!(varz["tags"], json!(["region:eu", "ssd"]));
-    assert_eq!(varz["metadata"], json!({"rack": "r7", "owner": "ops"}));
+    assert_eq!([&varz["metadata"]["rack"], &varz["metadata"]["owner"]], ["r7", "ops"]);
     assert_eq!(varz["write_deadline"], json!(Duration::from_secs(3).as_nanos() as u64));
     for (word, shown) in [("default", json!(null)), ("close", json!("close"))] {
         let varz = cx.server(&format!("write_timeout: {word}")).await.varz().await;

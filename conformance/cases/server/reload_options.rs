@@ -76,6 +76,7 @@ async fn many_options_at_once(cx: Cx) {
     let pid = std::fs::read_to_string(cx.dir().join("pid")).unwrap();
     assert_eq!(pid, server.pid().to_string());
     let varz = server.varz().await;
+    assert_eq!([&varz["metadata"]["key1"], &varz["metadata"]["key2"]], ["value1", "value2"]);
     for (field, value) in [
         ("max_control_line", json!(512)),
         ("max_payload", json!(1024)),
@@ -86,7 +87,6 @@ async fn many_options_at_once(cx: Cx) {
         ("tls_required", json!(true)),
         ("tls_verify", json!(true)),
         ("auth_required", json!(true)),
-        ("metadata", json!({"key1": "value1", "key2": "value2"})),
     ] {
         assert_eq!(varz[field], value, "{field}");
     }

@@ -82,7 +82,8 @@ async fn answer(listener: &TcpListener, compressed: bool, unmasked: bool) -> (St
     let request = String::from_utf8(request).unwrap();
     let mut lines = request.lines().filter_map(|line| line.split_once(": "));
     let key = lines.find(|line| line.0.eq_ignore_ascii_case("Sec-WebSocket-Key")).unwrap().1;
-    let answer = Accepted { key, compression: compressed.then(Default::default), unmasked }.encode(std::iter::empty());
+    let answer = Accepted { key, compression: compressed.then(Default::default), unmasked }
+        .encode(std::iter::empty());
     let info = "INFO {\"server_id\":\"X\",\"client_id\":1,\"leafnode_urls\":[\"a:1\"]}\r\n";
     let frame = [&[0x82, info.len() as u8], info.as_bytes()].concat();
     stream.write_all(&[answer.as_bytes(), &frame].concat()).await.unwrap();

@@ -350,7 +350,7 @@ feature_flags { js_ack_fc_v2: true, feature: false }";
     let varz = server.varz().await;
     assert_eq!(varz["server_name"], "S");
     assert_eq!(varz["tags"], json!(["tag", "az:1"]));
-    assert_eq!(varz["metadata"], json!({"key1": "value1", "key2": "value2"}));
+    assert_eq!([&varz["metadata"]["key1"], &varz["metadata"]["key2"]], ["value1", "value2"]);
     assert_eq!(varz["feature_flags"]["js_ack_fc_v2"], true);
     assert_eq!(varz["feature_flags"]["js_raft_delete_range"], true);
     assert!(varz["feature_flags"].get("feature").is_none());

@@ -1,0 +1,7 @@
+//! What real tools, topologies and containers need.
+
+mod operator;
+
+crate::collect! {
+    operator,
+}
