@@ -5,14 +5,16 @@
 //! consumer. A message takes one of the two paths: the consumer if both publisher and subscriber
 //! use QoS 1 or 2, otherwise the direct one.
 
-use super::names::{Delivered, MESSAGES, published_qos, released};
+use super::names::{Delivered, MESSAGES, RELEASES, published_qos, released};
 use super::session::{Route, Session, State, Way};
+use crate::base::limits::INPUT_PER_FLUSH;
 use crate::base::net::Stream;
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::{Arrival, CloseReason, Endpoint, Hub, Post, Posts, Service, Subscription};
 use crate::wire::mqtt::sparkplug::{self, Event};
 use crate::wire::mqtt::{Publish, Qos, answer, kind, topic};
+use crate::wire::subject;
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -133,13 +135,15 @@ impl Service for Receiver {
             return arrivals.iter().for_each(|_| delivery.posts.reached_nobody());
         }
         let State { routes, inflight, .. } = &mut *state;
-        for arrivals in arrivals.chunk_by(|one, next| Arc::ptr_eq(one.sub, next.sub)) {
+        'all: for arrivals in arrivals.chunk_by(|one, next| Arc::ptr_eq(one.sub, next.sub)) {
             let Some(route) = routes.get_mut(arrivals[0].sub.sid()) else { continue };
             for arrival in arrivals {
                 let before = delivery.out.len();
                 let sent = match &route.way {
                     Way::Direct => delivery.direct(route, arrival),
-                    Way::Consumer(name) => delivery.consumed(route, name, inflight, arrival),
+                    Way::Consumer { name, pattern } => {
+                        delivery.consumed(route, name, pattern, inflight, arrival)
+                    }
                     Way::Releases(name) => delivery.release(name, inflight, arrival),
                 };
                 if sent.is_none() {
@@ -147,6 +151,14 @@ impl Service for Receiver {
                 } else if !route.retained.is_empty() {
                     // Retained messages are older, so they go first.
                     delivery.out.splice(before..before, std::mem::take(&mut route.retained));
+                }
+                // Each matching subscription makes a copy, and `max_pending` counts only what is sent.
+                if delivery.out.len() >= 2 * INPUT_PER_FLUSH {
+                    self.endpoint.out.send_bytes(&self.endpoint, &delivery.out);
+                    delivery.out.clear();
+                    if self.endpoint.closing().is_some() {
+                        break 'all;
+                    }
                 }
             }
         }
@@ -186,7 +198,8 @@ impl<'b> Delivery<'_, 'b> {
         if consumed || by_consumer || skips || !self.may_see(route, arrival.sub, arrival.subject) {
             return None;
         }
-        self.message(arrival.subject, arrival.payload, 0, 0, false);
+        self.address(arrival.subject, arrival.payload)?;
+        self.message(arrival.payload, 0, 0, false);
         Some(())
     }
 
@@ -194,21 +207,25 @@ impl<'b> Delivery<'_, 'b> {
         &mut self,
         route: &Route,
         consumer: &Arc<str>,
+        pattern: &[u8],
         inflight: &mut super::inflight::Inflight,
         arrival: &Arrival<'b>,
     ) -> Sent {
         let subject = arrival.subject.strip_prefix(MESSAGES.1.as_bytes())?;
         let qos = published_qos(arrival.headers).unwrap_or(0).min(route.qos);
-        if subject.is_empty() || qos == 0 {
+        let delivered = Delivered::read(arrival.reply, MESSAGES.0, consumer)?;
+        // The client's permissions were checked for the pattern, and the consumer may be another's.
+        if qos == 0 || !subject::matches(subject, pattern) {
             return None;
         }
-        if !self.may_see(route, arrival.sub, subject) {
+        if !self.may_see(route, arrival.sub, subject)
+            || self.address(subject, arrival.payload).is_none()
+        {
             self.acknowledge(arrival.reply);
             return None;
         }
-        let delivered = Delivered::read(arrival.reply)?;
         let identifier = inflight.message(consumer, delivered, arrival.reply, self.max_inflight)?;
-        self.message(subject, arrival.payload, qos, identifier, delivered.times > 1);
+        self.message(arrival.payload, qos, identifier, delivered.times > 1);
         Some(())
     }
 
@@ -219,7 +236,7 @@ impl<'b> Delivery<'_, 'b> {
         arrival: &Arrival<'b>,
     ) -> Sent {
         let identifier = released(arrival.headers)?;
-        let delivered = Delivered::read(arrival.reply)?;
+        let delivered = Delivered::read(arrival.reply, RELEASES.0, consumer)?;
         inflight.release(consumer, identifier, Some((delivered, arrival.reply)));
         let packet = answer::about(kind::PUBREL, identifier);
         self.out.extend_from_slice(&packet);
@@ -232,27 +249,31 @@ impl<'b> Delivery<'_, 'b> {
     fn acknowledge(&mut self, subject: &[u8]) {
         let account = self.by.scope.account;
         let (to, nothing) = (subject, &b""[..]);
-        if !to.is_empty() {
-            let (reply, headers, payload) = (nothing, nothing, nothing);
-            self.posts.post(&Post { account, to, subject, reply, headers, payload });
-        }
+        let (reply, headers, payload) = (nothing, nothing, nothing);
+        self.posts.post(&Post { account, to, subject, reply, headers, payload });
     }
 
-    /// Whether the client may get `subject`: permissions allow it, and it is not a `$` topic
-    /// matched by a leading wildcard.
+    /// Whether the client may get `subject`: permissions allow it, and it is neither reserved nor
+    /// a `$` topic matched by a leading wildcard.
     fn may_see(&self, route: &Route, sub: &Subscription, subject: &[u8]) -> bool {
-        let hidden = route.hides && subject.first() == Some(&b'$');
+        let hidden = subject.first() == Some(&b'$') && (route.hides || topic::is_reserved(subject));
         let denied = self.flags & flag::DENY_FILTER != 0
             && self.client.endpoint.delivery_denied(subject, sub.queue());
         !hidden && !denied
     }
 
-    fn message(&mut self, subject: &'b [u8], payload: &[u8], qos: Qos, identifier: u16, dup: bool) {
+    /// Finds the topic for the next message. `None` if no packet can carry the message.
+    fn address(&mut self, subject: &'b [u8], payload: &[u8]) -> Sent {
         if self.subject != Some(subject) {
-            self.topic.clear();
-            topic::write(subject, &mut self.topic);
+            self.subject = None;
+            topic::write(subject, &mut self.topic)?;
             self.subject = Some(subject);
         }
+        Publish::fits(payload).then_some(())
+    }
+
+    /// Writes a message to the topic that [`Self::address`] found.
+    fn message(&mut self, payload: &[u8], qos: Qos, identifier: u16, dup: bool) {
         let (mut payload, mut retain) = (Cow::Borrowed(payload), false);
         match sparkplug::event(&self.topic) {
             Some(Event::Birth { certificate }) if qos == 0 => retain = certificate,

@@ -1,9 +1,10 @@
 //! The sessions of an account, and their takeover by new connections.
 
+use super::Pace;
 use super::api::{Api, ApiError, Get, unless};
-use super::names::{DELIVER, MESSAGES, PREFIX, RETAINED, SESSIONS, published_qos};
+use super::names::{DELIVER, MESSAGES, RETAINED, SESSIONS, published, published_qos};
 use super::receiver::Receiver;
-use super::retained::{Index, Retained, topic_of};
+use super::retained::{Index, Retained};
 use super::session::{Session, Unusable};
 use super::streams::{self, Wanted};
 use crate::auth::authenticator::Authenticator;
@@ -14,6 +15,8 @@ use crate::broker::{Account, Arrival, CloseReason, Keeper, Posts, Service, Subsc
 use crate::conn::context::Context;
 use crate::model::short_hash;
 use crate::wire::json::Decoder;
+use crate::wire::mqtt::Publish;
+use crate::wire::mqtt::topic::{self, RESERVED};
 use crate::wire::subject;
 use hashbrown::{HashMap, HashSet};
 use serde::Deserialize;
@@ -88,10 +91,11 @@ impl Sessions {
             let service: Weak<dyn Service> = me.clone();
             let endpoint = service::endpoint(&ctx.hub, service);
             let domain = domain.map_or("", String::as_str);
+            let api = Api::new(&ctx.hub, account, endpoint, server, domain, timeout);
             Self {
                 ctx: ctx.clone(),
-                api: Api::new(&ctx.hub, account, endpoint, server, domain, timeout),
-                retained: Index::new(),
+                retained: Index::new(&api.unique()),
+                api,
                 domain: token,
                 table: Mutex::new(Rank::Leaf, Table::default()),
             }
@@ -111,7 +115,7 @@ impl Sessions {
         let api = &self.api;
         let inbox = format!("{DELIVER}{}", api.unique());
         let answers = format!("{}>", api.inbox());
-        let sessions = format!("{PREFIX}JSA.*.SP.*.*");
+        let sessions = format!("{RESERVED}JSA.*.SP.*.*");
         for (subject, id) in
             [(&answers, ANSWERS), (&sessions, STORED_SESSIONS), (&inbox, RETAINED_MESSAGES)]
         {
@@ -122,7 +126,8 @@ impl Sessions {
             let _ = api.account.sublist.insert(sub);
         }
         streams::open(api, wanted).await?;
-        let count = streams::read_retained(api, &inbox).await.map_err(|e| {
+        let count = streams::read_retained(api, &self.retained.consumer, &inbox).await;
+        let count = count.map_err(|e| {
             let account = &api.account.name;
             format!("create retained messages consumer for account {account:?}: {e}")
         })?;
@@ -267,18 +272,18 @@ impl Sessions {
 
     /// Removes retained messages whose publisher may not publish them any more.
     pub(super) async fn review_retained(&self, users: &Authenticator) {
-        for seq in self.retained.sequences() {
-            let Ok(message) = self.api.get(RETAINED.0, Get { seq, ..Get::default() }).await else {
-                continue;
-            };
-            let Some(retained) = Retained::read(&message.hdrs, &message.data) else { continue };
-            let subject = message.subject.strip_prefix(RETAINED.1).unwrap_or_default();
-            let ours = !retained.source.is_empty() && retained.origin == self.api.server;
-            if ours && !users.may_publish(&retained.source, subject.as_bytes()) {
-                let topic = topic_of(subject.as_bytes());
-                let deletion = Retained { payload: b"".into(), ..retained.clone() };
-                self.api.publish(&message.subject, &deletion.headers(&topic), b"");
+        let mut pace = Pace::new(self.api.hub.env.clock());
+        for (subject, source) in self.retained.sources() {
+            if !users.may_publish(&source, &subject)
+                && let Some(topic) = topic::from_subject(&subject)
+            {
+                let (origin, source) = ((&*self.api.server).into(), (&*source).into());
+                let flags = Publish { retain: true, ..Publish::default() }.flags();
+                let marker = Retained { flags, origin, source, payload: b"".into() };
+                let to = format!("{}{}", RETAINED.1, String::from_utf8_lossy(&subject));
+                self.api.publish(&to, &marker.headers(&topic), b"");
             }
+            pace.keep().await;
         }
     }
 
@@ -308,9 +313,10 @@ impl Service for Sessions {
 /// Stores QoS 1 and 2 messages from other accounts for this account's consumers.
 impl Keeper for Sessions {
     fn keep(&self, subject: &[u8], headers: &[u8], payload: &[u8], posts: &mut Posts) {
-        if published_qos(headers).is_some_and(|qos| qos > 0) {
+        if let Some(qos @ 1..) = published_qos(headers) {
             let subject = [MESSAGES.1.as_bytes(), subject].concat();
-            self.api.post_message(posts, &subject, headers, payload);
+            // The stream would obey the other account's headers, such as `Nats-Msg-Id`.
+            self.api.post_message(posts, &subject, published(qos), payload);
         }
     }
 }
