@@ -3,7 +3,7 @@
 use crate::Cx;
 use crate::cases::jwt::{Operator, Realm, now};
 use crate::kit::Raw;
-use serde_json::json;
+use serde_json::{Value, json};
 
 crate::cases! {
     "",
@@ -126,7 +126,7 @@ async fn permissions_that_match_nothing(cx: Cx) {
     let account = operator.account(json!({}));
     let server = cx.server(&operator.memory(&[&account])).await;
     ["Violation", "invalid"].into_iter().for_each(|text| server.allow_errors(text));
-    let with = async |list| {
+    let with = async |list: Value| {
         account.user(json!({"nats": {"pub": list, "sub": list}})).connect(&server).await
     };
     for list in [json!({"allow": ["a.>.b", "a.x.b"]}), json!({"deny": ["a.>.b"]})] {
