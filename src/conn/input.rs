@@ -3,7 +3,7 @@
 //! A reader processes input in the buffer of its thread. Between turns it keeps only the bytes of
 //! an incomplete operation, so that an idle connection owns no buffer.
 
-use crate::base::limits::{BATCHES_PER_TURN, GREETING_MAX, LARGE_REST, READ_SCRATCH, TURN_TIME};
+use crate::base::limits::{BATCHES_PER_TURN, LARGE_REST, READ_SCRATCH, TURN_TIME};
 use crate::broker::{Batch, CloseReason, Endpoint, Hub, Workspace};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,6 +15,8 @@ pub(super) struct Input {
     bytes: Vec<u8>,
     /// Whether `bytes` may hold complete operations.
     resume: bool,
+    /// Where the unprocessed part of `bytes` begins; 0 unless `resume` is set.
+    from: usize,
     /// Length of the operation at the front of `bytes`; 0 if unknown.
     need: usize,
     /// Most bytes to read at once.
@@ -42,13 +44,13 @@ impl Default for Input {
 impl Input {
     /// Begins with bytes that were read before.
     pub(super) fn after(bytes: Vec<u8>) -> Self {
-        Self { resume: !bytes.is_empty(), bytes, need: 0, window: READ_SCRATCH }
+        Self { resume: !bytes.is_empty(), bytes, from: 0, need: 0, window: READ_SCRATCH }
     }
 
     /// Takes the bytes that were not processed.
     pub(super) fn take_rest(&mut self) -> Vec<u8> {
         (self.resume, self.need) = (false, 0);
-        std::mem::take(&mut self.bytes)
+        std::mem::take(&mut self.bytes)[std::mem::take(&mut self.from)..].to_vec()
     }
 
     /// Reads and calls `process` until that returns an event. Returns `None` when the reader should
@@ -93,9 +95,9 @@ impl Input {
         }
         let kept = self.bytes.len();
         if self.resume {
-            self.resume = false;
-            let bytes = std::mem::take(&mut self.bytes);
-            return Poll::Ready(Ok(self.process(&bytes, process)));
+            // One read may hold thousands of events, and none of them waits for the socket.
+            ready!(tokio::task::coop::poll_proceed(cx)).made_progress();
+            return Poll::Ready(Ok(self.process_kept(process)));
         }
         let is_large = self.need > scratch.len() || self.rest() >= LARGE_REST;
         if is_large || kept >= scratch.len() {
@@ -139,6 +141,17 @@ impl Input {
         Poll::Ready(Ok(self.process(&bytes, process)))
     }
 
+    /// Goes on after an event. The rest is not copied, since the next event may follow at once.
+    fn process_kept<T>(&mut self, process: impl FnOnce(&[u8]) -> Done<T>) -> Option<T> {
+        let Done { used, need, window, turn } = process(&self.bytes[self.from..]);
+        self.from += used;
+        if turn.is_none() || self.from == self.bytes.len() {
+            self.bytes = self.take_rest();
+        }
+        (self.need, self.window) = (need, window);
+        turn
+    }
+
     /// Passes `data` to `process` and keeps the unprocessed rest.
     fn process<T>(&mut self, data: &[u8], process: impl FnOnce(&[u8]) -> Done<T>) -> Option<T> {
         let Done { used, need, window, turn } = process(data);
@@ -167,18 +180,23 @@ pub(super) async fn until_closed<T>(
     .await
 }
 
-/// Reads more of another server's handshake, up to a size limit.
+/// Reads more of another server's handshake, and takes it from the bytes that are `left` for that.
 pub(super) async fn read_greeting(
     endpoint: &Arc<Endpoint>,
     input: &mut Vec<u8>,
+    left: &mut usize,
 ) -> Result<(), CloseReason> {
-    if input.len() >= GREETING_MAX {
+    if *left == 0 {
         return Err(CloseReason::MaxControlLineExceeded);
     }
+    // Decompressed input is there without waiting for the socket, so reading need not yield.
+    tokio::task::coop::consume_budget().await;
     std::future::poll_fn(|cx| {
         let mut buf = [0; 4096];
-        let n = ready!(read(cx, endpoint, &mut buf))?;
+        let most = buf.len().min(*left);
+        let n = ready!(read(cx, endpoint, &mut buf[..most]))?;
         input.extend_from_slice(&buf[..n]);
+        *left -= n;
         Poll::Ready(Ok(()))
     })
     .await

@@ -2,9 +2,10 @@
 //!
 //! Reading borrows from a block; changes edit a `Vec<u8>` in place. Clients may send malformed
 //! blocks, and these functions leave unchanged what they cannot parse. Keys are case-sensitive,
-//! except [`TRACE_PARENT`]. Go: `server/client.go`, `server/msgtrace.go`.
+//! except [`TRACE_PARENT`]. Each function takes time in proportion to the block. Go:
+//! `server/client.go`, `server/msgtrace.go`.
 
-use memchr::{memchr, memmem};
+use memchr::{memchr, memchr2_iter, memmem};
 
 /// The first line of a header block without status.
 pub const VERSION_LINE: &[u8] = b"NATS/1.0\r\n";
@@ -17,6 +18,7 @@ pub const TRACE_DEST_DISABLED: &[u8] = b"trace disabled";
 /// The W3C trace header. Its key ignores case.
 pub const TRACE_PARENT: &[u8] = b"traceparent";
 
+const VERSION: &[u8] = b"NATS/1.0";
 const CRLF: &[u8] = b"\r\n";
 
 /// The value of the first header `key`, without leading spaces.
@@ -56,6 +58,50 @@ pub fn append(block: &mut Vec<u8>, key: &[u8], value: &[u8]) {
 pub fn replace(block: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     remove(block, key);
     append(block, key, value);
+}
+
+/// A copy of the block in which every parser finds this header, and no other that it could take for
+/// `key`: in any case, amid blanks, or after a bare CR or LF.
+///
+/// `None` if the block is malformed, so that a parser could miss the header: it lacks the version,
+/// or does not end at its first empty line.
+pub fn with_only(block: &[u8], key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
+    let block = if block.is_empty() { EMPTY } else { block };
+    let lines = block.strip_suffix(CRLF).filter(|lines| lines.ends_with(CRLF))?;
+    let [b' ' | b'\t' | b'\r', ..] = lines.strip_prefix(VERSION)? else { return None };
+    let mut copy = Vec::with_capacity(block.len() + key.len() + value.len() + ": \r\n".len());
+    let mut start = 0;
+    for end in memmem::find_iter(lines, CRLF) {
+        let line = &lines[start..end];
+        if let Some(len) = before_look_alike(line, key)?.checked_sub(1) {
+            copy.extend_from_slice(&line[..len]);
+            copy.extend_from_slice(CRLF);
+        }
+        start = end + CRLF.len();
+    }
+    write_line(&mut copy, key, value);
+    copy.extend_from_slice(CRLF);
+    Some(copy)
+}
+
+/// Splits a line at bare CRs and LFs, and counts the bytes of the parts before the first one that
+/// looks like the header `key`, each with one byte for its end. `None` at an empty part.
+fn before_look_alike(line: &[u8], key: &[u8]) -> Option<usize> {
+    let mut start = 0;
+    for end in memchr2_iter(b'\r', b'\n', line).chain([line.len()]) {
+        let part = Some(&line[start..end]).filter(|part| !part.is_empty())?;
+        let name = &part[..memchr(b':', part).unwrap_or(part.len())];
+        if name
+            .iter()
+            .filter(|b| b.is_ascii_graphic())
+            .map(u8::to_ascii_lowercase)
+            .eq(key.iter().map(u8::to_ascii_lowercase))
+        {
+            break;
+        }
+        start = end + 1;
+    }
+    Some(start)
 }
 
 fn write_line(block: &mut Vec<u8>, key: &[u8], value: &[u8]) {
@@ -104,47 +150,43 @@ pub fn set(block: &mut Vec<u8>, key: &[u8], value: &[u8]) {
 
 /// Removes all headers `key`. A block without headers becomes empty.
 pub fn remove(block: &mut Vec<u8>, key: &[u8]) {
-    while let Some(start) = key_index(block, key) {
-        let Some(len) = memmem::find(&block[start..], CRLF) else { return };
-        block.drain(start..start + len + CRLF.len());
-        clear_if_bare(block);
-    }
+    remove_lines(block, |rest| key_index(rest, key));
 }
 
 /// Removes all headers whose key begins with `prefix`. A block without headers becomes empty.
 pub fn remove_prefix(block: &mut Vec<u8>, prefix: &[u8]) {
-    let mut at = 0;
-    while let Some(found) = memmem::find(&block[at..], prefix) {
-        at += found;
-        if at == 0 || block[at - 1] != b'\n' || prefix.is_empty() {
-            at += prefix.len().max(1);
-            if at > block.len() {
-                return;
-            }
-            continue;
-        }
-        let key_end = at + prefix.len();
-        let Some(len) = memmem::find(&block[key_end..], CRLF) else { return };
-        block.drain(at..key_end + len + CRLF.len());
-        clear_if_bare(block);
-        at = at.min(block.len());
+    if !prefix.is_empty() {
+        let begins_line = |rest: &[u8], at: usize| rest[..at].ends_with(b"\n");
+        remove_lines(block, |rest| {
+            memmem::find_iter(rest, prefix).find(|at| begins_line(rest, *at))
+        });
     }
 }
 
-fn clear_if_bare(block: &mut Vec<u8>) {
-    if block.len() <= EMPTY.len() {
+/// Removes lines in one pass. `find` gets the rest of the block from a line end on, and returns the
+/// offset of the next line to remove.
+fn remove_lines(block: &mut Vec<u8>, find: impl Fn(&[u8]) -> Option<usize>) {
+    let (mut read, mut kept) = (0_usize, 0);
+    loop {
+        let from = read.saturating_sub(CRLF.len());
+        let Some(start) = find(&block[from..]).map(|at| from + at) else { break };
+        let Some(len) = memmem::find(&block[start..], CRLF) else { break };
+        block.copy_within(read..start, kept);
+        (kept, read) = (kept + start - read, start + len + CRLF.len());
+    }
+    block.drain(kept..read);
+    if read > 0 && block.len() <= EMPTY.len() {
         block.clear();
     }
 }
 
 /// Removes status and description from the first line. A block without headers then becomes empty.
 pub fn remove_status(block: &mut Vec<u8>) {
-    let version = &VERSION_LINE[..VERSION_LINE.len() - CRLF.len()];
     let Some(end) = memchr(b'\r', block) else { return };
-    if !block.starts_with(version) || end <= version.len() {
+    if !block.starts_with(VERSION) || end <= VERSION.len() {
         return;
     }
-    block.drain(version.len()..end);
+    block.drain(VERSION.len()..end);
     if block.len() == EMPTY.len() {
         block.clear();
     }
@@ -294,6 +336,17 @@ mod tests {
     }
 
     #[test]
+    fn removing_passes_each_line_once() {
+        let kept = b"xa: a\r\n".repeat(100_000);
+        let block = [VERSION_LINE, &kept, &b"a:\r\n".repeat(100_000), CRLF].concat();
+        for change in [remove, remove_prefix] {
+            let mut block = block.clone();
+            change(&mut block, b"a");
+            assert!(block == [VERSION_LINE, &kept, CRLF].concat());
+        }
+    }
+
+    #[test]
     fn tracing() {
         assert!(!may_ask_for_trace(&block(&[("a", "Nats-Trace-Dest"), ("trace", "parent")])));
         let parent =
@@ -361,6 +414,17 @@ mod tests {
                 None => expected.push((key, "new".to_owned())),
             }
             prop_assert_eq!(listed(&changed), expected);
+        }
+
+        #[test]
+        fn a_header_has_no_look_alike(raw in "NATS/1.0(\r\n|\r|\n|a|A|:|b: | ){0,12}(\r\n\r\n)?") {
+            let Some(block) = with_only(raw.as_bytes(), b"a", b"own") else { return Ok(()) };
+            prop_assert_eq!(value(&block, b"a"), Some(&b"own"[..]));
+            let text = String::from_utf8(block).unwrap().to_lowercase().replace("\r\n", "\n");
+            let lines = text.split(['\r', '\n']);
+            let is_alike = |line: &&str| line.split(':').next().unwrap().trim() == "a";
+            prop_assert!(lines.clone().filter(is_alike).eq(["a: own"]));
+            prop_assert!(lines.take_while(|line| !line.is_empty()).any(|line| line == "a: own"));
         }
 
         #[test]

@@ -1,1 +1,220 @@
 //! Every restriction in a JWT or an auth callout's response holds.
+
+use crate::kit::jwt::{Key, claims_of, operator_of};
+use crate::kit::{Client, Server, eventually, free_port};
+use nats_server::auth::nkey::Kind;
+use nats_server::wire::s2;
+use serde_json::json;
+use std::io::Write;
+use std::net::TcpStream;
+use std::time::SystemTime;
+
+/// The fields of a user that needs no signature and has no limits.
+const FREE: &str = r#""bearer_token":true,"subs":-1,"payload":-1"#;
+
+fn log_in(server: &Server, jwt: &str) -> Option<Client> {
+    Client::try_connect(server.port, &json!({"jwt": jwt})).ok()
+}
+
+/// `signing_keys` with one scoped key, whose template has these fields.
+fn scope(key: &Key, template: &str) -> String {
+    let key = &key.public;
+    format!(r#""signing_keys":[{{"kind":"user_scope","key":"{key}","template":{{{template}}}}}]"#)
+}
+
+/// Logs in a user with these `fields`, signed by a scoped key whose template has that `more`.
+fn scoped_user(more: &str, fields: &str) -> (Server, Option<Client>) {
+    let (account, key) = (Key::new(Kind::Account), Key::new(Kind::Account));
+    let config = operator_of(&account, &scope(&key, &format!("{FREE},{more}")));
+    let server = Server::start(&format!("{config}max_control_line: 64KB"));
+    let fields = format!(r#""issuer_account":"{}"{fields}"#, account.public);
+    let client = log_in(&server, &key.issue("user", &Key::new(Kind::User).public, &fields));
+    (server, client)
+}
+
+fn may_publish(client: &mut Client, subject: &str) -> bool {
+    client.publish(subject, "", "", "");
+    client.flush();
+    client.errors.drain(..).count() == 0
+}
+
+#[test]
+fn a_template_is_read_like_other_claims() {
+    let (_server, client) = scoped_user(r#""times":null,"src":null,"pub":{"deny":null}"#, "");
+    assert!(may_publish(&mut client.unwrap(), "x"));
+    let (_server, client) = scoped_user(r#""PUB":{"Deny":["x"]}"#, "");
+    assert!(!may_publish(&mut client.unwrap(), "x"));
+}
+
+#[test]
+fn null_is_no_signing_key_and_no_weight() {
+    let account = Key::new(Kind::Account);
+    let fields = r#""signing_keys":[null],"mappings":{"a":[{"subject":"b","weight":null}]}"#;
+    let server = Server::start(&operator_of(&account, fields));
+    assert!(log_in(&server, &account.issue("user", &Key::new(Kind::User).public, FREE)).is_some());
+}
+
+#[test]
+fn a_repeated_or_folded_name_loses_no_restriction() {
+    let account = Key::new(Kind::Account);
+    let server = Server::start(&operator_of(&account, ""));
+    let user = |fields: &str| {
+        let fields = format!("{FREE},{fields}");
+        log_in(&server, &account.issue("user", &Key::new(Kind::User).public, &fields))
+    };
+    for second in [r#""Pub":{"allow":[">"]}"#, r#""pub":null"#] {
+        let mut client = user(&format!(r#""pub":{{"deny":["x"]}},{second}"#)).unwrap();
+        assert!(!may_publish(&mut client, "x") && may_publish(&mut client, "y"), "{second}");
+    }
+    assert!(user(r#""proxy_required":true,"proxy_required":null"#).is_none());
+    assert!(user(r#""\u017frc":["192.0.2.0/24"]"#).is_none());
+}
+
+#[test]
+fn a_template_may_require_a_proxy() {
+    assert!(scoped_user(r#""proxy_required":false"#, "").1.is_some());
+    assert!(scoped_user(r#""proxy_required":true"#, "").1.is_none());
+}
+
+#[test]
+fn a_template_expands_within_bounds() {
+    let template = format!(r#""pub":{{"allow":["{}"]}}"#, "{{tag(t)}}".repeat(4000));
+    let (server, client) =
+        scoped_user(&template, &format!(r#","tags":["t:{}"]"#, "x".repeat(40_000)));
+    assert!(client.is_none());
+    assert!(server.peak_memory() < 100);
+}
+
+#[test]
+fn a_tag_is_no_template() {
+    let template = r#""pub":{"allow":["{{tag(a)}}.{{tag(b)}}"]}"#;
+    let (_server, client) = scoped_user(template, r#","tags":["a:{{tag(b)}}","b:x"]"#);
+    let mut client = client.unwrap();
+    assert!(may_publish(&mut client, "{{tag(b)}}.x") && !may_publish(&mut client, "x.x"));
+}
+
+#[test]
+fn a_leaf_node_expires_however_much_it_sends() {
+    let (account, port) = (Key::new(Kind::Account), free_port());
+    let config = operator_of(&account, "");
+    let server = Server::start(&format!("{config}leafnodes {{ listen: 127.0.0.1:{port} }}"));
+    let expires = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() + 2;
+    let nats = json!({"type": "user", "version": 2, "bearer_token": true, "payload": -1});
+    let jwt =
+        account.sign(json!({"sub": Key::new(Kind::User).public, "exp": expires, "nats": nats}));
+    let mut bytes = b"INFO {\"compression\":\"s2_fast\"}\r\n".to_vec();
+    s2::encode(format!("CONNECT {}\r\n", json!({"jwt": jwt})).as_bytes(), &mut bytes);
+    // These few bytes keep a server busy for minutes.
+    let mut infos = Vec::new();
+    s2::encode(&b"INFO {}\r\n".repeat(100_000), &mut infos);
+    bytes.extend(infos.repeat(500));
+    let mut leaf = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    leaf.write_all(&bytes).unwrap();
+    eventually("the leaf node is closed", || {
+        server.log().contains("Authentication Expired").then_some(())
+    });
+}
+
+/// A server whose configuration has an auth callout, and this `more` in the same block.
+fn with_callout(issuer: &Key, more: &str) -> Server {
+    let callout = format!("auth_callout {{ issuer: {}, auth_users: [auth] }}", issuer.public);
+    Server::start(&format!("authorization {{ {more}\n{callout} }}"))
+}
+
+#[test]
+fn a_name_does_not_skip_the_callout() {
+    for more in ["timeout: 0.2", "timeout: 0.2, token: T"] {
+        let server = with_callout(&Key::new(Kind::Account), more);
+        let named = json!({"user": "auth", "auth_token": "T"});
+        assert!(Client::try_connect(server.port, &named).is_err(), "{more}");
+    }
+}
+
+#[test]
+fn leaving_out_connect_does_not_skip_the_callout() {
+    let server = with_callout(&Key::new(Kind::Account), "");
+    assert!(!Client::open(server.port).ping());
+}
+
+/// An auth callout service that admits everybody.
+struct Service {
+    client: Client,
+    sid: u32,
+    key: Key,
+}
+
+impl Service {
+    fn new(mut client: Client, key: Key) -> Self {
+        let sid = client.subscribe("$SYS.REQ.USER.AUTH");
+        client.flush();
+        Self { client, sid, key }
+    }
+
+    /// Answers the next request with the JWT that `user` makes for the user's key.
+    fn answer(&mut self, user: impl FnOnce(&Key, &str) -> String) {
+        let message = self.client.next(self.sid);
+        let request = &claims_of(&message.body)["nats"];
+        let subject = request["user_nkey"].as_str().unwrap();
+        let jwt = user(&self.key, subject);
+        let nats = json!({"type": "authorization_response", "version": 2, "jwt": jwt});
+        let response = json!({"sub": subject, "aud": request["server_id"]["id"], "nats": nats});
+        self.client.publish(&message.reply, "", "", self.key.sign(response));
+    }
+}
+
+/// Connects a client that a configured callout admits from the network `src`.
+fn called_out(src: &str) -> (Server, Service, Client) {
+    let key = Key::new(Kind::Account);
+    let server = with_callout(&key, "timeout: 30, users: [{user: auth, password: auth}]");
+    let mut service = Service::new(server.client("auth"), key);
+    let mut client = Client::open(server.port);
+    client.send("CONNECT {\"user\":\"u\"}\r\n");
+    service.answer(|key, user| {
+        key.sign(
+            json!({"sub": user, "aud": "$G", "nats": {"type": "user", "version": 2, "src": src}}),
+        )
+    });
+    (server, service, client)
+}
+
+#[test]
+fn the_networks_of_a_callout_hold() {
+    assert!(called_out("127.0.0.0/8").2.ping());
+    assert!(!called_out("192.0.2.0/24").2.ping());
+}
+
+#[test]
+fn a_callout_admits_one_connect() {
+    let (_server, _service, mut client) = called_out("");
+    client.flush();
+    client.send("CONNECT {\"user\":\"auth\",\"pass\":\"auth\"}\r\n");
+    assert!(!client.ping());
+}
+
+#[test]
+fn a_template_holds_for_the_users_of_a_callout() {
+    let admits = |template: &str, more: &str| {
+        let (account, scoped) = (Key::new(Kind::Account), Key::new(Kind::Account));
+        let auth = Key::new(Kind::User).public;
+        let callout = format!(r#""authorization":{{"auth_users":["{auth}"]}}"#);
+        let fields = format!("{callout},{}{more}", scope(&scoped, template));
+        let config = operator_of(&account, &fields);
+        let server = Server::start(&format!("{config}authorization {{ timeout: 30 }}"));
+        let jwt = |user: &str| account.issue("user", user, FREE);
+        let mut client = Client::open(server.port);
+        let (service, sentinel) = (log_in(&server, &jwt(&auth)), jwt(&Key::new(Kind::User).public));
+        let mut service = Service::new(service.unwrap(), account);
+        client.send(format!("CONNECT {{\"jwt\":\"{sentinel}\"}}\r\n"));
+        service.answer(|account, user| {
+            let nats = json!({"type": "user", "version": 2, "issuer_account": account.public});
+            scoped.sign(json!({"sub": user, "nats": nats}))
+        });
+        client.ping()
+    };
+    assert!(admits(r#""src":["127.0.0.0/8"]"#, ""));
+    assert!(!admits(r#""src":["192.0.2.0/24"]"#, ""));
+    assert!(!admits(r#""proxy_required":true"#, ""));
+    assert!(!admits(r#""times":[{"start":"01:00:00","end":"01:00:00"}]"#, ""));
+    // The other users' JWTs were issued a second later.
+    assert!(!admits("", r#","revocations":{"*":0}"#));
+}

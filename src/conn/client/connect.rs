@@ -9,6 +9,7 @@ use crate::base::text::quote;
 use crate::broker::CloseReason;
 use crate::broker::account::GLOBAL_ACCOUNT;
 use crate::broker::endpoint::flag;
+use crate::conn::context::Check;
 use crate::conn::input::until_closed;
 use crate::logging::redact::redact_connect;
 use crate::wire::connect::Connect;
@@ -64,6 +65,10 @@ impl Session {
         client.start_first_ping_timer();
 
         let first = self.options.is_none();
+        if !first {
+            // Many of them may have arrived at once, and each may check signatures.
+            tokio::task::yield_now().await;
+        }
         let before = self.options.take();
         let mut options = before.as_deref().cloned().unwrap_or_default();
         let merged = options.merge(json);
@@ -75,6 +80,10 @@ impl Session {
             client.log_error(&problem);
             self.remember(&options);
             return Err(CloseReason::ProtocolViolation);
+        }
+        if !first && client.ctl().by_callout {
+            let refusal = Refusal::Credentials { detail: "Second CONNECT after an auth callout" };
+            return Err(self.violation(&refusal, &options));
         }
         let supports_headers = client.ctx.info.load().headers;
         self.state.limits.headers = supports_headers && options.headers;
@@ -146,7 +155,7 @@ impl Session {
     }
 
     /// Whether a callout service or a hook may admit users that are not in the configuration.
-    fn admits_strangers(&self) -> bool {
+    pub(in crate::conn) fn admits_strangers(&self) -> bool {
         let ctx = self.who.ctx();
         ctx.callout.get().is_some() || ctx.settings.load().authenticator.hook().is_some()
     }
@@ -232,7 +241,7 @@ impl Session {
             Decision::Refused(refusal) => Err(refusal),
             Decision::Hash(pending) => {
                 let computing = Box::pin(async {
-                    let computed = ctx.compute(move || pending.verify()).await;
+                    let computed = ctx.check(Check::Password, move || pending.verify()).await;
                     Ok(computed
                         .unwrap_or(Err(Refusal::Unknown { detail: "password check failed" })))
                 });

@@ -12,7 +12,7 @@ use super::session::Session;
 use super::sessions::Sessions;
 use crate::auth::users::ConnectionType;
 use crate::base::Mono;
-use crate::base::limits::{BATCHES_PER_TURN, INPUT_PER_FLUSH, TURN_TIME};
+use crate::base::limits::{BATCHES_PER_TURN, INPUT_PER_FLUSH, MQTT_CONNECT_MAX, TURN_TIME};
 use crate::base::net::Stream;
 use crate::broker::endpoint::flag;
 use crate::broker::{Batch, CloseReason, Endpoint, Posts, Workspace, service};
@@ -263,6 +263,9 @@ impl Connection {
         scratch: &mut [u8],
         batch: &mut Batch,
     ) -> Poll<Option<Turn>> {
+        if self.client.endpoint.is_ahead() {
+            return Poll::Pending;
+        }
         let kept = self.input.len();
         if std::mem::take(&mut self.resume) {
             return Poll::Ready(self.process_kept(batch));
@@ -375,6 +378,10 @@ impl Connection {
 
     /// Rejects an oversized packet by its declared length, before buffering it.
     fn check_size(&self, len: usize) -> Result<(), Ended> {
+        if self.link.is_none() && len > MQTT_CONNECT_MAX {
+            let max = self.inner.state.limits.max_payload.unwrap_or(usize::MAX);
+            return Err(too_large(len, max.min(MQTT_CONNECT_MAX)));
+        }
         let Some(max) = self.inner.state.limits.max_payload else { return Ok(()) };
         let room = if self.link.is_none() { 0 } else { HEAD_MAX };
         if len > max.saturating_add(room) { Err(too_large(len, max)) } else { Ok(()) }

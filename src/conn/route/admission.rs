@@ -2,6 +2,7 @@
 
 use super::Route;
 use crate::auth::hook;
+use crate::conn::context::Check;
 use crate::conn::peer::auth::Admission;
 
 /// The credentials from the peer's CONNECT.
@@ -27,7 +28,7 @@ impl Route {
                 certificates: certs.unwrap_or_default(),
                 ..hook::Login::default()
             };
-            return self.ctx.tasks.blocking(move || hook.check(&login)).await == Some(true);
+            return self.passes(Check::Hook, move || hook.check(&login)).await;
         }
         let (username, password) = (&cluster.username, &cluster.password);
         let urls = settings.options.routes.iter().collect();
@@ -37,6 +38,7 @@ impl Route {
 
     pub(super) fn requires_login(&self) -> bool {
         let options = &self.ctx.settings.load().options;
-        !options.cluster.username.is_empty() || options.auth_hooks.routes.is_some()
+        let by_name = options.cluster.tls.as_ref().is_some_and(|t| t.map || t.check_known_urls);
+        by_name || !options.cluster.username.is_empty() || options.auth_hooks.routes.is_some()
     }
 }

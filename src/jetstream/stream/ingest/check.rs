@@ -6,6 +6,8 @@
 use super::Turn;
 use super::asks::{Asks, given, sequence};
 use super::counters::{Counter, Integer};
+use crate::base::limits::RESERVED_ID_BYTES;
+use crate::jetstream::bounds;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::StorageType;
 use crate::store::file::record;
@@ -115,7 +117,7 @@ impl Turn<'_> {
         let subject = match origin {
             // A marker has the subject of stored messages, which is transformed already.
             Origin::Marker => Cow::Borrowed(message.subject),
-            _ => self.rules.subject(message.subject, &mut self.intake.rng),
+            _ => self.rules.checked_subject(message.subject, &mut self.intake.rng)?,
         };
         if config.sealed {
             return Err(errors::STREAM_SEALED.into());
@@ -217,6 +219,9 @@ impl Turn<'_> {
     }
 
     pub(super) fn check_last(&mut self, subject: &[u8], expected: u64) -> Result<(), ApiError> {
+        if bounds::is_long_pattern(subject) {
+            return Err(errors::stream_wrong_last_sequence(0));
+        }
         let found = match self.store.load_last(Filter::of(subject), &mut self.intake.found) {
             Ok(()) => self.intake.found.seq,
             Err(StoreError::NotFound) if expected == 0 => return Ok(()),
@@ -321,6 +326,9 @@ impl Turn<'_> {
         if self.store.last_seq() >= seq_max(kind) {
             return Err(errors::stream_store_failed("the stream has no sequences left"));
         }
+        if !checked.id.is_empty() {
+            self.check_id_room()?;
+        }
         let max = u64::try_from(self.rules.config.max_bytes).ok().filter(|max| *max > 0);
         // Beyond `max_bytes`, a batch only displaces older messages.
         let staged = max.map_or(staged, |max| staged.min(max.saturating_sub(self.store.bytes())));
@@ -331,6 +339,21 @@ impl Turn<'_> {
             _ => return self.check_room(staged, size).map(|()| size),
         };
         Err(errors::stream_store_failed(too_large))
+    }
+
+    /// Checks that the account may remember another message id. Ids outlast their messages, so no
+    /// limit of the stream bounds them.
+    fn check_id_room(&self) -> Result<(), ApiError> {
+        let (held, config) = (self.account.held.ids.bytes(), &self.rules.config);
+        let is_full = held >= RESERVED_ID_BYTES
+            && config.duplicate_window.0 > 0
+            && held >= self.account.storage_max(config);
+        match is_full {
+            true => Err(errors::stream_store_failed(
+                "message ids exceed the account's storage limit, shorten the duplicate window",
+            )),
+            false => Ok(()),
+        }
     }
 
     /// Checks that `size` bytes on top of `staged` fit within the account and server limits.

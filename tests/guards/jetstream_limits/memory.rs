@@ -1,0 +1,138 @@
+//! Small requests that ask for much memory.
+
+use super::*;
+use crate::kit::eventually;
+
+/// More than a server needs for any of these tests, in MiB.
+const PEAK: u64 = 250;
+
+fn megabyte() -> Vec<u8> {
+    vec![b'x'; 1_000_000]
+}
+
+#[test]
+fn direct_gets_of_one_read_are_answered_in_turns() {
+    let (server, mut client) = start("");
+    stream(&mut client, "S", json!({"subjects": ["s.*"], "allow_direct": true}));
+    client.request("s.large", "", megabyte());
+    client.request("s.small", "", "last");
+    for get in [r#"{"seq":1}"#, r#"{"seq":1,"batch":1}"#, r#"{"multi_last":["s.large"]}"#] {
+        let (inbox, sid) = client.inbox();
+        let gets = format!("PUB $JS.API.DIRECT.GET.S nobody {}\r\n{get}\r\n", get.len());
+        client.send(
+            gets.repeat(400) + &format!("PUB $JS.API.DIRECT.GET.S.s.small {inbox} 0\r\n\r\n"),
+        );
+        assert_eq!(client.next(sid).body, b"last");
+        assert!(server.peak_memory() < PEAK, "{get}");
+    }
+}
+
+#[test]
+fn answers_to_multi_last_are_not_all_held_at_once() {
+    let (server, mut client) = start("");
+    stream(
+        &mut client,
+        "S",
+        json!({"subjects": ["s.*"], "allow_direct": true, "storage": "memory"}),
+    );
+    for subject in numbered("s.#", 20) {
+        client.request(&subject, "", megabyte());
+    }
+    let get = r#"{"multi_last":["s.*"]}"#;
+    client.send(format!("PUB $JS.API.DIRECT.GET.S nobody {}\r\n{get}\r\n", get.len()).repeat(40));
+    client.request("$JS.API.DIRECT.GET.S.s.0", "", "");
+    assert!(server.peak_memory() < PEAK);
+}
+
+#[test]
+fn due_schedules_copy_their_source_one_after_the_other() {
+    let (server, mut client) = start("");
+    let config = json!({
+        "subjects": ["s.>"], "allow_msg_schedules": true, "storage": "memory",
+        "max_msgs_per_subject": 1,
+    });
+    stream(&mut client, "S", config);
+    client.request("s.large", "", megabyte());
+    let schedule = headers(&[
+        "Nats-Schedule: @at 2020-01-01T00:00:00Z",
+        "Nats-Schedule-Target: s.out",
+        "Nats-Schedule-Source: s.large",
+    ]);
+    for subject in numbered("s.plan.#", 300) {
+        client.publish(&subject, "", &schedule, "");
+    }
+    eventually("all schedules have run", || {
+        (client.api("STREAM.INFO.S", &Value::Null)["state"]["last_seq"] == 601).then_some(())
+    });
+    assert!(server.peak_memory() < PEAK);
+}
+
+fn batch(id: &str, seq: usize) -> String {
+    headers(&[&format!("Nats-Batch-Id: {id}"), &format!("Nats-Batch-Sequence: {seq}")])
+}
+
+#[test]
+fn open_batches_count_against_their_account() {
+    let (_server, mut client) = start("max_file: 1MB, max_mem: 0");
+    stream(&mut client, "S", json!({"allow_atomic": true}));
+    let mut answers =
+        numbered("#", 20).into_iter().map(|id| client.request("S", &batch(&id, 1), megabyte()));
+    let refusal = answers.find(|answer| !answer.body.is_empty()).expect("a refusal");
+    assert_refused(&refusal.json(), "resource limits exceeded for account");
+}
+
+#[test]
+fn an_account_cannot_take_all_batches_of_the_server() {
+    let config =
+        accounts("").replace("store_dir", "limits { batch { max_inflight_total: 3 } }, store_dir");
+    let server = Server::start(&config);
+    for user in ["a", "b"] {
+        let mut client = server.client(user);
+        stream(&mut client, "S", json!({"allow_atomic": true}));
+        for id in numbered("#", 3) {
+            assert_eq!(client.request("S", &batch(&id, 1), "").body, b"");
+        }
+        assert_refused(&client.request("S", &batch("more", 1), "").json(), "too many inflight");
+    }
+}
+
+#[test]
+fn message_ids_count_against_their_account() {
+    let (_server, mut client) = start("max_file: 0, max_mem: 1MB");
+    stream(&mut client, "S", json!({"storage": "memory", "max_msgs": 1}));
+    let mut block = headers(&["Nats-Msg-Id: #"]);
+    let line = format!("HPUB S {0} {0}\r\n{block}\r\n", block.len() + 5);
+    for ids in Vec::from_iter(100_000..530_000).chunks(10_000) {
+        client.send(ids.iter().map(|id| line.replace('#', &id.to_string())).collect::<String>());
+    }
+    block = block.replace('#', "last");
+    assert_refused(&client.request("S", &block, "").json(), "shorten the duplicate window");
+    assert_eq!(error(&client.request("S", "", "").json()), "");
+}
+
+#[test]
+fn a_long_gap_is_neither_listed_nor_searched() {
+    let (mut server, mut client) = start("");
+    let requests = client.subscribe("$JS.API.CONSUMER.CREATE.O");
+    stream(&mut client, "O", json!({}));
+    client.request("O", "", "");
+    stream(&mut client, "S", json!({"mirror": {"name": "O"}}));
+    let state = |client: &mut Client| client.api("STREAM.INFO.S", &Value::Null)["state"].take();
+    eventually("the mirror has the message", || {
+        (state(&mut client)["messages"] == 1).then_some(())
+    });
+    // A second answer says that the origin goes on much later.
+    let answer = json!({"config": {}, "delivered": {"stream_seq": 1_u64 << 50}});
+    let request = client.next(requests);
+    client.publish(&request.reply, "", "", answer.to_string());
+    client.flush();
+    // Without its origin, the stream looks for message ids when it starts.
+    assert_eq!(error(&configure(&mut client, "UPDATE", "S", json!({}))), "");
+    assert_eq!(client.request("S", "", "").json()["seq"], (1_u64 << 50) + 1);
+    server.stop();
+    server.run();
+    let mut client = server.client("a");
+    assert_eq!(state(&mut client)["messages"], 2);
+    let details = client.api("STREAM.INFO.S", &json!({"deleted_details": true}));
+    assert_refused(&details, "deleted details");
+}
