@@ -243,6 +243,8 @@ fn the_answer_of_a_resolver_over_tls_has_a_limit() {
     let mut process = server.command().stderr(Stdio::piped()).spawn().unwrap();
     let session = rustls::ServerConnection::new(tls.into()).unwrap();
     let mut answer = rustls::StreamOwned::new(session, web.accept().unwrap().0);
+    assert!(answer.read(&mut [0; 4096]).unwrap() > 0, "the request");
+    answer.write_all(b"HTTP/1.1 200 OK\r\n\r\n").unwrap();
     // The server stops reading in between.
     let _ = answer.write_all(&vec![b'x'; 2 * WEB_RESPONSE_MAX]);
     let mut log = String::new();
