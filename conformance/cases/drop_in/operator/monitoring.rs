@@ -14,7 +14,7 @@ crate::cases! {
     cluster no_advertise_names_no_hub => [],
     better no_websocket_for_leaf_nodes_without_their_port => "websocket-no-leafnodes",
     better offers_of_compression => "websocket-offers",
-    better who_answers_without_jetstream => "subsz-no-jetstream",
+    better the_import_of_the_api_without_jetstream => "subsz-no-jetstream",
 }
 
 const SYSTEM: &str = "system_account: SYS\naccounts { SYS { users: [{ user: sys, password: p }] }";
@@ -136,9 +136,8 @@ async fn offers_of_compression(cx: Cx) {
     }
 }
 
-async fn who_answers_without_jetstream(cx: Cx) {
-    let config =
-        "jetstream { store_dir: '{dir}/js' }\naccounts { WITH { jetstream: on }, WITHOUT {} }";
-    let subsz = cx.server(config).await.subsz("subs=1&acc=WITHOUT").await.to_string();
+async fn the_import_of_the_api_without_jetstream(cx: Cx) {
+    let config = format!("{SYSTEM}, A {{}} }}\ncluster {{ name: C, listen: '127.0.0.1:-1' }}");
+    let subsz = cx.server(&config).await.subsz("subs=1&acc=A").await.to_string();
     assert_eq!(subsz.contains("$JS.API.>"), !cx.on_upstream(), "{subsz}");
 }
