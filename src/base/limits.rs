@@ -6,6 +6,8 @@ use std::time::Duration;
 /// The upstream release whose behaviour this server has. Clients and other servers decide by it
 /// which features they use.
 pub const COMPATIBLE_VERSION: &str = "2.15.1";
+/// The name and version of this server, which tell it from upstream's.
+pub const IMPLEMENTATION: &str = concat!(env!("CARGO_PKG_NAME"), " ", env!("CARGO_PKG_VERSION"));
 
 /// Default client port.
 pub const DEFAULT_PORT: u16 = 4222;
@@ -69,6 +71,8 @@ pub const RESOLVER_FETCHES_MAX: usize = 64;
 pub const LOGIN_WAIT_MAX: Duration = Duration::from_secs(20);
 /// Longest response of a resolver's web server or an OCSP responder, bytes.
 pub const WEB_RESPONSE_MAX: usize = 2 * 1024 * 1024;
+/// Most redirects that a request to a web server follows.
+pub const WEB_REDIRECTS_MAX: usize = 10;
 /// Longest JWT, bytes.
 pub const JWT_MAX: usize = 1024 * 1024;
 /// Most subjects in one list of permissions after its templates are replaced.

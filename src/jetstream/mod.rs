@@ -100,7 +100,7 @@ impl JetStream {
 
     /// Checks that an account's limits fit into the server's, beside other accounts' limits and
     /// streams' reservations. As upstream, disk space is checked only if its limit is configured
-    /// (`has_disk_limit`).
+    /// (`has_disk_limit`). Limits on memory may add up to `memory`, even if the server's is lower.
     ///
     /// # Errors
     /// If the limits do not fit, or the account's name cannot be that of its folder.
@@ -108,6 +108,7 @@ impl JetStream {
         &self,
         name: &str,
         limits: &AccountJetStream,
+        memory: i64,
         has_disk_limit: bool,
     ) -> Result<(), ApiError> {
         if !layout::is_account_name(name) {
@@ -125,7 +126,9 @@ impl JetStream {
                 promised.iter().fold(0_i64, |sum, of_one| sum.saturating_add(of(of_one).max(0)));
             more <= 0 || room.total < 0 || all.max(room.reserved).saturating_add(more) <= room.total
         };
-        if !fits(rooms.memory, |limits| limits.max_memory) {
+        if !fits(Room { total: memory.max(rooms.memory.total), ..rooms.memory }, |limits| {
+            limits.max_memory
+        }) {
             return Err(errors::MEMORY_RESOURCES_EXCEEDED);
         }
         if has_disk_limit && !fits(rooms.file, |limits| limits.max_store) {

@@ -7,9 +7,9 @@ use super::process::Resources;
 use super::query::Query;
 use super::reply::{Refusal, Reply};
 use crate::auth::claims;
+use crate::base::container::{cores, go_memory_limit};
 use crate::base::fs::GateStats;
 use crate::base::json::is_zero;
-use crate::base::tasks::workers;
 use crate::broker::kind::ByKind;
 use crate::config::feature_flags;
 use crate::config::operator::TrustedOperator;
@@ -139,6 +139,8 @@ struct Process {
     mem: u64,
     cores: usize,
     gomaxprocs: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    gomemlimit: Option<u64>,
     #[serde(serialize_with = "float")]
     cpu: f64,
 }
@@ -169,7 +171,6 @@ struct Config {
     config_digest: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tags: Vec<String>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     metadata: BTreeMap<String, String>,
     feature_flags: BTreeMap<String, bool>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -254,7 +255,7 @@ fn varz(monitor: &Monitor) -> Varz {
             config_load_time: Time(settings.loaded_ns),
             config_digest: options.config_digest.clone(),
             tags: options.server_tags.clone(),
-            metadata: options.server_metadata.clone(),
+            metadata: options.metadata(),
             feature_flags: feature_flags::merged(&options.feature_flags),
             trusted_operators_jwt: operators.iter().map(|o| o.jwt.clone()).collect(),
             trusted_operators_claim: operators.iter().filter_map(operator_claims).collect(),
@@ -340,7 +341,8 @@ impl Process {
             uptime: uptime(i64::try_from(age.as_nanos()).unwrap_or(i64::MAX)),
             mem: resources.memory,
             cores: resources.cores,
-            gomaxprocs: workers(),
+            gomaxprocs: cores(&monitor.ctx.hub.env),
+            gomemlimit: go_memory_limit(&monitor.ctx.hub.env).unwrap_or_default(),
             cpu: monitor.usage.cpu_percent(),
         }
     }

@@ -363,11 +363,11 @@ impl Operator {
         if !self.trust.keys.contains(&claims.issuer) || claims.subject != name {
             return Err(AccountError::Validation);
         }
-        match (1..=self.now_s()).contains(&claims.expires) {
+        match claims.expires != 0 && claims.expires <= self.now_s() {
             true => self.lapsed.lock().insert(name.to_owned()),
             false => self.lapsed.lock().remove(name),
         };
-        match claims.validate(self.now_s()).void_now() {
+        match claims.validate(self.now_s()).void_now() || claims.expires < 0 {
             true => Err(AccountError::Validation),
             false => Ok(claims),
         }

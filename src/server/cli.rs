@@ -2,7 +2,7 @@
 
 use super::{Server, StartError};
 use crate::base::Env;
-use crate::base::limits::COMPATIBLE_VERSION;
+use crate::base::limits::{COMPATIBLE_VERSION, IMPLEMENTATION};
 use crate::base::signals::Signals;
 use crate::config::flags::{Command, parse_args, tls_usage, usage};
 use crate::config::options::Options;
@@ -35,8 +35,7 @@ pub fn run_in(env: Env, args: &[String]) -> ExitCode {
             ExitCode::from(e.code)
         }
         Ok(Command::PrintVersion) => {
-            let own = env!("CARGO_PKG_VERSION");
-            env.print(&format!("nats-server: v{COMPATIBLE_VERSION}\nnats-server-rs {own}\n"));
+            env.print(&format!("nats-server: v{COMPATIBLE_VERSION}\n{IMPLEMENTATION}\n"));
             ExitCode::SUCCESS
         }
         Ok(Command::PrintHelp) => {
@@ -73,7 +72,7 @@ fn fail(env: &Env, problem: &dyn std::fmt::Display) -> ExitCode {
 }
 
 fn check_health(env: &Env, args: &[String]) -> ExitCode {
-    let runtime = match crate::base::tasks::runtime() {
+    let runtime = match crate::base::tasks::runtime(env) {
         Ok(runtime) => runtime,
         Err(e) => return fail(env, &e),
     };
@@ -99,7 +98,7 @@ fn serve(env: &Env, options: Options) -> ExitCode {
     env.raise_open_files_limit();
     // Before the runtime starts its threads, so that none takes a signal during `Signals::catch`.
     env.block_signals(true);
-    let runtime = match crate::base::tasks::runtime() {
+    let runtime = match crate::base::tasks::runtime(env) {
         Ok(runtime) => runtime,
         Err(e) => return fail(env, &e),
     };

@@ -11,6 +11,7 @@ use crate::auth::permissions::CheckerIds;
 use crate::auth::users::{ConnectionType, NkeyUser, Permissions, User};
 use crate::base::Env;
 use crate::base::fs::Gate;
+use crate::base::limits::IMPLEMENTATION;
 use crate::base::limits::{COMPATIBLE_VERSION, MAX_PAYLOAD_WARN};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::secret::Secret;
@@ -295,6 +296,7 @@ impl Server {
         log.info(format_args!("Starting nats-server"));
         log.info(format_args!("  Version:  {COMPATIBLE_VERSION}"));
         log.info(format_args!("  Git:      [{}]", git_commit().unwrap_or("not set")));
+        log.info(format_args!("  Server:   {IMPLEMENTATION}"));
         log.debug(format_args!("  Go build: {}", toolchain()));
         if !options.cluster.name.is_empty() {
             log.info(format_args!("  Cluster:  {}", options.cluster.name));

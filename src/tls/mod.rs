@@ -1,9 +1,9 @@
 //! TLS, based on rustls. No other module uses rustls's types (`tests/tidy.rs`).
 
-mod ask;
 mod blocks;
 mod client_staple;
 mod errors;
+mod hosts;
 mod load;
 mod names;
 pub mod ocsp;
@@ -11,12 +11,13 @@ pub mod options;
 mod own;
 mod pem;
 pub mod pinned;
+mod servers;
 pub mod session;
 mod system;
 mod tickets;
+mod transport;
 mod verify;
 
-pub use ask::{ask, ask_anyone};
 pub use load::{
     ClientTls, LoadedTls, PeerTls, ServerTls, TlsError, check_names, load_client_config,
     load_server_config, server_chain, warnings,
@@ -26,3 +27,4 @@ pub use names::{
 };
 pub use options::TlsOptions;
 pub use own::{issuer, must_be_stapled};
+pub use transport::Transport;

@@ -8,4 +8,10 @@ crate::collect! {
     answers,
     origins,
     release,
+//! What real tools, topologies and containers need.
+
+mod operator;
+
+crate::collect! {
+    operator,
 }
