@@ -270,14 +270,13 @@ fn compile_list(
     list: &'static str,
     queues: Queues,
 ) -> Result<SubjectSet, PermissionError> {
-    let mut set = SubjectSet::default();
+    let mut parts = Vec::with_capacity(entries.len());
     for entry in entries {
         let (subject, queue) =
             split_entry(entry, queues).map_err(|problem| PermissionError { list, problem })?;
-        set.insert(subject.as_bytes(), queue.map(str::as_bytes));
+        parts.push((subject.as_bytes(), queue.map(str::as_bytes)));
     }
-    set.shrink();
-    Ok(set)
+    Ok(SubjectSet::of(parts))
 }
 
 /// Splits `"subject"` or `"subject queue"`; the error says what is wrong.

@@ -1,6 +1,10 @@
 //! An immutable set of subjects with wildcards, each with or without a queue group.
+//!
+//! Leaf nodes and the owners of accounts choose the subjects, so nothing recurses over their tokens.
 
 use crate::wire::subject;
+use smallvec::{SmallVec, smallvec};
+use std::num::NonZeroUsize;
 
 /// The entries of a permission list for one subject.
 #[derive(Debug, Default)]
@@ -29,55 +33,65 @@ pub(super) enum Star {
 
 #[derive(Debug, Default)]
 struct Node {
-    /// Literal tokens, sorted.
-    literals: Vec<(Box<[u8]>, Node)>,
-    star: Option<Box<Node>>,
+    /// Literal tokens, sorted, with the indexes of their nodes.
+    literals: Vec<(Box<[u8]>, usize)>,
+    star: Option<NonZeroUsize>,
     /// The entry for a `>` at this position.
     rest: Option<Entry>,
     /// The entry for the subject that ends here.
     here: Option<Entry>,
 }
 
-impl Node {
-    fn shrink(&mut self) {
-        self.literals.shrink_to_fit();
-        let literals = self.literals.iter_mut().map(|(_, node)| node);
-        literals.chain(self.star.as_deref_mut()).for_each(Node::shrink);
+/// A trie of subjects. The root is its first node.
+#[derive(Debug)]
+pub(super) struct SubjectSet(Vec<Node>);
+
+impl Default for SubjectSet {
+    fn default() -> Self {
+        Self(vec![Node::default()])
     }
 }
 
-/// A trie of subjects.
-#[derive(Debug, Default)]
-pub(super) struct SubjectSet(Node);
-
 impl SubjectSet {
-    /// Adds a valid subject.
-    pub(super) fn insert(&mut self, subject: &[u8], queue: Option<&[u8]>) {
-        let mut node = &mut self.0;
-        let mut entry = None;
+    /// A set of valid subjects with their queue groups.
+    pub(super) fn of(mut entries: Vec<(&[u8], Option<&[u8]>)>) -> Self {
+        // In this order, each new token is the last one of its node, and none has to be moved.
+        entries.sort_by(|(one, _), (other, _)| subject::tokens(one).cmp(subject::tokens(other)));
+        let mut set = Self::default();
+        entries.into_iter().for_each(|(subject, queue)| set.insert(subject, queue));
+        // There may be a set for each of very many users.
+        set.0.shrink_to_fit();
+        set.0.iter_mut().for_each(|node| node.literals.shrink_to_fit());
+        set
+    }
+
+    fn insert(&mut self, subject: &[u8], queue: Option<&[u8]>) {
+        let (mut at, mut is_open) = (0, false);
         for token in subject::tokens(subject) {
-            match token {
+            let (new, node) = (self.0.len(), &mut self.0[at]);
+            at = match token {
                 b">" => {
-                    entry = Some(&mut node.rest);
+                    is_open = true;
                     break;
                 }
-                b"*" => node = node.star.get_or_insert_default(),
-                _ => {
-                    let at = match node.literals.binary_search_by(|(t, _)| (**t).cmp(token)) {
-                        Ok(at) => at,
-                        Err(at) => {
-                            node.literals.insert(at, (token.into(), Node::default()));
-                            at
-                        }
-                    };
-                    node = &mut node.literals[at].1;
+                b"*" => {
+                    node.star = node.star.or(NonZeroUsize::new(new));
+                    node.star.map_or(new, NonZeroUsize::get)
                 }
+                _ => match node.literals.binary_search_by(|(t, _)| (**t).cmp(token)) {
+                    Ok(place) => node.literals[place].1,
+                    Err(place) => {
+                        node.literals.insert(place, (token.into(), new));
+                        new
+                    }
+                },
+            };
+            if at == new {
+                self.0.push(Node::default());
             }
         }
-        let entry = match entry {
-            Some(entry) => entry,
-            None => &mut node.here,
-        };
+        let node = &mut self.0[at];
+        let entry = if is_open { &mut node.rest } else { &mut node.here };
         let entry = entry.get_or_insert_default();
         match queue {
             Some(queue) => entry.queues.get_or_insert_default().push(queue.into()),
@@ -85,14 +99,9 @@ impl SubjectSet {
         }
     }
 
-    /// Frees unused capacity, because there may be a set for each of very many users.
-    pub(super) fn shrink(&mut self) {
-        self.0.shrink();
-    }
-
     /// Whether an entry without a queue group matches `subject`.
     pub(super) fn matches_plain(&self, subject: &[u8], star: Star) -> bool {
-        !has_empty_token(subject) && visit(&self.0, Some(subject), star, &mut |entry| entry.plain)
+        !has_empty_token(subject) && self.visit(subject, star, |entry| entry.plain)
     }
 
     /// Whether any entry with a queue group matches `subject`, and whether one of them is for
@@ -102,7 +111,7 @@ impl SubjectSet {
         if has_empty_token(subject) {
             return found;
         }
-        visit(&self.0, Some(subject), star, &mut |entry| {
+        self.visit(subject, star, |entry| {
             if entry.queues().iter().any(|q| queue_matches(queue, q)) {
                 found = QueueMatch::Listed;
             } else if found == QueueMatch::NoEntry && !entry.queues().is_empty() {
@@ -111,6 +120,26 @@ impl SubjectSet {
             found == QueueMatch::Listed
         });
         found
+    }
+
+    /// Calls `found` for every matching entry until it returns true.
+    fn visit(&self, subject: &[u8], star: Star, mut found: impl FnMut(&Entry) -> bool) -> bool {
+        let mut left: SmallVec<[_; 8]> = smallvec![(0, subject::tokens(subject))];
+        while let Some((at, mut rest)) = left.pop() {
+            let (node, token) = (&self.0[at], rest.next());
+            let entry = if token.is_some() { &node.rest } else { &node.here };
+            if entry.as_ref().is_some_and(&mut found) {
+                return true;
+            }
+            let Some(token) = token else { continue };
+            if let Ok(place) = node.literals.binary_search_by(|(t, _)| (**t).cmp(token)) {
+                left.push((node.literals[place].1, rest.clone()));
+            }
+            if let Some(next) = node.star.filter(|_| star == Star::CoversRest || token != b">") {
+                left.push((next.get(), rest));
+            }
+        }
+        false
     }
 }
 
@@ -132,36 +161,6 @@ fn queue_matches(queue: &[u8], listed: &[u8]) -> bool {
 /// Whether a token is empty. Nothing matches such a subject, not even `>`.
 fn has_empty_token(subject: &[u8]) -> bool {
     subject::tokens(subject).any(<[u8]>::is_empty)
-}
-
-/// Calls `found` for every matching entry until it returns true. `rest` is the remaining subject;
-/// `None` means its end. Recursion is limited by the longest entry.
-fn visit(
-    node: &Node,
-    rest: Option<&[u8]>,
-    star: Star,
-    found: &mut dyn FnMut(&Entry) -> bool,
-) -> bool {
-    let Some(rest) = rest else {
-        return node.here.as_ref().is_some_and(&mut *found);
-    };
-    let (token, rest) = match memchr::memchr(b'.', rest) {
-        Some(at) => (&rest[..at], Some(&rest[at + 1..])),
-        None => (rest, None),
-    };
-    if node.rest.as_ref().is_some_and(&mut *found) {
-        return true;
-    }
-    if let Some(next) = &node.star
-        && (star == Star::CoversRest || token != b">")
-        && visit(next, rest, star, found)
-    {
-        return true;
-    }
-    match node.literals.binary_search_by(|(t, _)| (**t).cmp(token)) {
-        Ok(at) => visit(&node.literals[at].1, rest, star, found),
-        Err(_) => false,
-    }
 }
 
 #[cfg(test)]

@@ -86,6 +86,17 @@ fn a_template_expands_within_bounds() {
 }
 
 #[test]
+fn a_permission_of_very_many_tokens_holds() {
+    let (account, deep) = (Key::new(Kind::Account), "a.".repeat(50_000) + "a");
+    let fields = format!(r#""default_permissions":{{"pub":{{"deny":["{deep}"]}}}}"#);
+    let server =
+        Server::start(&format!("{}max_control_line: 128KB", operator_of(&account, &fields)));
+    let user = account.issue("user", &Key::new(Kind::User).public, FREE);
+    let mut client = log_in(&server, &user).unwrap();
+    assert!(!may_publish(&mut client, &deep) && may_publish(&mut client, &deep[2..]));
+}
+
+#[test]
 fn a_tag_is_no_template() {
     let template = r#""pub":{"allow":["{{tag(a)}}.{{tag(b)}}"]}"#;
     let (_server, client) = scoped_user(template, r#","tags":["a:{{tag(b)}}","b:x"]"#);

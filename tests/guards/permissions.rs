@@ -221,3 +221,13 @@ fn a_delivery_into_a_stream_keeps_its_subject_unless_that_is_one_of_the_stream()
     let expected = json!({"orders.1": 1, "ok.s": 1});
     crate::kit::eventually("both are stored", || (hub.stored() == expected).then_some(()));
 }
+
+#[test]
+fn a_leaf_node_may_deny_itself_a_subject_of_very_many_tokens() {
+    let port = free_port();
+    let server = Server::start(&format!("leafnodes {{ listen: 127.0.0.1:{port} }}"));
+    let mut leaf = Leaf(BufReader::new(TcpStream::connect(("127.0.0.1", port)).unwrap()));
+    let connect = json!({"name": "leaf", "deny_pub": ["a.".repeat(30_000) + "a"]});
+    leaf.exchange(&format!("CONNECT {connect}\r\n"));
+    assert_eq!(server.get("/leafz")["leafnodes"], 1);
+}
