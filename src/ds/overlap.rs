@@ -114,8 +114,38 @@ impl<'a> SubjectIndex<'a> {
         except: Option<usize>,
         steps: &mut Steps,
     ) -> Result<Option<usize>, TooComplex> {
-        steps.0 += STEPS_PER_SEARCH;
         let mut first = None;
+        self.for_each_candidate(relation, subject, steps, |position, steps| {
+            if Some(position) == except || first.is_some_and(|first| first < position) {
+                return Ok(());
+            }
+            let other = self.subjects[position];
+            steps.take(subject.len() + other.len())?;
+            let is_related = match relation {
+                Relation::Overlaps => collide(subject, other),
+                Relation::Covers => subset_match(subject, other),
+            };
+            if is_related {
+                first = Some(position);
+            }
+            Ok(())
+        })?;
+        Ok(first)
+    }
+
+    /// Passes the position of each subject that may be in that relation to `subject` to `compare`,
+    /// which counts its own steps.
+    ///
+    /// # Errors
+    /// If `steps` runs out.
+    pub fn for_each_candidate(
+        &self,
+        relation: Relation,
+        subject: &[u8],
+        steps: &mut Steps,
+        mut compare: impl FnMut(usize, &mut Steps) -> Result<(), TooComplex>,
+    ) -> Result<(), TooComplex> {
+        steps.0 += STEPS_PER_SEARCH;
         let mut left = vec![(0, tokens(subject))];
         while let Some((at, here)) = left.pop() {
             let (node, mut rest) = (&self.nodes[at], here.clone());
@@ -136,22 +166,9 @@ impl<'a> SubjectIndex<'a> {
                     left.extend(literal.into_iter().chain(node.wild).map(|at| (at, rest.clone())));
                 }
             }
-            for &position in ends.iter().chain(&node.open) {
-                let other = self.subjects[position];
-                if Some(position) == except || first.is_some_and(|first| first < position) {
-                    continue;
-                }
-                steps.take(subject.len() + other.len())?;
-                let is_related = match relation {
-                    Relation::Overlaps => collide(subject, other),
-                    Relation::Covers => subset_match(subject, other),
-                };
-                if is_related {
-                    first = Some(position);
-                }
-            }
+            ends.iter().chain(&node.open).try_for_each(|position| compare(*position, steps))?;
         }
-        Ok(first)
+        Ok(())
     }
 
     /// Whether any of `subjects` overlaps one in the list.

@@ -10,6 +10,7 @@ use crate::config::accounts::{
     MapDest, Mapping, ServiceLatency, ServiceResponse,
 };
 use crate::wire::subject;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,8 +63,8 @@ impl Sharings<'_> {
 
     /// An account's exports. The system account implicitly exports each account's own `CONNZ` and
     /// `STATZ`, unless a claimed export covers them.
-    fn exports(&self, known: &Known) -> impl Iterator<Item = Export> {
-        let claimed = known.claims.body.exports.clone();
+    fn exports<'k>(&self, known: &'k Known) -> impl Iterator<Item = Cow<'k, Export>> {
+        let claimed = &known.claims.body.exports;
         let is_system = known.claims.subject == self.operator.trust.system_account;
         let own = ["$SYS.REQ.ACCOUNT.*.CONNZ", "$SYS.REQ.ACCOUNT.*.STATZ"];
         let own = own.into_iter().filter(|subject| {
@@ -81,7 +82,7 @@ impl Sharings<'_> {
             ..Export::default()
         });
         let own: Vec<Export> = own.collect();
-        claimed.into_iter().chain(own)
+        claimed.iter().map(Cow::Borrowed).chain(own.into_iter().map(Cow::Owned))
     }
 
     /// Whether the account may have this import now.
@@ -95,8 +96,9 @@ impl Sharings<'_> {
             export.kind == import.kind
                 && subject::subset_match(remote.as_bytes(), export.subject.as_bytes())
         };
-        let mut exports = self.exports(exporter).filter(covers);
-        exports.any(|export| !export.token_req || self.allows(exporter, importer, import, token))
+        let exports = self.exports(exporter).filter(|export| covers(export));
+        let needs_token = exports.map(|export| export.token_req).min();
+        needs_token.is_some_and(|needs| !needs || self.allows(exporter, importer, import, token))
     }
 
     fn allows(

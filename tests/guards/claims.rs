@@ -97,6 +97,16 @@ fn a_permission_of_very_many_tokens_holds() {
 }
 
 #[test]
+fn many_exports_are_checked_in_time() {
+    let account = Key::new(Kind::Account);
+    let export = |n| json!({"subject": format!("s.{n}"), "type": "stream"});
+    let exports = json!((0..18_000).map(export).collect::<Vec<_>>());
+    let fields = format!(r#""limits":{{"exports":-1}},"exports":{exports}"#);
+    let server = Server::start(&operator_of(&account, &fields));
+    assert!(log_in(&server, &account.issue("user", &Key::new(Kind::User).public, FREE)).is_some());
+}
+
+#[test]
 fn a_tag_is_no_template() {
     let template = r#""pub":{"allow":["{{tag(a)}}.{{tag(b)}}"]}"#;
     let (_server, client) = scoped_user(template, r#","tags":["a:{{tag(b)}}","b:x"]"#);

@@ -2,6 +2,7 @@
 
 use super::Issues;
 use crate::base::text::quote;
+use crate::ds::overlap::{Relation, Steps, SubjectIndex, TooComplex};
 
 pub(super) fn check(subject: &str, issues: &mut Issues) {
     let quoted = || quote(subject.as_bytes());
@@ -71,6 +72,25 @@ pub(super) fn is_within(inner: &str, outer: &str) -> bool {
         }
     }
     inner.next().is_none()
+}
+
+/// Passes each pair of positions `(inner, outer)` of which one subject is within the other to
+/// `found`, in the order of the inner ones.
+pub(super) fn for_each_nested(
+    subjects: &[&String],
+    steps: &mut Steps,
+    mut found: impl FnMut(usize, usize),
+) -> Result<(), TooComplex> {
+    let index = SubjectIndex::new(subjects.iter().copied());
+    subjects.iter().enumerate().try_for_each(|(inner, subject)| {
+        index.for_each_candidate(Relation::Covers, subject.as_bytes(), steps, |outer, steps| {
+            steps.take(subject.len() + subjects[outer].len())?;
+            if inner != outer && is_within(subject, subjects[outer]) {
+                found(inner, outer);
+            }
+            Ok(())
+        })
+    })
 }
 
 pub(super) fn has_wildcard(subject: &str) -> bool {

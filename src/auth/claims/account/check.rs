@@ -6,6 +6,7 @@ use crate::auth::claims::subjects::{self, has_wildcard, is_within};
 use crate::auth::claims::{Claims, Issues, decode};
 use crate::auth::nkey::{Kind, PublicKey};
 use crate::base::text::quote;
+use crate::ds::overlap::Steps;
 use std::collections::BTreeMap;
 
 /// Longest description and URL.
@@ -110,27 +111,35 @@ fn info(description: &str, url: &str, issues: &mut Issues) {
 }
 
 fn imports(imports: &[Import], importer: &str, issues: &mut Issues) {
-    let mut services: Vec<(&str, String)> = Vec::new();
-    for one in imports {
-        if one.kind == Sharing::Service {
-            let local = match (one.to.as_str(), one.local_subject.as_str()) {
-                ("", "") => one.subject.clone(),
-                ("", local) => subjects::without_references(local),
-                (to, _) => to.to_owned(),
-            };
-            let overlaps = |(account, other): &&(&str, String)| {
-                *account == one.account && (is_within(&local, other) || is_within(other, &local))
-            };
-            // One issue for each import, not for each pair of them.
-            if let Some((_, other)) = services.iter().find(overlaps) {
-                let texts = [&local, other, &one.account].map(|text| quote(text.as_bytes()));
-                let [local, other, account] = texts;
-                issues.error(format!(
-                    "overlapping subject namespace for {local} and {other} in same account \
-                         {account}"
-                ));
-            }
-            services.push((&one.account, local));
+    let local = |one: &Import| match (one.to.as_str(), one.local_subject.as_str()) {
+        ("", "") => one.subject.clone(),
+        ("", local) => subjects::without_references(local),
+        (to, _) => to.to_owned(),
+    };
+    let locals: Vec<String> = imports.iter().map(local).collect();
+    let mut services = BTreeMap::<&str, Vec<usize>>::new();
+    for (at, one) in imports.iter().enumerate().filter(|(_, one)| one.kind == Sharing::Service) {
+        services.entry(&one.account).or_default().push(at);
+    }
+    // One issue for each import, not for each pair of them: the first one that it overlaps.
+    let (mut overlapped, mut steps) = (vec![usize::MAX; imports.len()], Steps::default());
+    let searched = services.values().try_for_each(|places| {
+        let subjects: Vec<&String> = places.iter().map(|at| &locals[*at]).collect();
+        subjects::for_each_nested(&subjects, &mut steps, |inner, outer| {
+            let first = &mut overlapped[places[inner.max(outer)]];
+            *first = places[inner.min(outer)].min(*first);
+        })
+    });
+    if let Err(e) = searched {
+        issues.error(format!("imports: {e}"));
+    }
+    for ((one, local), other) in imports.iter().zip(&locals).zip(overlapped) {
+        if let Some(other) = locals.get(other) {
+            let [local, other, account] =
+                [local, other, &one.account].map(|text| quote(text.as_bytes()));
+            issues.error(format!(
+                "overlapping subject namespace for {local} and {other} in same account {account}"
+            ));
         }
         import(one, importer, issues);
     }
@@ -208,14 +217,17 @@ pub(super) fn activation(
 fn exports(exports: &[Export], issues: &mut Issues) {
     exports.iter().for_each(|one| export(one, issues));
     for kind in [Sharing::Service, Sharing::Stream] {
-        let subjects: Vec<&str> =
-            exports.iter().filter(|one| one.kind == kind).map(|one| &one.subject[..]).collect();
+        let subjects: Vec<&String> =
+            exports.iter().filter(|one| one.kind == kind).map(|one| &one.subject).collect();
+        let mut first = vec![None; subjects.len()];
+        let note = |inner: usize, outer: usize| _ = first[outer].get_or_insert(inner);
+        if let Err(e) = subjects::for_each_nested(&subjects, &mut Steps::default(), note) {
+            issues.error(format!("exports: {e}"));
+        }
         let mut covered = BTreeMap::new();
-        for (i, inner) in subjects.iter().enumerate() {
-            for (j, outer) in subjects.iter().enumerate() {
-                if i != j && is_within(inner, outer) {
-                    covered.entry(outer).or_insert(inner);
-                }
+        for (outer, inner) in subjects.iter().zip(first) {
+            if let Some(inner) = inner {
+                covered.entry(outer).or_insert(subjects[inner]);
             }
         }
         for (outer, inner) in covered {
