@@ -364,7 +364,7 @@ impl Env {
 }
 
 /// How many file descriptors the process may have (`ulimit -n`).
-pub(super) fn open_files_limit() -> u64 {
+pub(crate) fn open_files_limit() -> u64 {
     rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 

@@ -60,6 +60,11 @@ pub const MONITOR_HEADER_MAX: usize = 64 * 1024;
 /// Most monitoring requests that are answered at once; as many health checks come on top. Further
 /// ones wait.
 pub const MONITOR_ANSWERS_MAX: usize = 16;
+/// Most monitoring connections that stay open between requests. Further ones are closed after
+/// their response.
+pub const MONITOR_KEPT_MAX: usize = 1024;
+/// Those connections also take at most one in this many file descriptors.
+pub const MONITOR_KEPT_SHARE: u64 = 8;
 /// Most logins that an embedding program's hooks check at once. Further ones wait.
 pub const AUTH_HOOKS_MAX: usize = 64;
 /// Most accounts that are fetched from the resolver at once. Further ones wait.

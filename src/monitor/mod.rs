@@ -57,9 +57,10 @@ mod varz;
 pub use ipqueuesz::{QueueLength, SystemQueues};
 pub use serve::Port;
 
+use crate::base::env::open_files_limit;
 use crate::base::fs::Gate;
 use crate::base::lane::Lane;
-use crate::base::limits::MONITOR_ANSWERS_MAX;
+use crate::base::limits::{MONITOR_ANSWERS_MAX, MONITOR_KEPT_MAX, MONITOR_KEPT_SHARE};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Clock, Mono};
 use crate::broker::Account;
@@ -71,6 +72,7 @@ use process::Usage;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use tokio::sync::Semaphore;
 
 /// The server state that the monitoring endpoints read. Clones share everything but `over_http`.
 #[derive(Clone, Debug)]
@@ -91,6 +93,8 @@ pub struct Monitor {
     /// Limit how many HTTP requests are answered at once. Health checks do not wait for others.
     answers: Lane,
     health_checks: Lane,
+    /// Limits how many HTTP connections stay open between requests.
+    kept: Arc<Semaphore>,
     /// HTTP request counts by endpoint.
     requests: Arc<Mutex<BTreeMap<&'static str, u64>>>,
     /// Whether this clone serves HTTP. Only HTTP requests are counted.
@@ -108,6 +112,7 @@ impl Monitor {
         start_wall_ns: i64,
     ) -> Self {
         let base_path = router::normalize(&ctx.settings.load().options.http_base_path);
+        let kept = usize::try_from(open_files_limit() / MONITOR_KEPT_SHARE).unwrap_or(usize::MAX);
         Self {
             ctx,
             start,
@@ -120,6 +125,7 @@ impl Monitor {
             usage: Arc::default(),
             answers: Lane::new(MONITOR_ANSWERS_MAX),
             health_checks: Lane::new(MONITOR_ANSWERS_MAX),
+            kept: Arc::new(Semaphore::new(kept.min(MONITOR_KEPT_MAX))),
             requests: Arc::new(Mutex::new(Rank::Leaf, BTreeMap::new())),
             over_http: true,
         }

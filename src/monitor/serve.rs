@@ -74,6 +74,8 @@ impl Monitor {
         } else {
             None
         };
+        // Idle connections have no deadline, and must not take the descriptors of clients.
+        let kept = self.kept.clone().try_acquire_owned();
         let heads = Arc::new(AtomicU64::new(0));
         let transport = Transport::new(stream, tls, self.clock().clone(), heads.clone());
         let service = service_fn(move |request: Request<Incoming>| {
@@ -102,6 +104,7 @@ impl Monitor {
         // Disconnects and malformed requests are not logged; hyper sends the error response.
         let _ = http1::Builder::new()
             .auto_date_header(false)
+            .keep_alive(kept.is_ok())
             // Match Go's header case, since some tools compare names literally.
             .title_case_headers(true)
             .header_read_timeout(None)

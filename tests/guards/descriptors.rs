@@ -1,9 +1,11 @@
 //! A shortage of file descriptors fails single operations, and passes.
 
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, eventually};
+use crate::kit::{ACCOUNTS, Client, JETSTREAM, PATIENCE, Server, eventually};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 use serde_json::{Value, json};
 use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 
 fn server_with_open_files(limit: u32) -> Server {
     let mut server = Server::stopped("n1", &format!("{JETSTREAM}{ACCOUNTS}"));
@@ -97,4 +99,18 @@ fn a_snapshot_has_more_blocks_than_there_are_descriptors() {
         chunk = a.next(chunks);
     }
     assert!(chunk.headers.is_empty() || chunk.headers.starts_with("NATS/1.0 204"), "{chunk:?}");
+}
+
+#[test]
+fn idle_monitoring_connections_leave_descriptors_to_clients() {
+    let server = server_with_open_files(64);
+    let ask = |_| {
+        let mut socket = TcpStream::connect(("127.0.0.1", server.http)).unwrap();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.write_all(b"GET /healthz HTTP/1.1\r\nHost: n1\r\n\r\n").unwrap();
+        socket.read_exact(&mut [0]).expect("monitoring answers");
+        socket
+    };
+    let _idle: Vec<TcpStream> = (0..100).map(ask).collect();
+    server.client("a");
 }
