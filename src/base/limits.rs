@@ -140,6 +140,8 @@ pub const MAX_CONFIG_SUBJECT: usize = 4096;
 pub const MAX_CONFIG_SUBJECTS: usize = 32 * 1024;
 /// Most tokens in all of these together.
 pub const MAX_CONFIG_TOKENS: usize = 128 * 1024;
+/// Longest configuration of a stream or consumer as JSON, bytes.
+pub const MAX_CONFIG_BYTES: usize = 8 << 20;
 /// Most arrangements of `*` among these: `a.*` and `b.*` share one, `*.b` has another. Matching a
 /// subject follows at most one path for each.
 pub const MAX_WILDCARD_LAYOUTS: usize = 128;
@@ -165,6 +167,9 @@ pub const MAX_DELETED_DETAILS: u64 = 4_000_000;
 /// Most sequences in flight that a replicated mirror proposes one by one to fill gaps. Beyond that
 /// it proposes ranges.
 pub const MAX_SKIPS_IN_FLIGHT: u64 = 1_000_000;
+/// Longest message of a replicated stream in files, and longest forwarded proposal, bytes. With
+/// what else an entry of a Raft log holds, it must fit into one record of 32 MiB.
+pub const MAX_REPLICATED_BYTES: usize = (32 << 20) - (512 << 10);
 /// Bytes of all open atomic batches of a server, which it holds in memory.
 pub const MAX_OPEN_BATCH_BYTES: usize = 1 << 30;
 /// Bytes of open atomic batches that an account may always have, however small its storage limit

@@ -6,8 +6,9 @@
 
 use super::errors::{self, ApiError};
 use super::stream::config::{NAME_LEN_MAX, invalid};
+use crate::base::json;
 use crate::base::limits::{
-    MAX_CONFIG_NAMES, MAX_CONFIG_SUBJECT, MAX_CONFIG_SUBJECTS, MAX_CONFIG_TOKENS,
+    MAX_CONFIG_BYTES, MAX_CONFIG_NAMES, MAX_CONFIG_SUBJECT, MAX_CONFIG_SUBJECTS, MAX_CONFIG_TOKENS,
     MAX_ORIGIN_TRANSFORMS, MAX_WILDCARD_LAYOUTS,
 };
 use crate::model::{
@@ -15,6 +16,7 @@ use crate::model::{
     StreamSource, SubjectTransformConfig,
 };
 use crate::wire::subject::{WILDCARD, token_count, tokens};
+use serde::Serialize;
 use std::collections::BTreeSet;
 
 /// The subjects of one configuration or request, counted so far.
@@ -87,6 +89,11 @@ fn check_count(what: &str, count: usize, max: usize) -> Result<(), ApiError> {
     }
 }
 
+/// Checks the whole of a configuration, which becomes one entry in the meta group's log.
+fn check_size(config: &impl Serialize) -> Result<(), ApiError> {
+    check_count("bytes in the configuration", json::compact(config).len(), MAX_CONFIG_BYTES)
+}
+
 /// Checks a name that no later check looks at.
 fn check_name(field: &str, name: &str) -> Result<(), ApiError> {
     check_length(field, name, NAME_LEN_MAX)?;
@@ -154,7 +161,7 @@ pub fn check_stream(config: &StreamConfig) -> Result<(), ApiError> {
         check_count("placement tags", tags.len(), MAX_CONFIG_NAMES)?;
         tags.iter().try_for_each(|tag| check_name("placement tag", tag))?;
     }
-    Ok(())
+    check_size(config)
 }
 
 /// Checks the sizes in a consumer's configuration.
@@ -208,7 +215,8 @@ pub fn check_consumer(config: &ConsumerConfig) -> Result<(), ApiError> {
     if deliver_group.contains(|c: char| c.is_ascii_whitespace()) {
         return Err(invalid("deliver group can not contain white space"));
     }
-    check_count("priority groups", priority_groups.len(), MAX_CONFIG_NAMES)
+    check_count("priority groups", priority_groups.len(), MAX_CONFIG_NAMES)?;
+    check_size(config)
 }
 
 /// Checks filters that are matched against many subjects.

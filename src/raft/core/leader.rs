@@ -5,6 +5,7 @@
 
 use super::{Action, BACKLOG_MAX, Core, HEARTBEAT, LOST_QUORUM, Position, Role};
 use crate::base::Mono;
+use crate::base::limits::MAX_REPLICATED_BYTES;
 use crate::raft::wire::{
     AppendEntry, AppendEntryResponse, Batch, EntryKind, Header, NUMBER_MAX, PeerId,
 };
@@ -104,8 +105,11 @@ impl Core {
     }
 
     /// Appends an entry that another server forwarded. Returns whether it did: the owner must have
-    /// seen everything that earlier leaders committed.
+    /// seen everything that earlier leaders committed, and the log must be able to hold the entry.
     pub fn forwarded(&mut self, now: Mono, data: &[u8]) -> bool {
+        if data.len() > MAX_REPLICATED_BYTES {
+            return false;
+        }
         let batch = Batch::of(EntryKind::Normal, data);
         self.leads() && self.propose(now, self.term, batch).is_ok()
     }

@@ -15,7 +15,7 @@ use crate::jetstream::stream::replica::{Body, Delete, Entry, Gap, Message, Purge
 use crate::jetstream::stream::{Stream, retention};
 use crate::jetstream::{api, errors};
 use crate::raft::wire::{AppendEntry, EntryKind};
-use crate::store::stream::{Filter, StoreError};
+use crate::store::stream::{Filter, StoreError, seq_max};
 use std::sync::Arc;
 
 /// The result of applying committed entries.
@@ -212,8 +212,12 @@ impl Turn<'_> {
             seq if message.is_skipped() => self.skip_through(seq),
             _ => self.apply_next(message, batch),
         });
-        if let Err(e) = applied {
-            return self.store_failed(e);
+        match applied {
+            Ok(()) => {}
+            // All replicas are out of sequences alike, so this is no reason to stop the group.
+            Err(StoreError::SequenceMismatch)
+                if self.store.last_seq() >= seq_max(self.store.kind()) => {}
+            Err(e) => return self.store_failed(e),
         }
         self.reached(seq.min(self.store.last_seq()));
         if let Some(leading) = self.intake.pipeline.as_mut().and_then(|it| it.leading.as_mut()) {

@@ -6,19 +6,16 @@
 use super::Turn;
 use super::asks::{Asks, given, sequence};
 use super::counters::{Counter, Integer};
-use crate::base::limits::RESERVED_ID_BYTES;
+use crate::base::limits::{MAX_REPLICATED_BYTES, RESERVED_ID_BYTES};
 use crate::jetstream::bounds;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::StorageType;
-use crate::store::file::record;
+use crate::store::file::record::RECORD_LEN_MAX;
 use crate::store::message;
 use crate::store::stream::{Filter, NewMessage, StoreError, seq_max};
 use crate::wire::headers;
 use std::borrow::Cow;
 use std::sync::atomic::Ordering;
-
-/// The file store's maximum record size, in bytes.
-const RECORD_LEN_MAX: u64 = record::RECORD_LEN_MAX as u64;
 
 /// Why a message is not stored.
 #[derive(Clone, Debug)]
@@ -165,6 +162,7 @@ impl Turn<'_> {
         }
         self.check_size(&checked)?;
         self.settle_ttl(asks, &mut checked)?;
+        self.check_seq_left(0)?;
         self.check_fits(&checked, 0)?;
         self.store.admit(&checked.new_message()).map_err(errors::stream_store_failed)?;
         Ok(checked)
@@ -319,20 +317,26 @@ impl Turn<'_> {
         Ok(())
     }
 
+    /// Checks that a sequence is left after the messages in flight and `staged` further ones.
+    pub(super) fn check_seq_left(&self, staged: u64) -> Result<(), ApiError> {
+        match self.last_seq().saturating_add(staged) < seq_max(self.store.kind()) {
+            true => Ok(()),
+            false => Err(errors::stream_store_failed("the stream has no sequences left")),
+        }
+    }
+
     /// Refuses a message that alone exceeds the stream's limits. Returns its stored size.
     /// `staged` counts the bytes of its batch's earlier messages, which are not stored yet.
     pub(super) fn check_fits(&self, checked: &Checked<'_>, staged: u64) -> Result<u64, ApiError> {
         let (size, kind) = (self.store.size_of(&checked.new_message()), self.store.kind());
-        if self.store.last_seq() >= seq_max(kind) {
-            return Err(errors::stream_store_failed("the stream has no sequences left"));
-        }
         if !checked.id.is_empty() {
             self.check_id_room()?;
         }
         let max = u64::try_from(self.rules.config.max_bytes).ok().filter(|max| *max > 0);
         // Beyond `max_bytes`, a batch only displaces older messages.
         let staged = max.map_or(staged, |max| staged.min(max.saturating_sub(self.store.bytes())));
-        let is_long = size > RECORD_LEN_MAX || checked.subject.len() > usize::from(u16::MAX);
+        let longest = if self.is_replicated() { MAX_REPLICATED_BYTES } else { RECORD_LEN_MAX };
+        let is_long = size > longest as u64 || checked.subject.len() > usize::from(u16::MAX);
         let too_large = match max {
             Some(max) if size > max => StoreError::MaxBytes,
             _ if is_long && kind == StorageType::File => StoreError::TooLarge,

@@ -141,6 +141,7 @@ impl Turn<'_> {
         is_schedule: bool,
         staged: &mut Staged,
     ) -> Result<(), ApiError> {
+        self.check_seq_left(staged.messages)?;
         staged.bytes += self.check_fits(checked, staged.bytes)?;
         staged.messages += 1;
         let of_subject = staged.subjects.entry(checked.subject.to_vec()).or_default();
