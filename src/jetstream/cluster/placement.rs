@@ -1,7 +1,7 @@
 //! Which servers get a stream. Go: `selectPeerGroup`.
 
-use super::assignment::{RaftGroup, Requester};
-use super::peers::{Peer, Peers};
+use super::assignment::{RaftGroup, Requester, StreamAssignment};
+use super::peers::{Peer, PeerRoom, Peers};
 use super::table::Table;
 use crate::base::Rng;
 use crate::jetstream::errors::{self, ApiError};
@@ -136,6 +136,38 @@ impl Chooser<'_> {
         let mut reasons = Reasons::default();
         self.choose(cluster, config, existing, ignored, &mut reasons, rng)
             .ok_or_else(|| errors::cluster_no_peers(reasons.text()))
+    }
+
+    /// Checks that a quorum of a stream's servers can reserve what an update adds to `max_bytes`.
+    /// An assigned size counts against the servers even if they refuse it.
+    ///
+    /// # Errors
+    /// If too few have room.
+    pub fn check_growth(
+        &self,
+        stream: &StreamAssignment,
+        new: &StreamConfig,
+    ) -> Result<(), ApiError> {
+        let more = new.max_bytes.max(0) - stream.config.max_bytes.max(0);
+        let Ok(more @ 1..) = u64::try_from(more) else { return Ok(()) };
+        let (loads, in_files) = (self.loads(new.storage), new.storage == StorageType::File);
+        let lacks_room = |peer: &&String| {
+            let reserved = loads.get(peer.as_str()).map_or(0, |load| load.reserved);
+            let room = self.peers.find(peer).and_then(|peer| peer.room);
+            // As on the server itself, only reservations count.
+            room.is_some_and(|room| {
+                PeerRoom { used: (0, 0), ..room }.free(in_files, reserved) < more
+            })
+        };
+        let peers = stream.group.target().0;
+        match (
+            peers.iter().filter(lacks_room).count() <= peers.len().saturating_sub(1) / 2,
+            in_files,
+        ) {
+            (true, _) => Ok(()),
+            (false, true) => Err(errors::STORAGE_RESOURCES_EXCEEDED),
+            (false, false) => Err(errors::MEMORY_RESOURCES_EXCEEDED),
+        }
     }
 
     /// Whether a server may join no further group.

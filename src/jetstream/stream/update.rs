@@ -17,9 +17,12 @@ impl Stream {
     pub(crate) fn update(self: &Arc<Self>, new: StreamConfig) -> Result<(), ApiError> {
         let old = self.config();
         let consumers = self.consumers();
-        let configs: Vec<_> = consumers.iter().map(|c| (c.name.as_str(), c.config())).collect();
-        let configs = configs.iter().map(|(name, config)| (*name, &**config));
-        config::check_consumers(&old, &new, configs)?;
+        // In a cluster the update is decided, and a server that refused it would stay unhealthy.
+        if !self.ctx.is_clustered() {
+            let configs: Vec<_> = consumers.iter().map(|c| (c.name.as_str(), c.config())).collect();
+            let configs = configs.iter().map(|(name, config)| (*name, &**config));
+            config::check_consumers(&old, &new, configs)?;
+        }
         let new = Arc::new(new);
         {
             let mut state = self.lock();

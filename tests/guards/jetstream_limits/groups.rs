@@ -52,3 +52,35 @@ fn a_message_must_fit_into_the_log() {
     assert_refused(&client.request("S", "", vec![0; (32 << 20) - 40]).json(), "too large");
     assert_eq!(client.request("S", "", "").json()["seq"], 1);
 }
+
+#[test]
+fn a_refused_update_reserves_nothing() {
+    let servers = cluster(2, &accounts(""));
+    let mut client = servers[0].client("a");
+    let sized = |bytes: u64| json!({"num_replicas": 2, "max_bytes": bytes});
+    stream(&mut client, "S", sized(1000));
+    assert_refused(&configure(&mut client, "UPDATE", "S", sized(1 << 60)), "insufficient storage");
+    stream(&mut servers[0].client("b"), "S", sized(1000));
+    assert_eq!(error(&configure(&mut client, "UPDATE", "S", sized(2000))), "");
+    assert_healthy(&servers);
+}
+
+#[test]
+fn an_update_cannot_set_a_first_sequence_that_no_replica_can_have() {
+    let (_server, mut client) = start("");
+    stream(&mut client, "S", json!({}));
+    let answer = configure(&mut client, "UPDATE", "S", json!({"first_seq": u64::MAX}));
+    assert_refused(&answer, "first sequence can be at most");
+}
+
+#[test]
+fn a_consumer_that_the_meta_group_does_not_know_fails_no_update() {
+    let servers = cluster(2, &accounts(""));
+    let mut client = servers[0].client("a");
+    stream(&mut client, "S", json!({}));
+    let direct = json!({"direct": true, "deliver_subject": "d", "inactive_threshold": 1_u64 << 40});
+    client.api_ok("CONSUMER.CREATE.S", &json!({"stream_name": "S", "config": direct}));
+    let limits = json!({"consumer_limits": {"inactive_threshold": 1 << 30}});
+    assert_eq!(error(&configure(&mut client, "UPDATE", "S", limits)), "");
+    assert_healthy(&servers);
+}

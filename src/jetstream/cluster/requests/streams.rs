@@ -111,6 +111,7 @@ pub fn update(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
         let consumers = known.consumers.iter().map(|(name, one)| (&**name, &*one.config));
         config::check_consumers(old, &new, consumers)?;
         let group = cluster.updated_group(table, &known.stream, &new, &call.requester())?;
+        cluster.chooser(table, |chooser| chooser.check_growth(&known.stream, &new))?;
         let mut assignment = StreamAssignment { group, restore: None, ..known.stream.unasked() };
         if assignment.sync.is_empty() {
             assignment.sync = cluster.inbox("SYNC");

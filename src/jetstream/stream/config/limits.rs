@@ -1,10 +1,11 @@
 //! Checks a stream against the limits of the server and the account.
 
-use super::Setting;
+use super::{Setting, invalid};
 use crate::config::accounts::AccountJetStream;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::usage::tier_of;
 use crate::model::{StorageType, StreamConfig};
+use crate::store::stream::seq_max;
 
 /// A storage limit, and how much of it streams have reserved with `max_bytes`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,6 +35,17 @@ impl Room {
     /// Whether that many bytes still fit.
     pub fn fits(self, bytes: i64) -> bool {
         self.total < 0 || (self.reserved <= self.total && bytes <= self.total - self.reserved)
+    }
+}
+
+/// Checks that a store can begin at `first_seq`, as that of each new replica does.
+pub(super) fn check_first_seq(config: &StreamConfig) -> Result<(), ApiError> {
+    let last = seq_max(config.storage);
+    match config.first_seq > last {
+        true => {
+            Err(invalid(format_args!("first sequence can be at most {last} with this storage")))
+        }
+        false => Ok(()),
     }
 }
 

@@ -1,12 +1,11 @@
 //! Checks that apply only to a new stream.
 
-use super::limits::{check_max_bytes, check_room, check_streams};
+use super::limits::{check_first_seq, check_max_bytes, check_room, check_streams};
 use super::subjects::check_overlap;
 use super::{Setting, check, invalid};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
 use crate::model::StreamConfig;
-use crate::store::stream::seq_max;
 
 /// The effect of a request to create a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,12 +30,7 @@ pub fn check_new(mut config: StreamConfig, setting: &Setting<'_>) -> Result<Crea
     if config.mirror_direct && config.mirror.is_none() {
         return Err(invalid("stream has no mirror but does have mirror direct"));
     }
-    let last = seq_max(config.storage);
-    if config.first_seq > last {
-        return Err(invalid(format_args!(
-            "first sequence can be at most {last} with this storage"
-        )));
-    }
+    check_first_seq(&config)?;
     metadata::set_stream_level(&mut config);
     if setting.clustered {
         // In a cluster, upstream reports the limit of one stream before that of the account.
