@@ -84,3 +84,22 @@ fn a_consumer_that_the_meta_group_does_not_know_fails_no_update() {
     assert_eq!(error(&configure(&mut client, "UPDATE", "S", limits)), "");
     assert_healthy(&servers);
 }
+
+#[test]
+fn many_waiting_pulls_do_not_slow_each_turn_of_a_replicated_consumer() {
+    let servers = cluster(2, &accounts(""));
+    let mut client = servers[0].client("a");
+    stream(&mut client, "S", json!({"num_replicas": 2}));
+    let config = json!({"durable_name": "c", "max_waiting": 10_000, "ack_policy": "explicit"});
+    let info = consumer(&mut client, "c", config);
+    let at = usize::from(info["cluster"]["leader"] == "n2");
+    let (mut client, long) = (servers[at].client("a"), "x".repeat(3000));
+    client.subscribe("r.>");
+    let end = Instant::now() + PATIENCE;
+    for n in 0..2000 {
+        assert!(Instant::now() < end, "only {n} pulls were taken");
+        client.publish("$JS.API.CONSUMER.MSG.NEXT.S.c", &format!("r.{n}.{long}"), "", "1");
+        client.flush();
+    }
+    assert_eq!(client.api_ok("CONSUMER.INFO.S.c", &json!(null))["num_waiting"], 2000);
+}

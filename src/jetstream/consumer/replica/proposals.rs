@@ -14,6 +14,11 @@ use std::sync::Arc;
 
 /// The maximum number of entries in one append entry.
 const BATCH_LEN: usize = 4096;
+/// The size at which a new append entry is started. Clients choose the length of reply subjects.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// Bytes of reply subjects that a turn may spend on average on comparing the waiting requests.
+const COMPARED_PER_TURN: usize = 64 << 10;
 
 /// What a leader has proposed.
 #[derive(Debug)]
@@ -24,11 +29,13 @@ pub struct Proposals {
     parked: VecDeque<(u64, Posts)>,
     /// The reply subjects of the pull requests that the followers know of.
     requests: HashSet<Box<[u8]>>,
+    /// Turns until they are next compared with those that wait.
+    skips: usize,
 }
 
 impl Proposals {
     pub(super) fn new(group: Arc<Group>, term: u64, requests: HashSet<Box<[u8]>>) -> Box<Self> {
-        Box::new(Self { group, term, parked: VecDeque::new(), requests })
+        Box::new(Self { group, term, parked: VecDeque::new(), requests, skips: 0 })
     }
 
     /// Sends the messages that waited for these entries. Ignores entries of a later term: they
@@ -47,8 +54,14 @@ impl Proposals {
     }
 
     /// Adds entries for new and ended pull requests, so that the next leader can tell the waiting
-    /// clients to retry.
+    /// clients to retry. Followers learn of changes to a very long queue some turns later.
     fn note_requests(&mut self, core: &Core, out: &mut Vec<Vec<u8>>) {
+        if self.skips > 0 {
+            self.skips -= 1;
+            return;
+        }
+        let bytes = core.waiting_replies().map(|reply| reply.len() + size_of::<&[u8]>());
+        self.skips = bytes.sum::<usize>() / COMPARED_PER_TURN;
         let waiting: HashSet<&[u8]> = core.waiting_replies().collect();
         let gone = self.requests.extract_if(|reply| !waiting.contains(&**reply));
         out.extend(gone.map(|reply| entries::encode_request(&reply, false)));
@@ -63,11 +76,16 @@ impl Proposals {
     /// Proposes entries and returns the last index. After losing leadership it returns an index
     /// that never commits; clients then get their messages from the new leader.
     fn propose(&self, entries: &[Vec<u8>], posts: &mut Posts) -> Option<u64> {
-        let mut index = None;
-        for entries in entries.chunks(BATCH_LEN) {
+        let (mut index, mut entries) = (None, entries.iter().peekable());
+        while entries.peek().is_some() {
             let mut batch = Batch::default();
-            let added = entries.iter().all(|entry| batch.push(EntryKind::Normal, &[entry]));
-            debug_assert!(added, "a batch takes more entries");
+            while batch.len() < BATCH_LEN
+                && batch.bytes() < BATCH_BYTES
+                && let Some(entry) = entries.next()
+            {
+                let added = batch.push(EntryKind::Normal, &[entry]);
+                debug_assert!(added, "a batch takes more entries");
+            }
             index = Some(self.group.propose(self.term, batch, posts).unwrap_or(u64::MAX));
         }
         index
