@@ -62,6 +62,11 @@ pub const MONITOR_HEADER_MAX: usize = 64 * 1024;
 /// Most monitoring requests that are answered at once; as many health checks come on top. Further
 /// ones wait.
 pub const MONITOR_ANSWERS_MAX: usize = 16;
+/// Most monitoring connections that stay open between requests. Further ones are closed after
+/// their response.
+pub const MONITOR_KEPT_MAX: usize = 1024;
+/// Those connections also take at most one in this many file descriptors.
+pub const MONITOR_KEPT_SHARE: u64 = 8;
 /// Most logins that an embedding program's hooks check at once. Further ones wait.
 pub const AUTH_HOOKS_MAX: usize = 64;
 /// Most accounts that are fetched from the resolver at once. Further ones wait.
@@ -139,6 +144,8 @@ pub const MAX_CONFIG_SUBJECT: usize = 4096;
 pub const MAX_CONFIG_SUBJECTS: usize = 32 * 1024;
 /// Most tokens in all of these together.
 pub const MAX_CONFIG_TOKENS: usize = 128 * 1024;
+/// Longest configuration of a stream or consumer as JSON, bytes.
+pub const MAX_CONFIG_BYTES: usize = 8 << 20;
 /// Most arrangements of `*` among these: `a.*` and `b.*` share one, `*.b` has another. Matching a
 /// subject follows at most one path for each.
 pub const MAX_WILDCARD_LAYOUTS: usize = 128;
@@ -164,6 +171,9 @@ pub const MAX_DELETED_DETAILS: u64 = 4_000_000;
 /// Most sequences in flight that a replicated mirror proposes one by one to fill gaps. Beyond that
 /// it proposes ranges.
 pub const MAX_SKIPS_IN_FLIGHT: u64 = 1_000_000;
+/// Longest message of a replicated stream in files, and longest forwarded proposal, bytes. With
+/// what else an entry of a Raft log holds, it must fit into one record of 32 MiB.
+pub const MAX_REPLICATED_BYTES: usize = (32 << 20) - (512 << 10);
 /// Bytes of all open atomic batches of a server, which it holds in memory.
 pub const MAX_OPEN_BATCH_BYTES: usize = 1 << 30;
 /// Bytes of open atomic batches that an account may always have, however small its storage limit
