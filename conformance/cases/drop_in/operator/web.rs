@@ -125,7 +125,10 @@ async fn a_responder_behind_a_proxy(cx: Cx) {
     authority.say(&cert, Word::Good);
     let responder = authority.url().to_owned();
     let onward: Site = Arc::new(move |head| {
-        redirect(307, &format!("{responder}/{}", target(head).rsplit('/').next().unwrap()))
+        // The question is in base64, which may have slashes.
+        let url = target(head);
+        let (_, question) = url.split_once("/near/").or(url.split_once("/far/")).unwrap();
+        redirect(307, &format!("{responder}/{question}"))
     });
     let web = Authority::new(cx.dir(), "web");
     let own = web.issue(&[HOST]);
