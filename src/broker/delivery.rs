@@ -10,12 +10,13 @@ use super::return_path::{ReturnPath, SERVICES};
 use super::routed::Address;
 use super::service::{Arrival, Hears};
 use super::sub::Subscription;
-use super::trace::HOP;
+use super::trace::{HOP, untraced};
 use crate::base::limits::OUTPUT_PER_WRITE;
 use crate::wire::headers;
 use crate::wire::parser::parse_size;
 use crate::wire::subject::is_gateway_reply;
 use smallvec::SmallVec;
+use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -232,9 +233,7 @@ impl<'a> Delivery<'a> {
                 len => Some(self.source.before(message, len as usize)),
             };
             let subject = to.unwrap_or_else(|| self.source.subject(message));
-            if self.flags & flag::DENY_FILTER != 0
-                && !self.endpoint.may_forward(self.by.scope.account, subject, queues)
-            {
+            if self.flags & flag::DENY_FILTER != 0 && !self.endpoint.may_forward(subject, queues) {
                 continue;
             }
             if remote_latency::is_measured(subject) {
@@ -246,6 +245,13 @@ impl<'a> Delivery<'a> {
             if let Some(hop) = self.hop {
                 let block = changed.get_or_insert_with(|| self.source.parts(message).1.to_vec());
                 headers::replace(block, HOP, hop.as_bytes());
+            } else if message.has_headers() && (self.by.posted || target.import.is_some()) {
+                // Nobody has checked a trace destination in this message for this account.
+                let block = changed.map_or_else(|| self.source.parts(message).1.into(), Cow::Owned);
+                changed = match untraced(block) {
+                    Cow::Owned(block) => Some(block),
+                    Cow::Borrowed(_) => None,
+                };
             }
             let address = Address { to, own, queues, path, headers: changed.as_deref() };
             let headers = self.flags & flag::HEADERS != 0;
@@ -269,7 +275,11 @@ impl<'a> Delivery<'a> {
         }
         let (reply, size) = self.source.reply_and_header_size(message);
         let block = self.source.args_and_payload(message).1.get(..parse_size(size)?)?;
-        if reply.is_empty() { None } else { request_info::renamed(self.by.hub, block) }
+        if reply.is_empty() {
+            None
+        } else {
+            request_info::renamed(self.by.hub, self.endpoint, block)
+        }
     }
 
     /// The messages that a service hears, one for each matching subscription.

@@ -133,7 +133,7 @@ pub struct Endpoint {
     /// Round trip time to the peer server, in microseconds.
     distance: AtomicU32,
     close_reason: AtomicU8,
-    /// How many [`Postponed`] there are.
+    /// The sum of the weights of its [`Postponed`].
     postponed: AtomicU32,
     reader: OnceLock<Waker>,
     subs: Mutex<Subs>,
@@ -147,14 +147,30 @@ pub struct Endpoint {
 
 /// Stands for deliveries that an endpoint's messages caused, while a task continues them.
 #[derive(Debug)]
-pub(super) struct Postponed(Weak<Endpoint>);
+pub(super) struct Postponed {
+    endpoint: Weak<Endpoint>,
+    /// Its share of [`POSTPONED_MAX`].
+    weight: u32,
+}
+
+impl Postponed {
+    /// Lets the connection go on, since the deliveries may never end.
+    pub(super) fn release(&mut self) {
+        self.lower_to(1);
+    }
+
+    fn lower_to(&mut self, weight: u32) {
+        let less = std::mem::replace(&mut self.weight, weight) - weight;
+        if let Some(endpoint) = self.endpoint.upgrade().filter(|_| less > 0) {
+            endpoint.postponed.fetch_sub(less, Ordering::AcqRel);
+            endpoint.wake();
+        }
+    }
+}
 
 impl Drop for Postponed {
     fn drop(&mut self) {
-        if let Some(endpoint) = self.0.upgrade() {
-            endpoint.postponed.fetch_sub(1, Ordering::AcqRel);
-            endpoint.wake();
-        }
+        self.lower_to(0);
     }
 }
 
@@ -177,6 +193,10 @@ pub trait Owner: Send + Sync + std::fmt::Debug {
     fn trace_delivery(&self, _line: &[u8], _payload: &[u8], _header_len: usize) {}
     /// Traces whole operations that are sent to another server.
     fn trace_output(&self, _: &[u8]) {}
+    /// Whether this server has connected to a hub that has one of these addresses.
+    fn leads_to(&self, _addresses: &[String]) -> bool {
+        false
+    }
     /// Whether a gateway in optimistic mode may have interest in a subject.
     fn may_want(&self, _: &Account, _: &[u8]) -> bool {
         false
@@ -373,10 +393,10 @@ impl Endpoint {
         self.kind.is_shared() && self.out.is_congested()
     }
 
-    /// Counts deliveries that continue in a task, until the result is dropped.
+    /// Makes the reader wait for deliveries that continue in a task.
     pub(super) fn postpone(self: &Arc<Self>) -> Postponed {
-        self.postponed.fetch_add(1, Ordering::AcqRel);
-        Postponed(Arc::downgrade(self))
+        self.postponed.fetch_add(POSTPONED_MAX, Ordering::AcqRel);
+        Postponed { endpoint: Arc::downgrade(self), weight: POSTPONED_MAX }
     }
 
     /// Whether the reader must wait for deliveries that the connection caused; it is woken when one
@@ -501,12 +521,7 @@ impl Endpoint {
 
     /// Whether permissions allow forwarding a message on `subject` to the peer server, plainly or
     /// for one of the queue `members`. Its wildcard subscriptions may match denied subjects.
-    pub fn may_forward(
-        &self,
-        account: &Account,
-        subject: &[u8],
-        members: &[Arc<Subscription>],
-    ) -> bool {
+    pub fn may_forward(&self, subject: &[u8], members: &[Arc<Subscription>]) -> bool {
         let subject = split_return_path(subject).map_or(subject, |(_, subject)| subject);
         let special = self.special.lock();
         let Some(Special { permissions, .. }) = special.as_deref() else { return true };
@@ -515,9 +530,10 @@ impl Endpoint {
                 !member.queue().is_empty()
                     && permissions.can_subscribe(subject, Some(member.queue()))
             })
-            || is_internal(subject)
+            // A leaf node could otherwise overhear the responses and acks of everybody else.
+            || self.kind != Kind::Leaf
+                && is_internal(subject)
                 && !permissions.denies_delivery(subject, None)
-                && !account.relays_response(subject)
     }
 
     /// Remembers that a request with this reply subject was delivered here.

@@ -10,6 +10,7 @@ use crate::base::{Clock, Mono};
 use crate::broker::cache::Scope;
 use crate::broker::delivery::OWN_SUBJECT;
 use crate::broker::endpoint::Postponed;
+use crate::broker::matched::Verdict;
 use crate::broker::posts::{Dropped, Envelope, Item, Posts};
 use crate::broker::return_path::{SERVICES, answer_targets};
 use crate::broker::{Account, Endpoint, Hub, Kind, Workspace};
@@ -38,16 +39,17 @@ struct Turn {
     steps: usize,
     /// The step at which to read the clock next.
     next_look: usize,
-    end: Option<Mono>,
+    /// The time and the step of the first look.
+    first: Option<(Mono, usize)>,
 }
 
 impl Turn {
     const STEPS_PER_LOOK: usize = 32;
-    /// Ends a turn where the clock stands still, as in simulations.
-    const STEPS_MAX: usize = 64 * 1024;
+    /// So many steps end a turn in which the clock stands still, as in simulations.
+    const STEPS_IN_NO_TIME: usize = 512;
 
     fn new(length: Duration) -> Self {
-        Self { length, steps: 0, next_look: Self::STEPS_PER_LOOK, end: None }
+        Self { length, steps: 0, next_look: Self::STEPS_PER_LOOK, first: None }
     }
 
     fn is_long(&self) -> bool {
@@ -60,8 +62,9 @@ impl Turn {
             return false;
         }
         let now = clock.now();
-        let is_over =
-            now >= *self.end.get_or_insert(now.after(self.length)) || self.steps > Self::STEPS_MAX;
+        let (start, step) = *self.first.get_or_insert((now, self.steps));
+        let is_over = now >= start.after(self.length)
+            || now == start && self.steps - step > Self::STEPS_IN_NO_TIME;
         if !is_over {
             self.next_look = self.steps + Self::STEPS_PER_LOOK;
         }
@@ -183,6 +186,7 @@ impl Batch {
                     canonical: true,
                 };
                 if account.return_paths.may_answer()
+                    && result.verdict != Verdict::Reserved
                     && let Some(back) = answer_targets(&by, SERVICES, parts.to)
                 {
                     result = back;
@@ -230,10 +234,16 @@ async fn go_on(
     poster: Arc<Endpoint>,
     rest: Posts,
     mut chain: Chain,
-    _postponed: Postponed,
+    mut postponed: Postponed,
 ) {
-    let mut rest = Some(rest);
+    /// The connection that caused a chain waits for so many of its steps.
+    const AWAITED_STEPS: usize = 32 * 1024;
+    let (mut rest, mut steps) = (Some(rest), 0_usize);
     while let Some(posts) = rest {
+        steps = steps.saturating_add(chain.turn.steps);
+        if steps > AWAITED_STEPS {
+            postponed.release();
+        }
         if let Some(link) = chain.congested.take() {
             link.out.uncongested().await;
         }

@@ -12,7 +12,7 @@ use super::super::posts::{Post, Posts};
 use super::super::service::{self, Arrival, Hears, Sender, Service};
 use super::super::sub::Subscription;
 use super::super::sublist::Collect;
-use super::super::trace::Trace;
+use super::super::trace::{Trace, untraced};
 use super::latency::{Measured, Metric, Outcome};
 use super::owed::{Debts, Owed, Pending, Reply};
 use super::request_info::RequestInfo;
@@ -24,7 +24,6 @@ use crate::wire::headers;
 use crate::wire::transform::TransformError;
 use arc_swap::ArcSwap;
 use hashbrown::HashMap;
-use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
@@ -302,6 +301,8 @@ impl Relay {
             return false;
         }
         let reply = match arrival.reply {
+            // The service's response would acknowledge a message of its own account.
+            reply if reply.starts_with(ACK) && exporter.takes_ack(reply) => Reply::new(),
             reply if !is_mapped(reply) => Reply::from_slice(reply),
             _ if trace.as_ref().is_some_and(|trace| trace.only) => Reply::new(),
             reply => {
@@ -617,21 +618,13 @@ fn as_answer(mut passed: Passed) -> Passed {
     passed
 }
 
-/// The headers without a trace destination, which the next server would take for a subject of the
-/// other account.
-#[inline]
-fn untraced(mut block: Cow<'_, [u8]>) -> Cow<'_, [u8]> {
-    if headers::may_ask_for_trace(&block) && headers::value(&block, headers::TRACE_DEST).is_some() {
-        headers::replace(block.to_mut(), headers::TRACE_DEST, headers::TRACE_DEST_DISABLED);
-    }
-    block
-}
-
 impl Account {
-    /// Whether requests to `subject` go to a service of another account.
+    /// Whether requests to `subject` go to a service of another account than the system account,
+    /// from which all accounts of a cluster import JetStream's API.
     pub fn imports_service(&self, subject: &[u8]) -> bool {
         let covers = |import: &Arc<ServiceImport>| {
             crate::wire::subject::matches(subject, import.subjects.here.as_bytes())
+                && import.exporter.upgrade().is_some_and(|exporter| !exporter.is_system)
         };
         self.links.relay.get().is_some_and(|relay| relay.imports.lock().values().any(covers))
     }
@@ -640,11 +633,6 @@ impl Account {
     /// stopped listening. The relay's own subscription still matches such a subject.
     pub fn is_abandoned_reply(self: &Arc<Self>, subject: &[u8]) -> bool {
         subject.starts_with(b"_R_.") && !reaches(self, subject, &[])
-    }
-
-    /// Whether responses on `subject` are for this server's relay, and so for no other server.
-    pub(in crate::broker) fn relays_response(&self, subject: &[u8]) -> bool {
-        self.links.relay.get().is_some_and(|relay| relay.debts.token(subject).is_some())
     }
 
     /// Whether `sub` is that of a service import, and any number of requests to `subject` are

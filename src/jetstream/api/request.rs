@@ -5,6 +5,7 @@ use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Endpoint, Sender};
 use crate::jetstream::cluster::assignment::Requester;
+use crate::jetstream::consumer::Hold;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -28,6 +29,8 @@ pub struct Request {
     pub relayed: Option<Requester>,
     /// How often the request found no leader.
     pub tries: u8,
+    /// Keeps a consumer from beginning to deliver while the request waits.
+    pub hold: Option<Arc<Hold>>,
 }
 
 impl Request {
@@ -42,6 +45,7 @@ impl Request {
             is_answer: arrival.sender(by) == Sender::Answer,
             relayed: None,
             tries: 0,
+            hold: None,
         }
     }
 
@@ -221,6 +225,7 @@ mod tests {
             is_answer: false,
             relayed: None,
             tries: 0,
+            hold: None,
         }
     }
 

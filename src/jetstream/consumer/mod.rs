@@ -5,6 +5,7 @@
 //! | `mod.rs` | creating, updating and removing a consumer |
 //! | `core/` | the state machine, without clock, disk and network |
 //! | `turn.rs` | which thread delivers, and for how long |
+//! | `hold.rs` | no deliveries before a client has its answer |
 //! | `outlet.rs` | sending messages and statuses to clients |
 //! | `arrivals.rs` | pull requests, acknowledgements, answers to flow control |
 //! | `timers.rs` | timers, and interest in the deliver subject |
@@ -22,6 +23,7 @@ pub mod config;
 mod arrivals;
 mod core;
 mod events;
+mod hold;
 mod info;
 mod keep;
 mod outlet;
@@ -29,7 +31,8 @@ mod replica;
 mod timers;
 mod turn;
 
-pub use arrivals::{acknowledge, flow_control, next, no_responders};
+pub use arrivals::{acknowledge, flow_control, is_ack_of, next, no_responders};
+pub use hold::{Hold, hold_for_info};
 pub use info::{ConsumerInfo, PriorityGroupState, SequenceInfo};
 pub use replica::Replica;
 
@@ -41,12 +44,11 @@ use super::stream::{Stream, retention};
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Endpoint, Posts, service};
-use crate::model::{
-    ConsumerConfig, ConsumerState, FileConsumerInfo, RetentionPolicy, Time, short_hash,
-};
+use crate::model::{ConsumerConfig, ConsumerState, FileConsumerInfo, RetentionPolicy, Time};
 use crate::store::file::consumer_store::FileConsumerStore;
 use crate::store::stream::StoredMessage;
 use arc_swap::ArcSwapOption;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Weak};
 use timers::Listeners;
 use turn::Steps;
@@ -67,6 +69,10 @@ pub struct Consumer {
     /// The broker endpoint that publishes the consumer's messages.
     endpoint: Arc<Endpoint>,
     steps: Steps,
+    /// The number of [`Hold`]s.
+    holds: AtomicUsize,
+    /// The server chose the name.
+    is_nameless: AtomicBool,
     state: Mutex<State>,
     /// The consumer's file store; `None` for a memory consumer.
     kept: Mutex<Option<Box<FileConsumerStore>>>,
@@ -212,6 +218,8 @@ impl Consumer {
             created,
             endpoint: account.endpoint().clone(),
             steps: Steps::new(me),
+            holds: AtomicUsize::new(0),
+            is_nameless: AtomicBool::new(false),
             state: Mutex::new(Rank::Consumer, state),
             kept: Mutex::new(Rank::ConsumerStore, kept.map(Box::new)),
             replica: ArcSwapOption::empty(),
@@ -281,6 +289,17 @@ impl Consumer {
         }
         self.call_soon();
         Ok(())
+    }
+
+    /// Like [`Consumer::update`], for a client that awaits the consumer's state. Deliveries to a new
+    /// receiver wait for the returned hold. Blocks.
+    ///
+    /// # Errors
+    /// On an I/O error.
+    pub fn update_held(self: &Arc<Self>, config: ConsumerConfig) -> Result<Option<Hold>, ApiError> {
+        let is_moved = config.sourcing || config.deliver_subject != self.config().deliver_subject;
+        let hold = is_moved.then(|| self.hold());
+        self.update(config).map(|()| hold)
     }
 
     /// Adapts to a change of the stream's retention policy.
@@ -429,17 +448,9 @@ fn fresh_core(
 
 /// The prefixes of the consumer's ack and flow control subjects.
 fn names(account: &JsAccount, stream: &str, consumer: &str) -> Names {
-    let ctx = &account.ctx;
-    let names = match ctx.features.ack_fc_v2 {
+    let names = match account.ctx.features.ack_fc_v2 {
         false => format!("{stream}.{consumer}."),
-        true => {
-            let domain = match ctx.options.load().domain.as_str() {
-                "" => "_".to_owned(),
-                domain => domain.to_owned(),
-            };
-            let account = short_hash(&account.account.name);
-            format!("{domain}.{account}.{stream}.{consumer}.")
-        }
+        true => format!("{}{stream}.{consumer}.", account.ack_tokens),
     };
     let subject = |kind| format!("$JS.{kind}.{names}").into_bytes().into();
     Names { ack: subject("ACK"), flow: subject("FC") }

@@ -440,10 +440,10 @@ impl Core {
         let consumer_seq = self.delivered.consumer_seq.saturating_add(1);
         let numbers = [deliveries, message.seq, consumer_seq, message.time_ns as u64, left];
         self.ack_subject(numbers, reply);
-        let (mut own_headers, mut pinned) = (Vec::new(), Vec::new());
+        let (mut own_headers, mut pinned);
         let (mut headers, mut payload) = (message.headers(), message.payload());
         if self.config.headers_only {
-            own_headers.extend_from_slice(headers);
+            own_headers = headers::without(headers, &[b"Nats-Msg-Size"]);
             let size = payload.len().to_string();
             headers::append(&mut own_headers, b"Nats-Msg-Size", size.as_bytes());
             (headers, payload) = (&own_headers[..], &[][..]);
@@ -465,7 +465,7 @@ impl Core {
                 Err(rest) => return Some(rest),
             };
             if let Some(id) = self.pin_header() {
-                pinned.extend_from_slice(headers);
+                pinned = headers::without(headers, &[b"Nats-Pin-Id"]);
                 headers::append(&mut pinned, b"Nats-Pin-Id", id.as_bytes());
                 headers = &pinned;
             }
@@ -579,7 +579,7 @@ impl Core {
             self.requests.next_due(),
             self.pin.as_ref().map(|pin| pin.ends),
             self.push.as_ref().and_then(|push| push.next_heartbeat()),
-            self.pace.as_ref().and_then(|pace| pace.waits_until()).filter(|at| *at > now),
+            self.pace.as_ref().and_then(|pace| pace.waits_until()),
             self.next_life_check(),
             resumes,
         ]
@@ -590,6 +590,7 @@ impl Core {
 
     /// Handles due deadlines, except for deliveries.
     pub fn tick(&mut self, now: i64, out: &mut dyn Outlet) {
+        self.pace.iter_mut().for_each(|pace| pace.tick(now));
         self.expire(now, out);
         self.unpin_late(now, out);
         self.beat(now, out);
