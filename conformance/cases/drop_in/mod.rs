@@ -1,17 +1,13 @@
-//! What real tools, clients and topologies rely on, and upstream's Go tests do not show.
+//! What real tools, clients, topologies and containers rely on, and upstream's Go tests do not show.
 
 mod answers;
+mod operator;
 mod origins;
 mod release;
 
 crate::collect! {
     answers,
+    operator,
     origins,
     release,
-//! What real tools, topologies and containers need.
-
-mod operator;
-
-crate::collect! {
-    operator,
 }
