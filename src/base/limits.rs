@@ -1,7 +1,9 @@
-//! All built-in limits and defaults. They are upstream's where it has one (`server/const.go`,
-//! `server/opts.go`).
+//! All built-in limits and defaults. The defaults are upstream's (`server/const.go`,
+//! `server/opts.go`). docs/security.md says what users see at each limit.
 
 use std::time::Duration;
+
+// Identity
 
 /// The upstream release whose behaviour this server has. Clients and other servers decide by it
 /// which features they use.
@@ -9,34 +11,22 @@ pub const COMPATIBLE_VERSION: &str = "2.15.1";
 /// The name and version of this server, which tell it from upstream's.
 pub const IMPLEMENTATION: &str = concat!(env!("CARGO_PKG_NAME"), " ", env!("CARGO_PKG_VERSION"));
 
+// Defaults of options
+
 /// Default client port.
 pub const DEFAULT_PORT: u16 = 4222;
 /// Default client bind address.
 pub const DEFAULT_HOST: &str = "0.0.0.0";
 /// Longest protocol line without payload, bytes.
 pub const MAX_CONTROL_LINE: usize = 4096;
-/// Lines between servers may be this many times as long as `max_control_line`.
-pub const PEER_LINE_FACTOR: usize = 16;
 /// Longest message payload with its headers, bytes.
 pub const MAX_PAYLOAD: usize = 1024 * 1024;
 /// The server warns about a `max_payload` above this, bytes.
 pub const MAX_PAYLOAD_WARN: usize = 8 * 1024 * 1024;
 /// Largest amount of unwritten output per connection, bytes.
 pub const MAX_PENDING: usize = 64 * 1024 * 1024;
-/// Another server may have this many times `max_pending` unwritten, and at least as many times
-/// [`MAX_PENDING`]. Beyond that a leaf connection is closed; for a route or gateway, publishers wait.
-pub const PEER_PENDING_FACTOR: usize = 4;
 /// Default limit on connections.
 pub const MAX_CONNECTIONS: usize = 64 * 1024;
-/// Connections leave one in this many file descriptors to files, so that they cannot keep the
-/// store from working.
-pub const DESCRIPTOR_RESERVE_SHARE: u64 = 16;
-/// Least and most descriptors in that reserve.
-pub const DESCRIPTOR_RESERVE: (u64, u64) = (8, 256);
-/// The store keeps at most one in this many file descriptors open between its operations.
-pub const OPEN_FILES_SHARE: u64 = 4;
-/// The store closes a file after one to two such periods without use.
-pub const OPEN_FILE_IDLE: Duration = Duration::from_secs(2);
 /// Interval between server PINGs.
 pub const PING_INTERVAL: Duration = Duration::from_secs(2 * 60);
 /// Unanswered PINGs before a connection is stale.
@@ -47,6 +37,15 @@ pub const WRITE_DEADLINE: Duration = Duration::from_secs(10);
 pub const AUTH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time a TLS handshake may take.
 pub const TLS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Closed connections kept for /connz.
+pub const MAX_CLOSED_CLIENTS: usize = 10_000;
+/// How long lame duck mode spreads the closing of connections.
+pub const LAME_DUCK_DURATION: Duration = Duration::from_secs(2 * 60);
+/// Wait before the first connection is closed in lame duck mode.
+pub const LAME_DUCK_GRACE: Duration = Duration::from_secs(10);
+
+// Before login
+
 /// Most bytes that a peer may send in a TLS handshake.
 pub const TLS_HANDSHAKE_MAX: usize = 256 * 1024;
 /// Time a WebSocket client has for TLS and its HTTP request, unless `handshake_timeout` is set.
@@ -55,8 +54,6 @@ pub const WEBSOCKET_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 pub const WEBSOCKET_REQUEST_MAX: usize = 128 * 1024;
 /// Most headers in the HTTP request of a WebSocket client, and in the response of a hub.
 pub const WEBSOCKET_HEADERS_MAX: usize = 1024;
-/// Longest MQTT CONNECT, bytes: its fixed parts, and five fields of the greatest length.
-pub const MQTT_CONNECT_MAX: usize = 16 + 5 * (2 + 65_535);
 /// Longest header of a monitoring request among those that the server looks at, bytes.
 pub const MONITOR_HEADER_MAX: usize = 64 * 1024;
 /// Most monitoring requests that are answered at once; as many health checks come on top. Further
@@ -86,29 +83,8 @@ pub const TEMPLATE_SUBJECTS_MAX: usize = 4096;
 pub const TEMPLATE_BYTES_MAX: usize = 1024 * 1024;
 /// Deepest nesting of the JSON values that are decoded. Values that are skipped may nest deeper.
 pub const JSON_DEPTH_MAX: usize = 32;
-/// Bytes that a restore may spend on consumers, indexes and gaps between sequences, beyond as many
-/// as its messages have, before they count against the account's storage.
-pub const RESTORE_OVERHEAD_FREE: u64 = 16 << 20;
-/// The same bytes at which a restore is refused, whatever the account may store.
-pub const RESTORE_OVERHEAD_MAX: u64 = 512 << 20;
-/// Most restores and snapshots of one account that run on a server at the same time.
-pub const TRANSFERS_MAX: usize = 16;
-/// Most bytes of chunks that wait to be read by all restores of an account. Its snapshots may also
-/// hold copies of this much more than it stores in memory.
-pub const TRANSFER_BYTES_MAX: u64 = 64 << 20;
-/// Most threads of the shared pool that do background work for one account at the same time.
-pub const ACCOUNT_THREADS_MAX: usize = 32;
-/// Most bytes of an account's API requests in one queue, or put off until later.
-pub const API_QUEUE_BYTES_MAX: usize = 64 << 20;
-/// Closed connections kept for /connz.
-pub const MAX_CLOSED_CLIENTS: usize = 10_000;
 /// Most bytes that are kept of each name that a refused client gave.
 pub const REFUSED_NAME_MAX: usize = 256;
-/// How long lame duck mode spreads the closing of connections.
-pub const LAME_DUCK_DURATION: Duration = Duration::from_secs(2 * 60);
-/// Wait before the first connection is closed in lame duck mode.
-pub const LAME_DUCK_GRACE: Duration = Duration::from_secs(10);
-
 /// Maximum bytes that a peer server may send in one piece before it has identified itself.
 pub const GREETING_MAX: usize = 1024 * 1024;
 /// Longest name of a leaf node's or hub's cluster, bytes. Each of its subscriptions holds a copy.
@@ -119,6 +95,13 @@ pub const LEAF_GREETING_FACTOR: usize = 32;
 /// Largest route pool size that a peer may request.
 pub const ROUTE_POOL_MAX: usize = 1000;
 
+// Messages, imports and the system account
+
+/// Lines between servers may be this many times as long as `max_control_line`.
+pub const PEER_LINE_FACTOR: usize = 16;
+/// Another server may have this many times `max_pending` unwritten, and at least as many times
+/// [`MAX_PENDING`]. Beyond that a leaf connection is closed; for a route or gateway, publishers wait.
+pub const PEER_PENDING_FACTOR: usize = 4;
 /// Memory for the requests from other accounts that one account's services have yet to answer,
 /// bytes. Beyond it, the oldest requests of the accounts that have the most are forgotten.
 pub const PENDING_RESPONSES_BYTES: usize = 64 * 1024 * 1024;
@@ -137,6 +120,45 @@ pub const TRACKED_REPLIES_BYTES: usize = 64 * 1024 * 1024;
 pub const CANCELLED_PER_UNSUB: usize = 4096;
 /// Most requests from other servers whose latency one account measures at a time.
 pub const MEASURED_REQUESTS: usize = 10_000;
+/// Most uses of the subject or its tokens in the destination of one transform or mapping.
+pub const MAX_TRANSFORM_PLACEHOLDERS: usize = 128;
+/// Longest subject that a transform may produce, bytes.
+pub const MAX_TRANSFORMED_SUBJECT: usize = 16 * 1024;
+/// A client or leaf node waits for the deliveries that it causes. It goes on if they seem endless,
+/// unless it has caused this many such chains.
+pub const POSTPONED_MAX: u32 = 16;
+/// A message causes others (by imports and republishing) at most this many times in a row.
+pub const CHAIN_MAX: usize = 256;
+/// From this depth of such a chain on, each step has at most [`CHAIN_DEEP_MESSAGES`].
+pub const CHAIN_DEEP: usize = 8;
+/// More messages than one batch of a connection holds.
+pub const CHAIN_DEEP_MESSAGES: usize = 32 * 1024;
+/// Most messages that the server publishes in answer to one batch.
+pub const POSTS_MAX: usize = 256 * 1024;
+/// The server publishes no further message in answer to one batch once they have this many bytes.
+pub const POSTED_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// One server's report of a traced message takes no more events once they have this many bytes.
+pub const TRACE_REPORT_MAX: usize = 4 * 1024 * 1024;
+/// Most tokens of a subscription with wildcards. This bounds the depth of the trie, and so the
+/// stack.
+pub const MAX_PATTERN_TOKENS: usize = 4096;
+
+// JetStream
+
+/// Bytes that a restore may spend on consumers, indexes and gaps between sequences, beyond as many
+/// as its messages have, before they count against the account's storage.
+pub const RESTORE_OVERHEAD_FREE: u64 = 16 << 20;
+/// The same bytes at which a restore is refused, whatever the account may store.
+pub const RESTORE_OVERHEAD_MAX: u64 = 512 << 20;
+/// Most restores and snapshots of one account that run on a server at the same time.
+pub const TRANSFERS_MAX: usize = 16;
+/// Most bytes of chunks that wait to be read by all restores of an account. Its snapshots may also
+/// hold copies of this much more than it stores in memory.
+pub const TRANSFER_BYTES_MAX: u64 = 64 << 20;
+/// Most threads of the shared pool that do background work for one account at the same time.
+pub const ACCOUNT_THREADS_MAX: usize = 32;
+/// Most bytes of an account's API requests in one queue, or put off until later.
+pub const API_QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Longest subject, filter, prefix or transform in the configuration of a stream or consumer, and
 /// longest filter in a request to JetStream, bytes.
 pub const MAX_CONFIG_SUBJECT: usize = 4096;
@@ -155,10 +177,6 @@ pub const MAX_OVERLAP_STEPS: usize = 8_000_000;
 pub const MAX_ORIGIN_TRANSFORMS: usize = 1024;
 /// Most placement tags of a stream, and most priority groups of a consumer.
 pub const MAX_CONFIG_NAMES: usize = 256;
-/// Most uses of the subject or its tokens in the destination of one transform or mapping.
-pub const MAX_TRANSFORM_PLACEHOLDERS: usize = 128;
-/// Longest subject that a transform may produce, bytes.
-pub const MAX_TRANSFORMED_SUBJECT: usize = 16 * 1024;
 /// Consumers of mirrors and sources that a stream may have besides those that the account's
 /// `max_consumers` allows, or as many again if that is more.
 pub const MAX_SOURCING_CONSUMERS: usize = 1024;
@@ -188,6 +206,37 @@ pub const MAX_HELD_READS: usize = 128 << 20;
 /// higher, that applies.
 pub const RESERVED_ID_BYTES: usize = 16 << 20;
 
+// MQTT
+
+/// Longest MQTT CONNECT, bytes: its fixed parts, and five fields of the greatest length.
+pub const MQTT_CONNECT_MAX: usize = 16 + 5 * (2 + 65_535);
+/// Longest MQTT topic or topic filter as a subject, bytes. With the prefixes under which it is
+/// stored, it must fit into the filter of a consumer.
+pub const MQTT_SUBJECT_MAX: usize = MAX_CONFIG_SUBJECT - 96;
+/// Longest MQTT client id, bytes. It is part of subjects and of each log line about the client.
+pub const MQTT_CLIENT_ID_MAX: usize = 1024;
+/// Longest name from a client or a record that MQTT puts into a request or a header: that of a
+/// stream, a consumer or a user, bytes.
+pub const MQTT_NAME_MAX: usize = 255;
+/// Most topic filters in one MQTT SUBSCRIBE or UNSUBSCRIBE.
+pub const MQTT_FILTERS_MAX: usize = 16 * 1024;
+/// Most bytes of all topic filters of an MQTT session. Each change writes them all again.
+pub const MQTT_SESSION_MAX: usize = 2 * 1024 * 1024;
+
+// File descriptors
+
+/// Connections leave one in this many file descriptors to files, so that they cannot keep the
+/// store from working.
+pub const DESCRIPTOR_RESERVE_SHARE: u64 = 16;
+/// Least and most descriptors in that reserve.
+pub const DESCRIPTOR_RESERVE: (u64, u64) = (8, 256);
+/// The store keeps at most one in this many file descriptors open between its operations.
+pub const OPEN_FILES_SHARE: u64 = 4;
+/// The store closes a file after one to two such periods without use.
+pub const OPEN_FILE_IDLE: Duration = Duration::from_secs(2);
+
+// Sizes of buffers, batches and turns
+
 /// Size of each worker thread's input buffer, bytes.
 pub const READ_SCRATCH: usize = 256 * 1024;
 /// Messages whose line and payload have at least this many bytes on average count as large.
@@ -202,21 +251,6 @@ pub const TURN_TIME: Duration = Duration::from_millis(1);
 /// A connection whose read takes this long yields in the middle of it, and the deliveries that its
 /// messages cause continue in a task.
 pub const LONG_TURN_TIME: Duration = Duration::from_millis(10);
-/// A client or leaf node waits for the deliveries that it causes. It goes on if they seem endless,
-/// unless it has caused this many such chains.
-pub const POSTPONED_MAX: u32 = 16;
-/// A message causes others (by imports and republishing) at most this many times in a row.
-pub const CHAIN_MAX: usize = 256;
-/// From this depth of such a chain on, each step has at most [`CHAIN_DEEP_MESSAGES`].
-pub const CHAIN_DEEP: usize = 8;
-/// More messages than one batch of a connection holds.
-pub const CHAIN_DEEP_MESSAGES: usize = 32 * 1024;
-/// Most messages that the server publishes in answer to one batch.
-pub const POSTS_MAX: usize = 256 * 1024;
-/// The server publishes no further message in answer to one batch once they have this many bytes.
-pub const POSTED_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// One server's report of a traced message takes no more events once they have this many bytes.
-pub const TRACE_REPORT_MAX: usize = 4 * 1024 * 1024;
 /// Reads that a connection may process before it yields to others, however short they are.
 pub const BATCHES_PER_TURN: usize = 16;
 /// A batch delivers after this many bytes of messages, so that its output stays in the processor's
@@ -237,21 +271,6 @@ pub const CACHED_SUBJECT_MAX: usize = 1024;
 pub const CACHED_SUBSCRIPTIONS: usize = 256 * 1024;
 /// A payload with at least this many bytes still to arrive is read on its own, up to its end.
 pub const LARGE_REST: usize = 32 * 1024;
-/// Most tokens of a subscription with wildcards. This bounds the depth of the trie, and so the
-/// stack.
-pub const MAX_PATTERN_TOKENS: usize = 4096;
-/// Longest MQTT topic or topic filter as a subject, bytes. With the prefixes under which it is
-/// stored, it must fit into the filter of a consumer.
-pub const MQTT_SUBJECT_MAX: usize = MAX_CONFIG_SUBJECT - 96;
-/// Longest MQTT client id, bytes. It is part of subjects and of each log line about the client.
-pub const MQTT_CLIENT_ID_MAX: usize = 1024;
-/// Longest name from a client or a record that MQTT puts into a request or a header: that of a
-/// stream, a consumer or a user, bytes.
-pub const MQTT_NAME_MAX: usize = 255;
-/// Most topic filters in one MQTT SUBSCRIBE or UNSUBSCRIBE.
-pub const MQTT_FILTERS_MAX: usize = 16 * 1024;
-/// Most bytes of all topic filters of an MQTT session. Each change writes them all again.
-pub const MQTT_SESSION_MAX: usize = 2 * 1024 * 1024;
 /// Slots of a worker thread's match cache (a power of two).
 pub const MATCH_CACHE_SLOTS: usize = 8192;
 /// Message tails of at least this many bytes are written directly from the input, not copied.

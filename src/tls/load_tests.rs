@@ -8,6 +8,7 @@ use crate::tls::{cipher_name, must_be_stapled, pinned, version_name};
 use crate::wire::x509::PeerCert;
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer};
 use rcgen::{KeyPair, KeyUsagePurpose};
+use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, ServerConnection};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -209,8 +210,9 @@ async fn versions_suites_and_curves() {
         .unwrap();
     let old_client = old_client
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyServer {
+        .with_custom_certificate_verifier(Arc::new(ServerCerts {
             provider: Arc::new(aws_lc_rs::default_provider()),
+            trust: None,
         }))
         .with_no_client_auth();
     let old_client = Arc::new(old_client);
@@ -246,7 +248,10 @@ async fn a_resumed_session_needs_a_good_certificate() {
             .with_protocol_versions(&[version])
             .unwrap()
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(AnyServer { provider: provider.clone() }))
+            .with_custom_certificate_verifier(Arc::new(ServerCerts {
+                provider: provider.clone(),
+                trust: None,
+            }))
             .with_client_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(own)));
         let client = Arc::new(client);
         let kind = |server: &Arc<ServerConfig>| {

@@ -83,3 +83,14 @@ fn a_restore_keeps_the_limits() {
     let info = limited.api_ok("CONSUMER.INFO.S.c1", &Value::Null);
     assert_eq!(info["config"]["max_ack_pending"], 10);
 }
+
+#[test]
+fn a_reset_to_a_sequence_that_cannot_be_saved_is_refused() {
+    let server = Server::start(&format!("{JETSTREAM}{}", crate::kit::ACCOUNTS));
+    let mut client = server.client("a");
+    client.api_ok("STREAM.CREATE.S", &json!({"name": "S"}));
+    let request = json!({"stream_name": "S", "config": {"durable_name": "c"}});
+    client.api_ok("CONSUMER.CREATE.S.c", &request);
+    let answer = client.api("CONSUMER.RESET.S.c", &json!({"seq": u64::MAX}));
+    assert!(answer["error"]["description"].to_string().contains("too high"), "{answer}");
+}

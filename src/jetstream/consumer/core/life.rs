@@ -126,6 +126,8 @@ impl Core {
         let config = &self.config;
         let seq = match (seq, config.deliver_policy) {
             (0, _) => self.floor.stream_seq + 1,
+            // A saved state with such a sequence reads as corrupt.
+            _ if i64::try_from(seq).is_err() => return Err("sequence too high"),
             (_, DeliverPolicy::All) => seq,
             (_, DeliverPolicy::ByStartSequence) if seq < config.opt_start_seq => {
                 return Err("below start seq");
