@@ -343,11 +343,12 @@ impl<'a> Delivery<'a> {
         }
     }
 
-    /// Records the return path for the reply of responder `who` to a gateway request.
+    /// Records the return path for the reply of responder `who` to a gateway request. An importer
+    /// gets none: the exporter could lead its messages past its mappings and service imports.
     fn note_path(&self, target: &Target, who: u64, reply: &[u8], path: ReturnPath) {
-        let importer = target.import.as_ref().and_then(|import| import.account.upgrade());
-        let account = importer.as_ref().unwrap_or(self.by.scope.account);
-        account.return_paths.asked(who, reply, path, self.by.now);
+        if target.import.is_none() {
+            self.by.scope.account.return_paths.asked(who, reply, path, self.by.now);
+        }
     }
 
     /// Formats a request from another cluster. Clients do not see the prefix of its reply subject.

@@ -157,6 +157,35 @@ fn an_answer_through_a_gateway_does_not_reach_a_raft_group() {
 }
 
 #[test]
+fn an_exporter_does_not_divert_the_importers_messages_through_a_gateway() {
+    let ports = [free_port(), free_port()];
+    let remote = |at: usize| format!("{{name: G{at}, url: \"nats://127.0.0.1:{}\"}}", ports[at]);
+    let servers = [0, 1].map(|at| {
+        let (own, other) = (ports[at], remote(1 - at));
+        let accounts = IMPORTS.replace("imports:", "mappings: {order: orders}, imports:");
+        let config = format!(
+            "{accounts}gateway {{ name: G{at}, listen: 127.0.0.1:{own}, gateways: [{other}] }}"
+        );
+        let mut server = Server::stopped(&format!("n{at}"), &config);
+        server.run();
+        server
+    });
+    let (mut exporter, mut importer) = (servers[0].client("a"), servers[1].client("b"));
+    let (news, orders) = (importer.subscribe("news"), importer.subscribe("orders"));
+    eventually("the import arrives", || {
+        exporter.publish("news", "", "", "");
+        importer.drain(news).pop()
+    });
+    // A recent subscription gives the reply subject a return path.
+    exporter.subscribe("order");
+    exporter.flush();
+    exporter.publish("news", "order", "", "");
+    while importer.next(news).reply.is_empty() {}
+    importer.publish("order", "", "", "");
+    assert_eq!(importer.drain(orders).len(), 1);
+}
+
+#[test]
 fn a_queue_group_does_not_extend_the_subject_behind_a_return_path() {
     let (leafs, gateways) = (free_port(), free_port());
     let server = Server::start(&format!(
