@@ -128,6 +128,9 @@ pub const PENDING_RESPONSES_BYTES: usize = 64 * 1024 * 1024;
 pub const QUEUED_PER_ACCOUNT: usize = 16 * 1024 * 1024;
 /// Memory for each of the system account's own two queues of requests, bytes.
 pub const QUEUED_FOR_SYSTEM: usize = 64 * 1024 * 1024;
+/// Memory for an account's recent subscriptions on a server with gateways, and as much for the
+/// return paths of its recent requests, bytes. Beyond it, the oldest are forgotten early.
+pub const RETURN_PATHS_BYTES: usize = 16 * 1024 * 1024;
 /// Most requests of one account that wait for the answers of other servers.
 pub const FORWARDED_PER_ACCOUNT: usize = 10_000;
 /// Bytes of unanswered reply subjects after which a connection with `allow_responses` loses the

@@ -15,11 +15,12 @@ use super::cache::{Scope, fill_for};
 use super::kind::Kind;
 use super::matched::Matched;
 use crate::base::Mono;
+use crate::base::limits::RETURN_PATHS_BYTES;
 use crate::base::lock::{Mutex, Rank};
 use crate::ds::generic_sublist::GenericSublist;
 use crate::model::short_hash;
 use crate::wire::line::Arg;
-use crate::wire::subject::{RETURN_PATH_LEN, split_return_path};
+use crate::wire::subject::{RETURN_PATH_LEN, split_return_path, token_count};
 use hashbrown::HashMap;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -29,6 +30,9 @@ use std::time::Duration;
 /// How long a subscription counts as recent, and how long a return path is kept. Other clusters
 /// know the subscription by then.
 const KNOWN_AFTER: Duration = Duration::from_secs(2);
+
+/// Roughly the memory of an entry in a table, or of a token in a trie, besides its text, bytes.
+const ENTRY_BYTES: usize = 128;
 
 /// The responder id shared by all services of an account, since one may reply for another.
 pub(super) const SERVICES: u64 = 0;
@@ -105,6 +109,7 @@ pub struct ReturnPaths {
 struct Fresh {
     subjects: GenericSublist<u64>,
     order: VecDeque<(u64, Box<[u8]>)>,
+    bytes: usize,
 }
 
 /// The responder's id and the reply subject.
@@ -115,6 +120,7 @@ type Request = (u64, Box<[u8]>);
 struct Asked {
     paths: HashMap<Request, (ReturnPath, u64)>,
     order: VecDeque<(u64, Request)>,
+    bytes: usize,
 }
 
 impl Default for ReturnPaths {
@@ -129,8 +135,15 @@ impl Default for ReturnPaths {
 }
 
 impl Fresh {
+    fn cost(subject: &[u8]) -> usize {
+        2 * subject.len() + token_count(subject) * ENTRY_BYTES
+    }
+
     fn forget(&mut self, now: Mono) {
-        while let Some((until, subject)) = self.order.pop_front_if(|(until, _)| *until <= now.0) {
+        while let Some((until, subject)) =
+            self.order.pop_front_if(|(until, _)| *until <= now.0 || self.bytes > RETURN_PATHS_BYTES)
+        {
+            self.bytes -= Self::cost(&subject);
             // Cannot fail: `subscribed` inserted this pair.
             let _ = self.subjects.remove(&subject, &until);
         }
@@ -138,8 +151,15 @@ impl Fresh {
 }
 
 impl Asked {
+    fn cost(reply: &[u8]) -> usize {
+        2 * reply.len() + ENTRY_BYTES
+    }
+
     fn forget(&mut self, now: Mono) {
-        while let Some((until, key)) = self.order.pop_front_if(|(until, _)| *until <= now.0) {
+        while let Some((until, key)) =
+            self.order.pop_front_if(|(until, _)| *until <= now.0 || self.bytes > RETURN_PATHS_BYTES)
+        {
+            self.bytes -= Self::cost(&key.1);
             if self.paths.get(&key).is_some_and(|(_, latest)| *latest == until) {
                 self.paths.remove(&key);
             }
@@ -155,6 +175,7 @@ impl ReturnPaths {
         fresh.forget(now);
         if fresh.subjects.insert(subject, until) == Ok(true) {
             fresh.order.push_back((until, subject.into()));
+            fresh.bytes += Fresh::cost(subject);
         }
         self.any_fresh.store(true, Ordering::Relaxed);
     }
@@ -179,6 +200,7 @@ impl ReturnPaths {
         let mut asked = self.asked.lock();
         asked.forget(now);
         asked.order.push_back((until, key.clone()));
+        asked.bytes += Asked::cost(reply);
         asked.paths.insert(key, (path, until));
         self.any_asked.store(true, Ordering::Relaxed);
     }
@@ -226,6 +248,21 @@ mod tests {
         assert!(paths.is_fresh(b"inbox.1", later) && !paths.is_fresh(b"other", later));
         assert!(!paths.is_fresh(b"inbox.1", start.after(KNOWN_AFTER)));
         assert!(paths.fresh.lock().subjects.is_empty());
+    }
+
+    #[test]
+    fn the_oldest_entries_make_room() {
+        let (paths, path, now) = (ReturnPaths::default(), ReturnPath::new("A", "N"), Mono(1));
+        let subject = |n: usize| format!("{n:04000}").into_bytes();
+        let last = RETURN_PATHS_BYTES / 4000;
+        for n in 0..=last {
+            paths.subscribed(&subject(n), now);
+            paths.asked(7, &subject(n), path, now);
+        }
+        for (n, is_kept) in [(0, false), (last, true)] {
+            assert_eq!(paths.is_fresh(&subject(n), now), is_kept);
+            assert_eq!(paths.answer(7, &subject(n), now).is_some(), is_kept);
+        }
     }
 
     #[test]
