@@ -1,7 +1,8 @@
-//! The connection of a monitoring client as hyper sees it, with a timeout on request heads.
+//! The connection of a monitoring client as hyper sees it, with timeouts on request heads and writes.
 
 use super::request_line::RequestLines;
 use crate::base::Clock;
+use crate::base::limits::MONITOR_STALL_MAX;
 use crate::base::net::Stream;
 use crate::tls::{self, session::TlsSession};
 use bytes::Bytes;
@@ -16,6 +17,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// How long a request's head (and a TLS handshake) may take.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 
+type Deadline = Pin<Box<dyn Future<Output = ()> + Send>>;
+
 /// A connection of an HTTP client.
 ///
 /// The first head must come within [`HEAD_TIMEOUT`] of the connection's start, later ones within
@@ -29,7 +32,9 @@ pub struct Transport {
     /// The number of complete request heads, incremented by the service.
     heads: Arc<AtomicU64>,
     heads_seen: u64,
-    deadline: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    deadline: Option<Deadline>,
+    /// Runs while the client takes no output.
+    stall: Option<Deadline>,
 }
 
 impl Transport {
@@ -48,6 +53,7 @@ impl Transport {
             heads,
             heads_seen: 0,
             deadline: None,
+            stall: None,
         };
         transport.arm();
         transport
@@ -56,6 +62,25 @@ impl Transport {
     fn arm(&mut self) {
         let clock = self.clock.clone();
         self.deadline = Some(Box::pin(async move { clock.sleep(HEAD_TIMEOUT).await }));
+    }
+
+    /// Polls a write. A client that stops reading would hold its response and a descriptor forever.
+    fn poll_output<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        write: impl FnOnce(Pin<&mut tls::Transport>, &mut Context<'_>) -> Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        if let Poll::Ready(written) = write(Pin::new(&mut self.inner), cx) {
+            self.stall = None;
+            return Poll::Ready(written);
+        }
+        let stall = self.stall.get_or_insert_with(|| {
+            let clock = self.clock.clone();
+            Box::pin(async move { clock.sleep(MONITOR_STALL_MAX).await })
+        });
+        ready!(stall.as_mut().poll(cx));
+        self.stall = None;
+        Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 }
 
@@ -105,14 +130,14 @@ impl AsyncWrite for Transport {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write(cx, buf)
+        self.poll_output(cx, |inner, cx| inner.poll_write(cx, buf))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_flush(cx)
+        self.poll_output(cx, |inner, cx| inner.poll_flush(cx))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_shutdown(cx)
+        self.poll_output(cx, |inner, cx| inner.poll_shutdown(cx))
     }
 }

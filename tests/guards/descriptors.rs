@@ -121,3 +121,17 @@ fn idle_monitoring_connections_leave_descriptors_to_clients() {
     let _idle: Vec<TcpStream> = (0..100).map(ask).collect();
     server.client("a");
 }
+
+#[test]
+fn a_monitoring_client_that_stops_reading_is_closed() {
+    let server = Server::start("");
+    let mut client = Client::connect(server.port, &json!({}));
+    // The response is larger than the buffers of both sockets.
+    (0..3000).for_each(|n| _ = client.subscribe(&format!("{n:04000}")));
+    client.flush();
+    let mut socket = TcpStream::connect(("127.0.0.1", server.http)).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.write_all(b"GET /connz?subs=1 HTTP/1.0\r\n\r\n").unwrap();
+    socket.read_exact(&mut [0]).expect("monitoring answers");
+    eventually("the server has closed the connection", || socket.write_all(b"\n").err());
+}
