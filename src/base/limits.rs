@@ -179,6 +179,9 @@ pub const MAX_SKIPS_IN_FLIGHT: u64 = 1_000_000;
 /// Longest message of a replicated stream in files, and longest forwarded proposal, bytes. With
 /// what else an entry of a Raft log holds, it must fit into one record of 32 MiB.
 pub const MAX_REPLICATED_BYTES: usize = (32 << 20) - (512 << 10);
+/// Longest configuration and state of a consumer that is restored in a cluster, as JSON, bytes.
+/// They are proposed together with who asked, within [`MAX_REPLICATED_BYTES`].
+pub const MAX_RESTORED_CONSUMER_BYTES: usize = 28 << 20;
 /// Bytes of all open atomic batches of a server, which it holds in memory.
 pub const MAX_OPEN_BATCH_BYTES: usize = 1 << 30;
 /// Bytes of open atomic batches that an account may always have, however small its storage limit

@@ -2,7 +2,9 @@
 //! transfer holds nothing that other accounts need.
 
 use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
+use nats_server::model::{ConsumerState, Pending};
 use nats_server::store::archive::{Entry, Writer};
+use nats_server::store::consumer::codec;
 use nats_server::store::file::compress::compress;
 use nats_server::store::file::hash::KeyedHash;
 use nats_server::store::file::index::Index;
@@ -265,4 +267,21 @@ fn a_cluster_forgets_the_stream_of_a_refused_restore() {
         let total = a.api_ok("STREAM.NAMES", &json!(null))["total"].as_u64().unwrap();
         (total <= begun.len() as u64).then_some(())
     });
+}
+
+#[test]
+fn a_cluster_refuses_a_consumer_whose_state_it_could_not_assign() {
+    let servers = cluster(2, &format!("{JETSTREAM}{ACCOUNTS}"));
+    let mut state = ConsumerState::default();
+    (state.delivered.stream_seq, state.delivered.consumer_seq) = (1_000_000, 1_000_000);
+    let pending = |seq| (seq, Pending { sequence: seq, timestamp: 0 });
+    state.pending = (1..=1_000_000).map(pending).collect();
+    let config = br#"{"Name":"c","durable_name":"c","ack_policy":"explicit"}"#;
+    let (sum, state) = (KeyedHash::named("S/c").hex(config), codec::encode(&state, 0));
+    let archive = tar(&[
+        ("obs/c/meta.inf", config),
+        ("obs/c/meta.sum", sum.as_bytes()),
+        ("obs/c/o.dat", &state),
+    ]);
+    assert_refused(&restore(&mut servers[0].client("a"), &archive), "that a cluster restores");
 }

@@ -1,14 +1,16 @@
 //! Restores a stream from an archive.
 
 use super::{Store, Stream};
+use crate::base::json;
+use crate::base::limits::MAX_RESTORED_CONSUMER_BYTES;
 use crate::jetstream::account::JsAccount;
 use crate::jetstream::consumer::config::{self as consumer, Plan};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
 use crate::jetstream::stream::config::{self, Creation, Setting};
 use crate::model::{
-    ConsumerAction, ConsumerConfig, FileConsumerInfo, FileStreamInfo, StorageType, StreamConfig,
-    Time,
+    ConsumerAction, ConsumerConfig, ConsumerState, FileConsumerInfo, FileStreamInfo, StorageType,
+    StreamConfig, Time,
 };
 use crate::store::file::build::Place;
 use crate::store::file::restore::{self, Admission, Limits, RestoreError};
@@ -136,7 +138,7 @@ impl Admission for AsCreated<'_> {
         true
     }
 
-    fn admit(&mut self, info: &mut FileConsumerInfo) -> Result<(), String> {
+    fn admit(&mut self, info: &mut FileConsumerInfo, state: &ConsumerState) -> Result<(), String> {
         let (options, limits) = (self.account.ctx.options.load(), self.account.limits.load());
         let (stream, server) = (self.config, &options.limits);
         let setting = consumer::Setting { stream, server, account: &limits, pedantic: false };
@@ -150,9 +152,21 @@ impl Admission for AsCreated<'_> {
         let plan = consumer::plan(asked, ConsumerAction::Create, &setting, siblings, |_| false);
         let (Plan::New(config) | Plan::Change(_, config)) = plan.map_err(|e| e.to_string())?;
         info.config = ConsumerConfig { num_replicas, metadata, ..config };
+        if self.account.ctx.is_clustered() && !fits_assignment(&info.config, state) {
+            let max = MAX_RESTORED_CONSUMER_BYTES;
+            return Err(format!("its state exceeds {max} bytes, the most that a cluster restores"));
+        }
         self.consumers.push((info.name.clone(), Arc::new(info.config.clone())));
         Ok(())
     }
+}
+
+/// Whether the meta group's log can take a consumer with its state.
+fn fits_assignment(config: &ConsumerConfig, state: &ConsumerState) -> bool {
+    // The shortest possible entries spare the encoding of a state that is far too large.
+    let at_least = state.pending.len() * 32 + state.redelivered.len() * 6;
+    at_least <= MAX_RESTORED_CONSUMER_BYTES
+        && json::compact(&(config, state)).len() <= MAX_RESTORED_CONSUMER_BYTES
 }
 
 impl Drop for AsCreated<'_> {

@@ -42,7 +42,11 @@ pub trait Admission {
     ///
     /// # Errors
     /// Why the stream cannot have that consumer.
-    fn admit(&mut self, _consumer: &mut FileConsumerInfo) -> Result<(), String> {
+    fn admit(
+        &mut self,
+        _consumer: &mut FileConsumerInfo,
+        _state: &ConsumerState,
+    ) -> Result<(), String> {
         Ok(())
     }
 }
@@ -141,7 +145,9 @@ impl<'a> Meter<'a> {
         if let Some(other) = names.into_iter().find(|own| !own.is_empty() && **own != info.name) {
             return Err(super::unexpected("a consumer under its name", other));
         }
-        self.admission.admit(info).map_err(|why| RestoreError::Refused(info.name.clone(), why))
+        self.admission
+            .admit(info, state)
+            .map_err(|why| RestoreError::Refused(info.name.clone(), why))
     }
 }
 
