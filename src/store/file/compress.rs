@@ -23,6 +23,8 @@ pub const BLOCK_LEN_MAX: usize = 2 * RECORD_LEN_MAX;
 const MAGIC: &[u8] = b"cmp";
 const NONE: u8 = 0;
 const S2: u8 = 1;
+/// Where the original length is: after the mark and the algorithm.
+const LENGTH_AT: usize = MAGIC.len() + 1;
 /// The first chunk of an S2 stream.
 const S2_IDENTIFIER: &[u8] = b"\xff\x06\0\0S2sTwO";
 
@@ -64,7 +66,7 @@ pub enum Unpacked {
 
 /// Number of bytes that show whether a block is compressed: the mark, the longest varint, and the
 /// identifier of the stream.
-pub const HEAD_LEN: usize = MAGIC.len() + 1 + 10 + S2_IDENTIFIER.len();
+pub const HEAD_LEN: usize = LENGTH_AT + 10 + S2_IDENTIFIER.len();
 
 /// Whether a block that begins with these bytes is compressed, with one of the algorithms that
 /// servers use.
@@ -97,7 +99,7 @@ pub fn decompress(block: &[u8], out: &mut Vec<u8>) -> Unpacked {
 
 /// The length of the records that a compressed block announces; `None` for other blocks.
 pub fn announced_len(block: &[u8]) -> Option<u64> {
-    is_packed(block).then(|| Cursor::new(&block[HEAD_LEN..]).uvarint().unwrap_or(0))
+    is_packed(block).then(|| Cursor::new(&block[LENGTH_AT..]).uvarint().unwrap_or(0))
 }
 
 /// Like [`decompress`], for a block that has an [`announced_len`]. Appends no more than that.
@@ -107,7 +109,7 @@ pub fn announced_len(block: &[u8]) -> Option<u64> {
 /// If the block is damaged.
 pub fn decompress_strictly(block: &[u8], out: &mut Vec<u8>) -> Result<(), CompressError> {
     let max = announced_len(block).unwrap_or(0).min(BLOCK_LEN_MAX as u64) as usize;
-    unpack(S2, block.get(HEAD_LEN..).unwrap_or_default(), block.len(), max, out)
+    unpack(S2, block.get(LENGTH_AT..).unwrap_or_default(), block.len(), max, out)
 }
 
 fn unpack(
