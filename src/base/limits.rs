@@ -64,6 +64,8 @@ pub const MONITOR_ANSWERS_MAX: usize = 16;
 pub const MONITOR_KEPT_MAX: usize = 1024;
 /// Those connections also take at most one in this many file descriptors.
 pub const MONITOR_KEPT_SHARE: u64 = 8;
+/// How long a monitoring client may take nothing of a response before it is closed.
+pub const MONITOR_STALL_MAX: Duration = Duration::from_secs(10);
 /// Most logins that an embedding program's hooks check at once. Further ones wait.
 pub const AUTH_HOOKS_MAX: usize = 64;
 /// Most accounts that are fetched from the resolver at once. Further ones wait.
@@ -111,6 +113,9 @@ pub const PENDING_RESPONSES_BYTES: usize = 64 * 1024 * 1024;
 pub const QUEUED_PER_ACCOUNT: usize = 16 * 1024 * 1024;
 /// Memory for each of the system account's own two queues of requests, bytes.
 pub const QUEUED_FOR_SYSTEM: usize = 64 * 1024 * 1024;
+/// Memory for an account's recent subscriptions on a server with gateways, and as much for the
+/// return paths of its recent requests, bytes. Beyond it, the oldest are forgotten early.
+pub const RETURN_PATHS_BYTES: usize = 16 * 1024 * 1024;
 /// Most requests of one account that wait for the answers of other servers.
 pub const FORWARDED_PER_ACCOUNT: usize = 10_000;
 /// Bytes of unanswered reply subjects after which a connection with `allow_responses` loses the
@@ -192,6 +197,9 @@ pub const MAX_SKIPS_IN_FLIGHT: u64 = 1_000_000;
 /// Longest message of a replicated stream in files, and longest forwarded proposal, bytes. With
 /// what else an entry of a Raft log holds, it must fit into one record of 32 MiB.
 pub const MAX_REPLICATED_BYTES: usize = (32 << 20) - (512 << 10);
+/// Longest configuration and state of a consumer that is restored in a cluster, as JSON, bytes.
+/// They are proposed together with who asked, within [`MAX_REPLICATED_BYTES`].
+pub const MAX_RESTORED_CONSUMER_BYTES: usize = 28 << 20;
 /// Bytes of all open atomic batches of a server, which it holds in memory.
 pub const MAX_OPEN_BATCH_BYTES: usize = 1 << 30;
 /// Bytes of open atomic batches that an account may always have, however small its storage limit
