@@ -530,8 +530,7 @@ impl Endpoint {
                 !member.queue().is_empty()
                     && permissions.can_subscribe(subject, Some(member.queue()))
             })
-            // A leaf node could otherwise overhear the responses and acks of everybody else.
-            || self.kind != Kind::Leaf
+            || self.kind.is_trusted_with_responses()
                 && is_internal(subject)
                 && !permissions.denies_delivery(subject, None)
     }

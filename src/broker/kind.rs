@@ -57,6 +57,12 @@ impl Kind {
         matches!(self, Self::Leaf | Self::Hub)
     }
 
+    /// Whether the peer gets responses and acks that its permissions do not list. A leaf node could
+    /// overhear those of everybody else.
+    pub fn is_trusted_with_responses(self) -> bool {
+        self != Self::Leaf
+    }
+
     /// Whether the other end belongs to another cluster.
     #[inline]
     pub fn is_afar(self) -> bool {

@@ -253,10 +253,12 @@ impl Outbound {
     /// The connection is closed when more bytes than this are unwritten. Routes and gateways never
     /// are, since one account could then close what all share.
     fn closes_at(&self, kind: Kind) -> usize {
-        match kind {
-            Kind::Client | Kind::Internal => self.max_pending.load(Ordering::Relaxed),
-            Kind::Leaf | Kind::Hub => self.congested_at(),
-            Kind::Route | Kind::Gateway => usize::MAX,
+        if kind.is_here() {
+            self.max_pending.load(Ordering::Relaxed)
+        } else if kind.is_shared() {
+            usize::MAX
+        } else {
+            self.congested_at()
         }
     }
 

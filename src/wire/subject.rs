@@ -337,10 +337,10 @@ mod tests {
 
     #[test]
     fn literals() {
-        for literal in ["foo", "foo.bar", "foo*.>bar", "a b"] {
+        for literal in ["foo", "foo.bar", "foo*.>bar", "a\x0cb"] {
             assert!(is_valid_literal_subject(literal.as_bytes()), "{literal}");
         }
-        for other in ["", "foo.", "*", "foo.*", "foo.>", ">.a"] {
+        for other in ["", "foo.", "*", "foo.*", "foo.>", ">.a", "a b"] {
             assert!(!is_valid_literal_subject(other.as_bytes()), "{other}");
         }
         assert!(!is_valid_publish_subject(b"a b"));

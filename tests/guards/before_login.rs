@@ -231,7 +231,10 @@ fn strangers_cause_few_fetches_at_once() {
 fn the_answer_of_a_resolver_over_tls_has_a_limit() {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let key = rustls_pki_types::PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
-    let tls = rustls::ServerConfig::builder().with_no_client_auth();
+    let tls = rustls::ServerConfig::builder_with_provider(
+        rustls::crypto::aws_lc_rs::default_provider().into(),
+    );
+    let tls = tls.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let tls = tls.with_single_cert(vec![made.cert.der().clone()], key.into()).unwrap();
     let (operator, web) = (Key::new(Kind::Operator), TcpListener::bind("127.0.0.1:0").unwrap());
     let (own, port) =

@@ -32,6 +32,10 @@ impl Pair {
             self.receiver.drain(self.all);
             self.sender.drain(sid).pop()
         });
+        // Further ones may be on their way.
+        self.receiver.publish(&inbox, "", "", "last");
+        self.receiver.drain(self.all);
+        while self.sender.next(sid).body != b"last" {}
     }
 
     /// The subjects that have crossed the route, which must never have closed.

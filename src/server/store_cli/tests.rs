@@ -348,7 +348,7 @@ fn a_bad_line_is_told_and_leaves_nothing() {
         (&LINE.replace(":5", r#":6,"x":1"#), "line 2: unknown field `x`"),
         (
             &LINE.replace(r#""a""#, r#""a b""#).replace('5', "6"),
-            "line 2: no client could read this message: white space in the subject",
+            r#"line 2: subject: not one to publish to: "a b""#,
         ),
         (
             &with_headers("A: b\r\n\r\n"),

@@ -127,8 +127,10 @@ async fn a_responder_behind_a_proxy(cx: Cx) {
     let onward: Site = Arc::new(move |head| {
         // The question is in base64, which may have slashes.
         let url = target(head);
-        let (_, question) = url.split_once("/near/").or(url.split_once("/far/")).unwrap();
-        redirect(307, &format!("{responder}/{question}"))
+        match url.split_once("/near/").or(url.split_once("/far/")) {
+            Some((_, question)) => redirect(307, &format!("{responder}/{question}")),
+            None => response("405 Method Not Allowed", b""),
+        }
     });
     let web = Authority::new(cx.dir(), "web");
     let own = web.issue(&[HOST]);

@@ -422,9 +422,9 @@ mod tests {
         ] {
             assert_eq!(parse(payload, &config), Err(format!("400 Bad Request - {text}")));
         }
-        let full = r#"{"batch":2,"expires":50,"idle_heartbeat":25,"max_bytes":9,"no_wait":true}"#;
+        let full = r#"{"batch":2,"expires":50000000,"idle_heartbeat":25000000,"max_bytes":9,"no_wait":true}"#;
         let request = parse(full, &config).unwrap();
-        assert_eq!((request.expires, request.next_heartbeat), (Some(150), 125));
+        assert_eq!((request.expires, request.next_heartbeat), (Some(50_000_100), 25_000_100));
         assert_eq!((request.bytes, request.no_wait), (9, true));
     }
 
