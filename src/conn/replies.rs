@@ -89,9 +89,12 @@ impl Requester<'_> {
         if self.endpoint.kind.is_server() && OF_SERVERS.iter().any(|own| reply.starts_with(own)) {
             return user.can_subscribe(reply, None);
         }
+        // A leaf node that keeps its MQTT sessions here waits for the API's responses there.
+        let is_mqtt_inbox =
+            |to: &[u8]| self.endpoint.kind.is_server() && to.starts_with(b"$MQTT.JSA.");
         let allows = |to: &[u8]| {
             (user.can_publish(to) || user.can_be_inbox(to) && self.is_inbox(user, to))
-                && !user.denies_publish_by_mqtt(to)
+                && (!user.denies_publish_by_mqtt(to) || is_mqtt_inbox(to))
         };
         // Mappings apply to API responses, but not to acks and deliveries.
         let mapped = destinations(self.account, reply).unwrap_or_default();

@@ -243,3 +243,16 @@ fn a_leaf_node_may_deny_itself_a_subject_of_very_many_tokens() {
     leaf.exchange(&format!("CONNECT {connect}\r\n"));
     assert_eq!(server.get("/leafz")["leafnodes"], 1);
 }
+
+#[test]
+fn a_leaf_node_with_permissions_keeps_its_mqtt_state_on_the_hub() {
+    let mut hub = Hub::start(r#"publish: {allow: ["ok.>", "$JS.hub.API.>"], deny: "secret.>"}"#);
+    let seen = hub.owner.subscribe("$MQTT.>");
+    hub.owner.flush();
+    hub.leaf().exchange(
+        "LMSG $MQTT.msgs.secret.x 0\r\n\r\nLMSG $MQTT.msgs.other 0\r\n\r\n\
+         LMSG $JS.hub.API.INFO $MQTT.JSA.leaf.1 0\r\n\r\n",
+    );
+    assert_eq!(hub.owner.next(seen).subject, "$MQTT.msgs.other");
+    assert_eq!(hub.owner.next(seen).subject, "$MQTT.JSA.leaf.1");
+}

@@ -108,7 +108,8 @@ impl Inbound<'_> {
     /// an `allow` list names the subjects before mappings.
     fn may_end_up(&self, user: &Checker, subject: &[u8], is_listed: bool) -> bool {
         if let Some(topic) = MQTT_STORES.iter().find_map(|store| subject.strip_prefix(*store)) {
-            return user.can_publish(topic);
+            // An `allow` list says what crosses to this side, not what the peer may keep here.
+            return !user.denies_publish(topic);
         }
         let allows = |to: &Vec<u8>| match is_listed {
             true => {
