@@ -64,9 +64,16 @@ impl<'a> Arg<'a> {
 /// Whether any parser of the protocol would split `bytes`.
 #[inline]
 pub fn has_separator(bytes: &[u8]) -> bool {
-    // The first test has no branch, so it runs on many bytes at once.
-    bytes.iter().fold(false, |low, byte| low | (*byte <= b' '))
-        && bytes.iter().any(|byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n'))
+    /// Whether one of eight bytes is below `!`.
+    fn has_low(word: &[u8; 8]) -> bool {
+        const EACH: u64 = 0x0101_0101_0101_0101;
+        let word = u64::from_ne_bytes(*word);
+        word.wrapping_sub(EACH * 0x21) & !word & (EACH * 0x80) != 0
+    }
+    let may = bytes
+        .last_chunk()
+        .is_none_or(|last| has_low(last) || bytes.as_chunks().0.iter().any(has_low));
+    may && bytes.iter().any(|byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n'))
 }
 
 #[inline]
@@ -301,6 +308,11 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_separator_is_found_anywhere(text in "[a\u{e9}\x0c]{0,20}[ \t\r\n]?[a\u{e9}!]{0,20}") {
+            prop_assert_eq!(has_separator(text.as_bytes()), text.contains([' ', '\t', '\r', '\n']));
+        }
+
         #[test]
         fn a_message_is_read_as_written_and_fits(
             subject in "[a+|]{1,30}",
