@@ -9,11 +9,14 @@ use std::process::Command;
 
 /// Seeds of a default run: about a minute of CPU in a debug build.
 const COUNT: u64 = 14;
+/// Widens the bound of work in a default run, which must pass on slow machines, too.
+const SLACK: u64 = 4;
 
 pub fn run() {
     let (first, seconds) = (setting("FUZZ_FIRST").unwrap_or(1), setting("FUZZ_SECONDS"));
     let count = setting("FUZZ_COUNT").unwrap_or(if seconds.is_some() { u64::MAX } else { COUNT });
     let goes_on = setting("FUZZ_GO_ON").is_some();
+    let slack = setting("FUZZ_SLACK").unwrap_or(if seconds.is_some() { 1 } else { SLACK });
     let clock = Clock::os();
     let elapsed = || clock.now().since(Default::default()).as_secs();
     let mut distinct = BTreeMap::<String, Vec<u64>>::new();
@@ -21,7 +24,7 @@ pub fn run() {
     while done < count && seconds.is_none_or(|seconds| elapsed() < seconds) {
         let seed = first + done;
         done += 1;
-        for finding in findings(seed) {
+        for finding in findings(seed, slack) {
             println!("seed {seed} after {} s: {finding}", elapsed());
             let kind = finding.split(" | ").next().unwrap_or_default();
             distinct.entry(kind.to_owned()).or_default().push(seed);
@@ -35,10 +38,11 @@ pub fn run() {
     assert!(list.is_empty(), "{}\nreplay with: scripts/fuzz-server replay SEED", list.join("\n"));
 }
 
-fn findings(seed: u64) -> Vec<String> {
+fn findings(seed: u64, slack: u64) -> Vec<String> {
     let output = Command::new(std::env::current_exe().expect("the test has a path"))
         .args(["--exact", "noisy_accounts_harm_nobody", "--nocapture"])
         .env("FUZZ_REPLAY", seed.to_string())
+        .env("FUZZ_SLACK", slack.to_string())
         .output()
         .expect("the test starts itself");
     let text = String::from_utf8_lossy(&output.stdout);

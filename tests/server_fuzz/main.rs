@@ -10,7 +10,7 @@
 //! | `FUZZ_COUNT`, `FUZZ_SECONDS` | how many seeds to run, or for how long |
 //! | `FUZZ_GO_ON` | go on after findings, and list the distinct ones |
 //! | `FUZZ_REPLAY` | run this one seed and print its steps |
-//! | `FUZZ_SLACK` | multiplies the bounds of memory and work, to see how far a finding goes |
+//! | `FUZZ_SLACK` | multiplies the bound of work: 1 with `FUZZ_SECONDS` or in a replay, else 4 |
 //! | `FUZZ_VERBOSE` | in a replay, also print the logs and what the noisy connections receive |
 //!
 //! What is sent is a function of the seed alone, apart from the reply subjects that servers chose.

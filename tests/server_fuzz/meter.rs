@@ -128,7 +128,7 @@ fn usage() -> String {
 
 fn enforce() {
     let sent = SENT.load(Relaxed);
-    if above_start(&HIGHEST) / *SLACK > PEAK + PEAK_PER_BYTE * sent.min(COUNTED) {
+    if above_start(&HIGHEST) > PEAK + PEAK_PER_BYTE * sent.min(COUNTED) {
         report::excess("too much memory", &usage());
     }
     let counted =
@@ -142,8 +142,7 @@ fn enforce() {
 pub fn end() {
     enforce();
     let input = Some(SENT.load(Relaxed)).filter(|sent| *sent <= COUNTED).unwrap_or(0);
-    if above_start(&LIVE) / *SLACK > KEPT + KEPT_PER_BYTE * input.max(CARRIED.load(Relaxed).min(MB))
-    {
+    if above_start(&LIVE) > KEPT + KEPT_PER_BYTE * input.max(CARRIED.load(Relaxed).min(MB)) {
         report::excess("memory is kept", &usage());
     }
     CARRIED.store(SENT.load(Relaxed).min(COUNTED).max(CARRIED.load(Relaxed) * 3 / 4), Relaxed);
