@@ -166,5 +166,7 @@ async fn jwts_as_editors_save_them(cx: Cx) {
     if cx.on_upstream() {
         return assert_eq!(cx.check_config(&config).await.code, Some(1));
     }
-    account.user(json!({})).connect(&cx.server(&config).await).await;
+    let server = cx.server(&config).await;
+    server.log_line("Trusted Operators").await;
+    account.user(json!({})).connect(&server).await;
 }

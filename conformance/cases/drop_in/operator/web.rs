@@ -171,5 +171,5 @@ async fn a_responder_that_signs_with_sha1(cx: Cx) {
     let port = web_server(Arc::new(move |_| response("200 OK", &signed)), None).await;
     let identity = Identity { cert: golden.join("cert.pem"), key: golden.join("key.pem") };
     let config = stapling(&identity, &golden.join("ca.pem"), &format!("http://127.0.0.1:{port}"));
-    cx.server(&config).await;
+    cx.server(&config).await.log_line("Found OCSP status").await;
 }
