@@ -97,6 +97,7 @@ impl World {
             maps: true,
             uncached: false,
             relayed: &[],
+            requester: None,
         };
         let by = Publisher {
             hub: &self.hub,

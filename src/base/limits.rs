@@ -101,6 +101,9 @@ pub const ROUTE_POOL_MAX: usize = 1000;
 
 /// Lines between servers may be this many times as long as `max_control_line`.
 pub const PEER_LINE_FACTOR: usize = 16;
+/// Bytes of headers by which a message on a leaf connection may exceed `max_payload`. Servers add
+/// headers to messages of legal size.
+pub const ADDED_HEADERS_MAX: usize = 64 * 1024;
 /// Another server may have this many times `max_pending` unwritten, and at least as many times
 /// [`MAX_PENDING`]. Beyond that a leaf connection is closed; for a route or gateway, publishers wait.
 pub const PEER_PENDING_FACTOR: usize = 4;

@@ -13,6 +13,7 @@ use super::delivery::{CONTROL, Delivery, MEMBER, Note, OWN_SUBJECT};
 use super::endpoint::{Endpoint, flag};
 use super::format::{HAS_HEADERS, IN_SIDE, Message, Output, Source};
 use super::hub::{Hub, count};
+use super::kind::Kind;
 use super::matched::{Matched, Target, Verdict};
 use super::outbound::Sent;
 use super::posts::Posts;
@@ -260,6 +261,9 @@ impl Batch {
             by.origin.clone_into(&mut self.origin);
         }
         let result = self.look_up(by, key);
+        if by.endpoint.flags() & flag::NOTICES != 0 && !own && !publication.reply.is_empty() {
+            self.check_responders(by, publication, &result);
+        }
         // All messages of a run must have one subject and the same marks.
         let alone = own || marks != 0;
         if alone {
@@ -271,6 +275,20 @@ impl Batch {
             self.end_run();
         }
         (self.marks, self.to_len) = (0, 0);
+    }
+
+    /// Reports a request that came by a leaf connection to the other side, if it reaches nobody.
+    #[inline]
+    fn check_responders(&self, by: &Publisher<'_>, request: &Publication<'_>, result: &Matched) {
+        let is_import = |target: &Target| target.subs[0].kind() == Kind::Internal;
+        if result.members.is_empty()
+            && result.targets.iter().all(is_import)
+            && !self.has_responder(by, request.subject, result)
+            && !by.scope.account.reaches_somebody(request.subject)
+            && let Some(owner) = by.endpoint.owner()
+        {
+            owner.report_no_responders(request.subject, request.reply);
+        }
     }
 
     /// Sets the marks of the next message; the arguments are those of [`Batch::forward`].
@@ -535,8 +553,7 @@ impl Batch {
                     let subject = result.delivers_as(target).unwrap_or(&published);
                     // Count the delivery now, so that a member whose maximum other publishers used
                     // up is skipped.
-                    let is_back = !self.origin.is_empty() && sub.origin() == self.origin;
-                    let gets_it = !is_back
+                    let gets_it = !target.leads_back(sub.origin(), &self.origin)
                         && (run.marks & OWN_SUBJECT != 0
                             || !endpoint.is_barred_from(subject, sub.queue()))
                         && deliverable(run.publisher, endpoint, sub, subject)

@@ -9,7 +9,7 @@ use super::account::{Account, Mapped};
 use super::family::Family;
 use super::hash::Seed;
 use super::kind::Kind;
-use super::links::{ExportId, Importer};
+use super::links::ExportId;
 use super::matched::{Builder, Matched, Verdict};
 use crate::auth::permissions::Checker;
 use crate::base::Rng;
@@ -36,24 +36,30 @@ pub struct Scope<'a> {
     pub maps: bool,
     /// Whether to leave the results out of the cache.
     pub uncached: bool,
-    /// The exports of services that the messages passed. Accounts that import streams do not get
-    /// relayed messages.
+    /// The exports of services that the messages passed.
     pub relayed: &'a [ExportId],
+    /// The id of the account that sent the messages through a service import, if it also imports
+    /// streams of this one. They do not go back there.
+    pub requester: Option<u32>,
 }
 
-/// The permissions id of relayed messages, which match differently from all others.
-const RELAYED: u64 = (1 << MAPS) - 1;
-/// Bit positions of [`Scope::maps`] and [`Scope::from`] in a permissions id; both affect matching.
+/// Bit positions in a permissions id of the other fields of [`Scope`] that affect matching.
+const REQUESTER: u32 = 53;
+const RELAYED: u32 = 54;
 const MAPS: u32 = 55;
 const KIND: u32 = 56;
 
 impl Scope<'_> {
+    #[inline]
     pub(super) fn permissions_id(&self) -> u64 {
-        let id = match self.relayed.is_empty() {
-            true => self.permissions.map_or(0, Checker::id),
-            false => RELAYED,
+        // Messages of servers and imports have no permissions, and those of clients no requester.
+        let id = match self.requester {
+            None => self.permissions.map_or(0, Checker::id),
+            Some(account) => u64::from(account) | 1 << REQUESTER,
         };
-        id | u64::from(self.maps) << MAPS | (self.from as u64) << KIND
+        id | u64::from(!self.relayed.is_empty()) << RELAYED
+            | u64::from(self.maps) << MAPS
+            | (self.from as u64) << KIND
     }
 }
 
@@ -312,14 +318,16 @@ pub(super) fn fill_for(
     }
     let mut builder = Builder::new(matched, scope, subject, queues);
     let mut free_tail = scope.account.sublist.collect_family(subject, &mut builder);
-    if let Some(importers) = scope.account.links.importers().filter(|_| scope.relayed.is_empty()) {
+    if let Some(importers) = scope.account.links.importers() {
         free_tail = 0;
-        for Importer { account, subjects } in importers.iter() {
-            if let (Some(as_subject), Some(importer)) = (subjects.seen(subject), account.upgrade())
+        for importer in importers.iter() {
+            if let Some(as_subject) = importer.subjects.seen(subject)
+                && let Some(account) = importer.account.upgrade()
                 && is_deliverable(&as_subject)
+                && scope.requester != Some(account.id)
             {
-                builder.import(account, &as_subject, subjects);
-                importer.sublist.collect(&as_subject, &mut builder);
+                builder.import(importer, &as_subject);
+                account.sublist.collect(&as_subject, &mut builder);
             }
         }
     }
@@ -396,6 +404,7 @@ mod tests {
             maps: true,
             uncached: false,
             relayed: &[],
+            requester: None,
         };
         for round in 0..3 {
             for n in 0..2000 {
@@ -432,6 +441,7 @@ mod tests {
                 maps: true,
                 uncached: false,
                 relayed: &[],
+                requester: None,
             };
             let mut draw = |tokens: &[&str]| {
                 let count = 1 + rng.below(4);
@@ -473,6 +483,7 @@ mod tests {
             maps: true,
             uncached: false,
             relayed: &[],
+            requester: None,
         };
         let mut gone = Vec::new();
         for n in 0..5 * MATCH_CACHE_SLOTS {

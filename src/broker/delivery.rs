@@ -3,9 +3,11 @@
 use super::batch::{Ended, Publisher};
 use super::endpoint::{Endpoint, flag};
 use super::format::{Message, Output, Source};
+use super::leaf_payload::PayloadLimit;
 use super::links::{remote_latency, request_info};
 use super::matched::{Matched, Target};
 use super::outbound::Sent;
+use super::posts::Dropped;
 use super::return_path::{ReturnPath, SERVICES};
 use super::routed::Address;
 use super::service::{Arrival, Hears};
@@ -172,14 +174,6 @@ impl<'a> Delivery<'a> {
                 out.raw(&control[note.first as usize..][..note.count as usize]);
                 continue;
             }
-            // No message returns to its server or its cluster of leaf nodes, except for a queue
-            // group.
-            let origin = self.endpoint.origin();
-            if self.endpoint.id == self.by.endpoint.id && note.target & MEMBER == 0
-                || !origin.is_empty() && origin == self.by.origin
-            {
-                continue;
-            }
             // All notes of a message follow each other.
             let is_same = |next: &&Note| next.result == note.result && next.first == note.first;
             let more = rest.iter().take_while(is_same).count();
@@ -187,7 +181,14 @@ impl<'a> Delivery<'a> {
             notes = &rest[more..];
             let results = self.results;
             let result: &Matched = &results[note.result as usize];
-            for (at, note) in same.iter().enumerate() {
+            // No message returns to its server or its cluster of leaf nodes, except for a queue
+            // group.
+            let (by, to) = (self.by, self.endpoint);
+            let goes = |note: &Note| {
+                (to.id != by.endpoint.id || note.target & MEMBER != 0)
+                    && !note.target_of(result).0.leads_back(to.origin(), by.origin)
+            };
+            for (at, note) in same.iter().enumerate().filter(|(_, note)| goes(note)) {
                 // Members of queue groups were counted when they were picked.
                 if note.target & MEMBER == 0
                     && let Some(sub) = result.targets[note.index()].subs.first()
@@ -196,7 +197,7 @@ impl<'a> Delivery<'a> {
                 }
                 // Several imports may give a leaf node one message under several subjects.
                 let is_alike = |other: &Note| other.routed_as(result) == note.routed_as(result);
-                if same[..at].iter().any(is_alike) {
+                if same[..at].iter().any(|other| goes(other) && is_alike(other)) {
                     continue;
                 }
                 let mut queues = SmallVec::<[Arc<Subscription>; 4]>::new();
@@ -221,6 +222,7 @@ impl<'a> Delivery<'a> {
             Ok(link) => link,
             Err(why) => return hub.warn_dropped(account, why.into()),
         };
+        let limit = self.endpoint.payload_limit();
         for message in &self.messages[note.first as usize..][..note.count as usize] {
             if !self.make_room(out) {
                 return;
@@ -253,6 +255,12 @@ impl<'a> Delivery<'a> {
                     Cow::Borrowed(_) => None,
                 };
             }
+            if (message.size as usize > limit.max || changed.is_some())
+                && !self.is_within(limit, message, changed.as_deref())
+            {
+                hub.warn_dropped(account, Dropped::TooLarge);
+                continue;
+            }
             let address = Address { to, own, queues, path, headers: changed.as_deref() };
             let headers = self.flags & flag::HEADERS != 0;
             if let Err(why) = out.send_to_server(&self.source, message, &link, headers, &address) {
@@ -265,6 +273,15 @@ impl<'a> Delivery<'a> {
             self.msgs += 1;
             self.bytes += u64::from(message.size);
         }
+    }
+
+    /// Whether the peer takes a message of this size; `headers` replace its own.
+    #[cold]
+    fn is_within(&self, limit: PayloadLimit, message: &Message, headers: Option<&[u8]>) -> bool {
+        let (_, own, body) = self.source.parts(message);
+        let has_headers = message.has_headers() && self.flags & flag::HEADERS != 0;
+        let headers = if has_headers { headers.unwrap_or(own).len() } else { 0 };
+        limit.sends(headers, &body[..body.len() - "\r\n".len()])
     }
 
     /// Other headers for a request over a leaf connection; see [`request_info::renamed`].

@@ -4,6 +4,8 @@ use super::account::Account;
 use super::hash::{Place, Seed, Table};
 use super::hub::Hub;
 use super::kind::Kind;
+use super::leaf_payload::PayloadLimit;
+use super::links::ImportId;
 use super::outbound::Outbound;
 use super::service::Service;
 use super::sub::Subscription;
@@ -114,6 +116,12 @@ pub mod flag {
     pub const ONE_ACCOUNT: u32 = 128;
     /// The peer is a server that supports message tracing.
     pub const TRACES: u32 = 256;
+    /// The peer is a gateway that takes messages with their cluster of leaf nodes.
+    pub const ORIGINS: u32 = 512;
+    /// The peer is a leaf node or hub that takes notices, which upstream's servers do not.
+    pub const NOTICES: u32 = 1024;
+    /// The client wants a status for requests that reach nobody.
+    pub const NO_RESPONDERS: u32 = 2048;
     /// Each of these requires extra work for every delivery.
     pub const SPECIAL: u32 = DENY_FILTER | TRACK_REPLIES | TRACE;
 }
@@ -132,6 +140,8 @@ pub struct Endpoint {
     flags: AtomicU32,
     /// Round trip time to the peer server, in microseconds.
     distance: AtomicU32,
+    /// The payload limit of the peer server, bytes.
+    max_payload: AtomicU32,
     close_reason: AtomicU8,
     /// The sum of the weights of its [`Postponed`].
     postponed: AtomicU32,
@@ -197,6 +207,12 @@ pub trait Owner: Send + Sync + std::fmt::Debug {
     fn leads_to(&self, _addresses: &[String]) -> bool {
         false
     }
+    /// Whether the server behind a leaf connection applies an import of its account itself.
+    fn applies_import(&self, _: ImportId) -> bool {
+        false
+    }
+    /// Tells the server behind a leaf connection that a request reached nobody.
+    fn report_no_responders(&self, _subject: &[u8], _reply: &[u8]) {}
     /// Whether a gateway in optimistic mode may have interest in a subject.
     fn may_want(&self, _: &Account, _: &[u8]) -> bool {
         false
@@ -264,6 +280,7 @@ impl Endpoint {
             stats: Stats::default(),
             flags: AtomicU32::new(0),
             distance: AtomicU32::new(0),
+            max_payload: AtomicU32::new(u32::MAX),
             close_reason: AtomicU8::new(0),
             postponed: AtomicU32::new(0),
             reader: OnceLock::new(),
@@ -345,6 +362,19 @@ impl Endpoint {
     /// Sets [`Endpoint::distance`].
     pub fn set_distance(&self, distance: u32) {
         self.distance.store(distance, Ordering::Relaxed);
+    }
+
+    /// The payload limit of the peer server.
+    #[inline]
+    pub(super) fn payload_limit(&self) -> PayloadLimit {
+        let max = self.max_payload.load(Ordering::Relaxed) as usize;
+        PayloadLimit { max, takes_responses: self.flags() & flag::NOTICES != 0 }
+    }
+
+    /// Sets the payload limit of the peer server, bytes; `None` if it has none.
+    pub fn set_max_payload(&self, max: Option<usize>) {
+        let max = max.and_then(|max| u32::try_from(max).ok()).unwrap_or(u32::MAX);
+        self.max_payload.store(max, Ordering::Relaxed);
     }
 
     /// Registers the reader's waker, once; closing the connection wakes it.

@@ -165,10 +165,20 @@ impl Interest {
 
     /// The key of a subscription; `None` if it is not announced to these peers.
     pub(super) fn key<'a>(&self, sub: &'a Subscription) -> Option<Key<'a>> {
-        let is_own = self.except.strong_count() > 0 && sub.endpoint().ptr_eq(&self.except);
         // Subscriptions of leaf nodes and routes hold their origin cluster in the sid.
         let tells_origin = matches!(sub.kind(), Kind::Leaf | Kind::Route);
-        let origin = if tells_origin { sub.sid() } else { &[] };
+        self.key_from(sub, if tells_origin { sub.sid() } else { &[] })
+    }
+
+    /// The key of a subscription in an importing account. It has no origin, since a cluster of leaf
+    /// nodes gets its own messages back by an import that only its hub has.
+    pub(super) fn imported_key<'a>(&self, sub: &'a Subscription) -> Option<Key<'a>> {
+        self.key_from(sub, &[])
+    }
+
+    #[inline]
+    fn key_from<'a>(&self, sub: &'a Subscription, origin: &'a [u8]) -> Option<Key<'a>> {
+        let is_own = self.except.strong_count() > 0 && sub.endpoint().ptr_eq(&self.except);
         let own_cluster = || {
             let except = self.except.upgrade();
             !origin.is_empty() && except.is_some_and(|endpoint| endpoint.origin() == origin)
@@ -293,13 +303,14 @@ impl Interest {
     /// Replaces the extra interest `before` by `now`, independently of subscriptions.
     pub fn want_instead(&self, before: &[Vec<u8>], now: &[Vec<u8>]) {
         let key = |subject| Key { subject, queue: &[], origin: &[] };
-        let (gone, new): (Vec<_>, Vec<_>) = (
-            before.iter().filter(|subject| !now.contains(subject)).collect(),
-            now.iter().filter(|subject| !before.contains(subject)).collect(),
-        );
-        gone.iter().for_each(|subject| self.count(&key(subject), -1));
-        new.iter().for_each(|subject| self.count(&key(subject), 1));
-        self.announce(gone.into_iter().chain(new).map(|subject| key(subject)));
+        now.iter().for_each(|subject| self.count(&key(subject), 1));
+        before.iter().for_each(|subject| self.count(&key(subject), -1));
+        self.announce(now.iter().chain(before).map(|subject| key(subject)));
+    }
+
+    /// Leaves out one subscription for each subject of `now`, and no longer for those of `before`.
+    pub fn withhold_instead(&self, before: &[Vec<u8>], now: &[Vec<u8>]) {
+        self.want_instead(now, before);
     }
 }
 

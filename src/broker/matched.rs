@@ -4,6 +4,7 @@ use super::account::Account;
 use super::cache::Scope;
 use super::endpoint::{Endpoint, flag};
 use super::kind::Kind;
+use super::links::{ImportId, Importer};
 use super::sub::Subscription;
 use super::sublist::Collect;
 use crate::base::Rng;
@@ -68,6 +69,7 @@ pub struct Imported {
     pub subject: Box<[u8]>,
     /// The subjects of the import.
     pub subjects: Arc<ImportedSubjects>,
+    id: ImportId,
 }
 
 /// The subscriptions of one endpoint that match.
@@ -146,6 +148,15 @@ impl Target {
             slot: Cell::default(),
             import,
         }
+    }
+
+    /// Whether its `cluster` is `origin`, the one at the far end of the leaf connection that a
+    /// message came by. A message returns there only by an import of the hub.
+    #[inline]
+    pub(super) fn leads_back(&self, cluster: &[u8], origin: &[u8]) -> bool {
+        !origin.is_empty()
+            && cluster == origin
+            && (self.import.is_none() || self.subs[0].kind() == Kind::Hub)
     }
 
     fn is(&self, sub: &Subscription) -> bool {
@@ -305,10 +316,12 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Returns the filter for subscriptions that get the message. Routes and gateways get no
-    /// imported messages, because their servers apply imports themselves.
+    /// Returns the filter for subscriptions that get the message. Imported messages go to no server
+    /// that applies the import itself, as those behind routes and gateways do. As upstream, they
+    /// do not enter service imports either.
     fn takes(&self) -> impl Fn(&Subscription) -> bool + use<'a> {
-        let (scope, subject, imported) = (self.scope, self.subject, self.import.is_some());
+        let (scope, subject) = (self.scope, self.subject);
+        let import = self.import.as_ref().map(|import| import.id);
         // Gateway replies go only to servers on the return path.
         let returns = is_gateway_reply(subject);
         move |sub| {
@@ -316,27 +329,31 @@ impl<'a> Builder<'a> {
             if returns {
                 return to.is_server() && scope.from.reaches(to) && is_gateway_reply(sub.subject());
             }
-            to.is_here()
-                || scope.from.reaches(to)
-                    && !(imported && matches!(to, Kind::Route | Kind::Gateway))
-                    && (!sub.is_guess() || may_want(sub, scope.account, subject))
+            match (to, import) {
+                (Kind::Client, _) | (Kind::Internal, None) => true,
+                (Kind::Internal | Kind::Route | Kind::Gateway, Some(_)) => false,
+                (_, Some(import)) => scope.from.reaches(to) && !import.is_applied_behind(sub),
+                (_, None) => {
+                    scope.from.reaches(to)
+                        && (!sub.is_guess() || may_want(sub, scope.account, subject))
+                }
+            }
         }
     }
 
     /// Returns the test for fallback queue members: those behind another route. A routed message
-    /// goes to them if the local members ended while it was in flight.
+    /// goes to them if the local members ended while it was in flight. The requester's own
+    /// members have not ended, but are left out on every server, so its request would bounce forever.
     fn falls_back(&self) -> impl Fn(&Subscription) -> bool + use<> {
-        let routed = matches!(self.scope.from, Kind::Route) && !is_gateway_reply(self.subject);
+        let routed = matches!(self.scope.from, Kind::Route)
+            && !is_gateway_reply(self.subject)
+            && self.scope.requester.is_none();
         move |sub| routed && matches!(sub.kind(), Kind::Route)
     }
 
-    /// The subscriptions that follow belong to `account`, which sees the message as `subject`.
-    pub(super) fn import(
-        &mut self,
-        account: &Weak<Account>,
-        subject: &[u8],
-        subjects: &Arc<ImportedSubjects>,
-    ) {
+    /// The subscriptions that follow belong to `importer`, which sees the message as `subject`.
+    pub(super) fn import(&mut self, importer: &Importer, subject: &[u8]) {
+        let Importer { account, subjects, id, .. } = importer;
         if let Some(before) =
             self.import.as_ref().filter(|_| self.matched.targets.len() > self.first)
         {
@@ -344,7 +361,7 @@ impl<'a> Builder<'a> {
         }
         self.matched.imported_twice |= self.importers.contains(&account.as_ptr().addr());
         let (account, subject, subjects) = (account.clone(), subject.into(), subjects.clone());
-        self.import = Some(Rc::new(Imported { account, subject, subjects }));
+        self.import = Some(Rc::new(Imported { account, subject, subjects, id: *id }));
         self.first = self.matched.targets.len();
         self.by_endpoint.clear();
     }

@@ -5,8 +5,9 @@
 //! stream's messages to a consumer, is left as [`Work`] and runs after all answers are sent.
 
 use super::account::Account;
+use super::endpoint::Endpoint;
 use super::kind::Kind;
-use super::links::{ExportId, Passed};
+use super::links::Passed;
 use super::trace::Trace;
 use crate::base::limits::{POSTED_BYTES_MAX, POSTS_MAX};
 use crate::wire::line::{Arg, Unfit};
@@ -64,6 +65,10 @@ pub(super) enum Dropped {
     Unfit(#[from] Unfit),
     #[error("it is for more queue groups than one line between servers can name")]
     QueueGroups,
+    #[error(
+        "it exceeds `max_payload` at the other end of a leaf connection; raise the limit there"
+    )]
+    TooLarge,
     #[error("one batch of messages caused too many others")]
     TooMany,
     #[error("streams republish or accounts import it in a cycle")]
@@ -79,16 +84,42 @@ pub struct Mark {
     works: usize,
 }
 
-/// What consecutive messages have in common. Sharing it spares each the reference counts.
-#[derive(Clone, Debug)]
-pub(super) struct Envelope {
-    pub account: Arc<Account>,
+/// Where posted messages come from, as far as that decides who gets them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Provenance {
     /// The exports of services that the messages passed; empty for most.
     pub relayed: Passed,
     /// The kind of connection that the messages arrived on.
     pub from: Kind,
     /// Whether the account's mappings apply.
     pub maps: bool,
+    /// See [`super::cache::Scope::requester`].
+    pub requester: Option<u32>,
+    /// The connection to a hub that the messages came by and must not return to.
+    pub hub: Option<Arc<Endpoint>>,
+}
+
+impl Provenance {
+    /// That of messages which passed these exports.
+    #[inline]
+    pub(super) fn relayed(relayed: Passed) -> Self {
+        Self { relayed, maps: true, ..Self::default() }
+    }
+
+    #[inline]
+    fn is_same(&self, other: &Self) -> bool {
+        let hub = |of: &Self| of.hub.as_ref().map(Arc::as_ptr);
+        *self.relayed == *other.relayed
+            && (self.from, self.maps, self.requester) == (other.from, other.maps, other.requester)
+            && hub(self) == hub(other)
+    }
+}
+
+/// What consecutive messages have in common. Sharing it spares each the reference counts.
+#[derive(Clone, Debug)]
+pub(super) struct Envelope {
+    pub account: Arc<Account>,
+    pub provenance: Provenance,
     /// A traced message has an envelope of its own.
     pub trace: Option<Arc<Trace>>,
 }
@@ -96,16 +127,14 @@ pub(super) struct Envelope {
 impl Envelope {
     /// Whether an untraced message with these properties can be delivered with this envelope's.
     #[inline]
-    fn fits(&self, account: &Arc<Account>, relayed: &[ExportId], from: Kind, maps: bool) -> bool {
+    fn fits(&self, account: &Arc<Account>, provenance: &Provenance) -> bool {
         Arc::ptr_eq(&self.account, account)
-            && *self.relayed == *relayed
-            && self.from == from
-            && self.maps == maps
+            && self.provenance.is_same(provenance)
             && self.trace.is_none()
     }
 
     pub(super) fn goes_with(&self, next: &Self) -> bool {
-        next.trace.is_none() && self.fits(&next.account, &next.relayed, next.from, next.maps)
+        next.trace.is_none() && self.fits(&next.account, &next.provenance)
     }
 }
 
@@ -157,41 +186,27 @@ impl Item {
 impl Posts {
     /// Adds a message that the account's mappings apply to, as to a client's.
     pub fn post(&mut self, post: &Post<'_>) {
-        self.enclose(post, &[], Kind::Client, true, None);
+        self.enclose(post, &Provenance { maps: true, ..Provenance::default() }, None);
     }
 
     /// Adds a message that goes to exactly its subject. As upstream, mappings do not apply to what
     /// streams and consumers send.
     pub fn post_unmapped(&mut self, post: &Post<'_>) {
-        self.enclose(post, &[], Kind::Client, false, None);
+        self.enclose(post, &Provenance::default(), None);
     }
 
     /// Adds a message between parts of servers. It may use the reserved subjects of Raft groups,
     /// and ask this server's system account.
     pub fn post_internal(&mut self, post: &Post<'_>) {
-        self.enclose(post, &[], Kind::Internal, false, None);
-    }
-
-    /// Adds a message that passed these exports of services.
-    #[inline]
-    pub(super) fn relay(
-        &mut self,
-        post: &Post<'_>,
-        passed: &[ExportId],
-        from: Kind,
-        trace: Option<Arc<Trace>>,
-    ) {
-        self.enclose(post, passed, from, true, trace);
+        self.enclose(post, &Provenance { from: Kind::Internal, ..Provenance::default() }, None);
     }
 
     /// Adds a message, with a new envelope unless the last one fits.
     #[inline]
-    fn enclose(
+    pub(super) fn enclose(
         &mut self,
         post: &Post<'_>,
-        passed: &[ExportId],
-        from: Kind,
-        maps: bool,
+        provenance: &Provenance,
         trace: Option<Arc<Trace>>,
     ) {
         // Services answer without looking whether the request has a reply subject.
@@ -202,10 +217,10 @@ impl Posts {
             self.dropped = Some((post.account.clone(), why));
             return;
         }
-        let fits = |last: &Envelope| last.fits(post.account, passed, from, maps);
+        let fits = |last: &Envelope| last.fits(post.account, provenance);
         if trace.is_some() || !self.envelopes.last().is_some_and(fits) {
-            let (account, relayed) = (post.account.clone(), Passed::from_slice(passed));
-            self.envelopes.push(Envelope { account, relayed, from, maps, trace });
+            let (account, provenance) = (post.account.clone(), provenance.clone());
+            self.envelopes.push(Envelope { account, provenance, trace });
         }
         self.add(post);
     }

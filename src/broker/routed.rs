@@ -81,8 +81,12 @@ fn address(key: &mut Vec<u8>, message: &peer::Message<'_>) {
 }
 
 /// Strips the gateway prefix from replies to this cluster, whose requester may be on any server.
-/// Also returns the kind of sender that the message counts as, and its marks.
-fn homeward<'a>(by: &Publisher<'_>, message: &peer::Message<'a>) -> (peer::Message<'a>, Kind, u32) {
+/// Also returns the scope to match the message in, and its marks.
+#[inline]
+fn homeward<'a, 'b>(
+    by: &Publisher<'b>,
+    message: &peer::Message<'a>,
+) -> (peer::Message<'a>, Scope<'b>, u32) {
     let here = by.hub.return_path.get();
     let back = ReturnPath::split(message.subject)
         .filter(|(path, _)| here.is_some_and(|here| here.cluster() == path.cluster()));
@@ -92,7 +96,10 @@ fn homeward<'a>(by: &Publisher<'_>, message: &peer::Message<'a>) -> (peer::Messa
     let marks = if split_return_path(message.reply).is_some() { ASKED_AFAR } else { 0 };
     // The match key of an internal sender is all subject, so names of queue groups would extend it.
     let queues = if back.is_some() { &[][..] } else { message.queues };
-    (peer::Message { subject, subject_at, queues, ..*message }, from, marks)
+    let headers = parse_size(message.header_size).and_then(|size| message.payload.get(..size));
+    let requester = headers.and_then(|headers| by.scope.account.two_way_requester(headers));
+    let scope = Scope { from, requester, ..by.scope };
+    (peer::Message { subject, subject_at, queues, ..*message }, scope, marks)
 }
 
 impl Batch {
@@ -104,8 +111,8 @@ impl Batch {
         at: usize,
         message: &peer::Message<'_>,
     ) {
-        let (message, from, marks) = homeward(by, message);
-        let by = &Publisher { scope: Scope { from, ..by.scope }, ..*by };
+        let (message, scope, marks) = homeward(by, message);
+        let by = &Publisher { scope, ..*by };
         let (publication, own) = publication(at, &message);
         address(key, &message);
         if remote_latency::is_measured(message.reply) {
@@ -124,8 +131,8 @@ impl Batch {
         input: &[u8],
         trace: &Arc<Trace>,
     ) {
-        let (message, from, marks) = homeward(by, message);
-        let by = &Publisher { scope: Scope { from, ..by.scope }, ..*by };
+        let (message, scope, marks) = homeward(by, message);
+        let by = &Publisher { scope, ..*by };
         let (publication, own) = publication(0, &message);
         address(key, &message);
         self.flush(by, input);
@@ -141,9 +148,10 @@ impl Endpoint {
     pub fn link<'a>(&self, account: &'a str, origin: &'a [u8]) -> Result<Link<'a>, Unfit> {
         let is_leaf = self.kind.is_leaf_link();
         let names_account = !is_leaf && self.flags() & flag::ONE_ACCOUNT == 0;
+        let names_origin = matches!(self.kind, Kind::Route) || self.flags() & flag::ORIGINS != 0;
         Ok(Link {
             is_leaf,
-            origin: Arg::optional(if matches!(self.kind, Kind::Route) { origin } else { &[] })?,
+            origin: Arg::optional(if names_origin { origin } else { &[] })?,
             account: names_account.then(|| Arg::new(account.as_bytes())).transpose()?,
             line_max: self.out.hub().peer_line_max(),
         })

@@ -393,8 +393,7 @@ impl Batch {
         let endpoint = &touched.endpoint;
         let Some(first) = touched.notes.first() else { return false };
         let (target, _) = first.target_of(result);
-        let origin = endpoint.origin();
-        if endpoint.id == by.endpoint.id || !origin.is_empty() && origin == by.origin {
+        if endpoint.id == by.endpoint.id || target.leads_back(endpoint.origin(), by.origin) {
             return false;
         }
         // A leaf node of an importing account would publish its report in that account.

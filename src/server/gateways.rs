@@ -92,6 +92,7 @@ impl Server {
             gateway_url: url,
             gateway_nrp: true,
             gateway_iom: true,
+            gateway_origins: true,
             ..ServerInfo::default()
         })
     }

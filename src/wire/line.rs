@@ -11,7 +11,7 @@
 //! RMSG account subject + reply queue.. size
 //! HMSG ... header-size size                     any of these, with headers
 //! LMSG subject ...                              to leaf nodes, which know one account only
-//! LMSG origin account subject ... header-size size      on routes, from a leaf node cluster
+//! LMSG origin account subject ... header-size size      from a leaf node cluster
 //! RS+ account subject [queue weight]            RS- without the weight
 //! LS+ [origin account] subject [queue weight]   the interest of leaf nodes; LS- likewise
 //! ```
@@ -131,7 +131,8 @@ pub fn client_message(
 pub struct Link<'a> {
     /// Whether the peer is a leaf node or a hub.
     pub is_leaf: bool,
-    /// The cluster of leaf nodes that the message or interest comes from. Only routes carry it.
+    /// The cluster of leaf nodes that the message or interest comes from. Only routes and
+    /// gateways carry it.
     pub origin: Option<Arg<'a>>,
     /// `None` on a connection that has only one account.
     pub account: Option<Arg<'a>>,

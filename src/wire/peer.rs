@@ -7,7 +7,7 @@
 //! ```text
 //! RMSG [account] subject [reply | + reply queue.. | "|" queue..] size
 //! HMSG [account] subject [...] header-size size
-//! LMSG origin [account] subject [...] header-size size      on routes, for leaf node traffic
+//! LMSG origin [account] subject [...] header-size size      leaf node traffic elsewhere
 //! LMSG subject [...] size                                   on leaf nodes
 //! RS+ [account] subject [queue weight]                      RS- without the weight
 //! LS+, LS-, A+, A-                                          see the connection modules
@@ -43,6 +43,17 @@ pub struct Message<'a> {
     /// Whether the bytes after the subject can be reused verbatim as the tail of a `MSG`. No argument
     /// has white space then.
     pub canonical: bool,
+}
+
+impl<'a> Message<'a> {
+    /// The cluster of leaf nodes that it comes from, which is empty for most, and its account.
+    #[inline]
+    pub fn origin_and_account(&self) -> (&'a [u8], &'a [u8]) {
+        match memchr(b' ', self.names) {
+            Some(at) => (&self.names[..at], &self.names[at + 1..]),
+            None => (b"", self.names),
+        }
+    }
 }
 
 /// One operation.
@@ -112,6 +123,13 @@ pub struct Names {
 
 /// Bytes quoted in an error.
 const SNIPPET: usize = 64;
+
+/// The size of the headers that the whole `line` of an `HMSG` announces; 0 for other lines.
+pub fn header_size(line: &[u8]) -> usize {
+    let mut args = line.split(u8::is_ascii_whitespace).filter(|arg| !arg.is_empty());
+    let has_headers = args.next().is_some_and(|verb| verb.eq_ignore_ascii_case(b"HMSG"));
+    args.nth_back(1).filter(|_| has_headers).and_then(parse_size).unwrap_or(0)
+}
 
 /// Takes one operation off the front of `buf`.
 pub fn parse<'a>(buf: &'a [u8], names: Names) -> Step<'a> {

@@ -114,6 +114,10 @@ pub struct ServerInfo {
     /// Whether the server uses interest-only mode for all accounts.
     #[serde(skip_serializing_if = "is_default")]
     pub gateway_iom: bool,
+    /// Whether the gateway takes messages that name their cluster of leaf nodes, as routes do.
+    /// Upstream's servers lack this field.
+    #[serde(skip_serializing_if = "is_default")]
+    pub gateway_origins: bool,
     /// Leaf nodes before 2.15 take a hub without this list for the wrong port, so it may be empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leafnode_urls: Option<Vec<String>>,
@@ -223,12 +227,45 @@ pub struct LeafConnect {
     /// Level of the protocol between servers.
     #[serde(skip_serializing_if = "is_default")]
     pub protocol: i64,
+    /// Whether the leaf node takes a [`Notice`]. Upstream's servers lack this field.
+    #[serde(skip_serializing_if = "is_default")]
+    pub notices: bool,
     /// The gateway name; set only by gateways.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub gateway: String,
     /// The client language; set only by clients.
     #[serde(skip_serializing)]
     pub lang: String,
+}
+
+/// An `INFO` on a leaf connection that upstream's servers do not know.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Notice {
+    /// The sender's payload limit for this connection, bytes.
+    MaxPayload(Option<usize>),
+    /// The ids of the imports that the sender applies itself.
+    Imports(Vec<u64>),
+    /// A request that the sender got has reached nobody there.
+    #[allow(missing_docs)]
+    NoResponders { subject: String, reply: String },
+}
+
+#[derive(Serialize, Deserialize)]
+struct NoticeInfo {
+    notice: Notice,
+}
+
+impl Notice {
+    /// The notice in the JSON of an `INFO`, if it is of a known kind.
+    pub fn parse(json: &[u8]) -> Option<Self> {
+        serde_json::from_slice(json).ok().map(|info: NoticeInfo| info.notice)
+    }
+
+    /// Its protocol line.
+    pub fn line(self) -> Vec<u8> {
+        line("INFO", &NoticeInfo { notice: self })
+    }
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

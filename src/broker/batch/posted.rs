@@ -11,7 +11,7 @@ use crate::broker::cache::Scope;
 use crate::broker::delivery::OWN_SUBJECT;
 use crate::broker::endpoint::Postponed;
 use crate::broker::matched::Verdict;
-use crate::broker::posts::{Dropped, Envelope, Item, Posts};
+use crate::broker::posts::{Dropped, Envelope, Item, Posts, Provenance};
 use crate::broker::return_path::{SERVICES, answer_targets};
 use crate::broker::{Account, Endpoint, Hub, Kind, Workspace};
 use std::sync::Arc;
@@ -160,8 +160,8 @@ impl Batch {
         };
         chain.turn.steps += posts.items.len() + posts.buffer.len() / SHARED_BYTES;
         for items in posts.items.chunk_by(together) {
-            let Envelope { account, relayed, from, maps, trace } =
-                &posts.envelopes[items[0].envelope];
+            let Envelope { account, provenance, trace } = &posts.envelopes[items[0].envelope];
+            let Provenance { relayed, from, maps, requester, hub: came_by } = provenance;
             let scope = Scope {
                 seed: hub.seed,
                 account,
@@ -170,10 +170,15 @@ impl Batch {
                 maps: *maps,
                 uncached: hub.no_match_cache.load(Ordering::Relaxed),
                 relayed,
+                requester: *requester,
             };
-            let by = Publisher { hub, endpoint: poster, posted: true, scope, origin: &[], now };
+            let origin = came_by.as_ref().map_or(&[][..], |link| link.origin());
+            let by = Publisher { hub, endpoint: poster, posted: true, scope, origin, now };
             let mut last: &[u8] = &[];
             for item in items {
+                if !origin.is_empty() {
+                    origin.clone_into(&mut self.origin);
+                }
                 let parts = item.parts(&posts.buffer);
                 let mut result = self.look_up(&by, parts.to);
                 let publication = Publication {

@@ -2,6 +2,8 @@
 //!
 //! ```text
 //! streams.rs   messages of one account that subscribers of another get
+//! shadows.rs   the interest of those subscribers in the exporting account
+//! shared.rs    imports that both sides of a leaf connection have
 //! relay.rs     requests to services of other accounts, and their answers
 //! owed.rs      pending responses
 //! request_info.rs   who sent a request
@@ -17,20 +19,25 @@ mod owed;
 mod relay;
 pub mod remote_latency;
 pub mod request_info;
+mod shadows;
+mod shared;
 mod streams;
 
+pub use shared::ImportId;
 pub(super) use streams::{Exporters, Importer};
 
 use super::account::Account;
 use super::hub::Hub;
-use crate::config::accounts::{Export, ExportKind, Import, ImportKind, ImportedSubjects};
+use crate::config::accounts::{Export, ExportKind, Import, ImportKind};
 use crate::config::accounts::{ServiceLatency, ServiceResponse, covering_export};
 use crate::wire::transform::TransformError;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use relay::Relay;
+use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use streams::Importers;
+use streams::{Importers, StreamImport};
 
 /// The default response threshold of a service export.
 const RESPONSE_THRESHOLD: Duration = Duration::from_secs(120);
@@ -43,6 +50,8 @@ pub struct Links {
     imports: ArcSwap<Vec<Import>>,
     /// Accounts that import streams from this one. Most accounts have none.
     importers: ArcSwapOption<Importers>,
+    /// Whether one of them has ever imported a service of this account, too.
+    has_two_way_importer: AtomicBool,
     /// Created with the first import of a service, or with the first request from another account.
     relay: OnceLock<Arc<Relay>>,
     remote: remote_latency::Remote,
@@ -139,14 +148,22 @@ impl Account {
         hub: &Arc<Hub>,
         imports: &[Linked<'_>],
     ) -> Result<(), TransformError> {
+        let exporters_of = |is_stream: bool| -> BTreeSet<u32> {
+            let is_of_kind = |linked: &&Linked<'_>| {
+                matches!(linked.import.kind, ImportKind::Stream { .. }) == is_stream
+            };
+            imports.iter().filter(is_of_kind).map(|linked| linked.exporter.id).collect()
+        };
+        let two_way = &exporters_of(true) & &exporters_of(false);
         let (mut streams, mut services) = (Vec::new(), Vec::new());
         for Linked { import, exporter } in imports {
+            let is_two_way = two_way.contains(&exporter.id);
             match &import.kind {
                 ImportKind::Stream { .. } => {
-                    streams.push((exporter.clone(), ImportedSubjects::new(import)?));
+                    streams.push(StreamImport::new(self, import, exporter, is_two_way)?);
                 }
                 ImportKind::Service { share } => {
-                    services.push(relay::ServiceImport::new(import, *share, exporter)?);
+                    services.push(relay::ServiceImport::new(import, *share, exporter, is_two_way)?);
                 }
             }
         }

@@ -8,7 +8,7 @@ use super::super::batch::Publisher;
 use super::super::endpoint::{Endpoint, flag};
 use super::super::hub::Hub;
 use super::super::kind::Kind;
-use super::super::posts::{Post, Posts};
+use super::super::posts::{Post, Posts, Provenance};
 use super::super::service::{self, Arrival, Hears, Sender, Service};
 use super::super::sub::Subscription;
 use super::super::sublist::Collect;
@@ -16,7 +16,7 @@ use super::super::trace::{Trace, untraced};
 use super::latency::{Measured, Metric, Outcome};
 use super::owed::{Debts, Owed, Pending, Reply};
 use super::request_info::RequestInfo;
-use super::{ExportId, Passed, Terms};
+use super::{ExportId, ImportId, Passed, Terms};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Mono, json};
 use crate::config::accounts::{Import, ImportedSubjects, ServiceResponse};
@@ -43,7 +43,10 @@ const ANSWERS: &[u8] = b"answers";
 /// A service of another account.
 #[derive(Debug)]
 pub(super) struct ServiceImport {
+    id: ImportId,
     exporter: Weak<Account>,
+    /// Whether the account also imports a stream of the exporter.
+    is_two_way: bool,
     subjects: ImportedSubjects,
     /// Whether the service gets the requester's details.
     share: bool,
@@ -55,10 +58,17 @@ impl ServiceImport {
         import: &Import,
         share: bool,
         exporter: &Arc<Account>,
+        is_two_way: bool,
     ) -> Result<Self, TransformError> {
         let terms = exporter.links.terms(exporter.id, &import.subject).unwrap_or_default();
         let subjects = ImportedSubjects::new(import)?;
-        Ok(Self { exporter: Arc::downgrade(exporter), subjects, share, terms })
+        let id = ImportId::new(import, &import.account);
+        Ok(Self { id, exporter: Arc::downgrade(exporter), is_two_way, subjects, share, terms })
+    }
+
+    /// See [`super::super::cache::Scope::requester`]; `account` is the importing one.
+    fn requester(&self, account: &Account) -> Option<u32> {
+        self.is_two_way.then_some(account.id)
     }
 }
 
@@ -81,8 +91,7 @@ struct Hop {
     import: Arc<ServiceImport>,
     account: Arc<Account>,
     exporter: Arc<Account>,
-    passed: Passed,
-    from: Kind,
+    provenance: Provenance,
     info: RequestInfo,
     /// The subject in the exporting account, and whether it has a responder.
     to: Vec<u8>,
@@ -92,7 +101,8 @@ struct Hop {
 impl Hop {
     fn aim(&mut self, subject: &[u8]) {
         self.to = self.import.subjects.target(subject);
-        self.has_responder = reaches(&self.exporter, &self.to, &self.passed);
+        let Provenance { relayed, requester, .. } = &self.provenance;
+        self.has_responder = reaches(&self.exporter, &self.to, relayed, *requester);
     }
 
     /// Whether requests need no more than a new reply subject and the header.
@@ -194,17 +204,29 @@ impl Relay {
         }
         let (import, account) = (self.import(sub)?, self.account.upgrade()?);
         let exporter = import.exporter.upgrade()?;
+        if by.connection().is_some_and(|link| import.id.is_applied_by(link)) {
+            return None;
+        }
         // Clients choose reply subjects, so they could aim a server's reply at an API they may not
         // call, such as stream deletion. Other servers would take it for a real request.
         if exporter.is_system && !asks {
             return None;
         }
         let passed = passes(by.scope.relayed, import.terms.export)?;
+        let is_from_hub = by.scope.from == Kind::Hub;
+        // A hub of upstream's does not say whether it has relayed the request itself.
+        let may_have_relayed =
+            |hub: &&Arc<Endpoint>| is_from_hub && hub.flags() & flag::NOTICES == 0;
+        let provenance = Provenance {
+            // The hub sends a request to each server of a leaf node cluster, so do not route it on.
+            from: if is_from_hub { Kind::Hub } else { Kind::Client },
+            requester: import.requester(&account),
+            hub: by.connection().filter(may_have_relayed).cloned(),
+            ..Provenance::relayed(if asks { passed } else { as_answer(passed) })
+        };
         Some(Hop {
             exporter,
-            passed: if asks { passed } else { as_answer(passed) },
-            // The hub sends a request to each server of a leaf node cluster, so do not route it on.
-            from: if by.scope.from == Kind::Hub { Kind::Hub } else { Kind::Client },
+            provenance,
             info: RequestInfo::new(by, import.share),
             to: Vec::new(),
             has_responder: false,
@@ -259,7 +281,7 @@ impl Relay {
                 let payload = arrival.payload;
                 let reply = &pending.add(hop.owed(arrival.reply, by.now));
                 let post = Post { account, to, subject: to, reply, headers, payload };
-                posts.relay(&post, &hop.passed, hop.from, None);
+                posts.enclose(&post, &hop.provenance, None);
             }
         });
     }
@@ -329,7 +351,7 @@ impl Relay {
             headers: &headers,
             payload: arrival.payload,
         };
-        posts.relay(&post, &hop.passed, hop.from, allowed.cloned());
+        posts.enclose(&post, &hop.provenance, allowed.cloned());
         let keeper = exporter.keeper().filter(|_| trace.is_none_or(|trace| !trace.only));
         if let Some(keeper) = keeper {
             let mappings = exporter.mappings();
@@ -405,7 +427,7 @@ impl Relay {
         let mut pending = self.debts.lock();
         let first = pending.get(arrivals.first()?.to).filter(|_| posts.trace.is_none())?;
         let export = first.terms.export;
-        let passed = as_answer(passes(by.scope.relayed, export)?);
+        let provenance = Provenance::relayed(as_answer(passes(by.scope.relayed, export)?));
         account = first.requester.upgrade()?;
         let forwarded = arrivals.iter().take_while(|arrival| {
             let Arrival { to, subject, reply, headers, payload, .. } = **arrival;
@@ -418,7 +440,7 @@ impl Relay {
                         let (account, to) = (&account, &*owed.reply);
                         let headers = &untraced(headers.into());
                         let post = Post { account, to, subject: to, reply, headers, payload };
-                        posts.relay(&post, &passed, Kind::Client, None);
+                        posts.enclose(&post, &provenance, None);
                     }
                     goes
                 })
@@ -446,7 +468,7 @@ impl Relay {
             }
         }
         let passed = passes(by.scope.relayed, owed.terms.export).map(as_answer);
-        let reached = passed.as_ref().is_some_and(|p| reaches(&requester, &owed.reply, p));
+        let reached = passed.as_ref().is_some_and(|p| reaches(&requester, &owed.reply, p, None));
         let is_end = arrival.headers.is_empty() && arrival.payload.is_empty();
         if let Some(measured) = self.debts.answered(arrival.to, !reached || is_end, by.now) {
             let outcome = if reached { Outcome::Answered } else { Outcome::Unavailable };
@@ -486,7 +508,7 @@ impl Relay {
             headers: &headers,
             payload: arrival.payload,
         };
-        posts.relay(&post, &passed, Kind::Client, None);
+        posts.enclose(&post, &Provenance::relayed(passed), None);
         true
     }
 
@@ -562,17 +584,9 @@ impl Service for Relay {
                 self.answer_all(arrivals, by, posts);
                 continue;
             }
-            match self.account.upgrade().filter(|own| own.id != by.scope.account.id) {
-                // The exporter of a stream cannot ask in the name of its importer.
-                Some(own) => {
-                    self.relay_all(&own.as_imported(arrivals, by.scope.account), by, false, posts);
-                }
-                None => {
-                    let asks = |arrival: &Arrival<'_>| arrival.sender(by) != Sender::Answer;
-                    for arrivals in arrivals.chunk_by(|one, next| asks(one) == asks(next)) {
-                        self.relay_all(arrivals, by, asks(&arrivals[0]), posts);
-                    }
-                }
+            let asks = |arrival: &Arrival<'_>| arrival.sender(by) != Sender::Answer;
+            for arrivals in arrivals.chunk_by(|one, next| asks(one) == asks(next)) {
+                self.relay_all(arrivals, by, asks(&arrivals[0]), posts);
             }
         }
     }
@@ -632,7 +646,13 @@ impl Account {
     /// Whether `subject` is the reply subject of a request from another account whose requester has
     /// stopped listening. The relay's own subscription still matches such a subject.
     pub fn is_abandoned_reply(self: &Arc<Self>, subject: &[u8]) -> bool {
-        subject.starts_with(b"_R_.") && !reaches(self, subject, &[])
+        subject.starts_with(b"_R_.") && !self.reaches_somebody(subject)
+    }
+
+    /// Whether a message to `subject` has a recipient, here or behind imports.
+    #[cold]
+    pub(in crate::broker) fn reaches_somebody(self: &Arc<Self>, subject: &[u8]) -> bool {
+        reaches(self, subject, &[], None)
     }
 
     /// Whether `sub` is that of a service import, and any number of requests to `subject` are
@@ -666,8 +686,13 @@ impl Account {
 }
 
 /// Whether a message to `subject`, which has passed these exports, reaches anybody in `account` or
-/// through its imports.
-fn reaches(account: &Arc<Account>, subject: &[u8], passed: &[ExportId]) -> bool {
+/// through imports. It does not go back to its `requester` as part of a stream.
+fn reaches(
+    account: &Arc<Account>,
+    subject: &[u8],
+    passed: &[ExportId],
+    requester: Option<u32>,
+) -> bool {
     /// Separates matching relay subscriptions from all others.
     #[derive(Default)]
     struct Found {
@@ -704,13 +729,20 @@ fn reaches(account: &Arc<Account>, subject: &[u8], passed: &[ExportId]) -> bool 
         if sub.sid() == ANSWERS {
             let Some(owed) = relay.debts.get(subject) else { return false };
             let onward = owed.requester.upgrade().zip(passes(passed, owed.terms.export));
-            return onward
-                .is_some_and(|(requester, passed)| reaches(&requester, &owed.reply, &passed));
+            return onward.is_some_and(|(to, passed)| reaches(&to, &owed.reply, &passed, None));
         }
         let Some(import) = relay.import(sub) else { return false };
         let Some(exporter) = import.exporter.upgrade() else { return false };
         let to = import.subjects.target(subject);
-        passes(passed, import.terms.export).is_some_and(|passed| reaches(&exporter, &to, &passed))
+        passes(passed, import.terms.export)
+            .is_some_and(|passed| reaches(&exporter, &to, &passed, import.requester(account)))
     };
-    found.others || found.relays.iter().any(goes_on)
+    let imports_it = |(importer, seen): &(Arc<Account>, Vec<u8>)| {
+        let mut found = Found::default();
+        importer.sublist.collect(seen, &mut found);
+        found.others && requester != Some(importer.id)
+    };
+    found.others
+        || found.relays.iter().any(goes_on)
+        || account.importers_of(subject).iter().any(imports_it)
 }

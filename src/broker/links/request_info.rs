@@ -52,6 +52,12 @@ pub(in crate::broker) fn described(block: &[u8]) -> Option<&[u8]> {
     if block.is_empty() { None } else { headers::value(block, REQUEST_INFO) }
 }
 
+/// The account from which a service import has relayed a message last, according to its header.
+pub(super) fn last_account(block: &[u8]) -> Option<String> {
+    let fields: serde_json::Value = json::from_slice(described(block)?).ok()?;
+    Some(fields.get("svc").or(fields.get("acc"))?.as_str()?.to_owned())
+}
+
 /// Describes one publisher to one service.
 pub(super) struct RequestInfo {
     json: Vec<u8>,

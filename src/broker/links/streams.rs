@@ -6,14 +6,18 @@
 //! the exporter's cached results stale if an import may concern it.
 
 use super::super::account::Account;
-use super::super::interest::{Interest, Key, weight};
-use super::super::kind::Kind;
+use super::super::interest::Interest;
 use super::super::service::Arrival;
 use super::super::sub::Subscription;
 use super::super::sublist::Sublist;
 use super::relay::Relay;
-use crate::config::accounts::{ImportKind, ImportedSubjects};
+use super::shadows::Shadows;
+use super::{ImportId, request_info};
+use crate::config::accounts::{Import, ImportKind, ImportedSubjects};
 use crate::wire::subject;
+use crate::wire::transform::TransformError;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 /// The accounts that import from one account.
@@ -23,14 +27,40 @@ pub(in super::super) type Importers = Vec<Importer>;
 #[derive(Clone, Debug)]
 pub(in super::super) struct Importer {
     pub account: Weak<Account>,
+    pub id: ImportId,
     pub subjects: Arc<ImportedSubjects>,
+    /// Whether it also imports a service of the exporter. Its requests do not come back to it.
+    is_two_way: bool,
+    shadows: Arc<Shadows>,
+}
+
+/// A stream of another account.
+#[derive(Debug)]
+pub(super) struct StreamImport {
+    exporter: Weak<Account>,
+    importer: Importer,
+}
+
+impl StreamImport {
+    pub(super) fn new(
+        account: &Arc<Account>,
+        import: &Import,
+        exporter: &Arc<Account>,
+        is_two_way: bool,
+    ) -> Result<Self, TransformError> {
+        let id = ImportId::new(import, &import.account);
+        let subjects = Arc::new(ImportedSubjects::new(import)?);
+        let shadows = Arc::new(Shadows::new(id, subjects.clone()));
+        let account = Arc::downgrade(account);
+        let importer = Importer { account, id, subjects, is_two_way, shadows };
+        Ok(Self { exporter: Arc::downgrade(exporter), importer })
+    }
 }
 
 /// The exporters to notify when an importing account's subscriptions change.
 #[derive(Debug)]
 pub(in super::super) struct Exporters {
-    /// The accounts that streams come from, with their subjects.
-    streams: Vec<(Weak<Account>, Arc<ImportedSubjects>)>,
+    streams: Vec<StreamImport>,
     /// Sends requests to other accounts.
     relay: Option<Weak<Relay>>,
 }
@@ -46,49 +76,23 @@ impl Exporters {
 
     /// Announces to other servers the interest that changed subscriptions have in exporting
     /// accounts.
-    pub fn tell<'a>(&self, changes: impl Iterator<Item = (&'a Subscription, bool)> + Clone) {
-        for (exporter, subjects) in &self.streams {
-            let Some(exporter) = exporter.upgrade() else { continue };
-            for interest in exporter.sublist.interests() {
-                for (sub, comes) in changes.clone() {
-                    if let Some(subject) = count(&interest, subjects, sub, comes)
-                        && let Some(key) = interest.key(sub)
-                    {
-                        interest.announce(std::iter::once(Key { subject: &subject, ..key }));
-                    }
-                }
-            }
+    pub fn tell<'a>(&self, changes: impl Iterator<Item = (&'a Arc<Subscription>, bool)> + Clone) {
+        for StreamImport { importer, .. } in &self.streams {
+            changes.clone().for_each(|(sub, comes)| importer.shadows.update(sub, comes));
         }
     }
 
     /// Invalidates the match caches of exporters whose streams overlap the `changed` subjects.
     pub fn invalidate<'a>(&self, changed: impl Iterator<Item = &'a [u8]> + Clone) {
-        for (exporter, subjects) in &self.streams {
-            let concerned = |subject: &[u8]| subject::collide(subject, subjects.here.as_bytes());
-            if changed.clone().any(concerned)
+        for StreamImport { exporter, importer } in &self.streams {
+            let here = importer.subjects.here.as_bytes();
+            if changed.clone().any(|subject| subject::collide(subject, here))
                 && let Some(exporter) = exporter.upgrade()
             {
                 exporter.sublist.invalidate();
             }
         }
     }
-}
-
-/// Counts an importer's subscription as interest in the exporting account, and returns its subject
-/// there.
-fn count(
-    interest: &Interest,
-    subjects: &ImportedSubjects,
-    sub: &Subscription,
-    comes: bool,
-) -> Option<Vec<u8>> {
-    // Other servers announce the interest of their own subscribers in the exporter themselves. A
-    // hub cannot, since it shares only the importing account.
-    let is_ours = sub.kind().is_told_to(Kind::Route) || sub.kind() == Kind::Hub;
-    let key = interest.key(sub).filter(|_| is_ours)?;
-    let subject = subjects.wanted(sub.subject())?;
-    interest.count(&Key { subject: &subject, ..key }, weight(sub, comes));
-    Some(subject)
 }
 
 impl Account {
@@ -118,15 +122,33 @@ impl Account {
         arrivals
     }
 
-    /// Adds the existing subscriptions of importing accounts to `interest`. Later ones are counted
-    /// as they come.
-    pub fn count_importers(&self, interest: &Interest) {
-        for Importer { account, subjects } in self.links.importers().iter().flat_map(|all| &**all) {
-            let Some(account) = account.upgrade() else { continue };
-            for sub in account.sublist.all() {
-                count(interest, subjects, &sub, true);
-            }
+    /// Counts the current and future subscriptions of importing accounts in `interest`.
+    pub fn count_importers(&self, interest: &Arc<Interest>) {
+        for importer in self.links.importers().iter().flat_map(|all| &**all) {
+            importer.shadows.follow(interest, false);
         }
+    }
+
+    /// Takes into account that the leaf connection with these subscriptions applies other imports
+    /// itself than before.
+    pub fn recount_imported<'a>(&self, subs: impl Iterator<Item = &'a Arc<Subscription>> + Clone) {
+        if let Some(exporters) = self.sublist.exporters() {
+            exporters.invalidate(subs.clone().map(|sub| sub.subject()));
+            exporters.tell(subs.map(|sub| (sub, true)));
+        }
+    }
+
+    /// The id of the importer of this account's streams whose request has these `headers`, if
+    /// another server has relayed one.
+    #[inline]
+    pub(in crate::broker) fn two_way_requester(&self, headers: &[u8]) -> Option<u32> {
+        if !self.links.has_two_way_importer.load(Ordering::Relaxed) {
+            return None;
+        }
+        let (name, importers) = (request_info::last_account(headers)?, self.links.importers()?);
+        let two_way = importers.iter().filter(|importer| importer.is_two_way);
+        let mut accounts = two_way.filter_map(|importer| importer.account.upgrade());
+        accounts.find(|account| account.name == name).map(|account| account.id)
     }
 
     /// Whether anybody gets a message on this literal subject, here or in an account that imports
@@ -141,48 +163,48 @@ impl Account {
 /// Replaces the streams that `account` imports.
 pub(super) fn replace(
     account: &Arc<Account>,
-    streams: Vec<(Arc<Account>, ImportedSubjects)>,
+    streams: Vec<StreamImport>,
     relay: Option<&Arc<Relay>>,
 ) {
-    let streams: Vec<_> = streams.into_iter().map(|(from, what)| (from, Arc::new(what))).collect();
-    let exporters = (!streams.is_empty() || relay.is_some()).then(|| Exporters {
-        streams: streams.iter().map(|(from, what)| (Arc::downgrade(from), what.clone())).collect(),
-        relay: relay.map(Arc::downgrade),
-    });
+    let exporters = (!streams.is_empty() || relay.is_some())
+        .then(|| Exporters { streams, relay: relay.map(Arc::downgrade) });
     // Set the exporters first, so that a concurrent subscription invalidates their caches.
     let before = account.sublist.set_exporters(exporters);
-    let (subs, now) = (account.sublist.all(), account.sublist.exporters());
-    // The new imports come first, so that interest which stays is never withdrawn.
-    for (exporters, comes) in [(&now, true), (&before, false)] {
-        if let Some(exporters) = exporters {
-            exporters.tell(subs.iter().map(|sub| (&**sub, comes)));
+    let now = account.sublist.exporters();
+    if let Some(now) = now.as_ref().filter(|now| !now.streams.is_empty()) {
+        now.tell(account.sublist.all().iter().map(|sub| (sub, true)));
+    }
+    let [before, now] = [&before, &now].map(|all| all.as_ref().map_or(&[][..], |all| &all.streams));
+    let mut concerned = BTreeMap::new();
+    for (streams, are_new) in [(before, false), (now, true)] {
+        for StreamImport { exporter, importer } in streams {
+            let Some(exporter) = exporter.upgrade() else { continue };
+            let (_, new) = concerned.entry(exporter.id).or_insert((exporter, Vec::new()));
+            new.extend(are_new.then_some(importer));
         }
     }
-    let mut concerned: Vec<Arc<Account>> = Vec::new();
-    let known =
-        before.iter().flat_map(|before| &before.streams).filter_map(|(from, _)| from.upgrade());
-    for exporter in known.chain(streams.iter().map(|(from, _)| from.clone())) {
-        if !concerned.iter().any(|other| Arc::ptr_eq(other, &exporter)) {
-            concerned.push(exporter);
-        }
+    for (exporter, new) in concerned.into_values() {
+        replace_importer(&exporter, account, &new);
     }
-    for exporter in concerned {
-        let new = streams
-            .iter()
-            .filter(|(from, _)| Arc::ptr_eq(from, &exporter))
-            .map(|(_, what)| Importer { account: Arc::downgrade(account), subjects: what.clone() });
-        exporter.links.importers.rcu(|importers| {
-            let others = importers.iter().flat_map(|importers| importers.iter());
-            let mut all: Importers = others
-                .filter(|other| {
-                    other.account.strong_count() > 0
-                        && !std::ptr::eq(other.account.as_ptr(), Arc::as_ptr(account))
-                })
-                .cloned()
-                .collect();
-            all.extend(new.clone());
-            (!all.is_empty()).then(|| Arc::new(all))
+    // The new imports came first, so that interest which stays is never withdrawn.
+    before.iter().for_each(|import| import.importer.shadows.end());
+}
+
+/// Replaces what `account` imports from `exporter`.
+fn replace_importer(exporter: &Account, account: &Arc<Account>, new: &[&Importer]) {
+    if new.iter().any(|importer| importer.is_two_way) {
+        exporter.links.has_two_way_importer.store(true, Ordering::Relaxed);
+    }
+    exporter.links.importers.rcu(|importers| {
+        let others = importers.iter().flat_map(|importers| importers.iter()).filter(|other| {
+            other.account.strong_count() > 0
+                && !std::ptr::eq(other.account.as_ptr(), Arc::as_ptr(account))
         });
-        exporter.sublist.invalidate();
+        let all: Importers = others.chain(new.iter().copied()).cloned().collect();
+        (!all.is_empty()).then(|| Arc::new(all))
+    });
+    exporter.sublist.invalidate();
+    for interest in exporter.sublist.interests() {
+        new.iter().for_each(|importer| importer.shadows.follow(&interest, true));
     }
 }

@@ -89,7 +89,7 @@ impl Sublist {
             exporters.invalidate(changes.iter().map(|change| change.sub.subject()));
             let gone = changes.iter().filter(|change| !change.comes);
             exporters.lost_interest(self, gone.map(|change| change.sub.subject()));
-            exporters.tell(changes.iter().map(|change| (&*change.sub, change.comes)));
+            exporters.tell(changes.iter().map(|change| (&change.sub, change.comes)));
         }
         for interest in interests {
             interest.announce(changes.iter().filter_map(|change| interest.key(&change.sub)));

@@ -205,16 +205,28 @@ impl Sublist {
 
     /// Whether a subscription of `endpoint` matches the literal `subject`.
     pub fn has_interest_of(&self, subject: &[u8], endpoint: &Endpoint) -> bool {
-        struct Find<'a>(&'a Endpoint, bool);
-        impl Collect for Find<'_> {
+        self.find(subject, |sub| std::ptr::eq(sub.endpoint().as_ptr(), endpoint)).is_some()
+    }
+
+    /// The first subscription that matches the literal `subject` and is `wanted`, which must take
+    /// no lock.
+    pub fn find(
+        &self,
+        subject: &[u8],
+        wanted: impl FnMut(&Arc<Subscription>) -> bool,
+    ) -> Option<Arc<Subscription>> {
+        struct Find<F>(F, Option<Arc<Subscription>>);
+        impl<F: FnMut(&Arc<Subscription>) -> bool> Collect for Find<F> {
             fn plain(&mut self, subs: &[Arc<Subscription>]) {
-                self.1 |= subs.iter().any(|sub| std::ptr::eq(sub.endpoint().as_ptr(), self.0));
+                if self.1.is_none() {
+                    self.1 = subs.iter().find(|sub| (self.0)(sub)).cloned();
+                }
             }
             fn group(&mut self, subs: &[Arc<Subscription>]) {
                 self.plain(subs);
             }
         }
-        let mut find = Find(endpoint, false);
+        let mut find = Find(wanted, None);
         self.collect(subject, &mut find);
         find.1
     }

@@ -19,21 +19,27 @@ pub struct ImportedSubjects {
     pub allow_trace: bool,
 }
 
+impl Import {
+    /// The subject in the importing account, with its placeholders.
+    pub fn local_subject(&self) -> String {
+        match &self.kind {
+            ImportKind::Stream { prefix, .. } if !prefix.is_empty() => {
+                let dot = if prefix.ends_with('.') { "" } else { "." };
+                format!("{prefix}{dot}{}", self.subject)
+            }
+            _ if self.to.is_empty() => self.subject.clone(),
+            _ => self.to.clone(),
+        }
+    }
+}
+
 impl ImportedSubjects {
     /// The subjects of `import`.
     ///
     /// # Errors
     /// When the wildcards of one do not fit those of the other.
     pub fn new(import: &Import) -> Result<Self, TransformError> {
-        let there = import.subject.clone();
-        let here = match &import.kind {
-            ImportKind::Stream { prefix, .. } if !prefix.is_empty() => {
-                let dot = if prefix.ends_with('.') { "" } else { "." };
-                format!("{prefix}{dot}{there}")
-            }
-            _ if import.to.is_empty() => there.clone(),
-            _ => import.to.clone(),
-        };
+        let (there, here) = (import.subject.clone(), import.local_subject());
         let allow_trace = matches!(import.kind, ImportKind::Stream { allow_trace: true, .. });
         if there == here || !subject::has_wildcard(there.as_bytes()) {
             return Ok(Self { there, here, transform: None, allow_trace });

@@ -93,6 +93,7 @@ impl Session {
         self.state.awaits_connect = false;
         let endpoint = &self.who.endpoint;
         endpoint.set_flag(flag::NO_ECHO, !options.echo);
+        endpoint.set_flag(flag::NO_RESPONDERS, options.no_responders && options.headers);
         endpoint.set_flag(flag::HEADERS, self.state.limits.headers);
         self.remember(&options);
         if !first {

@@ -5,10 +5,9 @@ use crate::base::Mono;
 use crate::base::text::quote;
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
-use crate::broker::sublist::Collect;
+use crate::broker::no_responders;
 use crate::broker::{Batch, CloseReason, Matched, Publication, Subscription};
 use crate::conn::replies::{Reply, Requester, is_reserved, without_reply};
-use crate::wire::line::{Arg, Sizes, client_message};
 use crate::wire::parser::{Op, Pub, parse_size, split_args};
 use crate::wire::{headers, subject};
 use std::ops::ControlFlow;
@@ -173,29 +172,13 @@ impl Caller {
     /// Sends a no-responders status (503) to the requester's reply subscription.
     #[cold]
     pub(super) fn nobody_responds(&self, batch: &mut Batch, subject: &[u8], reply: &[u8]) {
-        struct Own<'a>(&'a Caller, Option<Arc<Subscription>>);
-        impl Collect for Own<'_> {
-            fn plain(&mut self, subs: &[Arc<Subscription>]) {
-                let me = Arc::as_ptr(&self.0.endpoint);
-                if self.1.is_none() {
-                    let own = |s: &&Arc<Subscription>| std::ptr::eq(s.endpoint().as_ptr(), me);
-                    self.1 = subs.iter().find(own).cloned();
-                }
-            }
-            fn group(&mut self, _: &[Arc<Subscription>]) {}
-        }
-        let mut own = Own(self, None);
-        self.account.sublist.collect(reply, &mut own);
-        let (Some(sub), Ok(_), Ok(reply)) = (own.1, Arg::new(subject), Arg::new(reply)) else {
-            return;
+        let is_own = |sub: &Arc<Subscription>| {
+            sub.queue().is_empty() && sub.endpoint().as_ptr() == Arc::as_ptr(&self.endpoint)
         };
-        let header = [b"NATS/1.0 503\r\nNats-Subject: ", subject, b"\r\n\r\n"].concat();
-        let (mut line, sizes) =
-            (Vec::new(), Sizes { headers: Some(header.len()), total: header.len() });
-        client_message(&mut line, reply, sub.sid_arg(), None, sizes);
-        line.extend_from_slice(&header);
-        line.extend_from_slice(b"\r\n");
-        batch.control(&self.endpoint, &line);
+        let own = self.account.sublist.find(reply, is_own);
+        if let Some(status) = own.and_then(|sub| no_responders::status(&sub, subject, reply)) {
+            batch.control(&self.endpoint, &status);
+        }
     }
 
     pub(super) fn ok(&self, batch: &mut Batch) {

@@ -66,6 +66,7 @@ impl Caller {
                 maps: true,
                 uncached: self.uncached,
                 relayed: &[],
+                requester: None,
             },
             origin: &[],
             now,

@@ -11,8 +11,8 @@ use crate::wire::peer::{Message, Names, Op};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Messages and subscriptions name their account.
-const NAMES: Names = Names { usual: 1, leaf: 1, leaf_headers: false };
+/// Messages name their account, and before that their cluster of leaf nodes if they have one.
+const NAMES: Names = Names { usual: 1, leaf: 2, leaf_headers: true };
 
 /// The state of a gateway that operations need.
 struct Session<'a> {
@@ -69,8 +69,9 @@ impl Dialect for Session<'_> {
 impl Session<'_> {
     #[inline]
     fn message(&mut self, read: &mut Read<'_>, message: &Message<'_>) {
-        if !read.enter(message.names) {
-            return self.refuse(message);
+        let (origin, account) = message.origin_and_account();
+        if !read.enter(account) {
+            return self.refuse(account, message);
         }
         if let Some((path, _)) = ReturnPath::split(message.subject) {
             let ctx = &self.gateway.ctx;
@@ -82,21 +83,21 @@ impl Session<'_> {
                 return;
             }
         }
-        read.relay(b"", message, |_| true);
+        read.relay(origin, message, |_| true);
     }
 
     /// Tells the other cluster, once, that an account has no interest here.
-    fn refuse(&mut self, message: &Message<'_>) {
+    fn refuse(&mut self, account: &[u8], message: &Message<'_>) {
         /// Most accounts to remember.
         const REFUSED_MAX: usize = 1024;
-        let (name, subject) = (quote(message.names), quote(message.subject));
+        let (name, subject) = (quote(account), quote(message.subject));
         let text = format!("Unknown account {name} for gateway message on subject: {subject}");
         self.gateway.log_debug(&text);
         if self.refused.len() >= REFUSED_MAX {
             self.refused.clear();
         }
-        if let Ok(account) = Arg::new(message.names)
-            && self.refused.insert(message.names.into())
+        if let Ok(account) = Arg::new(account)
+            && self.refused.insert(account.as_bytes().into())
         {
             self.gateway.send(&line::no_account(account));
         }

@@ -59,6 +59,7 @@ async fn run(ctx: Arc<Context>, endpoint: Arc<Endpoint>, peer: Option<SocketAddr
     leaf.log_info("Leafnode connection created");
     let serving = async {
         let (rest, login) = until_closed(&endpoint, Box::pin(leaf.admit(&leafs))).await?;
+        leaf.tell_max_payload(leaf.max_payload(login.limits));
         leaf.join();
         if login.is_outdated() {
             leaf.review();
@@ -98,6 +99,7 @@ impl Leaf {
         self.ctl().domain = said.domain;
         self.limit(permissions, &account);
         self.endpoint.set_flag(flag::HEADERS, said.headers && info.headers);
+        self.endpoint.set_flag(flag::NOTICES, said.notices);
         trace::note_proto(&self.endpoint, said.protocol);
         self.endpoint.set_origin(&said.cluster);
         // The soliciting side decides which of the two is the hub.
@@ -202,6 +204,7 @@ impl Leaf {
                         CloseReason::ProtocolViolation
                     })?;
                     input.drain(..len);
+                    self.learn_max_payload(&info);
                     self.agree(&info.compression, &mut input).await?;
                     self.limit_decompression(Some(most));
                     continue;

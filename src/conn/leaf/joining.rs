@@ -139,6 +139,7 @@ impl Leaf {
         if let Some(leafs) = &self.ctx.leafs {
             leafs.remove(self);
         }
+        self.review_importers();
     }
 
     /// Closes the connection in favour of a new one. Drops its subscriptions at once, since

@@ -10,6 +10,8 @@
 //! inbound.rs   which of the peer's messages its permissions let in
 //! joining.rs   permissions, account limits and interest after the handshake
 //! domain.rs    which of JetStream's subjects cross
+//! notices.rs   what this server tells its own kind beyond upstream's protocol
+//! imports.rs   the imports that both sides apply
 //! registry.rs  the leaf connections of a server
 //! snapshot.rs  what monitoring shows
 //! ```
@@ -20,9 +22,11 @@
 mod accept;
 mod dial;
 mod domain;
+mod imports;
 mod inbound;
 mod joining;
 mod listed;
+mod notices;
 mod opening;
 mod registry;
 mod remote;
@@ -45,6 +49,7 @@ use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::text::quote;
 use crate::broker::endpoint::Owner;
 use crate::broker::interest::{Interest, Teller, Wish};
+use crate::broker::links::ImportId;
 use crate::broker::{Account, CloseReason, Endpoint, Kind, Subscription};
 use crate::config::cluster::CompressionOptions;
 use crate::config::leafnode::{LeafNodeOptions, RemoteLeaf};
@@ -52,9 +57,10 @@ use crate::config::listener::ListenerKind;
 use crate::conn::client::Snapshot;
 use crate::model::ClientInfo;
 use crate::wire::line::has_separator;
-use crate::wire::server_info::{ServerInfo, line};
+use crate::wire::server_info::{Notice, ServerInfo, line};
 use crate::wire::subject::{collide, is_internal};
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
@@ -79,6 +85,8 @@ pub struct Leaf {
     permissions: ArcSwapOption<Checker>,
     /// The peer's permissions without the implicit JetStream denies; checks inbound messages.
     inbound: ArcSwapOption<Checker>,
+    /// The imports of the account that the peer applies itself.
+    shared_imports: ArcSwap<BTreeSet<ImportId>>,
     ctl: Mutex<Ctl>,
 }
 
@@ -107,6 +115,9 @@ struct Ctl {
     interest: Option<Arc<Interest>>,
     /// The mapping sources last announced to the peer.
     mapped: Vec<Vec<u8>>,
+    imports: imports::Agreement,
+    /// The payload limit last sent in a notice.
+    told_max_payload: Option<Option<usize>>,
     /// How long to wait before connecting again, if longer than usual.
     pause: Option<Duration>,
     /// The URLs that the hub advertised for its cluster.
@@ -136,6 +147,8 @@ impl Leaf {
             counted: false,
             interest: None,
             mapped: Vec::new(),
+            imports: imports::Agreement::default(),
+            told_max_payload: None,
             pause: None,
             hubs: Vec::new(),
         };
@@ -149,6 +162,7 @@ impl Leaf {
             role,
             permissions: ArcSwapOption::empty(),
             inbound: ArcSwapOption::empty(),
+            shared_imports: ArcSwap::default(),
             ctl: Mutex::new(Rank::Client, ctl),
         });
         let owner: Arc<dyn Owner> = leaf.clone();
@@ -314,6 +328,16 @@ impl Owner for Leaf {
         let Some(remote) = &self.remote else { return false };
         remote.urls.iter().any(|url| addresses.contains(&url.host))
             || self.ctl().hubs.iter().any(|advertised| addresses.contains(advertised))
+    }
+
+    fn applies_import(&self, import: ImportId) -> bool {
+        self.shared_imports.load().contains(&import)
+    }
+
+    fn report_no_responders(&self, subject: &[u8], reply: &[u8]) {
+        if let (Ok(subject), Ok(reply)) = (str::from_utf8(subject), str::from_utf8(reply)) {
+            self.notify(Notice::NoResponders { subject: subject.into(), reply: reply.into() });
+        }
     }
 
     fn slow_consumer(&self) {}

@@ -14,8 +14,9 @@ use crate::conn::input::read_greeting;
 use crate::conn::trace;
 use crate::tls::session::TlsSession;
 use crate::tls::{ClientTls, TlsOptions, pinned, server_chain};
+use crate::wire::line::has_separator;
 use crate::wire::peer::{Op, Step, parse};
-use crate::wire::server_info::{LeafConnect, ServerInfo, Subjects, line};
+use crate::wire::server_info::{LeafConnect, Notice, ServerInfo, Subjects, line};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -61,7 +62,10 @@ impl Leaf {
         }
         self.endpoint.set_flag(flag::HEADERS, info.headers);
         trace::note_proto(&self.endpoint, info.proto);
-        self.endpoint.set_origin(&info.cluster);
+        self.learn_max_payload(&info);
+        // A single hub counts as a cluster of its own, so that its messages do not return to it.
+        let is_single = info.cluster.is_empty() && !has_separator(info.server_id.as_bytes());
+        self.endpoint.set_origin(if is_single { &info.server_id } else { &info.cluster });
         self.ctl().name.clone_from(&info.server_name);
         let (mut leafs, account) = (leafs.all().into_iter(), self.account());
         if leafs.any(|leaf| leaf.is_leaf_of_cluster(&info.cluster, &account)) {
@@ -239,10 +243,14 @@ impl Leaf {
 
     /// Handles an INFO after the handshake.
     pub(super) fn hear(&self, json: &[u8]) {
+        if let Some(notice) = Notice::parse(json) {
+            return self.hear_notice(notice);
+        }
         match serde_json::from_slice::<ServerInfo>(json) {
             Ok(info) if self.remote.is_some() => {
                 if info.import.is_some() || info.export.is_some() {
                     self.limit_by(&info);
+                    self.review_importers();
                 }
                 self.learn_account(&info);
                 self.learn_hubs(&info);
@@ -256,8 +264,15 @@ impl Leaf {
     fn learn_account(&self, info: &ServerInfo) {
         if let Some(remote) = self.remote.as_ref().filter(|_| !info.remote_account.is_empty()) {
             let addresses: Vec<_> = remote.urls.iter().map(|url| url.host.clone()).collect();
+            self.ctl().remote_account.clone_from(&info.remote_account);
             self.ctx.hub.note_name_at_hub(&self.account().name, &addresses, &info.remote_account);
         }
+    }
+
+    /// Stores the peer's payload limit. That of its account comes in a notice, if at all.
+    pub(super) fn learn_max_payload(&self, info: &ServerInfo) {
+        self.endpoint
+            .set_max_payload(usize::try_from(info.max_payload).ok().filter(|max| *max > 0));
     }
 
     /// Stores the URLs that the hub advertises for its cluster.
@@ -333,6 +348,7 @@ impl Leaf {
             user: url.username.clone().unwrap_or_default(),
             pass: url.password.as_ref().map(|pass| pass.to_string()).unwrap_or_default(),
             protocol: trace::PROTO,
+            notices: true,
             ..LeafConnect::default()
         };
         if url.password.is_none() {

@@ -5,6 +5,7 @@ use super::inbound::{Inbound, Verdict};
 use crate::auth::authenticator::UserLimits;
 use crate::auth::permissions::Checker;
 use crate::base::text::quote;
+use crate::broker::leaf_payload::PayloadLimit;
 use crate::broker::{Account, CloseReason};
 use crate::conn::client::LeafLogin;
 use crate::conn::peer::pulse::Pulsing;
@@ -25,7 +26,17 @@ struct Session<'a> {
     inbound: Option<Arc<Checker>>,
 }
 
+fn lowest(limits: [Option<usize>; 3]) -> Option<usize> {
+    limits.into_iter().flatten().min()
+}
+
 impl Leaf {
+    /// The payload limit for the peer's messages, bytes.
+    pub(super) fn max_payload(&self, user: UserLimits) -> Option<usize> {
+        let of_server = self.ctx.settings.load().limits(true).max_payload;
+        lowest([of_server, self.account().limits().payload, user.payload])
+    }
+
     /// Reads until the connection ends, beginning with `input`. `login` is the peer's user, for an
     /// accepted connection.
     pub(super) async fn read(
@@ -58,8 +69,14 @@ impl Leaf {
                         self.send_err_and_log("maximum subscriptions exceeded");
                         return Err(CloseReason::MaxSubscriptionsExceeded);
                     }
+                    self.tell_max_payload(self.max_payload(login.limits));
+                    self.share_imports();
                 }
-                (Some(Event::Review | Event::Connect(_)), _) => {}
+                (Some(Event::Review), None) => {
+                    self.tell_max_payload(self.max_payload(user_limits));
+                    self.share_imports();
+                }
+                (Some(Event::Connect(_)), _) => {}
                 (Some(Event::Close(reason)), _) => return Err(reason),
             }
         }
@@ -71,12 +88,12 @@ impl Dialect for Session<'_> {
 
     fn begin(&mut self) -> Rules {
         let (settings, account) = (self.leaf.ctx.settings.load(), self.account.limits());
-        let lowest = |limits: [Option<usize>; 3]| limits.into_iter().flatten().min();
         let user = self.user_limits;
         self.max_subs = lowest([settings.max_subs(), account.subscriptions, user.subs]);
         self.inbound = self.leaf.inbound.load_full().filter(|user| user.restricts_publishing());
+        let takes_responses = self.leaf.takes_notices();
         let max_payload =
-            lowest([settings.limits(true).max_payload, account.payload, user.payload]);
+            self.leaf.max_payload(user).map(|max| PayloadLimit { max, takes_responses });
         Rules { names: NAMES, registered: true, max_payload }
     }
 

@@ -8,11 +8,12 @@ use crate::base::text::{quote, same};
 use crate::broker::batch::Publisher;
 use crate::broker::cache::Scope;
 use crate::broker::endpoint::flag;
+use crate::broker::leaf_payload::PayloadLimit;
 use crate::broker::{Account, Batch, CloseReason, Endpoint, Kind, Subscription};
 use crate::conn::input::{Done, Input};
 use crate::conn::trace;
 use crate::wire::parser::parse_size;
-use crate::wire::peer::{Message, Names, Op, Step, parse};
+use crate::wire::peer::{Message, Names, Op, Step, header_size, parse};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
@@ -34,7 +35,7 @@ pub(in crate::conn) struct Rules {
     pub names: Names,
     /// Whether the handshake is done. Until then, operations have a small size limit.
     pub registered: bool,
-    pub max_payload: Option<usize>,
+    pub max_payload: Option<PayloadLimit>,
 }
 
 /// Work that is done outside a batch, because it may take long or send much.
@@ -179,6 +180,7 @@ impl Source {
             maps: !matches!(self.from, Kind::Route | Kind::Gateway),
             uncached: hub.no_match_cache.load(Ordering::Relaxed),
             relayed: &[],
+            requester: None,
         };
         Publisher {
             hub,
@@ -197,7 +199,7 @@ impl Read<'_> {
         connection.pulse().last_in = self.now;
         let max_line = connection.ctx.hub.peer_line_max();
         // No operation up to this length can break a limit.
-        let short = rules.max_payload.map_or(max_line, |max| max.min(max_line));
+        let short = rules.max_payload.map_or(max_line, |limit| limit.max.min(max_line));
         let traces = connection.ctx.hub.log.trace_on();
         let (mut flushed, mut need, mut event, mut yields) = (0, 0, None, false);
         while self.at < data.len() && event.is_none() && !yields {
@@ -254,7 +256,9 @@ impl Read<'_> {
             return Err(CloseReason::MaxControlLineExceeded);
         }
         let size = len.saturating_sub(line.len() + "\r\n".len());
-        if let Some(max) = rules.max_payload.filter(|max| size > *max) {
+        if let Some(PayloadLimit { max, .. }) =
+            rules.max_payload.filter(|limit| !limit.takes(header_size(line), size))
+        {
             connection.log_error(&format!("maximum payload exceeded: {size} vs {max}"));
             connection.send_err("Maximum Payload Violation");
             return Err(CloseReason::MaxPayloadExceeded);

@@ -142,11 +142,9 @@ impl Dialect for Session<'_> {
 impl Session<'_> {
     #[inline]
     fn message(&self, read: &mut Read<'_>, message: &Message<'_>) {
-        // Messages of leaf nodes name their cluster first.
-        let (origin, name): (&[u8], &[u8]) = match memchr::memchr(b' ', message.names) {
-            _ if !self.own.is_empty() => (message.names, self.own.as_bytes()),
-            Some(at) => (&message.names[..at], &message.names[at + 1..]),
-            None => (b"", message.names),
+        let (origin, name) = match self.own.is_empty() {
+            true => message.origin_and_account(),
+            false => (message.names, self.own.as_bytes()),
         };
         if !read.enter(name) {
             let (name, subject) = (quote(name), quote(message.subject));

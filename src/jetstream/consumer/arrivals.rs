@@ -36,8 +36,17 @@ pub(super) fn find(account: &JsAccount, stream: &[u8], consumer: &[u8]) -> Optio
 /// to another account.
 pub fn no_responders(account: &Arc<Account>, subject: &[u8], reply: &[u8], posts: &mut Posts) {
     if !reply.is_empty() && !account.imports_service(subject) {
-        let headers = [b"NATS/1.0 503\r\nNats-Subject: ", subject, b"\r\n\r\n"].concat();
+        let headers = crate::broker::no_responders::headers(subject);
         posts.post_unmapped(&Post { headers: &headers, ..answer(account, reply) });
+    }
+}
+
+/// Answers an ack or a flow control reply for a consumer that this server does not have. It may be
+/// one of the JetStream domain behind a leaf connection, which then answers.
+fn unknown_consumer(account: &Arc<Account>, arrival: &Arrival<'_>, posts: &mut Posts) {
+    let crossing = || account.sublist.find(arrival.subject, |sub| sub.kind().is_leaf_link());
+    if !arrival.reply.is_empty() && crossing().is_none() {
+        no_responders(account, arrival.subject, arrival.reply, posts);
     }
 }
 
@@ -149,7 +158,7 @@ pub fn acknowledge(account: &Arc<JsAccount>, arrivals: &[Arrival<'_>], posts: &m
             }
             None => {
                 for arrival in arrivals {
-                    no_responders(&account.account, arrival.subject, arrival.reply, posts);
+                    unknown_consumer(&account.account, arrival, posts);
                 }
             }
         }
@@ -254,7 +263,7 @@ impl Consumer {
 pub fn flow_control(account: &Arc<JsAccount>, arrival: &Arrival<'_>, posts: &mut Posts) {
     let rest = arrival.subject.strip_prefix(b"$JS.FC.").and_then(|rest| names(account, rest, 3));
     let Some(consumer) = rest.and_then(|(stream, name, _)| find(account, stream, name)) else {
-        return no_responders(&account.account, arrival.subject, arrival.reply, posts);
+        return unknown_consumer(&account.account, arrival, posts);
     };
     let number = |key: &[u8]| {
         let value = headers::value(arrival.headers, key)?;

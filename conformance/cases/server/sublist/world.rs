@@ -133,6 +133,7 @@ impl World {
             maps: true,
             uncached: self.uncached,
             relayed: &[],
+            requester: None,
         };
         let by = Publisher {
             hub: &self.hub,

@@ -1,0 +1,103 @@
+//! The interest that an importing account's subscriptions have in the exporting account.
+//!
+//! Subscriptions, connections to other servers and reloads change on different threads. Each import
+//! therefore records which subscriptions it has counted, and where, so that none is counted twice
+//! or taken back without having been counted.
+
+use super::super::interest::{Interest, Key, weight};
+use super::super::kind::Kind;
+use super::super::sub::Subscription;
+use super::ImportId;
+use crate::base::lock::{Mutex, Rank};
+use crate::config::accounts::ImportedSubjects;
+use hashbrown::HashMap;
+use std::sync::{Arc, Weak};
+
+/// The subscriptions that want messages of one stream import.
+#[derive(Debug)]
+pub(super) struct Shadows {
+    id: ImportId,
+    subjects: Arc<ImportedSubjects>,
+    counted: Mutex<Counted>,
+}
+
+#[derive(Debug, Default)]
+struct Counted {
+    /// By the address of the subscription.
+    shadows: HashMap<usize, Shadow>,
+    /// Those of the exporting account.
+    interests: Vec<Weak<Interest>>,
+}
+
+#[derive(Debug)]
+struct Shadow {
+    sub: Arc<Subscription>,
+    /// What it wants in the exporting account.
+    subject: Vec<u8>,
+}
+
+impl Shadow {
+    /// Counts it as added or removed, if `interest` is for servers that are told of it.
+    fn count(&self, interest: &Interest, comes: bool) -> Option<Key<'_>> {
+        let key = Key { subject: &self.subject, ..interest.imported_key(&self.sub)? };
+        interest.count(&key, weight(&self.sub, comes));
+        Some(key)
+    }
+}
+
+impl Counted {
+    fn announce(&self, shadow: &Shadow, comes: bool) {
+        for interest in self.interests.iter().filter_map(Weak::upgrade) {
+            interest.announce(shadow.count(&interest, comes).into_iter());
+        }
+    }
+}
+
+impl Shadows {
+    pub(super) fn new(id: ImportId, subjects: Arc<ImportedSubjects>) -> Self {
+        Self { id, subjects, counted: Mutex::new(Rank::Sublist, Counted::default()) }
+    }
+
+    /// Announces or withdraws the interest of `sub`, so that it agrees with its present state.
+    pub(super) fn update(&self, sub: &Arc<Subscription>, exists: bool) {
+        // Other servers announce the interest of their own subscribers in the exporter themselves. A
+        // hub cannot, since it shares only the importing account.
+        if !matches!(sub.kind(), Kind::Client | Kind::Leaf | Kind::Hub) {
+            return;
+        }
+        let Some(subject) = self.subjects.wanted(sub.subject()) else { return };
+        let (mut counted, address) = (self.counted.lock(), Arc::as_ptr(sub).addr());
+        if !exists || sub.is_closed() || self.id.is_applied_behind(sub) {
+            if let Some(shadow) = counted.shadows.remove(&address) {
+                counted.announce(&shadow, false);
+            }
+        } else if !counted.shadows.contains_key(&address) {
+            let shadow = Shadow { sub: sub.clone(), subject };
+            counted.announce(&shadow, true);
+            counted.shadows.insert(address, shadow);
+        }
+    }
+
+    /// Counts all current and future subscriptions in `interest`. With `announces`, its servers are
+    /// told at once.
+    pub(super) fn follow(&self, interest: &Arc<Interest>, announces: bool) {
+        let (mut counted, weak) = (self.counted.lock(), Arc::downgrade(interest));
+        if counted.interests.iter().any(|other| other.ptr_eq(&weak)) {
+            return;
+        }
+        counted.interests.retain(|other| other.strong_count() > 0);
+        counted.interests.push(weak);
+        let keys = counted.shadows.values().filter_map(|shadow| shadow.count(interest, true));
+        let keys: Vec<_> = keys.collect();
+        if announces {
+            interest.announce(keys.into_iter());
+        }
+    }
+
+    /// Withdraws all interest, because the import is gone.
+    pub(super) fn end(&self) {
+        let mut counted = self.counted.lock();
+        counted.shadows.values().for_each(|shadow| counted.announce(shadow, false));
+        *counted = Counted::default();
+    }
+}
