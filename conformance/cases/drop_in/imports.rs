@@ -14,6 +14,7 @@ crate::cases! {
     cluster an_import_on_both_sides_asks_the_hub_once => [],
     cluster a_denied_way_leaves_the_other_one => [],
     cluster an_import_of_the_hub_leads_back_to_a_leaf_cluster => [],
+    better an_import_of_the_leaf_node_serves_the_hub => "leaf-import-for-hub",
     better a_leaf_cluster_on_two_clusters_gets_one_copy => "leaf-cluster-over-gateways",
     better a_leaf_node_learns_that_nobody_serves_an_import => "no-responders-behind-leaf",
     cluster a_responder_on_the_leaf_node_is_waited_for => [],
@@ -103,6 +104,15 @@ async fn an_import_of_the_hub_leads_back_to_a_leaf_cluster(cx: Cx) {
     told(&leaf, "ev", true).await;
     client(&leaf, "A").await.send("PUB ev 0\r\n\r\n").await;
     gets(&mut b, 1).await;
+}
+
+async fn an_import_of_the_leaf_node_serves_the_hub(cx: Cx) {
+    let [hub, leaf] = linked(&cx, &accounts(""), "", &accounts(IMPORTS)).await;
+    let mut a = subscriber(&hub, "A", "svc").await;
+    told(&leaf, "svc", true).await;
+    told(&hub, "ask", true).await;
+    client(&hub, "B").await.send("PUB ask inbox 0\r\n\r\n").await;
+    gets(&mut a, usize::from(!cx.on_upstream())).await;
 }
 
 async fn a_leaf_cluster_on_two_clusters_gets_one_copy(cx: Cx) {

@@ -4,6 +4,7 @@ use crate::Cx;
 use crate::cases::js::{Js, ON};
 use crate::cases::leafs::{client, hub, joined, leafs, node, passes, told, url};
 use crate::cases::peers::leaf_port;
+use crate::kit::Raw;
 use crate::kit::tls::{Authority, Identity};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -16,6 +17,9 @@ use tokio::task::JoinSet;
 crate::cases! {
     "",
     wire a_reserved_cluster_name => [],
+    wire no_peer_brings_the_reserved_name => [],
+    wire nothing_passes_behind_a_refused_login => [],
+    wire an_atomic_batch_with_sync_always => [],
     cluster a_proxy_with_tls => [],
     wire wrong_tls_for_a_proxy => [],
     cluster leaf_permissions_see_imported_subjects => [],
@@ -31,6 +35,55 @@ async fn a_reserved_cluster_name(cx: Cx) {
     ] {
         assert!(exit.stderr.contains("cluster name is reserved"), "{}", exit.stderr);
     }
+}
+
+async fn no_peer_brings_the_reserved_name(cx: Cx) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let remote = format!("{{url: 'nats://{}'}}", listener.local_addr().unwrap());
+    let block = format!("remotes: [{remote}]");
+    let server = hub(&cx, &block, "cluster { listen: '127.0.0.1:-1' }").await;
+    server.allow_errors("is reserved");
+    let route_port = server.json("/varz").await["cluster"]["cluster_port"].as_u64().unwrap();
+    for port in [route_port as u16, leaf_port(&server).await] {
+        let mut peer = Raw::tcp(([127, 0, 0, 1], port).into()).await;
+        peer.send("CONNECT {\"cluster\":\"_\",\"name\":\"x\"}\r\n").await;
+        assert!(peer.read_to_close().await.contains("is reserved"));
+    }
+    let mut own_hub = Raw::accepted(&listener).await;
+    let info = json!({"server_id": "H", "cluster": "_", "client_id": 1, "leafnode_urls": ["a:1"]});
+    own_hub.send(format!("INFO {info}\r\n")).await;
+    assert!(own_hub.read_to_close().await.contains("is reserved"));
+    assert_ne!(server.json("/varz").await["cluster"]["name"], "_");
+}
+
+async fn nothing_passes_behind_a_refused_login(cx: Cx) {
+    let account = "A { users: [{user: A, password: A}], limits: {max_connections: 1} }";
+    let server = cx.server(&format!("accounts {{ {account} }}")).await;
+    server.allow_errors("maximum account active connections exceeded");
+    let mut first = client(&server, "A").await;
+    first.send("SUB a 1\r\n").await;
+    first.flush().await;
+    let mut second = server.raw().await;
+    second.send("CONNECT {\"user\":\"A\",\"pass\":\"A\"}\r\nPUB a 7\r\nrefused\r\n").await;
+    assert!(second.read_to_close().await.contains("maximum account active connections"));
+    first.send("PUB a 3\r\nown\r\n").await;
+    assert_eq!(first.read_msg().await.payload, "own");
+}
+
+async fn an_atomic_batch_with_sync_always(cx: Cx) {
+    let config = "jetstream { store_dir: '{dir}/store', sync_interval: always }";
+    let mut server = cx.server(config).await;
+    let mut js = Js::new(&server).await;
+    js.create("S", json!({"allow_atomic": true})).await;
+    let place = |n: u64| format!("Nats-Batch-Id: b\r\nNats-Batch-Sequence: {n}\r\n");
+    for n in 1..50 {
+        js.send("S", "", &place(n), "x").await;
+    }
+    let ack = js.publish("S", &(place(50) + "Nats-Batch-Commit: 1\r\n"), "x").await;
+    assert!(ack.contains(r#""count":50"#), "{ack}");
+    server.kill().await;
+    let server = cx.server(config).await;
+    assert_eq!(Js::new(&server).await.extent("S").await, [50, 1, 50]);
 }
 
 /// Starts a proxy that only speaks TLS and only connects to this port. Returns its own.

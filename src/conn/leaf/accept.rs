@@ -5,7 +5,6 @@ use super::{Leaf, Leafs, MINIMUM_VERSION, SAME_CLUSTER};
 use crate::base::limits::LEAF_GREETING_FACTOR;
 use crate::base::net::Stream;
 use crate::broker::endpoint::flag;
-use crate::broker::interest::NO_CLUSTER;
 use crate::broker::{CloseReason, Endpoint, Kind};
 use crate::conn::client::LeafLogin;
 use crate::conn::compression::{self, Mode};
@@ -253,9 +252,6 @@ impl Leaf {
         }
         if let Err(text) = super::check_cluster_name(&said.cluster) {
             return refuse(text, CloseReason::ProtocolViolation);
-        }
-        if said.cluster.as_bytes() == NO_CLUSTER {
-            return refuse("cluster name is reserved", CloseReason::ProtocolViolation);
         }
         let cluster = self.ctx.info.load().cluster.clone();
         if !said.cluster.is_empty() && said.cluster == cluster {

@@ -48,7 +48,7 @@ use crate::base::limits::CLUSTER_NAME_MAX;
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::text::quote;
 use crate::broker::endpoint::Owner;
-use crate::broker::interest::{Interest, Teller, Wish};
+use crate::broker::interest::{Interest, NO_CLUSTER, Teller, Wish};
 use crate::broker::links::ImportId;
 use crate::broker::{Account, CloseReason, Endpoint, Kind, Subscription};
 use crate::config::cluster::CompressionOptions;
@@ -280,6 +280,9 @@ impl Teller for Leaf {
 fn check_cluster_name(name: &str) -> Result<(), &'static str> {
     if has_separator(name.as_bytes()) {
         return Err("cluster name cannot contain spaces or special characters");
+    }
+    if name.as_bytes() == NO_CLUSTER {
+        return Err("cluster name is reserved");
     }
     if name.len() > CLUSTER_NAME_MAX { Err("cluster name is too long") } else { Ok(()) }
 }

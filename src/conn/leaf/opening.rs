@@ -14,7 +14,6 @@ use crate::conn::input::read_greeting;
 use crate::conn::trace;
 use crate::tls::session::TlsSession;
 use crate::tls::{ClientTls, TlsOptions, pinned, server_chain};
-use crate::wire::line::has_separator;
 use crate::wire::peer::{Op, Step, parse};
 use crate::wire::server_info::{LeafConnect, Notice, ServerInfo, Subjects, line};
 use std::net::IpAddr;
@@ -64,7 +63,8 @@ impl Leaf {
         trace::note_proto(&self.endpoint, info.proto);
         self.learn_max_payload(&info);
         // A single hub counts as a cluster of its own, so that its messages do not return to it.
-        let is_single = info.cluster.is_empty() && !has_separator(info.server_id.as_bytes());
+        let is_single =
+            info.cluster.is_empty() && super::check_cluster_name(&info.server_id).is_ok();
         self.endpoint.set_origin(if is_single { &info.server_id } else { &info.cluster });
         self.ctl().name.clone_from(&info.server_name);
         let (mut leafs, account) = (leafs.all().into_iter(), self.account());

@@ -1,6 +1,7 @@
 //! Cluster-wide state: the cluster name and the URLs advertised to clients and leaf nodes.
 
 use crate::auth::users::ConnectionType;
+use crate::broker::interest::NO_CLUSTER;
 use crate::conn::context::{Context, Phase};
 use crate::wire::info::Info;
 use crate::wire::server_info::{ServerInfo, line};
@@ -13,7 +14,9 @@ impl Context {
     /// Adopts a peer's cluster name if the local name is dynamic and the peer's is configured or
     /// sorts later. `chosen` means that the peer's name is dynamic. Returns whether it was adopted.
     pub(super) fn joins_cluster(&self, name: &str, chosen: bool) -> bool {
-        let Some(routes) = &self.routes else { return false };
+        let Some(routes) = self.routes.as_ref().filter(|_| name.as_bytes() != NO_CLUSTER) else {
+            return false;
+        };
         let mut joins = false;
         routes.rename(|own| {
             joins = own.cluster_dynamic && (!chosen || own.cluster.as_str() < name);

@@ -4,6 +4,7 @@ use super::Route;
 use super::admission::Login;
 use crate::auth::nkey;
 use crate::base::text::quote;
+use crate::broker::interest::NO_CLUSTER;
 use crate::broker::{CloseReason, Kind};
 use crate::conn::peer::reader::{Dialect, Event, Read, Reader, Rules, SubArgs, SubFields};
 use crate::wire::peer::{Message, Names, Op};
@@ -77,6 +78,10 @@ impl Route {
             return refuse(&text, CloseReason::WrongGateway);
         }
         let own = self.ctx.routes.as_ref().map(|routes| routes.info()).unwrap_or_default();
+        if said.cluster.as_bytes() == NO_CLUSTER {
+            let text = "Rejecting connection, cluster name \"_\" is reserved";
+            return refuse(text, CloseReason::ProtocolViolation);
+        }
         if said.cluster != own.cluster {
             if !self.ctx.joins_cluster(&said.cluster, said.cluster_dynamic) {
                 let (theirs, ours) = (&said.cluster, &own.cluster);
