@@ -111,6 +111,16 @@ fn one_module_writes_the_lines_of_messages_and_interest() {
     no_line_has(&["src"], &openings.each_ref().map(String::as_str), concerned);
 }
 
+/// `base::json::any` says why. The exceptions read structs without a `Value`, or local files.
+#[test]
+fn foreign_json_goes_through_the_servers_readers() {
+    let direct = ["src/base/json/", "src/conn/", "src/server/store_cli/", "src/store/file/convert"];
+    let concerned = |name: &str| {
+        !name.ends_with("tests.rs") && !direct.iter().any(|start| name.starts_with(start))
+    };
+    no_line_has(&["src"], &["serde_json::from_"], concerned);
+}
+
 #[test]
 fn only_the_broker_vouches_for_arguments_of_lines() {
     let vouches = ["src/wire/line.rs", "src/broker/format.rs", "src/broker/sub.rs"];

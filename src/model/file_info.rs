@@ -75,7 +75,10 @@ impl FileConsumerInfo {
 /// Decodes the fields listed in `head` as [`Head`] and the rest as the configuration. The split is
 /// case-sensitive, to tell `Name` from the configuration's `name`.
 fn split<T: DeserializeOwned>(bytes: &[u8], head: &[&str]) -> Result<(Head, T), Error> {
-    let mut document: Map<String, Value> = json::from_slice(bytes)?;
+    let mut document = match json::parse(bytes)? {
+        Value::Object(document) => document,
+        other => json::from_value(other)?,
+    };
     let head: Map<_, _> = head.iter().filter_map(|key| document.remove_entry(*key)).collect();
     Ok((json::from_value(head.into())?, json::from_value(document.into())?))
 }

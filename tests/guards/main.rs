@@ -11,6 +11,7 @@ mod archives;
 
 mod before_login;
 
+
 mod claims;
 
 mod crossing;
@@ -25,7 +26,10 @@ mod files;
 
 mod identity;
 
+
 mod jetstream_limits;
+
+mod json;
 
 mod mqtt;
 

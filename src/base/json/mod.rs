@@ -1,9 +1,11 @@
 //! JSON exactly as Go's `encoding/json` writes and reads it, quirks included, for compatibility
 //! with upstream's files, requests and responses.
 
+mod any;
 mod read;
 mod write;
 
+pub use any::{Any, RAW_VALUE_KEY, parse};
 pub use read::{from_slice, from_value};
 pub use write::{Replacement, compact, encode};
 

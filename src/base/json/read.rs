@@ -1,6 +1,7 @@
 //! Reads JSON like Go. A field is found by its exact name, or else ignoring case. Unknown fields
 //! are skipped, the last of repeated ones counts, and `null` leaves a field unset.
 
+use super::{RAW_VALUE_KEY, parse};
 use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};
 use serde::forward_to_deserialize_any;
@@ -11,8 +12,7 @@ use serde_json::{Error, Map, Value};
 /// # Errors
 /// If the text is not JSON, or a value has the wrong type for its field.
 pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    // Like Go, replace invalid UTF-8 with U+FFFD. Only strings may contain it.
-    from_value(serde_json::from_str(&String::from_utf8_lossy(bytes))?)
+    from_value(parse(bytes)?)
 }
 
 /// Like [`from_slice`], but from a parsed document.
@@ -157,13 +157,21 @@ impl<'de> Deserializer<'de> for Key {
         visitor.visit_string(self.0)
     }
 
+    /// Only `Value` asks for a key this way. Maps and [`super::Any`] ask for a string.
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.0 == RAW_VALUE_KEY {
+            true => Err(Error::custom("an object has a reserved key")),
+            false => visitor.visit_string(self.0),
+        }
+    }
+
     fn deserialize_u64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let number = self.0.parse();
         visitor.visit_u64(number.map_err(|_| Error::custom("a key is no number"))?)
     }
 
     forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u128 f32 f64 char str string bytes byte_buf option
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u128 f32 f64 char string bytes byte_buf option
         unit unit_struct newtype_struct seq tuple tuple_struct map struct enum identifier
         ignored_any
     }

@@ -118,7 +118,7 @@ impl Hub {
 pub(in crate::broker) fn renamed(hub: &Hub, to: &Endpoint, block: &[u8]) -> Option<Vec<u8>> {
     let names = Some(hub.names_at_hubs.load()).filter(|names| !names.is_empty())?;
     let info = described(block)?;
-    let fields: serde_json::Value = json::from_slice(info).ok()?;
+    let fields = json::parse(info).ok()?;
     let (by_hub, link) = (names.get(fields.get("acc")?.as_str()?)?, to.owner()?);
     let (_, name) = by_hub.iter().find(|(addresses, _)| link.leads_to(addresses))?;
     let info = with_field(info, "acc", name.as_bytes())?;

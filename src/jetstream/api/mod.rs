@@ -646,7 +646,7 @@ impl Call<'_> {
     fn says_nothing(&self) -> bool {
         let payload = &self.request.payload;
         payload.is_empty()
-            || json::from_slice::<serde_json::Value>(payload)
+            || json::parse(payload)
                 .is_ok_and(|value| value.as_object().is_some_and(serde_json::Map::is_empty))
     }
 

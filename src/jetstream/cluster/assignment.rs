@@ -177,7 +177,7 @@ fn raw(value: &impl Serialize) -> Box<RawValue> {
 
 /// Deserializes a value as raw JSON.
 pub(super) fn read_raw<'de, D: Deserializer<'de>>(from: D) -> Result<Box<RawValue>, D::Error> {
-    to_raw_value(&Value::deserialize(from)?).map_err(D::Error::custom)
+    to_raw_value(&json::Any::deserialize(from)?.0).map_err(D::Error::custom)
 }
 
 /// Which servers have a stream.

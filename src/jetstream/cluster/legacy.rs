@@ -9,7 +9,6 @@ use super::desired::{Desired, among, union, without};
 use super::table::{Change, Table};
 use crate::base::json;
 use crate::model::RetentionPolicy;
-use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -201,8 +200,7 @@ impl Cluster {
                 self.send(format!("$JSC.SI.{whose}.{name}").as_bytes(), &inbox, b"");
             }
             env.pause(POLL);
-            let mut infos =
-                ears.heard.try_iter().flat_map(|it| serde_json::from_slice::<Value>(&it.payload));
+            let mut infos = ears.heard.try_iter().flat_map(|it| json::parse(&it.payload));
             if let Some(info) = infos.find(|info| info["config"]["num_replicas"] == 1) {
                 return asked.request().send(
                     &account,

@@ -5,6 +5,7 @@
 //! [`JSON_DEPTH_MAX`].
 
 use super::{SyntaxError, elements, fold, members, split_document, text};
+use crate::base::json::RAW_VALUE_KEY;
 use crate::base::limits::JSON_DEPTH_MAX;
 use crate::base::text::quote;
 use serde::de::value::{MapDeserializer, SeqDeserializer};
@@ -378,7 +379,12 @@ impl<'de> Deserializer<'de> for Reader<'de> {
             }
             Some(b't' | b'f') => self.deserialize_bool(visitor),
             Some(b'[') => self.deserialize_seq(visitor),
-            Some(b'{') => self.deserialize_map(visitor),
+            Some(b'{') => match self.entries()? {
+                entries if entries.first().is_some_and(|(key, _)| key == RAW_VALUE_KEY) => {
+                    Err(DecodeError("json: an object has a reserved key".to_owned()))
+                }
+                entries => visitor.visit_map(MapDeserializer::new(entries.into_iter())),
+            },
             _ => match (self.number::<i64>(""), self.number::<u64>("")) {
                 (Ok(number), _) => visitor.visit_i64(number),
                 (_, Ok(number)) => visitor.visit_u64(number),

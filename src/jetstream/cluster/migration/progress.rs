@@ -33,7 +33,7 @@ fn ask(cluster: &Cluster, peer: &str, account: &str, consumers: bool) -> Option<
     let request = serde_json::json!({ "account": account, "streams": true, "consumer": consumers });
     let mut jsz = Value::Null;
     cluster.ask(&[subject], &json::compact(&request), |answer| {
-        jsz = serde_json::from_slice(answer).unwrap_or_default();
+        jsz = json::parse(answer).unwrap_or_default();
         true
     });
     let name = |asset: &Value| asset["name"].as_str().unwrap_or_default().to_owned();

@@ -53,7 +53,8 @@ impl Cluster {
                 let Described { name, config, offline_reason } =
                     json::from_slice(answer).unwrap_or_default();
                 let name = if name.is_empty() { config.name } else { name };
-                if let Ok(text) = serde_json::from_slice(answer)
+                if let Ok(text) =
+                    RawValue::from_string(String::from_utf8_lossy(answer).into_owned())
                     && awaited.remove(&*name)
                 {
                     match offline_reason.is_empty() {

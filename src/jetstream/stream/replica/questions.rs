@@ -37,9 +37,7 @@ impl Replica {
             return;
         };
         // An upstream leader asks every replica for its state before it hands a moving stream over.
-        if serde_json::from_slice::<serde_json::Value>(request)
-            .is_ok_and(|request| request["state"] == true)
-        {
+        if json::parse(request).is_ok_and(|request| request["state"] == true) {
             let answer =
                 serde_json::json!({"peer": cluster.id.to_string(), "state": stream.state()});
             return cluster.send(to, b"", &json::compact(&answer));
