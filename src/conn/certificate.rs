@@ -43,8 +43,8 @@ impl Context {
             return Err("certificate not pinned");
         }
         let Some(ocsp) = &options.ocsp_peer else { return Ok(()) };
-        self.ask_authorities(&config.client_chain(&shown), ocsp, kind, "client not OCSP valid")
-            .await
+        let chain = config.client_chain(&shown).ok_or("certificate no longer valid")?;
+        self.ask_authorities(&chain, ocsp, kind, "client not OCSP valid").await
     }
 
     /// Checks a verified chain by `ocsp_peer`, and publishes the events of a refusal.
@@ -82,7 +82,9 @@ impl Context {
         if !own.staples(&options) && !(Listener { loaded: used, ..own }).staples(&options) {
             return Ok(());
         }
-        let chain = used.client_chain(&shown);
+        let own_and_signer =
+            shown.first().map(Vec::as_slice).into_iter().chain(used.signer(&shown));
+        let chain: Vec<_> = own_and_signer.map(<[u8]>::to_vec).collect();
         let responders = options.ocsp.as_ref().map_or(&[][..], |ocsp| &ocsp.override_urls);
         let checked = Box::pin(self.server_statuses.check(&chain, responders)).await;
         checked.map_err(|status| {

@@ -59,10 +59,13 @@ pub(super) fn are_known(constraints: &NameConstraints<'_>) -> bool {
     })
 }
 
-/// Whether an authority's constraints allow all alternative names of `cert`.
-pub(super) fn allow(constraints: &NameConstraints<'_>, cert: &X509Certificate<'_>) -> bool {
-    /// Most comparisons for a certificate, as in Go.
-    const COMPARISONS_MAX: usize = 250_000;
+/// Whether an authority's constraints allow all alternative names of `cert`. They do not if that
+/// takes more comparisons than are `left`.
+pub(super) fn allow(
+    constraints: &NameConstraints<'_>,
+    cert: &X509Certificate<'_>,
+    left: &mut usize,
+) -> bool {
     let permitted = constraints.permitted_subtrees.as_deref().unwrap_or_default();
     let excluded = constraints.excluded_subtrees.as_deref().unwrap_or_default();
     let is_allowed = |name: &GeneralName<'_>| {
@@ -71,10 +74,11 @@ pub(super) fn allow(constraints: &NameConstraints<'_>, cert: &X509Certificate<'_
         (of_its_kind.peek().is_none() || of_its_kind.any(|is_within| is_within))
             && !excluded.iter().any(|subtree| may_be_within(name, &subtree.base))
     };
-    names(cert).is_some_and(|names| {
-        names.len().saturating_mul(permitted.len() + excluded.len()) <= COMPARISONS_MAX
-            && names.iter().all(is_allowed)
-    })
+    let Some(names) = names(cert) else { return false };
+    let comparisons = names.len().saturating_mul(permitted.len() + excluded.len());
+    let Some(rest) = left.checked_sub(comparisons) else { return false };
+    *left = rest;
+    names.iter().all(is_allowed)
 }
 
 /// Whether `name` is within the subtree `base`; `None` if that is about another kind of name.

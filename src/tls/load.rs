@@ -95,10 +95,16 @@ impl ServerTls {
         self.not_after
     }
 
-    /// Builds a verified client's chain, from leaf to trusted root, from the `certs` it presented.
-    pub fn client_chain(&self, certs: &[Vec<u8>]) -> Vec<Vec<u8>> {
-        let chain = self.clients.as_ref().map(|clients| clients.chain(certs)).unwrap_or_default();
-        chain.into_iter().map(<[u8]>::to_vec).collect()
+    /// Verifies the `certs` that a client presented, and returns their path from leaf to trusted
+    /// root. It is empty if this listener verifies no clients, and `None` if they are not valid now.
+    pub fn client_chain(&self, certs: &[Vec<u8>]) -> Option<Vec<Vec<u8>>> {
+        let Some(clients) = &self.clients else { return Some(Vec::new()) };
+        clients.chain(certs, self.config.time_provider.current_time()?)
+    }
+
+    /// A certificate with the name and key that signed the first of a verified peer's `certs`.
+    pub fn signer<'a>(&'a self, certs: &'a [Vec<u8>]) -> Option<&'a [u8]> {
+        self.clients.as_ref()?.signer(certs)
     }
 }
 
@@ -185,7 +191,8 @@ impl ClientTls {
     }
 }
 
-/// Builds a verified server's chain, from leaf to trusted root, from the `certs` it presented.
+/// Verifies the `certs` that a server presented, and returns their path from leaf to trusted root.
+/// If they are not valid now, it is empty for an `insecure` block, and `None` otherwise.
 ///
 /// # Errors
 /// If the block's files cannot be read.
@@ -193,13 +200,14 @@ pub fn server_chain(
     env: &Env,
     opts: &TlsOptions,
     certs: &[Vec<u8>],
-) -> Result<Vec<Vec<u8>>, TlsError> {
+) -> Result<Option<Vec<Vec<u8>>>, TlsError> {
     let roots = match opts.ca_file.as_str() {
         "" => system_roots(env),
         file => pem::load_roots(env, file)?,
     };
     let known = Trust::new(Purpose::Server, roots, Arc::new(provider(opts)?));
-    Ok(known.chain(certs).into_iter().map(<[u8]>::to_vec).collect())
+    let chain = time(env).current_time().and_then(|now| known.chain(certs, now));
+    Ok(chain.or_else(|| opts.insecure.then(Vec::new)))
 }
 
 /// The TLS configuration of connections between servers, whichever side connects.

@@ -30,6 +30,9 @@ use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 /// sending many intermediates with the same name.
 const SIGNATURES_MAX: usize = 100;
 
+/// Maximum comparisons of a name with a constraint per peer.
+const COMPARISONS_MAX: usize = 250_000;
+
 thread_local! {
     /// The last certificate that this thread refused. rustls only passes on the reason.
     static REFUSED: Cell<String> = const { Cell::new(String::new()) };
@@ -80,34 +83,33 @@ impl Trust {
         Self { provider, purpose, roots, subjects }
     }
 
-    /// Builds a verified peer's chain, from leaf to trusted root.
-    pub(super) fn chain<'a>(&'a self, certs: &'a [Vec<u8>]) -> Vec<&'a [u8]> {
-        /// Bounds the work for a peer that sends very many certificates.
-        const CERTS_MAX: usize = 16;
-        let certs = &certs[..certs.len().min(CERTS_MAX)];
-        let mut chain: Vec<&[u8]> = certs.first().map(Vec::as_slice).into_iter().collect();
-        let roots = || self.roots.iter().map(|root| &**root);
-        while let Some(last) = chain.last().copied() {
-            if roots().any(|root| root == last) {
-                break;
-            }
-            let others = certs.iter().map(Vec::as_slice).filter(|cert| !chain.contains(cert));
-            let issuer = roots().chain(others).find(|issuer| has_issued(issuer, last));
-            let Some(issuer) = issuer else { break };
-            chain.push(issuer);
-        }
-        chain
+    /// The path by which `certs`, as a peer presented them, are valid at `now`: from leaf to root.
+    /// Whatever else the peer sent is left out, however much it looks like an issuer.
+    pub(super) fn chain(&self, certs: &[Vec<u8>], now: UnixTime) -> Option<Vec<Vec<u8>>> {
+        let certs: Vec<_> = certs.iter().map(|der| CertificateDer::from(der.as_slice())).collect();
+        let (own, issuers) = certs.split_first()?;
+        self.judge(own, issuers, now).ok()
     }
 
-    /// Verifies the certificate `own` at `now`, with `issuers` as candidate intermediates.
+    /// A certificate with the name and key that signed the first of `certs`. Nothing else in it is
+    /// verified.
+    pub(super) fn signer<'a>(&'a self, certs: &'a [Vec<u8>]) -> Option<&'a [u8]> {
+        let (own, others) = certs.split_first()?;
+        let others = others.iter().take(SIGNATURES_MAX).map(Vec::as_slice);
+        let mut all = self.roots.iter().map(|root| &**root).chain(others);
+        all.find(|issuer| *issuer != own.as_slice() && has_issued(issuer, own))
+    }
+
+    /// Verifies the certificate `own` at `now`, with `issuers` as candidate intermediates. Returns
+    /// its path, from leaf to root.
     pub(super) fn judge(
         &self,
         own: &CertificateDer<'_>,
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
-    ) -> Result<(), CertificateError> {
+    ) -> Result<Vec<Vec<u8>>, CertificateError> {
         let own = Cert::parse(own)?;
-        own.check(now, &[])?;
+        own.check(now)?;
         let authorities = issuers.iter().filter_map(|der| Cert::parse(der).ok());
         let authorities: Vec<_> = authorities.filter(|cert| cert.may_issue(0)).collect();
         let mut search = Search {
@@ -115,9 +117,10 @@ impl Trust {
             authorities: &authorities,
             now,
             signatures_left: SIGNATURES_MAX,
+            comparisons_left: COMPARISONS_MAX,
             problem: CertificateError::UnknownIssuer,
         };
-        if search.reaches_a_root(&mut vec![&own]) { Ok(()) } else { Err(search.problem) }
+        search.path_to_root(&mut vec![&own]).ok_or(search.problem)
     }
 }
 
@@ -127,63 +130,69 @@ struct Search<'a> {
     authorities: &'a [Cert<'a>],
     now: UnixTime,
     signatures_left: usize,
+    comparisons_left: usize,
     /// The error from the path that got furthest.
     problem: CertificateError,
 }
 
 impl<'a> Search<'a> {
-    /// Whether `path` (the peer's certificate, its issuer, and so on) extends to a trusted root.
-    fn reaches_a_root(&mut self, path: &mut Vec<&'a Cert<'a>>) -> bool {
-        let Some(last) = path.last().copied() else { return false };
+    /// Extends `path` (the peer's certificate, its issuer, and so on) to a trusted root.
+    fn path_to_root(&mut self, path: &mut Vec<&'a Cert<'a>>) -> Option<Vec<Vec<u8>>> {
+        let last = path.last().copied()?;
         for (root, subject) in self.trust.roots.iter().zip(&self.trust.subjects) {
             if **root == *last.der {
-                return self.serve_the_purpose(path, last);
+                return self.accept(path);
             }
             if subject.as_ref() != last.parsed.issuer().as_raw() {
                 continue;
             }
             let Ok(root) = Cert::parse(root) else { continue };
             if root.may_be_root(path.len() - 1)
-                && self.issued(&root, path)
-                && self.serve_the_purpose(path, &root)
+                && self.issued(&root, last)
+                && let Some(whole) = self.accept(&[path.as_slice(), &[&root]].concat())
             {
-                return true;
+                return Some(whole);
             }
         }
         for issuer in self.authorities {
             if issuer.may_issue(path.len() - 1)
                 && !path.iter().any(|cert| cert.der == issuer.der)
-                && self.issued(issuer, path)
+                && self.issued(issuer, last)
             {
                 path.push(issuer);
-                if self.reaches_a_root(path) {
-                    return true;
+                if let Some(whole) = self.path_to_root(path) {
+                    return Some(whole);
                 }
                 path.pop();
             }
         }
-        false
+        None
     }
 
-    /// Whether `issuer` issued the last certificate of `path`, and is valid itself.
-    fn issued(&mut self, issuer: &Cert<'_>, path: &[&Cert<'_>]) -> bool {
-        let Some(cert) = path.last() else { return false };
+    /// Whether `issuer` issued `cert`, and is valid itself.
+    fn issued(&mut self, issuer: &Cert<'_>, cert: &Cert<'_>) -> bool {
         if issuer.subject != cert.issuer || self.signatures_left == 0 {
             return false;
         }
         self.signatures_left -= 1;
         let of_its_kind = algorithms_of(&self.trust.provider, cert.algorithm);
         signed(of_its_kind, issuer.key, cert.signed, cert.signature)
-            && issuer.check(self.now, path).map_err(|e| self.problem = e).is_ok()
+            && issuer.check(self.now).map_err(|e| self.problem = e).is_ok()
     }
 
-    fn serve_the_purpose(&mut self, path: &[&Cert<'_>], root: &Cert<'_>) -> bool {
-        let purpose = self.trust.purpose;
-        let yes = root.is_for(purpose) && path.iter().all(|cert| cert.is_for(purpose));
-        if !yes {
-            self.problem = CertificateError::InvalidPurpose;
+    /// Checks the names and purposes of a path that ends in a trusted root. Comparing names is
+    /// costly, so it is not done earlier, when a stranger may have made all certificates.
+    fn accept(&mut self, path: &[&Cert<'_>]) -> Option<Vec<Vec<u8>>> {
+        let left = &mut self.comparisons_left;
+        if !path.iter().enumerate().all(|(at, issuer)| issuer.allows(&path[..at], left)) {
+            self.problem = CertificateError::Other(OtherError(Arc::new(NameNotAllowed)));
+            return None;
         }
-        yes
+        if !path.iter().all(|cert| cert.is_for(self.trust.purpose)) {
+            self.problem = CertificateError::InvalidPurpose;
+            return None;
+        }
+        Some(path.iter().map(|cert| cert.der.to_vec()).collect())
     }
 }
 
@@ -282,7 +291,9 @@ impl<'a> Cert<'a> {
     }
 
     fn parts(der: &'a [u8]) -> Option<Self> {
-        let (_, parsed) = X509Certificate::from_der(der).ok()?;
+        // No signature covers bytes after the certificate. They would give it further fingerprints,
+        // by which its OCSP status is cached.
+        let ([], parsed) = X509Certificate::from_der(der).ok()? else { return None };
         let (parts, _) = element(der)?;
         let (_, rest) = element(parts)?;
         let signed = &parts[..parts.len() - rest.len()];
@@ -295,8 +306,7 @@ impl<'a> Cert<'a> {
     }
 
     /// Checks that the certificate is valid at present and has no unknown critical extension.
-    /// `below` are the certificates that it issued, directly or indirectly.
-    fn check(&self, now: UnixTime, below: &[&Cert<'_>]) -> Result<(), CertificateError> {
+    fn check(&self, now: UnixTime) -> Result<(), CertificateError> {
         for extension in self.parsed.extensions() {
             let understood = match extension.parsed_extension() {
                 ParsedExtension::KeyUsage(_)
@@ -312,9 +322,6 @@ impl<'a> Cert<'a> {
                     !extension.critical || constraints.require_explicit_policy.is_none()
                 }
                 ParsedExtension::NameConstraints(constraints) => {
-                    if !below.iter().all(|cert| hosts::allow(constraints, &cert.parsed)) {
-                        return Err(CertificateError::Other(OtherError(Arc::new(NameNotAllowed))));
-                    }
                     !extension.critical || hosts::are_known(constraints)
                 }
                 _ if extension.oid == OID_X509_EXT_NAME_CONSTRAINTS => false,
@@ -332,6 +339,17 @@ impl<'a> Cert<'a> {
             return Err(CertificateError::ExpiredContext { time: now, not_after });
         }
         Ok(())
+    }
+
+    /// Whether the name constraints allow the certificates `below`, which this one issued directly
+    /// or indirectly.
+    fn allows(&self, below: &[&Cert<'_>], comparisons_left: &mut usize) -> bool {
+        self.parsed.extensions().iter().all(|extension| match extension.parsed_extension() {
+            ParsedExtension::NameConstraints(constraints) => {
+                below.iter().all(|cert| hosts::allow(constraints, &cert.parsed, comparisons_left))
+            }
+            _ => true,
+        })
     }
 
     fn valid(&self) -> RangeInclusive<UnixTime> {

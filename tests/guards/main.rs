@@ -11,6 +11,7 @@ mod archives;
 
 mod before_login;
 
+mod certificates;
 
 mod claims;
 

@@ -208,7 +208,7 @@ impl Session {
                     |chain: &[Vec<u8>]| chain.iter().map(|der| to_pem(der)).collect::<Vec<_>>();
                 let listener = ctx.listener_tls(client.connection);
                 let verified =
-                    listener.map(|tls| tls.client_chain(&info.peer_certs)).unwrap_or_default();
+                    listener.and_then(|tls| tls.client_chain(&info.peer_certs)).unwrap_or_default();
                 let (certs, verified_chains) = match verified.is_empty() {
                     true => (pem(&info.peer_certs), Vec::new()),
                     false => (Vec::new(), vec![pem(&verified)]),

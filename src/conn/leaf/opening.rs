@@ -193,6 +193,7 @@ impl Leaf {
             refusal = Some("certificate not pinned".to_owned());
         } else if let Some(ocsp) = &options.ocsp_peer {
             let chain = server_chain(env, &options, &shown).map_err(|e| failed(e.to_string()))?;
+            let chain = chain.ok_or_else(|| failed("certificate no longer valid".to_owned()))?;
             let asking =
                 self.ctx.ask_authorities(&chain, ocsp, "Leafnode", "server not OCSP valid");
             refusal = asking.await.err().map(str::to_owned);
