@@ -70,6 +70,9 @@ pub const MONITOR_STALL_MAX: Duration = Duration::from_secs(10);
 pub const AUTH_HOOKS_MAX: usize = 64;
 /// Most accounts that are fetched from the resolver at once. Further ones wait.
 pub const RESOLVER_FETCHES_MAX: usize = 64;
+/// Longest time that one account's imports spend on exporters that the resolver does not deliver. No
+/// other account is loaded or updated meanwhile.
+pub const MISSING_EXPORTERS_WAIT: Duration = Duration::from_secs(4);
 /// How long a login waits for its turn at a password hash, a hook or the resolver, and a monitoring
 /// request for its turn, before it is refused.
 pub const LOGIN_WAIT_MAX: Duration = Duration::from_secs(20);
@@ -134,6 +137,9 @@ pub const MAX_TRANSFORMED_SUBJECT: usize = 16 * 1024;
 pub const POSTPONED_MAX: u32 = 16;
 /// A message causes others (by imports and republishing) at most this many times in a row.
 pub const CHAIN_MAX: usize = 256;
+/// Most imports that are followed to find out whether a request has a responder. Imports that branch
+/// and join again have exponentially many paths.
+pub const RESPONDER_SEARCH_MAX: usize = 256;
 /// From this depth of such a chain on, each step has at most [`CHAIN_DEEP_MESSAGES`].
 pub const CHAIN_DEEP: usize = 8;
 /// More messages than one batch of a connection holds.

@@ -27,7 +27,7 @@ use crate::auth::claims::{self, Account, Claims, ClaimsError};
 use crate::auth::nkey::{Kind, PublicKey};
 use crate::auth::permissions::{Checker, CheckerIds};
 use crate::base::lane::Lane;
-use crate::base::limits::RESOLVER_FETCHES_MAX;
+use crate::base::limits::{MISSING_EXPORTERS_WAIT, RESOLVER_FETCHES_MAX};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::text::go_duration;
 use crate::base::{Env, Mono};
@@ -441,11 +441,21 @@ impl Operator {
     /// Fetches the accounts from which `first` imports, and those from which they import.
     async fn fetch_exporters(&self, first: &Arc<Known>, changed: &mut BTreeSet<String>) {
         let mut importers = vec![first.clone()];
+        let (clock, mut missing, mut waited) =
+            (self.env().clock(), BTreeSet::new(), Duration::ZERO);
         while let Some(importer) = importers.pop() {
             for import in &importer.claims.body.imports {
-                if self.known(&import.account).is_some() {
+                if self.known(&import.account).is_some() || missing.contains(&import.account) {
                     continue;
                 }
+                if waited >= MISSING_EXPORTERS_WAIT {
+                    return self.log().error(format_args!(
+                        "Account [{}] imports from too many accounts that can't be located. Its \
+                         other imports begin when their exporters are loaded",
+                        first.claims.subject
+                    ));
+                }
+                let start = clock.now();
                 let found = match self.fetch(&import.account).await {
                     Ok(jwt) => self.verify(&import.account, &jwt).map(|claims| (claims, jwt)),
                     Err(e) => Err(e.into()),
@@ -455,12 +465,16 @@ impl Operator {
                         changed.insert(import.account.clone());
                         importers.push(self.remember_latest(claims, &jwt));
                     }
-                    Err(e) => self.log().error(format_args!(
-                        "Can't locate account [{}] for import of [{}] {} (err={e})",
-                        import.account,
-                        import.subject,
-                        import.kind.as_str(),
-                    )),
+                    Err(e) => {
+                        waited += clock.now().since(start);
+                        missing.insert(import.account.clone());
+                        self.log().error(format_args!(
+                            "Can't locate account [{}] for import of [{}] {} (err={e})",
+                            import.account,
+                            import.subject,
+                            import.kind.as_str(),
+                        ));
+                    }
                 }
             }
         }

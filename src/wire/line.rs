@@ -258,6 +258,8 @@ impl Link<'_> {
         if let Some(queue) = queue {
             push(out, queue);
             if weight > 0 {
+                // Peers read at most nine digits, and close the connection at a longer number.
+                let weight = weight.min(999_999_999);
                 push(out, Arg(itoa::Buffer::new().format(weight).as_bytes()));
             }
         }

@@ -27,6 +27,7 @@ mod files;
 
 mod identity;
 
+mod imports;
 
 mod jetstream_limits;
 

@@ -17,6 +17,7 @@ use super::latency::{Measured, Metric, Outcome};
 use super::owed::{Debts, Owed, Pending, Reply};
 use super::request_info::RequestInfo;
 use super::{ExportId, Passed, Terms};
+use crate::base::limits::RESPONDER_SEARCH_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Mono, json};
 use crate::config::accounts::{Import, ImportedSubjects, ServiceResponse};
@@ -668,6 +669,11 @@ impl Account {
 /// Whether a message to `subject`, which has passed these exports, reaches anybody in `account` or
 /// through its imports.
 fn reaches(account: &Arc<Account>, subject: &[u8], passed: &[ExportId]) -> bool {
+    search(account, subject, passed, &mut { RESPONDER_SEARCH_MAX })
+}
+
+/// Like [`reaches`]. Follows at most `left` imports, and finds nobody beyond them.
+fn search(account: &Arc<Account>, subject: &[u8], passed: &[ExportId], left: &mut usize) -> bool {
     /// Separates matching relay subscriptions from all others.
     #[derive(Default)]
     struct Found {
@@ -700,17 +706,19 @@ fn reaches(account: &Arc<Account>, subject: &[u8], passed: &[ExportId]) -> bool 
     let mut found = Found::default();
     account.sublist.collect(subject, &mut found);
     let goes_on = |sub: &Arc<Subscription>| {
-        let Some(relay) = account.links.relay.get() else { return false };
+        let Some(relay) = account.links.relay.get().filter(|_| *left > 0) else { return false };
+        *left -= 1;
         if sub.sid() == ANSWERS {
             let Some(owed) = relay.debts.get(subject) else { return false };
             let onward = owed.requester.upgrade().zip(passes(passed, owed.terms.export));
             return onward
-                .is_some_and(|(requester, passed)| reaches(&requester, &owed.reply, &passed));
+                .is_some_and(|(requester, passed)| search(&requester, &owed.reply, &passed, left));
         }
         let Some(import) = relay.import(sub) else { return false };
         let Some(exporter) = import.exporter.upgrade() else { return false };
         let to = import.subjects.target(subject);
-        passes(passed, import.terms.export).is_some_and(|passed| reaches(&exporter, &to, &passed))
+        passes(passed, import.terms.export)
+            .is_some_and(|passed| search(&exporter, &to, &passed, left))
     };
     found.others || found.relays.iter().any(goes_on)
 }

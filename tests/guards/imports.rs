@@ -1,0 +1,121 @@
+//! An account's imports cost other accounts neither a route, a thread nor their logins.
+
+use crate::kit::jwt::Key;
+use crate::kit::{Client, Server, eventually, free_port};
+use nats_server::auth::nkey::Kind;
+use serde_json::json;
+use std::collections::HashMap;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::sync::mpsc;
+
+#[test]
+fn a_queue_group_of_any_weight_closes_no_route() {
+    // 16,384 patterns match this subject. In the exporter, their weights add up to ten digits.
+    const TOKENS: usize = 14;
+    let subject = ["x"; TOKENS].join(".");
+    let accounts = format!(
+        "accounts {{
+            A {{ users: [{{user: a, password: a}}], imports: [{{stream: {{account: B, subject: news}}, to: {subject}}}] }}
+            B {{ users: [{{user: b, password: b}}], exports: [{{stream: news}}] }}
+        }}\n"
+    );
+    let (routes, leafs) = (free_port(), free_port());
+    let first = Server::start(&format!(
+        "{accounts}cluster {{ name: C, listen: 127.0.0.1:{routes} }}\nleafnodes {{ listen: 127.0.0.1:{leafs} }}"
+    ));
+    let cluster = format!("name: C, listen: 127.0.0.1:-1, routes: [nats://127.0.0.1:{routes}]");
+    let mut second = Server::stopped("n2", &format!("{accounts}cluster {{ {cluster} }}"));
+    second.run();
+    eventually("all routes are up", || (second.get("/routez")["num_routes"] == 4).then_some(()));
+
+    let mut leaf = Client::open(leafs);
+    leaf.send(format!("CONNECT {}\r\n", json!({"user": "a", "pass": "a", "name": "leaf"})));
+    for stars in 0..1 << TOKENS {
+        let tokens: Vec<_> = (0..TOKENS).map(|at| ["x", "*"][stars >> at & 1]).collect();
+        leaf.send(format!("LS+ {} workers 65535\r\n", tokens.join(".")));
+    }
+    leaf.flush();
+
+    // This message follows the exporter's interest on its route.
+    let (mut listener, mut sender) = (second.client("b"), first.client("b"));
+    let sid = listener.subscribe("after");
+    eventually("a message has crossed", || {
+        sender.publish("after", "", "", "");
+        listener.drain(sid).pop()
+    });
+    assert!(!second.log().contains("Router connection closed"));
+}
+
+#[test]
+fn imports_that_branch_and_join_do_not_hold_a_thread() {
+    // Each layer has two accounts, which both import from both of the next: 2^30 paths.
+    const LAYERS: usize = 30;
+    let account = |name: &str, layer: usize| {
+        let next = layer + 1;
+        let import = |side| {
+            format!("{{service: {{account: {side}{next:02}, subject: s{next}}}, to: s{layer}}}")
+        };
+        let imports = if layer < LAYERS { ["L", "R"].map(import).join(",") } else { String::new() };
+        format!(
+            "{name}{layer:02} {{ users: [{{user: {name}{layer}, password: {name}{layer}}}],
+            exports: [{{service: s{layer}}}], imports: [{imports}] }}\n"
+        )
+    };
+    let accounts: String =
+        (0..=LAYERS).flat_map(|at| [account("L", at), account("R", at)]).collect();
+    let server = Server::start(&format!("accounts {{ {accounts} }}"));
+    let answer = server.client("L0").request("s0", "", "");
+    assert!(answer.headers.starts_with("NATS/1.0 503"), "{answer:?}");
+}
+
+/// A URL resolver that has these JWTs, and never answers for other accounts. Returns its port, and
+/// a channel with the names of the others.
+fn resolver(jwts: HashMap<String, String>) -> (u16, mpsc::Receiver<String>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (port, (asked, unknown)) = (listener.local_addr().unwrap().port(), mpsc::channel());
+    std::thread::spawn(move || {
+        let mut unanswered = Vec::new();
+        for mut socket in listener.incoming().flatten() {
+            let lines = BufReader::new(&socket).lines().map_while(Result::ok);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let name = head[0].split(['/', ' ']).nth(2).unwrap();
+            if let Some(jwt) = jwts.get(name) {
+                let len = jwt.len();
+                write!(socket, "HTTP/1.0 200 OK\r\nContent-Length: {len}\r\n\r\n{jwt}").unwrap();
+            } else {
+                let _ = asked.send(name.to_owned());
+                unanswered.push(socket);
+            }
+        }
+    });
+    (port, unknown)
+}
+
+#[test]
+fn imports_from_missing_accounts_do_not_hold_up_other_logins() {
+    let (operator, importer, other) =
+        (Key::new(Kind::Operator), Key::new(Kind::Account), Key::new(Kind::Account));
+    let limits = r#""limits":{"subs":-1,"payload":-1,"conn":-1,"imports":-1}"#;
+    let import =
+        |_| json!({"type": "stream", "subject": "x", "account": Key::new(Kind::Account).public});
+    let imports =
+        format!(r#"{limits},"imports":{}"#, json!((0..100).map(import).collect::<Vec<_>>()));
+    let (port, unknown) = resolver(HashMap::from([
+        (String::new(), String::new()),
+        (importer.public.clone(), operator.issue("account", &importer.public, &imports)),
+        (other.public.clone(), operator.issue("account", &other.public, limits)),
+    ]));
+    let own = operator.issue("operator", &operator.public, "");
+    let server =
+        Server::start(&format!("operator: {own}\nresolver: URL(\"http://127.0.0.1:{port}/\")"));
+    let login = |account: &Key| {
+        let fields = r#""bearer_token":true,"subs":-1,"payload":-1"#;
+        json!({"jwt": account.issue("user", &Key::new(Kind::User).public, fields)})
+    };
+
+    let mut first = Client::open(server.port);
+    first.send(format!("CONNECT {}\r\n", login(&importer)));
+    unknown.recv_timeout(crate::kit::PATIENCE).unwrap();
+    Client::connect(server.port, &login(&other));
+}
