@@ -2,6 +2,7 @@
 
 mod client;
 mod copies;
+mod imports;
 mod publishers;
 mod reader;
 mod records;

@@ -60,7 +60,7 @@ impl Connection {
         let (session, present) = self.take(&sessions, found, &connect).await.map_err(unable)?;
         let max = max_ack_pending(&client.ctx().settings.load().options.mqtt);
         self.client.max_inflight.store(max, Ordering::Relaxed);
-        self.client.enter(&session);
+        self.client.enter(&session, &account);
         self.link = Some(Link { sessions, session: session.clone() });
         self.will = connect.will.take();
         if connect.keep_alive_s > 0 {

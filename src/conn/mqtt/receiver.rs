@@ -12,7 +12,7 @@ use crate::base::net::Stream;
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::{
-    Arrival, CloseReason, Endpoint, Hears, Hub, Post, Posts, Service, Subscription,
+    Account, Arrival, CloseReason, Endpoint, Hears, Hub, Post, Posts, Service, Subscription,
 };
 use crate::wire::mqtt::sparkplug::{self, Event};
 use crate::wire::mqtt::{Publish, Qos, answer, kind, topic};
@@ -28,7 +28,7 @@ pub(in crate::conn) struct Receiver {
     pub(in crate::conn) endpoint: Arc<Endpoint>,
     hub: Arc<Hub>,
     /// Set when the client has connected.
-    session: OnceLock<Arc<Session>>,
+    session: OnceLock<(Arc<Session>, Arc<Account>)>,
     /// Limit on unacked messages (`max_ack_pending`).
     pub(super) max_inflight: AtomicU16,
     /// Messages of the client that are not stored yet.
@@ -50,10 +50,10 @@ impl Receiver {
         })
     }
 
-    /// Attaches the client's session.
-    pub(super) fn enter(&self, session: &Arc<Session>) {
+    /// Attaches the client's session, which belongs to `account`.
+    pub(super) fn enter(&self, session: &Arc<Session>, account: &Arc<Account>) {
         // A connection has one CONNECT.
-        let _ = self.session.set(session.clone());
+        let _ = self.session.set((session.clone(), account.clone()));
     }
 
     /// Sends a packet.
@@ -124,9 +124,10 @@ impl Service for Receiver {
     }
 
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
-        let Some(session) = self.session.get() else { return };
+        let Some((session, account)) = self.session.get() else { return };
         let mut delivery = Delivery {
             client: &self,
+            account,
             by,
             posts,
             flags: self.endpoint.flags(),
@@ -179,6 +180,8 @@ impl Service for Receiver {
 /// The deliveries of one batch.
 struct Delivery<'a, 'b> {
     client: &'a Arc<Receiver>,
+    /// The client's account. The publisher's differs if the messages are imported.
+    account: &'a Arc<Account>,
     by: &'a Publisher<'a>,
     posts: &'a mut Posts,
     flags: u32,
@@ -253,7 +256,7 @@ impl<'b> Delivery<'_, 'b> {
     }
 
     fn acknowledge(&mut self, subject: &[u8]) {
-        let account = self.by.scope.account;
+        let account = self.account;
         let (to, nothing) = (subject, &b""[..]);
         let (reply, headers, payload) = (nothing, nothing, nothing);
         self.posts.post(&Post { account, to, subject, reply, headers, payload });

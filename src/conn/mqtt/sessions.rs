@@ -303,10 +303,12 @@ impl Service for Sessions {
         Hears::Deliveries
     }
 
-    fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, posts: &mut Posts) {
+    fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
         for arrivals in arrivals.chunk_by(|one, next| Arc::ptr_eq(one.sub, next.sub)) {
             match arrivals[0].sub.sid() {
                 ANSWERS => self.api.answered(arrivals, posts),
+                // An imported notice is about the exporter's session with the same client id.
+                STORED_SESSIONS if by.scope.account.id != self.api.account.id => {}
                 STORED_SESSIONS => {
                     arrivals.iter().for_each(|arrival| self.taken_elsewhere(arrival))
                 }
