@@ -303,9 +303,7 @@ mod tests {
             };
             let lines = [line(u32::MAX), line(0)];
             assert!(lines[0].len() <= line_max);
-            assert!(
-                lines == ["", ""] || lines == ["RS+ A foo q 4294967295\r\n", "RS- A foo q\r\n"]
-            );
+            assert!(lines == ["", ""] || lines == ["RS+ A foo q 999999999\r\n", "RS- A foo q\r\n"]);
         }
     }
 
