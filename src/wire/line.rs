@@ -259,6 +259,8 @@ impl Link<'_> {
         if let Some(queue) = queue {
             push(out, queue);
             if weight > 0 {
+                // Peers read at most nine digits, and close the connection at a longer number.
+                let weight = weight.min(999_999_999);
                 push(out, Arg(itoa::Buffer::new().format(weight).as_bytes()));
             }
         }
@@ -302,9 +304,7 @@ mod tests {
             };
             let lines = [line(u32::MAX), line(0)];
             assert!(lines[0].len() <= line_max);
-            assert!(
-                lines == ["", ""] || lines == ["RS+ A foo q 4294967295\r\n", "RS- A foo q\r\n"]
-            );
+            assert!(lines == ["", ""] || lines == ["RS+ A foo q 999999999\r\n", "RS- A foo q\r\n"]);
         }
     }
 

@@ -11,6 +11,8 @@ mod archives;
 
 mod before_login;
 
+mod certificates;
+
 mod claims;
 
 mod crossing;
@@ -25,7 +27,11 @@ mod files;
 
 mod identity;
 
+mod imports;
+
 mod jetstream_limits;
+
+mod json;
 
 mod mqtt;
 

@@ -6,6 +6,7 @@ use crate::cases::leafs::{client, hub, joined, leafs, node, passes, told, url};
 use crate::cases::peers::leaf_port;
 use crate::kit::Raw;
 use crate::kit::tls::{Authority, Identity};
+use rustix::process::Signal;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::{Value, json};
@@ -81,7 +82,8 @@ async fn an_atomic_batch_with_sync_always(cx: Cx) {
     }
     let ack = js.publish("S", &(place(50) + "Nats-Batch-Commit: 1\r\n"), "x").await;
     assert!(ack.contains(r#""count":50"#), "{ack}");
-    server.kill().await;
+    server.signal(Signal::KILL);
+    server.ended().await;
     let server = cx.server(config).await;
     assert_eq!(Js::new(&server).await.extent("S").await, [50, 1, 50]);
 }

@@ -3,7 +3,9 @@
 //! Each import is a subscription of the importing account's relay. The relay republishes requests
 //! in the exporting account, with a reply subject that leads to that account's relay.
 
-use super::super::account::{Account, Mapped};
+mod responders;
+
+use super::super::account::Account;
 use super::super::batch::Publisher;
 use super::super::endpoint::{Endpoint, flag};
 use super::super::hub::Hub;
@@ -11,7 +13,6 @@ use super::super::kind::Kind;
 use super::super::posts::{Post, Posts, Provenance};
 use super::super::service::{self, Arrival, Hears, Sender, Service};
 use super::super::sub::Subscription;
-use super::super::sublist::Collect;
 use super::super::trace::{Trace, untraced};
 use super::latency::{Measured, Metric, Outcome};
 use super::owed::{Debts, Owed, Pending, Reply};
@@ -24,6 +25,7 @@ use crate::wire::headers;
 use crate::wire::transform::TransformError;
 use arc_swap::ArcSwap;
 use hashbrown::HashMap;
+use responders::reaches;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
@@ -630,119 +632,4 @@ fn as_answer(mut passed: Passed) -> Passed {
         passed.push(ExportId::ANSWER);
     }
     passed
-}
-
-impl Account {
-    /// Whether requests to `subject` go to a service of another account than the system account,
-    /// from which all accounts of a cluster import JetStream's API.
-    pub fn imports_service(&self, subject: &[u8]) -> bool {
-        let covers = |import: &Arc<ServiceImport>| {
-            crate::wire::subject::matches(subject, import.subjects.here.as_bytes())
-                && import.exporter.upgrade().is_some_and(|exporter| !exporter.is_system)
-        };
-        self.links.relay.get().is_some_and(|relay| relay.imports.lock().values().any(covers))
-    }
-
-    /// Whether `subject` is the reply subject of a request from another account whose requester has
-    /// stopped listening. The relay's own subscription still matches such a subject.
-    pub fn is_abandoned_reply(self: &Arc<Self>, subject: &[u8]) -> bool {
-        subject.starts_with(b"_R_.") && !self.reaches_somebody(subject)
-    }
-
-    /// Whether a message to `subject` has a recipient, here or behind imports.
-    #[cold]
-    pub(in crate::broker) fn reaches_somebody(self: &Arc<Self>, subject: &[u8]) -> bool {
-        reaches(self, subject, &[], None)
-    }
-
-    /// Whether `sub` is that of a service import, and any number of requests to `subject` are
-    /// certain to have a responder in the exporting account.
-    pub(in crate::broker) fn import_responds(&self, sub: &Subscription, subject: &[u8]) -> bool {
-        struct Found(bool);
-        impl Collect for Found {
-            fn plain(&mut self, subs: &[Arc<Subscription>]) {
-                let is_final = |to: Arc<Endpoint>| to.flags() & flag::RELAY == 0;
-                self.0 |= subs.iter().any(|sub| {
-                    sub.max() == 0
-                        && !sub.is_closed()
-                        && sub.endpoint().upgrade().is_some_and(is_final)
-                });
-            }
-            fn group(&mut self, subs: &[Arc<Subscription>]) {
-                self.plain(subs);
-            }
-        }
-        let mut found = Found(false);
-        if let Some(relay) = self.links.relay.get()
-            && std::ptr::eq(sub.endpoint().as_ptr(), Arc::as_ptr(&relay.endpoint))
-            && let Some(import) = relay.import(sub)
-            && let Some(exporter) = import.exporter.upgrade()
-            && exporter.mappings().is_none()
-        {
-            exporter.sublist.collect(&import.subjects.target(subject), &mut found);
-        }
-        found.0
-    }
-}
-
-/// Whether a message to `subject`, which has passed these exports, reaches anybody in `account` or
-/// through imports. It does not go back to its `requester` as part of a stream.
-fn reaches(
-    account: &Arc<Account>,
-    subject: &[u8],
-    passed: &[ExportId],
-    requester: Option<u32>,
-) -> bool {
-    /// Separates matching relay subscriptions from all others.
-    #[derive(Default)]
-    struct Found {
-        others: bool,
-        relays: Vec<Arc<Subscription>>,
-    }
-    impl Collect for Found {
-        fn plain(&mut self, subs: &[Arc<Subscription>]) {
-            for sub in subs.iter().filter(|sub| !sub.is_closed()) {
-                match sub.endpoint().upgrade() {
-                    Some(endpoint) if endpoint.flags() & flag::RELAY != 0 => {
-                        self.relays.push(sub.clone());
-                    }
-                    Some(_) => self.others = true,
-                    None => {}
-                }
-            }
-        }
-        fn group(&mut self, subs: &[Arc<Subscription>]) {
-            self.plain(subs);
-        }
-    }
-    let mapped = match account.mappings().map(|mappings| mappings.classify(subject)) {
-        Some(Mapped::Fixed(mapped)) => Some(mapped),
-        // The destination is random, so assume that it has a subscriber.
-        Some(Mapped::Random) => return true,
-        Some(Mapped::Unchanged) | None => None,
-    };
-    let subject = mapped.as_deref().unwrap_or(subject);
-    let mut found = Found::default();
-    account.sublist.collect(subject, &mut found);
-    let goes_on = |sub: &Arc<Subscription>| {
-        let Some(relay) = account.links.relay.get() else { return false };
-        if sub.sid() == ANSWERS {
-            let Some(owed) = relay.debts.get(subject) else { return false };
-            let onward = owed.requester.upgrade().zip(passes(passed, owed.terms.export));
-            return onward.is_some_and(|(to, passed)| reaches(&to, &owed.reply, &passed, None));
-        }
-        let Some(import) = relay.import(sub) else { return false };
-        let Some(exporter) = import.exporter.upgrade() else { return false };
-        let to = import.subjects.target(subject);
-        passes(passed, import.terms.export)
-            .is_some_and(|passed| reaches(&exporter, &to, &passed, import.requester(account)))
-    };
-    let imports_it = |(importer, seen): &(Arc<Account>, Vec<u8>)| {
-        let mut found = Found::default();
-        importer.sublist.collect(seen, &mut found);
-        found.others && requester != Some(importer.id)
-    };
-    found.others
-        || found.relays.iter().any(goes_on)
-        || account.importers_of(subject).iter().any(imports_it)
 }

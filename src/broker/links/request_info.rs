@@ -54,7 +54,7 @@ pub(in crate::broker) fn described(block: &[u8]) -> Option<&[u8]> {
 
 /// The account from which a service import has relayed a message last, according to its header.
 pub(super) fn last_account(block: &[u8]) -> Option<String> {
-    let fields: serde_json::Value = json::from_slice(described(block)?).ok()?;
+    let fields = json::parse(described(block)?).ok()?;
     Some(fields.get("svc").or(fields.get("acc"))?.as_str()?.to_owned())
 }
 
@@ -124,7 +124,7 @@ impl Hub {
 pub(in crate::broker) fn renamed(hub: &Hub, to: &Endpoint, block: &[u8]) -> Option<Vec<u8>> {
     let names = Some(hub.names_at_hubs.load()).filter(|names| !names.is_empty())?;
     let info = described(block)?;
-    let fields: serde_json::Value = json::from_slice(info).ok()?;
+    let fields = json::parse(info).ok()?;
     let (by_hub, link) = (names.get(fields.get("acc")?.as_str()?)?, to.owner()?);
     let (_, name) = by_hub.iter().find(|(addresses, _)| link.leads_to(addresses))?;
     let info = with_field(info, "acc", name.as_bytes())?;
