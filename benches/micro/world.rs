@@ -8,7 +8,7 @@ use nats_server::base::tasks::TaskScope;
 use nats_server::base::{Env, Mono};
 use nats_server::broker::account::Accounts;
 use nats_server::broker::batch::Publisher;
-use nats_server::broker::cache::Scope;
+use nats_server::broker::cache::{Importers, Scope};
 use nats_server::broker::{Account, Endpoint, Hub, Kind, Publication, Subscription, Workspace};
 use nats_server::logging::Logger;
 use nats_server::wire::parser::{Limits, Op, Step, parse};
@@ -97,7 +97,7 @@ impl World {
             maps: true,
             uncached: false,
             relayed: &[],
-            requester: None,
+            importers: Importers::All,
         };
         let by = Publisher {
             hub: &self.hub,

@@ -38,13 +38,30 @@ pub struct Scope<'a> {
     pub uncached: bool,
     /// The exports of services that the messages passed.
     pub relayed: &'a [ExportId],
-    /// The id of the account that sent the messages through a service import, if it also imports
-    /// streams of this one. They do not go back there.
-    pub requester: Option<u32>,
+    /// Which of the accounts that import streams get the messages.
+    pub importers: Importers,
+}
+
+/// Which of the accounts that import a stream get a message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Importers {
+    /// All of them.
+    #[default]
+    All,
+    /// All but the account of this id, which sent it through a service import.
+    AllBut(u32),
+    /// None, as upstream: it is a relayed request or response, which concerns two accounts only.
+    Nobody,
+}
+
+impl Importers {
+    pub(super) fn include(self, account: &Account) -> bool {
+        self != Self::Nobody && self != Self::AllBut(account.id)
+    }
 }
 
 /// Bit positions in a permissions id of the other fields of [`Scope`] that affect matching.
-const REQUESTER: u32 = 53;
+const IMPORTERS: u32 = 52;
 const RELAYED: u32 = 54;
 const MAPS: u32 = 55;
 const KIND: u32 = 56;
@@ -52,10 +69,11 @@ const KIND: u32 = 56;
 impl Scope<'_> {
     #[inline]
     pub(super) fn permissions_id(&self) -> u64 {
-        // Messages of servers and imports have no permissions, and those of clients no requester.
-        let id = match self.requester {
-            None => self.permissions.map_or(0, Checker::id),
-            Some(account) => u64::from(account) | 1 << REQUESTER,
+        // Only clients have permissions, and their messages go to all importers.
+        let id = match self.importers {
+            Importers::All => self.permissions.map_or(0, Checker::id),
+            Importers::AllBut(account) => u64::from(account) | 1 << IMPORTERS,
+            Importers::Nobody => 2 << IMPORTERS,
         };
         id | u64::from(!self.relayed.is_empty()) << RELAYED
             | u64::from(self.maps) << MAPS
@@ -318,13 +336,15 @@ pub(super) fn fill_for(
     }
     let mut builder = Builder::new(matched, scope, subject, queues);
     let mut free_tail = scope.account.sublist.collect_family(subject, &mut builder);
-    if let Some(importers) = scope.account.links.importers() {
+    if scope.importers != Importers::Nobody
+        && let Some(importers) = scope.account.links.importers()
+    {
         free_tail = 0;
         for importer in importers.iter() {
             if let Some(as_subject) = importer.subjects.seen(subject)
                 && let Some(account) = importer.account.upgrade()
                 && is_deliverable(&as_subject)
-                && scope.requester != Some(account.id)
+                && scope.importers.include(&account)
             {
                 builder.import(importer, &as_subject);
                 account.sublist.collect(&as_subject, &mut builder);
@@ -404,7 +424,7 @@ mod tests {
             maps: true,
             uncached: false,
             relayed: &[],
-            requester: None,
+            importers: Importers::All,
         };
         for round in 0..3 {
             for n in 0..2000 {
@@ -441,7 +461,7 @@ mod tests {
                 maps: true,
                 uncached: false,
                 relayed: &[],
-                requester: None,
+                importers: Importers::All,
             };
             let mut draw = |tokens: &[&str]| {
                 let count = 1 + rng.below(4);
@@ -483,7 +503,7 @@ mod tests {
             maps: true,
             uncached: false,
             relayed: &[],
-            requester: None,
+            importers: Importers::All,
         };
         let mut gone = Vec::new();
         for n in 0..5 * MATCH_CACHE_SLOTS {

@@ -281,7 +281,9 @@ impl<'a> Delivery<'a> {
         let (_, own, body) = self.source.parts(message);
         let has_headers = message.has_headers() && self.flags & flag::HEADERS != 0;
         let headers = if has_headers { headers.unwrap_or(own).len() } else { 0 };
-        limit.sends(headers, &body[..body.len() - "\r\n".len()])
+        let is_of_client = !self.by.posted && self.by.endpoint.kind.is_here();
+        let published = is_of_client.then_some(message.size as usize);
+        limit.sends(headers, &body[..body.len() - "\r\n".len()], published)
     }
 
     /// Other headers for a request over a leaf connection; see [`request_info::renamed`].

@@ -27,14 +27,20 @@ impl PayloadLimit {
         self.has_room_for_headers(headers, size) || self.has_room_for_response(size)
     }
 
-    /// Whether to send such a message. Only the sender sees whether `body` is a response.
-    pub(super) fn sends(self, headers: usize, body: &[u8]) -> bool {
+    /// Whether to send such a message. Only the sender can tell whether servers made it that large:
+    /// `published` is its size if it comes straight from a client.
+    pub(super) fn sends(self, headers: usize, body: &[u8], published: Option<usize>) -> bool {
         let size = headers + body.len();
-        let is_response = || RESPONSES.iter().any(|start| body.starts_with(start));
-        // Upstream's servers take no growth at all.
-        size <= self.max
-            || self.takes_responses && self.has_room_for_headers(headers, size)
-            || self.has_room_for_response(size) && is_response()
+        let is_response = published.is_none() && RESPONSES.iter().any(|it| body.starts_with(it));
+        let has_grown = published.is_none_or(|size| size <= self.max)
+            && (is_response || self.has_room_for_headers(headers, size));
+        match self.takes_responses {
+            _ if size <= self.max => true,
+            true => has_grown && self.takes(headers, size),
+            // Upstream's server takes no growth. It closes the connection for other messages, which
+            // is the only way to learn of a limit that it has raised meanwhile.
+            false => !has_grown,
+        }
     }
 
     fn has_room_for_headers(self, headers: usize, size: usize) -> bool {

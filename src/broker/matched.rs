@@ -1,10 +1,10 @@
 //! The result of matching a subject, grouped by connection for delivery.
 
 use super::account::Account;
-use super::cache::Scope;
+use super::cache::{Importers, Scope};
 use super::endpoint::{Endpoint, flag};
 use super::kind::Kind;
-use super::links::{ImportId, Importer};
+use super::links::{ImportId, Importer, is_jetstream_local};
 use super::sub::Subscription;
 use super::sublist::Collect;
 use crate::base::Rng;
@@ -332,7 +332,10 @@ impl<'a> Builder<'a> {
             match (to, import) {
                 (Kind::Client, _) | (Kind::Internal, None) => true,
                 (Kind::Internal | Kind::Route | Kind::Gateway, Some(_)) => false,
-                (_, Some(import)) => scope.from.reaches(to) && !import.is_applied_behind(sub),
+                (_, Some(import)) => {
+                    scope.from.reaches(to)
+                        && (!import.is_applied_behind(sub) || is_jetstream_local(subject))
+                }
                 (_, None) => {
                     scope.from.reaches(to)
                         && (!sub.is_guess() || may_want(sub, scope.account, subject))
@@ -347,7 +350,7 @@ impl<'a> Builder<'a> {
     fn falls_back(&self) -> impl Fn(&Subscription) -> bool + use<> {
         let routed = matches!(self.scope.from, Kind::Route)
             && !is_gateway_reply(self.subject)
-            && self.scope.requester.is_none();
+            && self.scope.importers == Importers::All;
         move |sub| routed && matches!(sub.kind(), Kind::Route)
     }
 

@@ -10,7 +10,7 @@ use super::sub::Subscription;
 use crate::wire::line::{Arg, Sizes, client_message};
 use std::sync::Arc;
 
-/// Most subscriptions to a reply subject that hear of a report. An inbox has one.
+/// Most connections with a subscription to a reply subject that hear of a report. An inbox has one.
 const LISTENERS_MAX: usize = 16;
 
 /// The header block of the status for a request to `subject`.
@@ -34,18 +34,26 @@ impl Account {
         let listens = |sub: &Arc<Subscription>| sub.queue().is_empty() && !is_of(sub, link);
         let mut listeners = Vec::new();
         self.sublist.find(reply, |sub| {
-            listeners.extend(listens(sub).then(|| sub.clone()));
+            let is_known = |known: &Arc<Subscription>| known.endpoint().ptr_eq(sub.endpoint());
+            if listens(sub) && !listeners.iter().any(is_known) {
+                listeners.push(sub.clone());
+            }
             listeners.len() == LISTENERS_MAX
         });
         let imports = |(account, seen): &(Arc<Self>, Vec<u8>)| account.sublist.has_interest(seen);
         if self.importers_of(subject).iter().any(imports) {
             return;
         }
+        // JetStream subscribes to all acks, also to those of consumers that it does not have.
+        let is_foreign_ack = subject.starts_with(b"$JS.ACK.") && !self.takes_ack(subject);
+        let ignores = |sub: &Subscription| {
+            is_foreign_ack && sub.kind().is_here() && sub.subject() == b"$JS.ACK.>"
+        };
         for sub in listeners {
             let Some(to) = sub.endpoint().upgrade() else { continue };
             // A request that came by a leaf connection has not gone back there.
             let got_it = |sub: &Arc<Subscription>| {
-                !is_of(sub, link) && !(to.kind.is_leaf_link() && is_of(sub, &to))
+                !(is_of(sub, link) || to.kind.is_leaf_link() && is_of(sub, &to) || ignores(sub))
             };
             if self.sublist.find(subject, got_it).is_some() {
                 continue;

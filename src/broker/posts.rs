@@ -5,6 +5,7 @@
 //! stream's messages to a consumer, is left as [`Work`] and runs after all answers are sent.
 
 use super::account::Account;
+use super::cache::Importers;
 use super::endpoint::Endpoint;
 use super::kind::Kind;
 use super::links::Passed;
@@ -66,7 +67,8 @@ pub(super) enum Dropped {
     #[error("it is for more queue groups than one line between servers can name")]
     QueueGroups,
     #[error(
-        "it exceeds `max_payload` at the other end of a leaf connection; raise the limit there"
+        "it exceeds `max_payload` at the other end of a leaf connection; raise the limit \
+         there, and restart that server if it is upstream's"
     )]
     TooLarge,
     #[error("one batch of messages caused too many others")]
@@ -93,24 +95,24 @@ pub(super) struct Provenance {
     pub from: Kind,
     /// Whether the account's mappings apply.
     pub maps: bool,
-    /// See [`super::cache::Scope::requester`].
-    pub requester: Option<u32>,
+    /// Which of the accounts that import streams get them.
+    pub importers: Importers,
     /// The connection to a hub that the messages came by and must not return to.
     pub hub: Option<Arc<Endpoint>>,
 }
 
 impl Provenance {
-    /// That of messages which passed these exports.
+    /// That of requests or responses which passed these exports.
     #[inline]
     pub(super) fn relayed(relayed: Passed) -> Self {
-        Self { relayed, maps: true, ..Self::default() }
+        Self { relayed, maps: true, importers: Importers::Nobody, ..Self::default() }
     }
 
     #[inline]
     fn is_same(&self, other: &Self) -> bool {
         let hub = |of: &Self| of.hub.as_ref().map(Arc::as_ptr);
         *self.relayed == *other.relayed
-            && (self.from, self.maps, self.requester) == (other.from, other.maps, other.requester)
+            && (self.from, self.maps, self.importers) == (other.from, other.maps, other.importers)
             && hub(self) == hub(other)
     }
 }

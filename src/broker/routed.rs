@@ -1,7 +1,7 @@
 //! Messages to and from other servers. [`crate::wire::line`] shows their lines.
 
 use super::batch::{Batch, Publication, Publisher};
-use super::cache::Scope;
+use super::cache::{Importers, Scope};
 use super::delivery::ASKED_AFAR;
 use super::endpoint::{Endpoint, flag};
 use super::format::{Message, Output, Source, sizes};
@@ -97,8 +97,9 @@ fn homeward<'a, 'b>(
     // The match key of an internal sender is all subject, so names of queue groups would extend it.
     let queues = if back.is_some() { &[][..] } else { message.queues };
     let headers = parse_size(message.header_size).and_then(|size| message.payload.get(..size));
-    let requester = headers.and_then(|headers| by.scope.account.two_way_requester(headers));
-    let scope = Scope { from, requester, ..by.scope };
+    let requester = headers.and_then(|block| by.scope.account.two_way_requester(subject, block));
+    let importers = requester.map_or(Importers::All, Importers::AllBut);
+    let scope = Scope { from, importers, ..by.scope };
     (peer::Message { subject, subject_at, queues, ..*message }, scope, marks)
 }
 

@@ -199,10 +199,10 @@ impl Service for JsAccount {
         // Process consecutive acks as one batch.
         for arrivals in arrivals.chunk_by(|one, next| one.sub.sid() == next.sub.sid()) {
             match arrivals[0].sub.sid() {
-                ACK => consumer::acknowledge(&self, arrivals, posts),
+                ACK => consumer::acknowledge(&self, arrivals, by, posts),
                 FLOW_CONTROL => arrivals
                     .iter()
-                    .for_each(|arrival| consumer::flow_control(&self, arrival, posts)),
+                    .for_each(|arrival| consumer::flow_control(&self, arrival, by, posts)),
                 _ => {
                     arrivals.iter().for_each(|arrival| pacer.take(Request::new(arrival, by), posts))
                 }

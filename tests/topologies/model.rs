@@ -46,20 +46,34 @@ pub fn draw_imports(rng: &mut Rng) -> Vec<Import> {
     imports
 }
 
-/// The places of a message that is published in `account`. Each plain subscriber of a place gets it
-/// once, and so does one member of each queue group.
-pub fn places(imports: &[Import], account: &'static str, subject: &str) -> Vec<Place> {
-    let mut places = with_streams(imports, account, subject);
+/// Where a message appears. Each plain subscriber of a place gets it once, and so does one member of
+/// each queue group.
+#[derive(Debug)]
+pub struct Places {
+    pub certain: Vec<Place>,
+    /// As upstream, the importers of a stream see a relayed request only on other servers.
+    pub possible: Vec<Place>,
+}
+
+/// The places of a message that is published in `account`.
+pub fn places(
+    imports: &[Import],
+    account: &'static str,
+    subject: &str,
+    is_request: bool,
+) -> Places {
+    let (mut certain, mut possible) = (with_streams(imports, account, subject), Vec::new());
     for service in imports.iter().filter(|one| one.kind == Kind::Service && one.importer == account)
     {
-        if let Some(rest) = subject.strip_prefix(&service.here) {
-            let relayed =
-                with_streams(imports, service.exporter, &format!("{}{rest}", service.there));
-            // A request does not come back to its account.
-            places.extend(relayed.into_iter().filter(|(there, _)| *there != account));
+        let Some(rest) = subject.strip_prefix(&service.here) else { continue };
+        let relayed = with_streams(imports, service.exporter, &format!("{}{rest}", service.there));
+        // A message does not come back to its account.
+        for place in relayed.into_iter().filter(|(there, _)| *there != account) {
+            let is_certain = !is_request || place.0 == service.exporter;
+            if is_certain { &mut certain } else { &mut possible }.push(place);
         }
     }
-    places
+    Places { certain, possible }
 }
 
 /// A place, and those of the accounts that import it as a stream. They pass it on to nobody.

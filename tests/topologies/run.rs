@@ -2,7 +2,7 @@
 //! every client publishes to every subject.
 
 use crate::client::{Client, NO_RESPONDERS};
-use crate::model::{self, ACCOUNTS, Import, Kind, Place};
+use crate::model::{self, ACCOUNTS, Import, Place, Places};
 use crate::topology::{Topology, below};
 use nats_server::Server;
 use nats_server::base::fs::MemFs;
@@ -34,6 +34,15 @@ struct Subscription {
 enum Recipient {
     Subscription(usize),
     Group(Place),
+}
+
+/// A message, and what became of it.
+struct Sent<'a> {
+    by: &'a Client,
+    subject: String,
+    is_request: bool,
+    got: Vec<Recipient>,
+    responses: Vec<String>,
 }
 
 struct World {
@@ -137,11 +146,15 @@ impl World {
 
     async fn publish_everywhere(&self) -> Result<(), String> {
         let mut sent = Vec::new();
-        for (n, client) in self.clients.iter().enumerate() {
-            for subject in self.subjects(client.account) {
-                let id = sent.len();
-                client.publish(&subject, &format!("inbox.{n}.{id}"), &id.to_string()).await;
-                sent.push((client, subject, Vec::new(), Vec::new()));
+        for (n, by) in self.clients.iter().enumerate() {
+            for subject in self.subjects(by.account) {
+                for is_request in [false, true] {
+                    let id = sent.len();
+                    let reply = if is_request { format!("inbox.{n}.{id}") } else { String::new() };
+                    by.publish(&subject, &reply, &id.to_string()).await;
+                    let (subject, got, responses) = (subject.clone(), Vec::new(), Vec::new());
+                    sent.push(Sent { by, subject, is_request, got, responses });
+                }
             }
         }
         // The requests arrive, and then the responses.
@@ -152,64 +165,68 @@ impl World {
                     let number = |text: &str| text.parse::<usize>().expect("a number");
                     if message.sid == "inbox" {
                         let id = number(message.subject.rsplit('.').next().expect("a token"));
-                        sent[id].3.push(message.payload);
+                        sent[id].responses.push(message.payload);
                         continue;
                     }
-                    sent[number(&message.payload)].2.push(self.recipient(number(&message.sid)));
-                    if message.subject == format!("requests.{}.x", client.account) {
-                        client.publish(&message.reply.expect("a request"), "", "response").await;
+                    sent[number(&message.payload)].got.push(self.recipient(number(&message.sid)));
+                    let place = (client.account, message.subject);
+                    if let Some(reply) = message.reply.filter(|_| is_served(&place)) {
+                        client.publish(&reply, "", "response").await;
                     }
                 }
             }
         }
-        for (client, subject, mut got, responses) in sent {
-            got.sort();
-            self.judge(client.account, &subject, &got, &responses).map_err(|wrong| {
-                format!("{subject} of {} on n{}: {wrong}", client.account, client.server)
-            })?;
-        }
-        Ok(())
+        sent.iter_mut().try_for_each(|sent| {
+            sent.got.sort();
+            let Client { account, server, .. } = sent.by;
+            let name = format!("{} of {account} on n{server}", sent.subject);
+            self.judge(sent).map_err(|wrong| format!("{name}: {wrong}"))
+        })
     }
 
-    /// Compares who `got` one message, and the `responses` to it, with the model.
-    fn judge(
-        &self,
-        account: &'static str,
-        subject: &str,
-        got: &[Recipient],
-        responses: &[String],
-    ) -> Result<(), String> {
-        let places = model::places(&self.imports, account, subject);
-        let subs = || self.subs.iter().filter(|(_, sub)| places.contains(&sub.place));
-        let mut due: Vec<_> = subs().map(|(sid, _)| self.recipient(*sid)).collect();
+    /// The recipients in these places, sorted.
+    fn recipients(&self, places: &[Place]) -> Vec<Recipient> {
+        let subs = self.subs.iter().filter(|(_, sub)| places.contains(&sub.place));
+        let mut recipients: Vec<_> = subs.map(|(sid, _)| self.recipient(*sid)).collect();
+        recipients.sort();
+        recipients.dedup();
+        recipients
+    }
+
+    /// Compares what became of one message with the model.
+    fn judge(&self, sent: &Sent<'_>) -> Result<(), String> {
+        let Sent { by, subject, is_request, got, responses } = sent;
+        let Places { certain, possible } =
+            model::places(&self.imports, by.account, subject, *is_request);
+        let mut due = self.recipients(&certain);
+        due.extend(self.recipients(&possible).into_iter().filter(|one| got.contains(one)));
         due.sort();
-        due.dedup();
-        if got != due {
+        if *got != due {
             return Err(format!("went to {got:?} instead of {due:?}"));
         }
-        let serves = |(account, subject): &Place| *subject == format!("requests.{account}.x");
-        let responders = due.iter().filter(|recipient| match recipient {
-            Recipient::Subscription(sid) => serves(&self.subs[sid].place),
-            Recipient::Group(place) => serves(place),
-        });
-        let expected = match (responders.count(), serves(&places[0])) {
-            (count, true) if !due.is_empty() => vec!["response"; count],
+        let served: Vec<_> = certain.iter().filter(|place| is_served(place)).cloned().collect();
+        let responders = self.recipients(&served).len();
+        // The interest of a stream's importers counts as a responder, even if they get nothing.
+        let watches =
+            |(_, place): &Place| subject.contains("requests") && place.contains("requests");
+        let is_watched =
+            self.subs.values().any(|sub| watches(&sub.place) && !is_served(&sub.place));
+        let expected = match (due.is_empty(), is_served(&certain[0])) {
+            _ if !is_request => vec![],
+            (false, true) => vec!["response"; responders],
             // A service import lets one response through.
-            (count, false) if !due.is_empty() => vec!["response"; count.min(1)],
-            // Other servers cannot tell that an account's interest is not in its own requests.
-            _ if responses.is_empty() && self.watches_requests(account) => vec![],
-            _ => vec![NO_RESPONDERS],
+            (false, false) => vec!["response"; responders.min(1)],
+            (true, _) if responses.is_empty() && is_watched && !served.is_empty() => vec![],
+            (true, _) => vec![NO_RESPONDERS],
         };
-        if responses == expected {
-            Ok(())
-        } else {
-            Err(format!("got {responses:?}, not {expected:?}"))
+        match *responses == expected {
+            true => Ok(()),
+            false => Err(format!("got {responses:?} instead of {expected:?}")),
         }
     }
+}
 
-    fn watches_requests(&self, account: &str) -> bool {
-        let watches =
-            |import: &Import| import.kind == Kind::Stream && import.there.starts_with("requests");
-        self.imports.iter().any(|import| import.importer == account && watches(import))
-    }
+/// Whether the subscribers of a place respond.
+fn is_served((account, subject): &Place) -> bool {
+    *subject == format!("requests.{account}.x")
 }

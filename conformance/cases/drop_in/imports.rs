@@ -3,9 +3,9 @@
 
 use crate::Cx;
 use crate::cases::leafs::{client, hub, joined, node, told, url};
-use crate::cases::peers::{formed, route_to};
+use crate::cases::peers::{cluster, formed, route_to};
 use crate::cases::superclusters::{knows, pair};
-use crate::kit::{Raw, Server};
+use crate::kit::{PATIENCE, Raw, Server, eventually};
 use std::time::Duration;
 
 crate::cases! {
@@ -18,6 +18,11 @@ crate::cases! {
     better a_leaf_cluster_on_two_clusters_gets_one_copy => "leaf-cluster-over-gateways",
     better a_leaf_node_learns_that_nobody_serves_an_import => "no-responders-behind-leaf",
     cluster a_responder_on_the_leaf_node_is_waited_for => [],
+    cluster a_denied_queue_group_leaves_the_other_way => [],
+    cluster isolated_leaf_nodes_serve_each_other => [],
+    cluster wide_imports_carry_renamed_jetstream_subjects => [],
+    cluster an_event_with_a_copied_header_arrives => [],
+    wire a_relayed_request_concerns_two_accounts => [],
     wire an_imported_message_enters_no_service_import => [],
     better a_relayed_message_reaches_the_importers_of_a_stream => "service-then-stream",
 }
@@ -39,11 +44,16 @@ fn accounts(imports: &str) -> String {
 /// A hub and a leaf node with a connection for each account. `remote` goes into the remote of `A`.
 async fn linked(cx: &Cx, on_hub: &str, remote: &str, on_leaf: &str) -> [Server; 2] {
     let hub = hub(cx, "", on_hub).await;
-    let (a, b) = (url(&hub, "A:A@").await, url(&hub, "B:B@").await);
-    let remotes = format!("{{url: '{a}', account: A, {remote}}}, {{url: '{b}', account: B}}");
-    let leaf = node(cx, &remotes, on_leaf).await;
-    joined(&leaf, 2).await;
+    let leaf = leaf_of(cx, &hub, remote, on_leaf).await;
     [hub, leaf]
+}
+
+async fn leaf_of(cx: &Cx, hub: &Server, remote: &str, config: &str) -> Server {
+    let (a, b) = (url(hub, "A:A@").await, url(hub, "B:B@").await);
+    let remotes = format!("{{url: '{a}', account: A, {remote}}}, {{url: '{b}', account: B}}");
+    let leaf = node(cx, &remotes, config).await;
+    joined(&leaf, 2).await;
+    leaf
 }
 
 async fn subscriber(server: &Server, user: &str, subject: &str) -> Raw {
@@ -183,4 +193,63 @@ async fn a_relayed_message_reaches_the_importers_of_a_stream(cx: Cx) {
     b.send("PUB talk 0\r\n\r\n").await;
     gets(&mut b, 1).await;
     gets(&mut c, usize::from(!cx.on_upstream())).await;
+}
+
+async fn a_relayed_request_concerns_two_accounts(cx: Cx) {
+    let server = cx.server(TWO_WAY).await;
+    let mut a = subscriber(&server, "A", "talk").await;
+    let mut c = subscriber(&server, "C", "talk").await;
+    client(&server, "B").await.send("PUB talk inbox 0\r\n\r\n").await;
+    gets(&mut a, 1).await;
+    gets(&mut c, 0).await;
+}
+
+/// Services copy the headers of a request, for the sake of trace contexts.
+async fn an_event_with_a_copied_header_arrives(cx: Cx) {
+    let servers = cluster(&cx, 2, &TWO_WAY.replace("talk", "'talk.*'")).await;
+    let mut a = subscriber(&servers[0], "A", "talk.up").await;
+    let mut b = subscriber(&servers[1], "B", "talk.down").await;
+    client(&servers[0], "B").await.send("PUB talk.up 0\r\n\r\n").await;
+    let headers = a.read_msg().await.headers.expect("the requester");
+    let size = headers.len();
+    eventually(PATIENCE, async || {
+        let routez = servers[0].json("/routez?subs=1").await;
+        routez.to_string().matches("talk.down").count() == 2
+    })
+    .await;
+    a.send(format!("HPUB talk.down {size} {size}\r\n{headers}\r\n")).await;
+    gets(&mut b, 1).await;
+}
+
+async fn a_denied_queue_group_leaves_the_other_way(cx: Cx) {
+    let denied = "password: A, permissions: {subscribe: {deny: ['ev q']}}";
+    let on_hub = accounts(IMPORTS).replace("password: A", denied);
+    let [hub, leaf] = linked(&cx, &on_hub, "", &accounts(IMPORTS)).await;
+    let mut b = subscriber(&leaf, "B", "ev q").await;
+    told(&hub, "ev", true).await;
+    client(&hub, "A").await.send("PUB ev 0\r\n\r\n").await;
+    gets(&mut b, 1).await;
+}
+
+async fn isolated_leaf_nodes_serve_each_other(cx: Cx) {
+    let hub = hub(&cx, "isolate_leafnode_interest: true", &accounts(IMPORTS)).await;
+    let [near, far] = [
+        leaf_of(&cx, &hub, "", &accounts(IMPORTS)).await,
+        leaf_of(&cx, &hub, "", &accounts(IMPORTS)).await,
+    ];
+    let mut a = subscriber(&far, "A", "svc").await;
+    told(&hub, "svc", true).await;
+    told(&near, "ask", true).await;
+    client(&near, "B").await.send("PUB ask inbox 0\r\n\r\n").await;
+    assert_eq!(a.read_msg().await.subject, "svc");
+}
+
+async fn wide_imports_carry_renamed_jetstream_subjects(cx: Cx) {
+    let imports = "imports: [{stream: {account: A, subject: '>'}, prefix: from}]";
+    let config = accounts(imports).replace("{stream: ev}", "{stream: '>'}");
+    let [hub, leaf] = linked(&cx, &config, "", &config).await;
+    let mut b = subscriber(&leaf, "B", "from.$KV.bucket.key").await;
+    told(&hub, "from.$KV.bucket.key", true).await;
+    client(&hub, "A").await.send("PUB $KV.bucket.key 0\r\n\r\n").await;
+    gets(&mut b, 1).await;
 }

@@ -4,13 +4,14 @@ use crate::Cx;
 use crate::cases::js::Js;
 use crate::cases::leafs::{client, hub, joined, leafs, node, told, url};
 use crate::kit::{PATIENCE, Server, eventually};
-use serde_json::json;
+use serde_json::{Value, json};
 
 crate::cases! {
     "",
     better a_message_that_servers_enlarge_crosses => "leaf-payload-growth",
     better a_message_above_the_limit_of_the_hub_is_dropped => "leaf-payload-dropped",
     cluster an_ack_is_confirmed_by_the_other_domain => [],
+    cluster an_ack_for_no_consumer_has_no_responders => [],
 }
 
 const MAX_PAYLOAD: usize = 256 * 1024;
@@ -68,7 +69,9 @@ async fn a_message_above_the_limit_of_the_hub_is_dropped(cx: Cx) {
         hub.allow_errors(CUT);
     }
     let mut publisher = client(&leaf, "").await;
-    publisher.send(format!("PUB a 101\r\n{}\r\nPUB a 4\r\nnext\r\n", "x".repeat(101))).await;
+    // It only looks like a response of the server.
+    let large = format!("{:101}", r#"{"server":{"#);
+    publisher.send(format!("PUB a 101\r\n{large}\r\nPUB a 4\r\nnext\r\n")).await;
     if cx.on_upstream() {
         hub.log_line(CUT).await;
         return;
@@ -94,4 +97,14 @@ async fn an_ack_is_confirmed_by_the_other_domain(cx: Cx) {
     let ack = worker.answer_to("A").await.reply.expect("an ack subject");
     worker.send(&ack, "_L.ack", "", "+ACK").await;
     assert_eq!(worker.answer_to("_L.ack").await.headers, None, "a confirmation, and no status");
+}
+
+async fn an_ack_for_no_consumer_has_no_responders(cx: Cx) {
+    for server in &domains(&cx).await {
+        let mut js = Js::new(server).await;
+        js.send("$JS.ACK.A.C.1.1.1.1.0", "_R.ack", "", "+ACK").await;
+        let status = js.answer_to("_R.ack").await.headers.unwrap_or_default();
+        assert!(status.starts_with("NATS/1.0 503"), "{status}");
+        js.ask("INFO", Value::Null).await;
+    }
 }

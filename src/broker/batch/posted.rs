@@ -161,7 +161,7 @@ impl Batch {
         chain.turn.steps += posts.items.len() + posts.buffer.len() / SHARED_BYTES;
         for items in posts.items.chunk_by(together) {
             let Envelope { account, provenance, trace } = &posts.envelopes[items[0].envelope];
-            let Provenance { relayed, from, maps, requester, hub: came_by } = provenance;
+            let Provenance { relayed, from, maps, importers, hub: came_by } = provenance;
             let scope = Scope {
                 seed: hub.seed,
                 account,
@@ -170,7 +170,7 @@ impl Batch {
                 maps: *maps,
                 uncached: hub.no_match_cache.load(Ordering::Relaxed),
                 relayed,
-                requester: *requester,
+                importers: *importers,
             };
             let origin = came_by.as_ref().map_or(&[][..], |link| link.origin());
             let by = Publisher { hub, endpoint: poster, posted: true, scope, origin, now };

@@ -23,7 +23,8 @@ mod shadows;
 mod shared;
 mod streams;
 
-pub use shared::ImportId;
+pub(super) use shared::is_jetstream_local;
+pub use shared::{ImportId, JETSTREAM_LOCAL};
 pub(super) use streams::{Exporters, Importer};
 
 use super::account::Account;
@@ -33,11 +34,11 @@ use crate::config::accounts::{ServiceLatency, ServiceResponse, covering_export};
 use crate::wire::transform::TransformError;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use relay::Relay;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use streams::{Importers, StreamImport};
+use streams::StreamImport;
 
 /// The default response threshold of a service export.
 const RESPONSE_THRESHOLD: Duration = Duration::from_secs(120);
@@ -49,8 +50,8 @@ pub struct Links {
     /// What the account imports, for monitoring.
     imports: ArcSwap<Vec<Import>>,
     /// Accounts that import streams from this one. Most accounts have none.
-    importers: ArcSwapOption<Importers>,
-    /// Whether one of them has ever imported a service of this account, too.
+    importers: ArcSwapOption<Vec<Importer>>,
+    /// Whether one of them has ever imported a service of this account on the same subjects.
     has_two_way_importer: AtomicBool,
     /// Created with the first import of a service, or with the first request from another account.
     relay: OnceLock<Arc<Relay>>,
@@ -107,7 +108,7 @@ impl Links {
     }
 
     /// The accounts that import streams from this one.
-    pub(super) fn importers(&self) -> Option<Arc<Importers>> {
+    pub(super) fn importers(&self) -> Option<Arc<Vec<Importer>>> {
         self.importers.load_full()
     }
 }
@@ -148,23 +149,19 @@ impl Account {
         hub: &Arc<Hub>,
         imports: &[Linked<'_>],
     ) -> Result<(), TransformError> {
-        let exporters_of = |is_stream: bool| -> BTreeSet<u32> {
-            let is_of_kind = |linked: &&Linked<'_>| {
-                matches!(linked.import.kind, ImportKind::Stream { .. }) == is_stream
-            };
-            imports.iter().filter(is_of_kind).map(|linked| linked.exporter.id).collect()
-        };
-        let two_way = &exporters_of(true) & &exporters_of(false);
         let (mut streams, mut services) = (Vec::new(), Vec::new());
+        let mut streamed = BTreeMap::<u32, Vec<String>>::new();
         for Linked { import, exporter } in imports {
-            let is_two_way = two_way.contains(&exporter.id);
-            match &import.kind {
-                ImportKind::Stream { .. } => {
-                    streams.push(StreamImport::new(self, import, exporter, is_two_way)?);
-                }
-                ImportKind::Service { share } => {
-                    services.push(relay::ServiceImport::new(import, *share, exporter, is_two_way)?);
-                }
+            if let ImportKind::Stream { .. } = import.kind {
+                let stream = StreamImport::new(self, import, exporter)?;
+                streamed.entry(exporter.id).or_default().push(stream.there().to_owned());
+                streams.push(stream);
+            }
+        }
+        for Linked { import, exporter } in imports {
+            if let ImportKind::Service { share } = import.kind {
+                let streamed = streamed.get(&exporter.id).map_or(&[][..], Vec::as_slice);
+                services.push(relay::ServiceImport::new(import, share, exporter, streamed)?);
             }
         }
         let relay = match services.is_empty() {

@@ -7,6 +7,7 @@ mod responders;
 
 use super::super::account::Account;
 use super::super::batch::Publisher;
+use super::super::cache::Importers;
 use super::super::endpoint::{Endpoint, flag};
 use super::super::hub::Hub;
 use super::super::kind::Kind;
@@ -22,16 +23,21 @@ use crate::base::lock::{Mutex, Rank};
 use crate::base::{Mono, json};
 use crate::config::accounts::{Import, ImportedSubjects, ServiceResponse};
 use crate::wire::headers;
+use crate::wire::subject::collide;
 use crate::wire::transform::TransformError;
 use arc_swap::ArcSwap;
 use hashbrown::HashMap;
 use responders::reaches;
+use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
 /// Longest chain of imports that a message may pass.
 const RELAYED_MAX: usize = 32;
+
+/// Most stream imports that a service import of the same exporter is compared with.
+const TWO_WAY_SEARCH_MAX: usize = 64;
 
 /// How long the responder's server has to send its part of a measurement.
 const REMOTE_LATENCY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -47,7 +53,7 @@ const ANSWERS: &[u8] = b"answers";
 pub(super) struct ServiceImport {
     id: ImportId,
     exporter: Weak<Account>,
-    /// Whether the account also imports a stream of the exporter.
+    /// Whether the account also imports these subjects as a stream.
     is_two_way: bool,
     subjects: ImportedSubjects,
     /// Whether the service gets the requester's details.
@@ -56,21 +62,27 @@ pub(super) struct ServiceImport {
 }
 
 impl ServiceImport {
+    /// `streamed` are the subjects of the streams that the account imports from the same exporter.
     pub(super) fn new(
         import: &Import,
         share: bool,
         exporter: &Arc<Account>,
-        is_two_way: bool,
+        streamed: &[String],
     ) -> Result<Self, TransformError> {
         let terms = exporter.links.terms(exporter.id, &import.subject).unwrap_or_default();
         let subjects = ImportedSubjects::new(import)?;
         let id = ImportId::new(import, &import.account);
+        let overlaps = |stream: &String| collide(stream.as_bytes(), subjects.there.as_bytes());
+        let is_two_way = streamed.len() > TWO_WAY_SEARCH_MAX || streamed.iter().any(overlaps);
+        if is_two_way {
+            exporter.links.has_two_way_importer.store(true, Ordering::Relaxed);
+        }
         Ok(Self { id, exporter: Arc::downgrade(exporter), is_two_way, subjects, share, terms })
     }
 
-    /// See [`super::super::cache::Scope::requester`]; `account` is the importing one.
-    fn requester(&self, account: &Account) -> Option<u32> {
-        self.is_two_way.then_some(account.id)
+    /// The importers of the exporter's streams that get a message of `account` without a reply subject.
+    fn importers(&self, account: &Account) -> Importers {
+        if self.is_two_way { Importers::AllBut(account.id) } else { Importers::All }
     }
 }
 
@@ -103,8 +115,21 @@ struct Hop {
 impl Hop {
     fn aim(&mut self, subject: &[u8]) {
         self.to = self.import.subjects.target(subject);
-        let Provenance { relayed, requester, .. } = &self.provenance;
-        self.has_responder = reaches(&self.exporter, &self.to, relayed, *requester);
+        let passed = &self.provenance.relayed;
+        self.has_responder = reaches(&self.exporter, &self.to, passed, Importers::Nobody);
+        self.info.via = self.import.is_two_way.then(|| self.to.clone());
+    }
+
+    /// Where a message with this reply subject comes from, if it has a recipient. One without a reply
+    /// subject is an event of the exporter, so the importers of its streams get it, too.
+    fn provenance(&self, reply: &[u8]) -> Option<Cow<'_, Provenance>> {
+        let passed = &self.provenance.relayed;
+        if !reply.is_empty() {
+            return self.has_responder.then_some(Cow::Borrowed(&self.provenance));
+        }
+        let importers = self.import.importers(&self.account);
+        (self.has_responder || reaches(&self.exporter, &self.to, passed, importers))
+            .then(|| Cow::Owned(Provenance { importers, ..self.provenance.clone() }))
     }
 
     /// Whether requests need no more than a new reply subject and the header.
@@ -222,7 +247,6 @@ impl Relay {
         let provenance = Provenance {
             // The hub sends a request to each server of a leaf node cluster, so do not route it on.
             from: if is_from_hub { Kind::Hub } else { Kind::Client },
-            requester: import.requester(&account),
             hub: by.connection().filter(may_have_relayed).cloned(),
             ..Provenance::relayed(if asks { passed } else { as_answer(passed) })
         };
@@ -318,12 +342,12 @@ impl Relay {
                 return false;
             }
         }
-        if !hop.has_responder {
+        let Some(provenance) = hop.provenance(arrival.reply) else {
             if let Some(measured) = &measured {
                 tell(measured, Outcome::Unavailable);
             }
             return false;
-        }
+        };
         let reply = match arrival.reply {
             // The service's response would acknowledge a message of its own account.
             reply if reply.starts_with(ACK) && exporter.takes_ack(reply) => Reply::new(),
@@ -353,7 +377,7 @@ impl Relay {
             headers: &headers,
             payload: arrival.payload,
         };
-        posts.enclose(&post, &hop.provenance, allowed.cloned());
+        posts.enclose(&post, &provenance, allowed.cloned());
         let keeper = exporter.keeper().filter(|_| trace.is_none_or(|trace| !trace.only));
         if let Some(keeper) = keeper {
             let mappings = exporter.mappings();
@@ -470,7 +494,8 @@ impl Relay {
             }
         }
         let passed = passes(by.scope.relayed, owed.terms.export).map(as_answer);
-        let reached = passed.as_ref().is_some_and(|p| reaches(&requester, &owed.reply, p, None));
+        let reached =
+            passed.as_ref().is_some_and(|p| reaches(&requester, &owed.reply, p, Importers::Nobody));
         let is_end = arrival.headers.is_empty() && arrival.payload.is_empty();
         if let Some(measured) = self.debts.answered(arrival.to, !reached || is_end, by.now) {
             let outcome = if reached { Outcome::Answered } else { Outcome::Unavailable };

@@ -16,6 +16,9 @@ use std::collections::BTreeMap;
 
 const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
 
+/// The field for [`relayed_from`]; upstream's servers lack it.
+const VIA: &str = "via";
+
 /// Suffix of the reply subjects of fast batches, which hold a message's position in its batch.
 const FAST_BATCH: &[u8] = b".$FI";
 
@@ -52,9 +55,13 @@ pub(in crate::broker) fn described(block: &[u8]) -> Option<&[u8]> {
     if block.is_empty() { None } else { headers::value(block, REQUEST_INFO) }
 }
 
-/// The account from which a service import has relayed a message last, according to its header.
-pub(super) fn last_account(block: &[u8]) -> Option<String> {
-    let fields = json::parse(described(block)?).ok()?;
+/// The account from which a two-way import has relayed a message to `subject`. A service may copy
+/// the header into its own messages, so the header names the subject that it was written for.
+pub(super) fn relayed_from(block: &[u8], subject: &[u8]) -> Option<String> {
+    let info = described(block).filter(|info| memchr::memmem::find(info, b"\"via\":").is_some())?;
+    let fields = json::parse(info).ok().filter(|fields| {
+        fields.get(VIA).and_then(|via| via.as_str()).is_some_and(|via| via.as_bytes() == subject)
+    })?;
     Some(fields.get("svc").or(fields.get("acc"))?.as_str()?.to_owned())
 }
 
@@ -63,6 +70,8 @@ pub(super) struct RequestInfo {
     json: Vec<u8>,
     /// The header block for requests that have no headers of their own.
     alone: Vec<u8>,
+    /// The subject in the exporting account, for a two-way import.
+    pub via: Option<Vec<u8>>,
 }
 
 impl RequestInfo {
@@ -75,7 +84,7 @@ impl RequestInfo {
         let json = json::compact(&ClientInfo { account: by.scope.account.name.clone(), ..info });
         let mut alone = Vec::with_capacity(json.len() + 2 * REQUEST_INFO.len());
         headers::append(&mut alone, REQUEST_INFO, &json);
-        Self { json, alone }
+        Self { json, alone, via: None }
     }
 
     /// The headers of a request, with this one among them. `None` if they are malformed.
@@ -86,7 +95,7 @@ impl RequestInfo {
         by: &Publisher<'_>,
     ) -> Option<Cow<'_, [u8]>> {
         let is_batch = arrival.reply.ends_with(FAST_BATCH);
-        if arrival.headers.is_empty() && !is_batch {
+        if arrival.headers.is_empty() && !is_batch && self.via.is_none() {
             return Some(self.alone.as_slice().into());
         }
         // A request that has passed another import keeps its first requester.
@@ -97,6 +106,8 @@ impl RequestInfo {
         // A stream needs the original reply subject of a fast batch.
         let batch = is_batch.then(|| with_field(info, "reply", arrival.reply)).flatten();
         let info = batch.as_deref().unwrap_or(info);
+        let via = self.via.as_ref().and_then(|via| with_field(info, VIA, via));
+        let info = via.as_deref().unwrap_or(info);
         headers::with_only(arrival.headers, REQUEST_INFO, info).map(Cow::Owned)
     }
 }

@@ -7,7 +7,7 @@
 use super::super::interest::{Interest, Key, weight};
 use super::super::kind::Kind;
 use super::super::sub::Subscription;
-use super::ImportId;
+use super::{ImportId, is_jetstream_local};
 use crate::base::lock::{Mutex, Rank};
 use crate::config::accounts::ImportedSubjects;
 use hashbrown::HashMap;
@@ -67,7 +67,10 @@ impl Shadows {
         }
         let Some(subject) = self.subjects.wanted(sub.subject()) else { return };
         let (mut counted, address) = (self.counted.lock(), Arc::as_ptr(sub).addr());
-        if !exists || sub.is_closed() || self.id.is_applied_behind(sub) {
+        // Plain interest in too much does no harm, but a queue group's would draw messages away.
+        let is_needed = !self.id.is_applied_behind(sub)
+            || sub.queue().is_empty() && is_jetstream_local(&subject);
+        if !exists || sub.is_closed() || !is_needed {
             if let Some(shadow) = counted.shadows.remove(&address) {
                 counted.announce(&shadow, false);
             }

@@ -8,6 +8,7 @@
 use super::super::endpoint::Endpoint;
 use super::super::sub::Subscription;
 use crate::config::accounts::{Import, ImportKind};
+use crate::wire::subject::collide;
 use sha2::{Digest, Sha256};
 
 /// Tells an account's imports apart, in the same way on all servers.
@@ -36,4 +37,13 @@ impl ImportId {
         sub.kind().is_leaf_link()
             && sub.endpoint().upgrade().is_some_and(|link| self.is_applied_by(&link))
     }
+}
+
+/// JetStream's subjects, which do not cross a leaf connection unless an import has renamed them.
+pub const JETSTREAM_LOCAL: [&str; 3] = ["$JS.API.>", "$KV.>", "$OBJ.>"];
+
+/// Whether a subject or pattern overlaps [`JETSTREAM_LOCAL`]. Such messages of a shared stream have
+/// only the way after the import.
+pub(in crate::broker) fn is_jetstream_local(subject: &[u8]) -> bool {
+    JETSTREAM_LOCAL.iter().any(|local| collide(subject, local.as_bytes()))
 }

@@ -20,17 +20,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
-/// The accounts that import from one account.
-pub(in super::super) type Importers = Vec<Importer>;
-
 /// An account that imports a stream.
 #[derive(Clone, Debug)]
 pub(in super::super) struct Importer {
     pub account: Weak<Account>,
     pub id: ImportId,
     pub subjects: Arc<ImportedSubjects>,
-    /// Whether it also imports a service of the exporter. Its requests do not come back to it.
-    is_two_way: bool,
     shadows: Arc<Shadows>,
 }
 
@@ -46,14 +41,18 @@ impl StreamImport {
         account: &Arc<Account>,
         import: &Import,
         exporter: &Arc<Account>,
-        is_two_way: bool,
     ) -> Result<Self, TransformError> {
         let id = ImportId::new(import, &import.account);
         let subjects = Arc::new(ImportedSubjects::new(import)?);
         let shadows = Arc::new(Shadows::new(id, subjects.clone()));
         let account = Arc::downgrade(account);
-        let importer = Importer { account, id, subjects, is_two_way, shadows };
+        let importer = Importer { account, id, subjects, shadows };
         Ok(Self { exporter: Arc::downgrade(exporter), importer })
+    }
+
+    /// The subjects in the exporting account.
+    pub(super) fn there(&self) -> &str {
+        &self.importer.subjects.there
     }
 }
 
@@ -138,16 +137,20 @@ impl Account {
         }
     }
 
-    /// The id of the importer of this account's streams whose request has these `headers`, if
-    /// another server has relayed one.
+    /// The id of the importer of this account's streams from which another server has relayed a
+    /// message to `subject` with these `headers`, if it has.
     #[inline]
-    pub(in crate::broker) fn two_way_requester(&self, headers: &[u8]) -> Option<u32> {
+    pub(in crate::broker) fn two_way_requester(
+        &self,
+        subject: &[u8],
+        headers: &[u8],
+    ) -> Option<u32> {
         if !self.links.has_two_way_importer.load(Ordering::Relaxed) {
             return None;
         }
-        let (name, importers) = (request_info::last_account(headers)?, self.links.importers()?);
-        let two_way = importers.iter().filter(|importer| importer.is_two_way);
-        let mut accounts = two_way.filter_map(|importer| importer.account.upgrade());
+        let name = request_info::relayed_from(headers, subject)?;
+        let importers = self.links.importers()?;
+        let mut accounts = importers.iter().filter_map(|importer| importer.account.upgrade());
         accounts.find(|account| account.name == name).map(|account| account.id)
     }
 
@@ -192,15 +195,12 @@ pub(super) fn replace(
 
 /// Replaces what `account` imports from `exporter`.
 fn replace_importer(exporter: &Account, account: &Arc<Account>, new: &[&Importer]) {
-    if new.iter().any(|importer| importer.is_two_way) {
-        exporter.links.has_two_way_importer.store(true, Ordering::Relaxed);
-    }
     exporter.links.importers.rcu(|importers| {
         let others = importers.iter().flat_map(|importers| importers.iter()).filter(|other| {
             other.account.strong_count() > 0
                 && !std::ptr::eq(other.account.as_ptr(), Arc::as_ptr(account))
         });
-        let all: Importers = others.chain(new.iter().copied()).cloned().collect();
+        let all: Vec<_> = others.chain(new.iter().copied()).cloned().collect();
         (!all.is_empty()).then(|| Arc::new(all))
     });
     exporter.sublist.invalidate();

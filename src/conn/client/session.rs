@@ -14,7 +14,7 @@ use crate::base::limits::{
 use crate::base::secret::Secret;
 use crate::base::text::go_duration;
 use crate::broker::batch::Publisher;
-use crate::broker::cache::Scope;
+use crate::broker::cache::{Importers, Scope};
 use crate::broker::endpoint::flag;
 use crate::broker::rounds::UnderWay;
 use crate::broker::{Account, Batch, CloseReason, Endpoint, Hub, Kind, Workspace};
@@ -66,7 +66,7 @@ impl Caller {
                 maps: true,
                 uncached: self.uncached,
                 relayed: &[],
-                requester: None,
+                importers: Importers::All,
             },
             origin: &[],
             now,

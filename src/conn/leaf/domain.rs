@@ -6,12 +6,12 @@
 
 use super::Leaf;
 use crate::broker::Account;
+use crate::broker::links::JETSTREAM_LOCAL;
 use crate::config::jetstream::JetStreamOptions;
 use crate::config::leafnode::RemoteLeaf;
 use std::fmt::Debug;
 use std::sync::atomic::Ordering;
 
-pub(super) const OF_CLIENTS: [&str; 3] = ["$JS.API.>", "$KV.>", "$OBJ.>"];
 const OF_SERVERS: [&str; 2] = ["$JSC.>", "$NRG.>"];
 
 /// Notified of each leaf connection before it carries messages.
@@ -42,7 +42,7 @@ impl Leaf {
             return Default::default();
         }
         let both =
-            OF_CLIENTS.into_iter().chain(OF_SERVERS.into_iter().filter(|_| account.is_system));
+            JETSTREAM_LOCAL.into_iter().chain(OF_SERVERS.into_iter().filter(|_| account.is_system));
         let both: Vec<_> = both.map(str::to_owned).collect();
         // Another leaf node of the hub may have the same domain by mistake.
         let keeps_own = !is_same && options.enabled && !options.domain.is_empty();

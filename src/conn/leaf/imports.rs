@@ -5,18 +5,25 @@
 
 use super::Leaf;
 use crate::auth::users::SubjectPermission;
+use crate::base::Mono;
 use crate::broker::links::ImportId;
 use crate::config::accounts::{Import, ImportKind, ImportedSubjects};
 use crate::wire::server_info::Notice;
-use crate::wire::subject::{collide, subset_match, token_at};
+use crate::wire::subject::{collide, subset_match};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The reply subjects of relayed requests.
 const RESPONSES: &[u8] = b"_R_.>";
 
 /// Most bytes of an id in a notice. Twice that is left for the rest of the line.
 const ID_BYTES: usize = "18446744073709551615,".len();
+
+/// What a change of the list costs for each subscription and import.
+const COST_EACH: Duration = Duration::from_micros(50);
+/// So many changes in a row need not wait.
+const FREE_CHANGES: u32 = 16;
 
 /// The state of the agreement. Only the connection's reader changes it.
 #[derive(Debug, Default)]
@@ -27,12 +34,27 @@ pub(super) struct Agreement {
     told: BTreeSet<ImportId>,
     /// The subjects of shared service imports, whose interest the peer does not get.
     withheld: Vec<Vec<u8>>,
+    /// When the cost of the peer's changes has passed.
+    paid_until: Mono,
 }
 
 impl Leaf {
-    pub(super) fn hear_imports(&self, ids: BTreeSet<ImportId>) {
-        self.ctl().imports.heard = ids;
+    /// Takes the peer's list. Returns how long to wait before reading on: a change recounts all
+    /// subscriptions of the connection, so a peer that keeps sending changes is slowed.
+    pub(super) fn hear_imports(&self, ids: BTreeSet<ImportId>) -> Duration {
+        let now = self.ctx.hub.env.clock().now();
+        let work = self.subs.count() + self.account().imports().len();
+        let cost = COST_EACH.saturating_mul(u32::try_from(work).unwrap_or(u32::MAX));
+        let paid_until = {
+            let state = &mut self.ctl().imports;
+            if state.heard == ids {
+                return Duration::ZERO;
+            }
+            (state.heard, state.paid_until) = (ids, state.paid_until.max(now).after(cost));
+            state.paid_until
+        };
         self.share_imports();
+        paid_until.since(now.after(cost.saturating_mul(FREE_CHANGES)))
     }
 
     /// Makes the connections whose accounts import from this one's look at their imports again.
@@ -85,13 +107,14 @@ impl Leaf {
             return Vec::new();
         }
         if self.remote.is_none() {
+            if heard.is_empty() || !self.shows_all_interest() {
+                return Vec::new();
+            }
             let all = imports.iter().map(|import| (ImportId::new(import, &import.account), import));
-            return all
-                .take_while(|_| !heard.is_empty())
-                .filter(|(id, _)| heard.contains(id))
-                .collect();
+            return all.filter(|(id, _)| heard.contains(id)).collect();
         }
-        let ways = self.siblings().into_iter().map(|way| (way.account().name.clone(), way));
+        let ways = self.siblings().into_iter().filter(|way| way.shows_all_interest());
+        let ways = ways.map(|way| (way.account().name.clone(), way));
         let ways: BTreeMap<_, _> = ways.collect();
         let propose = |import: &'a Import| {
             let way = ways.get(&import.account).filter(|way| way.carries(import))?;
@@ -120,20 +143,28 @@ impl Leaf {
         let Ok(ImportedSubjects { there, .. }) = ImportedSubjects::new(import) else {
             return false;
         };
-        // JetStream's subjects stay on their side. That does not count against a wider import.
-        let is_wide = matches!(token_at(there.as_bytes(), 1), b"*" | b">");
-        let permissions = if is_wide { &self.inbound } else { &self.permissions }.load_full();
+        // Streams make an exception of JetStream's subjects message by message.
+        let is_stream = matches!(import.kind, ImportKind::Stream { .. });
+        let permissions = if is_stream { &self.inbound } else { &self.permissions }.load_full();
         let is_open = |subject: &[u8]| {
             let listed = permissions.iter().map(|permissions| permissions.listed());
             let mut sides =
                 listed.flat_map(|listed| listed.publish.iter().chain(&listed.subscribe));
             sides.all(|side| allows_all(side, subject))
         };
-        let is_isolated = self.remote.as_ref().is_some_and(|remote| remote.request_isolation);
-        !is_isolated
-            && !self.ctl().isolated
-            && is_open(there.as_bytes())
-            && (matches!(import.kind, ImportKind::Stream { .. }) || is_open(RESPONSES))
+        is_open(there.as_bytes()) && (is_stream || is_open(RESPONSES))
+    }
+
+    /// Whether both sides see all interest in this connection's account, and may follow it.
+    fn shows_all_interest(&self) -> bool {
+        let Some(own) = &self.remote else { return !self.ctl().isolated };
+        // Hubs do not learn of each other's interest.
+        let remotes = &self.ctx.settings.load().options.leafnode.remotes;
+        let hubs =
+            remotes.iter().filter(|it| !it.disabled && it.local_account == own.local_account);
+        let is_only_hub = own.hub || hubs.filter(|it| !it.hub).count() == 1;
+        let ctl = self.ctl();
+        is_only_hub && !own.request_isolation && !ctl.isolated && !ctl.has_queue_permissions
     }
 }
 

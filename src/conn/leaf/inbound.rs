@@ -4,10 +4,10 @@
 //! can cause all other refusals, which therefore only cost the message.
 
 use super::Leaf;
-use super::domain::OF_CLIENTS;
 use crate::auth::permissions::Checker;
 use crate::base::Mono;
 use crate::broker::Account;
+use crate::broker::links::JETSTREAM_LOCAL;
 use crate::conn::replies::{Reply, Requester, destinations};
 use crate::wire::parser::parse_size;
 use crate::wire::peer::Message;
@@ -124,7 +124,7 @@ impl Inbound<'_> {
 /// Whether the user is denied all of an API, as each leaf connection is by default. That keeps the
 /// requests without a domain on their side, and is not meant for those that name one.
 fn keeps_local(user: &Checker, to: &[u8]) -> bool {
-    let mut apis = OF_CLIENTS.iter().map(|all| all.as_bytes());
+    let mut apis = JETSTREAM_LOCAL.iter().map(|all| all.as_bytes());
     apis.any(|all| subject::matches(to, all) && user.denies_publish(all))
 }
 

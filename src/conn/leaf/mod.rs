@@ -115,6 +115,8 @@ struct Ctl {
     interest: Option<Arc<Interest>>,
     /// The mapping sources last announced to the peer.
     mapped: Vec<Vec<u8>>,
+    /// Whether the hub's permissions name queue groups, which only the hub checks.
+    has_queue_permissions: bool,
     imports: imports::Agreement,
     /// The payload limit last sent in a notice.
     told_max_payload: Option<Option<usize>>,
@@ -147,6 +149,7 @@ impl Leaf {
             counted: false,
             interest: None,
             mapped: Vec::new(),
+            has_queue_permissions: false,
             imports: imports::Agreement::default(),
             told_max_payload: None,
             pause: None,

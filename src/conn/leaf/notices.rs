@@ -7,6 +7,7 @@ use super::Leaf;
 use crate::base::text::quote;
 use crate::broker::endpoint::flag;
 use crate::broker::links::ImportId;
+use crate::conn::input::until_closed;
 use crate::wire::server_info::Notice;
 
 impl Leaf {
@@ -30,7 +31,7 @@ impl Leaf {
         }
     }
 
-    pub(super) fn hear_notice(&self, notice: Notice) {
+    pub(super) async fn hear_notice(&self, notice: Notice) {
         if self.remote.is_some() && !self.takes_notices() {
             self.endpoint.set_flag(flag::NOTICES, true);
             self.review();
@@ -39,7 +40,15 @@ impl Leaf {
         match notice {
             _ if !self.takes_notices() => {}
             Notice::MaxPayload(max) => self.endpoint.set_max_payload(max),
-            Notice::Imports(ids) => self.hear_imports(ids.into_iter().map(ImportId).collect()),
+            Notice::Imports(ids) => {
+                let pause = self.hear_imports(ids.into_iter().map(ImportId).collect());
+                let pausing = async {
+                    self.ctx.hub.env.clock().sleep(pause).await;
+                    Ok(())
+                };
+                // The reader notices by itself that the connection is closing.
+                let _: Result<(), _> = until_closed(&self.endpoint, Box::pin(pausing)).await;
+            }
             Notice::NoResponders { subject, reply } => {
                 self.hear_no_responders(subject.as_bytes(), reply.as_bytes());
             }

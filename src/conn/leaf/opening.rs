@@ -15,7 +15,7 @@ use crate::conn::trace;
 use crate::tls::session::TlsSession;
 use crate::tls::{ClientTls, TlsOptions, pinned, server_chain};
 use crate::wire::peer::{Op, Step, parse};
-use crate::wire::server_info::{LeafConnect, Notice, ServerInfo, Subjects, line};
+use crate::wire::server_info::{LeafConnect, ServerInfo, Subjects, line};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -244,9 +244,6 @@ impl Leaf {
 
     /// Handles an INFO after the handshake.
     pub(super) fn hear(&self, json: &[u8]) {
-        if let Some(notice) = Notice::parse(json) {
-            return self.hear_notice(notice);
-        }
         match serde_json::from_slice::<ServerInfo>(json) {
             Ok(info) if self.remote.is_some() => {
                 if info.import.is_some() || info.export.is_some() {
@@ -310,6 +307,9 @@ impl Leaf {
     /// server may send. The hub itself enforces permissions for queue groups.
     fn limit_by(&self, info: &ServerInfo) {
         let Some(remote) = &self.remote else { return };
+        let lists = info.import.iter().chain(&info.export);
+        let mut entries = lists.flat_map(|told| told.allow.iter().flatten().chain(&told.deny));
+        self.ctl().has_queue_permissions = entries.any(|entry| entry.contains(' '));
         let side = |told: &Option<Subjects>, denied: &[String]| {
             let mut told = told.clone().unwrap_or_default();
             let is_whole = |subject: &String| !subject.contains(' ');

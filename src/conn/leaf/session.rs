@@ -11,6 +11,7 @@ use crate::conn::client::LeafLogin;
 use crate::conn::peer::pulse::Pulsing;
 use crate::conn::peer::reader::{Dialect, Event, Read, Reader, Rules, SubArgs, SubFields};
 use crate::wire::peer::{Message, Names, Op};
+use crate::wire::server_info::Notice;
 use crate::wire::subject::{has_wildcard, is_internal, is_valid_subject};
 use std::sync::Arc;
 
@@ -62,7 +63,10 @@ impl Leaf {
                     self.send_err("User Authentication Expired");
                     return Err(CloseReason::AuthenticationExpired);
                 }
-                (Some(Event::Info(json)), _) => self.hear(&json),
+                (Some(Event::Info(json)), _) => match Notice::parse(&json) {
+                    Some(notice) => Box::pin(self.hear_notice(notice)).await,
+                    None => self.hear(&json),
+                },
                 (Some(Event::Review), Some(login)) => {
                     Box::pin(login.review()).await?;
                     if login.limits.subs.is_some_and(|max| self.subs.count() > max) {

@@ -6,7 +6,7 @@ use crate::base::Mono;
 use crate::base::limits::{GREETING_MAX, INPUT_PER_FLUSH, READ_SCRATCH, TURN_TIME};
 use crate::base::text::{quote, same};
 use crate::broker::batch::Publisher;
-use crate::broker::cache::Scope;
+use crate::broker::cache::{Importers, Scope};
 use crate::broker::endpoint::flag;
 use crate::broker::leaf_payload::PayloadLimit;
 use crate::broker::{Account, Batch, CloseReason, Endpoint, Kind, Subscription};
@@ -180,7 +180,7 @@ impl Source {
             maps: !matches!(self.from, Kind::Route | Kind::Gateway),
             uncached: hub.no_match_cache.load(Ordering::Relaxed),
             relayed: &[],
-            requester: None,
+            importers: Importers::All,
         };
         Publisher {
             hub,

@@ -4,7 +4,8 @@ use super::core::{Request as Pull, Token, is_reserved, nak_delay};
 use super::outlet::{Out, answer};
 use super::{Consumer, State};
 use crate::broker::account::Account;
-use crate::broker::{Arrival, Post, Posts};
+use crate::broker::batch::Publisher;
+use crate::broker::{Arrival, Post, Posts, Subscription};
 use crate::jetstream::account::JsAccount;
 use crate::jetstream::api::Request;
 use crate::jetstream::metadata::API_LEVEL;
@@ -42,11 +43,25 @@ pub fn no_responders(account: &Arc<Account>, subject: &[u8], reply: &[u8], posts
 }
 
 /// Answers an ack or a flow control reply for a consumer that this server does not have. It may be
-/// one of the JetStream domain behind a leaf connection, which then answers.
-fn unknown_consumer(account: &Arc<Account>, arrival: &Arrival<'_>, posts: &mut Posts) {
-    let crossing = || account.sublist.find(arrival.subject, |sub| sub.kind().is_leaf_link());
-    if !arrival.reply.is_empty() && crossing().is_none() {
-        no_responders(account, arrival.subject, arrival.reply, posts);
+/// one of a JetStream domain behind a leaf connection, which then answers.
+fn unknown_consumer(
+    account: &Arc<Account>,
+    arrival: &Arrival<'_>,
+    by: &Publisher<'_>,
+    posts: &mut Posts,
+) {
+    let Arrival { subject, reply, .. } = *arrival;
+    let link = by.connection().filter(|from| from.kind.is_leaf_link());
+    let goes_on = |sub: &Arc<Subscription>| {
+        sub.kind().is_leaf_link()
+            && link.is_none_or(|link| sub.endpoint().as_ptr() != Arc::as_ptr(link))
+    };
+    if reply.is_empty() || account.sublist.find(subject, goes_on).is_some() {
+        return;
+    }
+    match link.filter(|link| account.sublist.has_interest_of(subject, link)) {
+        Some(link) => link.owner().iter().for_each(|to| to.report_no_responders(subject, reply)),
+        None => no_responders(account, subject, reply, posts),
     }
 }
 
@@ -136,7 +151,12 @@ pub fn is_ack_of(account: &JsAccount, subject: &[u8]) -> bool {
 }
 
 /// Handles the `$JS.ACK.` messages from one read of a connection.
-pub fn acknowledge(account: &Arc<JsAccount>, arrivals: &[Arrival<'_>], posts: &mut Posts) {
+pub fn acknowledge(
+    account: &Arc<JsAccount>,
+    arrivals: &[Arrival<'_>],
+    by: &Publisher<'_>,
+    posts: &mut Posts,
+) {
     let mut rest = arrivals;
     while let [first, ..] = rest {
         let to = first.subject.strip_prefix(b"$JS.ACK.").and_then(|rest| names(account, rest, 7));
@@ -158,7 +178,7 @@ pub fn acknowledge(account: &Arc<JsAccount>, arrivals: &[Arrival<'_>], posts: &m
             }
             None => {
                 for arrival in arrivals {
-                    unknown_consumer(&account.account, arrival, posts);
+                    unknown_consumer(&account.account, arrival, by, posts);
                 }
             }
         }
@@ -260,10 +280,15 @@ impl Consumer {
 }
 
 /// Handles a flow control reply on `$JS.FC.`.
-pub fn flow_control(account: &Arc<JsAccount>, arrival: &Arrival<'_>, posts: &mut Posts) {
+pub fn flow_control(
+    account: &Arc<JsAccount>,
+    arrival: &Arrival<'_>,
+    by: &Publisher<'_>,
+    posts: &mut Posts,
+) {
     let rest = arrival.subject.strip_prefix(b"$JS.FC.").and_then(|rest| names(account, rest, 3));
     let Some(consumer) = rest.and_then(|(stream, name, _)| find(account, stream, name)) else {
-        return unknown_consumer(&account.account, arrival, posts);
+        return unknown_consumer(&account.account, arrival, by, posts);
     };
     let number = |key: &[u8]| {
         let value = headers::value(arrival.headers, key)?;

@@ -4,7 +4,7 @@ use nats_server::base::tasks::TaskScope;
 use nats_server::base::{Env, Mono};
 use nats_server::broker::account::Accounts;
 use nats_server::broker::batch::Publisher;
-use nats_server::broker::cache::Scope;
+use nats_server::broker::cache::{Importers, Scope};
 use nats_server::broker::sublist::Collect;
 use nats_server::broker::{
     Account, Endpoint, Hub, Kind, Matched, Publication, Sublist, Subscription, Workspace,
@@ -133,7 +133,7 @@ impl World {
             maps: true,
             uncached: self.uncached,
             relayed: &[],
-            requester: None,
+            importers: Importers::All,
         };
         let by = Publisher {
             hub: &self.hub,

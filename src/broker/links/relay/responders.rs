@@ -3,6 +3,7 @@
 use super::{ANSWERS, ServiceImport, passes};
 use crate::base::limits::RESPONDER_SEARCH_MAX;
 use crate::broker::account::{Account, Mapped};
+use crate::broker::cache::Importers;
 use crate::broker::endpoint::{Endpoint, flag};
 use crate::broker::links::ExportId;
 use crate::broker::sub::Subscription;
@@ -26,10 +27,10 @@ impl Account {
         subject.starts_with(b"_R_.") && !self.reaches_somebody(subject)
     }
 
-    /// Whether a message to `subject` has a recipient, here or behind imports.
+    /// Whether a request or response to `subject` has a recipient, here or behind imports.
     #[cold]
     pub(in crate::broker) fn reaches_somebody(self: &Arc<Self>, subject: &[u8]) -> bool {
-        reaches(self, subject, &[], None)
+        reaches(self, subject, &[], Importers::All)
     }
 
     /// Whether `sub` is that of a service import, and any number of requests to `subject` are
@@ -63,14 +64,14 @@ impl Account {
 }
 
 /// Whether a message to `subject`, which has passed these exports, reaches anybody in `account` or
-/// through imports. It does not go back to its `requester` as part of a stream.
+/// through imports. Of those that import streams, only `importers` count.
 pub(super) fn reaches(
     account: &Arc<Account>,
     subject: &[u8],
     passed: &[ExportId],
-    requester: Option<u32>,
+    importers: Importers,
 ) -> bool {
-    search(account, subject, passed, requester, &mut { RESPONDER_SEARCH_MAX })
+    search(account, subject, passed, importers, &mut { RESPONDER_SEARCH_MAX })
 }
 
 /// Like [`reaches`]. Follows at most `left` imports, and finds nobody beyond them.
@@ -78,7 +79,7 @@ fn search(
     account: &Arc<Account>,
     subject: &[u8],
     passed: &[ExportId],
-    requester: Option<u32>,
+    importers: Importers,
     left: &mut usize,
 ) -> bool {
     /// Separates matching relay subscriptions from all others.
@@ -112,27 +113,31 @@ fn search(
     let subject = mapped.as_deref().unwrap_or(subject);
     let mut found = Found::default();
     account.sublist.collect(subject, &mut found);
+    // Only a message without a reply subject has importers behind a service import.
+    let is_request = passed.is_empty() || importers == Importers::Nobody;
     let goes_on = |sub: &Arc<Subscription>| {
         let Some(relay) = account.links.relay.get().filter(|_| *left > 0) else { return false };
         *left -= 1;
         if sub.sid() == ANSWERS {
             let Some(owed) = relay.debts.get(subject) else { return false };
             let onward = owed.requester.upgrade().zip(passes(passed, owed.terms.export));
-            return onward
-                .is_some_and(|(to, passed)| search(&to, &owed.reply, &passed, None, left));
+            return onward.is_some_and(|(to, passed)| {
+                search(&to, &owed.reply, &passed, Importers::Nobody, left)
+            });
         }
         let Some(import) = relay.import(sub) else { return false };
         let Some(exporter) = import.exporter.upgrade() else { return false };
         let to = import.subjects.target(subject);
+        let onward = if is_request { Importers::Nobody } else { import.importers(account) };
         passes(passed, import.terms.export)
-            .is_some_and(|passed| search(&exporter, &to, &passed, import.requester(account), left))
+            .is_some_and(|passed| search(&exporter, &to, &passed, onward, left))
     };
     let imports_it = |(importer, seen): &(Arc<Account>, Vec<u8>)| {
         let mut found = Found::default();
         importer.sublist.collect(seen, &mut found);
-        found.others && requester != Some(importer.id)
+        found.others && importers.include(importer)
     };
     found.others
         || found.relays.iter().any(goes_on)
-        || account.importers_of(subject).iter().any(imports_it)
+        || importers != Importers::Nobody && account.importers_of(subject).iter().any(imports_it)
 }
