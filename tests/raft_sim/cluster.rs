@@ -211,6 +211,9 @@ impl Cluster {
                 let mut core = Core::new(now, start);
                 core.processed(member.applied, member.applied);
                 member.hurt = core.is_doubtful();
+                if core.is_doubtful() {
+                    member.disk.doubt();
+                }
                 let line =
                     format!("{at} starts at {:?}, doubtful: {}", core.last(), core.is_doubtful());
                 member.state = State::Running(Box::new(core));

@@ -20,6 +20,7 @@ pub trait Disk {
     fn start(&mut self) -> (Saved, Option<Snapshot>);
     fn save_vote(&mut self, term: u64, vote: Option<PeerId>);
     fn save_peers(&mut self, peers: PeerState);
+    fn doubt(&mut self);
     fn trust(&mut self);
     fn append(&mut self, entry: AppendEntry);
     fn truncate(&mut self, last: u64);
@@ -103,6 +104,10 @@ impl Disk for Model {
 
     fn save_peers(&mut self, peers: PeerState) {
         self.peers = peers;
+    }
+
+    fn doubt(&mut self) {
+        self.doubtful = true;
     }
 
     fn trust(&mut self) {
@@ -206,6 +211,10 @@ impl Disk for Files {
 
     fn save_peers(&mut self, peers: PeerState) {
         self.log().save_peers(&peers).expect("the disk works");
+    }
+
+    fn doubt(&mut self) {
+        self.log().doubt();
     }
 
     fn trust(&mut self) {

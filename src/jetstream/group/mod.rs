@@ -167,7 +167,7 @@ impl Group {
             boot: boot_id(env.fs()),
         };
         let account = plan.labels.get("account").unwrap_or(&system.name).clone();
-        let (opened, existed) = open::open(ctx, &plan, &options)?;
+        let (mut opened, existed) = open::open(ctx, &plan, &options)?;
         for finding in &opened.findings {
             ctx.hub.log.warn(format_args!("RAFT [{}] {finding}", plan.name));
         }
@@ -182,6 +182,9 @@ impl Group {
             observer: plan.observer,
         };
         let mut core = Core::new(now, start);
+        if core.is_doubtful() {
+            opened.log.doubt();
+        }
         if plan.preferred == Some(core.id()) && core.term() == 0 {
             core.campaign_first(now);
         }

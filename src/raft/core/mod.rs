@@ -234,7 +234,7 @@ impl Core {
             quorum_lost: now,
             persisted: last.index,
             terms,
-            doubtful: doubtful || lost,
+            doubtful: doubtful || lost || (start.maybe_lost && last.index == 0),
             initializing,
             joining,
             preferred: false,
@@ -336,7 +336,8 @@ impl Core {
         self.commit
     }
 
-    /// Whether its log may lack entries that it acknowledged.
+    /// Whether its log may lack entries that it acknowledged. If a member starts that way, the
+    /// driver must save it: a log that is partly filled again no longer shows the loss.
     pub fn is_doubtful(&self) -> bool {
         self.doubtful
     }

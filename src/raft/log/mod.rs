@@ -366,6 +366,12 @@ impl Log {
         Ok(())
     }
 
+    /// Marks the log as doubtful. That is durable before the next entry or vote is.
+    pub fn doubt(&mut self) {
+        self.marked &= self.trust.doubtful;
+        self.trust.doubtful = true;
+    }
+
     /// Durably clears the doubtful mark.
     ///
     /// # Errors
