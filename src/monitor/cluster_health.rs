@@ -3,8 +3,8 @@
 
 use super::Monitor;
 use super::healthz::{Asked, Finding, Problem};
-use crate::jetstream::cluster::Cluster;
 use crate::jetstream::cluster::assignment::Assigned;
+use crate::jetstream::cluster::{Cluster, Lifecycle};
 use crate::jetstream::group::Group;
 use crate::jetstream::{JetStream, JsAccount};
 use std::sync::Arc;
@@ -17,9 +17,14 @@ fn meta(cluster: &Cluster) -> Option<&'static str> {
     let Some(status) = cluster.group().map(|group| group.status()) else {
         return Some("JetStream meta layer is not running");
     };
+    let is_recovering = match cluster.lifecycle() {
+        Lifecycle::Replaying { .. } => true,
+        Lifecycle::CatchingUp { .. } => status.leader.is_some(),
+        _ => false,
+    };
     if !status.is_open {
         Some("JetStream meta layer is not running")
-    } else if !cluster.is_ready() {
+    } else if is_recovering {
         Some("JetStream is still recovering meta layer")
     } else if status.leader.is_none() {
         Some("JetStream has not established contact with a meta leader")

@@ -454,6 +454,7 @@ impl Cluster {
             Action::Listen(_)
             | Action::Unlisten(_)
             | Action::Leader { .. }
+            | Action::LeaderAt(_)
             | Action::QuorumLost
             | Action::Removed => {}
         }

@@ -105,15 +105,16 @@ fn close(account: &JsAccount, name: &str) {
 impl Cluster {
     /// Reconciles every JetStream account with the table. Blocks.
     pub(super) fn settle_all(self: &Arc<Self>) {
+        // The sweep also loads the accounts that no client has used yet.
+        self.needs_sweep.store(true, Ordering::Relaxed);
         for account in self.accounts() {
             self.settle_account(&account.account.name);
         }
     }
 
-    /// Reconciles an account's streams with the table, unless the meta log is still replaying.
-    /// Blocks.
+    /// Reconciles an account's streams with the table, if this server is live. Blocks.
     pub fn settle_account(self: &Arc<Self>, name: &str) {
-        if !self.is_ready() {
+        if !self.is_live() {
             return;
         }
         let Some(account) = self.account(name) else { return };

@@ -3,6 +3,7 @@
 
 use super::Cluster;
 use super::assignment::{ConsumerAssignment, StreamAssignment};
+use super::lifecycle::Lifecycle;
 use super::peers::PeerRoom;
 use super::placement::Chooser;
 use super::table::{Change, Table};
@@ -22,11 +23,10 @@ pub struct Meta {
     table: Arc<Table>,
     /// Only on the leader.
     ahead: Option<Ahead>,
-    /// Entries up to this index are replayed at startup and may be outdated.
-    replayed: u64,
-    is_ready: bool,
-    /// The store has streams, but the log is empty. Old entries must then not touch those streams,
-    /// so the replay lasts until this server has caught up.
+    lifecycle: Lifecycle,
+    /// The last entry that the table includes.
+    applied: u64,
+    /// The log was empty at the start, so it says nothing about the streams in the store.
     is_blank: bool,
     /// Streams that replayed entries deleted, with their accounts.
     deleted: BTreeSet<(String, String)>,
@@ -42,10 +42,12 @@ struct Ahead {
 }
 
 impl Meta {
-    /// Sets the last index of the startup replay.
-    pub fn replay_until(&mut self, index: u64, has_streams: bool) {
-        self.is_blank = index == 0 && has_streams;
-        (self.replayed, self.is_ready) = (index, index == 0 && !has_streams);
+    /// Begins with a log whose last change is at `index`.
+    pub fn begin(&mut self, index: u64, is_doubtful: bool) {
+        self.is_blank = index == 0;
+        if !self.is_blank && !is_doubtful {
+            self.lifecycle.enter(Lifecycle::Replaying { until: index });
+        }
     }
 
     /// Whether the store may still hold an earlier stream of this name.
@@ -81,9 +83,14 @@ impl Cluster {
         self.meta.lock().table.clone()
     }
 
-    /// Whether the startup replay has finished, so that streams run.
-    pub fn is_ready(&self) -> bool {
-        self.meta.lock().is_ready
+    /// The state of this server in the meta group.
+    pub fn lifecycle(&self) -> Lifecycle {
+        self.meta.lock().lifecycle
+    }
+
+    /// Whether this server carries out assignments.
+    pub(super) fn is_live(&self) -> bool {
+        self.lifecycle() == Lifecycle::Live
     }
 
     /// Whether this server leads the meta group.
@@ -207,15 +214,25 @@ impl Cluster {
             Event::Restore(snapshot) => match Table::decode(&snapshot.data) {
                 Ok(table) => {
                     self.meta.lock().table = Arc::new(table);
-                    match self.is_ready() {
-                        true => self.settle_all(),
-                        false => self.end_replay(snapshot.index),
+                    if self.is_live() {
+                        self.settle_all();
                     }
+                    self.advance(snapshot.index);
                 }
                 Err(e) => self.fail(&e.to_string()),
             },
             Event::Committed(entries) => entries.iter().for_each(|entry| self.apply(entry)),
             Event::Leader { leader, leading, term } => self.led_by(leader, leading, term),
+            Event::LeaderAt(last) => {
+                let applied = {
+                    let mut meta = self.meta.lock();
+                    if matches!(meta.lifecycle, Lifecycle::CatchingUp { .. }) {
+                        meta.lifecycle.enter(Lifecycle::CatchingUp { until: Some(last) });
+                    }
+                    meta.applied
+                };
+                self.advance(applied);
+            }
             Event::QuorumLost => {}
             Event::Removed => {
                 let log = &self.ctx.hub.log;
@@ -270,7 +287,7 @@ impl Cluster {
     }
 
     fn apply(self: &Arc<Self>, entry: &AppendEntry) {
-        let index = entry.index();
+        let (index, is_live) = (entry.index(), self.is_live());
         let removed = entry.entries().filter(|item| item.kind == EntryKind::RemovePeer);
         for peer in removed.filter_map(|item| PeerId::decode(item.data)) {
             self.forget_usage(peer);
@@ -294,14 +311,14 @@ impl Cluster {
             };
             if let Change::Stream(stream) | Change::StreamUpdate(stream) = &change
                 && stream.group.has(self.id)
-                && self.is_ready()
+                && is_live
             {
                 // Load the account before applying the change, so that the stream is treated as
                 // new.
                 self.fetch_account(stream.account());
             }
             let mut is_forwarded = false;
-            let (before, is_ready) = {
+            let before = {
                 let mut meta = self.meta.lock();
                 change.mark_growth(&meta.table);
                 let before = Before::new(&meta.table, &change);
@@ -312,42 +329,28 @@ impl Cluster {
                     ahead.table.apply(&change);
                     is_forwarded = true;
                 }
-                if !meta.is_ready
-                    && let Change::StreamGone(gone) = &change
-                {
+                if !is_live && let Change::StreamGone(gone) = &change {
                     meta.deleted.insert((gone.account().to_owned(), gone.config.name.clone()));
                 }
-                (before, meta.is_ready)
+                before
             };
-            if is_ready {
+            if is_live {
                 self.settle(&change, &before);
             }
             if is_forwarded && matches!(change, Change::Consumer(_) | Change::StreamUpdate(_)) {
                 self.recall_consumers(change.place());
             }
         }
-        self.end_replay(index);
+        self.advance(index);
     }
 
-    /// Opens the streams if the table, which has the entries up to `index`, is recent enough.
-    /// Blocks.
-    pub(super) fn end_replay(self: &Arc<Self>, index: u64) {
-        let Some(status) = self.group().filter(|_| !self.is_ready()).map(|group| group.status())
-        else {
-            return;
-        };
-        let begins = {
-            let mut meta = self.meta.lock();
-            let begins = !meta.is_ready
-                && match meta.is_blank {
-                    true => index > 0 && index >= status.last.1 && !status.catches_up,
-                    // The leader may have truncated the end of the log.
-                    false => index >= meta.replayed.min(status.last.1),
-                };
-            meta.is_ready |= begins;
-            begins
-        };
-        if begins {
+    /// Records that the table has the entries up to `index`. Opens the streams if that is recent
+    /// enough. Blocks.
+    fn advance(self: &Arc<Self>, index: u64) {
+        self.meta.lock().applied = index;
+        let Some(group) = self.group().filter(|_| !self.is_live()) else { return };
+        if self.lifecycle().is_due(index, group.status().last.1) {
+            self.meta.lock().lifecycle.enter(Lifecycle::Live);
             self.settle_all();
         }
     }

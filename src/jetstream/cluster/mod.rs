@@ -6,6 +6,7 @@
 //! | `assignment.rs` | stream and consumer assignments, in upstream's JSON |
 //! | `table.rs` | the table of all assignments |
 //! | `meta.rs` | the meta group, which replicates the table |
+//! | `lifecycle.rs` | from when on this server carries out the table |
 //! | `assets.rs` | reconciling local streams and consumers with the table |
 //! | `failures.rs` | assignments that this server could not carry out |
 //! | `peers.rs` | known servers, with their limits and usage |
@@ -34,6 +35,7 @@ mod extension;
 mod failures;
 mod info;
 mod legacy;
+mod lifecycle;
 mod meta;
 mod migration;
 mod orphans;
@@ -47,6 +49,7 @@ mod usage;
 
 pub use extension::HubLink;
 pub use info::{Alternate, ClusterInfo, PeerInfo};
+pub use lifecycle::Lifecycle;
 
 use super::context::Context;
 use super::group::{Group, Owner, Plan};
@@ -145,7 +148,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Joins the meta group. Streams start once its log is replayed. Blocks.
+    /// Joins the meta group. Streams start once this server is live. Blocks.
     ///
     /// # Errors
     /// When the log of the meta group cannot be used.
@@ -192,12 +195,12 @@ impl Cluster {
             ..Plan::default()
         };
         let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(&cluster) as _;
-        let has_streams = cluster.inspect_store();
+        cluster.mark_for_adoption();
         let group = Group::start(ctx, plan, owner)?;
         cluster.observe_hub(&group);
         let status = group.status();
         let replayed = group.last_change();
-        cluster.meta.lock().replay_until(replayed, has_streams);
+        cluster.meta.lock().begin(replayed, status.is_doubtful);
         let is_new = status.term == 0;
         let group = cluster.group.get_or_init(|| group);
         for subject in [
@@ -240,7 +243,7 @@ impl Cluster {
                 self.tell_statsz();
             }
             let is_due =
-                (self.needs_sweep.load(Ordering::Relaxed) || !self.is_ready()) && self.is_current();
+                self.needs_sweep.load(Ordering::Relaxed) && self.is_live() && self.is_current();
             // Twice in a row, so that a pause in a catch-up is not taken for its end.
             if std::mem::replace(&mut was_current, is_due) && is_due {
                 let cluster = self.clone();

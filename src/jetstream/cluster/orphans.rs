@@ -34,9 +34,8 @@ impl Cluster {
         self.ctx.hub.env.fs().read_dir(dir).unwrap_or_default()
     }
 
-    /// Whether the store has streams. Marks them for adoption if it was never part of a cluster.
-    /// Blocks.
-    pub(super) fn inspect_store(&self) -> bool {
+    /// Marks the store's streams for adoption if it was never part of a cluster. Blocks.
+    pub(super) fn mark_for_adoption(&self) {
         let fs = self.ctx.hub.env.fs();
         let mut accounts = self.list(&self.ctx.dir);
         accounts.retain(|dir| !self.list(&dir.join(layout::STREAMS)).is_empty());
@@ -46,7 +45,6 @@ impl Cluster {
                 self.ctx.hub.log.warn(format_args!("Streams in {dir:?} will not be adopted: {e}"));
             }
         }
-        !accounts.is_empty()
     }
 
     /// Moves the folder of a stream or log out of the way. Blocks.
@@ -66,10 +64,6 @@ impl Cluster {
         let Some(meta) = self.group().filter(|meta| meta.peers().contains(&self.id)) else {
             return;
         };
-        self.end_replay(meta.status().applied);
-        if !self.is_ready() {
-            return;
-        }
         self.needs_sweep.store(false, Ordering::Relaxed);
         let table = self.table();
         let here = table.all().filter(|one| one.stream.group.has(self.id));

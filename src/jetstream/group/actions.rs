@@ -131,6 +131,7 @@ impl Group {
                 state.leader_since = leading.then_some(now_ns);
                 state.telling.add(Event::Leader { leader, leading, term });
             }
+            Action::LeaderAt(last) => state.telling.add(Event::LeaderAt(last)),
             Action::QuorumLost => state.telling.add(Event::QuorumLost),
             Action::Removed => state.telling.add(Event::Removed),
             // The commits up to the read's index are queued already.

@@ -33,6 +33,9 @@ pub enum Event {
         /// The current term.
         term: u64,
     },
+    /// Entries after this index are younger than this process. Only for a group that began with
+    /// [`super::Plan::maybe_lost`].
+    LeaderAt(u64),
     /// The group lost its quorum.
     QuorumLost,
     /// The group has removed this server.

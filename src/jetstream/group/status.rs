@@ -36,6 +36,8 @@ pub struct Status {
     pub is_leader: bool,
     /// Whether this server has all that is committed, as far as it knows.
     pub is_current: bool,
+    /// Whether its log may lack entries that it once had.
+    pub is_doubtful: bool,
     /// Whether a quorum has been heard from recently.
     pub has_quorum: bool,
     /// The term.
@@ -90,6 +92,7 @@ impl Group {
             leader_since: state.leader_since,
             is_leader: core.is_leader(),
             is_current: core.is_current(now),
+            is_doubtful: core.is_doubtful(),
             has_quorum: core.has_quorum(now),
             term: core.term(),
             vote: core.vote(),

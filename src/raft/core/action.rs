@@ -104,6 +104,9 @@ pub enum Action {
         /// The current term.
         term: u64,
     },
+    /// The leader's log ended at this index when this member first heard it, so later entries are
+    /// younger than this process. Once a term, and only with [`super::Start::maybe_lost`].
+    LeaderAt(u64),
     /// A quorum confirmed a read round: the owner may serve its reads once it has applied `index`.
     Read {
         /// The round id from [`super::Core::read`].

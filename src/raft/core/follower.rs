@@ -93,6 +93,7 @@ impl Core {
         }
         if live {
             self.hear_leader(now, header.leader);
+            self.meet_leader(header.prev_index);
         }
         if !self.keeps_up() {
             self.end_catch_up();

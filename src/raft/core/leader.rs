@@ -225,6 +225,7 @@ impl Core {
         });
         // Enough members have confirmed that their logs are not ahead.
         self.trust();
+        self.meet_leader(self.last().index);
         let mut state = self.members.state().clone();
         if state.peers.len() < self.members.size() {
             state.peers.extend(voters);

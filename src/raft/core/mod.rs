@@ -166,6 +166,9 @@ pub struct Core {
     /// The last index that is flushed or synced, as the configuration requires.
     persisted: u64,
     doubtful: bool,
+    maybe_lost: bool,
+    /// Where the log of the current term's leader ended when this member first heard it.
+    leader_at: Option<u64>,
     initializing: bool,
     joining: bool,
     /// Whether the owner wants this member to be the first leader.
@@ -235,6 +238,8 @@ impl Core {
             persisted: last.index,
             terms,
             doubtful: doubtful || lost || (start.maybe_lost && last.index == 0),
+            maybe_lost: start.maybe_lost,
+            leader_at: None,
             initializing,
             joining,
             preferred: false,
@@ -360,7 +365,7 @@ impl Core {
     /// Moves to a later term, without a vote. The caller saves the term.
     fn enter_term(&mut self, term: u64) {
         assert!(term > self.term, "terms only grow");
-        (self.term, self.vote) = (term, None);
+        (self.term, self.vote, self.leader_at) = (term, None, None);
     }
 
     /// Saves term and vote if they have changed.

@@ -171,6 +171,21 @@ impl Core {
         }
     }
 
+    /// Notes where the leader's log ends, if this is the first that the member hears of it.
+    pub(super) fn meet_leader(&mut self, last: u64) {
+        if self.leader_at.is_none() {
+            self.leader_at = Some(last);
+            self.report_leader_at();
+        }
+    }
+
+    /// Queues [`Action::LeaderAt`].
+    pub(super) fn report_leader_at(&mut self) {
+        if self.maybe_lost {
+            self.actions.extend(self.leader_at.map(Action::LeaderAt));
+        }
+    }
+
     /// Queues [`Action::Leader`] if the leadership has changed.
     pub(super) fn tell_leader(&mut self) {
         let (leader, leading) = (self.leader, self.leads());

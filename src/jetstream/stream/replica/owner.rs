@@ -28,7 +28,7 @@ impl Replica {
             }
             Event::QuorumLost => self.tell_quorum_lost(),
             // The meta group removes the stream.
-            Event::Removed | Event::Committed(_) => {}
+            Event::Removed | Event::Committed(_) | Event::LeaderAt(_) => {}
         }
         if is_done { Told::Done } else { Told::Stopped }
     }
