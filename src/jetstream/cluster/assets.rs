@@ -2,6 +2,7 @@
 //! consumers.
 
 use super::assignment::{Assigned, ConsumerAssignment, RaftGroup, Requester, StreamAssignment};
+use super::identity::stored_creation;
 use super::meta::Before;
 use super::table::Change;
 use super::{CONSUMER_RESULT, Cluster, STREAM_RESULT};
@@ -14,6 +15,7 @@ use crate::jetstream::events::Action;
 use crate::jetstream::group::Group;
 use crate::jetstream::stream::{Offline, Stream};
 use crate::model::{ConsumerConfig, StorageType, StreamConfig};
+use crate::store::file::{consumer_store, layout};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use std::sync::Arc;
@@ -256,6 +258,7 @@ impl Cluster {
             }
             return delete_if_there(account, name);
         }
+        self.drop_predecessor_files(account, assignment)?;
         if let Some(offline) = Offline::assigned(assigned) {
             let (whose, reason) = (&account.account.name, &offline.reason);
             self.ctx
@@ -296,6 +299,9 @@ impl Cluster {
                 self.update_stream(account, &stream, assignment)?;
             }
         }
+        if account.stream(name).is_ok() {
+            self.save_identity(&account.dir().join(name), assignment.identity());
+        }
         self.migrations.watch(&account.account.name, name, "");
         Ok(())
     }
@@ -310,7 +316,7 @@ impl Cluster {
         let name = &assignment.config.name;
         let running = account.stream(name).ok().and_then(|stream| stream.replica());
         let Some(old) = running.map(|replica| replica.assignment()) else { return Ok(()) };
-        if old.created == assignment.created || old.sync == assignment.sync {
+        if old.identity().is_same(&assignment.identity()) {
             return Ok(());
         }
         if !is_entry || old.config.storage == StorageType::Memory {
@@ -321,6 +327,27 @@ impl Cluster {
         close(account, name);
         self.set_aside(&account.account.name, &account.dir().join(name))
             .map_err(errors::stream_create)
+    }
+
+    /// Clears the folder of a stream that does not run, if its name now belongs to another one.
+    fn drop_predecessor_files(
+        &self,
+        account: &JsAccount,
+        assignment: &StreamAssignment,
+    ) -> Result<(), ApiError> {
+        let (name, own) = (&assignment.config.name, assignment.identity());
+        if account.stream(name).is_ok() {
+            return Ok(());
+        }
+        let dir = account.dir().join(name);
+        let Some(saved) = self.saved_identity(&dir) else { return Ok(()) };
+        // Upstream may have used the folder for the successor meanwhile.
+        if saved.identity.is_same(&own) || stored_creation(account, name) == Some(own.created) {
+            return Ok(());
+        }
+        // A younger folder suggests that somebody has put an older meta log back.
+        let is_deleted = self.is_of_this_history(&saved) && saved.identity.created < own.created;
+        self.discard(&account.account.name, &dir, is_deleted).map_err(errors::stream_create)
     }
 
     /// Whether this server's own limits allow a stream. The meta leader may have other limits, or
@@ -376,9 +403,10 @@ impl Cluster {
         let StreamAssignment { config, created, group, .. } = assignment;
         let (whose, dir) = (&account.account.name, account.dir().join(&config.name));
         if self.ctx.hub.env.fs().metadata(&dir).is_ok() {
-            // Creation time alone is not enough: in upstream's files it may differ from the
-            // assignment's.
-            let may_be_stale = is_new || self.meta.lock().may_be_stale(whose, &config.name);
+            // A folder without an identity has only its creation time. That alone is not enough: in
+            // upstream's files it may differ from the assignment's.
+            let may_be_stale = self.saved_identity(&dir).is_none()
+                && (is_new || self.meta.lock().may_be_stale(whose, &config.name));
             let is_stale = |stream: &Stream| {
                 config.storage == StorageType::Memory
                     || may_be_stale && stream.created.unix_ns() < created.unix_ns()
@@ -445,21 +473,30 @@ impl Cluster {
         before: Option<&Before>,
     ) -> Result<(), ApiError> {
         let (name, is_member) = (&assignment.name, assignment.group.has(self.id));
+        let dir = stream.dir().map(|dir| layout::consumer(&dir, name));
+        // A snapshot may have skipped the deletion of an earlier consumer of this name.
+        let own = assignment.identity();
+        let has_other_files = || {
+            let saved = self.saved_identity(dir.as_ref()?)?;
+            Some(!saved.identity.is_same(&own))
+        };
         if let Ok(consumer) = stream.consumer(name) {
-            // A snapshot may have skipped the deletion of an earlier consumer of this name.
-            let running = consumer.replica().map(|replica| replica.assignment());
-            let is_other = match running {
-                Some(old) => {
-                    old.created != assignment.created && old.group.name != assignment.group.name
-                }
-                None => {
-                    before.is_some() && consumer.created.unix_ns() < assignment.created.unix_ns()
-                }
+            let created = consumer.created.unix_ns();
+            let is_other = match consumer.replica() {
+                Some(replica) => !replica.assignment().identity().is_same(&own),
+                None if created == own.created => false,
+                None => has_other_files().unwrap_or(before.is_some() && created < own.created),
             };
             if is_other || !is_member {
                 give_up_consumer(&consumer);
                 stream.delete_consumer(name)?;
             }
+        } else if let Some(dir) = &dir
+            && has_other_files() == Some(true)
+        {
+            // The earlier consumer could not be opened, and a new one would take over its state.
+            consumer_store::delete_folder(self.ctx.hub.env.fs(), dir, name, true)
+                .map_err(errors::consumer_create)?;
         }
         if !is_member {
             return Ok(());
@@ -489,6 +526,9 @@ impl Cluster {
         } else {
             let is_new = before.is_some() && old.is_none_or(|old| !old.group.has(self.id));
             consumer.join(self, assignment, is_new).map_err(errors::consumer_create)?;
+        }
+        if let Some(dir) = &dir {
+            self.save_identity(dir, own);
         }
         self.migrations.watch(assignment.account(), &stream.name, name);
         Ok(())

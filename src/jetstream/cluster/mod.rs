@@ -8,6 +8,7 @@
 //! | `meta.rs` | the meta group, which replicates the table |
 //! | `lifecycle.rs` | from when on this server carries out the table |
 //! | `assets.rs` | reconciling local streams and consumers with the table |
+//! | `identity.rs` | what tells a stream or consumer from its successor of the same name |
 //! | `failures.rs` | assignments that this server could not carry out |
 //! | `peers.rs` | known servers, with their limits and usage |
 //! | `placement.rs` | which servers get a stream |
@@ -33,6 +34,7 @@ pub mod assignment;
 mod desired;
 mod extension;
 mod failures;
+mod identity;
 mod info;
 mod legacy;
 mod lifecycle;
@@ -132,6 +134,8 @@ pub struct Cluster {
     endpoint: OnceLock<Arc<Endpoint>>,
     meta: Mutex<Meta>,
     group: OnceLock<Arc<Group>>,
+    /// Names the history of the meta log; see `identity.rs`.
+    history: OnceLock<String>,
     questions: Questions,
     deferred: requests::Deferred,
     subs: Mutex<Vec<Arc<Subscription>>>,
@@ -166,6 +170,7 @@ impl Cluster {
             endpoint: OnceLock::new(),
             meta: Mutex::new(Rank::Cluster, Meta::default()),
             group: OnceLock::new(),
+            history: OnceLock::new(),
             questions: Questions::default(),
             deferred: requests::Deferred::default(),
             subs: Mutex::new(Rank::Leaf, Vec::new()),
@@ -201,6 +206,7 @@ impl Cluster {
         let status = group.status();
         let replayed = group.last_change();
         cluster.meta.lock().begin(replayed, status.is_doubtful);
+        cluster.open_history(status.is_doubtful);
         let is_new = status.term == 0;
         let group = cluster.group.get_or_init(|| group);
         for subject in [

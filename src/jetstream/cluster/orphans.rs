@@ -59,6 +59,19 @@ impl Cluster {
         fs.create_dir_all(&place).and_then(|()| fs.rename(dir, &to))
     }
 
+    /// Removes the folder of a stream or log that was deleted for certain, and sets any other
+    /// aside. Blocks.
+    pub(super) fn discard(&self, account: &str, dir: &Path, is_deleted: bool) -> io::Result<()> {
+        if !is_deleted {
+            return self.set_aside(account, dir);
+        }
+        let (fs, log, name) = (self.ctx.hub.env.fs(), &self.ctx.hub.log, name_of(dir));
+        log.info(format_args!("Removing '{account} > {name}', which the cluster has deleted"));
+        // A crash must not leave a part of the folder under its name.
+        let leftover = dir.with_file_name(format!(".deleted.{}", self.ctx.now_ns()));
+        fs.rename(dir, &leftover).and_then(|()| fs.remove_dir_all(&leftover))
+    }
+
     /// Compares the store with the table, which has to be current. Blocks.
     pub(super) fn sweep(self: &Arc<Self>) {
         let Some(meta) = self.group().filter(|meta| meta.peers().contains(&self.id)) else {

@@ -1,0 +1,125 @@
+//! What tells a stream or consumer from its successor of the same name.
+//!
+//! A server that was down may never see the entry that deleted an asset, since a snapshot skips it.
+//! The folders of streams, consumers and their logs therefore name their asset in `identity.idx`.
+//! The time in `meta.inf` will not do: in upstream's files it may differ from the assignment's.
+//!
+//! The file also names the *history* of the meta log that assigned the asset. A log that was lost
+//! or may lack entries begins a new history. Within one history, an asset that has left the table
+//! was deleted; across two, nobody can tell.
+
+use super::assignment::{ConsumerAssignment, StreamAssignment};
+use super::{Cluster, META};
+use crate::base::json;
+use crate::jetstream::account::JsAccount;
+use crate::jetstream::group::Group;
+use crate::model::FileStreamInfo;
+use crate::store::file::files;
+use serde::{Deserialize, Serialize};
+use std::io::ErrorKind;
+use std::path::Path;
+
+/// In the folder of a stream, a consumer or a log.
+const IDENTITY: &str = "identity.idx";
+/// In the folder of the meta log.
+const HISTORY: &str = "history.idx";
+const HISTORY_LEN: usize = 16;
+const MODE: u32 = 0o600;
+
+/// One incarnation of a stream or consumer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Identity {
+    /// The assignment's time of creation, in nanoseconds since the Unix epoch.
+    pub created: i64,
+    /// A stream's subject for catch-ups.
+    sync: String,
+    group: String,
+}
+
+impl Identity {
+    /// Whether both are the same incarnation. Any equal part proves that: scaling renames the
+    /// group, and older meta leaders renew the time when a client repeats a creation.
+    pub fn is_same(&self, other: &Self) -> bool {
+        let equal = |own: &str, other: &str| !own.is_empty() && own == other;
+        self.created == other.created
+            || equal(&self.sync, &other.sync)
+            || equal(&self.group, &other.group)
+    }
+}
+
+impl StreamAssignment {
+    pub(super) fn identity(&self) -> Identity {
+        let (sync, group) = (self.sync.clone(), self.group.name.clone());
+        Identity { created: self.created.unix_ns(), sync, group }
+    }
+}
+
+impl ConsumerAssignment {
+    pub(super) fn identity(&self) -> Identity {
+        let group = self.group.name.clone();
+        Identity { created: self.created.unix_ns(), sync: String::new(), group }
+    }
+}
+
+/// The content of `identity.idx`.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SavedIdentity {
+    pub identity: Identity,
+    history: String,
+}
+
+/// The time of creation in a stream's `meta.inf`, if that is readable. Blocks.
+pub(super) fn stored_creation(account: &JsAccount, name: &str) -> Option<i64> {
+    let (ctx, dir) = (&account.ctx, account.dir().join(name));
+    let keys = ctx.keys(&account.account.name);
+    let meta = files::meta(ctx.hub.env.fs(), &dir, name, name, keys.as_deref()).ok()?;
+    Some(FileStreamInfo::decode(&meta.content).ok()?.created.unix_ns())
+}
+
+impl Cluster {
+    /// Continues the history of the meta log, or begins a new one. Blocks.
+    pub(super) fn open_history(&self, is_doubtful: bool) {
+        let (fs, path) = (self.ctx.hub.env.fs(), Group::dir(&self.ctx, META).join(HISTORY));
+        let saved = fs.read_to_string(&path).ok();
+        let saved = saved.filter(|saved| !is_doubtful && saved.len() == HISTORY_LEN);
+        self.history.get_or_init(|| {
+            saved.unwrap_or_else(|| {
+                let new = self.ctx.hub.rng().letters(HISTORY_LEN);
+                if let Err(e) = fs.replace(&path, new.as_bytes(), MODE) {
+                    self.ctx.hub.log.warn(format_args!("{}: {e}", path.display()));
+                    // Without the file, the next start begins yet another history.
+                    let _ = fs.remove_file(&path);
+                }
+                new
+            })
+        });
+    }
+
+    /// The identity in a folder. Upstream's folders have none, and a damaged one counts as none.
+    /// Blocks.
+    pub(super) fn saved_identity(&self, dir: &Path) -> Option<SavedIdentity> {
+        json::from_slice(&self.ctx.hub.env.fs().read(&dir.join(IDENTITY)).ok()?).ok()
+    }
+
+    /// Whether the table has followed the asset since its folder was written.
+    pub(super) fn is_of_this_history(&self, saved: &SavedIdentity) -> bool {
+        self.history.get() == Some(&saved.history)
+    }
+
+    /// Saves an asset's identity in its folder and in that of its log, where they exist. Blocks.
+    pub(super) fn save_identity(&self, dir: &Path, identity: Identity) {
+        let log = (!identity.group.is_empty()).then(|| Group::dir(&self.ctx, &identity.group));
+        let history = self.history.get().cloned().unwrap_or_default();
+        let content = json::compact(&SavedIdentity { identity, history });
+        let fs = self.ctx.hub.env.fs();
+        for path in log.as_deref().into_iter().chain([dir]).map(|dir| dir.join(IDENTITY)) {
+            // No sync: a power cut leaves the folder without an identity, and begins a new history.
+            if !fs.read(&path).is_ok_and(|saved| saved == content)
+                && let Err(e) = fs.write(&path, &content, MODE)
+                && e.kind() != ErrorKind::NotFound
+            {
+                self.ctx.hub.log.warn(format_args!("{}: {e}", path.display()));
+            }
+        }
+    }
+}
