@@ -450,6 +450,10 @@ impl Cluster {
             Err(_) => self.stands_in_for(&gone.group),
         };
         let deleted = delete_if_there(account, name).and_then(|()| api::success());
+        // A stream that could not be opened has left its files.
+        if self.ctx.hub.env.fs().metadata(&account.dir().join(name)).is_ok() {
+            self.needs_sweep.store(true, Ordering::Relaxed);
+        }
         if speaks {
             gone.request().send(account, "stream_delete", deleted);
         }

@@ -1,7 +1,8 @@
 //! Streams and logs on disk that the table does not assign to this server.
 //!
-//! A server that ran alone brings its streams into the cluster. Other orphans are set aside and
-//! never deleted, because only an operator can tell whether their messages exist elsewhere.
+//! A server that ran alone brings its streams into the cluster. What the cluster has deleted is
+//! removed (see `identity.rs`). Other orphans are set aside, because only an operator can tell
+//! whether their messages exist elsewhere.
 
 use super::assignment::{RaftGroup, Requester, StreamAssignment};
 use super::placement::group_name;
@@ -133,7 +134,14 @@ impl Cluster {
                 self.needs_sweep.store(true, Ordering::Relaxed);
                 is_done = false;
             } else {
-                self.set_aside(whose, &dir)?;
+                let is_deleted = self.saved_identity(&dir).is_some_and(|saved| {
+                    // A stream of one replica that was taken off this server may have nothing else.
+                    let is_only_copy = assigned.is_some_and(|one| {
+                        one.stream.replicas() == 1 && one.stream.identity().is_same(&saved.identity)
+                    });
+                    self.is_of_this_history(&saved) && !is_only_copy
+                });
+                self.discard(whose, &dir, is_deleted)?;
             }
         }
         if adopts && is_done { fs.remove_dir_all(&marker) } else { Ok(()) }
@@ -178,8 +186,19 @@ impl Cluster {
         let used: BTreeSet<_> =
             assigned.chain(running.iter().map(|group| &*group.name)).chain([META]).collect();
         let logs = self.list(&Group::dir(&self.ctx, ""));
+        let is_deleted = |dir: &Path| {
+            // A folder that begins with a dot was being removed.
+            name_of(dir).starts_with('.')
+                || self.saved_identity(dir).is_some_and(|saved| {
+                    // The former log of a stream that is down to one replica may have messages that
+                    // its store lacks.
+                    let mut alone = table.all().filter(|one| one.stream.replicas() == 1);
+                    self.is_of_this_history(&saved)
+                        && !alone.any(|one| one.stream.identity().is_same(&saved.identity))
+                })
+        };
         logs.iter()
             .filter(|dir| !used.contains(&*name_of(dir)))
-            .try_for_each(|dir| self.set_aside(system, dir))
+            .try_for_each(|dir| self.discard(system, dir, is_deleted(dir)))
     }
 }
