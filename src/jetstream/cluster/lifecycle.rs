@@ -21,6 +21,8 @@ pub enum Lifecycle {
     },
     /// It carries out each entry.
     Live,
+    /// It cannot read an entry or snapshot. Its streams go on, but nothing changes them.
+    Failed,
 }
 
 impl Default for Lifecycle {
@@ -48,6 +50,7 @@ impl Lifecycle {
             (Self::CatchingUp { until: None }, Self::Replaying { .. })
                 | (Self::CatchingUp { .. }, Self::CatchingUp { until: Some(_) })
                 | (Self::Replaying { .. } | Self::CatchingUp { .. }, Self::Live)
+                | (_, Self::Failed)
         );
         assert!(is_allowed, "the meta group cannot go from {self:?} to {next:?}");
         *self = next;

@@ -6,7 +6,7 @@ use super::assignment::{ConsumerAssignment, StreamAssignment};
 use super::lifecycle::Lifecycle;
 use super::peers::PeerRoom;
 use super::placement::Chooser;
-use super::table::{Change, Table};
+use super::table::{BadEntry, Change, Table};
 use crate::broker::{Posts, service};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::{self, DomainLeader, ServerRemoved};
@@ -135,7 +135,10 @@ impl Cluster {
             let (Some(ahead), Some(group)) = (&mut meta.ahead, self.group()) else { return };
             outcome = decide(&ahead.table).and_then(|changes| {
                 for change in self.for_legacy_servers(&ahead.table, changes) {
-                    let batch = Batch::of(EntryKind::Normal, &change.encode());
+                    let entry = change.encode();
+                    // An entry that nobody can read would stop all servers.
+                    Change::decode(&entry).map_err(|_| errors::BAD_REQUEST)?;
+                    let batch = Batch::of(EntryKind::Normal, &entry);
                     let index = group.propose(ahead.term, batch, posts);
                     let index = index.map_err(|_| errors::CLUSTER_NOT_LEADER)?;
                     ahead.own.insert(index);
@@ -209,19 +212,17 @@ impl Cluster {
         }
     }
 
-    fn handle(self: &Arc<Self>, event: Event) {
+    fn handle(self: &Arc<Self>, event: Event) -> Result<(), BadEntry> {
         match event {
-            Event::Restore(snapshot) => match Table::decode(&snapshot.data) {
-                Ok(table) => {
-                    self.meta.lock().table = Arc::new(table);
-                    if self.is_live() {
-                        self.settle_all();
-                    }
-                    self.advance(snapshot.index);
+            Event::Restore(snapshot) => {
+                let table = Arc::new(Table::decode(&snapshot.data)?);
+                self.meta.lock().table = table;
+                if self.is_live() {
+                    self.settle_all();
                 }
-                Err(e) => self.fail(&e.to_string()),
-            },
-            Event::Committed(entries) => entries.iter().for_each(|entry| self.apply(entry)),
+                self.advance(snapshot.index);
+            }
+            Event::Committed(entries) => entries.iter().try_for_each(|entry| self.apply(entry))?,
             Event::Leader { leader, leading, term } => self.led_by(leader, leading, term),
             Event::LeaderAt(last) => {
                 let applied = {
@@ -242,6 +243,7 @@ impl Cluster {
                 self.ctx.end();
             }
         }
+        Ok(())
     }
 
     /// Handles a server that is new or back online.
@@ -281,12 +283,14 @@ impl Cluster {
         });
     }
 
-    fn fail(&self, problem: &str) {
+    fn fail(&self, problem: BadEntry) -> Told {
         let log = &self.ctx.hub.log;
         log.error(format_args!("JetStream cluster meta group critical write error: {problem}"));
+        self.meta.lock().lifecycle.enter(Lifecycle::Failed);
+        Told::Unreadable
     }
 
-    fn apply(self: &Arc<Self>, entry: &AppendEntry) {
+    fn apply(self: &Arc<Self>, entry: &AppendEntry) -> Result<(), BadEntry> {
         let (index, is_live) = (entry.index(), self.is_live());
         let removed = entry.entries().filter(|item| item.kind == EntryKind::RemovePeer);
         for peer in removed.filter_map(|item| PeerId::decode(item.data)) {
@@ -302,13 +306,7 @@ impl Cluster {
             self.heal();
         }
         for item in entry.entries().filter(|item| item.kind == EntryKind::Normal) {
-            let mut change = match Change::decode(item.data) {
-                Ok(change) => change,
-                Err(e) => {
-                    self.fail(&e.to_string());
-                    continue;
-                }
-            };
+            let mut change = Change::decode(item.data)?;
             if let Change::Stream(stream) | Change::StreamUpdate(stream) = &change
                 && stream.group.has(self.id)
                 && is_live
@@ -342,6 +340,7 @@ impl Cluster {
             }
         }
         self.advance(index);
+        Ok(())
     }
 
     /// Records that the table has the entries up to `index`. Opens the streams if that is recent
@@ -412,8 +411,8 @@ impl Owner for Cluster {
         let group = group.clone();
         // Handling an event may open streams, which can block for long.
         self.ctx.tasks.clone().spawn_blocking(move || {
-            self.handle(event);
-            group.go_on();
+            let handled = self.handle(event);
+            group.go_on_after(handled.map_or_else(|problem| self.fail(problem), |()| Told::Done));
         });
         Told::Later
     }

@@ -62,6 +62,9 @@ pub enum Told {
     UpTo(u64),
     /// The owner is still working, and will call [`Group::go_on`].
     Later,
+    /// The owner cannot read an entry or snapshot. Skipping it would make this member differ from
+    /// the others, so the member stops.
+    Unreadable,
     /// The owner has left the group or cannot store. The event does not count as applied, so no
     /// snapshot covers it, and no further event follows.
     Stopped,
@@ -149,7 +152,8 @@ impl Telling {
 /// The snapshot embedded in an entry. A group's first leader uses one to share state that the
 /// others lack.
 fn carried(entry: &AppendEntry) -> Option<Snapshot> {
-    let item = entry.entries().find(|item| item.kind == EntryKind::Snapshot)?;
+    let is_snapshot = |kind| matches!(kind, EntryKind::Snapshot | EntryKind::OldSnapshot);
+    let item = entry.entries().find(|item| is_snapshot(item.kind))?;
     let data = entry.bytes().slice_ref(item.data);
     let (term, index) = (entry.header.term, entry.index());
     Some(Snapshot { term, index, peers: PeerState::default(), data })
@@ -196,6 +200,12 @@ impl State {
         let mut event = None;
         while next <= last && entries.len() < AT_ONCE.0 && bytes < AT_ONCE.1 {
             let entry = self.entry(next)?;
+            if entry.entries().any(|item| matches!(item.kind, EntryKind::Unknown(_))) {
+                if entries.is_empty() {
+                    return Err(LogError::Unreadable);
+                }
+                break;
+            }
             if let Some(snapshot) = carried(&entry) {
                 if entries.is_empty() {
                     event = Some(Event::Restore(snapshot));
@@ -274,6 +284,7 @@ impl Group {
     fn told(self: &Arc<Self>, told: Told, posts: &mut Posts) {
         let applied = match told {
             Told::Later | Told::Stopped => return,
+            Told::Unreadable => return self.fail(&mut self.state.lock(), &LogError::Unreadable),
             Told::Done => None,
             Told::UpTo(applied) => Some(applied),
         };

@@ -58,6 +58,9 @@ pub enum LogError {
     /// A stored record is not a valid entry.
     #[error(transparent)]
     Entry(#[from] DecodeError),
+    /// A committed entry or a snapshot is intact, but this server does not understand it.
+    #[error("a committed entry or snapshot is unreadable; a newer server may have written it")]
+    Unreadable,
     /// No file or entry lists the members.
     #[error("no peerstate")]
     NoPeers,

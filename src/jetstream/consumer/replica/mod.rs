@@ -338,7 +338,7 @@ impl Replica {
         // A leader keeps delivering, unreplicated until its new group elects it.
         let old = self.group.swap(None);
         if let Some(old) = &old {
-            consumer.publish(|posts| self.apply(consumer, &old.unapplied(), posts));
+            consumer.publish(|posts| _ = self.apply(consumer, &old.unapplied(), posts));
             if self.leads() || !assignment.group.is_replicated() {
                 self.lead(0);
             }

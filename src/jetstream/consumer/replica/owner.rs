@@ -158,7 +158,7 @@ impl Replica {
         consumer: &Arc<Consumer>,
         entries: &[AppendEntry],
         posts: &mut Posts,
-    ) {
+    ) -> Told {
         let (config, mut done, mut is_reset) = (consumer.config(), Vec::new(), false);
         let now = consumer.now();
         {
@@ -175,7 +175,7 @@ impl Replica {
                     }
                     Some(Entry::Request(reply)) => _ = agreed.requests.insert(reply.into()),
                     Some(Entry::RequestGone(reply)) => _ = agreed.requests.remove(reply),
-                    None => {}
+                    None => return Told::Unreadable,
                 }
             }
         }
@@ -185,20 +185,24 @@ impl Replica {
         if is_reset {
             consumer.tidy_stream();
         }
-        let Some(stream) = consumer.stream.upgrade().filter(|_| !done.is_empty()) else { return };
+        let Some(stream) = consumer.stream.upgrade().filter(|_| !done.is_empty()) else {
+            return Told::Done;
+        };
         if stream.config().retention != RetentionPolicy::Limits && stream.leads() {
             posts.later(Arc::new(retention::Done::new(&stream, consumer, done)));
         }
+        Told::Done
     }
 
-    fn restore(&self, consumer: &Consumer, snapshot: &Snapshot) {
+    fn restore(&self, consumer: &Consumer, snapshot: &Snapshot) -> Told {
         let state = match codec::decode(&snapshot.data) {
             Ok(state) => state,
             Err(e) => {
                 let (log, label) = (&consumer.ctx.hub.log, consumer.label());
-                return log.error(format_args!(
+                log.error(format_args!(
                     "JetStream cluster could not decode consumer snapshot for '{label}': {e}"
                 ));
+                return Told::Unreadable;
             }
         };
         {
@@ -214,6 +218,7 @@ impl Replica {
             agreed.requests.clear();
         }
         consumer.tidy_stream();
+        Told::Done
     }
 
     /// Handles an event that may block.
@@ -254,10 +259,9 @@ impl Owner for Replica {
                     self.handle(&consumer, &group, &event);
                     group.go_on();
                 });
-                return Told::Later;
+                Told::Later
             }
         }
-        Told::Done
     }
 
     fn snapshot(&self) -> Option<Vec<u8>> {

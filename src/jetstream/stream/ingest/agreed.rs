@@ -35,12 +35,18 @@ pub enum Agreed {
         /// How many entries before it are applied.
         done: usize,
     },
+    /// The next entry is damaged, or of a kind that only a newer server knows.
+    Unreadable,
     /// The store has failed, or is closed.
     Failed,
 }
 
-/// The last sequence that a replica has to fetch before it can apply an entry.
-struct Missing(u64);
+/// Why a replica cannot apply an entry.
+enum Obstacle {
+    /// It first has to fetch the messages up to this sequence.
+    Missing(u64),
+    Unreadable,
+}
 
 /// An atomic batch whose last message is not committed yet.
 #[derive(Debug, Default)]
@@ -81,8 +87,11 @@ impl Turn<'_> {
         for (done, (index, item)) in items.enumerate().skip(done) {
             if item.kind != EntryKind::Normal {
                 self.reject_open();
-            } else if let Err(Missing(last_seq)) = self.apply_entry(index, item.data) {
-                return Agreed::Missing { last_seq, index, done };
+            } else if let Err(obstacle) = self.apply_entry(index, item.data) {
+                return match obstacle {
+                    Obstacle::Missing(last_seq) => Agreed::Missing { last_seq, index, done },
+                    Obstacle::Unreadable => Agreed::Unreadable,
+                };
             }
             if self.failed.is_some() {
                 return Agreed::Failed;
@@ -91,7 +100,7 @@ impl Turn<'_> {
         self.open_batch().map_or(Agreed::All, |open| Agreed::UpTo(open.since - 1))
     }
 
-    fn apply_entry(&mut self, index: u64, data: &[u8]) -> Result<(), Missing> {
+    fn apply_entry(&mut self, index: u64, data: &[u8]) -> Result<(), Obstacle> {
         let entry = Entry::decode(data);
         if !matches!(entry, Some(Entry::Batched(..))) {
             self.reject_open();
@@ -104,7 +113,7 @@ impl Turn<'_> {
                     self.require(self.seq_before(&message))?;
                     self.apply_message(&message, None);
                 }
-                None => self.unknown_entry(data),
+                None => return Err(self.unknown_entry(data)),
             },
             Some(Entry::Batched(id, seq, ends, body)) => {
                 self.stage_batched(index, data, (id, seq), body)?;
@@ -115,19 +124,23 @@ impl Turn<'_> {
             Some(Entry::Purge(purge)) => self.apply_purge(&purge),
             Some(Entry::Delete(delete)) => self.apply_delete(&delete),
             Some(Entry::Gap(gap)) => self.apply_gap(gap)?,
-            None => self.unknown_entry(data),
+            None => return Err(self.unknown_entry(data)),
         }
         Ok(())
     }
 
-    fn require(&self, seq: u64) -> Result<(), Missing> {
-        if seq > self.store.last_seq() { Err(Missing(seq)) } else { Ok(()) }
+    fn require(&self, seq: u64) -> Result<(), Obstacle> {
+        if seq > self.store.last_seq() { Err(Obstacle::Missing(seq)) } else { Ok(()) }
     }
 
     /// The sequence that a message follows.
     fn seq_before(&self, message: &Message<'_>) -> u64 {
-        let refused = self.intake.pipeline.as_ref().map_or(0, |pipeline| pipeline.refused);
-        message.last_seq.saturating_sub(refused)
+        self.without_refused(message.last_seq)
+    }
+
+    /// The stream's sequence for one of the log, which also counts refused messages.
+    fn without_refused(&self, seq: u64) -> u64 {
+        seq.saturating_sub(self.intake.pipeline.as_ref().map_or(0, |pipeline| pipeline.refused))
     }
 
     /// The log's position as a stream sequence, if the store is ahead of it (during replay).
@@ -143,11 +156,12 @@ impl Turn<'_> {
     }
 
     #[cold]
-    fn unknown_entry(&mut self, data: &[u8]) {
+    fn unknown_entry(&self, data: &[u8]) -> Obstacle {
         let (name, op) = (&self.stream.name, data.first().copied());
         self.stream.ctx.hub.log.error(format_args!(
             "JetStream cluster could not decode an entry of stream {name}: {op:?}"
         ));
+        Obstacle::Unreadable
     }
 
     /// Discards an unfinished batch; its messages consume no sequences.
@@ -165,14 +179,16 @@ impl Turn<'_> {
         data: &[u8],
         (id, seq): (&[u8], u64),
         body: Body<'_>,
-    ) -> Result<(), Missing> {
+    ) -> Result<(), Obstacle> {
+        let before = body.message(&mut Vec::new()).map(|message| message.last_seq);
+        let before = before.ok_or_else(|| self.unknown_entry(data))?;
         let is_next = |open: &&mut OpenBatch| open.id == id && open.entries.len() as u64 + 1 == seq;
         if let Some(open) = self.open_batch().filter(is_next) {
             open.entries.push(data.to_vec());
             return Ok(());
         }
         self.reject_open();
-        let before = body.message(&mut Vec::new()).map_or(0, |message| self.seq_before(&message));
+        let before = self.without_refused(before);
         self.require(before)?;
         let Some(pipeline) = &mut self.intake.pipeline else { return Ok(()) };
         if seq == 1 {
@@ -305,7 +321,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    fn apply_gap(&mut self, gap: Gap) -> Result<(), Missing> {
+    fn apply_gap(&mut self, gap: Gap) -> Result<(), Obstacle> {
         let before = gap.first.saturating_sub(1);
         self.require(before)?;
         let last = before.saturating_add(gap.num);

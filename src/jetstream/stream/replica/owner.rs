@@ -19,8 +19,10 @@ impl Replica {
         match event {
             Event::Restore(snapshot) => match EncodedStreamState::decode(&snapshot.data) {
                 Ok(state) => is_done = self.restore(stream, group, &state, snapshot.index),
-                // The next committed message reveals the gap and triggers a catch-up.
-                Err(e) => self.warn(&format!("snapshot: {e}")),
+                Err(e) => {
+                    self.warn(&format!("snapshot: {e}"));
+                    return Told::Unreadable;
+                }
             },
             Event::Leader { leader, leading, term } => {
                 self.led_by(stream, group, leader, leading.then_some(term));
@@ -75,6 +77,7 @@ impl Replica {
             Agreed::All => return Told::Done,
             Agreed::UpTo(index) => return Told::UpTo(index),
             Agreed::Missing { last_seq, index, done } => (last_seq, index, done),
+            Agreed::Unreadable => return Told::Unreadable,
             Agreed::Failed => {
                 let group = group.clone();
                 stream.ctx.tasks.spawn_blocking(move || {
