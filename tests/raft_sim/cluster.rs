@@ -451,6 +451,7 @@ impl Cluster {
                 let known = member.reads.remove(&round).expect("it was asked for");
                 assert!(index >= known, "a read misses what was committed before it");
             }
+            Action::Diverged => panic!("the leader of member {at} lacks committed entries"),
             Action::Listen(_)
             | Action::Unlisten(_)
             | Action::Leader { .. }

@@ -133,6 +133,11 @@ impl Group {
             }
             Action::LeaderAt(last) => state.telling.add(Event::LeaderAt(last)),
             Action::QuorumLost => state.telling.add(Event::QuorumLost),
+            Action::Diverged => self.ctx.hub.log.warn(format_args!(
+                "RAFT [{}] The leader lacks entries that are committed on this server, which keeps \
+                 them and does not follow. To drop them, restart it with an empty store directory",
+                self.name
+            )),
             Action::Removed => state.telling.add(Event::Removed),
             // The commits up to the read's index are queued already.
             Action::Read { round, .. } => {

@@ -116,6 +116,9 @@ pub enum Action {
     },
     /// No leader can be elected, since too few members answer. Repeated every 20 seconds.
     QuorumLost,
+    /// The leader lacks entries that are committed here. This member keeps them, and ignores that
+    /// leader.
+    Diverged,
     /// The group has removed this member.
     Removed,
 }

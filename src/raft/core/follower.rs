@@ -95,6 +95,12 @@ impl Core {
             self.hear_leader(now, header.leader);
             self.meet_leader(header.prev_index);
         }
+        if self.diverged || self.contradicts_commit(live, &entry) {
+            if !std::mem::replace(&mut self.diverged, true) {
+                self.actions.push(Action::Diverged);
+            }
+            return self.end_catch_up();
+        }
         if !self.keeps_up() {
             self.end_catch_up();
             return;
@@ -179,6 +185,26 @@ impl Core {
         self.overruns += u64::from(!self.overrun && backlog > BACKLOG_MAX);
         self.overrun = backlog > if self.overrun { BACKLOG_LOW } else { BACKLOG_MAX };
         !self.overrun
+    }
+
+    /// Whether a message proves that its leader lacks an entry that is committed here. That takes a
+    /// majority that has lost entries without noticing, or a lowered quorum.
+    fn contradicts_commit(&self, live: bool, entry: &AppendEntry) -> bool {
+        let Header { term, prev_term, prev_index, .. } = entry.header;
+        let base = self.snapshot();
+        let differs = |index: u64, term: u64| match index {
+            _ if index > self.commit => false,
+            // Upstream's leaders may name another term for the end of a snapshot.
+            _ if index <= base.index => index < base.index && term > base.term,
+            _ => self.terms.at(index) != Some(term),
+        };
+        // A live message names the end of the leader's log, which from its election on has all
+        // committed entries of earlier terms.
+        let is_short = live
+            && prev_index < self.commit
+            && self.terms.at(self.commit).is_some_and(|ours| ours < entry.header.sender_term());
+        let is_entry = !entry.is_empty() && (live || snapshot_of(entry).is_none());
+        is_short || differs(prev_index, prev_term) || is_entry && differs(entry.index(), term)
     }
 
     fn fit(&self, entry: &AppendEntry) -> Fit {

@@ -166,6 +166,8 @@ pub struct Core {
     /// The last index that is flushed or synced, as the configuration requires.
     persisted: u64,
     doubtful: bool,
+    /// Whether the current term's leader lacks entries that are committed here.
+    diverged: bool,
     maybe_lost: bool,
     /// Where the log of the current term's leader ended when this member first heard it.
     leader_at: Option<u64>,
@@ -238,6 +240,7 @@ impl Core {
             persisted: last.index,
             terms,
             doubtful: doubtful || lost || (start.maybe_lost && last.index == 0),
+            diverged: false,
             maybe_lost: start.maybe_lost,
             leader_at: None,
             initializing,
@@ -366,6 +369,7 @@ impl Core {
     fn enter_term(&mut self, term: u64) {
         assert!(term > self.term, "terms only grow");
         (self.term, self.vote, self.leader_at) = (term, None, None);
+        self.diverged = false;
     }
 
     /// Saves term and vote if they have changed.

@@ -113,7 +113,7 @@ impl Core {
 
     /// Whether the owner has applied everything that is committed, as far as this member knows.
     pub fn is_current(&self, now: Mono) -> bool {
-        if self.commit == 0 {
+        if self.commit == 0 || self.diverged {
             return false;
         }
         let hears = match self.leader {
