@@ -21,6 +21,8 @@ pub enum Lifecycle {
     },
     /// It carries out each entry.
     Live,
+    /// The cluster removed it while it was live.
+    Removed,
     /// It cannot read an entry or snapshot. Its streams go on, but nothing changes them.
     Failed,
 }
@@ -50,6 +52,7 @@ impl Lifecycle {
             (Self::CatchingUp { until: None }, Self::Replaying { .. })
                 | (Self::CatchingUp { .. }, Self::CatchingUp { until: Some(_) })
                 | (Self::Replaying { .. } | Self::CatchingUp { .. }, Self::Live)
+                | (Self::Live, Self::Removed)
                 | (_, Self::Failed)
         );
         assert!(is_allowed, "the meta group cannot go from {self:?} to {next:?}");

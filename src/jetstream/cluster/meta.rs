@@ -28,6 +28,8 @@ pub struct Meta {
     applied: u64,
     /// The log was empty at the start, so it says nothing about the streams in the store.
     is_blank: bool,
+    /// The last entry that removed this server came while it was live.
+    is_removal_new: bool,
     /// Streams that replayed entries deleted, with their accounts.
     deleted: BTreeSet<(String, String)>,
 }
@@ -235,7 +237,14 @@ impl Cluster {
                 self.advance(applied);
             }
             Event::QuorumLost => {}
+            // An earlier removal concerned a predecessor of this name. The leader adds this server
+            // once it accepts the name again.
+            Event::Removed if !self.meta.lock().is_removal_new => {}
             Event::Removed => {
+                let mut meta = self.meta.lock();
+                meta.is_removal_new = false;
+                meta.lifecycle.enter(Lifecycle::Removed);
+                drop(meta);
                 let log = &self.ctx.hub.log;
                 log.error(format_args!(
                     "JetStream being DISABLED, our server was removed from the cluster"
@@ -294,6 +303,9 @@ impl Cluster {
         let (index, is_live) = (entry.index(), self.is_live());
         let removed = entry.entries().filter(|item| item.kind == EntryKind::RemovePeer);
         for peer in removed.filter_map(|item| PeerId::decode(item.data)) {
+            if peer == self.id {
+                self.meta.lock().is_removal_new = is_live;
+            }
             self.forget_usage(peer);
             if self.is_leader() {
                 self.tell_removed(peer);
