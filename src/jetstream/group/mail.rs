@@ -19,6 +19,9 @@ pub const ROUNDS: &[u8] = b"n";
 const VOTES: &[u8] = b"v";
 const CATCH_UP: &[u8] = b"u";
 
+/// Begins the reply subject on which upstream's leaders since 2.15.1 follow a catch-up's progress.
+const PROGRESS: &[u8] = b"$NRG.CP.";
+
 /// Where the members of a group send their messages.
 #[derive(Debug)]
 pub struct Subjects {
@@ -121,8 +124,14 @@ impl State {
                     Some((inbox, _)) => Source::CatchUp(*inbox),
                     None => return,
                 };
-                if let Ok(entry) = AppendEntry::decode(Bytes::copy_from_slice(payload)) {
-                    core.append_entry(now, source, entry, reply());
+                let Ok(entry) = AppendEntry::decode(Bytes::copy_from_slice(payload)) else {
+                    return;
+                };
+                match source {
+                    Source::CatchUp(inbox) if arrival.reply.starts_with(PROGRESS) => {
+                        core.paced_entry(now, inbox, entry, reply());
+                    }
+                    _ => core.append_entry(now, source, entry, reply()),
                 }
             }
             CANDIDATES => {

@@ -132,6 +132,18 @@ impl Core {
         }
     }
 
+    /// Handles an entry of a catch-up whose leader asks for progress reports on `reply`. Such a
+    /// report only lets the leader send more; it counts for no quorum.
+    pub fn paced_entry(&mut self, now: Mono, inbox: Inbox, entry: AppendEntry, reply: Bytes) {
+        let before = self.last();
+        self.append_entry(now, Source::CatchUp(inbox), entry, Bytes::new());
+        let Position { term, index } = self.last();
+        if self.last() != before {
+            let response = AppendEntryResponse { term, index, peer: self.id, success: true };
+            self.actions.push(Action::Answer { to: reply, response, inbox: None });
+        }
+    }
+
     /// The current catch-up, if there is one.
     pub fn catching_up(&self) -> Option<CatchUp> {
         match &self.role {
