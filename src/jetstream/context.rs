@@ -10,6 +10,7 @@ use super::stream::Stream;
 use super::usage::Usage;
 use crate::base::fs::FilePool;
 use crate::base::limits::MAX_PAYLOAD;
+use crate::base::share::ThreadShare;
 use crate::base::tasks::TaskScope;
 use crate::broker::{Account, Hub, service};
 use crate::config::feature_flags::Features;
@@ -26,6 +27,8 @@ use tokio::sync::watch;
 
 /// The maximum number of threads that write streams to disk.
 const COMMIT_THREADS: usize = 8;
+/// The maximum number of Raft groups that save a vote at the same time.
+const ELECTION_THREADS: usize = 32;
 
 /// This server's identity in responses and advisories.
 #[derive(Clone, Debug, Default)]
@@ -55,6 +58,8 @@ pub struct Context {
     pub tasks: TaskScope,
     /// Makes streams durable.
     pub commits: CommitPool,
+    /// Threads for the input of Raft groups that may cause a sync.
+    pub elections: ThreadShare,
     /// Bytes that streams use.
     pub usage: Usage,
     /// Bytes that streams have reserved.
@@ -123,6 +128,7 @@ impl Context {
             features,
             tasks: tasks.clone(),
             commits: CommitPool::new(tasks, COMMIT_THREADS),
+            elections: ThreadShare::new(tasks, ELECTION_THREADS),
             usage: Usage::default(),
             reservations: Reservations::default(),
             deadlines: Arc::default(),

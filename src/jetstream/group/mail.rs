@@ -22,6 +22,26 @@ const CATCH_UP: &[u8] = b"u";
 /// Begins the reply subject on which upstream's leaders since 2.15.1 follow a catch-up's progress.
 const PROGRESS: &[u8] = b"$NRG.CP.";
 
+/// Input for the core: a message, most with their reply subjects, or a timer.
+#[derive(Debug)]
+pub enum Mail {
+    Live(AppendEntry, Bytes),
+    /// With the subscription of the inbox.
+    CatchUp(AppendEntry, Bytes, Arc<Subscription>),
+    VoteRequest(VoteRequest, Bytes),
+    Vote(VoteResponse),
+    Answer {
+        answer: AppendEntryResponse,
+        inbox: Option<Bytes>,
+        /// The subject, if it names a read round.
+        round: Option<Bytes>,
+    },
+    Proposal(Bytes),
+    Removal(PeerId),
+    /// The timer fired at this time.
+    Due(Mono),
+}
+
 /// Where the members of a group send their messages.
 #[derive(Debug)]
 pub struct Subjects {
@@ -75,10 +95,7 @@ impl Service for Group {
     }
 
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, posts: &mut Posts) {
-        // All messages of one read are handled before anything is written or answered.
-        self.drive(posts, |state, now| {
-            arrivals.iter().for_each(|arrival| state.receive(now, arrival));
-        });
+        self.dispatch(arrivals.iter().filter_map(Mail::read), posts);
     }
 }
 
@@ -111,55 +128,112 @@ impl Group {
     }
 }
 
+impl Mail {
+    /// Decodes a message; `None` if it is malformed. Those are ignored, as upstream does.
+    fn read(arrival: &Arrival<'_>) -> Option<Self> {
+        let (payload, reply) = (arrival.payload, Bytes::copy_from_slice(arrival.reply));
+        let entry = || AppendEntry::decode(Bytes::copy_from_slice(payload)).ok();
+        Some(match arrival.sub.sid() {
+            ENTRIES => Self::Live(entry()?, reply),
+            CATCH_UP => Self::CatchUp(entry()?, reply, arrival.sub.clone()),
+            CANDIDATES => Self::VoteRequest(VoteRequest::decode(payload)?, reply),
+            sid @ (ANSWERS | ROUNDS) => Self::Answer {
+                answer: AppendEntryResponse::decode(payload)?,
+                inbox: Some(reply).filter(|inbox| !inbox.is_empty()),
+                round: (sid == ROUNDS).then(|| Bytes::copy_from_slice(arrival.to)),
+            },
+            VOTES => Self::Vote(VoteResponse::decode(payload)?),
+            PROPOSALS => Self::Proposal(Bytes::copy_from_slice(payload)),
+            REMOVALS => Self::Removal(PeerId::decode(payload)?),
+            _ => return None,
+        })
+    }
+
+    /// About how many bytes of memory it takes.
+    pub fn size(&self) -> usize {
+        size_of::<Self>()
+            + match self {
+                Self::Live(entry, _) | Self::CatchUp(entry, ..) => entry.bytes().len(),
+                Self::Proposal(data) => data.len(),
+                _ => 0,
+            }
+    }
+}
+
 impl State {
-    /// Passes a message to the core. Ignores a malformed one, as upstream does.
-    fn receive(&mut self, now: Mono, arrival: &Arrival<'_>) {
-        let Arrival { payload, reply, .. } = *arrival;
-        let reply = || Bytes::copy_from_slice(reply);
-        let core = &mut self.core;
-        match arrival.sub.sid() {
-            sid @ (ENTRIES | CATCH_UP) => {
-                let source = match &self.inbox {
-                    _ if sid == ENTRIES => Source::Live,
-                    Some((inbox, _)) => Source::CatchUp(*inbox),
-                    None => return,
-                };
-                let Ok(entry) = AppendEntry::decode(Bytes::copy_from_slice(payload)) else {
-                    return;
-                };
-                match source {
-                    Source::CatchUp(inbox) if arrival.reply.starts_with(PROGRESS) => {
-                        core.paced_entry(now, inbox, entry, reply());
+    /// Whether this input is likely to change the term, the vote or the log's mark, which are
+    /// synced at once.
+    pub(super) fn may_sync(&self, mail: &Mail) -> bool {
+        let core = &self.core;
+        let marks = |entry: &AppendEntry| {
+            !entry.is_empty() && self.log.as_ref().is_some_and(|log| !log.is_marked())
+        };
+        match mail {
+            Mail::Live(entry, _) => {
+                entry.header.sender_term() > core.term() || core.is_doubtful() || marks(entry)
+            }
+            Mail::CatchUp(entry, ..) => marks(entry),
+            Mail::VoteRequest(request, _) => {
+                request.candidate != core.id() && request.term >= core.term()
+            }
+            Mail::Vote(vote) => core.is_candidate() || vote.term > core.term(),
+            Mail::Answer { answer, .. } => answer.term > core.term(),
+            Mail::Due(now) => !core.is_leader() && *now >= core.deadline(),
+            Mail::Proposal(_) | Mail::Removal(_) => false,
+        }
+    }
+}
+
+impl Group {
+    /// Handles input in order: on this thread up to the first that may sync, and the rest on a
+    /// blocking one.
+    pub(super) fn dispatch(self: &Arc<Self>, mails: impl Iterator<Item = Mail>, posts: &mut Posts) {
+        let mut mails = mails.peekable();
+        if !self.mailbox.is_busy() {
+            // All messages of one read are handled before anything is written or answered.
+            self.drive(posts, |state, now| {
+                while let Some(mail) = mails.next_if(|mail| !state.may_sync(mail)) {
+                    self.receive(state, now, mail);
+                }
+            });
+        }
+        if mails.peek().is_some() {
+            self.defer(mails);
+        }
+    }
+
+    /// Passes input to the core.
+    pub(super) fn receive(&self, state: &mut State, now: Mono, mail: Mail) {
+        let core = &mut state.core;
+        match mail {
+            Mail::Live(entry, reply) => core.append_entry(now, Source::Live, entry, reply),
+            Mail::CatchUp(entry, reply, sub) => match &state.inbox {
+                // The catch-up may have been replaced while this message waited.
+                Some((inbox, current)) if current.subject() == sub.subject() => {
+                    match reply.starts_with(PROGRESS) {
+                        true => core.paced_entry(now, *inbox, entry, reply),
+                        false => core.append_entry(now, Source::CatchUp(*inbox), entry, reply),
                     }
-                    _ => core.append_entry(now, source, entry, reply()),
                 }
+                _ => {}
+            },
+            Mail::VoteRequest(request, reply) => core.vote_request(now, request, reply),
+            Mail::Answer { answer, inbox, round } => {
+                let round = round.and_then(|subject| reads::round_of(&subject, core.term()));
+                core.append_response(now, answer, inbox, round);
             }
-            CANDIDATES => {
-                if let Some(request) = VoteRequest::decode(payload) {
-                    core.vote_request(now, request, reply());
-                }
-            }
-            sid @ (ANSWERS | ROUNDS) => {
-                if let Some(answer) = AppendEntryResponse::decode(payload) {
-                    let inbox = Some(reply()).filter(|inbox| !inbox.is_empty());
-                    let round = (sid == ROUNDS).then(|| reads::round_of(arrival.to, core.term()));
-                    core.append_response(now, answer, inbox, round.flatten());
-                }
-            }
-            VOTES => {
-                if let Some(vote) = VoteResponse::decode(payload) {
-                    core.vote_response(now, vote);
-                }
-            }
+            Mail::Vote(vote) => core.vote_response(now, vote),
             // Followers receive forwarded proposals too, and ignore them.
-            PROPOSALS => drop(core.forwarded(now, payload)),
-            REMOVALS => {
-                if let Some(peer) = PeerId::decode(payload) {
-                    // On failure, the requester retries.
-                    let _ = core.remove_peer(now, peer);
+            Mail::Proposal(data) => drop(core.forwarded(now, &data)),
+            // On failure, the requester retries.
+            Mail::Removal(peer) => _ = core.remove_peer(now, peer),
+            Mail::Due(due) => {
+                state.timer.take_if(|at| *at <= due);
+                if state.sync_at.take_if(|at| *at <= due).is_some() {
+                    self.request_sync(state);
                 }
+                state.core.tick(now);
             }
-            _ => {}
         }
     }
 }

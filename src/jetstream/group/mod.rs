@@ -7,6 +7,7 @@
 //! | `open.rs` | opening or creating the log |
 //! | `actions.rs` | executing the core's actions |
 //! | `mail.rs` | the group's subjects and incoming messages |
+//! | `mailbox.rs` | input that waits for a blocking thread |
 //! | `control.rs` | operations for the meta layer |
 //! | `owner.rs` | delivering events to the owner, in order |
 //! | `reads.rs` | reads that a quorum confirms |
@@ -18,12 +19,14 @@
 //!
 //! A group has no task or thread. The thread that brings a message, a proposal or a deadline drives
 //! it: the core decides, its actions run under the group's lock, and messages to peers leave in
-//! order. The owner gets commits afterwards, without that lock.
+//! order. The owner gets commits afterwards, without that lock. Only input that may cause a sync
+//! goes to a blocking thread.
 
 mod actions;
 mod control;
 mod durability;
 mod mail;
+mod mailbox;
 mod open;
 mod owner;
 mod reads;
@@ -48,7 +51,8 @@ use crate::raft::wire::{Batch, PeerId, PeerState};
 use crate::store::commit::CommitHandle;
 use arc_swap::ArcSwap;
 use durability::Syncer;
-use mail::Subjects;
+use mail::{Mail, Subjects};
+use mailbox::Mailbox;
 use owner::{Teller, Telling};
 use reads::Reads;
 use recent::Recent;
@@ -103,6 +107,7 @@ pub struct Group {
     subjects: Subjects,
     owner: Weak<dyn Owner>,
     teller: Arc<Teller>,
+    mailbox: Mailbox,
     state: Mutex<State>,
     syncs: OnceLock<CommitHandle>,
 }
@@ -200,6 +205,7 @@ impl Group {
             endpoint: OnceLock::new(),
             owner,
             teller: Teller::new(me),
+            mailbox: Mailbox::default(),
             state: Mutex::new(
                 Rank::Group,
                 State {
@@ -410,12 +416,6 @@ impl Timed for Group {
     }
 
     fn due(self: Arc<Self>, now: Mono, posts: &mut Posts) {
-        self.drive(posts, |state, _| {
-            state.timer.take_if(|at| *at <= now);
-            if state.sync_at.take_if(|at| *at <= now).is_some() {
-                self.request_sync(state);
-            }
-            state.core.tick(now);
-        });
+        self.dispatch(std::iter::once(Mail::Due(now)), posts);
     }
 }

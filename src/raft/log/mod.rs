@@ -384,6 +384,11 @@ impl Log {
         self.mark()
     }
 
+    /// Whether the next entry needs no sync of `trust.idx` before it.
+    pub fn is_marked(&self) -> bool {
+        self.marked
+    }
+
     /// Writes `trust.idx`.
     fn mark(&mut self) -> Result<(), LogError> {
         let trust = self.trust.encode(&self.hash);
