@@ -192,6 +192,8 @@ impl Group {
         }
         if plan.preferred == Some(core.id()) && core.term() == 0 {
             core.campaign_first(now);
+        } else if plan.managed && open::was_leading(&core, &mut opened.log) {
+            core.campaign_soon(now);
         }
         let traffic =
             ArcSwap::new(control::own_traffic(ctx, &account, core.peers()).unwrap_or(system));

@@ -3,6 +3,7 @@
 use super::{Group, Plan};
 use crate::jetstream::context::Context;
 use crate::model::{FileStreamInfo, StreamConfig, Time};
+use crate::raft::core::Core;
 use crate::raft::log::{Log, LogError, Opened, Options};
 use crate::store::file::files::FileError;
 use crate::store::file::recover::RecoverError;
@@ -35,6 +36,15 @@ pub fn open(ctx: &Context, plan: &Plan, options: &Options) -> Result<(Opened, bo
     let info = FileStreamInfo { created: Time::from_unix_ns(now_ns), config };
     Log::create(env, &dir, info, &plan.peers, options, now_ns)?;
     Ok((Log::open(env, &dir, options, now_ns)?, existed))
+}
+
+/// Whether the member led or campaigned when its process ended. It may then campaign without
+/// waiting for a timeout: a leader that the others have elected since has at least the next term,
+/// so it stays. Blocks.
+pub fn was_leading(core: &Core, log: &mut Log) -> bool {
+    let (own, last) = (Some(core.id()), core.last());
+    let mut wrote_last = || log.load(last.index).is_ok_and(|entry| entry.header.leader == own);
+    core.vote() == own && last.index > 0 && (last.term < core.term() || wrote_last())
 }
 
 /// Whether the files are at fault, rather than the system or the configured key.
