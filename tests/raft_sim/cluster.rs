@@ -212,7 +212,7 @@ impl Cluster {
                 core.processed(member.applied, member.applied);
                 member.hurt = core.is_doubtful();
                 if core.is_doubtful() {
-                    member.disk.doubt();
+                    member.disk.doubt(core.forgot_term());
                 }
                 let line =
                     format!("{at} starts at {:?}, doubtful: {}", core.last(), core.is_doubtful());

@@ -20,7 +20,7 @@ pub trait Disk {
     fn start(&mut self) -> (Saved, Option<Snapshot>);
     fn save_vote(&mut self, term: u64, vote: Option<PeerId>);
     fn save_peers(&mut self, peers: PeerState);
-    fn doubt(&mut self);
+    fn doubt(&mut self, forgot_term: bool);
     fn trust(&mut self);
     fn append(&mut self, entry: AppendEntry);
     fn truncate(&mut self, last: u64);
@@ -49,12 +49,22 @@ pub struct Model {
     synced: u64,
     lazy: bool,
     doubtful: bool,
+    forgot_term: bool,
 }
 
 impl Model {
     pub fn new(peers: PeerState, lazy: bool) -> Self {
         let (snapshot, entries) = (None, VecDeque::new());
-        Self { vote: Some((0, None)), peers, snapshot, entries, synced: 0, lazy, doubtful: false }
+        Self {
+            vote: Some((0, None)),
+            peers,
+            snapshot,
+            entries,
+            synced: 0,
+            lazy,
+            doubtful: false,
+            forgot_term: false,
+        }
     }
 
     /// The end of the snapshot.
@@ -86,6 +96,7 @@ impl Disk for Model {
             term,
             vote,
             forgot_vote: self.vote.is_none(),
+            forgot_term: self.forgot_term,
             peers: peers.clone(),
             terms,
             changes: self.entries.iter().cloned().collect(),
@@ -106,12 +117,12 @@ impl Disk for Model {
         self.peers = peers;
     }
 
-    fn doubt(&mut self) {
-        self.doubtful = true;
+    fn doubt(&mut self, forgot_term: bool) {
+        (self.doubtful, self.forgot_term) = (true, forgot_term);
     }
 
     fn trust(&mut self) {
-        self.doubtful = false;
+        (self.doubtful, self.forgot_term) = (false, false);
     }
 
     fn append(&mut self, entry: AppendEntry) {
@@ -213,8 +224,8 @@ impl Disk for Files {
         self.log().save_peers(&peers).expect("the disk works");
     }
 
-    fn doubt(&mut self) {
-        self.log().doubt();
+    fn doubt(&mut self, forgot_term: bool) {
+        self.log().doubt(forgot_term);
     }
 
     fn trust(&mut self) {

@@ -176,7 +176,9 @@ impl State {
             Mail::VoteRequest(request, _) => {
                 request.candidate != core.id() && request.term >= core.term()
             }
-            Mail::Vote(vote) => core.is_candidate() || vote.term > core.term(),
+            Mail::Vote(vote) => {
+                core.is_candidate() || core.is_doubtful() || vote.term > core.term()
+            }
             Mail::Answer { answer, .. } => answer.term > core.term(),
             Mail::Due(now) => !core.is_leader() && *now >= core.deadline(),
             Mail::Proposal(_) | Mail::Removal(_) => false,

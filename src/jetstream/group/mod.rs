@@ -188,7 +188,7 @@ impl Group {
         };
         let mut core = Core::new(now, start);
         if core.is_doubtful() {
-            opened.log.doubt();
+            opened.log.doubt(core.forgot_term());
         }
         if plan.preferred == Some(core.id()) && core.term() == 0 {
             core.campaign_first(now);

@@ -114,11 +114,13 @@ impl Core {
         }
         let theirs = Position { term: request.last_term, index: request.last_index };
         let free = self.vote.is_none_or(|vote| vote == request.candidate) && !self.is_silent(now);
-        let granted = request.term == self.term && free && theirs >= self.last();
+        // A request with term 0 only asks for the term.
+        let is_current = request.term == self.term && request.term > 0;
+        let granted = is_current && free && theirs >= self.last();
         if granted {
             self.vote = Some(request.candidate);
             self.reset_election(now, ELECTION_TIMEOUT);
-        } else if request.term == self.term && self.vote.is_none() && !self.is_candidate() {
+        } else if is_current && self.vote.is_none() && !self.is_candidate() {
             // The candidate cannot win against this log, so this member should try.
             self.ahead = true;
             // Repeated vote requests must not postpone the campaign.
@@ -134,17 +136,20 @@ impl Core {
 
     /// Counts a vote, or learns that there is a later term.
     pub fn vote_response(&mut self, now: Mono, response: VoteResponse) {
-        if matches!(self.role, Role::Follower(_)) || response.term > NUMBER_MAX {
+        let is_asking = !matches!(self.role, Role::Follower(_)) || self.forgot_term();
+        if !is_asking || response.term > NUMBER_MAX {
             return;
         }
         if response.term > self.term {
             self.follow(now, None);
+            self.end_catch_up();
             self.enter_term(response.term);
             self.save_vote();
         } else if response.granted && response.term == self.term {
             self.hear(now, response.peer);
             self.count_vote(now, response.peer, response.empty);
         }
+        self.note_term(&response);
     }
 
     fn is_silent(&self, now: Mono) -> bool {

@@ -93,6 +93,7 @@ impl Core {
         }
         if live {
             self.hear_leader(now, header.leader);
+            self.ask_terms(now);
             self.meet_leader(header.prev_index);
         }
         if self.diverged || self.contradicts_commit(live, &entry) {
@@ -257,12 +258,11 @@ impl Core {
         }
         if live {
             let last = self.last().index;
+            self.drop_withheld_answers();
             if let Role::Follower(following) = &mut self.role {
                 following.answers.push_back((last, reply));
             }
-            // The log matches the leader's, so it has every committed entry.
-            self.trust();
-            self.acknowledge();
+            self.note_match();
         }
         self.commit_to(now, commit);
     }
@@ -291,8 +291,19 @@ impl Core {
         }
     }
 
+    /// Drops the acks that wait until the term is known. Only the latest may leave then, and only
+    /// in its own term.
+    pub(super) fn drop_withheld_answers(&mut self) {
+        if let (Role::Follower(following), Some(_)) = (&mut self.role, &self.query) {
+            following.answers.clear();
+        }
+    }
+
     /// Sends the pending acks of persisted entries.
     pub(super) fn acknowledge(&mut self) {
+        if self.forgot_term() {
+            return;
+        }
         let skips = self.members.size() <= SKIPPING_SIZE_MAX;
         let Role::Follower(following) = &mut self.role else { return };
         while let Some((index, to)) = following.answers.pop_front() {

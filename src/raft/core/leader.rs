@@ -224,6 +224,7 @@ impl Core {
             rounds_so_far: 0,
         });
         // Enough members have confirmed that their logs are not ahead.
+        self.end_query();
         self.trust();
         self.meet_leader(self.last().index);
         let mut state = self.members.state().clone();

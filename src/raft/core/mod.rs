@@ -12,6 +12,7 @@
 //! | `leader` | appending, committing, catching followers up |
 //! | `membership` | changes of the members, eviction, rescue of the quorum |
 //! | `snapshots` | which entries a snapshot may replace |
+//! | `term_query` | how a member that has lost its term learns it again |
 //! | `owner` | commits and leader changes for the owner |
 //! | `members`, `terms` | the members and the terms of entries, as plain data |
 //!
@@ -34,6 +35,7 @@ mod members;
 mod membership;
 mod owner;
 mod snapshots;
+mod term_query;
 mod terms;
 
 pub use action::{Action, Inbox, Snapshot, Source};
@@ -52,6 +54,7 @@ use members::{Change, Members};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
+use term_query::TermQuery;
 
 /// A leader without other messages sends a heartbeat this often.
 pub const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -81,6 +84,8 @@ pub struct Saved {
     pub vote: Option<PeerId>,
     /// Whether the term and vote are lost. Then it may have voted in any term.
     pub forgot_vote: bool,
+    /// Whether it lost its term earlier, and may not have learned it again.
+    pub forgot_term: bool,
     /// The members, from the snapshot or else from `peers.idx`.
     pub peers: PeerState,
     /// The terms of the entries, and the end of the snapshot.
@@ -166,6 +171,8 @@ pub struct Core {
     /// The last index that is flushed or synced, as the configuration requires.
     persisted: u64,
     doubtful: bool,
+    /// Set while it asks the others for the term that it has lost.
+    query: Option<TermQuery>,
     /// Whether the current term's leader lacks entries that are committed here.
     diverged: bool,
     maybe_lost: bool,
@@ -207,13 +214,15 @@ pub struct Core {
 impl Core {
     /// Builds a member from its persisted state. The owner must get the log's snapshot first.
     pub fn new(now: Mono, start: Start) -> Self {
-        let Saved { term, vote, forgot_vote, peers, terms, changes, commit, doubtful } =
+        let Saved { term, vote, forgot_vote, forgot_term, peers, terms, changes, commit, doubtful } =
             start.saved;
         let (base, last) = (terms.base().index, terms.last());
         let initializing = start.new && !start.maybe_lost && last.index == 0;
         let lost = !start.new && last.index == 0;
         // A lost log without a saved term means that the vote is lost too.
         let forgot_vote = forgot_vote || (lost && term == 0);
+        let forgot_term =
+            forgot_term || forgot_vote || (start.maybe_lost && last.index == 0 && term == 0);
         let joining = initializing && start.joins && !start.observer;
         let mut members = Members::new(peers);
         for entry in &changes {
@@ -239,7 +248,8 @@ impl Core {
             quorum_lost: now,
             persisted: last.index,
             terms,
-            doubtful: doubtful || lost || (start.maybe_lost && last.index == 0),
+            query: forgot_term.then(TermQuery::default),
+            doubtful: doubtful || lost || forgot_term || (start.maybe_lost && last.index == 0),
             diverged: false,
             maybe_lost: start.maybe_lost,
             leader_at: None,
@@ -370,6 +380,7 @@ impl Core {
         assert!(term > self.term, "terms only grow");
         (self.term, self.vote, self.leader_at) = (term, None, None);
         self.diverged = false;
+        self.drop_withheld_answers();
     }
 
     /// Saves term and vote if they have changed.

@@ -113,7 +113,7 @@ impl Core {
 
     /// Whether the owner has applied everything that is committed, as far as this member knows.
     pub fn is_current(&self, now: Mono) -> bool {
-        if self.commit == 0 || self.diverged {
+        if self.commit == 0 || self.diverged || self.forgot_term() {
             return false;
         }
         let hears = match self.leader {
@@ -181,7 +181,7 @@ impl Core {
 
     /// Queues [`Action::LeaderAt`].
     pub(super) fn report_leader_at(&mut self) {
-        if self.maybe_lost {
+        if self.maybe_lost && !self.forgot_term() {
             self.actions.extend(self.leader_at.map(Action::LeaderAt));
         }
     }

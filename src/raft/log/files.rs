@@ -128,6 +128,8 @@ pub struct Trust {
     pub always_synced: bool,
     /// Whether the log may lack acknowledged entries.
     pub doubtful: bool,
+    /// Whether the member lost its term, and may not have learned it again.
+    pub forgot_term: bool,
     /// Term and vote, as in `tav.idx`.
     pub vote: (u64, Option<PeerId>),
     /// The last index at the clean shutdown.
@@ -141,7 +143,7 @@ impl Trust {
     /// flags u8  boot [16]  last u64  term u64  vote [8]  members  hash [8]
     /// ```
     pub fn encode(&self, hash: &KeyedHash) -> Vec<u8> {
-        let flags = [self.running, self.always_synced, self.doubtful];
+        let flags = [self.running, self.always_synced, self.doubtful, self.forgot_term];
         let flags = flags.iter().rev().fold(0, |bits, flag| bits << 1 | u8::from(*flag));
         let mut out = vec![flags];
         out.extend_from_slice(&self.boot.unwrap_or_default());
@@ -167,6 +169,7 @@ impl Trust {
             running: flags & 1 != 0,
             always_synced: flags & 2 != 0,
             doubtful: flags & 4 != 0,
+            forgot_term: flags & 8 != 0,
             boot: Some(boot).filter(|boot| *boot != [0; 16]),
             vote: (term, Some(PeerId(vote)).filter(|vote| vote.0 != [0; 8])),
             last,

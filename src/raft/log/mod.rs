@@ -263,11 +263,13 @@ impl Log {
         }
         let last = saved.terms.last().index;
         saved.doubtful = lost || is_doubtful(before.as_ref(), options, last, &mut findings);
+        saved.forgot_term = before.as_ref().is_some_and(|before| before.forgot_term);
         log.trust = Trust {
             running: true,
             boot: options.boot,
             always_synced: options.always_synced,
             doubtful: saved.doubtful,
+            forgot_term: saved.forgot_term || saved.forgot_vote,
             vote,
             last: 0,
             peers: files::read_peers(fs, dir, before.as_ref())?.unwrap_or_default(),
@@ -369,10 +371,11 @@ impl Log {
         Ok(())
     }
 
-    /// Marks the log as doubtful. That is durable before the next entry or vote is.
-    pub fn doubt(&mut self) {
-        self.marked &= self.trust.doubtful;
-        self.trust.doubtful = true;
+    /// Marks the log as doubtful, and its term as lost with `forgot_term`. That is durable before
+    /// the next entry or vote is.
+    pub fn doubt(&mut self, forgot_term: bool) {
+        self.marked &= self.trust.doubtful && self.trust.forgot_term == forgot_term;
+        (self.trust.doubtful, self.trust.forgot_term) = (true, forgot_term);
     }
 
     /// Durably clears the doubtful mark.
@@ -380,7 +383,7 @@ impl Log {
     /// # Errors
     /// If that cannot be written.
     pub fn trust(&mut self) -> Result<(), LogError> {
-        self.trust.doubtful = false;
+        (self.trust.doubtful, self.trust.forgot_term) = (false, false);
         self.mark()
     }
 

@@ -1,0 +1,89 @@
+//! How a member that has lost its term learns it again.
+//!
+//! Such a member would follow a deposed leader, and the two could commit entries that the real
+//! leader replaces. So it stores and applies what a leader sends, but acknowledges nothing until
+//! `size - quorum + 1` others have told their terms. They overlap every majority that it was part
+//! of. A vote request with term 0 asks for a term and changes nothing, also on upstream's servers.
+
+use super::{Action, Core};
+use crate::base::Mono;
+use crate::raft::wire::{PeerId, VoteRequest, VoteResponse};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The least time between two requests. The leader's messages trigger them.
+const ASK_AGAIN: Duration = Duration::from_millis(250);
+
+/// The state of a member that asks for the term.
+#[derive(Clone, Debug, Default)]
+pub struct TermQuery {
+    /// Who has answered, and whether its log is sound. Others may have lost their terms, too.
+    told: BTreeMap<PeerId, bool>,
+    /// When the next request may leave.
+    next: Mono,
+    /// The term in which the log has matched the leader's. Only then are the members known.
+    matched: Option<u64>,
+}
+
+impl Core {
+    /// Whether this member has lost its term and not learned it again. If a member starts that way,
+    /// the driver must save it until [`Action::Trust`].
+    pub fn forgot_term(&self) -> bool {
+        self.query.is_some()
+    }
+
+    /// Asks for the terms when a leader is heard. Without a leader there is nothing to acknowledge,
+    /// and the requests would delay the campaigns of a new group on upstream's servers.
+    pub(super) fn ask_terms(&mut self, now: Mono) {
+        let Some(query) = &mut self.query else { return };
+        // A leader that this member voted for has had a majority after the loss. A leaf node that
+        // observes its hub's meta group may not reach the other leaf nodes.
+        let is_own_choice = self.vote.is_some() && self.vote == self.leader;
+        if is_own_choice || (self.observer && self.maybe_lost) {
+            self.end_query();
+        } else if now >= query.next {
+            query.next = now.after(ASK_AGAIN);
+            let request = VoteRequest { term: 0, last_term: 0, last_index: 0, candidate: self.id };
+            self.actions.push(Action::RequestVotes(request));
+        }
+    }
+
+    /// Notes another member's term. The caller has entered it, if it is a later one.
+    pub(super) fn note_term(&mut self, response: &VoteResponse) {
+        if let Some(query) = self.query.as_mut().filter(|_| response.peer != self.id) {
+            *query.told.entry(response.peer).or_default() |= !response.empty;
+            self.confirm_match();
+        }
+    }
+
+    /// Notes that the log matches the leader's, and acknowledges that if the term is known.
+    pub(super) fn note_match(&mut self) {
+        if let Some(query) = &mut self.query {
+            query.matched = Some(self.term);
+        }
+        self.confirm_match();
+    }
+
+    fn confirm_match(&mut self) {
+        if let Some(query) = &self.query {
+            let others = self.members.peers().iter().filter(|peer| **peer != self.id);
+            let told: Vec<_> = others.map(|peer| query.told.get(peer)).collect();
+            let sound = told.iter().filter(|told| **told == Some(&true)).count();
+            let is_known = sound + self.members.quorum() > self.members.size()
+                || told.iter().all(Option::is_some);
+            if !is_known || query.matched != Some(self.term) {
+                return;
+            }
+            self.end_query();
+        }
+        // The log matches the leader's, so it has every committed entry.
+        self.trust();
+        self.acknowledge();
+    }
+
+    pub(super) fn end_query(&mut self) {
+        if self.query.take().is_some() {
+            self.report_leader_at();
+        }
+    }
+}
