@@ -21,6 +21,9 @@ use std::time::Duration;
 const FETCH: Duration = Duration::from_secs(3);
 /// Interval between checks of the hub connections.
 const HUB_CHECK: Duration = Duration::from_millis(250);
+/// How long a shutdown waits for the next leaders to answer, and how often it looks.
+const HAND_OVER_MAX: Duration = Duration::from_secs(2);
+const HAND_OVER_CHECK: Duration = Duration::from_millis(2);
 
 fn local_account(remote: &RemoteLeaf) -> &str {
     if remote.local_account.is_empty() { GLOBAL_ACCOUNT } else { &remote.local_account }
@@ -227,6 +230,23 @@ impl Server {
     pub(super) fn resign(&self) {
         if let Some(jetstream) = self.0.jetstream.load_full() {
             jetstream.context().groups.all().iter().for_each(|group| group.set_observer(true));
+        }
+    }
+
+    /// Waits until the successors have confirmed [`Server::resign`]. A connection that closes may
+    /// lose its last output, and the groups would then wait for an election timeout.
+    pub(super) async fn await_hand_over(&self) {
+        let jetstream = self.0.jetstream.load_full();
+        let Some(cluster) = jetstream.and_then(|it| it.context().cluster()) else { return };
+        let (clock, mut groups) = (self.0.env.clock(), cluster.groups());
+        let is_up = |id| cluster.peers.get(id).is_none_or(|peer| !peer.offline);
+        let end = clock.now().after(HAND_OVER_MAX);
+        loop {
+            groups.retain(|group| group.handing_over_to().is_some_and(is_up));
+            if groups.is_empty() || clock.now() >= end {
+                return;
+            }
+            clock.sleep(HAND_OVER_CHECK).await;
         }
     }
 }

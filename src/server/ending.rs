@@ -45,6 +45,7 @@ impl Server {
         if let Some(system) = self.0.system.get() {
             system.tell_shutdown().await;
         }
+        self.await_hand_over().await;
         self.0.listeners.cancel();
         self.0.listeners.wait().await;
         if let Some(jetstream) = self.0.jetstream.load_full() {

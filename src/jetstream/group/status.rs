@@ -129,6 +129,11 @@ impl Group {
         state.core.leader().is_none_or(|leader| leader == state.core.id())
     }
 
+    /// The successor that may not know yet that this server has stepped down for it.
+    pub fn handing_over_to(&self) -> Option<PeerId> {
+        self.state.lock().core.handing_over_to()
+    }
+
     /// The members.
     pub fn peers(&self) -> Vec<PeerId> {
         self.state.lock().core.peers().to_vec()

@@ -163,6 +163,8 @@ pub struct Core {
     silent_until: Option<Mono>,
     /// Whether the previous leader transferred leadership to this member.
     chosen: bool,
+    /// The chosen successor and the entry that names it, until it has answered.
+    hand_over: Option<(PeerId, u64)>,
     /// Whether this log has entries that the last candidate lacked.
     ahead: bool,
     quorum_lost: Mono,
@@ -244,6 +246,7 @@ impl Core {
             election: now,
             silent_until: forgot_vote.then(|| now.after(SILENCE)),
             chosen: false,
+            hand_over: None,
             ahead: false,
             quorum_lost: now,
             persisted: last.index,
@@ -379,7 +382,7 @@ impl Core {
     fn enter_term(&mut self, term: u64) {
         assert!(term > self.term, "terms only grow");
         (self.term, self.vote, self.leader_at) = (term, None, None);
-        self.diverged = false;
+        (self.diverged, self.hand_over) = (false, None);
         self.drop_withheld_answers();
     }
 
