@@ -28,7 +28,7 @@ fn meta(cluster: &Cluster) -> Option<&'static str> {
         Some("JetStream is still recovering meta layer")
     } else if status.leader.is_none() {
         Some("JetStream has not established contact with a meta leader")
-    } else if !status.is_current {
+    } else if !status.is_healthy {
         Some("JetStream is not current with the meta leader")
     } else {
         None
@@ -42,7 +42,7 @@ fn group(group: Option<Arc<Group>>, is_replicated: bool) -> Option<&'static str>
         Some(group) => group.status(),
         None => return Some("group node missing"),
     };
-    match (status.is_open, status.is_current) {
+    match (status.is_open, status.is_healthy) {
         (false, _) => Some("node write error: log is closed"),
         (_, false) => Some("group node unhealthy"),
         _ => None,

@@ -36,6 +36,8 @@ pub struct Status {
     pub is_leader: bool,
     /// Whether this server has all that is committed, as far as it knows.
     pub is_current: bool,
+    /// Whether it is current, but for what was committed just now.
+    pub is_healthy: bool,
     /// Whether its log may lack entries that it once had.
     pub is_doubtful: bool,
     /// Whether a quorum has been heard from recently.
@@ -92,6 +94,7 @@ impl Group {
             leader_since: state.leader_since,
             is_leader: core.is_leader(),
             is_current: core.is_current(now),
+            is_healthy: core.is_healthy(now),
             is_doubtful: core.is_doubtful(),
             has_quorum: core.has_quorum(now),
             term: core.term(),

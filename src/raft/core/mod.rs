@@ -199,6 +199,9 @@ pub struct Core {
     /// The last index that the owner has processed. Its state includes those up to `applied`.
     processed: u64,
     applied: u64,
+    /// A commit index that the owner is working towards, and when it came. One from a replay or a
+    /// catch-up has no time.
+    backlog: (u64, Option<Mono>),
     paused: bool,
     /// Whether this member ignores its leader, since its owner is far behind.
     overrun: bool,
@@ -269,6 +272,7 @@ impl Core {
             released: base,
             processed: 0,
             applied: 0,
+            backlog: (0, None),
             paused: false,
             overrun: false,
             overruns: 0,

@@ -7,6 +7,9 @@ use crate::raft::wire::PeerId;
 /// A follower that has not heard its leader for this long is not current.
 const CURRENT: std::time::Duration = HEARTBEAT.saturating_mul(2);
 
+/// A follower is healthy if its owner applies what is committed within this time.
+const APPLIES_WITHIN: std::time::Duration = HEARTBEAT;
+
 /// What is known about a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerInfo {
@@ -113,6 +116,18 @@ impl Core {
 
     /// Whether the owner has applied everything that is committed, as far as this member knows.
     pub fn is_current(&self, now: Mono) -> bool {
+        self.is_in_step(now) && (self.is_leader() || self.applied >= self.commit)
+    }
+
+    /// As [`Core::is_current`], but the owner may still be working on what was just committed.
+    /// Under load it nearly always is.
+    pub fn is_healthy(&self, now: Mono) -> bool {
+        let is_recent = self.backlog.1.is_some_and(|at| now.since(at) < APPLIES_WITHIN);
+        self.is_current(now) || (self.is_in_step(now) && is_recent)
+    }
+
+    /// Whether the log keeps up with the leader's.
+    fn is_in_step(&self, now: Mono) -> bool {
         if self.commit == 0 || self.diverged || self.forgot_term() {
             return false;
         }
@@ -121,7 +136,7 @@ impl Core {
             Some(leader) => self.last_heard(leader).is_some_and(|at| now.since(at) <= CURRENT),
             None => true,
         };
-        hears && self.catching_up().is_none() && self.applied >= self.commit
+        hears && self.catching_up().is_none()
     }
 
     /// When a peer was heard last, member or not.
@@ -148,6 +163,11 @@ impl Core {
         let index = index.min(self.last().index);
         if index <= self.commit {
             return;
+        }
+        if self.leader.is_none() || self.catching_up().is_some() {
+            self.backlog = (index, None);
+        } else if self.applied >= self.backlog.0 {
+            self.backlog = (index, (self.applied > 0).then_some(now));
         }
         self.commit = index;
         let changed = self.members.commit(index, self.is_leader());
