@@ -10,11 +10,13 @@
 //! | `reads.rs` | linearizable gets |
 //! | `endurance.rs` | upstream's long tests, at a small size |
 //! | `storage.rs` | single faults of disks, step by step |
+//! | `lost_disks.rs` | servers that return with an empty disk |
 
 mod checker;
 mod endurance;
 mod fleet;
 mod jepsen;
+mod lost_disks;
 mod nemesis;
 mod reads;
 mod releases;
@@ -25,6 +27,7 @@ crate::collect! {
     checker,
     endurance,
     jepsen,
+    lost_disks,
     reads,
     releases,
     storage,
