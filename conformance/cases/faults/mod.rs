@@ -11,6 +11,7 @@
 //! | `endurance.rs` | upstream's long tests, at a small size |
 //! | `storage.rs` | single faults of disks, step by step |
 //! | `lost_disks.rs` | servers that return with an empty disk |
+//! | `successors.rs` | assets that are deleted, or created again, while a server is down |
 
 mod checker;
 mod endurance;
@@ -21,6 +22,7 @@ mod nemesis;
 mod reads;
 mod releases;
 mod storage;
+mod successors;
 mod workload;
 
 crate::collect! {
@@ -31,4 +33,5 @@ crate::collect! {
     reads,
     releases,
     storage,
+    successors,
 }
