@@ -12,6 +12,7 @@
 //! | `storage.rs` | single faults of disks, step by step |
 //! | `lost_disks.rs` | servers that return with an empty disk |
 //! | `successors.rs` | assets that are deleted, or created again, while a server is down |
+//! | `unreadable.rs` | committed entries that no server can read |
 
 mod checker;
 mod endurance;
@@ -23,6 +24,7 @@ mod reads;
 mod releases;
 mod storage;
 mod successors;
+mod unreadable;
 mod workload;
 
 crate::collect! {
@@ -34,4 +36,5 @@ crate::collect! {
     releases,
     storage,
     successors,
+    unreadable,
 }
