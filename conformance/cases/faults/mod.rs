@@ -13,6 +13,7 @@
 //! | `lost_disks.rs` | servers that return with an empty disk |
 //! | `successors.rs` | assets that are deleted, or created again, while a server is down |
 //! | `unreadable.rs` | committed entries that no server can read |
+//! | `rollbacks.rs` | a majority that is restored from older volumes |
 
 mod checker;
 mod endurance;
@@ -22,6 +23,7 @@ mod lost_disks;
 mod nemesis;
 mod reads;
 mod releases;
+mod rollbacks;
 mod storage;
 mod successors;
 mod unreadable;
@@ -34,6 +36,7 @@ crate::collect! {
     lost_disks,
     reads,
     releases,
+    rollbacks,
     storage,
     successors,
     unreadable,
