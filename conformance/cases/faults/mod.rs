@@ -14,6 +14,7 @@
 //! | `successors.rs` | assets that are deleted, or created again, while a server is down |
 //! | `unreadable.rs` | committed entries that no server can read |
 //! | `rollbacks.rs` | a majority that is restored from older volumes |
+//! | `removals.rs` | a removed server that returns under its name |
 
 mod checker;
 mod endurance;
@@ -23,6 +24,7 @@ mod lost_disks;
 mod nemesis;
 mod reads;
 mod releases;
+mod removals;
 mod rollbacks;
 mod storage;
 mod successors;
@@ -36,6 +38,7 @@ crate::collect! {
     lost_disks,
     reads,
     releases,
+    removals,
     rollbacks,
     storage,
     successors,
