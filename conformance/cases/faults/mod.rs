@@ -15,7 +15,9 @@
 //! | `unreadable.rs` | committed entries that no server can read |
 //! | `rollbacks.rs` | a majority that is restored from older volumes |
 //! | `removals.rs` | a removed server that returns under its name |
+//! | `catch_ups.rs` | catching up with one of upstream's leaders |
 
+mod catch_ups;
 mod checker;
 mod endurance;
 mod fleet;
@@ -32,6 +34,7 @@ mod unreadable;
 mod workload;
 
 crate::collect! {
+    catch_ups,
     checker,
     endurance,
     jepsen,
