@@ -18,6 +18,7 @@ mod cluster;
 mod disk;
 mod faults;
 mod network;
+mod scenes;
 
 use cluster::Cluster;
 use std::panic::{self, AssertUnwindSafe};
