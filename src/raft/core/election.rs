@@ -61,7 +61,12 @@ impl Core {
         // A non-member must not lead. A member being removed may campaign if its log is ahead: the
         // others may be unable to win without its entries, which may include that removal.
         let leaves = self.members.changing() == Some(self.id);
-        let outside = self.managed && !self.members.has(self.id) && !leaves;
+        let outside = match self.managed {
+            _ if leaves => false,
+            true => !self.members.has(self.id),
+            // A server that replaces a removed one waits for a leader to add it.
+            false => self.maybe_lost && !self.members.may_vote(self.id),
+        };
         if outside || (leaves && !self.ahead) {
             self.set_leader(None);
             self.election = now.after(RETRY_OUTSIDE);
