@@ -211,6 +211,9 @@ impl Cluster {
                 let mut core = Core::new(now, start);
                 core.processed(member.applied, member.applied);
                 member.hurt = core.is_doubtful();
+                if core.is_doubtful() {
+                    member.disk.doubt(core.forgot_term());
+                }
                 let line =
                     format!("{at} starts at {:?}, doubtful: {}", core.last(), core.is_doubtful());
                 member.state = State::Running(Box::new(core));
@@ -448,9 +451,11 @@ impl Cluster {
                 let known = member.reads.remove(&round).expect("it was asked for");
                 assert!(index >= known, "a read misses what was committed before it");
             }
+            Action::Diverged => panic!("the leader of member {at} lacks committed entries"),
             Action::Listen(_)
             | Action::Unlisten(_)
             | Action::Leader { .. }
+            | Action::LeaderAt(_)
             | Action::QuorumLost
             | Action::Removed => {}
         }

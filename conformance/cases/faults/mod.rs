@@ -10,22 +10,40 @@
 //! | `reads.rs` | linearizable gets |
 //! | `endurance.rs` | upstream's long tests, at a small size |
 //! | `storage.rs` | single faults of disks, step by step |
+//! | `lost_disks.rs` | servers that return with an empty disk |
+//! | `successors.rs` | assets that are deleted, or created again, while a server is down |
+//! | `unreadable.rs` | committed entries that no server can read |
+//! | `rollbacks.rs` | a majority that is restored from older volumes |
+//! | `removals.rs` | a removed server that returns under its name |
+//! | `catch_ups.rs` | catching up with one of upstream's leaders |
 
+mod catch_ups;
 mod checker;
 mod endurance;
 mod fleet;
 mod jepsen;
+mod lost_disks;
 mod nemesis;
 mod reads;
 mod releases;
+mod removals;
+mod rollbacks;
 mod storage;
+mod successors;
+mod unreadable;
 mod workload;
 
 crate::collect! {
+    catch_ups,
     checker,
     endurance,
     jepsen,
+    lost_disks,
     reads,
     releases,
+    removals,
+    rollbacks,
     storage,
+    successors,
+    unreadable,
 }

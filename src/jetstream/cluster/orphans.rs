@@ -1,7 +1,8 @@
 //! Streams and logs on disk that the table does not assign to this server.
 //!
-//! A server that ran alone brings its streams into the cluster. Other orphans are set aside and
-//! never deleted, because only an operator can tell whether their messages exist elsewhere.
+//! A server that ran alone brings its streams into the cluster. What the cluster has deleted is
+//! removed (see `identity.rs`). Other orphans are set aside, because only an operator can tell
+//! whether their messages exist elsewhere.
 
 use super::assignment::{RaftGroup, Requester, StreamAssignment};
 use super::placement::group_name;
@@ -34,9 +35,8 @@ impl Cluster {
         self.ctx.hub.env.fs().read_dir(dir).unwrap_or_default()
     }
 
-    /// Whether the store has streams. Marks them for adoption if it was never part of a cluster.
-    /// Blocks.
-    pub(super) fn inspect_store(&self) -> bool {
+    /// Marks the store's streams for adoption if it was never part of a cluster. Blocks.
+    pub(super) fn mark_for_adoption(&self) {
         let fs = self.ctx.hub.env.fs();
         let mut accounts = self.list(&self.ctx.dir);
         accounts.retain(|dir| !self.list(&dir.join(layout::STREAMS)).is_empty());
@@ -46,7 +46,6 @@ impl Cluster {
                 self.ctx.hub.log.warn(format_args!("Streams in {dir:?} will not be adopted: {e}"));
             }
         }
-        !accounts.is_empty()
     }
 
     /// Moves the folder of a stream or log out of the way. Blocks.
@@ -61,15 +60,24 @@ impl Cluster {
         fs.create_dir_all(&place).and_then(|()| fs.rename(dir, &to))
     }
 
+    /// Removes the folder of a stream or log that was deleted for certain, and sets any other
+    /// aside. Blocks.
+    pub(super) fn discard(&self, account: &str, dir: &Path, is_deleted: bool) -> io::Result<()> {
+        if !is_deleted {
+            return self.set_aside(account, dir);
+        }
+        let (fs, log, name) = (self.ctx.hub.env.fs(), &self.ctx.hub.log, name_of(dir));
+        log.info(format_args!("Removing '{account} > {name}', which the cluster has deleted"));
+        // A crash must not leave a part of the folder under its name.
+        let leftover = dir.with_file_name(format!(".deleted.{}", self.ctx.now_ns()));
+        fs.rename(dir, &leftover).and_then(|()| fs.remove_dir_all(&leftover))
+    }
+
     /// Compares the store with the table, which has to be current. Blocks.
     pub(super) fn sweep(self: &Arc<Self>) {
         let Some(meta) = self.group().filter(|meta| meta.peers().contains(&self.id)) else {
             return;
         };
-        self.end_replay(meta.status().applied);
-        if !self.is_ready() {
-            return;
-        }
         self.needs_sweep.store(false, Ordering::Relaxed);
         let table = self.table();
         let here = table.all().filter(|one| one.stream.group.has(self.id));
@@ -126,7 +134,14 @@ impl Cluster {
                 self.needs_sweep.store(true, Ordering::Relaxed);
                 is_done = false;
             } else {
-                self.set_aside(whose, &dir)?;
+                let is_deleted = self.saved_identity(&dir).is_some_and(|saved| {
+                    // A stream of one replica that was taken off this server may have nothing else.
+                    let is_only_copy = assigned.is_some_and(|one| {
+                        one.stream.replicas() == 1 && one.stream.identity().is_same(&saved.identity)
+                    });
+                    self.is_of_this_history(&saved) && !is_only_copy
+                });
+                self.discard(whose, &dir, is_deleted)?;
             }
         }
         if adopts && is_done { fs.remove_dir_all(&marker) } else { Ok(()) }
@@ -171,8 +186,19 @@ impl Cluster {
         let used: BTreeSet<_> =
             assigned.chain(running.iter().map(|group| &*group.name)).chain([META]).collect();
         let logs = self.list(&Group::dir(&self.ctx, ""));
+        let is_deleted = |dir: &Path| {
+            // A folder that begins with a dot was being removed.
+            name_of(dir).starts_with('.')
+                || self.saved_identity(dir).is_some_and(|saved| {
+                    // The former log of a stream that is down to one replica may have messages that
+                    // its store lacks.
+                    let mut alone = table.all().filter(|one| one.stream.replicas() == 1);
+                    self.is_of_this_history(&saved)
+                        && !alone.any(|one| one.stream.identity().is_same(&saved.identity))
+                })
+        };
         logs.iter()
             .filter(|dir| !used.contains(&*name_of(dir)))
-            .try_for_each(|dir| self.set_aside(system, dir))
+            .try_for_each(|dir| self.discard(system, dir, is_deleted(dir)))
     }
 }

@@ -131,7 +131,13 @@ impl Group {
                 state.leader_since = leading.then_some(now_ns);
                 state.telling.add(Event::Leader { leader, leading, term });
             }
+            Action::LeaderAt(last) => state.telling.add(Event::LeaderAt(last)),
             Action::QuorumLost => state.telling.add(Event::QuorumLost),
+            Action::Diverged => self.ctx.hub.log.warn(format_args!(
+                "RAFT [{}] The leader lacks entries that are committed on this server, which keeps \
+                 them and does not follow. To drop them, restart it with an empty store directory",
+                self.name
+            )),
             Action::Removed => state.telling.add(Event::Removed),
             // The commits up to the read's index are queued already.
             Action::Read { round, .. } => {

@@ -36,6 +36,10 @@ pub struct Status {
     pub is_leader: bool,
     /// Whether this server has all that is committed, as far as it knows.
     pub is_current: bool,
+    /// Whether it is current, but for what was committed just now.
+    pub is_healthy: bool,
+    /// Whether its log may lack entries that it once had.
+    pub is_doubtful: bool,
     /// Whether a quorum has been heard from recently.
     pub has_quorum: bool,
     /// The term.
@@ -90,6 +94,8 @@ impl Group {
             leader_since: state.leader_since,
             is_leader: core.is_leader(),
             is_current: core.is_current(now),
+            is_healthy: core.is_healthy(now),
+            is_doubtful: core.is_doubtful(),
             has_quorum: core.has_quorum(now),
             term: core.term(),
             vote: core.vote(),
@@ -124,6 +130,11 @@ impl Group {
     pub fn awaits_leader(&self) -> bool {
         let state = self.state.lock();
         state.core.leader().is_none_or(|leader| leader == state.core.id())
+    }
+
+    /// The successor that may not know yet that this server has stepped down for it.
+    pub fn handing_over_to(&self) -> Option<PeerId> {
+        self.state.lock().core.handing_over_to()
     }
 
     /// The members.

@@ -93,6 +93,14 @@ impl Core {
         }
         if live {
             self.hear_leader(now, header.leader);
+            self.ask_terms(now);
+            self.meet_leader(header.prev_index);
+        }
+        if self.diverged || self.contradicts_commit(live, &entry) {
+            if !std::mem::replace(&mut self.diverged, true) {
+                self.actions.push(Action::Diverged);
+            }
+            return self.end_catch_up();
         }
         if !self.keeps_up() {
             self.end_catch_up();
@@ -122,6 +130,18 @@ impl Core {
             Fit::Gap if live => self.request_catch_up(now, &header, reply),
             // The catch-up has a gap. The next live message starts a new one.
             Fit::Gap => self.end_catch_up(),
+        }
+    }
+
+    /// Handles an entry of a catch-up whose leader asks for progress reports on `reply`. Such a
+    /// report only lets the leader send more; it counts for no quorum.
+    pub fn paced_entry(&mut self, now: Mono, inbox: Inbox, entry: AppendEntry, reply: Bytes) {
+        let before = self.last();
+        self.append_entry(now, Source::CatchUp(inbox), entry, Bytes::new());
+        let Position { term, index } = self.last();
+        if self.last() != before {
+            let response = AppendEntryResponse { term, index, peer: self.id, success: true };
+            self.actions.push(Action::Answer { to: reply, response, inbox: None });
         }
     }
 
@@ -180,6 +200,26 @@ impl Core {
         !self.overrun
     }
 
+    /// Whether a message proves that its leader lacks an entry that is committed here. That takes a
+    /// majority that has lost entries without noticing, or a lowered quorum.
+    fn contradicts_commit(&self, live: bool, entry: &AppendEntry) -> bool {
+        let Header { term, prev_term, prev_index, .. } = entry.header;
+        let base = self.snapshot();
+        let differs = |index: u64, term: u64| match index {
+            _ if index > self.commit => false,
+            // Upstream's leaders may name another term for the end of a snapshot.
+            _ if index <= base.index => index < base.index && term > base.term,
+            _ => self.terms.at(index) != Some(term),
+        };
+        // A live message names the end of the leader's log, which from its election on has all
+        // committed entries of earlier terms.
+        let is_short = live
+            && prev_index < self.commit
+            && self.terms.at(self.commit).is_some_and(|ours| ours < entry.header.sender_term());
+        let is_entry = !entry.is_empty() && (live || snapshot_of(entry).is_none());
+        is_short || differs(prev_index, prev_term) || is_entry && differs(entry.index(), term)
+    }
+
     fn fit(&self, entry: &AppendEntry) -> Fit {
         let Header { term, prev_term, prev_index, .. } = entry.header;
         let (base, last) = (self.snapshot(), self.last());
@@ -218,12 +258,11 @@ impl Core {
         }
         if live {
             let last = self.last().index;
+            self.drop_withheld_answers();
             if let Role::Follower(following) = &mut self.role {
                 following.answers.push_back((last, reply));
             }
-            // The log matches the leader's, so it has every committed entry.
-            self.trust();
-            self.acknowledge();
+            self.note_match();
         }
         self.commit_to(now, commit);
     }
@@ -252,8 +291,19 @@ impl Core {
         }
     }
 
+    /// Drops the acks that wait until the term is known. Only the latest may leave then, and only
+    /// in its own term.
+    pub(super) fn drop_withheld_answers(&mut self) {
+        if let (Role::Follower(following), Some(_)) = (&mut self.role, &self.query) {
+            following.answers.clear();
+        }
+    }
+
     /// Sends the pending acks of persisted entries.
     pub(super) fn acknowledge(&mut self) {
+        if self.forgot_term() {
+            return;
+        }
         let skips = self.members.size() <= SKIPPING_SIZE_MAX;
         let Role::Follower(following) = &mut self.role else { return };
         while let Some((index, to)) = following.answers.pop_front() {

@@ -12,6 +12,7 @@
 //! | `leader` | appending, committing, catching followers up |
 //! | `membership` | changes of the members, eviction, rescue of the quorum |
 //! | `snapshots` | which entries a snapshot may replace |
+//! | `term_query` | how a member that has lost its term learns it again |
 //! | `owner` | commits and leader changes for the owner |
 //! | `members`, `terms` | the members and the terms of entries, as plain data |
 //!
@@ -34,6 +35,7 @@ mod members;
 mod membership;
 mod owner;
 mod snapshots;
+mod term_query;
 mod terms;
 
 pub use action::{Action, Inbox, Snapshot, Source};
@@ -52,6 +54,7 @@ use members::{Change, Members};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
+use term_query::TermQuery;
 
 /// A leader without other messages sends a heartbeat this often.
 pub const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -81,6 +84,8 @@ pub struct Saved {
     pub vote: Option<PeerId>,
     /// Whether the term and vote are lost. Then it may have voted in any term.
     pub forgot_vote: bool,
+    /// Whether it lost its term earlier, and may not have learned it again.
+    pub forgot_term: bool,
     /// The members, from the snapshot or else from `peers.idx`.
     pub peers: PeerState,
     /// The terms of the entries, and the end of the snapshot.
@@ -158,6 +163,8 @@ pub struct Core {
     silent_until: Option<Mono>,
     /// Whether the previous leader transferred leadership to this member.
     chosen: bool,
+    /// The chosen successor and the entry that names it, until it has answered.
+    hand_over: Option<(PeerId, u64)>,
     /// Whether this log has entries that the last candidate lacked.
     ahead: bool,
     quorum_lost: Mono,
@@ -166,6 +173,13 @@ pub struct Core {
     /// The last index that is flushed or synced, as the configuration requires.
     persisted: u64,
     doubtful: bool,
+    /// Set while it asks the others for the term that it has lost.
+    query: Option<TermQuery>,
+    /// Whether the current term's leader lacks entries that are committed here.
+    diverged: bool,
+    maybe_lost: bool,
+    /// Where the log of the current term's leader ended when this member first heard it.
+    leader_at: Option<u64>,
     initializing: bool,
     joining: bool,
     /// Whether the owner wants this member to be the first leader.
@@ -185,6 +199,9 @@ pub struct Core {
     /// The last index that the owner has processed. Its state includes those up to `applied`.
     processed: u64,
     applied: u64,
+    /// A commit index that the owner is working towards, and when it came. One from a replay or a
+    /// catch-up has no time.
+    backlog: (u64, Option<Mono>),
     paused: bool,
     /// Whether this member ignores its leader, since its owner is far behind.
     overrun: bool,
@@ -202,13 +219,15 @@ pub struct Core {
 impl Core {
     /// Builds a member from its persisted state. The owner must get the log's snapshot first.
     pub fn new(now: Mono, start: Start) -> Self {
-        let Saved { term, vote, forgot_vote, peers, terms, changes, commit, doubtful } =
+        let Saved { term, vote, forgot_vote, forgot_term, peers, terms, changes, commit, doubtful } =
             start.saved;
         let (base, last) = (terms.base().index, terms.last());
         let initializing = start.new && !start.maybe_lost && last.index == 0;
         let lost = !start.new && last.index == 0;
         // A lost log without a saved term means that the vote is lost too.
         let forgot_vote = forgot_vote || (lost && term == 0);
+        let forgot_term =
+            forgot_term || forgot_vote || (start.maybe_lost && last.index == 0 && term == 0);
         let joining = initializing && start.joins && !start.observer;
         let mut members = Members::new(peers);
         for entry in &changes {
@@ -230,11 +249,16 @@ impl Core {
             election: now,
             silent_until: forgot_vote.then(|| now.after(SILENCE)),
             chosen: false,
+            hand_over: None,
             ahead: false,
             quorum_lost: now,
             persisted: last.index,
             terms,
-            doubtful: doubtful || lost,
+            query: forgot_term.then(TermQuery::default),
+            doubtful: doubtful || lost || forgot_term || (start.maybe_lost && last.index == 0),
+            diverged: false,
+            maybe_lost: start.maybe_lost,
+            leader_at: None,
             initializing,
             joining,
             preferred: false,
@@ -248,6 +272,7 @@ impl Core {
             released: base,
             processed: 0,
             applied: 0,
+            backlog: (0, None),
             paused: false,
             overrun: false,
             overruns: 0,
@@ -336,7 +361,8 @@ impl Core {
         self.commit
     }
 
-    /// Whether its log may lack entries that it acknowledged.
+    /// Whether its log may lack entries that it acknowledged. If a member starts that way, the
+    /// driver must save it: a log that is partly filled again no longer shows the loss.
     pub fn is_doubtful(&self) -> bool {
         self.doubtful
     }
@@ -359,7 +385,9 @@ impl Core {
     /// Moves to a later term, without a vote. The caller saves the term.
     fn enter_term(&mut self, term: u64) {
         assert!(term > self.term, "terms only grow");
-        (self.term, self.vote) = (term, None);
+        (self.term, self.vote, self.leader_at) = (term, None, None);
+        (self.diverged, self.hand_over) = (false, None);
+        self.drop_withheld_answers();
     }
 
     /// Saves term and vote if they have changed.
