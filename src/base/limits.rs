@@ -180,6 +180,10 @@ pub const MAX_WILDCARD_LAYOUTS: usize = 128;
 pub const MAX_OVERLAP_STEPS: usize = 8_000_000;
 /// Most subject transforms of one mirror or source; each message tries them in turn.
 pub const MAX_ORIGIN_TRANSFORMS: usize = 1024;
+/// Up to this many sources of a stream contact their origins without delay.
+pub const SOURCES_AT_ONCE: usize = 1024;
+/// Each further source adds this much to the time over which their requests are spread.
+pub const SOURCE_SPACING: Duration = Duration::from_millis(4);
 /// Most placement tags of a stream, and most priority groups of a consumer.
 pub const MAX_CONFIG_NAMES: usize = 256;
 /// Consumers of mirrors and sources that a stream may have besides those that the account's
@@ -259,6 +263,11 @@ pub const TURN_TIME: Duration = Duration::from_millis(1);
 /// A connection whose read takes this long yields in the middle of it, and the deliveries that its
 /// messages cause continue in a task.
 pub const LONG_TURN_TIME: Duration = Duration::from_millis(10);
+/// A task that has not yielded for this long, or has waited this long for a lock, hands its worker
+/// to another thread.
+pub const LONG_STEP_TIME: Duration = Duration::from_millis(20);
+/// Storing or copying this many bytes at once is a long step.
+pub const LONG_STEP_BYTES: usize = 8 << 20;
 /// Reads that a connection may process before it yields to others, however short they are.
 pub const BATCHES_PER_TURN: usize = 16;
 /// A batch delivers after this many bytes of messages, so that its output stays in the processor's

@@ -5,6 +5,8 @@
 //! deadlock, not an operator. ARCHITECTURE.md lists the ranks.
 
 use super::contention::acquire;
+use super::limits::LONG_STEP_TIME;
+use super::long_step;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
@@ -104,6 +106,22 @@ mod held {
     pub(super) fn pop(_: super::Rank) {}
 }
 
+/// The guard if it came `soon`. A longer wait must not hold a worker of the runtime.
+#[inline]
+fn or_later<G>(soon: Option<G>, block: impl Fn() -> G) -> G {
+    soon.unwrap_or_else(|| wait_long(&block))
+}
+
+#[cold]
+#[inline(never)]
+fn wait_long<G>(block: &dyn Fn() -> G) -> G {
+    // As a trait object, so that the runtime's part is compiled once and not for each lock.
+    let mut guard = None;
+    let take: &mut dyn FnMut() = &mut || guard = Some(block());
+    long_step::run(take);
+    guard.expect("it has run")
+}
+
 /// A mutex with a [`Rank`]. A panic does not poison it; see "Errors and panics" in ARCHITECTURE.md.
 #[derive(Debug)]
 pub struct Mutex<T> {
@@ -122,8 +140,16 @@ impl<T> Mutex<T> {
     #[track_caller]
     pub fn lock(&self) -> Guard<'_, T> {
         held::push(self.rank);
-        let inner = acquire(self.rank, || self.inner.try_lock(), || self.inner.lock());
+        let block = || or_later(self.inner.try_lock_for(LONG_STEP_TIME), || self.inner.lock());
+        let inner = acquire(self.rank, || self.inner.try_lock(), block);
         Guard { rank: self.rank, inner }
+    }
+
+    /// Takes the lock if it becomes free within `limit`.
+    pub fn lock_within(&self, limit: Duration) -> Option<Guard<'_, T>> {
+        let inner = self.inner.try_lock_for(limit)?;
+        held::push(self.rank);
+        Some(Guard { rank: self.rank, inner })
     }
 
     /// The value without locking, since `&mut self` proves that nobody else uses it.
@@ -206,7 +232,8 @@ impl<T> RwLock<T> {
     #[track_caller]
     pub fn read(&self) -> ReadGuard<'_, T> {
         held::push(self.rank);
-        let inner = acquire(self.rank, || self.inner.try_read(), || self.inner.read());
+        let block = || or_later(self.inner.try_read_for(LONG_STEP_TIME), || self.inner.read());
+        let inner = acquire(self.rank, || self.inner.try_read(), block);
         ReadGuard { rank: self.rank, inner }
     }
 
@@ -215,7 +242,8 @@ impl<T> RwLock<T> {
     #[track_caller]
     pub fn write(&self) -> WriteGuard<'_, T> {
         held::push(self.rank);
-        let inner = acquire(self.rank, || self.inner.try_write(), || self.inner.write());
+        let block = || or_later(self.inner.try_write_for(LONG_STEP_TIME), || self.inner.write());
+        let inner = acquire(self.rank, || self.inner.try_write(), block);
         WriteGuard { rank: self.rank, inner }
     }
 }

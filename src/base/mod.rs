@@ -19,6 +19,7 @@ pub mod json;
 pub mod lane;
 pub mod limits;
 pub mod lock;
+pub mod long_step;
 pub mod net;
 pub mod rng;
 pub mod sampler;

@@ -5,8 +5,8 @@
 //!
 //! Tasks reach tokio as trait objects, since it compiles its task machinery anew for each type.
 
-use super::Env;
 use super::container::cores;
+use super::{Env, long_step};
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
@@ -139,7 +139,7 @@ impl Future for Counted {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        self.task.as_mut().poll(cx)
+        long_step::watch(|| self.task.as_mut().poll(cx))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Accounts: each holds its own subscriptions and subject mappings.
 
 use super::account_limits::{AccountLimits, Elsewhere};
+use super::endpoint::Endpoint;
 use super::hash::Seed;
 use super::hub::Traffic;
 use super::interest::{Interest, Teller};
@@ -10,6 +11,7 @@ use super::posts::Posts;
 use super::return_path::ReturnPaths;
 use super::sublist::Sublist;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::long_step::Allowance;
 use crate::base::{Clock, Rng};
 use crate::config::accounts::AccountTrace;
 use crate::wire::subject;
@@ -44,6 +46,10 @@ pub struct Account {
     trace: ArcSwapOption<AccountTrace>,
     /// Held by the task whose turn it is to continue long deliveries in this account.
     pub(super) turns: tokio::sync::Mutex<()>,
+    /// The threads that its connections and consumers have in long steps.
+    pub long_steps: Arc<Allowance>,
+    /// The route or gateway that last had a backlog when the server sent to it in this account.
+    pub(super) backlog: ArcSwapOption<Weak<Endpoint>>,
 }
 
 /// Stores messages that enter an account through a service export. Their publishers belong to
@@ -197,12 +203,20 @@ impl Account {
             limits: ArcSwap::default(),
             mappings: ArcSwapOption::empty(),
             links: Links::default(),
+            long_steps: Arc::default(),
+            backlog: ArcSwapOption::empty(),
             keeper: ArcSwapOption::empty(),
             consumers: ArcSwapOption::empty(),
             return_paths: Arc::default(),
             trace: ArcSwapOption::empty(),
             turns: tokio::sync::Mutex::new(()),
         }
+    }
+
+    /// A route or gateway that cannot keep up with what the server sends in this account. Requests
+    /// for much output should wait for it.
+    pub fn backlogged_link(&self) -> Option<Arc<Endpoint>> {
+        self.backlog.load().as_ref()?.upgrade().filter(|link| link.is_backlogged())
     }
 
     /// The trace destination for messages that have only a `traceparent` header.

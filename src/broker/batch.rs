@@ -13,6 +13,7 @@ use super::delivery::{CONTROL, Delivery, MEMBER, Note, OWN_SUBJECT};
 use super::endpoint::{Endpoint, flag};
 use super::format::{HAS_HEADERS, IN_SIDE, Message, Output, Source};
 use super::hub::{Hub, count};
+use super::kind::Kind;
 use super::matched::{Matched, Target, Verdict};
 use super::outbound::Sent;
 use super::posts::Posts;
@@ -94,6 +95,8 @@ struct Run {
     result: u32,
     /// Id of the publishing connection.
     publisher: u64,
+    /// Id of its account.
+    account: u32,
     /// Flag bits for the run's notes.
     marks: u32,
 }
@@ -443,8 +446,8 @@ impl Batch {
             self.results.push(result);
             self.sent_to.push(self.to_len);
             let result = self.results.len() as u32 - 1;
-            let marks = self.marks;
-            self.run = Some(Run { first: index, result, publisher: by.endpoint.id, marks });
+            let (publisher, account, marks) = (by.endpoint.id, by.scope.account.id, self.marks);
+            self.run = Some(Run { first: index, result, publisher, account, marks });
         }
         let message = self.message(publication);
         self.messages.push(message);
@@ -517,7 +520,7 @@ impl Batch {
 
     /// Picks one member of every queue group for each message of a run.
     fn pick(&mut self, run: Run, count: u32, result: &Matched) {
-        self.round.begin();
+        self.round.begin(run.account);
         let published = std::mem::take(&mut self.run_subject);
         for first in run.first..run.first + count {
             for group in &result.groups {
@@ -611,7 +614,7 @@ impl Batch {
         let (mut reached, mut out_msgs, mut out_bytes) = (0, 0, 0);
         let mut touched = std::mem::take(&mut self.touched);
         if !touched.is_empty() {
-            self.round.begin();
+            self.round.begin(by.scope.account.id);
         }
         // Write the publisher's own output last: once it has its PONG, others have their messages.
         if let (Some(&own), Some(last)) =
@@ -621,6 +624,14 @@ impl Batch {
         }
         for target in &mut touched {
             let (msgs, bytes, sent) = self.write_to(by, input, target);
+            // Replication does not count: an account does not wait for one slow server.
+            if sent == Sent::Stalled
+                && by.posted
+                && by.scope.from != Kind::Internal
+                && target.endpoint.is_backlogged()
+            {
+                by.scope.account.backlog.store(Some(Arc::new(Arc::downgrade(&target.endpoint))));
+            }
             if sent == Sent::Stalled
                 && target.endpoint.id != by.endpoint.id
                 && !self.behind.as_ref().is_some_and(|other| other.is_congested())

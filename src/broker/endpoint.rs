@@ -393,6 +393,11 @@ impl Endpoint {
         self.kind.is_shared() && self.out.is_congested()
     }
 
+    /// Whether this is an open route or gateway with more than `max_pending` unwritten.
+    pub(super) fn is_backlogged(&self) -> bool {
+        self.kind.is_shared() && self.out.is_backlogged() && self.closing().is_none()
+    }
+
     /// Makes the reader wait for deliveries that continue in a task.
     pub(super) fn postpone(self: &Arc<Self>) -> Postponed {
         self.postponed.fetch_add(POSTPONED_MAX, Ordering::AcqRel);

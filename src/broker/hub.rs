@@ -139,7 +139,7 @@ impl Hub {
     }
 
     /// Logs a warning that clients can cause, at most one a second.
-    pub(super) fn warn_rarely(&self, text: std::fmt::Arguments<'_>) {
+    pub(crate) fn warn_rarely(&self, text: std::fmt::Arguments<'_>) {
         let now = self.env.clock().now();
         let next = |next| (now.0 >= next).then_some(now.after(Duration::from_secs(1)).0);
         if self.next_warning.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok() {

@@ -277,6 +277,15 @@ impl Outbound {
         self.below(self.congested_at()).await;
     }
 
+    pub(super) fn is_backlogged(&self) -> bool {
+        self.pending() > self.max_pending.load(Ordering::Relaxed)
+    }
+
+    /// Completes when at most `max_pending` bytes are unwritten.
+    pub async fn without_backlog(&self) {
+        self.below(self.max_pending.load(Ordering::Relaxed)).await;
+    }
+
     /// Unwritten bytes.
     pub fn pending(&self) -> usize {
         self.pending_mirror.load(Ordering::Relaxed)

@@ -1,4 +1,7 @@
-//! The timers of streams and consumers: one queue, one task.
+//! The timers of streams, consumers and Raft groups.
+//!
+//! One task watches all deadlines, and only moves those that are due to their [`Lane`]. Each lane
+//! with work has a task, so that no account's timers wait for those of another.
 //!
 //! A deadline is never cancelled. When its owner is called, it checks what is due and sets the next
 //! deadline; a call that finds nothing to do costs little.
@@ -6,8 +9,10 @@
 use crate::base::Mono;
 use crate::base::limits::TURN_TIME;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::tasks::TaskScope;
 use crate::broker::{Endpoint, Hub, Posts, service};
-use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
@@ -18,8 +23,19 @@ use tokio::sync::Notify;
 /// in the queue until its time, and clients choose these times.
 pub const HORIZON: Duration = Duration::from_secs(600);
 
+/// Owners that are called one after the other.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lane {
+    /// The streams, sources and consumers of the account with this id.
+    Assets(u32),
+    /// The Raft groups of the account with this name. A late heartbeat would cause an election.
+    Groups(String),
+}
+
 /// An owner of deadlines.
 pub trait Timed: Send + Sync + fmt::Debug {
+    /// The owner's lane; `None` if its account is gone.
+    fn lane(&self) -> Option<Lane>;
     /// The broker endpoint that publishes the owner's messages.
     fn publisher(&self) -> Arc<Endpoint>;
     /// Runs the work that is due at `now`. As in a delivery, it publishes through `posts`.
@@ -31,6 +47,8 @@ pub trait Timed: Send + Sync + fmt::Debug {
 pub struct Deadlines {
     queue: Mutex<Queue>,
     earlier: Notify,
+    /// The owners that are due, in each lane that has a task.
+    lanes: Mutex<BTreeMap<Lane, VecDeque<Weak<dyn Timed>>>>,
 }
 
 #[derive(Debug, Default)]
@@ -42,7 +60,11 @@ struct Queue {
 
 impl Default for Deadlines {
     fn default() -> Self {
-        Self { queue: Mutex::new(Rank::Timers, Queue::default()), earlier: Notify::new() }
+        Self {
+            queue: Mutex::new(Rank::Timers, Queue::default()),
+            earlier: Notify::new(),
+            lanes: Mutex::new(Rank::Timers, BTreeMap::new()),
+        }
     }
 }
 
@@ -64,7 +86,7 @@ impl Deadlines {
     }
 
     /// Calls the owners of deadlines as they come due, forever.
-    pub async fn run(&self, hub: &Arc<Hub>) {
+    pub async fn run(self: &Arc<Self>, hub: &Arc<Hub>, tasks: &TaskScope) {
         let clock = hub.env.clock();
         loop {
             let now = clock.now();
@@ -75,11 +97,11 @@ impl Deadlines {
                 let due = std::mem::replace(&mut queue.due, later);
                 (due, queue.due.first_key_value().map(|((at, _), _)| *at))
             };
-            for owner in due.into_values().filter_map(|owner| owner.upgrade()) {
-                let by = owner.publisher();
-                let call = || service::publish(hub, &by, |posts| owner.clone().due(now, posts));
-                if catch_unwind(AssertUnwindSafe(call)).is_err() {
-                    hub.log.error(format_args!("A timer of {owner:?} panicked"));
+            for owner in due.into_values() {
+                if let Some(lane) = owner.upgrade().and_then(|owner| owner.lane())
+                    && self.line_up(&lane, owner)
+                {
+                    tasks.spawn_abortable(self.clone().serve(hub.clone(), lane));
                 }
                 if clock.now().since(turn) >= TURN_TIME {
                     tokio::task::yield_now().await;
@@ -95,6 +117,43 @@ impl Deadlines {
                     }
                 }
                 None => self.earlier.notified().await,
+            }
+        }
+    }
+
+    /// Adds an owner to its lane. Returns whether the lane needs a task.
+    fn line_up(&self, lane: &Lane, owner: Weak<dyn Timed>) -> bool {
+        let mut lanes = self.lanes.lock();
+        let entry = lanes.entry(lane.clone());
+        let is_idle = matches!(entry, Entry::Vacant(_));
+        entry.or_default().push_back(owner);
+        is_idle
+    }
+
+    /// The next owner of a lane. `None` ends the lane's task.
+    fn next_of(&self, lane: &Lane) -> Option<Weak<dyn Timed>> {
+        let mut lanes = self.lanes.lock();
+        let next = lanes.get_mut(lane)?.pop_front();
+        if next.is_none() {
+            lanes.remove(lane);
+        }
+        next
+    }
+
+    /// Calls the owners of a lane until none is due.
+    async fn serve(self: Arc<Self>, hub: Arc<Hub>, lane: Lane) {
+        let clock = hub.env.clock();
+        let mut turn = clock.now();
+        while let Some(owner) = self.next_of(&lane) {
+            let Some(owner) = owner.upgrade() else { continue };
+            let (by, now) = (owner.publisher(), clock.now());
+            let call = || service::publish(&hub, &by, |posts| owner.clone().due(now, posts));
+            if catch_unwind(AssertUnwindSafe(call)).is_err() {
+                hub.log.error(format_args!("A timer of {owner:?} panicked"));
+            }
+            if clock.now().since(turn) >= TURN_TIME {
+                tokio::task::yield_now().await;
+                turn = clock.now();
             }
         }
     }

@@ -10,6 +10,8 @@ pub struct Holdings {
     pub atomic: Arc<Tally>,
     /// Open fast batches.
     pub fast: Arc<Tally>,
+    /// Direct gets that wait for their turn.
+    pub gets: Arc<Tally>,
     /// Messages that direct gets have read and not yet sent.
     pub reads: Arc<Tally>,
     /// Message ids within their duplicate windows.

@@ -115,16 +115,17 @@ impl JetStream {
             let text = format!("account name {name:?} cannot be a folder of the store, rename it");
             return Err(errors::stream_general_error(text));
         }
-        let promised = self.accounts().into_iter().map(|account| account.limits.load_full());
-        let promised: Vec<_> = promised.collect();
         let before = self.account(name).map(|account| account.limits.load_full());
         let options = self.ctx.options.load();
         let rooms = self.ctx.reservations.rooms(&options);
         let fits = |room: Room, of: fn(&AccountJetStream) -> i64| {
             let more = of(limits) - before.as_ref().map_or(0, |before| of(before).max(0));
-            let all =
-                promised.iter().fold(0_i64, |sum, of_one| sum.saturating_add(of(of_one).max(0)));
-            more <= 0 || room.total < 0 || all.max(room.reserved).saturating_add(more) <= room.total
+            if more <= 0 || room.total < 0 {
+                return true;
+            }
+            let promised = self.accounts().into_iter().map(|one| of(&one.limits.load()).max(0));
+            let all = promised.fold(0, i64::saturating_add);
+            all.max(room.reserved).saturating_add(more) <= room.total
         };
         if !fits(Room { total: memory.max(rooms.memory.total), ..rooms.memory }, |limits| {
             limits.max_memory
@@ -203,7 +204,7 @@ impl JetStream {
 
     /// Runs the timers of streams and consumers. Never returns.
     pub async fn run_deadlines(&self) {
-        self.ctx.deadlines.run(&self.ctx.hub).await;
+        self.ctx.deadlines.run(&self.ctx.hub, &self.ctx.tasks).await;
     }
 
     /// Ends waiting pull requests at shutdown. Their connections must still be open.

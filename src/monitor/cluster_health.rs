@@ -32,12 +32,12 @@ fn meta(cluster: &Cluster) -> Option<&'static str> {
 
 /// Why an asset's Raft group is unhealthy, if it is. Unreplicated assets need no group.
 fn group(group: Option<Arc<Group>>, is_replicated: bool) -> Option<&'static str> {
-    let status = match group {
+    let health = match group {
         _ if !is_replicated => return None,
-        Some(group) => group.status(),
+        Some(group) => group.health(),
         None => return Some("group node missing"),
     };
-    match (status.is_open, status.is_current) {
+    match (health.is_open, health.is_current) {
         (false, _) => Some("node write error: log is closed"),
         (_, false) => Some("group node unhealthy"),
         _ => None,

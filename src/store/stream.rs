@@ -9,6 +9,7 @@ use super::file::record::SEQ_MAX;
 use super::schedules::Schedules;
 use super::sources::Sources;
 use super::stream_state::DeleteBlock;
+use crate::base::long_step;
 use crate::ds::generic_sublist::SimpleSublist;
 use crate::model::{SimpleState, StorageType, StreamConfig, StreamState};
 use crate::wire::subject;
@@ -163,6 +164,7 @@ impl<'a> Filter<'a> {
 
     /// Whether the filter matches this subject.
     pub fn matches(&self, subject: &[u8]) -> bool {
+        long_step::count(1);
         match self {
             Self::All => true,
             Self::Literal(literal) => *literal == subject,

@@ -92,6 +92,13 @@ fn count(
 }
 
 impl Account {
+    /// Whether its subscribers get messages that are published in the account with this id.
+    pub fn hears(&self, id: u32) -> bool {
+        let is_it =
+            |(from, _): &(Weak<Account>, _)| from.upgrade().is_some_and(|from| from.id == id);
+        self.id == id || self.sublist.exporters().is_some_and(|all| all.streams.iter().any(is_it))
+    }
+
     /// The accounts that import a message on this literal subject, and its subject there.
     pub fn importers_of(&self, subject: &[u8]) -> Vec<(Arc<Account>, Vec<u8>)> {
         let Some(importers) = self.links.importers() else { return Vec::new() };

@@ -6,6 +6,7 @@
 
 use super::{Index, InvalidSubject, Sublist};
 use crate::base::limits;
+use crate::base::long_step;
 use crate::broker::interest::weight;
 use crate::broker::kind::Kind;
 use crate::broker::sub::Subscription;
@@ -60,6 +61,7 @@ impl Sublist {
         let (mut inserted, mut removed) = (0, 0);
         let mut interests = Vec::new();
         for some in changes.chunks(CHANGES_PER_HOLD) {
+            long_step::count(some.len());
             let mut index = self.index.write();
             for change in some {
                 if change.comes {

@@ -374,7 +374,7 @@ impl Caller {
         state.active = true;
         let max = max.map_or(0, |n| n as u64);
         if self.end_sub(state, batch, sid, max) {
-            let mut under_way = self.hub.rounds.under_way();
+            let mut under_way = self.hub.rounds.under_way(|id| self.account.hears(id));
             if !under_way.is_over() {
                 state.leaving = Some(under_way);
                 state.owes_ok = state.verbose;

@@ -43,7 +43,7 @@ pub(in crate::conn) struct Caller {
     pub(in crate::conn) hub: Arc<Hub>,
     pub(super) endpoint: Arc<Endpoint>,
     pub(in crate::conn) client: Arc<Client>,
-    pub(super) account: Arc<Account>,
+    pub(in crate::conn) account: Arc<Account>,
     pub(super) permissions: Option<Arc<Checker>>,
     pub(super) uncached: bool,
 }
@@ -205,6 +205,7 @@ impl Session {
         if self.who.endpoint.flags() & flag::REVIEW != 0 {
             return Poll::Ready(Turn::Review);
         }
+        ready!(self.who.account.long_steps.poll_admit(cx));
         let hub = self.who.hub.clone();
         let clock = hub.env.clock();
         let end = clock.now().after(TURN_TIME);

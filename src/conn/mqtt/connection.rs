@@ -224,6 +224,7 @@ impl Connection {
         if self.client.endpoint.flags() & flag::REVIEW != 0 {
             return Poll::Ready(Turn::Review);
         }
+        std::task::ready!(self.inner.who.account.long_steps.poll_admit(cx));
         let hub = self.inner.who.hub.clone();
         let clock = hub.env.clock();
         let end = clock.now().after(TURN_TIME);

@@ -8,6 +8,7 @@ use super::receiver::Receiver;
 use crate::base::json::{self, is_zero};
 use crate::base::limits::MQTT_SESSION_MAX;
 use crate::base::lock::{Guard, Mutex, Rank};
+use crate::base::long_step;
 use crate::model::{ConsumerConfig, short_hash};
 use crate::wire::json::Decoder;
 use crate::wire::mqtt::Qos;
@@ -18,6 +19,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 const DELETE_CONSUMER: &str = "CONSUMER.DELETE";
+/// Reading or writing a record of this many bytes is a long step.
+const LONG_RECORD: usize = 128 * 1024;
 
 /// The session of a client id.
 #[derive(Debug)]
@@ -146,6 +149,10 @@ impl Session {
     /// # Errors
     /// If the record is unreadable, or belongs to another client id with the same hash.
     pub(super) fn restore(id: &str, seq: u64, record: &[u8]) -> Result<Self, Unusable> {
+        long_step::run_if(record.len() >= LONG_RECORD, || Self::decode(id, seq, record))
+    }
+
+    fn decode(id: &str, seq: u64, record: &[u8]) -> Result<Self, Unusable> {
         let record: Record = Decoder::default().decode(record).map_err(|e| {
             Unusable::Record(format!("unmarshal of session record at sequence {seq}: {e}"))
         })?;
@@ -185,7 +192,8 @@ impl Session {
 
     /// Writes the record.
     pub(super) async fn save(&self, api: &Api, domain: &str) -> Result<(), String> {
-        let (record, seq) = {
+        let is_long = self.lock().subs.bytes >= LONG_RECORD;
+        let (record, seq) = long_step::run_if(is_long, || {
             let state = self.lock();
             let consumers = state.consumers.iter();
             let record = Record {
@@ -197,7 +205,7 @@ impl Session {
                 pubrel: state.releases.clone(),
             };
             (json::compact(&record), state.record)
-        };
+        });
         let headers = match seq {
             0 => String::new(),
             seq => format!("NATS/1.0\r\nNats-Expected-Last-Subject-Sequence:{seq}\r\n\r\n"),

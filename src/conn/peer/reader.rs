@@ -150,6 +150,9 @@ impl Reader {
                     endpoint.set_flag(flag::REVIEW, false);
                     return Poll::Ready(Ok(Some(Turn::Event(Event::Review))));
                 }
+                if source.from.is_leaf_link() {
+                    std::task::ready!(source.account.long_steps.poll_admit(cx));
+                }
                 input.poll_turn(cx, hub, endpoint, |data, batch| {
                     let now = hub.env.clock().now();
                     let read = Read { batch, now, connection, source, accounts, key, data, at: 0 };

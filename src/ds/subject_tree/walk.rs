@@ -1,6 +1,7 @@
 //! Walks the branches of a tree that a filter accepts.
 
 use super::node::{Inner, Node};
+use crate::base::long_step;
 use smallvec::SmallVec;
 use std::ops::{ControlFlow, Range};
 
@@ -57,6 +58,7 @@ pub(super) fn walk<'t, T, F: Filter, B>(
             }
             continue;
         };
+        long_step::count(1);
         let from = path.len();
         path.extend_from_slice(node.path());
         let Some(state) = filter.advance(state, &path, from) else { continue };

@@ -5,6 +5,7 @@
 
 use super::Request;
 use super::messages::GetRequest;
+use super::pacer::waits_for_link;
 use crate::base::json;
 use crate::base::limits::MAX_HELD_READS;
 use crate::base::lock::{Mutex, Rank};
@@ -225,6 +226,9 @@ struct Next {
 
 impl Work for Batch {
     fn run(self: Arc<Self>, posts: &mut Posts) {
+        if self.stream.account.upgrade().is_some_and(|account| waits_for_link(&account, &self)) {
+            return;
+        }
         let Self { stream, request, to, .. } = &*self;
         let mut next = *self.next.lock();
         let filter = Filter::of(request.next_by_subj.as_bytes());
@@ -353,6 +357,9 @@ struct Rest {
 
 impl Work for Multi {
     fn run(self: Arc<Self>, posts: &mut Posts) {
+        if self.stream.account.upgrade().is_some_and(|account| waits_for_link(&account, &self)) {
+            return;
+        }
         let enough = posts.bytes() + TURN_BYTES;
         let mut rest = self.rest.lock();
         while posts.bytes() < enough {

@@ -1,17 +1,22 @@
 //! Spreads the direct gets of one read over several turns.
 //!
 //! A few bytes ask for a large message or a long search, and one read has thousands of requests.
-//! Their answers are therefore delivered before further ones are built.
+//! Their answers are therefore delivered before further ones are built. None is built while a route
+//! or gateway cannot keep up with the account's answers, since those are never closed for that.
 
 use super::direct::TURN_BYTES;
 use super::{Request, take};
 use crate::base::Mono;
-use crate::base::limits::TURN_TIME;
+use crate::base::limits::{API_QUEUE_BYTES_MAX, TURN_TIME};
 use crate::base::lock::{Mutex, Rank};
-use crate::broker::{Posts, Work};
+use crate::broker::{Posts, Work, service};
 use crate::jetstream::account::JsAccount;
+use crate::jetstream::held::Held;
 use std::collections::VecDeque;
 use std::sync::Arc;
+
+/// The memory of a [`Waiting`] and its task, without the requests.
+const WAITING_BYTES: usize = 2048;
 
 /// Takes the API requests of one turn.
 #[derive(Debug)]
@@ -41,16 +46,48 @@ impl<'a> Pacer<'a> {
 
     fn is_spent(&mut self, posts: &Posts) -> bool {
         let now = self.account.ctx.hub.env.clock().now();
-        posts.bytes() >= TURN_BYTES || now.since(*self.began.get_or_insert(now)) >= TURN_TIME
+        posts.bytes() >= TURN_BYTES
+            || now.since(*self.began.get_or_insert(now)) >= TURN_TIME
+            || self.account.account.backlogged_link().is_some()
     }
 
-    /// Ends the turn, and leaves the waiting requests as work.
-    pub fn finish(self, posts: &mut Posts) {
+    /// Ends the turn, and leaves the waiting requests as work. Drops those for which the account has
+    /// no room.
+    pub fn finish(mut self, posts: &mut Posts) {
+        if self.waiting.is_empty() {
+            return;
+        }
+        let (account, count) = (self.account, self.waiting.len());
+        let mut held = account.held.gets.hold();
+        let mut is_full = held.grow(WAITING_BYTES) > API_QUEUE_BYTES_MAX;
+        self.waiting.retain(|request| {
+            is_full =
+                is_full || held.grow(size_of::<Request>() + request.len()) > API_QUEUE_BYTES_MAX;
+            !is_full
+        });
+        if self.waiting.len() < count {
+            let name = &account.account.name;
+            account.ctx.hub.warn_rarely(format_args!(
+                "Dropping direct gets of account {name:?}: too many are waiting"
+            ));
+        }
         if !self.waiting.is_empty() {
             let requests = Mutex::new(Rank::Leaf, self.waiting);
-            posts.later(Arc::new(Waiting { account: self.account.clone(), requests }));
+            posts.later(Arc::new(Waiting { account: account.clone(), requests, _held: held }));
         }
     }
+}
+
+/// Runs `work` later if the account's answers have a backlog; returns whether they do.
+pub(super) fn waits_for_link(account: &JsAccount, work: &Arc<impl Work + 'static>) -> bool {
+    let Some(link) = account.account.backlogged_link() else { return false };
+    let (hub, by, work) = (account.ctx.hub.clone(), account.endpoint().clone(), work.clone());
+    account.ctx.tasks.spawn_abortable(async move {
+        link.out.without_backlog().await;
+        tokio::task::yield_now().await;
+        service::publish(&hub, &by, |posts| work.run(posts));
+    });
+    true
 }
 
 /// Direct gets that wait for their turn.
@@ -58,17 +95,19 @@ impl<'a> Pacer<'a> {
 struct Waiting {
     account: Arc<JsAccount>,
     requests: Mutex<VecDeque<Request>>,
+    _held: Held,
 }
 
 impl Work for Waiting {
     fn run(self: Arc<Self>, posts: &mut Posts) {
-        let waiting = std::mem::take(&mut *self.requests.lock());
-        let mut pacer = Pacer { waiting, ..Pacer::new(&self.account) };
-        while !pacer.is_spent(posts)
-            && let Some(request) = pacer.waiting.pop_front()
-        {
+        if waits_for_link(&self.account, &self) {
+            return;
+        }
+        let mut pacer = Pacer::new(&self.account);
+        while !pacer.is_spent(posts) {
+            let Some(request) = self.requests.lock().pop_front() else { return };
             take(&self.account, request, posts);
         }
-        pacer.finish(posts);
+        posts.later(self);
     }
 }

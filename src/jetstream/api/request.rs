@@ -50,7 +50,7 @@ impl Request {
     }
 
     /// Its bytes.
-    fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.subject.len() + self.reply.len() + self.headers.len() + self.payload.len()
     }
 }

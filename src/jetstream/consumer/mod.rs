@@ -43,7 +43,7 @@ use super::errors::{self, ApiError};
 use super::stream::{Stream, retention};
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
-use crate::broker::{Endpoint, Posts, service};
+use crate::broker::{Account, Endpoint, Posts, service};
 use crate::model::{ConsumerConfig, ConsumerState, FileConsumerInfo, RetentionPolicy, Time};
 use crate::store::file::consumer_store::FileConsumerStore;
 use crate::store::stream::StoredMessage;
@@ -60,6 +60,7 @@ pub struct Consumer {
     pub ctx: Arc<Context>,
     /// The stream that the consumer reads.
     pub stream: Weak<Stream>,
+    account: Arc<Account>,
     /// Identifies the consumer in its stream's index of filters.
     pub id: u64,
     /// Its name.
@@ -214,6 +215,7 @@ impl Consumer {
             id,
             ctx,
             stream: Arc::downgrade(stream),
+            account: account.account.clone(),
             name,
             created,
             endpoint: account.endpoint().clone(),

@@ -7,7 +7,7 @@ use crate::base::{Env, Mono};
 use crate::broker::{Account, Endpoint, Posts, Work};
 use crate::jetstream::cluster::assignment::ConsumerAssignment;
 use crate::jetstream::cluster::table::Change;
-use crate::jetstream::deadlines::{Deadlines, HORIZON, Timed};
+use crate::jetstream::deadlines::{Deadlines, HORIZON, Lane, Timed};
 use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -22,7 +22,7 @@ const SAVE_AFTER: Duration = Duration::from_millis(100);
 /// that was sent with the subscription is read within it, and answered first.
 const BOUND_AFTER: Duration = Duration::from_millis(1);
 
-/// A waker that runs the consumer from the timer task.
+/// A waker that runs the consumer through its timer.
 struct Alarm {
     consumer: Weak<Consumer>,
     deadlines: Arc<Deadlines>,
@@ -82,6 +82,10 @@ impl Watch {
 }
 
 impl Timed for Consumer {
+    fn lane(&self) -> Option<Lane> {
+        Some(Lane::Assets(self.account.id))
+    }
+
     fn publisher(&self) -> Arc<Endpoint> {
         self.endpoint.clone()
     }

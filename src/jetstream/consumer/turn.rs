@@ -11,6 +11,7 @@ use crate::broker::{Endpoint, Posts, Work};
 use crate::jetstream::stream::{Stream, retention};
 use crate::model::PriorityPolicy;
 use crate::store::stream::StoredMessage;
+use std::future::poll_fn;
 use std::sync::{Arc, Weak};
 
 /// The most consecutive turns on a connection's thread.
@@ -150,6 +151,7 @@ impl Consumer {
                 endpoint.out.below(UNREAD).await;
                 consumer.state.lock().waits = false;
             }
+            poll_fn(|cx| consumer.account.long_steps.poll_admit(cx)).await;
             consumer.publish(|posts| consumer.clone().run(posts));
         });
     }

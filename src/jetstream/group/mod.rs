@@ -37,7 +37,7 @@ pub use running::Groups;
 pub use status::Status;
 
 use super::context::Context;
-use super::deadlines::Timed;
+use super::deadlines::{Lane, Timed};
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Posts, Service, Subscription, service};
@@ -104,6 +104,7 @@ pub struct Group {
     owner: Weak<dyn Owner>,
     teller: Arc<Teller>,
     state: Mutex<State>,
+    last_health: Mutex<Option<status::Health>>,
     syncs: OnceLock<CommitHandle>,
 }
 
@@ -220,6 +221,7 @@ impl Group {
                     subs: Vec::new(),
                 },
             ),
+            last_health: Mutex::new(Rank::Leaf, None),
             syncs: OnceLock::new(),
         });
         let service: Weak<dyn Service> = Arc::<Self>::downgrade(&group) as _;
@@ -402,6 +404,10 @@ impl Group {
 }
 
 impl Timed for Group {
+    fn lane(&self) -> Option<Lane> {
+        Some(Lane::Groups(self.account.clone()))
+    }
+
     fn publisher(&self) -> Arc<Endpoint> {
         self.endpoint().clone()
     }

@@ -68,7 +68,36 @@ pub struct Status {
     pub overruns: u64,
 }
 
+/// The part of a [`Status`] that health checks need.
+#[derive(Clone, Copy, Debug)]
+pub struct Health {
+    /// Whether the log is open.
+    pub is_open: bool,
+    /// Whether this member is current with a leader.
+    pub is_current: bool,
+    /// When a later check first found the group busy.
+    busy_since: Option<Mono>,
+}
+
 impl Group {
+    /// The group's health. While it is busy with a large write, the last result holds for some
+    /// time, so that one account does not delay the server's health checks.
+    pub fn health(&self) -> Health {
+        const WAIT: Duration = Duration::from_millis(5);
+        const HOLDS: Duration = Duration::from_secs(5);
+        let clock = self.ctx.hub.env.clock();
+        let state = self.state.lock_within(WAIT);
+        if state.is_none()
+            && let Some(last) = &mut *self.last_health.lock()
+            && clock.now() < last.busy_since.get_or_insert(clock.now()).after(HOLDS)
+        {
+            return *last;
+        }
+        let state = state.unwrap_or_else(|| self.state.lock());
+        let (is_open, is_current) = (state.log.is_some(), state.core.is_current(clock.now()));
+        *self.last_health.lock().insert(Health { is_open, is_current, busy_since: None })
+    }
+
     /// The group's current status.
     pub fn status(&self) -> Status {
         let now = self.ctx.hub.env.clock().now();

@@ -2,6 +2,7 @@
 
 use super::MemoryStore;
 use super::messages::size_of;
+use crate::base::long_step;
 use crate::model::{DiscardPolicy, SimpleState};
 use crate::store::message;
 use crate::store::stream::{Expired, Filter, NewMessage, StoreError};
@@ -91,6 +92,7 @@ impl MemoryStore {
     pub(super) fn expire_at(&mut self, now_ns: i64) -> Option<i64> {
         let mut due = self.take_old(now_ns);
         self.expiries.expire(now_ns, |seq, _| {
+            long_step::count(1);
             due.push(seq);
             true
         });
@@ -122,6 +124,7 @@ impl MemoryStore {
                 old.push(seq);
             }
             self.aged_seq = seq + 1;
+            long_step::count(1);
         }
         old
     }
@@ -171,6 +174,7 @@ impl MemoryStore {
 
     /// Asks the owner to remove a message, unless it was asked recently.
     fn propose(&mut self, seq: u64, now_ns: i64) {
+        long_step::count(1);
         let Some(found) = self.messages.get(seq) else { return };
         let subject = found.subject();
         let messages = self.subjects.get(subject).map_or(0, |state| state.messages);

@@ -15,6 +15,7 @@ mod tests;
 pub use freeze::Frozen;
 
 use crate::base::Env;
+use crate::base::long_step;
 use crate::ds::expiries::Expiries;
 use crate::model::{StorageType, StreamConfig, Time};
 use crate::store::message;
@@ -139,6 +140,7 @@ impl MemoryStore {
     /// the individual removal.
     fn unlink(&mut self, seq: u64) -> Option<Message> {
         let message = self.messages.remove(seq)?;
+        long_step::count(1);
         self.bytes -= message.size();
         if let Some(before) = self.messages.get_mut(message.prev) {
             before.next = message.next;

@@ -2,6 +2,7 @@
 
 use super::MemoryStore;
 use super::messages::Message;
+use crate::base::long_step;
 use crate::ds::seq_set::SeqSet;
 use crate::model::SimpleState;
 use crate::store::stream::{Filter, StoreError};
@@ -110,6 +111,7 @@ impl MemoryStore {
     /// The sequences of a subject, forwards or backwards from one of them.
     fn chain(&self, from: u64, step: fn(&Message) -> u64) -> impl Iterator<Item = u64> {
         iter::successors(Some(from).filter(|seq| *seq != 0), move |seq| {
+            long_step::count(1);
             self.messages.get(*seq).map(step).filter(|seq| *seq != 0)
         })
     }

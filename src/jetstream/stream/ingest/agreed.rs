@@ -10,6 +10,7 @@ use super::asks::{Asks, given};
 use super::check::{Checked, Origin, asked_ttl_s};
 use super::counters::Counter;
 use crate::base::Rng;
+use crate::base::long_step::{self, BYTES_PER_UNIT};
 use crate::broker::Posts;
 use crate::jetstream::stream::replica::{Body, Delete, Entry, Gap, Message, Purge};
 use crate::jetstream::stream::{Stream, retention};
@@ -192,6 +193,7 @@ impl Turn<'_> {
         let (mut buffer, count) = (Vec::new(), open.entries.len() as u64);
         let id = String::from_utf8_lossy(&open.id);
         for entry in &open.entries {
+            long_step::count(1 + entry.len() / BYTES_PER_UNIT);
             if let Some(Entry::Batched(_, seq, _, body)) = Entry::decode(entry)
                 && let Some(message) = body.message(&mut buffer)
             {

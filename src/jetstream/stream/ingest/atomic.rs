@@ -12,6 +12,8 @@ use super::open::Slot;
 use super::staged::Staged;
 use super::timers::Task;
 use super::{Incoming, Turn};
+use crate::base::limits::LONG_STEP_BYTES;
+use crate::base::long_step::{self, UNITS_PER_LOOK};
 use crate::base::text;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
@@ -78,7 +80,9 @@ impl Turn<'_> {
             Ok(Commit::No) => self.answer(message.reply, b""),
             Ok(commit) => {
                 let Some(batch) = self.intake.atomic.0.remove(id) else { return };
-                if let Err(error) = self.commit_atomic(&batch.messages, message.reply, commit) {
+                let is_long = batch.messages.bytes() >= LONG_STEP_BYTES;
+                let store = || self.commit_atomic(&batch.messages, message.reply, commit);
+                if let Err(error) = long_step::run_if(is_long, store) {
                     self.refuse(message.reply, &error);
                 }
             }
@@ -159,7 +163,9 @@ impl Turn<'_> {
                 self.abandon(id, Abandoned::Large);
                 return Err(error);
             }
-            batch.messages.push(&message);
+            let is_long =
+                batch.messages.bytes() >= LONG_STEP_BYTES && !batch.messages.fits(&message);
+            long_step::run_if(is_long, || batch.messages.push(&message));
         }
         Ok(commit)
     }
@@ -199,6 +205,7 @@ impl Turn<'_> {
         let mut all = Vec::with_capacity(messages.len());
         for message in messages.iter() {
             let asks = Asks::read(message.headers);
+            long_step::count(if asks.may_be_slow() { UNITS_PER_LOOK } else { 1 });
             if given(asks.expected_last_id).is_some() {
                 let header = "Nats-Expected-Last-Msg-Id";
                 return Err(errors::atomic_publish_unsupported_header_batch(header));

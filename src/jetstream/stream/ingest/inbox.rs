@@ -25,6 +25,11 @@ impl Letters {
         }));
     }
 
+    /// Whether the message can be added without moving the others.
+    pub fn fits(&self, message: &Incoming<'_>) -> bool {
+        self.buffer.capacity() - self.buffer.len() >= message.len()
+    }
+
     /// The number of messages.
     pub fn len(&self) -> usize {
         self.ends.len()

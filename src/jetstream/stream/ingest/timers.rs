@@ -6,7 +6,7 @@ use super::{Incoming, Stream, Turn, upkeep};
 use crate::base::Mono;
 use crate::base::text::go_duration;
 use crate::broker::{Endpoint, Posts};
-use crate::jetstream::deadlines::{HORIZON, Timed};
+use crate::jetstream::deadlines::{HORIZON, Lane, Timed};
 use crate::store::stream::Effects;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -84,6 +84,10 @@ impl Agenda {
 }
 
 impl Timed for Stream {
+    fn lane(&self) -> Option<Lane> {
+        Some(Lane::Assets(self.account.upgrade()?.account.id))
+    }
+
     fn publisher(&self) -> Arc<Endpoint> {
         self.endpoint().clone()
     }

@@ -25,7 +25,9 @@ pub use origin::Origin;
 pub use progress::Delivery;
 
 use super::Stream;
+use crate::base::limits::SOURCES_AT_ONCE;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::long_step;
 use crate::model::StreamConfig;
 use request::Asker;
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,7 +54,9 @@ impl Stream {
     /// Retries unreachable origins, skipping the backoff.
     pub fn retry_origins(&self) {
         let origins = self.sourcing.0.lock().clone();
-        origins.iter().for_each(Origin::retry);
+        long_step::run_if(origins.len() > SOURCES_AT_ONCE, || {
+            origins.iter().for_each(Origin::retry)
+        });
     }
 }
 

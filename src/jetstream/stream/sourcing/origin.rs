@@ -5,6 +5,7 @@ use super::link::{self, Link};
 use super::past;
 use super::progress::{Delivery, Next, Progress};
 use super::request::{Answer, Asker, Refusal, SILENCE, Start, Terms, reach, reply_tokens};
+use crate::base::limits::{SOURCE_SPACING, SOURCES_AT_ONCE};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Mono, Rng, json};
 use crate::broker::batch::Publisher;
@@ -12,7 +13,7 @@ use crate::broker::{
     Account, Arrival, Endpoint, Hears, Post, Posts, Service, Subscription, service,
 };
 use crate::jetstream::context::Context;
-use crate::jetstream::deadlines::Timed;
+use crate::jetstream::deadlines::{Lane, Timed};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::stream::ingest::{Incoming, Letters, Sourced};
 use crate::jetstream::stream::{STREAM_IDENTITY, Stream};
@@ -89,6 +90,8 @@ pub(super) struct State {
     stalls: u32,
     /// The origin keeps the consumer until it is deleted: its retention depends on consumers.
     is_durable: bool,
+    /// An update has added the source and it has made no request, so there is no consumer to delete.
+    is_unasked: bool,
     armed: Option<Mono>,
     rng: Rng,
 }
@@ -137,6 +140,7 @@ impl Origin {
             link: Link::default(),
             stalls: 0,
             is_durable: false,
+            is_unasked: false,
             armed: None,
             rng: ctx.hub.rng(),
         };
@@ -169,10 +173,22 @@ impl Origin {
         if !self.is_mirror {
             state.begin = begin;
         }
+        state.is_unasked = is_added;
         state.progress.stream_seq = known.seq;
         state.identity = String::from_utf8_lossy(&known.ident).into_owned();
-        state.phase = Phase::Resting(now.after(FIRST));
-        self.arm(&mut state, now.after(FIRST));
+        let at = now.after(FIRST + self.spread(&mut state));
+        state.phase = Phase::Resting(at);
+        self.arm(&mut state, at);
+    }
+
+    /// A random delay for the origins of a stream that has very many. However many they are, they
+    /// then make about one request in [`SOURCE_SPACING`].
+    fn spread(&self, state: &mut State) -> Duration {
+        let sources = self.stream.upgrade().map_or(0, |stream| stream.config().sources.len());
+        match sources.saturating_sub(SOURCES_AT_ONCE) {
+            0 => Duration::ZERO,
+            more => SOURCE_SPACING * state.rng.below(more as u64) as u32,
+        }
     }
 
     /// Stops following the origin.
@@ -189,7 +205,7 @@ impl Origin {
     /// Stops, and tries once to delete the consumer unless an operator made it. An interest stream
     /// would otherwise keep all further messages for it.
     pub(super) fn release(self: Arc<Self>) {
-        if self.source.consumer.is_some() {
+        if self.source.consumer.is_some() || self.state.lock().is_unasked {
             return self.stop();
         }
         service::publish(&self.ctx.hub, self.endpoint(), |posts| {
@@ -297,6 +313,7 @@ impl Origin {
             _ => {}
         }
         self.post(posts, ask.subject.as_bytes(), &reply, &headers, &ask.payload);
+        state.is_unasked = false;
         state.progress.restart();
         state.early = Letters::default();
         (state.phase, state.asked) = (Phase::Asked, Some(now));
@@ -332,7 +349,8 @@ impl Origin {
         if state.link.note(self.account.has_interest(self.delete_subject().as_bytes())) {
             self.hurry(state, now);
         }
-        self.arm(state, now.after(link::LOOK));
+        let next = now.after(link::LOOK + self.spread(state));
+        self.arm(state, next);
     }
 
     /// The timeout of a request that was sent at `asked`.
@@ -346,7 +364,11 @@ impl Origin {
         if state.link.is_starting(now) {
             state.fails = 0;
         }
-        let backoff = (BACKOFF * state.fails).min(BACKOFF_MAX);
+        let mut backoff = (BACKOFF * state.fails).min(BACKOFF_MAX);
+        // An origin that has just delivered is there, and need not wait for those that are not.
+        if state.phase != Phase::Following {
+            backoff += self.spread(state);
+        }
         let at = state.asked.map_or(now, |asked| asked.after(PAUSE).max(now)).after(backoff);
         state.phase = Phase::Resting(at);
         state.terms = Terms::first(self.is_mirror);
@@ -660,6 +682,10 @@ impl Service for Origin {
 }
 
 impl Timed for Origin {
+    fn lane(&self) -> Option<Lane> {
+        Some(Lane::Assets(self.account.id))
+    }
+
     fn publisher(&self) -> Arc<Endpoint> {
         self.endpoint().clone()
     }

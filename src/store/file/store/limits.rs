@@ -5,6 +5,7 @@ use super::super::state::Totals;
 use super::super::subjects::Subjects;
 use super::FileStore;
 use super::remove::Why;
+use crate::base::long_step;
 use crate::model::{DiscardPolicy, StreamConfig};
 use crate::store::message;
 use crate::store::stream::{Expired, Filter, NewMessage, StoreError};
@@ -128,6 +129,7 @@ impl FileStore {
         let marks = self.marks_ends();
         let mut due = self.take_old(now_ns)?;
         self.expiries.expire(now_ns, |seq, _| {
+            long_step::count(1);
             due.push(seq);
             true
         });

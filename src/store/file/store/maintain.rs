@@ -7,6 +7,7 @@ use super::disk::{FILE_MODE, gone};
 use super::{FileStore, SyncBatch};
 use crate::base::Env;
 use crate::base::fs::OpenMode;
+use crate::base::long_step;
 use crate::model::FileStreamInfo;
 use crate::store::message;
 use crate::store::stream::StoreError;
@@ -131,6 +132,7 @@ impl FileStore {
             self.trim(at);
         }
         self.reads += 1;
+        long_step::count(1);
         if let Some(block) = self.blocks.get_mut(at) {
             block.used = self.reads;
         }

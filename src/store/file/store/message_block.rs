@@ -11,6 +11,7 @@ use super::disk::{Disk, Part};
 use super::places::Places;
 use super::postings::Postings;
 use crate::base::fs::File;
+use crate::base::long_step::{self, BYTES_PER_UNIT, UNITS_PER_LOOK};
 use crate::ds::seq_set::SeqSet;
 use crate::store::stream::{NewMessage, StoreError};
 use std::io;
@@ -283,6 +284,7 @@ impl MessageBlock {
         }
         let at = self.load_place(disk, seq)?.ok_or(StoreError::BadMessage(seq))?;
         let bytes = self.body.read(disk, at, Part::Whole)?;
+        long_step::count(1 + bytes.len() / BYTES_PER_UNIT);
         let record = decode(bytes, &self.hash).ok().filter(|record| record.seq == seq);
         record.map(Some).ok_or(StoreError::BadMessage(seq))
     }
@@ -477,6 +479,7 @@ impl MessageBlock {
                 }
             })?;
             self.places = Some(places);
+            long_step::count(UNITS_PER_LOOK);
         }
         Ok(self.places.as_ref().and_then(|places| places.get(seq)).map(u64::from))
     }

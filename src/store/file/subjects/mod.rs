@@ -11,6 +11,7 @@
 
 mod order;
 
+use crate::base::long_step;
 use crate::ds::generic_sublist::SimpleSublist;
 use crate::store::stream::Filter;
 use crate::wire::subject::{has_empty_token, matches};
@@ -314,7 +315,10 @@ impl Subjects {
     }
 
     fn iter_live(&self) -> impl Iterator<Item = (SubjectId, &[u8], &SubjectState)> {
-        self.entries.iter().filter(|(_, _, state)| state.messages > 0)
+        self.entries
+            .iter()
+            .inspect(|_| long_step::count(1))
+            .filter(|(_, _, state)| state.messages > 0)
     }
 
     /// Counts a message of a subject, and creates its entry if necessary.
@@ -382,6 +386,7 @@ impl Subjects {
             })?;
         }
         for id in order.unsorted(&self.entries) {
+            long_step::count(1);
             let name = self.entries.name(id);
             if matches_any(name) {
                 f(id, name)?;

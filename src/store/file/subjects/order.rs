@@ -9,6 +9,7 @@
 //! have cost the same.
 
 use super::{Entries, SubjectId};
+use crate::base::long_step;
 use crate::wire::subject::{FULL_WILDCARD, SEPARATOR, WILDCARD, tokens};
 use std::cmp::Ordering;
 use std::ops::{ControlFlow, Range};
@@ -17,6 +18,8 @@ use std::ops::{ControlFlow, Range};
 const UNSORTED_MAX: usize = 256;
 /// The cost of sorting a subject, in checks whether a subject matches.
 const SORTING_COST: usize = 8;
+/// Sorting this many subjects is a long step.
+const LONG_SORT: usize = 16 * 1024;
 
 /// Number of names to prefetch at a time.
 const AHEAD: usize = 16;
@@ -35,7 +38,7 @@ impl Order {
     pub(super) fn prepare(&mut self, entries: &Entries) {
         let unsorted = entries.len() - self.sorted.len();
         if unsorted > UNSORTED_MAX && self.asked >= SORTING_COST * unsorted {
-            self.sort(entries);
+            long_step::run_if(unsorted >= LONG_SORT, || self.sort(entries));
         }
         self.asked = self.asked.saturating_add(entries.len() - self.sorted.len());
     }
@@ -89,6 +92,7 @@ impl Order {
         // Counts adjacent matches.
         let mut matches = 0;
         while let Some(id) = rest.first() {
+            long_step::count(1);
             let name = entries.name(*id);
             let skip = match step(name, pattern) {
                 Step::Match => {

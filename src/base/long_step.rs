@@ -1,0 +1,172 @@
+//! Keeps steps that cannot yield, such as a search under a stream's lock, from holding up other
+//! tasks.
+//!
+//! While a task does not yield, its worker serves nobody else. Nobody may watch the sockets
+//! meanwhile, and a few such tasks take all workers. So a thread that is in a long step hands its
+//! worker to another thread, and finishes the step beside the runtime.
+//!
+//! Work that is known to be long calls [`run`]. Loops whose length clients choose call [`count`].
+//! Ranked locks do it by themselves when they wait. [`Allowance`] limits the threads that one
+//! account gets that way.
+
+use super::limits::LONG_STEP_TIME;
+use super::lock::{Mutex, Rank};
+use super::tasks;
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+use tokio::runtime::{Handle, RuntimeFlavor};
+
+/// The clock is read once in this many units of work.
+pub const UNITS_PER_LOOK: usize = 256;
+/// Reading or copying this many bytes is one unit of work.
+pub const BYTES_PER_UNIT: usize = 4096;
+/// Time for another thread to take the worker. If none has, the runtime gives it back.
+const HAND_OVER: Duration = Duration::from_micros(500);
+
+thread_local! {
+    /// Whether this thread is polling a task, outside of [`run`].
+    static IS_POLLING: Cell<bool> = const { Cell::new(false) };
+    /// Units of work since the clock was read.
+    static UNITS: Cell<usize> = const { Cell::new(0) };
+    /// When the current poll becomes a long step; unknown until the clock is first read.
+    static LONG_AT: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// Who pays for the current poll.
+    static PAYER: RefCell<Option<Payer>> = const { RefCell::new(None) };
+}
+
+/// Runs one poll of a task.
+pub(super) fn watch<T>(poll: impl FnOnce() -> T) -> T {
+    struct Ended;
+    impl Drop for Ended {
+        fn drop(&mut self) {
+            IS_POLLING.set(false);
+            drop(PAYER.take());
+        }
+    }
+    IS_POLLING.set(true);
+    LONG_AT.set(None);
+    let _ended = Ended;
+    poll()
+}
+
+/// Notes work; a unit is about one message or subject. Hands over the worker once the task has not
+/// yielded for [`LONG_STEP_TIME`].
+#[inline]
+pub fn count(units: usize) {
+    let units = UNITS.get() + units;
+    UNITS.set(units);
+    if units >= UNITS_PER_LOOK {
+        look();
+    }
+}
+
+#[cold]
+fn look() {
+    UNITS.set(0);
+    if !IS_POLLING.get() {
+        return;
+    }
+    let now = Instant::now();
+    match LONG_AT.get() {
+        Some(at) if now < at => return,
+        // The runtime does not tell whether the worker was taken, so this repeats.
+        Some(_) if has_worker() => run(|| std::thread::sleep(HAND_OVER)),
+        _ => {}
+    }
+    LONG_AT.set(Some(now + LONG_STEP_TIME));
+}
+
+/// Whether this thread polls a task on a runtime whose workers can move.
+fn has_worker() -> bool {
+    IS_POLLING.get()
+        && Handle::try_current().is_ok_and(|own| own.runtime_flavor() == RuntimeFlavor::MultiThread)
+}
+
+/// Runs `work` on this thread, while another one goes on with its worker.
+pub fn run<T>(work: impl FnOnce() -> T) -> T {
+    if !has_worker() {
+        return work();
+    }
+    PAYER.with_borrow_mut(|payer| payer.iter_mut().for_each(Payer::pay));
+    IS_POLLING.set(false);
+    let result = tokio::task::block_in_place(work);
+    IS_POLLING.set(true);
+    result
+}
+
+/// Like [`run`], if the work `is_long`.
+pub fn run_if<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
+    if is_long { run(work) } else { work() }
+}
+
+/// The threads that one account has in long steps. It may have as many as the runtime has workers.
+#[derive(Debug)]
+pub struct Allowance {
+    threads: AtomicUsize,
+    waiting: Mutex<Vec<Waker>>,
+}
+
+impl Default for Allowance {
+    fn default() -> Self {
+        Self { threads: AtomicUsize::new(0), waiting: Mutex::new(Rank::Leaf, Vec::new()) }
+    }
+}
+
+impl Allowance {
+    /// Ready unless the allowance is used up. A long step in the rest of this poll then counts
+    /// against it.
+    #[inline]
+    pub fn poll_admit(self: &Arc<Self>, cx: &Context<'_>) -> Poll<()> {
+        if self.is_used_up() && self.wake_later(cx.waker()) {
+            return Poll::Pending;
+        }
+        PAYER.with_borrow_mut(|payer| {
+            if payer.is_none() && IS_POLLING.get() {
+                *payer = Some(Payer { allowance: self.clone(), has_paid: false });
+            }
+        });
+        Poll::Ready(())
+    }
+
+    fn is_used_up(&self) -> bool {
+        let threads = self.threads.load(Ordering::Relaxed);
+        threads > 0 && threads >= tasks::workers()
+    }
+
+    /// Returns false if a step has ended meanwhile.
+    #[cold]
+    fn wake_later(&self, waker: &Waker) -> bool {
+        let mut waiting = self.waiting.lock();
+        let waits = self.is_used_up();
+        if waits {
+            waiting.push(waker.clone());
+        }
+        waits
+    }
+}
+
+struct Payer {
+    allowance: Arc<Allowance>,
+    has_paid: bool,
+}
+
+impl Payer {
+    fn pay(&mut self) {
+        if !std::mem::replace(&mut self.has_paid, true) {
+            self.allowance.threads.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for Payer {
+    fn drop(&mut self) {
+        if self.has_paid {
+            self.allowance.threads.fetch_sub(1, Ordering::Relaxed);
+            let waiting = std::mem::take(&mut *self.allowance.waiting.lock());
+            waiting.into_iter().for_each(Waker::wake);
+        }
+    }
+}
