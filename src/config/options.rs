@@ -105,7 +105,7 @@ pub struct Options {
     pub nkeys: Vec<NkeyUser>,
     /// Users with passwords, of all accounts.
     pub users: Vec<User>,
-    /// Accounts in the order of the file.
+    /// Accounts in the order of the file; none in operator mode.
     pub accounts: Vec<AccountOptions>,
     /// Subject mappings of the global account.
     pub mappings: Vec<Mapping>,

@@ -3,7 +3,6 @@
 use crate::auth::authenticator::Authenticator;
 use crate::auth::permissions::CheckerIds;
 use crate::auth::users::ConnectionType;
-use crate::config::accounts::AccountOptions;
 use crate::config::listener::ListenerKind;
 use crate::config::options::{Options, WriteTimeoutPolicy};
 use crate::tls::{ServerTls, TlsOptions};
@@ -103,13 +102,6 @@ impl Settings {
             max_payload: usize::try_from(self.options.max_payload).ok(),
             headers,
         }
-    }
-
-    /// The same settings with other accounts, as they change in operator mode without a reload.
-    pub fn with_accounts(&self, accounts: Vec<AccountOptions>) -> Self {
-        let mut options = Options::clone(&self.options);
-        options.accounts = accounts;
-        Self { options: Arc::new(options), ..self.clone() }
     }
 
     /// Most subscriptions of a client.

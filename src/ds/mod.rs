@@ -1,5 +1,6 @@
 //! Data structures without I/O, clock or locks. Their owners lock them if necessary.
 
+pub mod covers;
 pub mod cron;
 pub mod expiries;
 pub mod generic_sublist;

@@ -105,12 +105,13 @@ fn detail(monitor: &Monitor, name: &str) -> Result<Detail, Refusal> {
     let settings = monitor.ctx.settings.load();
     let options = &settings.options;
     let configured = options.accounts.iter().find(|account| account.name == name);
-    let mappings = match name {
-        GLOBAL_ACCOUNT => &options.mappings[..],
-        _ => configured.map_or(&[][..], |account| &account.mappings),
-    };
     let operator = monitor.ctx.operator.as_ref();
     let known = operator.and_then(|operator| operator.known(name));
+    let mappings = match (name, &known) {
+        (GLOBAL_ACCOUNT, _) => options.mappings.clone(),
+        (_, Some(known)) => known.mappings(),
+        _ => configured.map(|account| account.mappings.clone()).unwrap_or_default(),
+    };
     let claims = known.as_ref().map(|known| Claims {
         jwt: known.jwt().to_owned(),
         issuer_key: known.claims.issuer.clone(),

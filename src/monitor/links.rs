@@ -7,7 +7,7 @@ use crate::broker::Account;
 use crate::broker::account::Accounts;
 use crate::broker::links::PendingResponse;
 use crate::config::accounts::{Export, ExportKind, Import, ImportKind, ImportedSubjects};
-use crate::config::accounts::{ServiceLatency, ServiceResponse, covering_export};
+use crate::config::accounts::{ServiceLatency, ServiceResponse};
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 
@@ -87,8 +87,7 @@ impl Latency {
     /// The latency settings of the service export that `import` refers to.
     fn of_service(exporter: &Account, import: &Import) -> Option<Self> {
         let exports = exporter.exports();
-        let services = exports.iter().filter(|export| export.is_service());
-        match &covering_export(services, &import.subject)?.kind {
+        match &exports.covering(true, &import.subject)?.1.kind {
             ExportKind::Service { latency, .. } => latency.as_ref().map(Self::of),
             ExportKind::Stream => None,
         }

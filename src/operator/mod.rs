@@ -30,7 +30,7 @@ use crate::base::lane::Lane;
 use crate::base::limits::RESOLVER_FETCHES_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::text::go_duration;
-use crate::base::{Env, Mono};
+use crate::base::{Env, Mono, long_step};
 use crate::broker::Hub;
 use crate::config::accounts::AccountOptions;
 use crate::config::options::Options;
@@ -53,9 +53,16 @@ const RENEWAL_CHECK: Duration = Duration::from_secs(60);
 /// Longer look-ups are logged.
 const FETCH_REPORTED: Duration = Duration::from_secs(1);
 
+/// Runs `work` that reads all of a JWT, which may be long.
+fn read<T>(jwt: &str, work: impl FnOnce() -> T) -> T {
+    const LONG_JWT: usize = 16 * 1024;
+    long_step::run_if(jwt.len() >= LONG_JWT, work)
+}
+
 /// Callbacks from the operator to its server.
 pub trait Host: Send + Sync + Debug {
-    /// Applies the options of all accounts, and revalidates the connections of the `changed` ones.
+    /// Applies the `changed` accounts and revalidates their connections. `accounts` has their options,
+    /// those of their importers, and those of all accounts that the imports of these lead to.
     fn accounts_changed(
         self: Arc<Self>,
         accounts: Vec<AccountOptions>,
@@ -111,6 +118,11 @@ impl Known {
     /// The imports with their activations.
     fn imports(&self) -> impl Iterator<Item = (&Import, Option<&Token>)> {
         self.claims.body.imports.iter().zip(self.tokens.iter().map(Option::as_ref))
+    }
+
+    /// The account that each import names.
+    fn exporters(&self) -> impl Iterator<Item = &str> {
+        self.claims.body.imports.iter().map(|import| &*import.account)
     }
 
     /// The Unix seconds at which the account or one of its activations expires.
@@ -359,7 +371,7 @@ impl Operator {
 
     /// Decodes the JWT of an account and checks whether it can be trusted now.
     fn verify(&self, name: &str, jwt: &str) -> Result<Claims<Account>, AccountError> {
-        let claims = claims::decode::<Account>(jwt)?;
+        let claims = read(jwt, || claims::decode::<Account>(jwt))?;
         if !self.trust.keys.contains(&claims.issuer) || claims.subject != name {
             return Err(AccountError::Validation);
         }
@@ -367,7 +379,7 @@ impl Operator {
             true => self.lapsed.lock().insert(name.to_owned()),
             false => self.lapsed.lock().remove(name),
         };
-        match claims.validate(self.now_s()).void_now() || claims.expires < 0 {
+        match read(jwt, || claims.validate(self.now_s())).void_now() || claims.expires < 0 {
             true => Err(AccountError::Validation),
             false => Ok(claims),
         }
@@ -425,7 +437,7 @@ impl Operator {
         let before = self.known(&name).filter(|b| defaults(&b.claims) == defaults(&claims));
         let token = |import: &Import| claims::decode(&import.token).ok();
         let known = Arc::new(Known {
-            tokens: claims.body.imports.iter().map(token).collect(),
+            tokens: read(jwt, || claims.body.imports.iter().map(token).collect()),
             claims,
             jwt: jwt.to_owned(),
             since: self.env().clock().now(),
@@ -469,14 +481,21 @@ impl Operator {
     /// Applies changed accounts to the server, and also the accounts that import from them.
     async fn tell(&self, mut changed: BTreeSet<String>) {
         self.changed.notify_one();
-        let accounts: Vec<_> = self.accounts.lock().values().cloned().collect();
-        let imports = |known: &&Arc<Known>| {
-            known.claims.body.imports.iter().any(|import| changed.contains(&import.account))
-        };
-        let importers: Vec<_> = accounts.iter().filter(imports).collect();
-        changed.extend(importers.into_iter().map(|known| known.claims.subject.clone()));
         let Some(host) = self.host.get().and_then(Weak::upgrade) else { return };
-        host.accounts_changed(self.account_options(), changed).await;
+        let accounts = long_step::run(|| {
+            changed.extend(self.importers_of(&changed));
+            let mut names = self.importers_of(&changed);
+            names.extend(changed.iter().cloned());
+            self.account_options(names)
+        });
+        host.accounts_changed(accounts, changed).await;
+    }
+
+    /// The accounts whose claims import from one of these.
+    fn importers_of(&self, exporters: &BTreeSet<String>) -> BTreeSet<String> {
+        let accounts = self.accounts.lock();
+        let imports = |known: &&Arc<Known>| known.exporters().any(|name| exporters.contains(name));
+        accounts.values().filter(imports).map(|known| known.claims.subject.clone()).collect()
     }
 
     /// Whether the JWT of this account was deleted.

@@ -9,36 +9,99 @@ use crate::config::accounts::{
     self, AccountJetStream, AccountLimits, AccountOptions, AccountTrace, ExportKind, ImportKind,
     MapDest, Mapping, ServiceLatency, ServiceResponse,
 };
+use crate::ds::covers::Covers;
 use crate::wire::subject;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 impl Operator {
     /// The options of all accounts.
-    pub(super) fn account_options(&self) -> Vec<AccountOptions> {
-        let accounts = self.accounts.lock().clone();
-        let sharing = Sharings { operator: self, accounts: &accounts, now_s: self.now_s() };
-        let in_use = accounts.values().filter(|known| !known.removed);
-        in_use.map(|known| sharing.options(known)).collect()
+    pub fn all_options(&self) -> Vec<AccountOptions> {
+        let all = self.accounts.lock().keys().cloned().collect();
+        self.account_options(all)
+    }
+
+    /// The options of these accounts and of all that their imports lead to, sorted by name. Exports
+    /// list only the holders of tokens who are among them.
+    pub(super) fn account_options(&self, names: BTreeSet<String>) -> Vec<AccountOptions> {
+        let (mut accounts, mut left) = (BTreeMap::new(), Vec::from_iter(names));
+        while let Some(name) = left.pop() {
+            if !accounts.contains_key(&name)
+                && let Some(known) = self.known(&name).filter(|known| !known.removed)
+            {
+                left.extend(known.exporters().map(str::to_owned));
+                accounts.insert(name, known);
+            }
+        }
+        let sharing = Sharings::new(self, &accounts);
+        accounts.values().map(|known| sharing.options(known)).collect()
     }
 
     /// Whether all imports in the account's claims are in effect.
     pub fn is_complete(&self, known: &Known) -> bool {
-        let accounts = self.accounts.lock().clone();
-        let sharing = Sharings { operator: self, accounts: &accounts, now_s: self.now_s() };
+        let names: BTreeSet<_> = known.exporters().collect();
+        let exporters = names.into_iter().filter_map(|name| self.known(name));
+        let exporters = exporters.filter(|exporter| !exporter.removed);
+        let accounts = exporters.map(|one| (one.claims.subject.clone(), one)).collect();
+        let sharing = Sharings::new(self, &accounts);
         known.imports().all(|(import, token)| sharing.may_import(known, import, token))
+    }
+
+    /// The JetStream limits of an account that is loaded and has JetStream.
+    pub fn jetstream_of(&self, name: &str) -> Option<AccountJetStream> {
+        jetstream(&self.known(name).filter(|known| !known.removed)?.claims.body)
     }
 }
 
+impl Known {
+    /// The subject mappings in the account's claims.
+    pub fn mappings(&self) -> Vec<Mapping> {
+        if self.removed { Vec::new() } else { mappings(&self.claims.body.mappings) }
+    }
+}
+
+/// What some accounts, none of them removed, offer to each other.
 struct Sharings<'a> {
     operator: &'a Operator,
-    accounts: &'a BTreeMap<String, Arc<Known>>,
+    offers: BTreeMap<&'a str, Offer<'a>>,
     now_s: i64,
 }
 
-impl Sharings<'_> {
+/// The exports of an account.
+struct Offer<'a> {
+    exporter: &'a Known,
+    exports: Vec<Cow<'a, Export>>,
+    index: Covers,
+    /// The accounts with a token for one of its streams, and for one of its services.
+    holders: [Vec<String>; 2],
+}
+
+impl<'a> Sharings<'a> {
+    fn new(operator: &'a Operator, accounts: &'a BTreeMap<String, Arc<Known>>) -> Self {
+        let mut new = Self { operator, offers: BTreeMap::new(), now_s: operator.now_s() };
+        for (name, exporter) in accounts {
+            let exports: Vec<_> = new.exports(exporter).collect();
+            let index = Covers::new(exports.iter().map(|export| &*export.subject));
+            new.offers
+                .insert(name, Offer { exporter, exports, index, holders: Default::default() });
+        }
+        for (name, importer) in accounts {
+            for (import, token) in importer.imports() {
+                let Some(offer) = new.offers.get(&*import.account) else { continue };
+                let kind = usize::from(import.kind == Sharing::Service);
+                if offer.holders[kind].last() != Some(name)
+                    && new.allows(offer.exporter, importer, import, token)
+                    && let Some(offer) = new.offers.get_mut(&*import.account)
+                {
+                    offer.holders[kind].push(name.clone());
+                }
+            }
+        }
+        new
+    }
+
     fn options(&self, known: &Known) -> AccountOptions {
         let claims = &known.claims;
         let body = &claims.body;
@@ -63,7 +126,7 @@ impl Sharings<'_> {
 
     /// An account's exports. The system account implicitly exports each account's own `CONNZ` and
     /// `STATZ`, unless a claimed export covers them.
-    fn exports<'k>(&self, known: &'k Known) -> impl Iterator<Item = Cow<'k, Export>> {
+    fn exports<'k>(&self, known: &'k Known) -> impl Iterator<Item = Cow<'k, Export>> + use<'k> {
         let claimed = &known.claims.body.exports;
         let is_system = known.claims.subject == self.operator.trust.system_account;
         let own = ["$SYS.REQ.ACCOUNT.*.CONNZ", "$SYS.REQ.ACCOUNT.*.STATZ"];
@@ -87,8 +150,7 @@ impl Sharings<'_> {
 
     /// Whether the account may have this import now.
     fn may_import(&self, importer: &Known, import: &Import, token: Option<&Token>) -> bool {
-        let Some(exporter) = self.accounts.get(&import.account).filter(|known| !known.removed)
-        else {
+        let Some(Offer { exporter, exports, index, .. }) = self.offers.get(&*import.account) else {
             return false;
         };
         let remote = import.remote_subject();
@@ -96,14 +158,15 @@ impl Sharings<'_> {
             export.kind == import.kind
                 && subject::subset_match(remote.as_bytes(), export.subject.as_bytes())
         };
-        let mut exports = self.exports(exporter).filter(|export| covers(export));
+        let candidates = index.candidates(remote).into_iter().map(|at| &*exports[at]);
+        let mut exports = candidates.filter(|export| covers(export));
         let names_importer = |export: &Export| match export.account_token_position as usize {
             0 => true,
             at => subject::token_at(remote.as_bytes(), at) == importer.claims.subject.as_bytes(),
         };
         // One export must allow it alone, since exports may overlap.
         exports.any(|export| {
-            names_importer(&export)
+            names_importer(export)
                 && (!export.token_req || self.allows(exporter, importer, import, token))
         })
     }
@@ -147,16 +210,8 @@ impl Sharings<'_> {
 
     /// The accounts with a token for the export.
     fn importers(&self, exporter: &str, export: &Export) -> Vec<String> {
-        let Some(exporting) = self.accounts.get(exporter) else { return Vec::new() };
-        let has_one = |known: &&Arc<Known>| {
-            known.imports().any(|(import, token)| {
-                import.account == exporter
-                    && import.kind == export.kind
-                    && self.allows(exporting, known, import, token)
-            })
-        };
-        let importing = self.accounts.values().filter(|known| !known.removed).filter(has_one);
-        importing.map(|known| known.claims.subject.clone()).collect()
+        let kind = usize::from(export.kind == Sharing::Service);
+        self.offers.get(exporter).map(|offer| offer.holders[kind].clone()).unwrap_or_default()
     }
 }
 

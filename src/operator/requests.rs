@@ -293,7 +293,7 @@ impl Operator {
         let failed = |account: &str, problem: String| {
             Status::failed(account, format!("{what} resulted in error - {problem}"))
         };
-        let claims = match claims::decode::<Account>(jwt) {
+        let claims = match super::read(jwt, || claims::decode::<Account>(jwt)) {
             Ok(claims) => claims,
             Err(e) => return failed(named.filter(|_| !is_full).unwrap_or("n/a"), e.to_string()),
         };
@@ -310,7 +310,7 @@ impl Operator {
         if !is_full && self.known(account).is_none() {
             return Status::done(account, format!("{what} skipped"));
         }
-        let issues = claims.validate(self.now_s());
+        let issues = super::read(jwt, || claims.validate(self.now_s()));
         let errors: Vec<&str> = issues.errors().collect();
         if !errors.is_empty() {
             let what = if is_full { "jwt" } else { what };

@@ -1,6 +1,7 @@
 //! Applies the configured accounts: subject mappings, exports and imports.
 
 use super::{Server, StartError};
+use crate::base::long_step;
 use crate::broker::account::{GLOBAL_ACCOUNT, Mappings};
 use crate::broker::links::Linked;
 use crate::broker::{Account, AccountLimits};
@@ -56,7 +57,10 @@ impl Server {
         for (account, mappings) in compiled.mappings {
             self.0.ctx.accounts.get_or_create(&account).set_mappings(mappings);
         }
-        self.configure_accounts(&options.accounts, |_| true);
+        long_step::run(|| match &self.0.ctx.operator {
+            Some(operator) => self.configure_accounts(&operator.all_options(), |_| true),
+            None => self.configure_accounts(&options.accounts, |_| true),
+        });
     }
 
     /// The JetStream API imports that every account gets from the system account in a cluster. A
@@ -163,7 +167,9 @@ fn compile_mappings(options: &Options) -> Result<Vec<(String, Mappings)>, Transf
     let global = std::iter::once((GLOBAL_ACCOUNT, &options.mappings));
     let others = options.accounts.iter().map(|a| (&a.name[..], &a.mappings));
     let compile = |(name, configured): (&str, &Vec<_>)| {
-        Ok((name.to_owned(), account_mappings(name, configured, options)?))
+        let has_jetstream =
+            options.accounts.iter().any(|other| other.name == name && other.jetstream.is_some());
+        Ok((name.to_owned(), account_mappings(name, configured, has_jetstream, options)?))
     };
     global.chain(others).map(compile).collect()
 }
@@ -172,10 +178,11 @@ fn compile_mappings(options: &Options) -> Result<Vec<(String, Mappings)>, Transf
 pub(super) fn account_mappings(
     name: &str,
     configured: &[Mapping],
+    has_jetstream: bool,
     options: &Options,
 ) -> Result<Mappings, TransformError> {
     let mut mappings = mappings(configured, &options.cluster.name)?;
-    map_domains(name, options, &mut mappings)?;
+    map_domains(name, has_jetstream, options, &mut mappings)?;
     Ok(mappings)
 }
 
@@ -196,6 +203,7 @@ const DOMAIN_SUBJECTS: [(&str, &str); 9] = [
 /// JetStream that has another default domain, maps the plain subjects to that domain.
 fn map_domains(
     account: &str,
+    has_jetstream: bool,
     options: &Options,
     mappings: &mut Mappings,
 ) -> Result<(), TransformError> {
@@ -211,8 +219,6 @@ fn map_domains(
             add(&format!("$JS.{domain}.API.{end}"), own)?;
         }
     }
-    let has_jetstream =
-        options.accounts.iter().any(|other| other.name == account && other.jetstream.is_some());
     match account_default_domain.get(account) {
         Some(default) if !default.is_empty() && !has_jetstream => DOMAIN_SUBJECTS
             .iter()

@@ -18,6 +18,7 @@ use crate::jetstream::metadata::API_LEVEL;
 use crate::jetstream::{Context, Identity, JetStream};
 use crate::raft::log::LogError;
 use crate::wire::info::Info;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -75,7 +76,9 @@ impl Server {
             return Ok(());
         }
         let system = options.accounts.iter().find(|one| options.system() == Some(&one.name));
-        if system.is_some_and(|system| system.jetstream.is_some()) {
+        let claimed =
+            self.0.ctx.operator.as_ref().and_then(|op| op.jetstream_of(options.system()?));
+        if claimed.is_some() || system.is_some_and(|system| system.jetstream.is_some()) {
             return Err(JetStreamError::SystemAccount);
         }
         let (log, clock) = (&self.0.log, self.0.env.clock());
@@ -200,16 +203,43 @@ impl Server {
         log.info(format_args!("-------------------------------------------"));
     }
 
-    /// Enables, updates or disables JetStream for each account. An account whose limits exceed the
-    /// server's keeps its old state, and the error is returned.
-    pub(super) async fn adjust_accounts(
+    /// Applies the JetStream limits of all accounts; see [`Server::adjust`].
+    async fn adjust_accounts(
         &self,
         jetstream: &Arc<JetStream>,
         options: &Options,
     ) -> Option<ApiError> {
-        let (wanted, mut all) = (self.jetstream_accounts(options), self.0.ctx.accounts.all());
+        let (mut wanted, all) = (self.jetstream_accounts(options), self.0.ctx.accounts.all());
+        let all = all.into_iter().map(|account| (wanted.remove(&account.name), account));
+        self.adjust(jetstream, options, all.collect()).await
+    }
+
+    /// Applies the JetStream limits in the claims of the `changed` accounts, and tries those again
+    /// that could not be applied before.
+    pub(super) async fn adjust_changed_accounts(
+        &self,
+        changed: &BTreeSet<String>,
+    ) -> Option<ApiError> {
+        let ctx = &self.0.ctx;
+        self.0.unadjusted.lock().extend(changed.iter().cloned());
+        let (jetstream, operator) = (self.0.jetstream.load_full()?, ctx.operator.as_ref()?);
+        let names = std::mem::take(&mut *self.0.unadjusted.lock());
+        let of = |name: &String| Some((operator.jetstream_of(name), ctx.accounts.get(name)?));
+        let accounts = names.iter().filter_map(of).collect();
+        self.adjust(&jetstream, &self.options(), accounts).await
+    }
+
+    /// Enables, updates or disables JetStream for each account. An account whose limits exceed the
+    /// server's keeps its old state, and the error is returned.
+    async fn adjust(
+        &self,
+        jetstream: &Arc<JetStream>,
+        options: &Options,
+        mut accounts: Vec<(Option<AccountJetStream>, Arc<Account>)>,
+    ) -> Option<ApiError> {
         // Disable accounts first, which frees their share for the others.
-        all.sort_by_key(|account| wanted.iter().any(|(with, _)| with.name == account.name));
+        accounts.sort_by_key(|(limits, _)| limits.is_some());
+        let server = self.clone();
         let (jetstream, has_limit) = (jetstream.clone(), options.jetstream.max_store >= 0);
         let memory = match options.jetstream.max_memory {
             ..0 => promisable_memory(&self.0.env),
@@ -219,21 +249,21 @@ impl Server {
         let is_removed = move |name: &str| operator.as_ref().is_some_and(|op| op.is_removed(name));
         let adjust = move || {
             let mut refusal = None;
-            for account in all {
-                let limits = wanted.iter().find(|(with, _)| with.name == account.name);
-                if let Some((_, limits)) = limits
+            for (limits, account) in accounts {
+                if let Some(limits) = &limits
                     && let Err(e) =
                         jetstream.check_promise(&account.name, limits, memory, has_limit)
                 {
                     refusal = Some(e);
+                    server.0.unadjusted.lock().insert(account.name.clone());
                     if jetstream.account(&account.name).is_none() {
                         jetstream.refuse(&account);
                     }
                     continue;
                 }
                 match (limits, jetstream.account(&account.name)) {
-                    (Some((_, limits)), Some(running)) => running.set_limits(limits.clone()),
-                    (Some((_, limits)), None) => drop(jetstream.enable(&account, limits.clone())),
+                    (Some(limits), Some(running)) => running.set_limits(limits),
+                    (Some(limits), None) => drop(jetstream.enable(&account, limits)),
                     (None, _) if is_removed(&account.name) => jetstream.forget(&account),
                     (None, _) => jetstream.refuse(&account),
                 }
@@ -245,18 +275,18 @@ impl Server {
 
     /// The accounts with JetStream and their limits: those that are configured so, or the global account
     /// if no accounts are configured.
-    fn jetstream_accounts(&self, options: &Options) -> Vec<(Arc<Account>, AccountJetStream)> {
+    fn jetstream_accounts(&self, options: &Options) -> BTreeMap<String, AccountJetStream> {
         let accounts = &self.0.ctx.accounts;
-        let only_global =
-            options.accounts.iter().all(|account| options.system() == Some(&account.name));
-        if only_global && !options.operator.is_on() {
-            return vec![(accounts.global().clone(), AccountJetStream::default())];
+        if let Some(operator) = &self.0.ctx.operator {
+            let of =
+                |one: Arc<Account>| Some((one.name.clone(), operator.jetstream_of(&one.name)?));
+            return accounts.all().into_iter().filter_map(of).collect();
         }
-        let with = options.accounts.iter().filter_map(|account| {
-            let limits = account.jetstream.clone()?;
-            Some((accounts.get_or_create(&account.name), limits))
-        });
-        with.collect()
+        if options.accounts.iter().all(|account| options.system() == Some(&account.name)) {
+            return [(accounts.global().name.clone(), AccountJetStream::default())].into();
+        }
+        let with = options.accounts.iter();
+        with.filter_map(|one| Some((one.name.clone(), one.jetstream.clone()?))).collect()
     }
 
     /// Applies reloaded options, starting or stopping JetStream as needed.

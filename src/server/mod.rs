@@ -64,6 +64,7 @@ use crate::logging::Logger;
 use crate::monitor::Monitor;
 use crate::system::System;
 use arc_swap::ArcSwapOption;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::Notify;
@@ -99,6 +100,8 @@ pub(crate) struct Inner {
     pub(crate) has_ended: std::sync::atomic::AtomicBool,
     /// JetStream, while it is on.
     pub(crate) jetstream: Arc<ArcSwapOption<JetStream>>,
+    /// The accounts whose latest limits JetStream has not taken yet, as it was off or had no room.
+    pub(crate) unadjusted: Mutex<BTreeSet<String>>,
     /// The lock of the store directory, while JetStream is on.
     pub(crate) store_lock: Mutex<Option<DirLock>>,
     /// The system account's services, if the server has a system account.

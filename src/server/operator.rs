@@ -3,6 +3,7 @@
 use super::accounts::account_mappings;
 use super::{Inner, Server, StartError, store_dir};
 use crate::auth::nkey::{Kind, PublicKey};
+use crate::base::long_step;
 use crate::config::accounts::AccountOptions;
 use crate::config::options::Options;
 use crate::model::Time;
@@ -75,44 +76,50 @@ impl Server {
     }
 
     async fn take_accounts(&self, accounts: Vec<AccountOptions>, changed: &BTreeSet<String>) {
-        let (ctx, log) = (&self.0.ctx, &self.0.log);
-        ctx.settings.rcu(|running| running.with_accounts(accounts.clone()));
-        let options = self.options();
+        let ctx = &self.0.ctx;
+        long_step::run(move || self.apply_claims(&accounts, changed));
+        if let Some(refusal) = self.adjust_changed_accounts(changed).await {
+            self.0.log.error(format_args!("Error configuring jetstream for accounts: {refusal}"));
+        }
+        let leafs = ctx.leafs.iter().flat_map(|leafs| leafs.all());
+        leafs.filter(|leaf| changed.contains(&leaf.account().name)).for_each(|leaf| leaf.review());
+        let known = changed.iter().filter_map(|name| ctx.accounts.get(name));
+        let mut is_in_use = false;
+        for account in known.filter(|account| account.stats.clients.load(Ordering::Relaxed) > 0) {
+            ctx.close_surplus(&account);
+            is_in_use = true;
+        }
+        if is_in_use {
+            let clients = ctx.registry.all();
+            let concerned =
+                clients.iter().filter(|client| changed.contains(&client.account().name));
+            concerned.for_each(|client| client.review());
+        }
+    }
+
+    /// Applies the mappings, limits, exports and imports of the `changed` ones among `accounts`,
+    /// which are sorted by name.
+    fn apply_claims(&self, accounts: &[AccountOptions], changed: &BTreeSet<String>) {
+        let (ctx, log, options) = (&self.0.ctx, &self.0.log, self.options());
         for name in changed {
-            let configured = accounts.iter().find(|account| account.name == *name);
+            let found = accounts.binary_search_by(|account| account.name.cmp(name));
+            let configured = found.ok().map(|at| &accounts[at]);
+            let has_jetstream = configured.is_some_and(|account| account.jetstream.is_some());
             let mut usable = configured.map(|account| account.mappings.clone()).unwrap_or_default();
             let report = |e: String| {
                 log.error(format_args!("Error adding mappings of account [{name}]: {e}"))
             };
             // A JWT from the resolver was not checked like a pushed one. Its other mappings apply.
             usable.retain(|mapping| mapping.check().map_err(report).is_ok());
-            match account_mappings(name, &usable, &options) {
+            match account_mappings(name, &usable, has_jetstream, &options) {
                 Ok(mappings) => ctx.accounts.get_or_create(name).set_mappings(mappings),
                 Err(e) => report(e.to_string()),
             }
         }
-        self.configure_accounts(&accounts, |name| changed.contains(name));
+        self.configure_accounts(accounts, |name| changed.contains(name));
         if let Some(system) = self.0.system.get() {
             let known = changed.iter().filter_map(|name| ctx.accounts.get(name));
             known.for_each(|account| system.meet(&account));
-        }
-        if let Some(jetstream) = self.0.jetstream.load_full()
-            && let Some(refusal) = self.adjust_accounts(&jetstream, &options).await
-        {
-            log.error(format_args!("Error configuring jetstream for accounts: {refusal}"));
-        }
-        let leafs = ctx.leafs.iter().flat_map(|leafs| leafs.all());
-        leafs.filter(|leaf| changed.contains(&leaf.account().name)).for_each(|leaf| leaf.review());
-        let is_in_use = |name: &String| {
-            let account = ctx.accounts.get(name);
-            account.is_some_and(|account| account.stats.clients.load(Ordering::Relaxed) > 0)
-        };
-        if changed.iter().any(is_in_use) {
-            self.close_surplus_of_accounts();
-            let clients = ctx.registry.all();
-            let concerned =
-                clients.iter().filter(|client| changed.contains(&client.account().name));
-            concerned.for_each(|client| client.review());
         }
     }
 }

@@ -128,13 +128,9 @@ impl Server {
         self.check_pinned_accounts(&before, &options).await?;
         let new_log = self.prepare_log(&running.options, &options).await?;
         let info = self.renewed_info(&options, &settings)?;
-        let settings = match &ctx.operator {
-            None => settings,
-            Some(operator) => {
-                operator.reload(&options).await.map_err(StartError::from)?;
-                settings.with_accounts(ctx.settings.load().options.accounts.clone())
-            }
-        };
+        if let Some(operator) = &ctx.operator {
+            operator.reload(&options).await.map_err(StartError::from)?;
+        }
         let options = settings.options.clone();
         // Nothing can fail from here on.
         self.apply(&options, accounts);
@@ -249,7 +245,7 @@ impl Server {
     }
 
     /// Closes the newest clients of each account above its limit.
-    pub(super) fn close_surplus_of_accounts(&self) {
+    fn close_surplus_of_accounts(&self) {
         let ctx = &self.0.ctx;
         ctx.accounts.all().iter().for_each(|account| ctx.close_surplus(account));
     }

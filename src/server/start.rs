@@ -268,6 +268,7 @@ impl Server {
             ended: Notify::new(),
             has_ended: false.into(),
             jetstream,
+            unadjusted: Mutex::new(Rank::Leaf, Default::default()),
             store_lock: Mutex::new(Rank::Leaf, None),
             system: OnceLock::new(),
             stapling: ocsp::stapling(),

@@ -352,7 +352,8 @@ impl Claims<Account> {
         let expired = token.expires != 0 && token.expires <= now_s;
         // The import selects the export, since a token may cover more than one.
         let revoked = self.body.exports.iter().any(|export| {
-            export.kind == import.kind
+            !export.revocations.is_empty()
+                && export.kind == import.kind
                 && subset_match(import.remote_subject().as_bytes(), export.subject.as_bytes())
                 && is_revoked(&export.revocations, &token.subject, token.issued_at)
         });

@@ -24,7 +24,7 @@ pub(super) use streams::{Exporters, Importer};
 use super::account::Account;
 use super::hub::Hub;
 use crate::config::accounts::{Export, ExportKind, Import, ImportKind, ImportedSubjects};
-use crate::config::accounts::{ServiceLatency, ServiceResponse, covering_export};
+use crate::config::accounts::{Exports, ServiceLatency, ServiceResponse};
 use crate::wire::transform::TransformError;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use relay::Relay;
@@ -38,7 +38,7 @@ const RESPONSE_THRESHOLD: Duration = Duration::from_secs(120);
 /// The exports and imports of an account.
 #[derive(Debug, Default)]
 pub struct Links {
-    exports: ArcSwap<Vec<Export>>,
+    exports: ArcSwap<Exports>,
     /// What the account imports, for monitoring.
     imports: ArcSwap<Vec<Import>>,
     /// Accounts that import streams from this one. Most accounts have none.
@@ -82,9 +82,7 @@ impl Links {
     /// The settings of the service export that covers `subject`, if any.
     fn terms(&self, account: u32, subject: &str) -> Option<Terms> {
         let exports = self.exports.load();
-        let services = exports.iter().filter(|export| export.is_service());
-        let export = covering_export(services, subject)?;
-        let index = exports.iter().position(|other| std::ptr::eq(other, export)).unwrap_or(0);
+        let (index, export) = exports.covering(true, subject)?;
         match &export.kind {
             ExportKind::Service { response, threshold, latency, allow_trace } => Some(Terms {
                 export: ExportId(u64::from(account) << 32 | index as u64),
@@ -127,7 +125,7 @@ pub struct PendingResponse {
 impl Account {
     /// Sets what other accounts may import. Set the imports of those accounts afterwards.
     pub fn set_exports(&self, exports: &[Export]) {
-        self.links.exports.store(Arc::new(exports.to_vec()));
+        self.links.exports.store(Arc::new(Exports::new(exports)));
     }
 
     /// Replaces the account's imports.
@@ -164,7 +162,7 @@ impl Account {
     }
 
     /// What other accounts may import.
-    pub fn exports(&self) -> Arc<Vec<Export>> {
+    pub fn exports(&self) -> Arc<Exports> {
         self.links.exports.load_full()
     }
 

@@ -2,9 +2,10 @@
 //! configured accounts and JWT accounts.
 
 use super::{AccountOptions, Export, ExportKind, Import, ImportKind, ImportedSubjects};
+use crate::ds::covers::Covers;
 use crate::wire::subject;
 use crate::wire::transform::TransformError;
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use std::collections::BTreeSet;
 
 /// Why an account may not import something. The texts are upstream's.
@@ -48,17 +49,41 @@ pub enum ImportError {
 /// Longest chain of accounts to follow.
 const DEPTH_MAX: usize = 1024;
 
-/// The export that covers `subject`: one of exactly that subject, else one whose wildcards do.
-pub fn covering_export<'a>(
-    exports: impl Iterator<Item = &'a Export> + Clone,
-    subject: &str,
-) -> Option<&'a Export> {
-    let covers =
-        |export: &&Export| subject::subset_match(subject.as_bytes(), export.subject.as_bytes());
-    exports
-        .clone()
-        .find(|export| export.subject == subject)
-        .or_else(|| exports.clone().find(covers))
+/// The exports of an account, indexed by subject.
+#[derive(Debug, Default)]
+pub struct Exports {
+    all: Vec<Export>,
+    index: Covers,
+}
+
+impl Exports {
+    /// Copies and indexes these exports.
+    pub fn new(all: &[Export]) -> Self {
+        Self { all: all.to_vec(), index: Covers::new(all.iter().map(|export| &*export.subject)) }
+    }
+
+    /// The service or stream export that covers `subject`, with its position: one of exactly that
+    /// subject, else the first whose wildcards do.
+    pub fn covering(&self, is_service: bool, subject: &str) -> Option<(usize, &Export)> {
+        let candidates = self.index.candidates(subject);
+        let of_kind = candidates.iter().map(|at| (*at, &self.all[*at]));
+        let mut of_kind = of_kind.filter(|(_, export)| export.is_service() == is_service);
+        let covers = |(_, export): &(usize, &Export)| {
+            subject::subset_match(subject.as_bytes(), export.subject.as_bytes())
+        };
+        of_kind
+            .clone()
+            .find(|(_, export)| export.subject == subject)
+            .or_else(|| of_kind.find(covers))
+    }
+}
+
+impl std::ops::Deref for Exports {
+    type Target = [Export];
+
+    fn deref(&self) -> &[Export] {
+        &self.all
+    }
 }
 
 impl Export {
@@ -81,21 +106,9 @@ impl Export {
     }
 }
 
-impl AccountOptions {
-    /// Whether `importer` may import this from the account.
-    fn offers(&self, importer: &str, import: &Import) -> bool {
-        let of_kind = |export: &&Export| {
-            matches!(import.kind, ImportKind::Stream { .. }) == (export.kind == ExportKind::Stream)
-        };
-        let export = covering_export(self.exports.iter().filter(of_kind), &import.subject);
-        export.is_some_and(|export| export.allows(importer, &import.subject))
-    }
-}
-
 /// An import that was approved, with plain wildcards in its subjects.
 struct Approved<'a> {
     exporter: &'a str,
-    subject: &'a str,
     is_stream: bool,
     /// The subjects in the exporting account.
     there: String,
@@ -105,16 +118,18 @@ struct Approved<'a> {
 
 /// The imports that were approved so far.
 pub struct Approvals<'a> {
-    accounts: HashMap<&'a str, &'a AccountOptions>,
+    exports: HashMap<&'a str, Exports>,
     /// Keyed by importing account.
     approved: HashMap<&'a str, Vec<Approved<'a>>>,
+    /// The importer, exporter and subject of each stream import among them.
+    streams: HashSet<[&'a str; 3]>,
 }
 
 impl<'a> Approvals<'a> {
     /// Creates a checker for imports between these accounts.
     pub fn new(accounts: &'a [AccountOptions]) -> Self {
-        let accounts = accounts.iter().map(|account| (account.name.as_str(), account)).collect();
-        Self { accounts, approved: HashMap::new() }
+        let exports = accounts.iter().map(|one| (&*one.name, Exports::new(&one.exports))).collect();
+        Self { exports, approved: HashMap::new(), streams: HashSet::new() }
     }
 
     /// Approves an import of the account `importer`, and keeps it for the search for cycles.
@@ -122,9 +137,9 @@ impl<'a> Approvals<'a> {
     /// # Errors
     /// See [`ImportError`].
     pub fn approve(&mut self, importer: &'a str, import: &'a Import) -> Result<(), ImportError> {
-        let exporter = self.accounts.get(import.account.as_str());
-        let offered = exporter.is_some_and(|exporter| exporter.offers(importer, import));
         let is_stream = matches!(import.kind, ImportKind::Stream { .. });
+        let export = self.export(&import.account, is_stream, &import.subject);
+        let offered = export.is_some_and(|export| export.allows(importer, &import.subject));
         let valid = |subject: &str| subject::is_valid_subject(subject.as_bytes());
         if !is_stream && !(valid(&import.subject) && (import.to.is_empty() || valid(&import.to))) {
             return Err(ImportError::InvalidSubject);
@@ -147,19 +162,17 @@ impl<'a> Approvals<'a> {
         self.follow(&import.account, &here, is_stream, &mut visited)?;
         if is_stream {
             self.follow(&import.account, &there, true, &mut BTreeSet::from([importer]))?;
-            let same = |other: &Approved<'_>| {
-                other.is_stream
-                    && other.exporter == import.account
-                    && other.subject == import.subject
-            };
-            if self.approved.get(importer).is_some_and(|all| all.iter().any(same)) {
+            if !self.streams.insert([importer, &import.account, &import.subject]) {
                 return Err(ImportError::Duplicate);
             }
         }
-        let (exporter, subject) = (&import.account, &import.subject);
-        let approved = Approved { exporter, subject, is_stream, there, here };
+        let approved = Approved { exporter: &import.account, is_stream, there, here };
         self.approved.entry(importer).or_default().push(approved);
         Ok(())
+    }
+
+    fn export(&self, account: &str, is_stream: bool, subject: &str) -> Option<&Export> {
+        self.exports.get(account)?.covering(!is_stream, subject).map(|(_, export)| export)
     }
 
     /// Follows `subject` from `account` through the imports approved so far. Go:
@@ -174,12 +187,7 @@ impl<'a> Approvals<'a> {
         if visited.len() >= DEPTH_MAX {
             return Err(ImportError::TooDeep);
         }
-        let exports = |export: &Export| {
-            export.kind == ExportKind::Stream
-                && subject::subset_match(subject.as_bytes(), export.subject.as_bytes())
-        };
-        let options = self.accounts.get(account);
-        if is_stream && !options.is_some_and(|options| options.exports.iter().any(exports)) {
+        if is_stream && self.export(account, true, subject).is_none() {
             return Ok(());
         }
         let Some((account, approved)) = self.approved.get_key_value(account) else { return Ok(()) };

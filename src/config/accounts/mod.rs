@@ -9,7 +9,7 @@ pub(super) mod mappings;
 pub(super) mod parse;
 mod subjects;
 
-pub use approval::{Approvals, ImportError, covering_export};
+pub use approval::{Approvals, Exports, ImportError};
 pub use subjects::ImportedSubjects;
 
 use crate::auth::users::Permissions;
