@@ -42,6 +42,8 @@ static SENT: AtomicU64 = AtomicU64::new(0);
 static RECEIVED: AtomicU64 = AtomicU64::new(0);
 /// Input of earlier steps that still counts, since timers and elections put off some of its work.
 static CARRIED: AtomicU64 = AtomicU64::new(0);
+/// Input of earlier steps that the servers have stored, and go through again in this one.
+static STORED: AtomicU64 = AtomicU64::new(0);
 static WATCHDOG_CPU: AtomicU64 = AtomicU64::new(0);
 static ALL_ASLEEP: AtomicBool = AtomicBool::new(false);
 static TICKS_UNSEEN: AtomicU64 = AtomicU64::new(0);
@@ -108,6 +110,11 @@ pub fn sent(bytes: usize) {
     SENT.fetch_add(bytes as u64, Relaxed);
 }
 
+/// Raises the bounds of this step as if it had this much input.
+pub fn stored(bytes: usize) {
+    STORED.store(bytes as u64, Relaxed);
+}
+
 pub fn received(bytes: usize) {
     RECEIVED.fetch_add(bytes as u64, Relaxed);
 }
@@ -126,13 +133,16 @@ fn usage() -> String {
     format!("{sent} bytes took {work} ms of CPU and {peak} MB, of which {kept} MB are in use")
 }
 
+fn earlier() -> u64 {
+    CARRIED.load(Relaxed).max(STORED.load(Relaxed))
+}
+
 fn enforce() {
     let sent = SENT.load(Relaxed);
     if above_start(&HIGHEST) > PEAK + PEAK_PER_BYTE * sent.min(COUNTED) {
         report::excess("too much memory", &usage());
     }
-    let counted =
-        sent.min(COUNTED).max(CARRIED.load(Relaxed)) + (sent + RECEIVED.load(Relaxed)) / 16;
+    let counted = sent.min(COUNTED).max(earlier()) + (sent + RECEIVED.load(Relaxed)) / 16;
     if work() / *SLACK as u32 > WORK + WORK_PER_BYTE * u32::try_from(counted).unwrap_or(u32::MAX) {
         report::excess("too much work", &usage());
     }
@@ -142,7 +152,7 @@ fn enforce() {
 pub fn end() {
     enforce();
     let input = Some(SENT.load(Relaxed)).filter(|sent| *sent <= COUNTED).unwrap_or(0);
-    if above_start(&LIVE) > KEPT + KEPT_PER_BYTE * input.max(CARRIED.load(Relaxed).min(MB)) {
+    if above_start(&LIVE) > KEPT + KEPT_PER_BYTE * input.max(earlier().min(MB)) {
         report::excess("memory is kept", &usage());
     }
     CARRIED.store(SENT.load(Relaxed).min(COUNTED).max(CARRIED.load(Relaxed) * 3 / 4), Relaxed);

@@ -74,6 +74,7 @@ impl World {
             report::step(number, scene);
             actions.iter().for_each(|action| println!("  {action}"));
             meter::begin();
+            meter::stored(noise.stored_for(scene, &actions));
             for action in &actions {
                 self.act(action).await;
                 time::pass(time::MOMENT).await;

@@ -226,10 +226,6 @@ pub fn repeat(noise: &mut Noise) {
     noise.send(who, Letter::new("inbox.a", vec![b'x'; LARGE]).to("s3.a"));
     let (mut letter, mut count) =
         (Letter::new(noise.word("nobody nobody x.y"), ""), noise.size(600));
-    // Output for a route may pile up to a limit that is far above the bound of memory.
-    if letter.reply == b"x.y" {
-        count = count.min(32);
-    }
     let header = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     let subject = match noise.below(6) {
         0 => "$JS.API.DIRECT.GET.S3.s3.a",

@@ -6,9 +6,6 @@ use serde_json::{Map, Value};
 
 /// Stands in a document for text that no [`Value`] can hold.
 const HOLE: &str = "__hole__";
-/// Most sources of a stream. Each retries for as long as the stream exists, and the meter would
-/// charge that to later steps.
-const SOURCES_MAX: usize = 300;
 
 /// Collects the pointers to all values in a document. Texts come twice, as they travel furthest.
 fn places(value: &Value, at: &str, all: &mut Vec<String>) {
@@ -44,8 +41,10 @@ impl Noise {
         places(value.pointer(within).unwrap_or(&Value::Null), within, &mut all);
         let place = self.pick(&all);
         let Some(old) = value.pointer_mut(&place) else { return value.to_string().into_bytes() };
-        let most = if place.ends_with("/sources") { SOURCES_MAX } else { usize::MAX };
-        let new = self.replacement(&std::mem::replace(old, HOLE.into()), most);
+        let new = self.replacement(&std::mem::replace(old, HOLE.into()));
+        if place.ends_with("/sources") {
+            self.sources = self.sources.max(new.len());
+        }
         let text = value.to_string();
         let (before, after) = text.split_once(&format!("\"{HOLE}\"")).expect("it was put there");
         let mut text = [before, &new, after].concat().into_bytes();
@@ -57,8 +56,7 @@ impl Noise {
         text
     }
 
-    /// A list gets `most` items at most.
-    fn replacement(&mut self, old: &Value, most: usize) -> String {
+    fn replacement(&mut self, old: &Value) -> String {
         match old {
             _ if self.one_in(16) => self.nested(),
             _ if self.one_in(16) => self.word(r#"null true [] {} "" [null] 1"#).to_owned(),
@@ -66,19 +64,19 @@ impl Noise {
             Value::Number(_) => self.number().to_owned(),
             Value::Bool(flag) => (!flag).to_string(),
             Value::Array(items) if !items.is_empty() => {
-                format!("[{}]", self.variations(&items[0].to_string(), most))
+                format!("[{}]", self.variations(&items[0].to_string()))
             }
             Value::Object(fields) if !fields.is_empty() => {
                 let text = old.to_string();
-                format!("{{{}}}", self.variations(&text[1..text.len() - 1], usize::MAX))
+                format!("{{{}}}", self.variations(&text[1..text.len() - 1]))
             }
             _ => self.nested(),
         }
     }
 
     /// Many copies of an element, which mostly differ at the end of their first text.
-    fn variations(&mut self, element: &str, most: usize) -> String {
-        let count = self.size((LARGE * 3 / 4 / (element.len() + 6)).clamp(1, most));
+    fn variations(&mut self, element: &str) -> String {
+        let count = self.size((LARGE * 3 / 4 / (element.len() + 6)).max(1));
         let texts = element.match_indices('"').map(|(at, _)| at);
         let end = texts.clone().nth(if element.starts_with('{') { 3 } else { 1 });
         let Some(end) = end.filter(|_| !self.one_in(4)) else {

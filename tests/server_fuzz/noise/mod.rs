@@ -67,6 +67,9 @@ pub struct Noise {
     /// The noisy account of the current step.
     account: &'static str,
     actions: Vec<Action>,
+    /// Bytes of the longest list of sources so far, and of the largest MQTT session.
+    sources: usize,
+    session: usize,
 }
 
 impl Noise {
@@ -79,6 +82,8 @@ impl Noise {
             traces: seed.is_multiple_of(2),
             account: "A",
             actions: Vec::new(),
+            sources: 0,
+            session: 0,
         };
         for (index, (_, weight, _)) in SCENES.iter().enumerate() {
             let times = weight * noise.pick(&[0, 0, 1, 3]);
@@ -100,6 +105,22 @@ impl Noise {
         };
         scene(self);
         (name, std::mem::take(&mut self.actions))
+    }
+
+    /// The stored input that a step may make the servers go through, however short it is. Each login
+    /// subscribes to all filters of its session, up to their limit. A stream that is deleted or
+    /// updated makes a request for each source, which is four times as long as the source.
+    pub fn stored_for(&self, scene: &str, actions: &[Action]) -> usize {
+        let names_stream = |action: &Action| match action {
+            Action::Send(_, bytes) => memchr::memmem::find(bytes, b".STREAM.").is_some(),
+            Action::Series { subject, .. } => subject.contains(".STREAM."),
+            _ => false,
+        };
+        match scene.starts_with("mqtt") {
+            true => self.session,
+            false if actions.iter().any(names_stream) => 4 * self.sources,
+            false => 0,
+        }
     }
 
     fn below(&mut self, n: usize) -> usize {

@@ -103,9 +103,8 @@ pub fn records(noise: &mut Noise) {
         let filter = noise.maybe_spoil(2, "x.y", LARGE / 4);
         let session = json!({"origin": TAINT, "id": mqtt_id(who), "subs": {&filter: noise.below(3)},
             "cons": {&filter: consumer}, "pubrel": consumer});
-        let mut letter = Letter::new("inbox.a", noise.document(session));
-        // Every later login pays for a session's subscriptions, in steps with little input.
-        letter.payload.truncate(20_000);
+        let letter = Letter::new("inbox.a", noise.document(session));
+        noise.session = noise.session.max(letter.payload.len());
         noise.actions.push(Action::Close(who));
         noise.publish(&format!("$MQTT.sess.{}", short_hash(&mqtt_id(who))), &letter);
     } else {
