@@ -11,6 +11,8 @@ mod archives;
 
 mod before_login;
 
+mod bystanders;
+
 mod claims;
 
 mod crossing;
