@@ -107,7 +107,16 @@ impl Connection {
             true => self.retained_matches(&sessions, asked, &mut pace).await?,
             false => Matches::default(),
         };
+        let mut has_failed = false;
         for one in asked.iter_mut().filter(|one| one.qos != SUBACK_FAILURE) {
+            // A client can write a record whose filters lack their consumers. Each login would make
+            // a request for each of them.
+            let lacks_consumer =
+                one.qos > 0 && !session.lock().consumers.contains_key(&*one.subject);
+            if !is_new && has_failed && lacks_consumer {
+                one.qos = SUBACK_FAILURE;
+                continue;
+            }
             let (start, api) = (clock.now(), &sessions.api);
             let mut done = self.has_room_for(&session, &one.subject);
             let mut identifiers = Vec::new();
@@ -124,6 +133,7 @@ impl Connection {
             if !done {
                 self.withdraw(&session, api, &one.subject, &identifiers).await;
                 one.qos = SUBACK_FAILURE;
+                has_failed = true;
             } else if is_new {
                 one.changed = session.lock().subs.insert(&one.subject, one.qos);
             }
