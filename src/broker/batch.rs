@@ -95,6 +95,8 @@ struct Run {
     result: u32,
     /// Id of the publishing connection.
     publisher: u64,
+    /// Id of its account.
+    account: u32,
     /// Flag bits for the run's notes.
     marks: u32,
 }
@@ -461,8 +463,8 @@ impl Batch {
             self.results.push(result);
             self.sent_to.push(self.to_len);
             let result = self.results.len() as u32 - 1;
-            let marks = self.marks;
-            self.run = Some(Run { first: index, result, publisher: by.endpoint.id, marks });
+            let (publisher, account, marks) = (by.endpoint.id, by.scope.account.id, self.marks);
+            self.run = Some(Run { first: index, result, publisher, account, marks });
         }
         let message = self.message(publication);
         self.messages.push(message);
@@ -535,7 +537,7 @@ impl Batch {
 
     /// Picks one member of every queue group for each message of a run.
     fn pick(&mut self, run: Run, count: u32, result: &Matched) {
-        self.round.begin();
+        self.round.begin(run.account);
         let published = std::mem::take(&mut self.run_subject);
         for first in run.first..run.first + count {
             for group in &result.groups {
@@ -628,7 +630,7 @@ impl Batch {
         let (mut reached, mut out_msgs, mut out_bytes) = (0, 0, 0);
         let mut touched = std::mem::take(&mut self.touched);
         if !touched.is_empty() {
-            self.round.begin();
+            self.round.begin(by.scope.account.id);
         }
         // Write the publisher's own output last: once it has its PONG, others have their messages.
         if let (Some(&own), Some(last)) =
@@ -638,6 +640,14 @@ impl Batch {
         }
         for target in &mut touched {
             let (msgs, bytes, sent) = self.write_to(by, input, target);
+            // Replication does not count: an account does not wait for one slow server.
+            if sent == Sent::Stalled
+                && by.posted
+                && by.scope.from != Kind::Internal
+                && target.endpoint.is_backlogged()
+            {
+                by.scope.account.backlog.store(Some(Arc::new(Arc::downgrade(&target.endpoint))));
+            }
             if sent == Sent::Stalled
                 && target.endpoint.id != by.endpoint.id
                 && !self.behind.as_ref().is_some_and(|other| other.is_congested())

@@ -40,7 +40,7 @@ pub use running::Groups;
 pub use status::Status;
 
 use super::context::Context;
-use super::deadlines::Timed;
+use super::deadlines::{Lane, Timed};
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Posts, Service, Subscription, service};
@@ -109,6 +109,7 @@ pub struct Group {
     teller: Arc<Teller>,
     mailbox: Mailbox,
     state: Mutex<State>,
+    last_health: Mutex<Option<status::Health>>,
     syncs: OnceLock<CommitHandle>,
 }
 
@@ -231,6 +232,7 @@ impl Group {
                     subs: Vec::new(),
                 },
             ),
+            last_health: Mutex::new(Rank::Leaf, None),
             syncs: OnceLock::new(),
         });
         let service: Weak<dyn Service> = Arc::<Self>::downgrade(&group) as _;
@@ -413,6 +415,10 @@ impl Group {
 }
 
 impl Timed for Group {
+    fn lane(&self) -> Option<Lane> {
+        Some(Lane::Groups(self.account.clone()))
+    }
+
     fn publisher(&self) -> Arc<Endpoint> {
         self.endpoint().clone()
     }
