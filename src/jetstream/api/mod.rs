@@ -318,13 +318,20 @@ pub struct Later {
     subject: String,
     reply: String,
     client: Option<Asker>,
+    /// Header block of the answer.
+    headers: Vec<u8>,
 }
 
 impl Later {
     /// Rebuilds the request from the fields kept in an assignment or log entry.
     pub fn new(subject: &str, reply: &str, client: Option<&Requester>) -> Self {
         let client = client.map(|client| Asker::Elsewhere(client.for_advisory()));
-        Self { subject: subject.to_owned(), reply: reply.to_owned(), client }
+        Self { subject: subject.to_owned(), reply: reply.to_owned(), client, headers: Vec::new() }
+    }
+
+    /// Adds a header to the answer.
+    pub fn answer_with(&mut self, key: &str, value: &str) {
+        headers::append(&mut self.headers, key.as_bytes(), value.as_bytes());
     }
 
     /// Adds the answer to `posts`.
@@ -340,7 +347,7 @@ impl Later {
             payload: b"",
             client: &self.client,
             relayed: true,
-            headers: b"",
+            headers: &self.headers,
         };
         post(account, &asked, text, posts);
     }

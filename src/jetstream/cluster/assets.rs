@@ -478,12 +478,8 @@ impl Cluster {
             let is_asked = old.is_some_and(|old| old.reply != assignment.reply);
             let assignment = if is_asked { assignment } else { &Arc::new(assignment.unasked()) };
             replica.reassign(&consumer, assignment).map_err(errors::consumer_create)?;
-            if !assignment.reply.is_empty()
-                && !replica.owe(assignment)
-                && let Some(account) = stream.account.upgrade()
-            {
-                let info = api::consumers::described(&consumer);
-                assignment.request().send(&account, "consumer_create", Ok(info));
+            if !assignment.reply.is_empty() && !replica.owe(assignment) {
+                consumer.respond_to(assignment);
             }
         } else {
             let is_new = before.is_some() && old.is_none_or(|old| !old.group.has(self.id));

@@ -332,6 +332,19 @@ impl Consumer {
         Ok(seq)
     }
 
+    /// Goes back to the ack floor if a mirror or source asks for its consumer again: it has lost the
+    /// messages in flight. Blocks.
+    ///
+    /// # Errors
+    /// On an I/O error.
+    pub fn restart_for_source(self: &Arc<Self>) -> Result<(), ApiError> {
+        let has_delivered = self.state.lock().core.positions().0.consumer_seq > 0;
+        if self.config().sourcing && has_delivered {
+            self.reset(0)?;
+        }
+        Ok(())
+    }
+
     /// Unpins a priority group's client.
     pub fn unpin(self: &Arc<Self>, group: &str) {
         self.publish(|posts| {

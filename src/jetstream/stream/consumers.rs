@@ -55,13 +55,9 @@ impl Stream {
             }
             Plan::Change(name, config) => {
                 let consumer = self.consumer(&name)?;
-                let sourcing = config.sourcing;
                 let hold = consumer.update_held(config)?;
                 consumer.set_nameless(false);
-                if sourcing {
-                    // A source that repeats its request has lost the messages in flight.
-                    consumer.reset(0)?;
-                }
+                consumer.restart_for_source()?;
                 Ok((consumer, hold))
             }
         }

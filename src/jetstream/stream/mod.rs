@@ -265,9 +265,10 @@ impl Stream {
         }
     }
 
-    /// The value of [`STREAM_IDENTITY`].
+    /// The value of [`STREAM_IDENTITY`]. In a cluster it is the assignment's, since replicas that
+    /// upstream wrote may have other creation times in their files.
     pub fn identity(&self) -> String {
-        identity(self.created)
+        identity(self.replica().map_or(self.created, |replica| replica.assignment().created))
     }
 
     /// Its configuration.

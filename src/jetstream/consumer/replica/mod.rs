@@ -30,6 +30,7 @@ use crate::jetstream::cluster::assignment::ConsumerAssignment;
 use crate::jetstream::cluster::{Cluster, ClusterInfo};
 use crate::jetstream::events::{self, Action};
 use crate::jetstream::group::{Group, Owner};
+use crate::jetstream::stream::STREAM_IDENTITY;
 use crate::model::{ConsumerState, StorageType};
 use crate::raft::log::LogError;
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -96,6 +97,23 @@ impl Consumer {
         let cluster = replica.cluster.upgrade()?;
         let (group, assignment) = (replica.group.load_full(), replica.assignment.load());
         Some(cluster.info(&assignment.group, group.as_deref()))
+    }
+
+    /// As the leader, completes the request that created or updated the consumer, and responds to
+    /// it. Blocks.
+    pub(in crate::jetstream) fn respond_to(self: &Arc<Self>, assignment: &ConsumerAssignment) {
+        let stream = self.stream.upgrade().filter(|_| !assignment.reply.is_empty());
+        let Some((account, stream)) = stream.and_then(|it| Some((it.account.upgrade()?, it)))
+        else {
+            return;
+        };
+        let mut request =
+            api::Later::new(&assignment.subject, &assignment.reply, assignment.client.as_ref());
+        if assignment.config.sourcing {
+            request.answer_with(STREAM_IDENTITY, &stream.identity());
+        }
+        let answer = self.restart_for_source().map(|()| api::consumers::described(self));
+        request.send(&account, "consumer_create", answer);
     }
 
     /// Starts the consumer's replica. `is_new` means the assignment was just created and its client
@@ -286,10 +304,7 @@ impl Replica {
         }
         let owed = std::mem::take(&mut *self.owed.lock());
         for (at, assignment) in owed.iter().enumerate() {
-            let asked =
-                api::Later::new(&assignment.subject, &assignment.reply, assignment.client.as_ref());
-            let answer = api::consumers::described(&consumer);
-            asked.send(&account, "consumer_create", Ok(answer));
+            consumer.respond_to(assignment);
             if at == 0 {
                 stream.tell_consumer(&consumer.name, Action::Create);
                 consumer.tell_initial_pause();
