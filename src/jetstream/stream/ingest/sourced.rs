@@ -32,19 +32,18 @@ impl Stream {
     ///
     /// # Errors
     /// The index of the first message that cannot be stored, and the reason. Later ones are not
-    /// stored.
+    /// stored. A stream that is closed, or whose leader is not this server, stores none.
     pub fn take_sourced(
         self: &Arc<Self>,
         messages: &[Sourced<'_>],
         posts: &mut Posts,
     ) -> Result<(), (usize, ApiError)> {
-        let mut outcome = Ok(());
+        let mut outcome = Err((0, errors::CLUSTER_NOT_LEADER));
         self.turn(posts, |turn| {
-            for (at, message) in messages.iter().enumerate() {
-                if let Err(error) = turn.take_sourced(message) {
-                    outcome = Err((at, error));
-                    return;
-                }
+            if turn.speaks() {
+                let mut numbered = messages.iter().enumerate();
+                outcome = numbered
+                    .try_for_each(|(at, message)| turn.take_sourced(message).map_err(|e| (at, e)));
             }
         });
         outcome

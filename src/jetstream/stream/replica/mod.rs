@@ -228,6 +228,7 @@ impl Replica {
     /// Becomes the leader. Blocks.
     fn lead(self: &Arc<Self>, stream: &Arc<Stream>, term: u64) {
         let Some(account) = stream.account.upgrade() else { return };
+        stream.sourcing.suspend();
         let group = self.group.load_full();
         if let Some(group) = &group
             && self.brings_state.swap(false, Ordering::AcqRel)
@@ -413,6 +414,7 @@ impl Replica {
             self.answer_direct();
             return Ok(());
         }
+        stream.sourcing.suspend();
         if has_group && !assignment.group.is_replicated() {
             stream.end_replication();
             // Sync the store before deleting the log, which may hold the only durable copy.

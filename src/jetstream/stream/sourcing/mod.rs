@@ -57,8 +57,9 @@ impl Stream {
 }
 
 impl Sourcing {
-    /// Starts and stops origins to match the configuration. Unchanged ones keep running. `before` is
-    /// the configuration that an update has replaced.
+    /// Starts and stops origins to match the configuration. Unchanged ones keep running, and
+    /// suspended ones go on after what is stored. `before` is the configuration that an update has
+    /// replaced.
     pub fn follow(&self, stream: &Arc<Stream>, before: Option<&StreamConfig>) {
         let config = stream.config();
         let added = before.map(|before| past::added(before, &config)).unwrap_or_default();
@@ -92,10 +93,22 @@ impl Sourcing {
             }
         }
         stream.track_sources();
-        let sources: Vec<_> = fresh.iter().map(|origin| &origin.source).collect();
-        for (origin, known) in fresh.iter().zip(past::read_so_far(stream, &sources)) {
-            origin.start(stream, known, added.contains(&origin.source.index_name()));
+        for origin in &fresh {
+            origin.choose_begin(stream, added.contains(&origin.source.index_name()));
         }
+        let mut stopped = self.0.lock().clone();
+        stopped.retain(|origin| origin.is_stopped());
+        let sources: Vec<_> = stopped.iter().map(|origin| &origin.source).collect();
+        for (origin, known) in stopped.iter().zip(past::read_so_far(stream, &sources)) {
+            origin.start(&known);
+        }
+    }
+
+    /// Stops the origins until the next [`Sourcing::follow`]. Their progress counts messages in
+    /// flight, which a change of the stream's group or term may drop.
+    pub fn suspend(&self) {
+        let origins = self.0.lock().clone();
+        origins.iter().for_each(|origin| origin.stop());
     }
 
     /// Stops following all origins.

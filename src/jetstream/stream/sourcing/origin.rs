@@ -161,16 +161,32 @@ impl Origin {
         self.endpoint.get().expect("set when it was made")
     }
 
-    /// Schedules the first request, for the messages after those that are `known`.
-    pub(super) fn start(self: &Arc<Self>, stream: &Stream, known: SourceState, is_added: bool) {
-        let now = self.ctx.hub.env.clock().now();
-        let begin = past::begin(stream, &self.source, is_added);
-        let mut state = self.state.lock();
+    /// Chooses where a source begins if nothing of it is stored.
+    pub(super) fn choose_begin(&self, stream: &Stream, is_added: bool) {
         if !self.is_mirror {
-            state.begin = begin;
+            let begin = past::begin(stream, &self.source, is_added);
+            self.state.lock().begin = begin;
         }
-        state.progress.stream_seq = known.seq;
-        state.identity = String::from_utf8_lossy(&known.ident).into_owned();
+    }
+
+    /// Whether the origin waits for [`Origin::start`].
+    pub(super) fn is_stopped(&self) -> bool {
+        self.state.lock().phase == Phase::Stopped
+    }
+
+    /// Schedules a stopped origin's first request, for the messages after those that are `known`.
+    pub(super) fn start(self: &Arc<Self>, known: &SourceState) {
+        let now = self.ctx.hub.env.clock().now();
+        let mut state = self.state.lock();
+        if state.phase != Phase::Stopped {
+            return;
+        }
+        state.progress = Progress { stream_seq: known.seq, ..Progress::default() };
+        (state.terms, state.fails) = (Terms::first(self.is_mirror), 0);
+        // A mirror's store does not keep the identity.
+        if !self.is_mirror {
+            state.identity = String::from_utf8_lossy(&known.ident).into_owned();
+        }
         state.phase = Phase::Resting(now.after(FIRST));
         self.arm(&mut state, now.after(FIRST));
     }
