@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+const SNAPSHOT_SOURCES: &str = "js_snapshot_sources";
+
 const FLAGS: [(&str, bool); 4] = [
     ("js_ack_fc_v2", false),
     ("js_api_reply_v2", false),
     ("js_raft_delete_range", true),
-    ("js_snapshot_sources", false),
+    (SNAPSHOT_SOURCES, false),
 ];
 
 /// All flags with the values from `configured` (`feature_flags {}`) or their defaults. Ignores
@@ -28,16 +30,17 @@ pub struct Features {
     pub api_reply_v2: bool,
     /// A replicated mirror skips a gap with one entry, which servers before 2.14 cannot read.
     pub raft_delete_range: bool,
-    /// A replicated stream's snapshot includes the progress of its sources.
-    pub snapshot_sources: bool,
+    /// A replicated stream's snapshot has the progress of its sources in a format that servers
+    /// before 2.15 cannot read. `None` if it is not configured.
+    pub snapshot_sources: Option<bool>,
 }
 
 impl Features {
     /// The values from `configured`, or the defaults.
     pub fn new(configured: &BTreeMap<String, bool>) -> Self {
         let flags = merged(configured);
-        let [ack_fc_v2, api_reply_v2, raft_delete_range, snapshot_sources] =
-            FLAGS.map(|(name, _)| flags[name]);
+        let [ack_fc_v2, api_reply_v2, raft_delete_range, _] = FLAGS.map(|(name, _)| flags[name]);
+        let snapshot_sources = configured.get(SNAPSHOT_SOURCES).copied();
         Self { ack_fc_v2, api_reply_v2, raft_delete_range, snapshot_sources }
     }
 }

@@ -6,7 +6,10 @@
 //! version 2: uvarint sources, and each of them (store::sources)
 //! uvarint deleted sequences, then, if there are any, blocks of them up to the end:
 //!     22...: a sequence set (ds::seq_set)   |   33, uvarint first, uvarint count: a run
+//! version 1 without deleted sequences: optionally 44, then the sources as in version 2
 //! ```
+//!
+//! Only this implementation writes that last part. Upstream stops reading before it.
 //!
 //! Also decodes the JSON that servers before 2.10 wrote.
 
@@ -21,6 +24,7 @@ const VERSION: u8 = 1;
 const VERSION_SOURCES: u8 = 2;
 const SET_MAGIC: u8 = 22;
 const RUN_MAGIC: u8 = 33;
+const SOURCES_MAGIC: u8 = 44;
 
 /// What a replica needs to take over a stream's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -144,14 +148,36 @@ impl EncodedStreamState {
 
     /// Encodes the state.
     pub fn encode(&self) -> Vec<u8> {
-        let version = if self.sources.0.is_empty() { VERSION } else { VERSION_SOURCES };
+        self.encode_as(if self.sources.0.is_empty() { VERSION } else { VERSION_SOURCES })
+    }
+
+    /// Encodes the state as version 1, which servers before 2.15 can read. That has no room for the
+    /// sources if there are deleted sequences.
+    pub fn encode_compatible(&self) -> Vec<u8> {
+        let mut out = self.encode_as(VERSION);
+        if self.num_deleted() == 0 && !self.sources.0.is_empty() {
+            out.push(SOURCES_MAGIC);
+            self.encode_sources(&mut out);
+        }
+        out
+    }
+
+    fn encode_sources(&self, out: &mut Vec<u8>) {
+        put_uvarint(out, self.sources.0.len() as u64);
+        self.sources.encode_entries(out);
+    }
+
+    fn decode_sources(&mut self, cursor: &mut Cursor<'_>) -> Option<()> {
+        (0..cursor.uvarint()?).try_for_each(|_| self.sources.decode_entry(cursor))
+    }
+
+    fn encode_as(&self, version: u8) -> Vec<u8> {
         let mut out = vec![MAGIC, version];
         for number in [self.msgs, self.bytes, self.first_seq, self.last_seq, self.failed] {
             put_uvarint(&mut out, number);
         }
         if version == VERSION_SOURCES {
-            put_uvarint(&mut out, self.sources.0.len() as u64);
-            self.sources.encode_entries(&mut out);
+            self.encode_sources(&mut out);
         }
         let deleted = self.num_deleted();
         put_uvarint(&mut out, deleted);
@@ -164,6 +190,11 @@ impl EncodedStreamState {
     /// Whether `bytes` begin like the encoding; otherwise they may be an old server's JSON.
     pub fn is_encoded(bytes: &[u8]) -> bool {
         matches!(bytes, [MAGIC, VERSION | VERSION_SOURCES, ..])
+    }
+
+    /// Whether `bytes` are in the version that servers before 2.15 cannot read.
+    pub fn has_sources_version(bytes: &[u8]) -> bool {
+        matches!(bytes, [MAGIC, VERSION_SOURCES, ..])
     }
 
     /// Decodes a state in any format that servers have used.
@@ -189,15 +220,15 @@ impl EncodedStreamState {
             ..Self::default()
         };
         if version == VERSION_SOURCES {
-            for _ in 0..cursor.uvarint()? {
-                state.sources.decode_entry(&mut cursor)?;
-            }
+            state.decode_sources(&mut cursor)?;
         }
         // As upstream, a missing count means 0.
         if !cursor.is_empty() && cursor.uvarint()? > 0 {
             while !cursor.is_empty() {
                 state.deleted.push(DeleteBlock::decode(&mut cursor)?);
             }
+        } else if cursor.u8() == Some(SOURCES_MAGIC) {
+            state.decode_sources(&mut cursor)?;
         }
         Some(state)
     }

@@ -75,6 +75,12 @@ impl Cluster {
         servers.iter().filter_map(|peer| self.peers.find(peer)).any(|peer| peer.is_legacy)
     }
 
+    /// Whether every member of the meta group is known to run 2.15 or later.
+    pub fn is_without_legacy_servers(&self) -> bool {
+        let is_recent = |id| self.peers.get(id).is_some_and(|peer| !peer.is_legacy);
+        self.group().is_some_and(|meta| meta.peers().into_iter().all(is_recent))
+    }
+
     /// Whether the consumers of a moving stream have to stay on its old peers for now. A server
     /// before 2.15 drops an interest stream's messages when their consumer leaves it, even if no
     /// new peer has them yet. It hands the stream over without waiting for consumers.

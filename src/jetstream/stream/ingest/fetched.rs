@@ -13,11 +13,28 @@ use crate::store::stream_state::EncodedStreamState;
 use std::sync::Arc;
 
 impl Stream {
-    /// The state for a snapshot of the group.
+    /// The state for a snapshot of the group. It has the position in each source, since a replica
+    /// cannot find that in messages which were removed.
     pub(in crate::jetstream::stream) fn encoded_state(&self) -> Option<Vec<u8>> {
-        let state = self.lock();
-        let refused = state.intake.pipeline.as_ref()?.refused;
-        state.store.get().encoded_stream_state(refused, self.ctx.features.snapshot_sources).ok()
+        let encoded = {
+            let state = self.lock();
+            let refused = state.intake.pipeline.as_ref()?.refused;
+            state.store.get().encoded_stream_state(refused, true).ok()?
+        };
+        let wanted = self.ctx.features.snapshot_sources;
+        if wanted == Some(true) || !EncodedStreamState::has_sources_version(&encoded) {
+            return Some(encoded);
+        }
+        // The newer format is the last resort, since it bars the way back to older servers.
+        let state = EncodedStreamState::decode(&encoded).ok()?;
+        let may_be_newer = || {
+            wanted.is_none() && self.ctx.cluster().is_some_and(|it| it.is_without_legacy_servers())
+        };
+        Some(if state.num_deleted() > 0 && may_be_newer() {
+            encoded
+        } else {
+            state.encode_compatible()
+        })
     }
 
     /// The last sequence according to the entries that were applied.
