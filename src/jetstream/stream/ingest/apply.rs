@@ -6,6 +6,7 @@ use super::timers::Task;
 use crate::broker::Post;
 use crate::jetstream::stream::retention;
 use crate::model::{RetentionPolicy, Time};
+use crate::store::message;
 use crate::store::stream::{Filter, StoreError};
 use crate::wire::{headers, subject};
 use std::io::Write;
@@ -43,6 +44,17 @@ impl Turn<'_> {
         replaced.and(self.store.resume_limits()).map(|()| self.store.last_seq())
     }
 
+    /// Advances the position in the source of a message that is not stored.
+    fn note_source(&mut self, headers: &[u8]) {
+        if !self.rules.config.sources.is_empty()
+            && let Some((name, state)) = message::source(headers)
+        {
+            let mut sources = self.store.sources_state();
+            sources.0.insert(name, state);
+            self.store.apply_sources_state(&sources);
+        }
+    }
+
     /// As [`Turn::apply`]. A message that no consumer wants only uses up its sequence.
     pub(super) fn apply_if(
         &mut self,
@@ -55,6 +67,7 @@ impl Turn<'_> {
             // Acknowledge the message as if it had been stored and removed.
             let seq = self.store.skip(0, self.now_ns, true)?;
             self.removals.skipped();
+            self.note_source(&checked.headers);
             self.remember(checked.id, seq, self.now_ns);
             self.replace(checked, 0, 0)?;
             return Ok(seq);
