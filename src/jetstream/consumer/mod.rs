@@ -90,6 +90,9 @@ struct State {
     rests: bool,
     /// Set only while this server leads the consumer's Raft group.
     proposals: Option<Box<replica::Proposals>>,
+    /// In a cluster, the position that the consumer had before it was opened, until it is known that
+    /// the stream has not lost those messages.
+    recovered_seq: Option<u64>,
     /// A thread is delivering; others set `again` instead of delivering themselves.
     busy: bool,
     /// The thread that is delivering must look for more when it is done.
@@ -194,6 +197,7 @@ impl Consumer {
             closed: false,
             rests: ctx.is_clustered(),
             proposals: None,
+            recovered_seq: None,
             busy: false,
             again: false,
             turns: 0,
@@ -355,6 +359,10 @@ impl Consumer {
 
     /// Whether the consumer still needs a message.
     pub fn needs(&self, seq: u64, subject: &[u8]) -> bool {
+        // First, since the consumer may go back at any moment.
+        if self.mistakes_for_delivered(seq) {
+            return self.takes(subject);
+        }
         match self.replica() {
             Some(replica) if replica.group().is_some() => self.takes(subject) && replica.needs(seq),
             _ => self.state.lock().core.needs(seq, subject),

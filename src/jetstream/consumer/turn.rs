@@ -82,6 +82,9 @@ impl Consumer {
     fn turn(self: &Arc<Self>, state: &mut State, posts: &mut Posts) {
         let Some(stream) = self.stream.upgrade() else { return };
         let Some(account) = stream.account.upgrade() else { return };
+        if state.recovered_seq.is_some() {
+            self.check_recovered_position(state, &stream, posts);
+        }
         let (now, wall_ns) = (self.now(), self.ctx.now_ns());
         let mark = posts.mark();
         let mut out = Out::new(self, &account.account, posts);
@@ -103,11 +106,19 @@ impl Consumer {
             let rest = match stream.is_damaged() {
                 // Delivering now would skip the lost messages. The repair wakes the consumer.
                 true => Rest::CaughtUp,
+                // The first new message has come since the check above.
+                false
+                    if state.recovered_seq.is_some()
+                        && stream.first_new_seq(source.store).is_some() =>
+                {
+                    Rest::Full
+                }
                 false => state.core.deliver(&mut source, now, wall_ns, &mut out),
             };
             // Overflow requests may wait for more messages than there are.
             let overflows = state.core.config().priority_policy == PriorityPolicy::Overflow;
-            if (overflows || matches!(rest, Rest::CaughtUp | Rest::AckPending)) && !state.listed {
+            let watches = overflows || state.recovered_seq.is_some();
+            if (watches || matches!(rest, Rest::CaughtUp | Rest::AckPending)) && !state.listed {
                 state.listed = true;
                 messages.readers.sleep(self.id, self.steps.woken.clone());
             }

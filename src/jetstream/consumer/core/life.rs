@@ -200,14 +200,16 @@ impl Core {
     }
 
     /// Moves back, because the stream has lost its last messages.
-    fn go_back(&mut self, last_seq: u64) {
+    pub fn go_back(&mut self, last_seq: u64) {
         let beyond = self.pending.iter().filter(|entry| entry.seq > last_seq);
         let beyond: Vec<u64> = beyond.map(|entry| entry.seq).collect();
         for seq in beyond {
             self.pending.remove(seq);
         }
         self.redelivered.retain(|seq, _| *seq <= last_seq);
-        self.delivered.stream_seq = last_seq;
+        self.again.retain(|seq| *seq <= last_seq);
+        (self.delivered.stream_seq, self.next) = (last_seq, last_seq + 1);
+        self.lag.forget();
         self.floor.stream_seq = self.floor.stream_seq.min(last_seq);
         if self.pending.is_empty() {
             self.floor = self.delivered;

@@ -7,6 +7,7 @@
 //! | `owner.rs` | handling the group's events |
 //! | `roles.rs` | starting and stopping delivery |
 //! | `proposals.rs` | the leader's proposals |
+//! | `recovered.rs` | going back if the stream has lost delivered messages |
 //! | `entries.rs` | log entries, in upstream's encoding |
 //!
 //! An R1 consumer has no Raft group and is always its own leader.
@@ -14,6 +15,7 @@
 mod entries;
 mod owner;
 mod proposals;
+mod recovered;
 mod roles;
 
 pub(super) use proposals::Proposals;
@@ -35,6 +37,7 @@ use crate::model::{ConsumerState, StorageType};
 use crate::raft::log::LogError;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use owner::Agreed;
+use recovered::Recovered;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -134,9 +137,13 @@ impl Consumer {
         let kept = kept.filter(|kept| is_alone || kept.delivered.consumer_seq > 0);
         // An R1 consumer's own file is the latest state, also if a reset has moved it back.
         let is_latest = kept.is_some() && !assignment.group.is_replicated() && !is_new;
+        let is_recovered = !is_new && (kept.is_some() || assignment.state.is_none());
         let states = assignment.state.clone().filter(|_| !is_latest).into_iter().chain(kept);
         let state = states.max_by_key(|state| state.delivered.consumer_seq);
-        let agreed = Agreed::new(&self.config(), state);
+        let mut agreed = Agreed::new(&self.config(), state);
+        if is_recovered {
+            agreed.recovered = Recovered::new(agreed.core.state().delivered.stream_seq);
+        }
         let replica = Arc::new(Replica {
             consumer: Arc::downgrade(self),
             cluster: Arc::downgrade(cluster),
@@ -214,6 +221,8 @@ impl Replica {
         let plan = group.plan(storage, &labels, is_new, brings_state);
         let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(self) as _;
         let group = Group::start(&consumer.ctx, plan, owner)?;
+        let log_end = group.status().last;
+        self.agreed.lock().recovered.set_log_end(log_end);
         self.group.store(Some(group.clone()));
         group.begin();
         Ok(())

@@ -1,6 +1,7 @@
 //! Handles the events of a consumer's group.
 
 use super::entries::{self, Entry};
+use super::recovered::Recovered;
 use super::{Replica, Update};
 use crate::broker::Posts;
 use crate::jetstream::cluster::PeerInfo;
@@ -28,6 +29,7 @@ pub(super) struct Agreed {
     pub is_in_log: bool,
     /// Whether the state is still the one that the consumer was opened with.
     is_as_opened: bool,
+    pub recovered: Recovered,
     /// The reply subjects of the pull requests that wait at the leader.
     pub requests: HashSet<Box<[u8]>>,
     /// When this server applied the last delivery and the last acknowledgement.
@@ -43,9 +45,15 @@ impl Agreed {
             has_begun,
             is_in_log: false,
             is_as_opened: has_begun,
+            recovered: Recovered::default(),
             requests: HashSet::new(),
             last_times: (None, None),
         }
+    }
+
+    /// See [`Recovered::seq`].
+    pub fn recovered_seq(&self, config: &ConsumerConfig) -> Option<u64> {
+        self.recovered.seq(config, self.core.state().delivered)
     }
 
     pub fn replace(&mut self, state: ConsumerState) {
@@ -164,14 +172,18 @@ impl Replica {
         {
             let mut agreed = self.agreed.lock();
             agreed.core.config.max_deliver = config.max_deliver;
-            let items = entries.iter().flat_map(AppendEntry::entries);
-            for item in items.filter(|item| item.kind == EntryKind::Normal) {
+            let items = entries.iter().flat_map(|entry| {
+                entry.entries().map(|item| ((entry.header.term, entry.index()), item))
+            });
+            for (at, item) in items.filter(|(_, item)| item.kind == EntryKind::Normal) {
                 match entries::decode(item.data) {
                     Some(Entry::Update(update)) => {
                         is_reset |= matches!(update, Update::Reset(_));
                         // Until its start was committed, the consumer held back earlier messages.
                         is_reset |= !agreed.is_in_log && matches!(update, Update::Begins(2..));
                         agreed.update(update, now, &mut done);
+                        let seq = agreed.core.state().delivered.stream_seq;
+                        agreed.recovered.updated(at, seq);
                     }
                     Some(Entry::Request(reply)) => _ = agreed.requests.insert(reply.into()),
                     Some(Entry::RequestGone(reply)) => _ = agreed.requests.remove(reply),
@@ -210,6 +222,8 @@ impl Replica {
             if !is_behind || !snapshot.peers.peers.is_empty() {
                 agreed.replace(state);
             }
+            let seq = agreed.core.state().delivered.stream_seq;
+            agreed.recovered.replaced((snapshot.term, snapshot.index), seq);
             agreed.is_in_log = true;
             agreed.requests.clear();
         }

@@ -7,7 +7,9 @@ use crate::broker::posts::Mark;
 use crate::jetstream::consumer::core::Core;
 use crate::jetstream::consumer::{Consumer, State};
 use crate::jetstream::group::Group;
+use crate::model::ConsumerState;
 use crate::raft::wire::{AppendEntry, Batch, EntryKind};
+use crate::store::consumer::codec;
 use hashbrown::HashSet;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -71,6 +73,12 @@ impl Proposals {
                 out.push(entries::encode_request(reply, true));
             }
         }
+    }
+
+    /// Proposes a state that replaces the group's. On failure, the next leader has the old one.
+    pub(super) fn propose_state(&self, state: &ConsumerState, wall_ns: i64, posts: &mut Posts) {
+        let batch = Batch::of(EntryKind::Snapshot, &codec::encode(state, wall_ns));
+        let _ = self.group.propose(self.term, batch, posts);
     }
 
     /// Proposes entries and returns the last index. After losing leadership it returns an index

@@ -7,8 +7,6 @@ use crate::jetstream::consumer::outlet::answer;
 use crate::jetstream::consumer::{Consumer, fresh_core};
 use crate::jetstream::stream::Stream;
 use crate::model::RetentionPolicy;
-use crate::raft::wire::{Batch, EntryKind};
-use crate::store::consumer::codec;
 use std::sync::Arc;
 
 impl Replica {
@@ -22,21 +20,26 @@ impl Replica {
         account: &JsAccount,
         term: u64,
     ) -> Result<Posts, String> {
-        let (found, requests, last_times) = {
+        let config = consumer.config();
+        let (found, requests, last_times, recovered_seq) = {
             let mut agreed = self.agreed.lock();
             let found = agreed.has_begun.then(|| agreed.core.state().clone());
-            (found, std::mem::take(&mut agreed.requests), agreed.last_times)
+            (
+                found,
+                std::mem::take(&mut agreed.requests),
+                agreed.last_times,
+                agreed.recovered_seq(&config),
+            )
         };
         let (is_new, rested) = (found.is_none(), consumer.state.lock().rests);
-        let core =
-            rested.then(|| fresh_core(stream, account, &consumer.name, &consumer.config(), found));
+        let core = rested.then(|| fresh_core(stream, account, &consumer.name, &config, found));
         let (core, group) = (core.transpose()?, self.group());
         let has_files = consumer.kept.lock().is_some();
         let mut ended = Posts::default();
         consumer.publish(|posts| {
             let state = &mut *consumer.state.lock();
             if let Some(core) = core {
-                state.core = core;
+                (state.core, state.recovered_seq) = (core, recovered_seq);
                 state.core.set_last_times(last_times);
                 (state.rests, state.busy, state.again) = (false, false, false);
                 consumer.look_for_listeners(state);
@@ -55,18 +58,18 @@ impl Replica {
                 .core
                 .tell_done(group.is_none() && stream.config().retention != RetentionPolicy::Limits);
             let Some(group) = group else { return };
-            let wall_ns = consumer.ctx.now_ns();
+            let (proposals, wall_ns) =
+                (Proposals::new(group, term, requests), consumer.ctx.now_ns());
             if rested && is_new {
                 state.core.tell_start();
             } else if !rested || !self.agreed.lock().is_in_log {
                 // The consumer predates its group, so propose its state. On failure, the next term
                 // retries.
                 let own = state.core.state(consumer.now(), wall_ns);
-                let batch = Batch::of(EntryKind::Snapshot, &codec::encode(&own, wall_ns));
-                let _ = group.propose(term, batch, posts);
+                proposals.propose_state(&own, wall_ns, posts);
                 self.agreed.lock().replace(own);
             }
-            state.proposals = Some(Proposals::new(group, term, requests));
+            state.proposals = Some(proposals);
         });
         Ok(ended)
     }

@@ -7,6 +7,7 @@
 //! | `entries.rs` | log entries, in upstream's encoding |
 //! | `archive.rs` | consumer states for a backup |
 //! | `repair.rs` | repairing damaged files |
+//! | `reopened.rs` | which messages were published since the replica was opened |
 //! | `catch_up.rs` | fetching messages that are no longer in the log |
 //! | `feed.rs` | serving those messages as the leader |
 //! | `questions.rs` | info and catch-up requests from other servers |
@@ -21,6 +22,7 @@ pub mod entries;
 mod feed;
 mod owner;
 mod questions;
+mod reopened;
 mod repair;
 
 pub use entries::{Body, Delete, Entry, Gap, Message, Purge, PurgeRequest, batch_head};
@@ -64,6 +66,7 @@ pub struct Replica {
     brings_state: AtomicBool,
     catching_up: AtomicBool,
     damaged: AtomicBool,
+    opened: reopened::Opened,
     /// A scan for messages that no consumer needs is scheduled.
     tidies: AtomicBool,
     /// A check whether this replica can serve direct gets is scheduled.
@@ -129,6 +132,7 @@ impl Stream {
             ),
             catching_up: AtomicBool::new(false),
             damaged: AtomicBool::new(false),
+            opened: reopened::Opened::now(self),
             tidies: AtomicBool::new(false),
             awaits_direct: AtomicBool::new(false),
             feeds: Mutex::new(Rank::Leaf, HashMap::new()),
