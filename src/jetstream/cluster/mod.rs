@@ -82,6 +82,8 @@ const STREAM_RESULT: &[u8] = b"$SYS.JSC.STREAM.ASSIGNMENT.RESULT";
 const CONSUMER_RESULT: &[u8] = b"$SYS.JSC.CONSUMER.ASSIGNMENT.RESULT";
 const STREAM_RECONCILE: &[u8] = b"$SYS.JSC.STREAM.ASSIGNMENT.RECONCILE";
 const CONSUMER_RECONCILE: &[u8] = b"$SYS.JSC.CONSUMER.ASSIGNMENT.RECONCILE";
+const CONSUMER_CREATE: &[u8] = b"$SYS.JSC.CONSUMER.ASSIGNMENT.CREATE";
+const CONSUMER_DELETE: &[u8] = b"$SYS.JSC.CONSUMER.ASSIGNMENT.DELETE";
 /// The sid of reply subscriptions.
 const ANSWER: &[u8] = b"answer";
 
@@ -210,6 +212,8 @@ impl Cluster {
             CONSUMER_RESULT,
             STREAM_RECONCILE,
             CONSUMER_RECONCILE,
+            CONSUMER_CREATE,
+            CONSUMER_DELETE,
         ] {
             cluster.subscribe(subject, subject);
         }
@@ -396,6 +400,14 @@ impl Service for Cluster {
                 STREAM_RECONCILE | CONSUMER_RECONCILE if self.is_leader() => {
                     let (cluster, report) = (self.clone(), arrival.payload.to_vec());
                     self.ctx.tasks.spawn_blocking(move || cluster.reconcile(&report));
+                }
+                CONSUMER_CREATE if self.is_leader() => {
+                    let (cluster, request) = (self.clone(), arrival.payload.to_vec());
+                    self.ctx.tasks.spawn_blocking(move || cluster.assign_consumer(&request));
+                }
+                CONSUMER_DELETE if self.is_leader() => {
+                    let (cluster, request) = (self.clone(), arrival.payload.to_vec());
+                    self.ctx.tasks.spawn_blocking(move || cluster.unassign_consumer(&request));
                 }
                 ANSWER => self.questions.answered(arrival),
                 _ => {}

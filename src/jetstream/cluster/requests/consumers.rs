@@ -143,7 +143,7 @@ fn limits_for(
 
 /// The peers of a new consumer: some of its stream's, first those that are up and have the
 /// messages.
-fn new_group(
+pub(super) fn new_group(
     cluster: &Cluster,
     table: &Table,
     known: &Assigned,

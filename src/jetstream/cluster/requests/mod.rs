@@ -5,6 +5,7 @@
 //! | `mod.rs` | which server responds |
 //! | `streams.rs` | creating, updating and deleting streams |
 //! | `consumers.rs` | creating, updating and deleting consumers |
+//! | `assignments.rs` | upstream's servers have their own consumers assigned and deleted |
 //! | `lists.rs` | cluster-wide lists and account info |
 //! | `leaders.rs` | leader step-down of a stream or consumer |
 //! | `peers.rs` | removing a peer from a stream or consumer |
@@ -12,6 +13,7 @@
 //! | `control.rs` | operator requests from the system account |
 //! | `results.rs` | reports of assignments that a server failed to run |
 
+mod assignments;
 mod consumers;
 mod control;
 mod leaders;
