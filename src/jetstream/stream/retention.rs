@@ -125,6 +125,28 @@ fn remove_unneeded(stream: &Arc<Stream>, filter: Filter<'_>) {
     }
 }
 
+/// The first message of an interest stream, if no consumer on this server needs it.
+pub fn first_if_unneeded(stream: &Stream) -> Option<u64> {
+    let first_seq = stream.state().first_seq;
+    let first = stream.lock().subjects(&[first_seq]);
+    unneeded(stream, &first, None).pop().filter(|_| drops_unwanted(stream))
+}
+
+/// Removes the messages before `end` that no consumer needs, from this replica alone. Blocks.
+pub fn remove_unneeded_before(stream: &Arc<Stream>, end: u64) {
+    let mut next = 1;
+    loop {
+        let mut messages = stream.lock().subjects_from(Filter::All, next);
+        messages.retain(|(seq, _)| *seq < end);
+        let Some((last, _)) = messages.last() else { return };
+        next = last + 1;
+        let gone = unneeded(stream, &messages, None);
+        service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
+            stream.remove_now(&gone, posts)
+        });
+    }
+}
+
 /// Removes the messages that only a deleted consumer with this configuration needed. Blocks.
 pub fn consumer_removed(stream: &Arc<Stream>, config: &ConsumerConfig) {
     if !drops_unwanted(stream) || !stream.leads() || awaits_consumers(stream) {

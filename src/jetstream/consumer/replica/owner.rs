@@ -155,8 +155,11 @@ impl Consumer {
     /// Has the stream recheck retention after a reset or snapshot, which finishes messages without
     /// reporting each one.
     fn tidy_stream(&self) {
-        let replica = self.stream.upgrade().and_then(|stream| stream.replica());
-        replica.filter(|replica| replica.leads()).inspect(|replica| replica.tidy_soon());
+        match self.stream.upgrade().and_then(|stream| stream.replica()) {
+            Some(replica) if replica.leads() => replica.tidy_soon(),
+            Some(replica) => replica.remove_leftovers_soon(),
+            None => {}
+        }
     }
 }
 
@@ -198,7 +201,9 @@ impl Replica {
             consumer.tidy_stream();
         }
         let Some(stream) = consumer.stream.upgrade().filter(|_| !done.is_empty()) else { return };
-        if stream.config().retention != RetentionPolicy::Limits && stream.leads() {
+        if !stream.leads() {
+            stream.replica().inspect(|replica| replica.remove_leftovers_soon());
+        } else if stream.config().retention != RetentionPolicy::Limits {
             posts.later(Arc::new(retention::Done::new(&stream, consumer, done)));
         }
     }

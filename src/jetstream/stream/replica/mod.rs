@@ -10,6 +10,7 @@
 //! | `reopened.rs` | which messages were published since the replica was opened |
 //! | `catch_up.rs` | fetching messages that are no longer in the log |
 //! | `feed.rs` | serving those messages as the leader |
+//! | `leftovers.rs` | acknowledged messages that only a follower still has |
 //! | `questions.rs` | info and catch-up requests from other servers |
 //!
 //! Only the leader subscribes to the stream's subjects. It proposes messages in
@@ -20,6 +21,7 @@ mod archive;
 mod catch_up;
 pub mod entries;
 mod feed;
+mod leftovers;
 mod owner;
 mod questions;
 mod reopened;
@@ -41,7 +43,7 @@ use crate::raft::wire::{Batch, EntryKind, PeerId};
 use crate::store::stream::Filter;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -69,6 +71,10 @@ pub struct Replica {
     opened: reopened::Opened,
     /// A scan for messages that no consumer needs is scheduled.
     tidies: AtomicBool,
+    /// A follower's search for acknowledged messages is scheduled.
+    seeks_leftovers: AtomicBool,
+    /// The first message, when that search last found that no consumer needs it.
+    unneeded_seq: AtomicU64,
     /// A check whether this replica can serve direct gets is scheduled.
     awaits_direct: AtomicBool,
     /// The catch-ups that it serves as the leader, by peer.
@@ -134,6 +140,8 @@ impl Stream {
             damaged: AtomicBool::new(false),
             opened: reopened::Opened::now(self),
             tidies: AtomicBool::new(false),
+            seeks_leftovers: AtomicBool::new(false),
+            unneeded_seq: AtomicU64::new(0),
             awaits_direct: AtomicBool::new(false),
             feeds: Mutex::new(Rank::Leaf, HashMap::new()),
             endpoint: OnceLock::new(),
@@ -226,6 +234,7 @@ impl Replica {
         stream.end_leading();
         self.feeds.lock().clear();
         self.dismiss(stream);
+        self.remove_leftovers_soon();
         self.answer_direct();
     }
 
