@@ -66,6 +66,7 @@ impl ConsumerAssignment {
 /// Leaves the group of a consumer that lives on elsewhere. A leader hands over, which spares the
 /// others an election timeout, and does not announce a deletion. Blocks.
 fn give_up_consumer(consumer: &Consumer) {
+    consumer.send_source_away();
     let Some(replica) = consumer.replica() else { return };
     if let Some(group) = replica.group() {
         group.step_down(None);

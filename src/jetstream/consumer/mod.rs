@@ -374,8 +374,24 @@ impl Consumer {
         self.state.lock().core.takes(subject)
     }
 
+    /// Has the mirror or source of a direct consumer ask the stream's leader for a new one, without
+    /// waiting for the silence to last.
+    pub fn send_source_away(&self) {
+        if self.is_direct() {
+            self.publish(|posts| {
+                self.with_outlet(posts, |state, out| {
+                    state.closed = true;
+                    state.core.announce_gap(out);
+                });
+            });
+        }
+    }
+
     /// Ends all pull requests with `409 Server Shutdown`.
     pub fn end_with_server(&self) {
+        if self.stream.upgrade().is_some_and(|stream| !stream.leads()) {
+            self.send_source_away();
+        }
         self.publish(|posts| {
             self.with_outlet(posts, |state, out| state.core.end_with_server(out));
         });

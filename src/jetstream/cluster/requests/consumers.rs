@@ -31,7 +31,7 @@ fn asked(call: &Call<'_>, assignment: ConsumerAssignment) -> Arc<ConsumerAssignm
 }
 
 /// `CONSUMER.CREATE` and `CONSUMER.DURABLE.CREATE`. The ephemeral consumers of mirrors and sources
-/// bypass the meta group and exist only on the stream's leader.
+/// bypass the meta group and exist only on the server that led the stream when they began.
 pub fn create(cluster: &Arc<Cluster>, call: &Call<'_>, is_enough: bool) -> Outcome {
     if let Ok(request) = CreateConsumerRequest::read(call)
         && request.config.direct
@@ -45,10 +45,11 @@ pub fn create(cluster: &Arc<Cluster>, call: &Call<'_>, is_enough: bool) -> Outco
                 && config::is_limited(stream, &call.account.limits.load())
         };
         if known.is_some_and(|known| request.is_passing(known.retention) && !is_counted(&known)) {
-            let leads = call.account.stream(stream).is_ok_and(|stream| stream.leads());
-            return match leads {
-                true => Outcome::Answer(consumers::create(call)),
-                false => Outcome::Silence,
+            return match call.account.stream(stream) {
+                Ok(stream) if stream.leads() => Outcome::Answer(consumers::create(call)),
+                // A source waits long for its answer, so it must not get lost in an election.
+                Ok(stream) if stream.group().is_some_and(|it| it.awaits_leader()) => Outcome::Again,
+                _ => Outcome::Silence,
             };
         }
     }

@@ -98,6 +98,14 @@ impl Core {
         }
     }
 
+    /// Sends a heartbeat that counts one delivery too many. That is the only message for which the
+    /// mirrors and sources of all releases ask for a new consumer.
+    pub fn announce_gap(&self, out: &mut dyn Outlet) {
+        let idle = self.idle();
+        let ahead = Idle { consumer_seq: idle.consumer_seq + 1, ..idle };
+        ahead.send(self.config.deliver_subject.as_bytes(), out);
+    }
+
     /// Counts delivered bytes for flow control.
     pub(super) fn pushed(&mut self, bytes: usize, now: i64, out: &mut dyn Outlet) {
         let Some(push) = &mut self.push else { return };

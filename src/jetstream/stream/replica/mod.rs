@@ -38,6 +38,7 @@ use crate::jetstream::cluster::assignment::StreamAssignment;
 use crate::jetstream::cluster::{Cluster, ClusterInfo};
 use crate::jetstream::events;
 use crate::jetstream::group::{Group, Owner};
+use crate::model::RetentionPolicy;
 use crate::raft::log::LogError;
 use crate::raft::wire::{Batch, EntryKind, PeerId};
 use crate::store::stream::Filter;
@@ -296,10 +297,14 @@ impl Replica {
         }
     }
 
-    /// Deletes the direct consumers, which exist only on the leader. Their mirrors and sources
-    /// recreate them on the new leader.
+    /// Deletes the direct consumers if a follower cannot serve them: its messages are damaged, or the
+    /// leader would remove messages without regard to them. Otherwise they go on without a pause.
     fn dismiss(&self, stream: &Arc<Stream>) {
+        if !self.is_damaged() && stream.config().retention == RetentionPolicy::Limits {
+            return;
+        }
         for consumer in stream.consumers().iter().filter(|consumer| consumer.is_direct()) {
+            consumer.send_source_away();
             if let Err(e) = stream.delete_consumer(&consumer.name) {
                 self.warn(&e.to_string());
             }
@@ -424,6 +429,9 @@ impl Replica {
         let has_group = self.group.load().is_some();
         if !other_group && has_group == assignment.group.is_replicated() {
             stream.track_sources();
+            if !self.leads() {
+                self.dismiss(stream);
+            }
             self.answer_direct();
             return Ok(());
         }

@@ -1,5 +1,6 @@
 //! The connection to an origin behind a leaf node or a gateway. When it returns, the origin may
-//! have restarted and lost the consumer, so the usual timeouts would only delay the copy.
+//! have restarted and lost the consumer, so the usual timeouts would only delay the copy. So
+//! they would after an origin in the same cluster has lost its leader.
 
 use crate::base::Mono;
 use std::time::Duration;
@@ -18,6 +19,8 @@ pub struct Link {
     is_up: Option<bool>,
     /// When a connection that may lead to the origin was last made.
     joined: Option<Mono>,
+    /// When a consumer within this cluster was last lost.
+    lost: Option<Mono>,
 }
 
 impl Link {
@@ -36,9 +39,19 @@ impl Link {
         self.is_up == Some(true) && self.joined.is_some_and(|at| now < at.after(STARTING))
     }
 
+    /// Notes that a consumer within this cluster has stopped delivering.
+    pub fn lose(&mut self, now: Mono) {
+        self.lost = Some(now);
+    }
+
+    /// Whether an unanswered request may only mean that the origin is electing its next leader.
+    pub fn is_electing(&self, now: Mono) -> bool {
+        self.lost.is_some_and(|at| now < at.after(STARTING))
+    }
+
     /// The timeout of a request that was sent at `asked`.
     pub fn patience(&self, asked: Mono, usual: Duration) -> Duration {
-        if self.is_starting(asked) { SOON } else { usual }
+        if self.is_starting(asked) || self.is_electing(asked) { SOON } else { usual }
     }
 
     /// The timeout of a consumer that was last heard at `heard`.

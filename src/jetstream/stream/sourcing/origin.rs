@@ -359,6 +359,12 @@ impl Origin {
 
     /// Schedules another consumer request, with backoff.
     fn again(self: &Arc<Self>, state: &mut State, now: Mono) {
+        if state.phase == Phase::Following
+            && self.source.external.is_none()
+            && self.ctx.is_clustered()
+        {
+            state.link.lose(now);
+        }
         if state.link.is_starting(now) {
             state.fails = 0;
         }
@@ -695,7 +701,7 @@ impl Timed for Origin {
                 let asked = state.asked.unwrap_or(now);
                 let late = asked.after(self.patience(state, asked));
                 if late <= now {
-                    state.fails += 1;
+                    state.fails += u32::from(!state.link.is_electing(asked));
                     self.again(state, now);
                 } else {
                     self.arm(state, late);
