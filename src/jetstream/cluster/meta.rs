@@ -187,10 +187,26 @@ impl Cluster {
         choose(&Chooser {
             peers: &self.peers,
             members: &members,
+            unreachable: &self.unreachable(&members),
             table,
             ha_assets_max: self.ctx.options.load().limits.max_ha_assets,
             unique_tag: &self.setting.unique_tag,
         })
+    }
+
+    /// The members that do not answer this meta leader, or whose route to it has closed.
+    fn unreachable(&self, members: &[PeerId]) -> Vec<PeerId> {
+        let (Some(group), Some(system)) = (self.group(), &self.ctx.system) else {
+            return Vec::new();
+        };
+        let (answering, own) = (group.answering(members), self.ctx.cluster_name());
+        // A route's subscriptions end with it, and every server has one for its statistics.
+        let lacks_route = |id: PeerId| {
+            let peer = self.peers.get(id).filter(|peer| id != self.id && peer.cluster == *own);
+            let subject = peer.map(|peer| format!("$SYS.REQ.SERVER.{}.STATSZ", peer.id));
+            subject.is_some_and(|subject| !system.sublist.has_interest(subject.as_bytes()))
+        };
+        members.iter().copied().filter(|id| !answering.contains(id) || lacks_route(*id)).collect()
     }
 
     /// This server's storage limits and usage.

@@ -60,6 +60,8 @@ pub struct Chooser<'a> {
     pub peers: &'a Peers,
     /// The members of the meta group.
     pub members: &'a [PeerId],
+    /// Members that seem to be down. A server that crashed only counts as offline after minutes.
+    pub unreachable: &'a [PeerId],
     /// All streams.
     pub table: &'a Table,
     /// The maximum number of replicated groups per server; 0 means unlimited.
@@ -72,6 +74,7 @@ pub struct Chooser<'a> {
 struct Candidate {
     id: PeerId,
     offline: bool,
+    unreachable: bool,
     free: u64,
     load: Load,
 }
@@ -197,9 +200,16 @@ impl Chooser<'_> {
         loads
     }
 
+    /// Whether a server seems to be down, so that others are to be preferred.
+    pub fn is_unreachable(&self, peer: &str) -> bool {
+        self.unreachable.iter().any(|id| id.0 == peer.as_bytes())
+    }
+
     /// Picks the first leader: one that is up, if any is.
     pub fn prefer(&self, group: &mut RaftGroup, rng: &mut Rng) {
-        let is_up = |peer: &&String| self.peers.find(peer).is_some_and(|peer| !peer.offline);
+        let is_up = |peer: &&String| {
+            self.peers.find(peer).is_some_and(|peer| !peer.offline) && !self.is_unreachable(peer)
+        };
         let up: Vec<_> = group.peers.iter().filter(is_up).collect();
         let all = if up.is_empty() { group.peers.iter().collect() } else { up };
         if !all.is_empty() {
@@ -235,7 +245,9 @@ impl Chooser<'_> {
         let mut members = self.members.to_vec();
         shuffle(&mut members, rng);
         // A server that is up gets its unique tag before one that is not.
-        members.sort_by_cached_key(|id| self.peers.get(*id).is_none_or(|peer| peer.offline));
+        members.sort_by_cached_key(|id| {
+            (self.peers.get(*id).is_none_or(|peer| peer.offline), self.unreachable.contains(id))
+        });
         let mut found = Vec::new();
         for id in members {
             let own = id.to_string();
@@ -274,7 +286,8 @@ impl Chooser<'_> {
                 reasons.unique = true;
                 continue;
             }
-            found.push(Candidate { id, offline: peer.offline, free, load });
+            let unreachable = self.unreachable.contains(&id);
+            found.push(Candidate { id, offline: peer.offline, unreachable, free, load });
         }
         let up = found.iter().filter(|one| !one.offline).count() + existing.len();
         let missing = wanted - existing.len();
@@ -283,10 +296,11 @@ impl Chooser<'_> {
             reasons.offline |= found.len() >= missing;
             return None;
         }
-        found.sort_by_key(|one| (one.offline, std::cmp::Reverse(one.free), one.load.streams));
+        found.sort_by_key(|one| (std::cmp::Reverse(one.free), one.load.streams));
         if wanted > 1 {
-            found.sort_by_key(|one| (one.offline, one.load.replicated));
+            found.sort_by_key(|one| one.load.replicated);
         }
+        found.sort_by_key(|one| (one.offline, one.unreachable));
         let new = found.iter().take(missing).map(|one| one.id.to_string());
         Some(existing.iter().cloned().chain(new).collect())
     }
@@ -346,6 +360,7 @@ mod tests {
         let chooser = Chooser {
             peers: &peers,
             members: &members,
+            unreachable: &[],
             table: &table,
             ha_assets_max: 0,
             unique_tag,

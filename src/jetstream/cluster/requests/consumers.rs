@@ -157,8 +157,11 @@ pub(super) fn new_group(
     };
     let mut peers = stream.group.peers.clone();
     shuffle(&mut peers, rng);
-    peers.sort_by_cached_key(|peer| {
-        (is_down(peer), is_empty(peer), !stream.consumer_hosts().contains(peer))
+    cluster.chooser(table, |chooser| {
+        peers.sort_by_cached_key(|peer| {
+            let is_leaving = !stream.consumer_hosts().contains(peer);
+            (is_down(peer), is_empty(peer), chooser.is_unreachable(peer), is_leaving)
+        });
     });
     peers.truncate(consumer_replicas(config, &stream.config));
     let has_quorum = peers.iter().filter(|peer| !is_down(peer)).count() > peers.len() / 2;
