@@ -243,14 +243,14 @@ impl Cluster {
     /// The request's outcome, if this server does not answer for the stream.
     fn speaks_for_stream(&self, call: &Call<'_>, name: &str) -> Result<(), Outcome> {
         let account = &call.account.account.name;
-        let group = self
-            .look_anywhere(|table| table.get(account, name).map(|one| one.stream.group.clone()));
+        let find = |table: &Table| table.get(account, name).map(|one| one.stream.group.clone());
+        let group = self.assigned_group(call, find)?;
         let local = call.account.stream(name);
         let missing = errors::STREAM_NOT_FOUND;
-        self.speaks(group, missing, errors::STREAM_OFFLINE, || match local {
+        self.speaks(call, group, missing, errors::STREAM_OFFLINE, || match local {
             Ok(stream) if stream.leads() => Speaks::Here,
             Ok(stream) => Speaks::of(stream.replica().and_then(|replica| replica.group())),
-            Err(error) if error == errors::STREAM_NOT_FOUND => Speaks::Elsewhere,
+            Err(error) if error == errors::STREAM_NOT_FOUND => Speaks::NotOpen,
             // The stream is offline here; the handler reports why.
             Err(_) => Speaks::Here,
         })
@@ -264,26 +264,56 @@ impl Cluster {
         name: &str,
     ) -> Result<(), Outcome> {
         let account = &call.account.account.name;
-        let found = self.look_anywhere(|table| {
-            let stream = table.get(account, stream)?;
-            Some(stream.consumers.get(name).map(|one| one.group.clone()))
-        });
-        let missing = match found {
-            Some(_) => errors::CONSUMER_NOT_FOUND,
-            None => errors::STREAM_NOT_FOUND,
+        let find =
+            |table: &Table| table.consumer(account, stream, name).map(|one| one.group.clone());
+        let group = self.assigned_group(call, find)?;
+        let missing = match self.look_anywhere(|table| table.get(account, stream).is_some()) {
+            true => errors::CONSUMER_NOT_FOUND,
+            false => errors::STREAM_NOT_FOUND,
         };
         let local = call.account.stream(stream).and_then(|stream| stream.consumer(name));
         let unknown = [errors::CONSUMER_NOT_FOUND, errors::STREAM_NOT_FOUND];
-        self.speaks(found.flatten(), missing, errors::CONSUMER_OFFLINE, || match local {
+        self.speaks(call, group, missing, errors::CONSUMER_OFFLINE, || match local {
             Ok(consumer) if consumer.leads() => Speaks::Here,
             Ok(consumer) => Speaks::of(consumer.replica().and_then(|replica| replica.group())),
-            Err(error) if unknown.contains(&error) => Speaks::Elsewhere,
+            Err(error) if unknown.contains(&error) => Speaks::NotOpen,
             Err(_) => Speaks::Here,
         })
     }
 
+    /// The group of the stream or consumer that `find` looks up.
+    ///
+    /// Clients ask for information to learn whether something exists, so they need an answer while
+    /// another client creates it. Its future leader may not have the assignment yet. The meta leader
+    /// therefore denies it until it is committed, and others wait for the entries that they have.
+    ///
+    /// # Errors
+    /// [`Outcome::Again`], if entries that may assign it are about to be applied.
+    fn assigned_group(
+        &self,
+        call: &Call<'_>,
+        find: impl Fn(&Table) -> Option<RaftGroup>,
+    ) -> Result<Option<RaftGroup>, Outcome> {
+        let found = self.look_anywhere(&find);
+        let Some(meta) = self.group().filter(|_| is_info(call)) else { return Ok(found) };
+        let leads = self.is_leader();
+        let is_known =
+            if leads { found.is_none() || find(&self.table()).is_some() } else { found.is_some() };
+        if is_known {
+            return Ok(found);
+        }
+        // The status comes first, so that the table has all that it counts as applied.
+        let status = meta.status();
+        let awaited = if leads { status.commit } else { status.last.1 };
+        match find(&self.table()) {
+            None if status.leader.is_some() && status.applied < awaited => Err(Outcome::Again),
+            applied => Ok(applied),
+        }
+    }
+
     fn speaks(
         &self,
+        call: &Call<'_>,
         group: Option<RaftGroup>,
         missing: ApiError,
         offline: ApiError,
@@ -298,11 +328,16 @@ impl Cluster {
             Some(group) if leads && self.peers.all_offline(&group.peers) => {
                 Err(Outcome::Late(offline))
             }
-            Some(_) => match who() {
+            Some(group) => match who() {
                 Speaks::Here => Ok(()),
                 Speaks::Soon => Err(Outcome::Again),
-                Speaks::Elsewhere if !leaderless => Err(Outcome::Silence),
-                Speaks::Elsewhere | Speaks::Nobody => Err(Outcome::Late(errors::CLUSTER_NOT_AVAIL)),
+                Speaks::NotOpen if !leaderless && group.has(self.id) && is_info(call) => {
+                    Err(Outcome::Again)
+                }
+                Speaks::Elsewhere | Speaks::NotOpen if !leaderless => Err(Outcome::Silence),
+                Speaks::Elsewhere | Speaks::NotOpen | Speaks::Nobody => {
+                    Err(Outcome::Late(errors::CLUSTER_NOT_AVAIL))
+                }
             },
         }
     }
@@ -312,6 +347,8 @@ impl Cluster {
 enum Speaks {
     Here,
     Elsewhere,
+    /// It does not run on this server, or not yet.
+    NotOpen,
     /// A leader is being elected.
     Soon,
     /// No leader was elected in time.
@@ -327,6 +364,11 @@ impl Speaks {
             _ => Self::Soon,
         }
     }
+}
+
+/// Whether the request is `STREAM.INFO` or `CONSUMER.INFO`, which do no harm if two servers answer.
+fn is_info(call: &Call<'_>) -> bool {
+    call.name(1) == "INFO"
 }
 
 /// Whether this server runs the stream that a `STREAM.INFO` request names.
