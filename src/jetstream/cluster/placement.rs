@@ -175,12 +175,33 @@ impl Chooser<'_> {
 
     /// Whether a server may join no further group.
     pub fn is_full(&self, peer: &String) -> bool {
-        let Ok(max @ 1..) = usize::try_from(self.ha_assets_max) else { return false };
-        self.table
-            .groups()
-            .filter(|group| group.is_replicated() && group.peers.contains(peer))
-            .count()
-            >= max
+        !self.has_room_for(peer, 1)
+    }
+
+    /// Whether `max_ha_assets` lets a server join so many more groups. Groups count where they are
+    /// heading, so that a burst of requests to scale cannot pass the limit.
+    pub fn has_room_for(&self, peer: &String, more: usize) -> bool {
+        let Ok(max @ 1..) = usize::try_from(self.ha_assets_max) else { return true };
+        let targets = self.table.groups().map(|group| group.target().0);
+        targets.filter(|peers| peers.len() > 1 && peers.contains(peer)).count() + more <= max
+    }
+
+    /// Checks that the servers which a group of `before` gains as replicas have room for `more`
+    /// groups. The server of a single copy is one of them.
+    ///
+    /// # Errors
+    /// If one has not.
+    pub fn check_scaling(
+        &self,
+        before: &[String],
+        after: &[String],
+        more: usize,
+    ) -> Result<(), ApiError> {
+        let mut gained = after.iter().filter(|peer| before.len() == 1 || !before.contains(peer));
+        match after.len() <= before.len() || gained.all(|peer| self.has_room_for(peer, more)) {
+            true => Ok(()),
+            false => Err(errors::INSUFFICIENT_RESOURCES),
+        }
     }
 
     fn loads(&self, storage: StorageType) -> BTreeMap<&str, Load> {
@@ -278,7 +299,7 @@ impl Chooser<'_> {
                 reasons.storage = true;
                 continue;
             }
-            if self.is_full(&own) {
+            if wanted > 1 && self.is_full(&own) {
                 reasons.misc = true;
                 continue;
             }

@@ -102,6 +102,8 @@ fn create_everywhere(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
                 let mut changed = consumer.unasked().with_config(config);
                 if scales && let Some(group) = cluster.consumer_group(&changed, &known.stream, &[])
                 {
+                    let (before, after) = (consumer.group.target().0, group.target().0);
+                    cluster.chooser(table, |chooser| chooser.check_scaling(before, after, 1))?;
                     changed.group = group;
                 }
                 changed

@@ -2,8 +2,11 @@
 //! cancellation.
 
 use super::Cluster;
-use crate::jetstream::cluster::assignment::{RaftGroup, Requester, StreamAssignment};
+use crate::jetstream::cluster::assignment::{
+    RaftGroup, Requester, StreamAssignment, consumer_replicas,
+};
 use crate::jetstream::cluster::desired::{among, without};
+use crate::jetstream::cluster::placement::Chooser;
 use crate::jetstream::cluster::table::Table;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::{RetentionPolicy, StreamConfig};
@@ -97,8 +100,18 @@ impl Cluster {
             .find_map(|peer| self.peers.find(peer))
             .filter(|_| cluster.is_empty())
             .map_or_else(|| cluster.to_owned(), |peer| peer.cluster);
-        let peers =
-            self.chooser(table, |chooser| chooser.grow(&cluster, new, peers, &[], &mut stamp.rng))?;
+        let known = table.get(stream.account(), &new.name);
+        let consumers = known.into_iter().flat_map(|known| known.consumers.values());
+        let following = consumers.filter(|one| consumer_replicas(&one.config, new) > peers.len());
+        let groups = 1 + following.count();
+        let peers = self.chooser(table, |chooser| {
+            // If only full servers are left, the check below names the reason.
+            let unlimited = Chooser { ha_assets_max: 0, ..*chooser };
+            let grown = chooser
+                .grow(&cluster, new, peers, &[], &mut stamp.rng)
+                .or_else(|_| unlimited.grow(&cluster, new, peers, &[], &mut stamp.rng))?;
+            chooser.check_scaling(peers, &grown, groups).map(|()| grown)
+        })?;
         group.head_for(peers, &mut stamp).cluster = cluster;
         Ok(group)
     }
