@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 struct Created {
     #[serde(flatten)]
     info: StreamInfo,
+    #[serde(skip_serializing_if = "json::is_zero")]
     did_create: bool,
 }
 
@@ -38,12 +39,13 @@ pub(super) fn create(call: &Call<'_>) -> Answer {
         return Err(errors::STREAM_MISMATCH);
     }
     let stream = call.account.create_stream(config, pedantic)?;
-    Ok(created(&stream))
+    // As upstream, a single server also says so of a stream that exists.
+    Ok(created(&stream, true))
 }
 
 /// Encodes the create response for a stream.
-pub(in crate::jetstream) fn created(stream: &Stream) -> Vec<u8> {
-    json::compact(&Created { info: stream.info(), did_create: true })
+pub(in crate::jetstream) fn created(stream: &Stream, did_create: bool) -> Vec<u8> {
+    json::compact(&Created { info: stream.info(), did_create })
 }
 
 /// `STREAM.UPDATE.<stream>`.

@@ -34,10 +34,15 @@ struct Failure<'a> {
 }
 
 impl StreamAssignment {
-    /// Responds to the request behind this assignment. Returns the action for the advisory.
-    pub fn answer(&self, account: &Arc<JsAccount>, stream: &Arc<Stream>) -> Action {
+    /// Responds to the request behind this assignment. `is_new` means that it has created the
+    /// stream. Returns the action for the advisory.
+    pub fn answer(&self, account: &Arc<JsAccount>, stream: &Arc<Stream>, is_new: bool) -> Action {
         if self.subject.starts_with("$JS.API.STREAM.CREATE.") {
-            self.request().send(account, "stream_create", Ok(api::streams::created(stream)));
+            self.request().send(
+                account,
+                "stream_create",
+                Ok(api::streams::created(stream, is_new)),
+            );
             return Action::Create;
         }
         self.request().send(account, self.update_kind(), Ok(json::compact(&stream.info())));
@@ -361,7 +366,7 @@ impl Cluster {
         };
         replica.reassign(stream, assignment).map_err(errors::stream_update)?;
         if !assignment.subject.is_empty() && !replica.owe(assignment) {
-            account.tell_stream(&stream.name, assignment.answer(account, stream));
+            account.tell_stream(&stream.name, assignment.answer(account, stream, false));
         }
         Ok(())
     }

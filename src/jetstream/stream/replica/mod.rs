@@ -80,8 +80,9 @@ pub struct Replica {
     awaits_direct: AtomicBool,
     /// The catch-ups that it serves as the leader, by peer.
     feeds: Mutex<HashMap<String, feed::Feed>>,
-    /// Requests to respond to if this server becomes the leader.
-    owed: Mutex<Vec<Arc<StreamAssignment>>>,
+    /// Requests to respond to if this server becomes the leader, each with whether it has created
+    /// the stream.
+    owed: Mutex<Vec<(Arc<StreamAssignment>, bool)>>,
     endpoint: OnceLock<Arc<Endpoint>>,
     /// The info and catch-up subscriptions, in the system account.
     subs: Mutex<Vec<Arc<Subscription>>>,
@@ -135,7 +136,7 @@ impl Stream {
             ),
             owed: Mutex::new(
                 Rank::Leaf,
-                is_asked.then(|| assignment.clone()).into_iter().collect(),
+                is_asked.then(|| (assignment.clone(), true)).into_iter().collect(),
             ),
             catching_up: AtomicBool::new(false),
             damaged: AtomicBool::new(false),
@@ -266,8 +267,8 @@ impl Replica {
         retention::tidy(stream);
         self.answer_direct();
         let owed = std::mem::take(&mut *self.owed.lock());
-        for (at, assignment) in owed.iter().enumerate() {
-            let action = assignment.answer(&account, stream);
+        for (at, (assignment, is_new)) in owed.iter().enumerate() {
+            let action = assignment.answer(&account, stream, *is_new);
             if at == 0 {
                 account.tell_stream(&stream.name, action);
             }
@@ -279,7 +280,7 @@ impl Replica {
     pub(in crate::jetstream) fn owe(&self, assignment: &Arc<StreamAssignment>) -> bool {
         let _leading = self.leading.lock();
         if !self.leads() && self.group().is_some_and(|group| group.awaits_leader()) {
-            self.owed.lock().push(assignment.clone());
+            self.owed.lock().push((assignment.clone(), false));
         }
         !self.leads()
     }
