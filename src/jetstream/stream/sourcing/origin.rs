@@ -187,6 +187,9 @@ impl Origin {
         if !self.is_mirror {
             state.identity = String::from_utf8_lossy(&known.ident).into_owned();
         }
+        if known.seq > 0 {
+            self.note_loss(&mut state, now);
+        }
         state.phase = Phase::Resting(now.after(FIRST));
         self.arm(&mut state, now.after(FIRST));
     }
@@ -357,13 +360,18 @@ impl Origin {
         state.link.patience(asked, usual)
     }
 
+    /// Notes that the consumer is lost. In a cluster, the same crash may have taken the leader that
+    /// has to answer the next request.
+    fn note_loss(&self, state: &mut State, now: Mono) {
+        if self.source.external.is_none() && self.ctx.is_clustered() {
+            state.link.lose(now);
+        }
+    }
+
     /// Schedules another consumer request, with backoff.
     fn again(self: &Arc<Self>, state: &mut State, now: Mono) {
-        if state.phase == Phase::Following
-            && self.source.external.is_none()
-            && self.ctx.is_clustered()
-        {
-            state.link.lose(now);
+        if state.phase == Phase::Following {
+            self.note_loss(state, now);
         }
         if state.link.is_starting(now) {
             state.fails = 0;
@@ -483,8 +491,10 @@ impl Origin {
             "JetStream error response for stream {stream} create source consumer {}: {error}",
             self.source.name
         ));
+        // The end of the last subscription may reach the meta leader after the request.
+        let is_early = error == errors::CONSUMER_NAME_EXIST && state.link.is_electing(now);
         state.error = Some(error);
-        state.fails += 1;
+        state.fails += u32::from(!is_early);
         self.again(state, now);
     }
 
