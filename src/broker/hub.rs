@@ -158,6 +158,12 @@ impl Hub {
         streams.is_some_and(|streams| streams.acknowledge(account, to))
     }
 
+    /// See [`ClusterStreams::hold`].
+    pub fn cluster_holds(&self, request: &super::Post<'_>) -> bool {
+        let streams = self.cluster_streams.load().as_deref().and_then(Weak::upgrade);
+        streams.is_some_and(|streams| streams.hold(request))
+    }
+
     /// A random generator for one thread.
     pub fn rng(&self) -> Rng {
         self.env.rng()

@@ -2,7 +2,7 @@
 
 use super::batch::Publisher;
 use super::links::{ExportId, request_info};
-use super::posts::Posts;
+use super::posts::{Post, Posts};
 use super::sub::Subscription;
 use super::{Endpoint, Hub, Kind, Workspace};
 use std::fmt;
@@ -136,6 +136,10 @@ pub trait Service: Send + Sync + fmt::Debug {
 pub trait ClusterStreams: Send + Sync + fmt::Debug {
     /// Whether a stream of `account` acknowledges messages to `to`.
     fn acknowledge(&self, account: &str, to: &[u8]) -> bool;
+
+    /// Takes over a request that has no responders, if one is about to subscribe. Returns whether it
+    /// did.
+    fn hold(&self, request: &Post<'_>) -> bool;
 }
 
 /// Publishes from a timer, a task or a thread of the server, on behalf of the service of endpoint

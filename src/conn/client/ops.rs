@@ -6,7 +6,7 @@ use crate::base::text::quote;
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::sublist::Collect;
-use crate::broker::{Batch, CloseReason, Matched, Publication, Subscription};
+use crate::broker::{Batch, CloseReason, Matched, Post, Publication, Subscription};
 use crate::conn::replies::{Reply, Requester, is_reserved, without_reply};
 use crate::wire::line::{Arg, Sizes, client_message};
 use crate::wire::parser::{Op, Pub, parse_size, split_args};
@@ -84,7 +84,19 @@ impl Caller {
         if !wants_responders || batch.has_responder(by, p.subject, &result) {
             batch.deliver(by, p, result);
         } else if !batch.deliver_now(by, p, result.clone(), data) {
-            self.nobody_responds(batch, result.delivered_as(p.subject), p.reply);
+            self.lacks_responders(batch, result.delivered_as(p.subject), p);
+        }
+    }
+
+    /// Handles a request that nobody got. `subject` is the one that it was delivered as.
+    #[cold]
+    fn lacks_responders(&self, batch: &mut Batch, subject: &[u8], p: &Publication<'_>) {
+        let (account, reply, payload) = (&self.account, p.reply, p.payload);
+        let request = Post { account, to: subject, subject, reply, headers: b"", payload };
+        // The server publishes a held request again, so it must not carry a client's headers.
+        let is_plain = subject == p.subject && p.header_size.is_empty();
+        if !is_plain || !self.ctx().hub.cluster_holds(&request) {
+            self.nobody_responds(batch, subject, reply);
         }
     }
 

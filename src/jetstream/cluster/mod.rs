@@ -370,6 +370,10 @@ impl service::ClusterStreams for Cluster {
             !config.no_ack && config.subjects.iter().any(|own| subject::matches(to, own.as_bytes()))
         })
     }
+
+    fn hold(&self, request: &Post<'_>) -> bool {
+        self.hold_pull(request)
+    }
 }
 
 impl Service for Cluster {

@@ -9,6 +9,7 @@
 //! | `lists.rs` | cluster-wide lists and account info |
 //! | `leaders.rs` | leader step-down of a stream or consumer |
 //! | `peers.rs` | removing a peer from a stream or consumer |
+//! | `pulls.rs` | pull requests that overtake a new consumer's subscription |
 //! | `moves.rs` | moving and scaling streams |
 //! | `control.rs` | operator requests from the system account |
 //! | `results.rs` | reports of assignments that a server failed to run |
@@ -20,6 +21,7 @@ mod leaders;
 mod lists;
 mod moves;
 mod peers;
+mod pulls;
 mod results;
 mod streams;
 
