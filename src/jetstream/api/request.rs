@@ -27,6 +27,8 @@ pub struct Request {
     pub is_answer: bool,
     /// The original client of a request relayed through the system account, as in a cluster.
     pub relayed: Option<Requester>,
+    /// It asks the meta leader about a stream or consumer that did not exist when it arrived.
+    pub was_absent: bool,
     /// How often the request found no leader.
     pub tries: u8,
     /// Keeps a consumer from beginning to deliver while the request waits.
@@ -44,6 +46,7 @@ impl Request {
             from: by.connection().map(Arc::downgrade).unwrap_or_default(),
             is_answer: arrival.sender(by) == Sender::Answer,
             relayed: None,
+            was_absent: false,
             tries: 0,
             hold: None,
         }
@@ -224,6 +227,7 @@ mod tests {
             from: Weak::new(),
             is_answer: false,
             relayed: None,
+            was_absent: false,
             tries: 0,
             hold: None,
         }

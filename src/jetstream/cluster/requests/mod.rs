@@ -117,7 +117,8 @@ impl Cluster {
         };
         let system = by.scope.account.name.as_str();
         let name = relayed.as_ref().map_or(system, Requester::account).to_owned();
-        let request = Request { relayed, ..Request::new(arrival, by) };
+        let was_absent = self.is_absent(&name, subject);
+        let request = Request { relayed, was_absent, ..Request::new(arrival, by) };
         match Control::of(subject) {
             Some(control) if name == system => self.take_control(control, request),
             Some(control) if control.is_open_to(&name) => self.defer(name, Some(control), request),
@@ -126,6 +127,30 @@ impl Cluster {
                 None => self.defer(name, None, request),
             },
         }
+    }
+
+    /// On the meta leader, whether a request asks for information about something whose creation is
+    /// not committed. Other servers may drop the request now, so this is decided when it arrives.
+    fn is_absent(&self, account: &str, subject: &[u8]) -> bool {
+        let Ok(subject) = std::str::from_utf8(subject) else { return false };
+        let names = subject.strip_prefix("CONSUMER.INFO.").and_then(|names| names.split_once('.'));
+        let (stream, consumer) = match (subject.strip_prefix("STREAM.INFO."), names) {
+            (Some(stream), _) => (stream, None),
+            (None, Some((stream, consumer))) => (stream, Some(consumer)),
+            (None, None) => return false,
+        };
+        let lacks = |table: &Table| match consumer {
+            Some(name) => table.consumer(account, stream, name).is_none(),
+            None => table.get(account, stream).is_none(),
+        };
+        let is_applied = || {
+            let status = self.group().map(|meta| meta.status());
+            status.is_some_and(|status| status.applied >= status.commit)
+        };
+        // The last look at the table follows the status, so it has all that counts as applied.
+        self.look(lacks).is_ok_and(|is_unknown| {
+            is_unknown || lacks(&self.table()) && is_applied() && lacks(&self.table())
+        })
     }
 
     /// Has the leader handle an account's request that has no place in a queue of JetStream.
@@ -299,6 +324,9 @@ impl Cluster {
         let found = self.look_anywhere(&find);
         let Some(meta) = self.group().filter(|_| is_info(call)) else { return Ok(found) };
         let leads = self.is_leader();
+        if leads && call.request.was_absent {
+            return Ok(None);
+        }
         let is_known =
             if leads { found.is_none() || find(&self.table()).is_some() } else { found.is_some() };
         if is_known {

@@ -32,6 +32,7 @@ impl Cluster {
             from: Weak::new(),
             is_answer: false,
             relayed: None,
+            was_absent: false,
             tries: 0,
             hold: None,
         };
