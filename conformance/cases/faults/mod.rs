@@ -10,22 +10,29 @@
 //! | `reads.rs` | linearizable gets |
 //! | `endurance.rs` | upstream's long tests, at a small size |
 //! | `storage.rs` | single faults of disks, step by step |
+//! | `sourcing.rs`, `consumers.rs`, `requests.rs` | single faults of mirrors and sources, of consumers, and of API requests |
 
 mod checker;
+mod consumers;
 mod endurance;
 mod fleet;
 mod jepsen;
 mod nemesis;
 mod reads;
 mod releases;
+mod requests;
+mod sourcing;
 mod storage;
 mod workload;
 
 crate::collect! {
     checker,
+    consumers,
     endurance,
     jepsen,
     reads,
     releases,
+    requests,
+    sourcing,
     storage,
 }

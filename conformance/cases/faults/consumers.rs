@@ -1,0 +1,142 @@
+//! Consumers whose servers crash, or share a cluster with upstream's.
+
+use super::fleet::Fleet;
+use super::nemesis::files_below;
+use crate::Cx;
+use crate::cases::server::jetstream_cluster::cluster::{ELECTION, cluster};
+use crate::cases::server::jetstream_cluster::js::{consumer, sequences, stream};
+use crate::cases::server::jetstream_cluster::replicas::{
+    hand_lead, log_dir, messages_dir, raft_group, replicas_hold, restart_with_snapshots,
+};
+use crate::kit::{PATIENCE, eventually};
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use std::fs;
+
+crate::cases! {
+    "",
+    better a_consumer_that_is_ahead_of_its_stream => "consumer-ahead",
+    cluster servers_have_consumers_assigned_and_deleted => [],
+    cluster acknowledged_messages_go_whoever_is_elected => [],
+    cluster no_consumer_is_placed_on_a_crashed_server => [],
+}
+
+/// The stream's files are put back to five messages on all servers, as a power cut may do. Its
+/// consumers have delivered ten.
+async fn a_consumer_that_is_ahead_of_its_stream(cx: Cx) {
+    let mut cluster = cluster(&cx, 3).await;
+    let js = cluster.js(0).await;
+    let group = raft_group(&js.stream("S", 3, json!({})).await);
+    let consumers = [("R3", 3), ("R1", 1)];
+    for (name, replicas) in consumers {
+        js.consumer("S", name, json!({"num_replicas": replicas})).await;
+    }
+    js.publish_many("S", 5).await;
+    replicas_hold(&cluster, "S", [5, 1, 5]).await;
+    cluster.stop_all().await;
+    let folders = |at| [messages_dir(&cluster, at, "S"), log_dir(&cluster, at, &group)];
+    let folders: Vec<_> = (0..3).flat_map(folders).collect();
+    let files = folders.iter().flat_map(|folder| files_below(folder));
+    let synced: Vec<_> = files.map(|file| (fs::read(&file).unwrap(), file)).collect();
+
+    let js = restart_with_snapshots(&mut cluster).await;
+    js.stream_leader("S").await;
+    js.publish_many("S", 5).await;
+    for (name, _) in consumers {
+        js.consumer_leader("S", name).await;
+        js.ack_all(&js.fetch("S", name, 10).await).await;
+    }
+    cluster.stop_all().await;
+    folders.iter().for_each(|folder| fs::remove_dir_all(folder).unwrap());
+    for (bytes, file) in synced {
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, bytes).unwrap();
+    }
+
+    let js = restart_with_snapshots(&mut cluster).await;
+    js.stream_leader("S").await;
+    js.publish_many("S", 10).await;
+    let leader = js.consumer_leader("S", "R3").await;
+    if cx.on_upstream() {
+        return assert_eq!(sequences(&js.fetch("S", "R3", 1).await), [11]);
+    }
+    for (name, _) in consumers {
+        let messages = js.fetch("S", name, 5).await;
+        assert_eq!(sequences(&messages), [6, 7, 8, 9, 10], "{name}");
+        js.ack_all(&messages).await;
+    }
+    // The next leader does not go back again.
+    hand_lead(&js, "S.R3", cluster.others(leader)[0]).await;
+    assert_eq!(sequences(&js.fetch("S", "R3", 1).await), [11]);
+}
+
+/// Upstream's servers send these requests for restored and for idle consumers, until they take effect.
+async fn servers_have_consumers_assigned_and_deleted(cx: Cx) {
+    let cluster = cluster(&cx, 3).await;
+    let leader = cluster.leader().await;
+    let (js, sys) = (cluster.js(leader).await, cluster.sys(leader).await);
+    js.stream("S", 3, json!({})).await;
+    js.publish_many("S", 3).await;
+    let send = async |verb: &str, name: &str, second: u8, mut request: Value| {
+        request["created"] = json!(format!("2025-01-01T00:00:0{second}Z"));
+        (request["account"], request["stream"]) = (json!("$G"), json!("S"));
+        request["consumer"] = json!(name);
+        let subject = format!("$SYS.JSC.CONSUMER.ASSIGNMENT.{verb}");
+        sys.client.publish(subject, request.to_string().into()).await.unwrap();
+    };
+    let position = json!({"consumer_seq": 2, "stream_seq": 2});
+    let state = json!({"delivered": position, "ack_floor": position});
+    for name in ["KEPT", "IDLE"] {
+        send("CREATE", name, 1, json!({"config": consumer(name, json!({})), "state": state})).await;
+        js.consumer_leader("S", name).await;
+    }
+    // These mean another consumer of that name.
+    send("CREATE", "KEPT", 2, json!({"config": consumer("KEPT", json!({}))})).await;
+    send("DELETE", "KEPT", 2, json!({})).await;
+    send("DELETE", "IDLE", 1, json!({})).await;
+    js.await_answer("CONSUMER.NAMES.S", |names| names["consumers"] == json!(["KEPT"])).await;
+    assert_eq!(sequences(&js.fetch("S", "KEPT", 1).await), [3]);
+}
+
+/// The messages are acknowledged while their interest streams have no leader. Upstream's server wins
+/// about half of the elections.
+async fn acknowledged_messages_go_whoever_is_elected(cx: Cx) {
+    let mut fleet = Fleet::of_processes(&cx, &["", "2.15.1", ""]).await;
+    let js = fleet.js(1);
+    let names = Vec::from_iter((0..8).map(|n| format!("S{n}")));
+    let delivered = async |name: &String| {
+        let (subject, config) =
+            (format!("STREAM.CREATE.{name}"), stream(name, 3, json!({"retention": "interest"})));
+        eventually(ELECTION, async || js.poll(&subject, config.clone()).await.is_some()).await;
+        js.consumer(name, "C", json!({})).await;
+        hand_lead(&js, name, 0).await;
+        hand_lead(&js, &format!("{name}.C"), 1).await;
+        js.publish(name, "").await;
+        js.fetch(name, "C", 1).await
+    };
+    let messages = join_all(names.iter().map(delivered)).await.concat();
+    fleet.kill(0).await;
+    js.ack_all(&messages).await;
+    for name in &names {
+        js.stream_leader_without(name, 0).await;
+        for at in [1, 2] {
+            eventually(PATIENCE, async || fleet.replica(at, name).await["state"]["messages"] == 0)
+                .await;
+        }
+    }
+}
+
+async fn no_consumer_is_placed_on_a_crashed_server(cx: Cx) {
+    let mut cluster = cluster(&cx, 3).await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let js = cluster.js(leader).await;
+    js.stream("S", 3, json!({})).await;
+    cluster.kill(follower);
+    let request =
+        json!({"stream_name": "S", "config": {"ack_policy": "none", "mem_storage": true}});
+    eventually(ELECTION, async || {
+        let answers = (0..25).map(|_| js.poll("CONSUMER.CREATE.S", request.clone()));
+        join_all(answers).await.iter().all(Option::is_some)
+    })
+    .await;
+}
