@@ -16,9 +16,11 @@
 //! | `rollbacks.rs` | a majority that is restored from older volumes |
 //! | `removals.rs` | a removed server that returns under its name |
 //! | `catch_ups.rs` | catching up with one of upstream's leaders |
+//! | `sourcing.rs`, `consumers.rs`, `requests.rs` | single faults of mirrors and sources, of consumers, and of API requests |
 
 mod catch_ups;
 mod checker;
+mod consumers;
 mod endurance;
 mod fleet;
 mod jepsen;
@@ -27,7 +29,9 @@ mod nemesis;
 mod reads;
 mod releases;
 mod removals;
+mod requests;
 mod rollbacks;
+mod sourcing;
 mod storage;
 mod successors;
 mod unreadable;
@@ -36,6 +40,7 @@ mod workload;
 crate::collect! {
     catch_ups,
     checker,
+    consumers,
     endurance,
     jepsen,
     lost_disks,
@@ -43,6 +48,8 @@ crate::collect! {
     releases,
     removals,
     rollbacks,
+    requests,
+    sourcing,
     storage,
     successors,
     unreadable,

@@ -36,10 +36,15 @@ struct Failure<'a> {
 }
 
 impl StreamAssignment {
-    /// Responds to the request behind this assignment. Returns the action for the advisory.
-    pub fn answer(&self, account: &Arc<JsAccount>, stream: &Arc<Stream>) -> Action {
+    /// Responds to the request behind this assignment. `is_new` means that it has created the
+    /// stream. Returns the action for the advisory.
+    pub fn answer(&self, account: &Arc<JsAccount>, stream: &Arc<Stream>, is_new: bool) -> Action {
         if self.subject.starts_with("$JS.API.STREAM.CREATE.") {
-            self.request().send(account, "stream_create", Ok(api::streams::created(stream)));
+            self.request().send(
+                account,
+                "stream_create",
+                Ok(api::streams::created(stream, is_new)),
+            );
             return Action::Create;
         }
         self.request().send(account, self.update_kind(), Ok(json::compact(&stream.info())));
@@ -68,6 +73,7 @@ impl ConsumerAssignment {
 /// Leaves the group of a consumer that lives on elsewhere. A leader hands over, which spares the
 /// others an election timeout, and does not announce a deletion. Blocks.
 fn give_up_consumer(consumer: &Consumer) {
+    consumer.send_source_away();
     let Some(replica) = consumer.replica() else { return };
     if let Some(group) = replica.group() {
         group.step_down(None);
@@ -388,7 +394,7 @@ impl Cluster {
         };
         replica.reassign(stream, assignment).map_err(errors::stream_update)?;
         if !assignment.subject.is_empty() && !replica.owe(assignment) {
-            account.tell_stream(&stream.name, assignment.answer(account, stream));
+            account.tell_stream(&stream.name, assignment.answer(account, stream, false));
         }
         Ok(())
     }
@@ -520,12 +526,8 @@ impl Cluster {
             let is_asked = old.is_some_and(|old| old.reply != assignment.reply);
             let assignment = if is_asked { assignment } else { &Arc::new(assignment.unasked()) };
             replica.reassign(&consumer, assignment).map_err(errors::consumer_create)?;
-            if !assignment.reply.is_empty()
-                && !replica.owe(assignment)
-                && let Some(account) = stream.account.upgrade()
-            {
-                let info = api::consumers::described(&consumer);
-                assignment.request().send(&account, "consumer_create", Ok(info));
+            if !assignment.reply.is_empty() && !replica.owe(assignment) {
+                consumer.respond_to(assignment);
             }
         } else {
             let is_new = before.is_some() && old.is_none_or(|old| !old.group.has(self.id));

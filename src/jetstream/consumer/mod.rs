@@ -91,6 +91,9 @@ struct State {
     rests: bool,
     /// Set only while this server leads the consumer's Raft group.
     proposals: Option<Box<replica::Proposals>>,
+    /// In a cluster, the position that the consumer had before it was opened, until it is known that
+    /// the stream has not lost those messages.
+    recovered_seq: Option<u64>,
     /// A thread is delivering; others set `again` instead of delivering themselves.
     busy: bool,
     /// The thread that is delivering must look for more when it is done.
@@ -195,6 +198,7 @@ impl Consumer {
             closed: false,
             rests: ctx.is_clustered(),
             proposals: None,
+            recovered_seq: None,
             busy: false,
             again: false,
             turns: 0,
@@ -334,6 +338,19 @@ impl Consumer {
         Ok(seq)
     }
 
+    /// Goes back to the ack floor if a mirror or source asks for its consumer again: it has lost the
+    /// messages in flight. Blocks.
+    ///
+    /// # Errors
+    /// On an I/O error.
+    pub fn restart_for_source(self: &Arc<Self>) -> Result<(), ApiError> {
+        let has_delivered = self.state.lock().core.positions().0.consumer_seq > 0;
+        if self.config().sourcing && has_delivered {
+            self.reset(0)?;
+        }
+        Ok(())
+    }
+
     /// Unpins a priority group's client.
     pub fn unpin(self: &Arc<Self>, group: &str) {
         self.publish(|posts| {
@@ -344,6 +361,10 @@ impl Consumer {
 
     /// Whether the consumer still needs a message.
     pub fn needs(&self, seq: u64, subject: &[u8]) -> bool {
+        // First, since the consumer may go back at any moment.
+        if self.mistakes_for_delivered(seq) {
+            return self.takes(subject);
+        }
         match self.replica() {
             Some(replica) if replica.group().is_some() => self.takes(subject) && replica.needs(seq),
             _ => self.state.lock().core.needs(seq, subject),
@@ -355,8 +376,24 @@ impl Consumer {
         self.state.lock().core.takes(subject)
     }
 
+    /// Has the mirror or source of a direct consumer ask the stream's leader for a new one, without
+    /// waiting for the silence to last.
+    pub fn send_source_away(&self) {
+        if self.is_direct() {
+            self.publish(|posts| {
+                self.with_outlet(posts, |state, out| {
+                    state.closed = true;
+                    state.core.announce_gap(out);
+                });
+            });
+        }
+    }
+
     /// Ends all pull requests with `409 Server Shutdown`.
     pub fn end_with_server(&self) {
+        if self.stream.upgrade().is_some_and(|stream| !stream.leads()) {
+            self.send_source_away();
+        }
         self.publish(|posts| {
             self.with_outlet(posts, |state, out| state.core.end_with_server(out));
         });

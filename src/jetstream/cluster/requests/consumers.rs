@@ -31,7 +31,7 @@ fn asked(call: &Call<'_>, assignment: ConsumerAssignment) -> Arc<ConsumerAssignm
 }
 
 /// `CONSUMER.CREATE` and `CONSUMER.DURABLE.CREATE`. The ephemeral consumers of mirrors and sources
-/// bypass the meta group and exist only on the stream's leader.
+/// bypass the meta group and exist only on the server that led the stream when they began.
 pub fn create(cluster: &Arc<Cluster>, call: &Call<'_>, is_enough: bool) -> Outcome {
     if let Ok(request) = CreateConsumerRequest::read(call)
         && request.config.direct
@@ -45,10 +45,11 @@ pub fn create(cluster: &Arc<Cluster>, call: &Call<'_>, is_enough: bool) -> Outco
                 && config::is_limited(stream, &call.account.limits.load())
         };
         if known.is_some_and(|known| request.is_passing(known.retention) && !is_counted(&known)) {
-            let leads = call.account.stream(stream).is_ok_and(|stream| stream.leads());
-            return match leads {
-                true => Outcome::Answer(consumers::create(call)),
-                false => Outcome::Silence,
+            return match call.account.stream(stream) {
+                Ok(stream) if stream.leads() => Outcome::Answer(consumers::create(call)),
+                // A source waits long for its answer, so it must not get lost in an election.
+                Ok(stream) if stream.group().is_some_and(|it| it.awaits_leader()) => Outcome::Again,
+                _ => Outcome::Silence,
             };
         }
     }
@@ -101,6 +102,8 @@ fn create_everywhere(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
                 let mut changed = consumer.unasked().with_config(config);
                 if scales && let Some(group) = cluster.consumer_group(&changed, &known.stream, &[])
                 {
+                    let (before, after) = (consumer.group.target().0, group.target().0);
+                    cluster.chooser(table, |chooser| chooser.check_scaling(before, after, 1))?;
                     changed.group = group;
                 }
                 changed
@@ -143,7 +146,7 @@ fn limits_for(
 
 /// The peers of a new consumer: some of its stream's, first those that are up and have the
 /// messages.
-fn new_group(
+pub(super) fn new_group(
     cluster: &Cluster,
     table: &Table,
     known: &Assigned,
@@ -156,8 +159,11 @@ fn new_group(
     };
     let mut peers = stream.group.peers.clone();
     shuffle(&mut peers, rng);
-    peers.sort_by_cached_key(|peer| {
-        (is_down(peer), is_empty(peer), !stream.consumer_hosts().contains(peer))
+    cluster.chooser(table, |chooser| {
+        peers.sort_by_cached_key(|peer| {
+            let is_leaving = !stream.consumer_hosts().contains(peer);
+            (is_down(peer), is_empty(peer), chooser.is_unreachable(peer), is_leaving)
+        });
     });
     peers.truncate(consumer_replicas(config, &stream.config));
     let has_quorum = peers.iter().filter(|peer| !is_down(peer)).count() > peers.len() / 2;

@@ -5,19 +5,23 @@
 //! | `mod.rs` | which server responds |
 //! | `streams.rs` | creating, updating and deleting streams |
 //! | `consumers.rs` | creating, updating and deleting consumers |
+//! | `assignments.rs` | upstream's servers have their own consumers assigned and deleted |
 //! | `lists.rs` | cluster-wide lists and account info |
 //! | `leaders.rs` | leader step-down of a stream or consumer |
 //! | `peers.rs` | removing a peer from a stream or consumer |
+//! | `pulls.rs` | pull requests that overtake a new consumer's subscription |
 //! | `moves.rs` | moving and scaling streams |
 //! | `control.rs` | operator requests from the system account |
 //! | `results.rs` | reports of assignments that a server failed to run |
 
+mod assignments;
 mod consumers;
 mod control;
 mod leaders;
 mod lists;
 mod moves;
 mod peers;
+mod pulls;
 mod results;
 mod streams;
 
@@ -113,7 +117,8 @@ impl Cluster {
         };
         let system = by.scope.account.name.as_str();
         let name = relayed.as_ref().map_or(system, Requester::account).to_owned();
-        let request = Request { relayed, ..Request::new(arrival, by) };
+        let was_absent = self.is_absent(&name, subject);
+        let request = Request { relayed, was_absent, ..Request::new(arrival, by) };
         match Control::of(subject) {
             Some(control) if name == system => self.take_control(control, request),
             Some(control) if control.is_open_to(&name) => self.defer(name, Some(control), request),
@@ -122,6 +127,30 @@ impl Cluster {
                 None => self.defer(name, None, request),
             },
         }
+    }
+
+    /// On the meta leader, whether a request asks for information about something whose creation is
+    /// not committed. Other servers may drop the request now, so this is decided when it arrives.
+    fn is_absent(&self, account: &str, subject: &[u8]) -> bool {
+        let Ok(subject) = std::str::from_utf8(subject) else { return false };
+        let names = subject.strip_prefix("CONSUMER.INFO.").and_then(|names| names.split_once('.'));
+        let (stream, consumer) = match (subject.strip_prefix("STREAM.INFO."), names) {
+            (Some(stream), _) => (stream, None),
+            (None, Some((stream, consumer))) => (stream, Some(consumer)),
+            (None, None) => return false,
+        };
+        let lacks = |table: &Table| match consumer {
+            Some(name) => table.consumer(account, stream, name).is_none(),
+            None => table.get(account, stream).is_none(),
+        };
+        let is_applied = || {
+            let status = self.group().map(|meta| meta.status());
+            status.is_some_and(|status| status.applied >= status.commit)
+        };
+        // The last look at the table follows the status, so it has all that counts as applied.
+        self.look(lacks).is_ok_and(|is_unknown| {
+            is_unknown || lacks(&self.table()) && is_applied() && lacks(&self.table())
+        })
     }
 
     /// Has the leader handle an account's request that has no place in a queue of JetStream.
@@ -241,14 +270,14 @@ impl Cluster {
     /// The request's outcome, if this server does not answer for the stream.
     fn speaks_for_stream(&self, call: &Call<'_>, name: &str) -> Result<(), Outcome> {
         let account = &call.account.account.name;
-        let group = self
-            .look_anywhere(|table| table.get(account, name).map(|one| one.stream.group.clone()));
+        let find = |table: &Table| table.get(account, name).map(|one| one.stream.group.clone());
+        let group = self.assigned_group(call, find)?;
         let local = call.account.stream(name);
         let missing = errors::STREAM_NOT_FOUND;
-        self.speaks(group, missing, errors::STREAM_OFFLINE, || match local {
+        self.speaks(call, group, missing, errors::STREAM_OFFLINE, || match local {
             Ok(stream) if stream.leads() => Speaks::Here,
             Ok(stream) => Speaks::of(stream.replica().and_then(|replica| replica.group())),
-            Err(error) if error == errors::STREAM_NOT_FOUND => Speaks::Elsewhere,
+            Err(error) if error == errors::STREAM_NOT_FOUND => Speaks::NotOpen,
             // The stream is offline here; the handler reports why.
             Err(_) => Speaks::Here,
         })
@@ -262,26 +291,59 @@ impl Cluster {
         name: &str,
     ) -> Result<(), Outcome> {
         let account = &call.account.account.name;
-        let found = self.look_anywhere(|table| {
-            let stream = table.get(account, stream)?;
-            Some(stream.consumers.get(name).map(|one| one.group.clone()))
-        });
-        let missing = match found {
-            Some(_) => errors::CONSUMER_NOT_FOUND,
-            None => errors::STREAM_NOT_FOUND,
+        let find =
+            |table: &Table| table.consumer(account, stream, name).map(|one| one.group.clone());
+        let group = self.assigned_group(call, find)?;
+        let missing = match self.look_anywhere(|table| table.get(account, stream).is_some()) {
+            true => errors::CONSUMER_NOT_FOUND,
+            false => errors::STREAM_NOT_FOUND,
         };
         let local = call.account.stream(stream).and_then(|stream| stream.consumer(name));
         let unknown = [errors::CONSUMER_NOT_FOUND, errors::STREAM_NOT_FOUND];
-        self.speaks(found.flatten(), missing, errors::CONSUMER_OFFLINE, || match local {
+        self.speaks(call, group, missing, errors::CONSUMER_OFFLINE, || match local {
             Ok(consumer) if consumer.leads() => Speaks::Here,
             Ok(consumer) => Speaks::of(consumer.replica().and_then(|replica| replica.group())),
-            Err(error) if unknown.contains(&error) => Speaks::Elsewhere,
+            Err(error) if unknown.contains(&error) => Speaks::NotOpen,
             Err(_) => Speaks::Here,
         })
     }
 
+    /// The group of the stream or consumer that `find` looks up.
+    ///
+    /// Clients ask for information to learn whether something exists, so they need an answer while
+    /// another client creates it. Its future leader may not have the assignment yet. The meta leader
+    /// therefore denies it until it is committed, and others wait for the entries that they have.
+    ///
+    /// # Errors
+    /// [`Outcome::Again`], if entries that may assign it are about to be applied.
+    fn assigned_group(
+        &self,
+        call: &Call<'_>,
+        find: impl Fn(&Table) -> Option<RaftGroup>,
+    ) -> Result<Option<RaftGroup>, Outcome> {
+        let found = self.look_anywhere(&find);
+        let Some(meta) = self.group().filter(|_| is_info(call)) else { return Ok(found) };
+        let leads = self.is_leader();
+        if leads && call.request.was_absent {
+            return Ok(None);
+        }
+        let is_known =
+            if leads { found.is_none() || find(&self.table()).is_some() } else { found.is_some() };
+        if is_known {
+            return Ok(found);
+        }
+        // The status comes first, so that the table has all that it counts as applied.
+        let status = meta.status();
+        let awaited = if leads { status.commit } else { status.last.1 };
+        match find(&self.table()) {
+            None if status.leader.is_some() && status.applied < awaited => Err(Outcome::Again),
+            applied => Ok(applied),
+        }
+    }
+
     fn speaks(
         &self,
+        call: &Call<'_>,
         group: Option<RaftGroup>,
         missing: ApiError,
         offline: ApiError,
@@ -296,11 +358,16 @@ impl Cluster {
             Some(group) if leads && self.peers.all_offline(&group.peers) => {
                 Err(Outcome::Late(offline))
             }
-            Some(_) => match who() {
+            Some(group) => match who() {
                 Speaks::Here => Ok(()),
                 Speaks::Soon => Err(Outcome::Again),
-                Speaks::Elsewhere if !leaderless => Err(Outcome::Silence),
-                Speaks::Elsewhere | Speaks::Nobody => Err(Outcome::Late(errors::CLUSTER_NOT_AVAIL)),
+                Speaks::NotOpen if !leaderless && group.has(self.id) && is_info(call) => {
+                    Err(Outcome::Again)
+                }
+                Speaks::Elsewhere | Speaks::NotOpen if !leaderless => Err(Outcome::Silence),
+                Speaks::Elsewhere | Speaks::NotOpen | Speaks::Nobody => {
+                    Err(Outcome::Late(errors::CLUSTER_NOT_AVAIL))
+                }
             },
         }
     }
@@ -310,6 +377,8 @@ impl Cluster {
 enum Speaks {
     Here,
     Elsewhere,
+    /// It does not run on this server, or not yet.
+    NotOpen,
     /// A leader is being elected.
     Soon,
     /// No leader was elected in time.
@@ -325,6 +394,11 @@ impl Speaks {
             _ => Self::Soon,
         }
     }
+}
+
+/// Whether the request is `STREAM.INFO` or `CONSUMER.INFO`, which do no harm if two servers answer.
+fn is_info(call: &Call<'_>) -> bool {
+    call.name(1) == "INFO"
 }
 
 /// Whether this server runs the stream that a `STREAM.INFO` request names.

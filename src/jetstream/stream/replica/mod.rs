@@ -7,8 +7,10 @@
 //! | `entries.rs` | log entries, in upstream's encoding |
 //! | `archive.rs` | consumer states for a backup |
 //! | `repair.rs` | repairing damaged files |
+//! | `reopened.rs` | which messages were published since the replica was opened |
 //! | `catch_up.rs` | fetching messages that are no longer in the log |
 //! | `feed.rs` | serving those messages as the leader |
+//! | `leftovers.rs` | acknowledged messages that only a follower still has |
 //! | `questions.rs` | info and catch-up requests from other servers |
 //!
 //! Only the leader subscribes to the stream's subjects. It proposes messages in
@@ -19,8 +21,10 @@ mod archive;
 mod catch_up;
 pub mod entries;
 mod feed;
+mod leftovers;
 mod owner;
 mod questions;
+mod reopened;
 mod repair;
 
 pub use entries::{Body, Delete, Entry, Gap, Message, Purge, PurgeRequest, batch_head};
@@ -34,12 +38,13 @@ use crate::jetstream::cluster::assignment::StreamAssignment;
 use crate::jetstream::cluster::{Cluster, ClusterInfo};
 use crate::jetstream::events;
 use crate::jetstream::group::{Group, Owner};
+use crate::model::RetentionPolicy;
 use crate::raft::log::LogError;
 use crate::raft::wire::{Batch, EntryKind, PeerId};
 use crate::store::stream::Filter;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -64,14 +69,20 @@ pub struct Replica {
     brings_state: AtomicBool,
     catching_up: AtomicBool,
     damaged: AtomicBool,
+    opened: reopened::Opened,
     /// A scan for messages that no consumer needs is scheduled.
     tidies: AtomicBool,
+    /// A follower's search for acknowledged messages is scheduled.
+    seeks_leftovers: AtomicBool,
+    /// The first message, when that search last found that no consumer needs it.
+    unneeded_seq: AtomicU64,
     /// A check whether this replica can serve direct gets is scheduled.
     awaits_direct: AtomicBool,
     /// The catch-ups that it serves as the leader, by peer.
     feeds: Mutex<HashMap<String, feed::Feed>>,
-    /// Requests to respond to if this server becomes the leader.
-    owed: Mutex<Vec<Arc<StreamAssignment>>>,
+    /// Requests to respond to if this server becomes the leader, each with whether it has created
+    /// the stream.
+    owed: Mutex<Vec<(Arc<StreamAssignment>, bool)>>,
     endpoint: OnceLock<Arc<Endpoint>>,
     /// The info and catch-up subscriptions, in the system account.
     subs: Mutex<Vec<Arc<Subscription>>>,
@@ -125,11 +136,14 @@ impl Stream {
             ),
             owed: Mutex::new(
                 Rank::Leaf,
-                is_asked.then(|| assignment.clone()).into_iter().collect(),
+                is_asked.then(|| (assignment.clone(), true)).into_iter().collect(),
             ),
             catching_up: AtomicBool::new(false),
             damaged: AtomicBool::new(false),
+            opened: reopened::Opened::now(self),
             tidies: AtomicBool::new(false),
+            seeks_leftovers: AtomicBool::new(false),
+            unneeded_seq: AtomicU64::new(0),
             awaits_direct: AtomicBool::new(false),
             feeds: Mutex::new(Rank::Leaf, HashMap::new()),
             endpoint: OnceLock::new(),
@@ -222,12 +236,14 @@ impl Replica {
         stream.end_leading();
         self.feeds.lock().clear();
         self.dismiss(stream);
+        self.remove_leftovers_soon();
         self.answer_direct();
     }
 
     /// Becomes the leader. Blocks.
     fn lead(self: &Arc<Self>, stream: &Arc<Stream>, term: u64) {
         let Some(account) = stream.account.upgrade() else { return };
+        stream.sourcing.suspend();
         let group = self.group.load_full();
         if let Some(group) = &group
             && self.brings_state.swap(false, Ordering::AcqRel)
@@ -251,8 +267,8 @@ impl Replica {
         retention::tidy(stream);
         self.answer_direct();
         let owed = std::mem::take(&mut *self.owed.lock());
-        for (at, assignment) in owed.iter().enumerate() {
-            let action = assignment.answer(&account, stream);
+        for (at, (assignment, is_new)) in owed.iter().enumerate() {
+            let action = assignment.answer(&account, stream, *is_new);
             if at == 0 {
                 account.tell_stream(&stream.name, action);
             }
@@ -264,7 +280,7 @@ impl Replica {
     pub(in crate::jetstream) fn owe(&self, assignment: &Arc<StreamAssignment>) -> bool {
         let _leading = self.leading.lock();
         if !self.leads() && self.group().is_some_and(|group| group.awaits_leader()) {
-            self.owed.lock().push(assignment.clone());
+            self.owed.lock().push((assignment.clone(), false));
         }
         !self.leads()
     }
@@ -282,10 +298,14 @@ impl Replica {
         }
     }
 
-    /// Deletes the direct consumers, which exist only on the leader. Their mirrors and sources
-    /// recreate them on the new leader.
+    /// Deletes the direct consumers if a follower cannot serve them: its messages are damaged, or the
+    /// leader would remove messages without regard to them. Otherwise they go on without a pause.
     fn dismiss(&self, stream: &Arc<Stream>) {
+        if !self.is_damaged() && stream.config().retention == RetentionPolicy::Limits {
+            return;
+        }
         for consumer in stream.consumers().iter().filter(|consumer| consumer.is_direct()) {
+            consumer.send_source_away();
             if let Err(e) = stream.delete_consumer(&consumer.name) {
                 self.warn(&e.to_string());
             }
@@ -410,9 +430,13 @@ impl Replica {
         let has_group = self.group.load().is_some();
         if !other_group && has_group == assignment.group.is_replicated() {
             stream.track_sources();
+            if !self.leads() {
+                self.dismiss(stream);
+            }
             self.answer_direct();
             return Ok(());
         }
+        stream.sourcing.suspend();
         if has_group && !assignment.group.is_replicated() {
             stream.end_replication();
             // Sync the store before deleting the log, which may hold the only durable copy.

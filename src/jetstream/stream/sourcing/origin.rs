@@ -165,17 +165,37 @@ impl Origin {
         self.endpoint.get().expect("set when it was made")
     }
 
-    /// Schedules the first request, for the messages after those that are `known`.
-    pub(super) fn start(self: &Arc<Self>, stream: &Stream, known: SourceState, is_added: bool) {
-        let now = self.ctx.hub.env.clock().now();
-        let begin = past::begin(stream, &self.source, is_added);
+    /// Chooses where a source begins if nothing of it is stored.
+    pub(super) fn choose_begin(&self, stream: &Stream, is_added: bool) {
+        let begin = (!self.is_mirror).then(|| past::begin(stream, &self.source, is_added));
         let mut state = self.state.lock();
-        if !self.is_mirror {
+        state.is_unasked = is_added;
+        if let Some(begin) = begin {
             state.begin = begin;
         }
-        state.is_unasked = is_added;
-        state.progress.stream_seq = known.seq;
-        state.identity = String::from_utf8_lossy(&known.ident).into_owned();
+    }
+
+    /// Whether the origin waits for [`Origin::start`].
+    pub(super) fn is_stopped(&self) -> bool {
+        self.state.lock().phase == Phase::Stopped
+    }
+
+    /// Schedules a stopped origin's first request, for the messages after those that are `known`.
+    pub(super) fn start(self: &Arc<Self>, known: &SourceState) {
+        let now = self.ctx.hub.env.clock().now();
+        let mut state = self.state.lock();
+        if state.phase != Phase::Stopped {
+            return;
+        }
+        state.progress = Progress { stream_seq: known.seq, ..Progress::default() };
+        (state.terms, state.fails) = (Terms::first(self.is_mirror), 0);
+        // A mirror's store does not keep the identity.
+        if !self.is_mirror {
+            state.identity = String::from_utf8_lossy(&known.ident).into_owned();
+        }
+        if known.seq > 0 {
+            self.note_loss(&mut state, now);
+        }
         let at = now.after(FIRST + self.spread(&mut state));
         state.phase = Phase::Resting(at);
         self.arm(&mut state, at);
@@ -359,8 +379,19 @@ impl Origin {
         state.link.patience(asked, usual)
     }
 
+    /// Notes that the consumer is lost. In a cluster, the same crash may have taken the leader that
+    /// has to answer the next request.
+    fn note_loss(&self, state: &mut State, now: Mono) {
+        if self.source.external.is_none() && self.ctx.is_clustered() {
+            state.link.lose(now);
+        }
+    }
+
     /// Schedules another consumer request, with backoff.
     fn again(self: &Arc<Self>, state: &mut State, now: Mono) {
+        if state.phase == Phase::Following {
+            self.note_loss(state, now);
+        }
         if state.link.is_starting(now) {
             state.fails = 0;
         }
@@ -483,8 +514,10 @@ impl Origin {
             "JetStream error response for stream {stream} create source consumer {}: {error}",
             self.source.name
         ));
+        // The end of the last subscription may reach the meta leader after the request.
+        let is_early = error == errors::CONSUMER_NAME_EXIST && state.link.is_electing(now);
         state.error = Some(error);
-        state.fails += 1;
+        state.fails += u32::from(!is_early);
         self.again(state, now);
     }
 
@@ -705,7 +738,7 @@ impl Timed for Origin {
                 let asked = state.asked.unwrap_or(now);
                 let late = asked.after(self.patience(state, asked));
                 if late <= now {
-                    state.fails += 1;
+                    state.fails += u32::from(!state.link.is_electing(asked));
                     self.again(state, now);
                 } else {
                     self.arm(state, late);
