@@ -185,7 +185,7 @@ impl Requester<'_> {
         if !subject::matches(to, subjects.here.as_bytes()) {
             return None;
         }
-        Some((self.ctx.accounts.get(&import.account)?, subjects.target(to)))
+        Some((self.ctx.accounts.get(&import.account)?, subjects.target(to)?))
     }
 }
 

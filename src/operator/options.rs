@@ -94,7 +94,7 @@ impl Sharings<'_> {
         let remote = import.remote_subject();
         let covers = |export: &Export| {
             export.kind == import.kind
-                && subject::subset_match(remote.as_bytes(), export.subject.as_bytes())
+                && subject::strict_subset_match(remote.as_bytes(), export.subject.as_bytes())
         };
         let mut exports = self.exports(exporter).filter(|export| covers(export));
         let names_importer = |export: &Export| match export.account_token_position as usize {

@@ -210,6 +210,13 @@ pub fn subset_match(subject: &[u8], pattern: &[u8]) -> bool {
     have.rest.is_none()
 }
 
+/// Like [`subset_match`], but `*foo` is a plain token, as it is for subscriptions. Decides what an
+/// export gives away.
+pub fn strict_subset_match(subject: &[u8], pattern: &[u8]) -> bool {
+    let fits = |(actual, token): (&[u8], &[u8])| matches!(token, b"*" | b">") || token == actual;
+    subset_match(subject, pattern) && tokens(subject).zip(tokens(pattern)).all(fits)
+}
+
 /// Whether this is a gateway-mapped reply subject, in the current or the old format.
 #[inline]
 pub fn is_gateway_reply(subject: &[u8]) -> bool {

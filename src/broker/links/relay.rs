@@ -102,9 +102,10 @@ struct Hop {
 
 impl Hop {
     fn aim(&mut self, subject: &[u8]) {
-        self.to = self.import.subjects.target(subject);
+        self.to = self.import.subjects.target(subject).unwrap_or_default();
         let Provenance { relayed, requester, .. } = &self.provenance;
-        self.has_responder = reaches(&self.exporter, &self.to, relayed, *requester);
+        self.has_responder =
+            !self.to.is_empty() && reaches(&self.exporter, &self.to, relayed, *requester);
     }
 
     /// Whether requests need no more than a new reply subject and the header.

@@ -69,6 +69,9 @@ impl Export {
 
     /// Whether the account `importer` may import `subject`, which the export covers.
     pub fn allows(&self, importer: &str, subject: &str) -> bool {
+        if !subject::strict_subset_match(subject.as_bytes(), self.subject.as_bytes()) {
+            return false;
+        }
         let position = self.account_token_position as usize;
         if position > 0 {
             let own = subject::token_at(subject.as_bytes(), position) == importer.as_bytes();

@@ -2,6 +2,7 @@
 
 use super::{Import, ImportKind};
 use crate::base::Rng;
+use crate::base::limits::MAX_TRANSFORMED_SUBJECT;
 use crate::wire::subject;
 use crate::wire::transform::{Transform, TransformError, tokenize, untokenize};
 
@@ -49,19 +50,19 @@ impl ImportedSubjects {
             // The placeholders are in the importer's subject, but a transform takes them only in
             // its destination. So build the exporter-to-importer transform and reverse it.
             ImportKind::Service { .. } => {
-                let back = Transform::new_strict(&untokenize(&there).0, &tokenize(&here))?;
+                let back = Transform::new_strict(&there, &tokenize(&here))?;
                 let way = back.as_ref().and_then(Transform::reverse);
                 Some(way.ok_or(TransformError::BadSubject)?)
             }
         };
-        let (there, here) = (untokenize(&there).0, untokenize(&here).0);
-        Ok(Self { there, here, transform, allow_trace })
+        // The export was checked against `there` as it is written, so a `$1` in it is no wildcard.
+        Ok(Self { there, here: untokenize(&here).0, transform, allow_trace })
     }
 
     /// Maps the exporter's subject `published` to the importer's; `None` if it is not imported.
     pub fn seen(&self, published: &[u8]) -> Option<Vec<u8>> {
         let imported = subject::matches(published, self.there.as_bytes());
-        imported.then(|| self.take(published, &self.here))
+        imported.then(|| self.take(published, &self.here))?
     }
 
     /// The exporter's subjects that a subscription to `pattern` in the importing account covers, if
@@ -73,24 +74,31 @@ impl ImportedSubjects {
         }
         let narrow = subject::subset_match(pattern, here);
         let back = self.transform.as_ref().filter(|_| narrow).and_then(Transform::reverse);
-        Some(match back {
-            Some(back) => back.apply(pattern, &mut Rng::from_seed(0)),
+        Some(match back.and_then(|back| whole(&back, pattern)) {
+            Some(wanted) => wanted,
             None if narrow && self.there == self.here => pattern.to_vec(),
             None => self.there.clone().into_bytes(),
         })
     }
 
-    /// Maps the importer's request subject `asked` to the exporter's.
-    pub fn target(&self, asked: &[u8]) -> Vec<u8> {
+    /// Maps the importer's request subject `asked` to the exporter's; `None` if that is too long.
+    pub fn target(&self, asked: &[u8]) -> Option<Vec<u8>> {
         self.take(asked, &self.there)
     }
 
-    fn take(&self, subject: &[u8], to: &str) -> Vec<u8> {
+    fn take(&self, subject: &[u8], to: &str) -> Option<Vec<u8>> {
         match &self.transform {
-            // Strict transforms never use the RNG.
-            Some(transform) => transform.apply(subject, &mut Rng::from_seed(0)),
-            None if self.there == self.here => subject.to_vec(),
-            None => to.as_bytes().to_vec(),
+            Some(transform) => whole(transform, subject),
+            None if self.there == self.here => Some(subject.to_vec()),
+            None => Some(to.as_bytes().to_vec()),
         }
     }
+}
+
+/// The transformed subject, unless it is too long. It may then lack its last tokens, and lie
+/// outside the export.
+fn whole(transform: &Transform, subject: &[u8]) -> Option<Vec<u8>> {
+    // Strict transforms never use the RNG.
+    let result = transform.apply(subject, &mut Rng::from_seed(0));
+    (result.len() <= MAX_TRANSFORMED_SUBJECT).then_some(result)
 }

@@ -283,7 +283,19 @@ impl Transform {
             .split('.')
             .map(|token| if token == "*" { place_holders.next() } else { Some(token) })
             .collect::<Option<Vec<_>>>()?;
-        Self::new_strict(&source, &destination.join(".")).ok().flatten()
+        // The source's literal tokens stay literal, also those that look like placeholders.
+        let tokens = || self.source.split('.').zip(&destination);
+        let is_literal = |token: &str| !matches!(token, "*" | ">");
+        let masked: Vec<_> =
+            tokens().map(|(own, new)| if is_literal(own) { "_" } else { *new }).collect();
+        let mut reversed = Self::new_strict(&source, &masked.join(".")).ok().flatten()?;
+        for (part, token) in reversed.parts.iter_mut().zip(self.source.split('.')) {
+            if is_literal(token) {
+                *part = Part::Literal(token.to_owned());
+            }
+        }
+        reversed.destination = destination.join(".");
+        Some(reversed)
     }
 }
 

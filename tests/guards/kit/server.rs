@@ -60,13 +60,16 @@ impl Server {
         fs::write(self.path("server.conf"), format!("{head}\n{config}\n")).unwrap();
     }
 
+    /// The program under test.
+    pub fn binary() -> String {
+        std::env::var("GUARDS_BINARY").unwrap_or(env!("CARGO_BIN_EXE_nats-server").to_owned())
+    }
+
     /// The command that starts this server.
     pub fn command(&self) -> Command {
-        let binary = std::env::var("GUARDS_BINARY");
-        let binary = binary.as_deref().unwrap_or(env!("CARGO_BIN_EXE_nats-server"));
         let limit = self.open_files.map_or(String::new(), |files| format!("ulimit -n {files} && "));
         let mut command = Command::new("sh");
-        command.args(["-c", &format!("{limit}exec \"$0\" -c server.conf"), binary]);
+        command.args(["-c", &format!("{limit}exec \"$0\" -c server.conf"), &Self::binary()]);
         command.current_dir(self.dir.path());
         command
     }

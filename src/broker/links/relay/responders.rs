@@ -55,8 +55,9 @@ impl Account {
             && let Some(import) = relay.import(sub)
             && let Some(exporter) = import.exporter.upgrade()
             && exporter.mappings().is_none()
+            && let Some(to) = import.subjects.target(subject)
         {
-            exporter.sublist.collect(&import.subjects.target(subject), &mut found);
+            exporter.sublist.collect(&to, &mut found);
         }
         found.0
     }
@@ -123,7 +124,7 @@ fn search(
         }
         let Some(import) = relay.import(sub) else { return false };
         let Some(exporter) = import.exporter.upgrade() else { return false };
-        let to = import.subjects.target(subject);
+        let Some(to) = import.subjects.target(subject) else { return false };
         passes(passed, import.terms.export)
             .is_some_and(|passed| search(&exporter, &to, &passed, import.requester(account), left))
     };

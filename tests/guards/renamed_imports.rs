@@ -1,0 +1,60 @@
+//! An import that renames subjects stays within its export.
+
+use crate::kit::{Client, Server, free_port};
+use serde_json::json;
+
+/// B exports `subject` as a `kind`, and A imports it as `to`.
+fn accounts(kind: &str, subject: &str, to: &str) -> String {
+    format!(
+        "accounts {{
+            A {{ users: [{{user: a, password: a}}],
+                 imports: [{{{kind}: {{account: B, subject: '{subject}'}}, to: '{to}'}}] }}
+            B {{ users: [{{user: b, password: b}}], exports: [{{{kind}: '{subject}'}}] }}
+        }}\n"
+    )
+}
+
+fn subjects(client: &mut Client, sid: u32) -> Vec<String> {
+    client.drain(sid).into_iter().map(|message| format!("{:.40}", message.subject)).collect()
+}
+
+#[test]
+fn a_dollar_token_of_an_exported_stream_is_no_wildcard() {
+    let server = Server::start(&accounts("stream", "price.$5.*", "cheap.*"));
+    let (mut importer, mut exporter) = (server.client("a"), server.client("b"));
+    let sid = importer.subscribe(">");
+    importer.flush();
+    exporter.publish("price.secret.one", "", "", "");
+    exporter.publish("price.$5.two", "", "", "");
+    exporter.flush();
+    assert_eq!(subjects(&mut importer, sid), ["cheap.two"]);
+}
+
+#[test]
+fn a_dollar_token_of_an_exported_service_is_no_wildcard() {
+    // `$0` stands for the first token of the importer's subject.
+    let server = Server::start(&accounts("service", "buy.$0.*", "secret.*"));
+    let (mut importer, mut exporter) = (server.client("a"), server.client("b"));
+    let sid = exporter.subscribe("buy.>");
+    exporter.flush();
+    importer.publish("secret.one", "", "", "");
+    importer.flush();
+    assert_eq!(subjects(&mut exporter, sid), ["buy.$0.one"]);
+}
+
+#[test]
+fn a_long_request_does_not_lose_the_end_of_the_exported_subject() {
+    let port = free_port();
+    let accounts = accounts("service", "orders.*.read", "read.*");
+    let server = Server::start(&format!("{accounts}leafnodes {{ listen: 127.0.0.1:{port} }}"));
+    let mut exporter = server.client("b");
+    let sid = exporter.subscribe("orders.>");
+    exporter.flush();
+    let mut leaf = Client::open(port);
+    leaf.send(format!("CONNECT {}\r\n", json!({"user": "a", "pass": "a", "name": "leaf"})));
+    for token in ["x".repeat(20_000), "one".to_owned()] {
+        leaf.send(format!("LMSG read.{token} 0\r\n\r\n"));
+    }
+    leaf.flush();
+    assert_eq!(exporter.next(sid).subject.len(), "orders.one.read".len());
+}
