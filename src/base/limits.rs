@@ -131,6 +131,12 @@ pub const TRACKED_REPLIES_BYTES: usize = 64 * 1024 * 1024;
 pub const CANCELLED_PER_UNSUB: usize = 4096;
 /// Most requests from other servers whose latency one account measures at a time.
 pub const MEASURED_REQUESTS: usize = 10_000;
+/// Longest reply subject of such a request, bytes. Those that servers make have about 50.
+pub const MEASURED_REPLY_MAX: usize = 256;
+/// Most bytes that the list of closed connections keeps of each name that a connection gave.
+pub const CLOSED_NAME_MAX: usize = 1024;
+/// Most bytes that it keeps of a user's JWT with its name and tags. Of a larger one it keeps nothing.
+pub const CLOSED_PROFILE_MAX: usize = 16 * 1024;
 /// Most uses of the subject or its tokens in the destination of one transform or mapping.
 pub const MAX_TRANSFORM_PLACEHOLDERS: usize = 128;
 /// Longest subject that a transform may produce, bytes.

@@ -1,6 +1,7 @@
 //! The open and the recently closed connections of a server.
 
 use super::client::{Client, Snapshot};
+use crate::base::limits::CLOSED_NAME_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::ds::ring::Ring;
 use std::collections::BTreeMap;
@@ -10,6 +11,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Most subscriptions that all closed connections keep together. A connection keeps either all of
 /// its subscriptions or none.
 const CLOSED_SUBS_MAX: usize = 256 * 1024;
+
+/// A subscription counts once more for each this many bytes of its subject, queue group and id.
+const SUB_BYTES: usize = 128;
+
+/// What a connection's subscriptions count against [`CLOSED_SUBS_MAX`].
+fn weight(snapshot: &Snapshot) -> usize {
+    let subs = snapshot.subs.iter();
+    subs.map(|sub| 1 + (sub.subject().len() + sub.queue().len() + sub.sid().len()) / SUB_BYTES)
+        .sum()
+}
 
 /// The connections of a server.
 #[derive(Debug)]
@@ -24,22 +35,23 @@ pub struct Registry {
 #[derive(Debug)]
 struct Closed {
     ring: Ring<Arc<Snapshot>>,
-    /// Number of subscriptions that they keep.
+    /// The [`weight`] of the subscriptions that they keep.
     subs: usize,
 }
 
 impl Closed {
     /// Adds a connection. Returns what no longer fits, so that the caller drops it outside the
     /// lock: the oldest connections, and their subscriptions first.
-    fn push(&mut self, snapshot: Snapshot) -> Vec<Arc<Snapshot>> {
-        self.subs += snapshot.subs.len();
+    fn push(&mut self, mut snapshot: Snapshot) -> Vec<Arc<Snapshot>> {
+        snapshot.shorten(CLOSED_NAME_MAX);
+        self.subs += weight(&snapshot);
         let mut freed = Vec::from_iter(self.ring.push(Arc::new(snapshot)));
-        self.subs -= freed.iter().map(|gone| gone.subs.len()).sum::<usize>();
+        self.subs -= freed.iter().map(|gone| weight(gone)).sum::<usize>();
         let mut with_subs = self.ring.iter_mut().filter(|kept| !kept.subs.is_empty());
         while self.subs > CLOSED_SUBS_MAX
             && let Some(kept) = with_subs.next()
         {
-            self.subs -= kept.subs.len();
+            self.subs -= weight(kept);
             let without = Snapshot { subs: Vec::new(), ..Snapshot::clone(kept) };
             freed.push(std::mem::replace(kept, Arc::new(without)));
         }

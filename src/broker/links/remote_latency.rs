@@ -8,7 +8,7 @@ use super::super::account::Account;
 use super::super::batch::Publisher;
 use super::super::hub::Hub;
 use crate::base::duration::GoDuration;
-use crate::base::limits::MEASURED_REQUESTS;
+use crate::base::limits::{MEASURED_REPLY_MAX, MEASURED_REQUESTS};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Mono, json};
 use crate::model::{ClientInfo, Time, short_hash};
@@ -123,8 +123,11 @@ pub(in super::super) fn is_measured(reply: &[u8]) -> bool {
 }
 
 /// The hash of the requester's server, if a relay can have made this reply subject. Clients cannot
-/// use such subjects.
+/// use such subjects. Leaf nodes can, and a measurement keeps copies, so long ones do not count.
 fn requester_server(reply: &[u8]) -> Option<&str> {
+    if reply.len() > MEASURED_REPLY_MAX {
+        return None;
+    }
     let rest = without_path(reply).strip_prefix(b"_R_.")?.strip_suffix(MEASURED.as_bytes())?;
     let ([.., b'.'], hash) = rest.split_last_chunk::<8>()? else { return None };
     std::str::from_utf8(hash).ok().filter(|_| hash.iter().all(u8::is_ascii_alphanumeric))

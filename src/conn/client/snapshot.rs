@@ -5,7 +5,7 @@ use crate::auth::authenticator::Who;
 use crate::auth::users::ConnectionType;
 use crate::base::Mono;
 use crate::base::duration::GoDuration;
-use crate::base::limits::REFUSED_NAME_MAX;
+use crate::base::limits::{CLOSED_PROFILE_MAX, REFUSED_NAME_MAX};
 use crate::broker::{CloseReason, Subscription};
 use crate::model::{ClientInfo, Time};
 use crate::operator::Profile;
@@ -54,6 +54,20 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
+    /// Cuts each name that the connection gave to `max` bytes, and drops a large JWT.
+    pub(in crate::conn) fn shorten(&mut self, max: usize) {
+        let Self { name, lang, version, user, mqtt_client, profile, .. } = self;
+        for text in [name, lang, version, user, mqtt_client] {
+            if text.len() > max {
+                *text = text[..text.floor_char_boundary(max)].to_owned();
+            }
+        }
+        profile.take_if(|profile| {
+            let tags: usize = profile.tags.iter().map(|tag| size_of::<String>() + tag.len()).sum();
+            profile.jwt.len() + profile.name.len() + tags > CLOSED_PROFILE_MAX
+        });
+    }
+
     /// The client's description in events, without the server fields.
     pub fn info(&self) -> ClientInfo {
         let Profile { jwt, issuer, name, tags } =
@@ -138,10 +152,7 @@ impl Client {
         let mut last = Snapshot { stop_ns, reason: Some(reason), subs, ..self.snapshot() };
         // The server keeps thousands of closed connections, also those of strangers.
         if !self.ctl().registered {
-            let Snapshot { name, lang, version, user, mqtt_client, .. } = &mut last;
-            for text in [name, lang, version, user, mqtt_client] {
-                *text = text[..text.floor_char_boundary(REFUSED_NAME_MAX)].to_owned();
-            }
+            last.shorten(REFUSED_NAME_MAX);
         }
         last
     }
