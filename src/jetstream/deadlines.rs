@@ -79,7 +79,8 @@ impl Deadlines {
                 let by = owner.publisher();
                 let call = || service::publish(hub, &by, |posts| owner.clone().due(now, posts));
                 if catch_unwind(AssertUnwindSafe(call)).is_err() {
-                    hub.log.error(format_args!("A timer of {owner:?} panicked"));
+                    // The owner's `Debug` output reaches the state of all accounts.
+                    hub.log.error(format_args!("A timer of JetStream panicked"));
                 }
                 if clock.now().since(turn) >= TURN_TIME {
                     tokio::task::yield_now().await;

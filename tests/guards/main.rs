@@ -21,6 +21,8 @@ mod deliveries;
 
 mod descriptors;
 
+mod exports;
+
 mod fairness;
 
 mod files;
@@ -38,3 +40,9 @@ mod mqtt;
 mod permissions;
 
 mod protocol_text;
+
+mod remains;
+
+mod renamed_imports;
+
+mod websocket;

@@ -112,7 +112,8 @@ impl Inflater {
         self.clear += n;
         if self.clear > max {
             (self.wrong, self.pending) = (Some(InflateError::TooLong), true);
-            n -= 1;
+            // Drop the extra byte. There is none if a login has lowered `max` within the message.
+            n = n.saturating_sub(1);
         }
         if self.complete && self.ended && self.wrong.is_none() {
             self.state.reset(false);
