@@ -299,6 +299,10 @@ impl<'a> Cert<'a> {
         let signed = &parts[..parts.len() - rest.len()];
         let (algorithm, rest) = element(rest)?;
         let signature = bits(rest)?;
+        // Readers may disagree on which of two extensions or algorithms counts.
+        if parsed.extensions_map().is_err() || inner_algorithm(signed)? != algorithm {
+            return None;
+        }
         let (subject, _) = element(parsed.tbs_certificate.subject.as_raw())?;
         let (issuer, _) = element(parsed.tbs_certificate.issuer.as_raw())?;
         let (key, _) = element(parsed.tbs_certificate.subject_pki.raw)?;
@@ -387,6 +391,15 @@ impl<'a> Cert<'a> {
         };
         authority && signs
     }
+}
+
+/// The signature algorithm that the signed part of a certificate names.
+fn inner_algorithm(signed: &[u8]) -> Option<&[u8]> {
+    const VERSION_TAG: u8 = 0xa0;
+    let (fields, _) = element(signed)?;
+    let fields = if fields.first() == Some(&VERSION_TAG) { element(fields)?.1 } else { fields };
+    let (_serial, rest) = element(fields)?;
+    Some(element(rest)?.0)
 }
 
 fn time(at: &x509_parser::time::ASN1Time) -> UnixTime {

@@ -1,11 +1,14 @@
 //! Only the verified path of a client's certificate counts, whatever else the client sends.
 
+mod ambiguous;
+
 use crate::kit::{PATIENCE, Server};
 use rcgen::{
     BasicConstraints, CertificateParams, CustomExtension, DnType, GeneralSubtree, IsCa, Issuer,
     KeyPair, NameConstraints, SanType,
 };
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -95,10 +98,11 @@ impl Verifier {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config =
             ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let config =
-            config.unwrap().with_root_certificates(roots).with_client_auth_cert(chain, key);
-        let session =
-            ClientConnection::new(Arc::new(config.unwrap()), "localhost".try_into().unwrap());
+        // This way, rustls presents the certificate without checking it.
+        let key = rustls::crypto::aws_lc_rs::sign::any_supported_type(&key).unwrap();
+        let own = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key)));
+        let config = config.unwrap().with_root_certificates(roots).with_client_cert_resolver(own);
+        let session = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap());
         let socket = TcpStream::connect(("127.0.0.1", self.server.port)).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
         let mut stream = StreamOwned::new(session.unwrap(), socket);
