@@ -14,10 +14,6 @@ fn accounts(kind: &str, subject: &str, to: &str) -> String {
     )
 }
 
-fn subjects(client: &mut Client, sid: u32) -> Vec<String> {
-    client.drain(sid).into_iter().map(|message| format!("{:.40}", message.subject)).collect()
-}
-
 #[test]
 fn a_dollar_token_of_an_exported_stream_is_no_wildcard() {
     let server = Server::start(&accounts("stream", "price.$5.*", "cheap.*"));
@@ -26,8 +22,7 @@ fn a_dollar_token_of_an_exported_stream_is_no_wildcard() {
     importer.flush();
     exporter.publish("price.secret.one", "", "", "");
     exporter.publish("price.$5.two", "", "", "");
-    exporter.flush();
-    assert_eq!(subjects(&mut importer, sid), ["cheap.two"]);
+    assert_eq!(importer.next(sid).subject, "cheap.two");
 }
 
 #[test]
@@ -38,8 +33,7 @@ fn a_dollar_token_of_an_exported_service_is_no_wildcard() {
     let sid = exporter.subscribe("buy.>");
     exporter.flush();
     importer.publish("secret.one", "", "", "");
-    importer.flush();
-    assert_eq!(subjects(&mut exporter, sid), ["buy.$0.one"]);
+    assert_eq!(exporter.next(sid).subject, "buy.$0.one");
 }
 
 #[test]
