@@ -156,7 +156,7 @@ impl<'a> Sharings<'a> {
         let remote = import.remote_subject();
         let covers = |export: &Export| {
             export.kind == import.kind
-                && subject::subset_match(remote.as_bytes(), export.subject.as_bytes())
+                && subject::strict_subset_match(remote.as_bytes(), export.subject.as_bytes())
         };
         let candidates = index.candidates(remote).into_iter().map(|at| &*exports[at]);
         let mut exports = candidates.filter(|export| covers(export));

@@ -238,7 +238,7 @@ pub struct LeafConnect {
     pub lang: String,
 }
 
-/// An `INFO` on a leaf connection that upstream's servers do not know.
+/// The field `notice` of an `INFO` on a leaf connection. Upstream's servers do not know it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Notice {
@@ -249,23 +249,6 @@ pub enum Notice {
     /// A request that the sender got has reached nobody there.
     #[allow(missing_docs)]
     NoResponders { subject: String, reply: String },
-}
-
-#[derive(Serialize, Deserialize)]
-struct NoticeInfo {
-    notice: Notice,
-}
-
-impl Notice {
-    /// The notice in the JSON of an `INFO`, if it is of a known kind.
-    pub fn parse(json: &[u8]) -> Option<Self> {
-        serde_json::from_slice(json).ok().map(|info: NoticeInfo| info.notice)
-    }
-
-    /// Its protocol line.
-    pub fn line(self) -> Vec<u8> {
-        line("INFO", &NoticeInfo { notice: self })
-    }
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

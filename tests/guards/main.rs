@@ -23,6 +23,8 @@ mod deliveries;
 
 mod descriptors;
 
+mod exports;
+
 mod fairness;
 
 mod files;
@@ -40,3 +42,9 @@ mod mqtt;
 mod permissions;
 
 mod protocol_text;
+
+mod remains;
+
+mod renamed_imports;
+
+mod websocket;

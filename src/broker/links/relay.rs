@@ -114,9 +114,10 @@ struct Hop {
 
 impl Hop {
     fn aim(&mut self, subject: &[u8]) {
-        self.to = self.import.subjects.target(subject);
+        self.to = self.import.subjects.target(subject).unwrap_or_default();
         let passed = &self.provenance.relayed;
-        self.has_responder = reaches(&self.exporter, &self.to, passed, Importers::Nobody);
+        self.has_responder =
+            !self.to.is_empty() && reaches(&self.exporter, &self.to, passed, Importers::Nobody);
         self.info.via = self.import.is_two_way.then(|| self.to.clone());
     }
 
@@ -124,7 +125,7 @@ impl Hop {
     /// subject is an event of the exporter, so the importers of its streams get it, too.
     fn provenance(&self, reply: &[u8]) -> Option<Cow<'_, Provenance>> {
         let passed = &self.provenance.relayed;
-        if !reply.is_empty() {
+        if !reply.is_empty() || self.to.is_empty() {
             return self.has_responder.then_some(Cow::Borrowed(&self.provenance));
         }
         let importers = self.import.importers(&self.account);

@@ -98,7 +98,7 @@ impl Account {
     /// Whether its subscribers get messages that are published in the account with this id.
     pub fn hears(&self, id: u32) -> bool {
         let is_it =
-            |(from, _): &(Weak<Account>, _)| from.upgrade().is_some_and(|from| from.id == id);
+            |import: &StreamImport| import.exporter.upgrade().is_some_and(|from| from.id == id);
         self.id == id || self.sublist.exporters().is_some_and(|all| all.streams.iter().any(is_it))
     }
 

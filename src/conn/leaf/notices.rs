@@ -8,7 +8,18 @@ use crate::base::text::quote;
 use crate::broker::endpoint::flag;
 use crate::broker::links::ImportId;
 use crate::conn::input::until_closed;
-use crate::wire::server_info::Notice;
+use crate::wire::server_info::{Notice, line};
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+struct Info {
+    notice: Notice,
+}
+
+/// The notice in the JSON of an `INFO`, if it is of a known kind.
+pub(super) fn parse(json: &[u8]) -> Option<Notice> {
+    serde_json::from_slice(json).ok().map(|info: Info| info.notice)
+}
 
 impl Leaf {
     /// Whether the peer takes notices.
@@ -18,7 +29,7 @@ impl Leaf {
 
     /// Sends a notice, unless it is longer than the peer accepts.
     pub(super) fn notify(&self, notice: Notice) {
-        let line = notice.line();
+        let line = line("INFO", &Info { notice });
         if self.takes_notices() && line.len() <= self.ctx.hub.peer_line_max() {
             self.send(&line);
         }

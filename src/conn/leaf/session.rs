@@ -11,7 +11,6 @@ use crate::conn::client::LeafLogin;
 use crate::conn::peer::pulse::Pulsing;
 use crate::conn::peer::reader::{Dialect, Event, Read, Reader, Rules, SubArgs, SubFields};
 use crate::wire::peer::{Message, Names, Op};
-use crate::wire::server_info::Notice;
 use crate::wire::subject::{has_wildcard, is_internal, is_valid_subject};
 use std::sync::Arc;
 
@@ -63,7 +62,7 @@ impl Leaf {
                     self.send_err("User Authentication Expired");
                     return Err(CloseReason::AuthenticationExpired);
                 }
-                (Some(Event::Info(json)), _) => match Notice::parse(&json) {
+                (Some(Event::Info(json)), _) => match super::notices::parse(&json) {
                     Some(notice) => Box::pin(self.hear_notice(notice)).await,
                     None => self.hear(&json),
                 },
