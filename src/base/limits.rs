@@ -189,6 +189,8 @@ pub const MAX_SOURCING_CONSUMERS: usize = 1024;
 pub const MAX_WAITING_PULLS: usize = 64 * 1024;
 /// Shortest interval between the heartbeats of a pull request.
 pub const MIN_PULL_HEARTBEAT: Duration = Duration::from_millis(10);
+/// Longest description of an error of the API, bytes. It has room for several subjects.
+pub const ERROR_DESCRIPTION_MAX: usize = 4 * MAX_CONFIG_SUBJECT;
 /// Most sequences that `deleted_details` lists.
 pub const MAX_DELETED_DETAILS: u64 = 4_000_000;
 /// Most sequences in flight that a replicated mirror proposes one by one to fill gaps. Beyond that

@@ -1,5 +1,6 @@
 //! The errors of the API: codes and texts are upstream's (`server/errors.json`).
 
+use crate::base::limits::ERROR_DESCRIPTION_MAX;
 use serde::Serialize;
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -14,6 +15,15 @@ pub struct ApiError {
     pub err_code: u16,
     /// The human-readable message.
     pub description: Cow<'static, str>,
+}
+
+/// Descriptions quote requests and archives, and JSON takes up to six bytes for each of theirs. A
+/// response with all of that could exceed `max_payload`.
+fn cut(description: String) -> Cow<'static, str> {
+    if description.len() <= ERROR_DESCRIPTION_MAX {
+        return description.into();
+    }
+    format!("{}...", &description[..description.floor_char_boundary(ERROR_DESCRIPTION_MAX)]).into()
 }
 
 macro_rules! errors {
@@ -31,11 +41,7 @@ macro_rules! detailed_errors {
         $(
             #[doc = $text]
             pub fn $name($($part: impl Display),+) -> ApiError {
-                ApiError {
-                    code: $code,
-                    err_code: $err_code,
-                    description: Cow::Owned(format!($text)),
-                }
+                ApiError { code: $code, err_code: $err_code, description: cut(format!($text)) }
             }
         )*
     };

@@ -2,6 +2,7 @@
 
 mod configs;
 mod consumers;
+mod errors;
 mod groups;
 mod memory;
 mod time;

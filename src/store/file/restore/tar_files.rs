@@ -3,6 +3,7 @@
 use super::admission::{FILE_COST, Meter};
 use super::{DOCUMENT_MAX, RestoreError, Restored, text, unexpected};
 use crate::base::fs::Fs;
+use crate::base::limits::ERROR_DESCRIPTION_MAX;
 use crate::model::{ConsumerState, FileConsumerInfo, FileStreamInfo};
 use crate::store::consumer::codec;
 use crate::store::file::build::{BuildError, Builder, Place};
@@ -175,7 +176,7 @@ pub(super) fn restore<R: Read>(
             }
             FileName::Derived => {}
             FileName::Errors => {
-                let content = read(&entry, &mut tar, DOCUMENT_MAX)?;
+                let content = read(&entry, &mut tar, ERROR_DESCRIPTION_MAX as u64)?;
                 return Err(RestoreError::Failed(text(&content)));
             }
         }
