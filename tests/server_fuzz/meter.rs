@@ -156,11 +156,27 @@ pub async fn tick() -> bool {
     ALL_ASLEEP.swap(false, Relaxed)
 }
 
-/// Whether the calling thread is the only one that runs or waits for a core.
+/// How often each other thread has left its core, or `None` if one runs or waits for a core.
+fn sleepers(machine: &Env) -> Option<Vec<String>> {
+    let (mut switches, mut awake) = (Vec::new(), 0);
+    for thread in machine.fs().read_dir(Path::new("/proc/self/task")).ok()? {
+        let status = machine.fs().read_to_string(&thread.join("status")).ok()?;
+        match status.contains("State:\tS") {
+            true => switches.push(status[status.rfind("\nvoluntary_ctxt_switches")?..].to_owned()),
+            false => awake += 1,
+        }
+        // One is the calling thread.
+        if awake > 1 {
+            return None;
+        }
+    }
+    Some(switches)
+}
+
+/// Whether there was a moment at which all other threads slept. One look cannot tell on a busy
+/// machine: meanwhile, a thread may wake one that was already looked at, and fall asleep.
 fn others_sleep(machine: &Env) -> bool {
-    let threads = machine.fs().read_dir(Path::new("/proc/self/task")).unwrap_or_default();
-    let states = threads.iter().flat_map(|it| machine.fs().read_to_string(&it.join("stat")));
-    states.filter(|state| !state.contains(") S ")).count() <= 1
+    sleepers(machine).is_some_and(|first| sleepers(machine) == Some(first))
 }
 
 pub fn start_watchdog() {

@@ -54,48 +54,75 @@ fn tar_head(name: &str, size: usize) -> Vec<u8> {
     head
 }
 
+/// What is wrong with an archive. With more than one flaw, hardly any would be restored.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Flaw {
+    State,
+    Consumer,
+    ConsumerName,
+    ConsumerSize,
+    Subject,
+    Headers,
+    Position,
+}
+
 impl Noise {
-    /// The document, spoilt in one of four archives.
-    fn part(&mut self, value: Value) -> Vec<u8> {
-        if self.one_in(4) { self.spoilt(value, "") } else { value.to_string().into_bytes() }
+    fn part(&mut self, value: Value, is_spoilt: bool) -> Vec<u8> {
+        if is_spoilt { self.spoilt(value, "") } else { value.to_string().into_bytes() }
     }
 
     fn archive(&mut self) -> Packed {
+        use Flaw::*;
+        let flaws = [State, Consumer, ConsumerName, ConsumerSize, Subject, Headers, Position];
+        // Subjects travel furthest.
+        let flaw = if self.one_in(3) { Subject } else { self.pick(&flaws) };
         let (mut packed, consumers, messages) = (Packed::new(), self.below(3), 1 + self.below(3));
         let state = json!({"messages": messages, "bytes": 100, "first_seq": 1,
             "last_seq": messages, "consumer_count": consumers});
-        let state = self.part(state);
+        let state = self.part(state, flaw == State);
         packed
             .add(&[&MAGIC, &entry_head(b"state.json", 0, 0, 0, state.len())[..], &state].concat());
         for n in 0..consumers {
-            let (name, at) = (format!("r{n}"), json!({"consumer_seq": 1, "stream_seq": 1}));
-            let state = json!({"delivered": at, "ack_floor": {"consumer_seq": 0, "stream_seq": 0},
-                "pending": {"1": {"sequence": 1, "timestamp": NOW_NS}}, "redelivered": {"1": 1}});
-            let mut config = self.consumer_config(2, &name);
-            config["ack_policy"] = "explicit".into();
-            let consumer = self.part(json!({"config": config, "state": state}));
-            let name = format!("consumers/{}", self.maybe_spoil(8, &name, 1000));
-            let blanks = if self.one_in(12) { self.size(60) } else { 0 };
-            packed.add(&entry_head(name.as_bytes(), 0, 0, 0, consumer.len() + blanks * MB));
-            packed.add(&consumer);
-            packed.add_run(b" ", blanks);
+            self.add_consumer(&mut packed, &format!("r{n}"), flaw);
         }
         for sequence in 1..=messages as u64 {
-            let subject = if self.one_in(4) { self.subject() } else { "s2.a".to_owned() };
-            let subject = self.maybe_spoil(2, &subject, LARGE / 4);
-            let headers = match self.below(3) {
-                0 => self.headers(),
-                1 => super::headers::block(&self.for_stream(2)),
-                _ => Vec::new(),
-            };
-            let time = self.pick(&[NOW_NS, NOW_NS, NOW_NS, 0, -1, i64::MAX, i64::MIN]);
-            let sequence =
-                if self.one_in(10) { self.number().parse().unwrap_or(0) } else { sequence };
-            let head = entry_head(subject.as_bytes(), time, sequence, headers.len(), TAINT.len());
-            packed.add(&[&head, &headers, TAINT.as_bytes()].concat());
+            self.add_message(&mut packed, sequence, flaw);
         }
         packed.add(&entry_head(b"", 0, 0, 0, 0));
         packed
+    }
+
+    fn add_consumer(&mut self, packed: &mut Packed, name: &str, flaw: Flaw) {
+        let state = json!({"delivered": {"consumer_seq": 1, "stream_seq": 1},
+            "ack_floor": {"consumer_seq": 0, "stream_seq": 0},
+            "pending": {"1": {"sequence": 1, "timestamp": NOW_NS}}, "redelivered": {"1": 1}});
+        let mut config = match flaw {
+            Flaw::Consumer => self.consumer_config(2, name),
+            _ => json!({"durable_name": name, "max_ack_pending": 10}),
+        };
+        config["ack_policy"] = "explicit".into();
+        let is_spoilt = flaw == Flaw::Consumer && self.one_in(2);
+        let consumer = self.part(json!({"config": config, "state": state}), is_spoilt);
+        let name = if flaw == Flaw::ConsumerName { self.spoil(name, 1000) } else { name.into() };
+        let blanks = if flaw == Flaw::ConsumerSize { self.size(60) } else { 0 };
+        let size = consumer.len() + blanks * MB;
+        packed.add(&entry_head(format!("consumers/{name}").as_bytes(), 0, 0, 0, size));
+        packed.add(&consumer);
+        packed.add_run(b" ", blanks);
+    }
+
+    fn add_message(&mut self, packed: &mut Packed, mut sequence: u64, flaw: Flaw) {
+        let (mut subject, mut headers, mut time) = ("s2.a".to_owned(), Vec::new(), NOW_NS);
+        match (flaw, self.one_in(2)) {
+            (Flaw::Subject, _) => subject = self.spoil(&subject, LARGE / 4),
+            (Flaw::Headers, true) => headers = self.headers(),
+            (Flaw::Headers, false) => headers = super::headers::block(&self.for_stream(2)),
+            (Flaw::Position, true) => time = self.pick(&[0, -1, i64::MAX, i64::MIN]),
+            (Flaw::Position, false) => sequence = self.number().parse().unwrap_or(0),
+            _ => {}
+        }
+        let head = entry_head(subject.as_bytes(), time, sequence, headers.len(), TAINT.len());
+        packed.add(&[&head, &headers, TAINT.as_bytes()].concat());
     }
 
     fn tar(&mut self, config: &Value) -> Packed {
@@ -105,12 +132,13 @@ impl Noise {
             content.resize(content.len().next_multiple_of(512), 0);
             packed.add(&content);
         };
-        file(&mut packed, "meta.inf", self.part(config.clone()));
+        let is_spoilt = self.one_in(4);
+        file(&mut packed, "meta.inf", self.part(config.clone(), is_spoilt));
         let pattern = self.word(
             "obs/c{n}/o.dat obs/c{n}/o.dat obs/c{n}/meta.inf obs/c{n}/meta.sum msgs/{n}.blk \
              msgs/index.db msgs/{n}.idx errors.txt ../{n}",
         );
-        let megabytes = self.pick(&[0, 0, 1, 30]);
+        let megabytes = self.pick(&[0, 0, 1, 30, 60]);
         for n in 1..=self.size(12) {
             let name = self.maybe_spoil(20, &pattern.replace("{n}", &n.to_string()), 80);
             if megabytes == 0 {
@@ -131,7 +159,7 @@ pub fn restore(noise: &mut Noise) {
         true => noise.stream_config(2),
         false => (noise.plain_stream(2), "/none"),
     };
-    let mut archive = if noise.one_in(3) { noise.tar(&config) } else { noise.archive() }.0;
+    let mut archive = if noise.one_in(2) { noise.tar(&config) } else { noise.archive() }.0;
     if noise.one_in(12) {
         noise.damage(&mut archive);
     }

@@ -56,6 +56,22 @@ pub fn many_headers(noise: &mut Noise) {
     noise.publish(subject, &Letter { headers, ..Letter::new("inbox.a", "") });
 }
 
+/// Requests whose header blocks are broken in several ways, to places at which servers add a header.
+pub fn broken_headers(noise: &mut Noise) {
+    for _ in 0..3 {
+        let subject = match noise.below(4) {
+            0 => noise.service_subject(),
+            1 => noise.word("other.help.a s0.a other.API.DIRECT.GET.S0.s0.a").to_owned(),
+            _ => noise.system_subject(0),
+        };
+        for _ in 0..4 {
+            let headers = if noise.one_in(2) { noise.asker() } else { noise.single() };
+            let headers = noise.malformed(headers::block(&headers));
+            noise.publish(&subject, &Letter { headers, ..Letter::new("inbox.a", "") });
+        }
+    }
+}
+
 pub fn subscribe(noise: &mut Noise) {
     let subject = match noise.one_in(2) {
         true => noise.word("> *.> $SYS.> $JS.> $JSC.> $NRG.> _R_.> private.> $MQTT.> *.*").into(),

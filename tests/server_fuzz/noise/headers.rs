@@ -87,7 +87,7 @@ impl Noise {
         }
     }
 
-    fn single(&mut self) -> Headers {
+    pub(super) fn single(&mut self) -> Headers {
         let value = if self.one_in(3) { self.number().to_owned() } else { self.filled(VALUES) };
         vec![(self.word(SINGLE).to_owned(), value)]
     }
@@ -148,7 +148,7 @@ impl Noise {
         [&block[..], b"\r\n"].concat()
     }
 
-    fn malformed(&mut self, mut block: Vec<u8>) -> Vec<u8> {
+    pub(super) fn malformed(&mut self, mut block: Vec<u8>) -> Vec<u8> {
         match self.below(8) {
             0..3 => block.truncate(block.len() - self.pick(&[1, 2, 3, 4, 4, 5])),
             3 => block.truncate(1 + self.below(block.len())),

@@ -7,6 +7,7 @@ use super::text::LARGE;
 use super::{Noise, TAINT};
 use crate::step::{Action, Letter, Who};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 /// The requests that have no scene of their own.
 const REQUESTS: &str = "INFO STREAM.NAMES STREAM.LIST STREAM.INFO.%s STREAM.PURGE.%s \
@@ -200,6 +201,19 @@ pub fn store(noise: &mut Noise) {
     }
 }
 
+/// Schedules of all kinds, and time for them to fall due.
+pub fn schedules(noise: &mut Noise) {
+    let mut config = noise.plain_stream(3);
+    config["allow_msg_schedules"] = true.into();
+    noise.renew_stream(&config);
+    for n in 0..8 {
+        let headers = block(&noise.schedule(3));
+        noise.publish(&format!("s3.{n}"), &Letter { headers, ..Letter::new("inbox.a", TAINT) });
+    }
+    noise.wait(2);
+    noise.api("STREAM.DELETE.S3", "");
+}
+
 /// Pulls messages and acknowledges them.
 pub fn read(noise: &mut Noise) {
     let (who, end) = (noise.client(), noise.fill("CONSUMER.MSG.NEXT.%s.%c"));
@@ -316,37 +330,46 @@ pub fn count(noise: &mut Noise) {
     }
 }
 
-/// Stores a message under a subject of the system, and has JetStream send it on to a service.
+/// Stores messages under subjects of the system, and has JetStream send them on to services.
 pub fn pass_on(noise: &mut Noise) {
-    let subject = noise.system_subject(3);
-    let target = if noise.one_in(3) { noise.target() } else { noise.service_subject() };
-    let mut config = json!({"name": "S2", "subjects": [subject], "storage": "memory",
+    let mut subjects: BTreeSet<_> = (0..4).map(|_| noise.system_subject(3)).collect();
+    let mut config = json!({"name": "S2", "subjects": subjects, "storage": "memory",
         "no_ack": true, "allow_direct": true});
-    let mut entrance = subject.clone();
-    if noise.one_in(3) {
-        entrance = "s2.a".to_owned();
+    let entrance = noise.one_in(4).then_some("s2.a");
+    if let Some(entrance) = entrance {
+        let subject = noise.system_subject(3);
         merge(&mut config, json!({"subjects": [entrance], "subject_transform": {"dest": subject}}));
+        subjects = [subject].into();
     }
-    let way = noise.below(6);
-    if way == 0 {
-        config["republish"] = json!({"src": ">", "dest": target});
+    let target =
+        |noise: &mut Noise| if noise.one_in(3) { noise.target() } else { noise.service_subject() };
+    if noise.one_in(4) {
+        config["republish"] = json!({"src": ">", "dest": target(noise)});
     }
     noise.renew_stream(&config);
-    let headers = if noise.one_in(3) { block(&noise.asker()) } else { Vec::new() };
-    let letter = Letter { headers, ..Letter::new("", noise.system_body(&subject).to_string()) };
-    noise.publish(&entrance, &letter);
-    let (end, body) = match way {
-        0 => return,
-        1 => return noise.plain_consumer("S2", "c0", Some(&target)),
-        2 => ("DIRECT.GET.S2", r#"{"seq":1}"#),
-        _ => {
-            noise.plain_consumer("S2", "c0", None);
-            ("CONSUMER.MSG.NEXT.S2.c0", "1")
-        }
-    };
-    let (user, prefix) = noise.pick(&[(noise.account, "$JS"), (noise.other_account(), "other")]);
-    let who = Who::client(user, noise.server());
-    noise.send(who, Letter::new(&target, body).to(format!("{prefix}.API.{end}")));
+    for subject in &subjects {
+        let headers = if noise.one_in(3) { block(&noise.asker()) } else { Vec::new() };
+        let letter = Letter { headers, ..Letter::new("", noise.system_body(subject).to_string()) };
+        noise.publish(entrance.unwrap_or(subject), &letter);
+    }
+    for name in ["c0", "c1", "c2"] {
+        let target = target(noise);
+        let (end, body) = match noise.below(5) {
+            0 => {
+                noise.plain_consumer("S2", name, Some(&target));
+                continue;
+            }
+            1 => ("DIRECT.GET.S2".to_owned(), noise.word(r#"{"seq":1} {"seq":1,"batch":4}"#)),
+            _ => {
+                noise.plain_consumer("S2", name, None);
+                (format!("CONSUMER.MSG.NEXT.S2.{name}"), "4")
+            }
+        };
+        let ways = [(noise.account, "$JS"), (noise.other_account(), "other")];
+        let (user, prefix) = noise.pick(&ways);
+        let who = Who::client(user, noise.server());
+        noise.send(who, Letter::new(&target, body).to(format!("{prefix}.API.{end}")));
+    }
 }
 
 /// Two streams that feed each other.

@@ -3,6 +3,7 @@
 use super::Noise;
 use super::text::LARGE;
 use serde_json::{Map, Value};
+use std::collections::BTreeSet;
 
 /// Stands in a document for text that no [`Value`] can hold.
 const HOLE: &str = "__hole__";
@@ -26,6 +27,22 @@ fn places(value: &Value, at: &str, all: &mut Vec<String>) {
     all.push(at.to_owned());
 }
 
+fn distinct_places(value: &Value, within: &str) -> BTreeSet<String> {
+    let mut all = Vec::new();
+    places(value.pointer(within).unwrap_or(&Value::Null), within, &mut all);
+    all.into_iter().collect()
+}
+
+fn items_max(place: &str) -> usize {
+    if place.ends_with("/sources") { SOURCES_MAX } else { usize::MAX }
+}
+
+/// The document with the text `new` for the value at `place`.
+fn replaced(mut value: Value, place: &str, new: &str) -> Vec<u8> {
+    *value.pointer_mut(place).expect("the place was found in it") = HOLE.into();
+    value.to_string().replacen(&format!("\"{HOLE}\""), new, 1).into_bytes()
+}
+
 impl Noise {
     /// An object with some of the fields of `all`, each once in `n` times.
     pub(super) fn some_of(&mut self, n: usize, all: Value) -> Value {
@@ -39,22 +56,45 @@ impl Noise {
     }
 
     /// The document, spoilt at or below the pointer `within`.
-    pub(super) fn spoilt(&mut self, mut value: Value, within: &str) -> Vec<u8> {
+    pub(super) fn spoilt(&mut self, value: Value, within: &str) -> Vec<u8> {
         let mut all = Vec::new();
         places(value.pointer(within).unwrap_or(&Value::Null), within, &mut all);
         let place = self.pick(&all);
-        let Some(old) = value.pointer_mut(&place) else { return value.to_string().into_bytes() };
-        let most = if place.ends_with("/sources") { SOURCES_MAX } else { usize::MAX };
-        let new = self.replacement(&std::mem::replace(old, HOLE.into()), most);
-        let text = value.to_string();
-        let (before, after) = text.split_once(&format!("\"{HOLE}\"")).expect("it was put there");
-        let mut text = [before, &new, after].concat().into_bytes();
+        let Some(old) = value.pointer(&place) else { return value.to_string().into_bytes() };
+        let new = self.replacement(old, items_max(&place));
+        let mut text = replaced(value, &place, &new);
         match self.below(30) {
             0 => self.damage(&mut text),
             1 => text.make_ascii_uppercase(),
             _ => {}
         }
         text
+    }
+
+    /// The document once for each text below `within`, to which `end` is added.
+    pub(super) fn each_text(value: &Value, within: &str, end: &str) -> Vec<Vec<u8>> {
+        let longer = |place: String| {
+            let text = value.pointer(&place)?.as_str()?.trim_end_matches(['>', '*']);
+            Some(replaced(value.clone(), &place, &Value::from(format!("{text}{end}")).to_string()))
+        };
+        distinct_places(value, within).into_iter().filter_map(longer).collect()
+    }
+
+    /// The document once for each number below `within`, which becomes `new`.
+    pub(super) fn each_number(value: &Value, within: &str, new: &str) -> Vec<Vec<u8>> {
+        let is_number = |place: &String| value.pointer(place).is_some_and(Value::is_number);
+        let places = distinct_places(value, within).into_iter().filter(is_number);
+        places.map(|place| replaced(value.clone(), &place, new)).collect()
+    }
+
+    /// The document once for each list below `within`, which gets many items.
+    pub(super) fn each_list(&mut self, value: &Value, within: &str) -> Vec<Vec<u8>> {
+        let longer = |place: String| {
+            let item = value.pointer(&place)?.as_array()?.first()?.to_string();
+            let items = self.variations(&item, items_max(&place));
+            Some(replaced(value.clone(), &place, &format!("[{items}]")))
+        };
+        distinct_places(value, within).into_iter().filter_map(longer).collect()
     }
 
     /// A list gets `most` items at most.

@@ -73,7 +73,8 @@ pub fn operations(noise: &mut Noise) {
         let port = Port::Leaf.of(who.server);
         return noise.actions.push(Action::Stranger { port, start, piece, count: 1 });
     }
-    for _ in 0..3 {
+    // Nearly all that a limited user tries is refused at once.
+    for _ in 0..if user == "allowed" { 24 } else { 3 } {
         let operation = noise.leaf_operation(user == "allowed");
         noise.send(who, operation);
     }

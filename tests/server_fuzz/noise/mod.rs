@@ -13,6 +13,7 @@ mod json;
 mod leaf;
 mod mqtt;
 mod strangers;
+mod sweeps;
 mod text;
 
 use crate::step::{Action, Letter, Who};
@@ -30,8 +31,10 @@ type Scene = fn(&mut Noise);
 const SCENES: &[(&str, usize, Scene)] = &[
     ("publish", 14, clients::publish),
     ("many headers", 2, clients::many_headers),
+    ("broken headers", 3, clients::broken_headers),
+    ("each header", 4, sweeps::headers),
     ("subscribe", 4, clients::subscribe),
-    ("fan-out", 1, clients::fan_out),
+    ("fan-out", 2, clients::fan_out),
     ("service", 8, clients::service),
     ("system request", 8, clients::system_request),
     ("raw operation", 2, clients::raw),
@@ -39,11 +42,14 @@ const SCENES: &[(&str, usize, Scene)] = &[
     ("frames", 2, clients::frames),
     ("streams", 12, jetstream::streams),
     ("consumer", 10, jetstream::consumer),
+    ("each field of a stream", 4, sweeps::stream),
+    ("each field of a consumer", 4, sweeps::consumer),
     ("many consumers", 1, jetstream::many_consumers),
     ("api request", 10, jetstream::request),
     ("store", 12, jetstream::store),
+    ("schedules", 2, jetstream::schedules),
     ("read", 5, jetstream::read),
-    ("repeat", 3, jetstream::repeat),
+    ("repeat", 5, jetstream::repeat),
     ("crowd", 2, jetstream::crowd),
     ("count", 1, jetstream::count),
     ("pass on", 6, jetstream::pass_on),
@@ -53,11 +59,13 @@ const SCENES: &[(&str, usize, Scene)] = &[
     ("mqtt", 6, mqtt::packets),
     ("mqtt retained", 1, mqtt::retained),
     ("mqtt records", 3, mqtt::records),
-    ("stranger", 8, strangers::visit),
+    ("strangers", 8, strangers::visits),
     ("wait", 2, |noise| noise.wait(3)),
 ];
 
 pub struct Noise {
+    /// Gives each step numbers of its own, so that a change to one scene leaves the others alone.
+    steps: Rng,
     rng: Rng,
     server_ids: [String; 2],
     /// Indexes of [`SCENES`], each as often as its weight.
@@ -71,8 +79,10 @@ pub struct Noise {
 
 impl Noise {
     pub fn new(seed: u64, server_ids: [String; 2]) -> Self {
-        let rng = Rng::from_seed(seed);
+        let mut steps = Rng::from_seed(seed);
+        let rng = Rng::from_seed(steps.next_u64());
         let mut noise = Self {
+            steps,
             rng,
             server_ids,
             deck: vec![SCENES.len() - 1],
@@ -89,6 +99,7 @@ impl Noise {
 
     /// The name and the actions of a step. The first two set up the accounts.
     pub fn step(&mut self, number: usize) -> (&'static str, Vec<Action>) {
+        self.rng = Rng::from_seed(self.steps.next_u64());
         let (name, scene): (_, Scene) = if number <= 2 {
             self.account = ["A", "B"][number - 1];
             ("setup", jetstream::setup)

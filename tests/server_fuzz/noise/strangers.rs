@@ -97,7 +97,14 @@ impl Noise {
     }
 }
 
-pub fn visit(noise: &mut Noise) {
+/// Most strangers are refused at once, so a step has time for several.
+pub fn visits(noise: &mut Noise) {
+    for _ in 0..noise.size(8) {
+        visit(noise);
+    }
+}
+
+fn visit(noise: &mut Noise) {
     let (mut piece, mut count) = (Vec::new(), 1);
     let (port, mut start) = match noise.below(9) {
         0 | 1 => (noise.pick(&[Port::Client, Port::Leaf]), noise.opening()),

@@ -155,7 +155,7 @@ impl Noise {
     }
 
     /// Text that ends the line in which it stands, and goes on as protocol.
-    fn protocol(&mut self) -> String {
+    pub(super) fn protocol(&mut self) -> String {
         let sizes = self.pick(&["", " 0", " 0 0", " r 0", " 3000", " 12 3000"]);
         let end = self.pick(&["\r\n\r\n", "\r\n\r\n", "\r\n", "\n"]);
         let operation = self.pick(&[
