@@ -21,11 +21,11 @@ const PEAK_PER_BYTE: u64 = 64;
 /// for configurations, so floods do not get it.
 const KEPT: u64 = 48 * MB;
 const KEPT_PER_BYTE: u64 = 64;
-/// CPU time of a step in a debug build, plus a share for each byte of its input. Bytes that the
-/// servers send get a sixteenth of that.
+/// CPU time of a step in a debug build, plus a share for each byte of the configurations of streams
+/// and consumers. All other input and output gets a sixteenth of that.
 const WORK: Duration = Duration::from_secs(3);
 const WORK_PER_BYTE: Duration = Duration::from_micros(16);
-/// Bytes of a step that raise its bounds. Those of a longer flood count like output.
+/// Most bytes of a step that raise its bounds in full.
 const COUNTED: u64 = 4 * MB;
 
 const TICK: Duration = Duration::from_millis(2);
@@ -42,6 +42,8 @@ static SENT: AtomicU64 = AtomicU64::new(0);
 static RECEIVED: AtomicU64 = AtomicU64::new(0);
 /// Input of earlier steps that still counts, since timers and elections put off some of its work.
 static CARRIED: AtomicU64 = AtomicU64::new(0);
+/// Bytes of configurations in this step, and a shrinking part of those before it.
+static CONFIGURED: AtomicU64 = AtomicU64::new(0);
 static WATCHDOG_CPU: AtomicU64 = AtomicU64::new(0);
 static ALL_ASLEEP: AtomicBool = AtomicBool::new(false);
 static TICKS_UNSEEN: AtomicU64 = AtomicU64::new(0);
@@ -108,6 +110,10 @@ pub fn sent(bytes: usize) {
     SENT.fetch_add(bytes as u64, Relaxed);
 }
 
+pub fn configured(bytes: usize) {
+    CONFIGURED.fetch_add(bytes as u64, Relaxed);
+}
+
 pub fn received(bytes: usize) {
     RECEIVED.fetch_add(bytes as u64, Relaxed);
 }
@@ -131,8 +137,7 @@ fn enforce() {
     if above_start(&HIGHEST) > PEAK + PEAK_PER_BYTE * sent.min(COUNTED) {
         report::excess("too much memory", &usage());
     }
-    let counted =
-        sent.min(COUNTED).max(CARRIED.load(Relaxed)) + (sent + RECEIVED.load(Relaxed)) / 16;
+    let counted = CONFIGURED.load(Relaxed).min(COUNTED) + (sent + RECEIVED.load(Relaxed)) / 16;
     if work() / *SLACK as u32 > WORK + WORK_PER_BYTE * u32::try_from(counted).unwrap_or(u32::MAX) {
         report::excess("too much work", &usage());
     }
@@ -146,6 +151,7 @@ pub fn end() {
         report::excess("memory is kept", &usage());
     }
     CARRIED.store(SENT.load(Relaxed).min(COUNTED).max(CARRIED.load(Relaxed) * 3 / 4), Relaxed);
+    CONFIGURED.store(CONFIGURED.load(Relaxed).min(COUNTED) * 3 / 4, Relaxed);
     println!("  {}", usage());
 }
 

@@ -122,6 +122,7 @@ impl World {
     }
 
     async fn act(&mut self, action: &Action) {
+        meter::configured(action.configuration_len());
         match action {
             Action::Send(who, bytes) => self.peer(*who).await.send(bytes).await,
             Action::Series { who, subject, letter, count } => {

@@ -80,6 +80,16 @@ pub enum Action {
     Wait(Duration),
 }
 
+impl Action {
+    /// The bytes of a request that configures a stream or a consumer; 0 for other actions.
+    pub fn configuration_len(&self) -> usize {
+        let Self::Send(_, bytes) = self else { return 0 };
+        let start = String::from_utf8_lossy(&bytes[..bytes.len().min(60)]);
+        let configures = [".CREATE.", ".UPDATE.", ".RESTORE."].iter().any(|it| start.contains(it));
+        if configures { bytes.len() } else { 0 }
+    }
+}
+
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = |who: &Who| format!("{} at {:?} {}", who.user, who.port, who.server);
