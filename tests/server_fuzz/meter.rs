@@ -40,9 +40,8 @@ static LIVE_BEFORE: AtomicU64 = AtomicU64::new(0);
 static CPU_BEFORE: AtomicU64 = AtomicU64::new(0);
 static SENT: AtomicU64 = AtomicU64::new(0);
 static RECEIVED: AtomicU64 = AtomicU64::new(0);
-/// Input of earlier steps that still counts, since timers and elections put off some of its work.
-static CARRIED: AtomicU64 = AtomicU64::new(0);
-/// Bytes of configurations in this step, and a shrinking part of those before it.
+/// Bytes of configurations in this step, and a shrinking part of those before it, since timers and
+/// elections put off some of their work.
 static CONFIGURED: AtomicU64 = AtomicU64::new(0);
 static WATCHDOG_CPU: AtomicU64 = AtomicU64::new(0);
 static ALL_ASLEEP: AtomicBool = AtomicBool::new(false);
@@ -147,10 +146,9 @@ fn enforce() {
 pub fn end() {
     enforce();
     let input = Some(SENT.load(Relaxed)).filter(|sent| *sent <= COUNTED).unwrap_or(0);
-    if above_start(&LIVE) > KEPT + KEPT_PER_BYTE * input.max(CARRIED.load(Relaxed).min(MB)) {
+    if above_start(&LIVE) > KEPT + KEPT_PER_BYTE * input.max(CONFIGURED.load(Relaxed).min(MB)) {
         report::excess("memory is kept", &usage());
     }
-    CARRIED.store(SENT.load(Relaxed).min(COUNTED).max(CARRIED.load(Relaxed) * 3 / 4), Relaxed);
     CONFIGURED.store(CONFIGURED.load(Relaxed).min(COUNTED) * 3 / 4, Relaxed);
     println!("  {}", usage());
 }
