@@ -21,11 +21,11 @@ const PEAK_PER_BYTE: u64 = 64;
 /// for configurations, so floods do not get it.
 const KEPT: u64 = 48 * MB;
 const KEPT_PER_BYTE: u64 = 64;
-/// CPU time of a step in a debug build, plus a share for each byte of its input. Bytes that the
-/// servers send get a sixteenth of that.
+/// CPU time of a step in a debug build, plus a share for each byte of the configurations of streams
+/// and consumers. All other input and output gets a sixteenth of that.
 const WORK: Duration = Duration::from_secs(3);
 const WORK_PER_BYTE: Duration = Duration::from_micros(16);
-/// Bytes of a step that raise its bounds. Those of a longer flood count like output.
+/// Most bytes of a step that raise its bounds in full.
 const COUNTED: u64 = 4 * MB;
 
 const TICK: Duration = Duration::from_millis(2);
@@ -40,8 +40,9 @@ static LIVE_BEFORE: AtomicU64 = AtomicU64::new(0);
 static CPU_BEFORE: AtomicU64 = AtomicU64::new(0);
 static SENT: AtomicU64 = AtomicU64::new(0);
 static RECEIVED: AtomicU64 = AtomicU64::new(0);
-/// Input of earlier steps that still counts, since timers and elections put off some of its work.
-static CARRIED: AtomicU64 = AtomicU64::new(0);
+/// Bytes of configurations in this step, and a shrinking part of those before it, since timers and
+/// elections put off some of their work.
+static CONFIGURED: AtomicU64 = AtomicU64::new(0);
 /// Input of earlier steps that the servers have stored, and go through again in this one.
 static STORED: AtomicU64 = AtomicU64::new(0);
 static WATCHDOG_CPU: AtomicU64 = AtomicU64::new(0);
@@ -115,6 +116,10 @@ pub fn stored(bytes: usize) {
     STORED.store(bytes as u64, Relaxed);
 }
 
+pub fn configured(bytes: usize) {
+    CONFIGURED.fetch_add(bytes as u64, Relaxed);
+}
+
 pub fn received(bytes: usize) {
     RECEIVED.fetch_add(bytes as u64, Relaxed);
 }
@@ -133,8 +138,9 @@ fn usage() -> String {
     format!("{sent} bytes took {work} ms of CPU and {peak} MB, of which {kept} MB are in use")
 }
 
-fn earlier() -> u64 {
-    CARRIED.load(Relaxed).max(STORED.load(Relaxed))
+/// The bytes that earn the large share of work.
+fn configurations() -> u64 {
+    CONFIGURED.load(Relaxed).max(STORED.load(Relaxed))
 }
 
 fn enforce() {
@@ -142,7 +148,7 @@ fn enforce() {
     if above_start(&HIGHEST) > PEAK + PEAK_PER_BYTE * sent.min(COUNTED) {
         report::excess("too much memory", &usage());
     }
-    let counted = sent.min(COUNTED).max(earlier()) + (sent + RECEIVED.load(Relaxed)) / 16;
+    let counted = configurations().min(COUNTED) + (sent + RECEIVED.load(Relaxed)) / 16;
     if work() / *SLACK as u32 > WORK + WORK_PER_BYTE * u32::try_from(counted).unwrap_or(u32::MAX) {
         report::excess("too much work", &usage());
     }
@@ -152,10 +158,10 @@ fn enforce() {
 pub fn end() {
     enforce();
     let input = Some(SENT.load(Relaxed)).filter(|sent| *sent <= COUNTED).unwrap_or(0);
-    if above_start(&LIVE) > KEPT + KEPT_PER_BYTE * input.max(earlier().min(MB)) {
+    if above_start(&LIVE) > KEPT + KEPT_PER_BYTE * input.max(configurations().min(MB)) {
         report::excess("memory is kept", &usage());
     }
-    CARRIED.store(SENT.load(Relaxed).min(COUNTED).max(CARRIED.load(Relaxed) * 3 / 4), Relaxed);
+    CONFIGURED.store(CONFIGURED.load(Relaxed).min(COUNTED) * 3 / 4, Relaxed);
     println!("  {}", usage());
 }
 
@@ -166,11 +172,27 @@ pub async fn tick() -> bool {
     ALL_ASLEEP.swap(false, Relaxed)
 }
 
-/// Whether the calling thread is the only one that runs or waits for a core.
+/// How often each other thread has left its core, or `None` if one runs or waits for a core.
+fn sleepers(machine: &Env) -> Option<Vec<String>> {
+    let (mut switches, mut awake) = (Vec::new(), 0);
+    for thread in machine.fs().read_dir(Path::new("/proc/self/task")).ok()? {
+        let status = machine.fs().read_to_string(&thread.join("status")).ok()?;
+        match status.contains("State:\tS") {
+            true => switches.push(status[status.rfind("\nvoluntary_ctxt_switches")?..].to_owned()),
+            false => awake += 1,
+        }
+        // One is the calling thread.
+        if awake > 1 {
+            return None;
+        }
+    }
+    Some(switches)
+}
+
+/// Whether there was a moment at which all other threads slept. One look cannot tell on a busy
+/// machine: meanwhile, a thread may wake one that was already looked at, and fall asleep.
 fn others_sleep(machine: &Env) -> bool {
-    let threads = machine.fs().read_dir(Path::new("/proc/self/task")).unwrap_or_default();
-    let states = threads.iter().flat_map(|it| machine.fs().read_to_string(&it.join("stat")));
-    states.filter(|state| !state.contains(") S ")).count() <= 1
+    sleepers(machine).is_some_and(|first| sleepers(machine) == Some(first))
 }
 
 pub fn start_watchdog() {
