@@ -3,9 +3,9 @@
 
 use super::super::build::DELETED_MAX;
 use super::super::record::{EMPTY_LEN, RECORD_LEN_MAX, SEQ_MAX, message_len};
-use super::FileStore;
 use super::message_block::{MessageBlock, Stamp};
 use super::remove::Gone;
+use super::{FileStore, Folder};
 use crate::base::Env;
 use crate::base::fs::File;
 use crate::model::StoreCompression;
@@ -25,6 +25,7 @@ const PENDING_MAX: u64 = 512 * 1024;
 pub struct SyncBatch {
     files: Vec<Arc<dyn File>>,
     dir: Option<(Env, PathBuf)>,
+    folder: Folder,
     last_seq: u64,
     durable: Arc<AtomicU64>,
 }
@@ -39,7 +40,7 @@ impl SyncBatch {
             file.sync_data()?;
         }
         if let Some((env, dir)) = &self.dir {
-            env.fs().sync_dir(dir)?;
+            self.folder.run(|| env.fs().sync_dir(dir))?;
         }
         self.durable.fetch_max(self.last_seq, Ordering::Relaxed);
         Ok(self.last_seq)
@@ -252,7 +253,7 @@ impl FileStore {
         let unsynced = std::mem::take(&mut self.dir_unsynced);
         let dir = unsynced.then(|| (self.disk.env.clone(), self.disk.dir.clone()));
         let (last_seq, durable) = (self.totals.last_seq, self.durable.clone());
-        Ok(SyncBatch { files, dir, last_seq, durable })
+        Ok(SyncBatch { files, dir, folder: self.folder.clone(), last_seq, durable })
     }
 
     /// Makes all stored messages durable; returns the last sequence.

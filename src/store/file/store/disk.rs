@@ -141,6 +141,16 @@ impl Disk {
         gone(fs.remove_file(&layout::block_key(&self.dir, index)))
     }
 
+    /// Removes a folder that the store has left. A checkpoint may have been creating one file in
+    /// it at that moment.
+    pub fn remove_left(&self, dir: &Path) -> io::Result<()> {
+        let remove = || gone(self.env.fs().remove_dir_all(dir));
+        match remove() {
+            Err(e) if e.kind() == io::ErrorKind::DirectoryNotEmpty => remove(),
+            removed => removed,
+        }
+    }
+
     /// Drops the window if it belongs to this block, whose file has changed.
     pub fn forget(&mut self, index: u32) {
         if self.window.block == index {

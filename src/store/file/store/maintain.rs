@@ -4,7 +4,7 @@ use super::super::hash::KeyedHash;
 use super::super::index;
 use super::super::layout;
 use super::disk::{FILE_MODE, gone};
-use super::{FileStore, SyncBatch};
+use super::{FileStore, Folder, SyncBatch};
 use crate::base::Env;
 use crate::base::fs::OpenMode;
 use crate::model::FileStreamInfo;
@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 pub struct Checkpoint {
     env: Env,
     sync: SyncBatch,
+    folder: Folder,
     files: Vec<(PathBuf, Option<Vec<u8>>)>,
     epoch: u64,
 }
@@ -40,7 +41,9 @@ impl Checkpoint {
         let (fs, mode) = (self.env.fs(), FILE_MODE);
         let mut files = Vec::with_capacity(self.files.len());
         for (path, content) in self.files {
-            if let Some(content) = &content {
+            // `finish_checkpoint` discards the files of a folder that was left, and its path may be
+            // another stream's by now.
+            if let Some(content) = content.as_ref().filter(|_| !self.folder.is_left()) {
                 let open = OpenMode {
                     write: true,
                     create: true,
@@ -48,9 +51,11 @@ impl Checkpoint {
                     mode,
                     ..OpenMode::default()
                 };
-                let file = fs.open(&aside(&path), open)?;
-                file.write_at(content, 0)?;
-                file.sync_all()?;
+                self.folder.run(|| {
+                    let file = fs.open(&aside(&path), open)?;
+                    file.write_at(content, 0)?;
+                    file.sync_all()
+                })?;
             }
             files.push((path, content.is_some()));
         }
@@ -285,7 +290,8 @@ impl FileStore {
             let files = if store.dirty { store.state_files()? } else { Vec::new() };
             // Changes from now on are not part of the checkpoint.
             store.dirty = false;
-            Ok(Checkpoint { env: store.disk.env.clone(), sync, files, epoch: store.epoch })
+            let (env, folder) = (store.disk.env.clone(), store.folder.clone());
+            Ok(Checkpoint { env, sync, folder, files, epoch: store.epoch })
         })
     }
 
@@ -344,6 +350,6 @@ impl FileStore {
         if let Some(parent) = self.dir.parent() {
             fs.sync_dir(parent)?;
         }
-        Ok(gone(fs.remove_dir_all(&aside))?)
+        Ok(self.disk.remove_left(&aside)?)
     }
 }

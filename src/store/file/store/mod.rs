@@ -45,6 +45,7 @@ mod body;
 mod crash_tests;
 mod disk;
 mod find;
+mod folder;
 mod freeze;
 mod limits;
 mod maintain;
@@ -75,6 +76,7 @@ use crate::store::schedules::Schedules;
 use crate::store::sources::Sources;
 use crate::store::stream::{Effects, StoreError};
 use disk::Disk;
+use folder::Folder;
 use message_block::MessageBlock;
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -125,6 +127,7 @@ pub struct FileStore {
     dirty: bool,
     /// Whether the folder of blocks has entries that are not synced yet.
     dir_unsynced: bool,
+    folder: Folder,
     /// A record with this sequence or a later one is durable.
     durable: Arc<AtomicU64>,
     /// The LRU clock: counts block reads. `idle` is its value at the last maintenance.

@@ -217,6 +217,7 @@ impl FileStore {
             spent: false,
             dirty: true,
             dir_unsynced: true,
+            folder: super::Folder::default(),
             durable: Arc::default(),
             reads: 0,
             idle: 0,

@@ -58,10 +58,11 @@ impl FileStore {
             gone(fs.rename(&path(&self.disk.dir, block.index), &path(&new, block.index)))?;
             fs.sync_dir(&new)?;
         }
+        std::mem::take(&mut self.folder).leave();
         fs.rename(&self.disk.dir, &old)?;
         fs.rename(&new, &self.disk.dir)?;
         fs.sync_dir(&self.dir)?;
-        gone(fs.remove_dir_all(&old))?;
+        self.disk.remove_left(&old)?;
         self.blocks = VecDeque::from([block]);
         (self.indexed, self.dir_unsynced) = (false, false);
         self.forget_all();

@@ -389,6 +389,7 @@ impl StreamStore for FileStore {
             return Ok(());
         }
         let written = self.writing(Self::write_state);
+        self.folder.leave();
         self.closed = true;
         self.blocks.clear();
         written
@@ -397,6 +398,7 @@ impl StreamStore for FileStore {
     fn delete(&mut self) -> Result<(), StoreError> {
         self.closed = true;
         self.blocks.clear();
+        self.folder.leave();
         self.remove_all()
     }
 }
