@@ -21,6 +21,7 @@
 //!
 //! Go: server/filestore.go writeMsgRecordLocked, msgFromBufEx.
 
+use super::compress::{HEAD_LEN, is_packed};
 use super::hash::{HASH_LEN, KeyedHash};
 
 /// Length of the part before the subject, bytes.
@@ -306,6 +307,7 @@ fn append(
     header[12..20].copy_from_slice(&time_ns.to_le_bytes());
     header[20..].copy_from_slice(&subject_len.to_le_bytes());
     let sum = hash.sum(&[&header[4..20], subject, headers, payload]);
+    let at = block.len();
     block.reserve(len);
     block.extend_from_slice(&header);
     block.extend_from_slice(subject);
@@ -315,6 +317,11 @@ fn append(
     }
     block.extend_from_slice(payload);
     block.extend_from_slice(&sum);
+    // Any record may become the first of its block, which must not read as compressed then.
+    if is_packed(&block[at..][..HEAD_LEN]) {
+        block.truncate(at);
+        return Err(TooLarge);
+    }
     Ok(sum)
 }
 

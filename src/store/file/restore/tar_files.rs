@@ -211,6 +211,10 @@ fn check_block(
     let (mut count, mut last) = (0, 0);
     while !rest.is_empty() {
         let record = Record::decode(rest, hash).map_err(|e| damaged(e.into()))?;
+        // A rewrite could make this record the first of its block, which would read as compressed.
+        if compress::is_packed(rest) {
+            return Err(RestoreError::MessageTooLarge(record.seq));
+        }
         (rest, count) = (&rest[record.len..], count + 1);
         if record.kind == Kind::Message {
             if (record.headers.len() + record.payload.len()) as u64 > meter.limits.message {
