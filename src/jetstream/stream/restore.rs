@@ -126,10 +126,6 @@ impl Admission for AsCreated<'_> {
         Limits { message, stream: self.account.room(self.config) }
     }
 
-    fn is_for_memory(&self) -> bool {
-        self.config.storage == StorageType::Memory
-    }
-
     fn reserve(&mut self, bytes: u64) -> bool {
         let fits = bytes <= self.account.room(self.config);
         let Some(bytes) = i64::try_from(bytes).ok().filter(|_| fits) else { return false };

@@ -1,5 +1,5 @@
 //! The messages of a memory store by sequence. They are in segments that exist only where there are
-//! messages, so gaps of any length cost nothing.
+//! messages and shrink with them, so gaps of any length cost nothing.
 
 use crate::store::stream::{NewMessage, StoredMessage};
 use std::collections::BTreeMap;
@@ -7,7 +7,9 @@ use std::ops::RangeInclusive;
 use zeroize::Zeroize;
 
 /// Number of sequences in a segment.
-const SLOTS: u64 = 512;
+const SPAN: u64 = 512;
+/// A segment shrinks when it has more than this many slots for each message.
+const SLOTS_PER_MESSAGE: u64 = 4;
 /// Bytes counted for the sequence and time of every message.
 const OVERHEAD: u64 = 16;
 
@@ -79,14 +81,30 @@ pub struct Messages {
     len: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Segment {
-    slots: Box<[Option<Message>]>,
+    /// Ascending by sequence. A removed message leaves its slot empty until the segment shrinks.
+    slots: Vec<(u64, Option<Message>)>,
     len: u64,
 }
 
-fn place(seq: u64) -> (u64, usize) {
-    (seq / SLOTS, (seq % SLOTS) as usize)
+impl Segment {
+    /// The index of the first slot with this sequence or a later one.
+    fn index(&self, seq: u64) -> usize {
+        let Some((first, _)) = self.slots.first() else { return 0 };
+        // Without gaps, the distance from the first slot is the index.
+        let guess = seq.saturating_sub(*first).min(SPAN) as usize;
+        match self.slots.get(guess) {
+            Some((found, _)) if *found == seq => guess,
+            None if self.slots.last().is_some_and(|(last, _)| *last < seq) => self.slots.len(),
+            _ => self.slots.partition_point(|(found, _)| *found < seq),
+        }
+    }
+
+    fn slot(&mut self, seq: u64) -> Option<&mut Option<Message>> {
+        let at = self.index(seq);
+        self.slots.get_mut(at).filter(|(found, _)| *found == seq).map(|(_, slot)| slot)
+    }
 }
 
 impl Messages {
@@ -95,34 +113,37 @@ impl Messages {
     }
 
     pub fn get(&self, seq: u64) -> Option<&Message> {
-        let (segment, slot) = place(seq);
-        self.segments.get(&segment)?.slots[slot].as_ref()
+        let segment = self.segments.get(&(seq / SPAN))?;
+        segment.slots.get(segment.index(seq)).filter(|(found, _)| *found == seq)?.1.as_ref()
     }
 
     pub fn get_mut(&mut self, seq: u64) -> Option<&mut Message> {
-        let (segment, slot) = place(seq);
-        self.segments.get_mut(&segment)?.slots[slot].as_mut()
+        self.segments.get_mut(&(seq / SPAN))?.slot(seq)?.as_mut()
     }
 
     pub fn insert(&mut self, seq: u64, message: Message) {
-        let (segment, slot) = place(seq);
-        let segment = self
-            .segments
-            .entry(segment)
-            .or_insert_with(|| Segment { slots: (0..SLOTS).map(|_| None).collect(), len: 0 });
-        let new = u64::from(segment.slots[slot].replace(message).is_none());
+        let segment = self.segments.entry(seq / SPAN).or_default();
+        let at = segment.index(seq);
+        if segment.slots.get(at).is_none_or(|(found, _)| *found != seq) {
+            segment.slots.insert(at, (seq, None));
+        }
+        let new = u64::from(segment.slots[at].1.replace(message).is_none());
         segment.len += new;
         self.len += new;
     }
 
     pub fn remove(&mut self, seq: u64) -> Option<Message> {
-        let (at, slot) = place(seq);
+        let at = seq / SPAN;
         let segment = self.segments.get_mut(&at)?;
-        let message = segment.slots[slot].take()?;
+        let message = segment.slot(seq)?.take()?;
         segment.len -= 1;
         self.len -= 1;
         if segment.len == 0 {
             self.segments.remove(&at);
+        } else if segment.slots.len() as u64 > segment.len * SLOTS_PER_MESSAGE {
+            // Limits count only messages, so empty slots must not outweigh them.
+            segment.slots.retain(|(_, message)| message.is_some());
+            segment.slots.shrink_to_fit();
         }
         Some(message)
     }
@@ -134,33 +155,27 @@ impl Messages {
     ) -> impl DoubleEndedIterator<Item = (u64, &Message)> {
         let (first, last) = seqs.into_inner();
         // The map would panic for a range that ends before it begins.
-        let segments = self.segments.range(first / SLOTS..=(last / SLOTS).max(first / SLOTS));
-        segments.flat_map(move |(at, segment)| {
-            let base = at * SLOTS;
-            let from = first.saturating_sub(base) as usize;
-            let to = last.saturating_add(1).saturating_sub(base).min(SLOTS) as usize;
+        let segments = self.segments.range(first / SPAN..=(last / SPAN).max(first / SPAN));
+        segments.flat_map(move |(_, segment)| {
+            let from = segment.index(first);
+            let to = last.checked_add(1).map_or(segment.slots.len(), |end| segment.index(end));
             let slots = segment.slots.get(from..to).unwrap_or_default();
-            slots.iter().enumerate().filter_map(move |(slot, message)| {
-                Some((base + (from + slot) as u64, message.as_ref()?))
-            })
+            slots.iter().filter_map(|(seq, message)| Some((*seq, message.as_ref()?)))
         })
     }
 
     /// All messages, ascending.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (u64, &mut Message)> {
-        self.segments.iter_mut().flat_map(|(at, segment)| {
-            let slots = segment.slots.iter_mut().enumerate();
-            slots.filter_map(move |(slot, message)| {
-                Some((at * SLOTS + slot as u64, message.as_mut()?))
-            })
-        })
+        let slots = self.segments.values_mut().flat_map(|segment| &mut segment.slots);
+        slots.filter_map(|(seq, message)| Some((*seq, message.as_mut()?)))
     }
 
     /// The number of messages from `seq` on.
     pub fn count_from(&self, seq: u64) -> u64 {
-        let (segment, slot) = place(seq);
+        let segment = seq / SPAN;
         let partial = self.segments.get(&segment).map_or(0, |segment| {
-            segment.slots[slot..].iter().filter(|message| message.is_some()).count() as u64
+            let slots = &segment.slots[segment.index(seq)..];
+            slots.iter().filter(|(_, message)| message.is_some()).count() as u64
         });
         let full = self.segments.range(segment.saturating_add(1)..).map(|(_, s)| s.len);
         partial + full.sum::<u64>()

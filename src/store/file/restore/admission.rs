@@ -11,8 +11,6 @@ use crate::wire::{headers, subject};
 
 /// What a file or folder costs, however short it is, bytes.
 pub(super) const FILE_COST: u64 = 4096;
-/// A memory store has slots of this many bytes for this many sequences around each message.
-const MEMORY_SLOTS: (u64, u64) = (64, 512);
 
 /// Limits on a restored stream.
 #[derive(Clone, Copy, Debug)]
@@ -27,11 +25,6 @@ pub struct Limits {
 pub trait Admission {
     /// The limits when the restore begins.
     fn limits(&self) -> Limits;
-
-    /// Whether the stream will be moved to memory.
-    fn is_for_memory(&self) -> bool {
-        false
-    }
 
     /// Takes that many more bytes from room that others use, too. Returns whether they fit.
     fn reserve(&mut self, _bytes: u64) -> bool {
@@ -92,9 +85,7 @@ impl<'a> Meter<'a> {
 
     /// Counts missing sequences inside a block, which has a bit for each.
     pub fn add_gap(&mut self, missing: u64) -> Result<(), RestoreError> {
-        let (slot, slots) = MEMORY_SLOTS;
-        let in_memory = if self.admission.is_for_memory() { missing.min(slots) * slot } else { 0 };
-        self.add_overhead(missing.div_ceil(8).max(in_memory))
+        self.add_overhead(missing.div_ceil(8))
     }
 
     /// Counts missing sequences between two messages. After many, the next block begins.
