@@ -38,3 +38,5 @@ mod mqtt;
 mod permissions;
 
 mod protocol_text;
+
+mod stores;

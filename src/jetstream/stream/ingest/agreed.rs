@@ -16,6 +16,7 @@ use crate::jetstream::stream::{Stream, retention};
 use crate::jetstream::{api, errors};
 use crate::raft::wire::{AppendEntry, EntryKind};
 use crate::store::stream::{Filter, StoreError, seq_max};
+use crate::wire::subject::split_return_path;
 use std::sync::Arc;
 
 /// The result of applying committed entries.
@@ -346,7 +347,7 @@ impl Turn<'_> {
         if let Some(leading) = self.leading() {
             leading.last_seq += skipped;
         }
-        if !self.speaks() || purge.reply.is_empty() {
+        if !self.speaks() || !is_inbox(&purge.reply) {
             return;
         }
         let answer = match purged {
@@ -370,7 +371,7 @@ impl Turn<'_> {
             _ if delete.no_erase => self.store.remove(seq),
             _ => self.store.erase(seq),
         };
-        if !self.speaks() || delete.reply.is_empty() {
+        if !self.speaks() || !is_inbox(&delete.reply) {
             return;
         }
         let answer = match removed {
@@ -381,4 +382,11 @@ impl Turn<'_> {
         let asked = api::Later::new(&delete.subject, &delete.reply, delete.client.as_ref());
         asked.post(self.account, "stream_msg_delete", answer, self.posts);
     }
+}
+
+/// Whether an entry's reply subject may get an answer. The answer goes to the system account, and
+/// with `cluster_traffic: owner` a tenant's leaf node may have written the entry.
+fn is_inbox(reply: &str) -> bool {
+    let reply = split_return_path(reply.as_bytes()).map_or(reply.as_bytes(), |(_, rest)| rest);
+    reply.starts_with(b"_R_.") || reply.starts_with(b"_INBOX.")
 }
