@@ -47,4 +47,6 @@ mod remains;
 
 mod renamed_imports;
 
+mod stores;
+
 mod websocket;

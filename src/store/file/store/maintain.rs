@@ -4,7 +4,7 @@ use super::super::hash::KeyedHash;
 use super::super::index;
 use super::super::layout;
 use super::disk::{FILE_MODE, gone};
-use super::{FileStore, SyncBatch};
+use super::{FileStore, Folder, SyncBatch};
 use crate::base::Env;
 use crate::base::fs::OpenMode;
 use crate::base::long_step;
@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 pub struct Checkpoint {
     env: Env,
     sync: SyncBatch,
+    folder: Folder,
     files: Vec<(PathBuf, Option<Vec<u8>>)>,
     epoch: u64,
 }
@@ -41,7 +42,9 @@ impl Checkpoint {
         let (fs, mode) = (self.env.fs(), FILE_MODE);
         let mut files = Vec::with_capacity(self.files.len());
         for (path, content) in self.files {
-            if let Some(content) = &content {
+            // `finish_checkpoint` discards the files of a folder that was left, and its path may be
+            // another stream's by now.
+            if let Some(content) = content.as_ref().filter(|_| !self.folder.is_left()) {
                 let open = OpenMode {
                     write: true,
                     create: true,
@@ -49,9 +52,11 @@ impl Checkpoint {
                     mode,
                     ..OpenMode::default()
                 };
-                let file = fs.open(&aside(&path), open)?;
-                file.write_at(content, 0)?;
-                file.sync_all()?;
+                self.folder.run(|| {
+                    let file = fs.open(&aside(&path), open)?;
+                    file.write_at(content, 0)?;
+                    file.sync_all()
+                })?;
             }
             files.push((path, content.is_some()));
         }
@@ -287,7 +292,8 @@ impl FileStore {
             let files = if store.dirty { store.state_files()? } else { Vec::new() };
             // Changes from now on are not part of the checkpoint.
             store.dirty = false;
-            Ok(Checkpoint { env: store.disk.env.clone(), sync, files, epoch: store.epoch })
+            let (env, folder) = (store.disk.env.clone(), store.folder.clone());
+            Ok(Checkpoint { env, sync, folder, files, epoch: store.epoch })
         })
     }
 
@@ -346,6 +352,6 @@ impl FileStore {
         if let Some(parent) = self.dir.parent() {
             fs.sync_dir(parent)?;
         }
-        Ok(gone(fs.remove_dir_all(&aside))?)
+        Ok(self.disk.remove_left(&aside)?)
     }
 }
