@@ -33,7 +33,8 @@ impl Stream {
         if let Some(replica) = self.replica().filter(|_| with_consumers) {
             return Ok(Frozen { messages, consumers: replica.archived_consumers()? });
         }
-        let consumers = if with_consumers { self.consumers() } else { Vec::new() };
+        // Mirrors and sources make their direct consumers again, and upstream restores none.
+        let consumers = if with_consumers { self.client_consumers() } else { Vec::new() };
         let archived = |consumer: &Arc<crate::jetstream::consumer::Consumer>| Consumer {
             config: crate::model::ConsumerConfig::clone(&consumer.config()),
             state: consumer.snapshot(),
