@@ -203,9 +203,9 @@ impl Service for JsAccount {
                 FLOW_CONTROL => arrivals
                     .iter()
                     .for_each(|arrival| consumer::flow_control(&self, arrival, posts)),
-                _ => {
-                    arrivals.iter().for_each(|arrival| pacer.take(Request::new(arrival, by), posts))
-                }
+                _ => arrivals
+                    .iter()
+                    .for_each(|arrival| pacer.take(Request::new(arrival, by, None), posts)),
             }
         }
         pacer.finish(posts);

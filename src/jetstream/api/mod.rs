@@ -444,7 +444,7 @@ fn deliver(call: &Call<'_>, kind: &str, answer: Answer) {
     if !is_quiet {
         account.requests.count(answer.is_err() && !call.is_forgiven.get());
     }
-    let (text, client) = (envelope(kind, answer), call.client());
+    let (text, client) = (envelope(kind, answer), Some(call.client()));
     let asked = Asked {
         subject: &request.subject,
         reply: &request.reply,
@@ -547,14 +547,17 @@ impl Call<'_> {
         self.read(&self.decoder(""))
     }
 
-    /// The client that sent it, while it is connected.
-    pub fn client(&self) -> Option<Asker> {
+    /// The client that sent it. A request of the server's own, as for a mirror, names its account.
+    pub fn client(&self) -> Asker {
         if let Some(client) = &self.request.relayed {
-            return Some(Asker::Elsewhere(client.for_advisory()));
+            return Asker::Elsewhere(client.for_advisory());
         }
-        let info = self.request.from.upgrade()?.owner()?.info();
+        let info = self.request.from.as_deref().cloned().unwrap_or_else(|| ClientInfo {
+            account: self.account.account.name.clone(),
+            ..ClientInfo::default()
+        });
         let server = self.account.ctx.identity.name.clone();
-        Some(Asker::Here(Box::new(ClientInfo { server, jwt: String::new(), ..info })))
+        Asker::Here(Box::new(ClientInfo { server, ..info }))
     }
 
     /// The requesting client, in the form that assignments and proposals use.

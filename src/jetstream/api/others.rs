@@ -86,7 +86,7 @@ impl Service for Other {
             }
             let direct = [&b"DIRECT.GET."[..], b"CONSUMER.MSG.NEXT."];
             if let Some((client, account)) = self.relayed(asker, by) {
-                let request = Request { relayed: Some(client), ..Request::new(arrival, by) };
+                let request = Request::new(arrival, by, Some(client));
                 spokes::take(&account, request, by, posts);
             } else if !self.account.is_system
                 && direct.iter().any(|begin| request.starts_with(begin))

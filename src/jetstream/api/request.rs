@@ -3,12 +3,16 @@
 use crate::base::limits::API_QUEUE_BYTES_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
-use crate::broker::{Arrival, Endpoint, Sender};
+use crate::broker::{Arrival, Sender};
 use crate::jetstream::cluster::assignment::Requester;
 use crate::jetstream::consumer::Hold;
+use crate::model::ClientInfo;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
+
+/// Requests that their consumer or stream answers at once, whoever asks.
+const UNAUDITED: [&[u8]; 2] = [b"$JS.API.CONSUMER.MSG.NEXT.", b"$JS.API.DIRECT.GET."];
 
 /// A message to `$JS.API.`.
 #[derive(Clone, Debug)]
@@ -21,8 +25,8 @@ pub struct Request {
     pub headers: Vec<u8>,
     /// The body.
     pub payload: Vec<u8>,
-    /// The client that sent it.
-    pub from: Weak<Endpoint>,
+    /// The connection that sent it, as it was then: it may close before the request is handled.
+    pub from: Option<Box<ClientInfo>>,
     /// The message is the server's own answer to a client's reply subject, not a request.
     pub is_answer: bool,
     /// The original client of a request relayed through the system account, as in a cluster.
@@ -35,15 +39,22 @@ pub struct Request {
 
 impl Request {
     /// The request in a delivery from the broker.
-    pub(crate) fn new(arrival: &Arrival<'_>, by: &Publisher<'_>) -> Self {
+    pub(crate) fn new(
+        arrival: &Arrival<'_>,
+        by: &Publisher<'_>,
+        relayed: Option<Requester>,
+    ) -> Self {
+        let is_described =
+            relayed.is_none() && !UNAUDITED.iter().any(|begin| arrival.subject.starts_with(begin));
+        let owner = by.connection().filter(|_| is_described).and_then(|from| from.owner());
         Self {
             subject: arrival.subject.to_vec(),
             reply: arrival.reply.to_vec(),
             headers: arrival.headers.to_vec(),
             payload: arrival.payload.to_vec(),
-            from: by.connection().map(Arc::downgrade).unwrap_or_default(),
+            from: owner.map(|owner| Box::new(ClientInfo { jwt: String::new(), ..owner.info() })),
             is_answer: arrival.sender(by) == Sender::Answer,
-            relayed: None,
+            relayed,
             tries: 0,
             hold: None,
         }
@@ -51,7 +62,10 @@ impl Request {
 
     /// Its bytes.
     fn len(&self) -> usize {
-        self.subject.len() + self.reply.len() + self.headers.len() + self.payload.len()
+        let chosen = |from: &ClientInfo| from.name.len() + from.lang.len() + from.version.len();
+        let message =
+            self.subject.len() + self.reply.len() + self.headers.len() + self.payload.len();
+        message + self.from.as_deref().map_or(0, chosen)
     }
 }
 
@@ -221,7 +235,7 @@ mod tests {
             reply: Vec::new(),
             headers: Vec::new(),
             payload: vec![0; payload],
-            from: Weak::new(),
+            from: None,
             is_answer: false,
             relayed: None,
             tries: 0,

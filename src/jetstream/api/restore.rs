@@ -68,8 +68,8 @@ pub(super) fn restore(call: &Call<'_>) -> Answer {
         if error == errors::STREAM_SUBJECT_OVERLAP { errors::stream_restore(error) } else { error }
     })?;
     let created = Time::from_unix_ns(account.ctx.now_ns());
-    let (answer, restore, thread) = begin(account, config, created, call.client())?;
-    call.afterwards(thread, move || drop(restore.run()));
+    let (answer, restore, thread) = begin(account, config, created, Some(call.client()))?;
+    call.afterwards(thread, move || restore.run(drop));
     Ok(answer)
 }
 
@@ -189,9 +189,9 @@ pub(in crate::jetstream) struct Restore {
 }
 
 impl Restore {
-    /// Restores the stream from the chunks and responds to the last one. Returns the stream on
-    /// success. Blocks.
-    pub fn run(mut self) -> Option<Arc<Stream>> {
+    /// Restores the stream from the chunks and responds to the last one. Before that response,
+    /// `conclude` gets the stream, or `None` after a failure. Blocks.
+    pub fn run(mut self, conclude: impl FnOnce(Option<Arc<Stream>>)) {
         let permit = self.permit.take();
         let (account, stream, client) = (&self.account, &*self.config.name, &self.client);
         let ctx = &account.ctx;
@@ -239,12 +239,12 @@ impl Restore {
                 Err(refusal(e, self.config.storage))
             }
         };
+        conclude(restored.ok());
         // The client may ask for its next stream as soon as it has the response.
         drop(permit);
         if let Some(reply) = last {
             self.reply(&reply, &envelope("stream_create", answer));
         }
-        restored.ok()
     }
 
     /// The next chunk and its reply subject. Blocks.

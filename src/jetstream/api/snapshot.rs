@@ -71,7 +71,7 @@ pub(super) fn snapshot(call: &Call<'_>) -> Answer {
     let transfer = Transfer {
         account: account.clone(),
         stream: stream.name.clone(),
-        client: call.client(),
+        client: Some(call.client()),
         to,
         chunk_len: chunk,
         unanswered_max: (window / chunk).max(1) as u64,

@@ -355,8 +355,7 @@ impl Cluster {
     ) -> Result<(), ApiError> {
         apply_config(stream, assignment)?;
         let Some(replica) = stream.replica() else {
-            // The stream was restored on this server.
-            return stream.join(self, assignment, true).map_err(errors::stream_create);
+            return stream.join_restored(self, assignment).map_err(errors::stream_create);
         };
         replica.reassign(stream, assignment).map_err(errors::stream_update)?;
         if !assignment.subject.is_empty() && !replica.owe(assignment) {

@@ -3,7 +3,7 @@
 //!
 //! An upstream server only takes the archive once the group has elected it, so the others join at
 //! once. This server takes it alone and then scales up, so that no empty replica can lead in the
-//! meantime.
+//! meantime. The client gets its last response when the stream and its consumers have leaders.
 
 use super::Cluster;
 use super::assignment::{
@@ -15,6 +15,7 @@ use crate::jetstream::account::JsAccount;
 use crate::jetstream::api;
 use crate::jetstream::consumer::Consumer;
 use crate::jetstream::events::Asker;
+use crate::jetstream::group::Group;
 use crate::jetstream::stream::Stream;
 use crate::model::{ConsumerConfig, StreamConfig};
 use std::sync::Arc;
@@ -25,6 +26,9 @@ use std::time::Duration;
 const INTEREST_LEAD: Duration = Duration::from_millis(100);
 /// How long a forwarded change may take to apply before it counts as lost.
 const FORWARD_AGAIN: Duration = Duration::from_secs(2);
+/// How long the last response waits for leaders, and the polling interval. The total is under the
+/// clients' request timeout.
+const LEADERS: (Duration, u16) = (Duration::from_millis(10), 300);
 
 impl StreamAssignment {
     /// The peer that takes the archive, if the stream comes from one.
@@ -49,6 +53,16 @@ impl StreamAssignment {
         let group = RaftGroup { scale_up: true, ..self.group.clone() };
         Arc::new(Self { group, ..self.unasked() })
     }
+}
+
+/// Whether a stream and its consumers on this server all have a leader, here or elsewhere.
+fn has_leaders(stream: &Stream) -> bool {
+    let follows = |group: Option<Arc<Group>>| group.is_some_and(|group| !group.awaits_leader());
+    let is_led = |consumer: &Arc<Consumer>| {
+        consumer.leads() || follows(consumer.replica().and_then(|replica| replica.group()))
+    };
+    (stream.leads() || follows(stream.replica().and_then(|replica| replica.group())))
+        && stream.client_consumers().iter().all(is_led)
 }
 
 impl Cluster {
@@ -82,12 +96,27 @@ impl Cluster {
             }
             cluster.ctx.hub.env.pause(INTEREST_LEAD);
             assignment.request().send(&account, "stream_restore", Ok(answer));
-            let done = Arc::new(done);
-            let changes = cluster.end_restore(&account, done, restore.run());
-            changes.iter().for_each(|change| cluster.forward(change));
-            let tasks = cluster.ctx.tasks.clone();
-            tasks.spawn_abortable(cluster.repeat_end(account, changes));
+            restore.run(|restored| {
+                let changes = cluster.end_restore(&account, Arc::new(done), restored);
+                changes.iter().for_each(|change| cluster.forward(change));
+                let repeated = cluster.clone().repeat_end(account.clone(), changes.clone());
+                cluster.ctx.tasks.spawn_abortable(repeated);
+                cluster.await_end(&account, &assignment.config.name, &changes);
+            });
         });
+    }
+
+    /// Waits a while until the changes that end a restore have applied, and the stream and its
+    /// consumers have leaders. Clients use them right after the response, or try again. Blocks.
+    fn await_end(&self, account: &JsAccount, name: &str, changes: &[Change]) {
+        for _ in 0..LEADERS.1 {
+            let is_over = !changes.iter().any(|change| self.restore_awaits(account, change))
+                && account.stream(name).ok().is_none_or(|stream| has_leaders(&stream));
+            if is_over || self.ctx.tasks.is_cancelled() {
+                return;
+            }
+            self.ctx.hub.env.pause(LEADERS.0);
+        }
     }
 
     /// Forwards the changes that end a restore until they apply. They get lost while the meta group

@@ -113,7 +113,7 @@ impl Cluster {
         };
         let system = by.scope.account.name.as_str();
         let name = relayed.as_ref().map_or(system, Requester::account).to_owned();
-        let request = Request { relayed, ..Request::new(arrival, by) };
+        let request = Request::new(arrival, by, relayed);
         match Control::of(subject) {
             Some(control) if name == system => self.take_control(control, request),
             Some(control) if control.is_open_to(&name) => self.defer(name, Some(control), request),

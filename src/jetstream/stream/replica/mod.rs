@@ -109,7 +109,30 @@ impl Stream {
         assignment: &Arc<StreamAssignment>,
         is_new: bool,
     ) -> Result<(), LogError> {
-        // A restore has responded, and published its advisory, before the stream joins.
+        // A new stream with messages comes from an archive. A single peer may have stopped while it
+        // began to scale up.
+        let is_first = is_new || assignment.group.peers.len() == 1;
+        self.start_replica(cluster, assignment, is_new, is_first && self.state().last_seq > 0)
+    }
+
+    /// Like [`Stream::join`], for a stream that was restored on this server. The other peers wait
+    /// for its state, even if it is empty.
+    pub(in crate::jetstream) fn join_restored(
+        self: &Arc<Self>,
+        cluster: &Arc<Cluster>,
+        assignment: &Arc<StreamAssignment>,
+    ) -> Result<(), LogError> {
+        self.start_replica(cluster, assignment, true, true)
+    }
+
+    fn start_replica(
+        self: &Arc<Self>,
+        cluster: &Arc<Cluster>,
+        assignment: &Arc<StreamAssignment>,
+        is_new: bool,
+        brings_state: bool,
+    ) -> Result<(), LogError> {
+        // A restore sends its own response and advisory.
         let is_asked = is_new && !assignment.subject.is_empty();
         let replica = Arc::new(Replica {
             stream: Arc::downgrade(self),
@@ -118,11 +141,7 @@ impl Stream {
             group: ArcSwapOption::empty(),
             leads: AtomicBool::new(false),
             leading: Mutex::new(Rank::Leading, ()),
-            // A new stream with messages comes from an archive. A single peer may have stopped
-            // while it began to scale up.
-            brings_state: AtomicBool::new(
-                (is_new || assignment.group.peers.len() == 1) && self.state().last_seq > 0,
-            ),
+            brings_state: AtomicBool::new(brings_state),
             owed: Mutex::new(
                 Rank::Leaf,
                 is_asked.then(|| assignment.clone()).into_iter().collect(),
