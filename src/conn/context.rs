@@ -233,6 +233,17 @@ impl Context {
         checked
     }
 
+    /// The cluster that this server names to hubs and leaf nodes. A single server names none, unless
+    /// it extends its hub's JetStream: leaf nodes that share a name must get each other's messages.
+    pub fn cluster_for_leafs(&self) -> String {
+        let options = &self.settings.load().options;
+        let is_single = options.cluster.port == 0 && options.cluster.name.is_empty();
+        match is_single && !options.jetstream.will_extend() {
+            true => String::new(),
+            false => self.info.load().cluster.clone(),
+        }
+    }
+
     /// A random nonce for the peer to sign.
     pub fn nonce(&self) -> String {
         let mut raw = [0; 11];

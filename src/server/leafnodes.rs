@@ -145,7 +145,7 @@ impl Server {
             max_payload: client.max_payload,
             jetstream: client.jetstream,
             domain: client.domain.clone(),
-            cluster: client.cluster.clone(),
+            cluster: self.0.ctx.cluster_for_leafs(),
             compression: compression::told(&leafnode.compression),
             info_on_connect: true,
             ..ServerInfo::default()

@@ -600,6 +600,8 @@ pub(super) fn info(options: &Options, settings: &Settings, id: &str, name: &str)
         cluster: match (options.cluster.name.as_str(), options.cluster.port) {
             // Streams are placed by cluster, so a server that extends its hub is a cluster of its own.
             ("", 0) if options.jetstream.will_extend() => options.server_name.clone(),
+            // Tools group and select servers by cluster, and find a single leaf node by its name.
+            ("", 0) if !options.leafnode.remotes.is_empty() => options.server_name.clone(),
             ("", 0) => String::new(),
             // An unnamed cluster uses this server's ID until it adopts a peer's cluster name.
             ("", _) => id.to_owned(),

@@ -428,13 +428,19 @@ impl Session {
 
     /// Notes that CONNECT was accepted; log lines name the client's account and user from now on.
     fn register(&self, options: &Connect, first: bool) {
+        // In operator mode an account's name is a key; people know it by the name in its claims.
+        let mut account = self.who.client.account().name.clone();
+        let known = self.who.ctx().operator.as_ref().and_then(|operator| operator.known(&account));
+        if let Some(known) = known.filter(|known| !known.claims.name.is_empty()) {
+            account = format!("{account}/{}", known.claims.name);
+        }
         let mut ctl = self.who.client.ctl();
         ctl.registered = true;
         if let Some(label) = user_label(options, &ctl.who) {
             ctl.user_label = Some(label.into_boxed_str());
         }
         if first {
-            let suffix = label_suffix(options, &ctl.account.name, ctl.user_label.as_deref());
+            let suffix = label_suffix(options, &account, ctl.user_label.as_deref());
             ctl.label_suffix = suffix.into_boxed_str();
         }
     }

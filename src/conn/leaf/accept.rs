@@ -254,7 +254,7 @@ impl Leaf {
         if said.cluster.as_bytes() == NO_CLUSTER {
             return refuse("cluster name is reserved", CloseReason::ProtocolViolation);
         }
-        let cluster = self.ctx.info.load().cluster.clone();
+        let cluster = self.ctx.cluster_for_leafs();
         if !said.cluster.is_empty() && said.cluster == cluster {
             return refuse(SAME_CLUSTER, CloseReason::ClusterNamesIdentical);
         }

@@ -160,7 +160,7 @@ impl Leaf {
             version: own.version.clone(),
             headers: own.headers,
             max_payload: own.max_payload,
-            cluster: own.cluster.clone(),
+            cluster: self.ctx.cluster_for_leafs(),
             client_id: self.lid(),
             nonce: self.ctl().nonce.clone(),
             // A reload may have changed the listener's mode.
@@ -323,7 +323,7 @@ impl Leaf {
             server_id: own.server_id.clone(),
             name: own.server_name.clone(),
             domain: own.domain.clone(),
-            cluster: own.cluster.clone(),
+            cluster: self.ctx.cluster_for_leafs(),
             headers: info.headers && own.headers,
             deny_pub: remote.deny_imports.clone(),
             is_hub: remote.hub,
