@@ -4,10 +4,12 @@ mod answers;
 mod operator;
 mod origins;
 mod release;
+mod tools;
 
 crate::collect! {
     answers,
     operator,
     origins,
     release,
+    tools,
 }

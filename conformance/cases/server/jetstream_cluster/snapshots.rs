@@ -38,7 +38,15 @@ pub(crate) async fn backup(js: &Js, name: &str) -> Backup {
     Backup { chunks, description: json!({"config": answer["config"], "state": answer["state"]}) }
 }
 
+/// Restores a stream, and waits for its leader.
 pub(crate) async fn restore(js: &Js, name: &str, backup: &Backup, config: Value) -> Value {
+    let answer = send_archive(js, name, backup, config).await;
+    js.stream_leader(name).await;
+    answer
+}
+
+/// Restores a stream; the answer to the last chunk.
+pub(crate) async fn send_archive(js: &Js, name: &str, backup: &Backup, config: Value) -> Value {
     let mut request = backup.description.clone();
     request["config"] = with(request["config"].take(), config);
     let answer = js.ask(&format!("STREAM.RESTORE.{name}"), request).await;
@@ -51,7 +59,6 @@ pub(crate) async fn restore(js: &Js, name: &str, backup: &Backup, config: Value)
     let answer = js.client.request(to, "".into()).await.unwrap();
     let answer: Value = serde_json::from_slice(&answer.payload).unwrap();
     assert!(answer["error"].is_null(), "{answer}");
-    js.stream_leader(name).await;
     answer
 }
 
