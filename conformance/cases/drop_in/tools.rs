@@ -16,7 +16,6 @@ crate::cases! {
     "",
     wire a_backup_leaves_out_the_consumers_of_copies => [],
     cluster an_empty_stream_is_restored_on_a_cluster => [],
-    cluster a_restored_stream_takes_messages_at_once => [],
     better restored_consumers_are_there_at_once => "restored-consumers",
     wire an_audit_names_a_client_that_has_left => [],
     wire an_audit_names_the_account_of_a_mirror => [],
@@ -75,17 +74,7 @@ async fn an_empty_stream_is_restored_on_a_cluster(cx: Cx) {
     assert_eq!(cluster.same("S", 3).await["messages"], 1);
 }
 
-async fn a_restored_stream_takes_messages_at_once(cx: Cx) {
-    crate::exercises!("gap_areas", "7.4");
-    let cluster = cluster(&cx, 3).await;
-    let js = cluster.js(0).await;
-    let backup = backed_up(&js, 3, 2).await;
-    send_archive(&js, "S", &backup, json!({})).await;
-    let ack = js.client.request("s", "".into()).await.expect("the stream listens");
-    assert_eq!(serde_json::from_slice::<Value>(&ack.payload).unwrap()["seq"], 3);
-}
-
-/// Upstream assigns them after its answer.
+/// Upstream assigns them after its answer, and its stream may not listen yet.
 async fn restored_consumers_are_there_at_once(cx: Cx) {
     let cluster = cluster(&cx, 3).await;
     let js = cluster.js(0).await;
@@ -98,6 +87,8 @@ async fn restored_consumers_are_there_at_once(cx: Cx) {
         }
         let info = js.consumer_info("S", "C").await;
         assert_eq!(info["num_pending"], 2, "{info}");
+        let ack = js.client.request("s", "".into()).await.expect("the stream listens");
+        assert_eq!(serde_json::from_slice::<Value>(&ack.payload).unwrap()["seq"], 3);
         js.ask("STREAM.DELETE.S", Value::Null).await;
     }
 }
