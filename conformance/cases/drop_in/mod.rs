@@ -6,6 +6,7 @@ mod leaf_jetstream;
 mod operator;
 mod origins;
 mod release;
+mod tools;
 
 crate::collect! {
     answers,
@@ -14,4 +15,5 @@ crate::collect! {
     operator,
     origins,
     release,
+    tools,
 }

@@ -253,7 +253,7 @@ impl Leaf {
         if let Err(text) = super::check_cluster_name(&said.cluster) {
             return refuse(text, CloseReason::ProtocolViolation);
         }
-        let cluster = self.ctx.info.load().cluster.clone();
+        let cluster = self.ctx.cluster_for_leafs();
         if !said.cluster.is_empty() && said.cluster == cluster {
             return refuse(SAME_CLUSTER, CloseReason::ClusterNamesIdentical);
         }

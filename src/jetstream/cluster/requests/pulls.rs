@@ -7,7 +7,6 @@ use super::Cluster;
 use crate::broker::{Post, service};
 use crate::jetstream::api::Request;
 use crate::jetstream::consumer;
-use std::sync::Weak;
 use std::time::Duration;
 
 /// The age, in nanoseconds, up to which a consumer counts as new.
@@ -29,7 +28,7 @@ impl Cluster {
             reply: post.reply.to_vec(),
             headers: post.headers.to_vec(),
             payload: post.payload.to_vec(),
-            from: Weak::new(),
+            from: None,
             is_answer: false,
             relayed: None,
             was_absent: false,
