@@ -434,7 +434,7 @@ mod tests {
         posts.post_internal(&all[1]);
         let taken = posts.split_off(mark);
         assert!(taken.iter().map(|each| text(&each)).eq(all[..2].iter().map(text)));
-        let kinds = taken.items.iter().map(|item| taken.envelopes[item.envelope].from);
+        let kinds = taken.items.iter().map(|item| taken.envelopes[item.envelope].provenance.from);
         assert!(kinds.eq([Kind::Client, Kind::Internal]));
         assert!(posts.iter().map(|each| text(&each)).eq(all.iter().map(text)));
     }

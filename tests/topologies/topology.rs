@@ -89,7 +89,7 @@ impl Topology {
         let mut add = |text: String| writeln!(config, "{text}").expect("a string takes it");
         add("ping_interval: \"1h\"\nsystem_account: SYS\naccounts { SYS {}".into());
         for account in &site.accounts {
-            let links = site.has_imports.then(|| links(account, imports)).unwrap_or_default();
+            let links = if site.has_imports { links(account, imports) } else { String::new() };
             add(format!("{account} {{ users: [{{user: {account}, password: p}}]\n{links} }}"));
         }
         add("}".into());
