@@ -120,17 +120,19 @@ impl Noise {
 
     /// The stored input that a step may make the servers go through, however short it is. Each login
     /// subscribes to all filters of its session, up to their limit. A stream that is deleted or
-    /// updated makes a request for each source, which is four times as long as the source.
+    /// updated makes a request for each source, which is four times as long as the source. A ring
+    /// passes its message on for as long as it takes to notice that.
     pub fn stored_for(&self, scene: &str, actions: &[Action]) -> usize {
         let names_stream = |action: &Action| match action {
             Action::Send(_, bytes) => memchr::memmem::find(bytes, b".STREAM.").is_some(),
             Action::Series { subject, .. } => subject.contains(".STREAM."),
             _ => false,
         };
-        match scene.starts_with("mqtt") {
-            true => self.session,
-            false if actions.iter().any(names_stream) => 4 * self.sources,
-            false => 0,
+        match scene {
+            _ if scene.starts_with("mqtt") => self.session,
+            "ring" => 4 * self.sources + text::LARGE,
+            _ if actions.iter().any(names_stream) => 4 * self.sources,
+            _ => 0,
         }
     }
 
