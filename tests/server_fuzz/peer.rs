@@ -74,7 +74,7 @@ impl Peer {
         }
         let connect = json!({
             "user": who.user, "pass": "p", "name": who.user, "server_id": "RAW", "protocol": 1,
-            "headers": true, "no_responders": true, "verbose": false,
+            "headers": true, "no_responders": true, "verbose": false, "notices": who.server == 0,
         });
         peer.send(format!("CONNECT {connect}\r\n").as_bytes()).await;
         time::pass(time::MOMENT).await;

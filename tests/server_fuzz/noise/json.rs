@@ -2,6 +2,7 @@
 
 use super::Noise;
 use super::text::LARGE;
+use nats_server::base::json::RAW_VALUE_KEY;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
@@ -129,6 +130,14 @@ impl Noise {
     }
 
     pub(super) fn nested(&mut self) -> String {
+        if self.one_in(8) {
+            // serde_json reads the text under this key as a document, with a fresh depth limit.
+            let wrap = |inner: String, _| {
+                let text = Value::from(inner);
+                format!("{}{{\"{RAW_VALUE_KEY}\":{text}}}{}", "[".repeat(120), "]".repeat(120))
+            };
+            return (0..14).fold("1".to_owned(), wrap);
+        }
         let depth = self.pick(&[100, 1000, 4000, 9000, 20_000]);
         let (open, close) = self.pick(&[("[", "]"), ("[", "]"), ("{\"a\":", "}")]);
         format!("{}1{}", open.repeat(depth), close.repeat(depth))

@@ -24,6 +24,13 @@ impl Noise {
         self.some_of(3, all)
     }
 
+    fn notice(&mut self) -> Value {
+        let request = json!({"subject": self.subject(), "reply": self.target()});
+        let kinds =
+            [json!({"max_payload": 1}), json!({"imports": [1]}), json!({"no_responders": request})];
+        json!({"notice": self.pick(&kinds)})
+    }
+
     fn leaf_operation(&mut self, is_limited: bool) -> Vec<u8> {
         let subject = self.subject();
         let subject = self.maybe_spoil(3, &subject, IN_LINE);
@@ -34,7 +41,7 @@ impl Noise {
                 format!("LS+ {} {queue} {weight}\r\n", self.word("x.y hidden.x")).into_bytes()
             }
             2 if self.one_in(2) => {
-                let info = self.info();
+                let info = if self.one_in(2) { self.info() } else { self.notice() };
                 [b"INFO ", &self.document(info)[..], b"\r\n"].concat()
             }
             _ if is_limited => {
