@@ -4,23 +4,23 @@ use crate::kit::{ACCOUNTS, JETSTREAM, Server, cluster, eventually};
 use serde_json::json;
 
 /// Left to itself, serde_json parses the string under this key as a further document.
-const KEY: &str = "$serde_json::private::RawValue";
+pub const KEY: &str = "$serde_json::private::RawValue";
 
 /// Documents inside strings inside documents, each nested as deeply as one may be.
-fn nested_documents() -> String {
+pub fn nested_documents(count: usize) -> String {
     let (open, close) = ("[".repeat(100), "]".repeat(100));
     let wrap = |inner: String| {
         let quoted =
             format!("{open}{inner}{close}").replace('\\', "\\u005c").replace('"', "\\u0022");
         format!(r#"{{"{KEY}":"{quoted}"}}"#)
     };
-    (0..150).fold("0".to_owned(), |inner, _| wrap(inner))
+    (0..count).fold("0".to_owned(), |inner, _| wrap(inner))
 }
 
 #[test]
 fn documents_inside_strings_do_not_overflow_the_stack() {
     let server = Server::start(&format!("{JETSTREAM}{ACCOUNTS}"));
-    let (mut client, nested) = (server.client("a"), nested_documents());
+    let (mut client, nested) = (server.client("a"), nested_documents(150));
     client.api_ok("STREAM.CREATE.S", &json!({"name": "S", "allow_direct": true}));
     let refusal = client.request("$JS.API.STREAM.DELETE.S", "", &nested).json();
     assert_eq!(refusal["error"]["code"], 400);

@@ -47,4 +47,7 @@ mod remains;
 
 mod renamed_imports;
 
+mod replicas;
+
 mod websocket;
+

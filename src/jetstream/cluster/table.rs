@@ -238,7 +238,10 @@ impl Table {
         if snapshot.is_empty() {
             return Ok(table);
         }
-        let text = minlz::s2::decode(snapshot).map_err(|_| BadEntry)?;
+        // `minlz::s2::decode` refuses more than 256 MiB, and accounts can make the table larger.
+        let (len, _) = minlz::s2::decode_len(snapshot).map_err(|_| BadEntry)?;
+        let mut text = vec![0; len];
+        minlz::s2::decode_into(&mut text, snapshot).map_err(|_| BadEntry)?;
         let all: Vec<Saved> = json::from_slice(&text).map_err(|_| BadEntry)?;
         for Saved { client, created, stream, group, sync, consumers } in all {
             let stream = StreamAssignment {
@@ -303,5 +306,12 @@ mod tests {
         assert!(table.encode().is_empty());
         assert!(Change::decode(b"").is_err() && Change::decode(b"\x63{}").is_err());
         assert!(Table::decode(b"damaged").is_err());
+    }
+
+    #[test]
+    fn a_snapshot_may_be_larger_than_the_blocks_of_the_library() {
+        let mut text = vec![b' '; minlz::s2::MAX_DECODE_DST_SIZE];
+        text.extend_from_slice(b"[]");
+        assert_eq!(Table::decode(&minlz::s2::encode(&text)).unwrap().counts(), (0, 0));
     }
 }

@@ -64,9 +64,24 @@ pub fn encode(state: &ConsumerState, now_ns: i64) -> Vec<u8> {
 /// # Errors
 /// If the bytes are corrupt or have an unknown version.
 pub fn decode(bytes: &[u8]) -> Result<ConsumerState, DecodeError> {
+    // A set top bit means that a sequence underflowed.
+    decode_up_to(bytes, u64::MAX >> 1)
+}
+
+/// Like [`decode`], for the snapshot of a group. That has a checksum, and a member stops if it cannot
+/// read it. So it may have any position that a client can choose, as a start sequence or as the first
+/// sequence of a stream in memory.
+///
+/// # Errors
+/// If the bytes are corrupt or have an unknown version.
+pub fn decode_snapshot(bytes: &[u8]) -> Result<ConsumerState, DecodeError> {
+    decode_up_to(bytes, u64::MAX - 1)
+}
+
+fn decode_up_to(bytes: &[u8], seq_max: u64) -> Result<ConsumerState, DecodeError> {
     match bytes {
         [MAGIC, version @ (1 | VERSION), rest @ ..] => {
-            body(*version, &mut Cursor::new(rest)).ok_or(DecodeError::Corrupt)
+            body(*version, &mut Cursor::new(rest), seq_max).ok_or(DecodeError::Corrupt)
         }
         [MAGIC, version, ..] => Err(DecodeError::Version(*version)),
         _ => Err(DecodeError::Corrupt),
@@ -106,7 +121,7 @@ fn skip(cursor: &mut Cursor<'_>, numbers: u64) -> Option<()> {
     (0..numbers).try_for_each(|_| cursor.uvarint().map(drop))
 }
 
-fn body(version: u8, cursor: &mut Cursor<'_>) -> Option<ConsumerState> {
+fn body(version: u8, cursor: &mut Cursor<'_>, seq_max: u64) -> Option<ConsumerState> {
     let mut pair = || {
         let (consumer_seq, stream_seq) = (cursor.uvarint()?, cursor.uvarint()?);
         Some(SequencePair { consumer_seq, stream_seq })
@@ -120,8 +135,7 @@ fn body(version: u8, cursor: &mut Cursor<'_>) -> Option<ConsumerState> {
             *next = next.checked_add(floor.saturating_sub(1))?;
         }
     }
-    // A set top bit means that a sequence underflowed.
-    if (ack_floor.stream_seq | delivered.stream_seq) >> 63 != 0 {
+    if ack_floor.stream_seq.max(delivered.stream_seq) > seq_max {
         return None;
     }
     let mut state = ConsumerState { delivered, ack_floor, ..ConsumerState::default() };

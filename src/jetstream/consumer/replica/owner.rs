@@ -212,7 +212,7 @@ impl Replica {
     }
 
     fn restore(&self, consumer: &Consumer, snapshot: &Snapshot) -> Told {
-        let state = match codec::decode(&snapshot.data) {
+        let state = match codec::decode_snapshot(&snapshot.data) {
             Ok(state) => state,
             Err(e) => {
                 let (log, label) = (&consumer.ctx.hub.log, consumer.label());

@@ -6,9 +6,9 @@
 //! so it asks the leader instead of deciding alone.
 
 use super::Replica;
+use crate::base::json;
 use crate::jetstream::stream::{Stream, retention};
 use crate::model::RetentionPolicy;
-use serde_json::Value;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -41,7 +41,7 @@ impl Replica {
         let subject = format!("$JSC.SI.{}.{}", self.assignment().account(), stream.name);
         let mut first_seq = None;
         self.cluster.upgrade()?.ask(&[subject], b"", |answer| {
-            let info: Value = serde_json::from_slice(answer).unwrap_or_default();
+            let info = json::parse(answer).unwrap_or_default();
             // Followers answer, too, if they have no leader.
             if info["cluster"]["leader"].is_string() {
                 first_seq = info["state"]["first_seq"].as_u64();

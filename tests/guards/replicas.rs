@@ -1,0 +1,62 @@
+//! Replicas can read whatever a client has put into a stream or a consumer.
+
+use crate::json::{KEY, nested_documents};
+use crate::kit::{ACCOUNTS, JETSTREAM, Server, cluster, eventually};
+use serde_json::json;
+
+#[test]
+fn a_follower_reads_any_metadata_in_its_leaders_answer() {
+    let servers = cluster(3, &format!("{JETSTREAM}{ACCOUNTS}"));
+    let (mut client, mut system) = (servers[0].client("a"), servers[0].client("sys"));
+    let questions = system.subscribe("$JSC.SI.A.S");
+    system.flush();
+    let config = json!({
+        "name": "S", "subjects": ["s"], "retention": "interest", "num_replicas": 3,
+        "metadata": {KEY: nested_documents(100)},
+    });
+    // This test's own parser would misread the response.
+    client.request("$JS.API.STREAM.CREATE.S", "", config.to_string());
+    let durable = json!({"durable_name": "C", "ack_policy": "explicit"});
+    client.api_ok("CONSUMER.CREATE.S.C", &json!({"stream_name": "S", "config": durable}));
+    // Only the leader knows this consumer, so the followers ask why it keeps the message.
+    let direct = json!({
+        "direct": true, "deliver_subject": "nobody", "ack_policy": "none",
+        "inactive_threshold": 600_000_000_000_u64,
+    });
+    client.api_ok("CONSUMER.CREATE.S", &json!({"stream_name": "S", "config": direct}));
+    client.request("s", "", "");
+    let message = client.request("$JS.API.CONSUMER.MSG.NEXT.S.C", "", "1");
+    client.request(&message.reply, "", "+ACK");
+    system.next(questions);
+
+    // Each further message makes them ask again. A third question follows an answer.
+    let mut asked = 1;
+    eventually("a follower has asked twice", || {
+        client.request("s", "", "");
+        let message = client.request("$JS.API.CONSUMER.MSG.NEXT.S.C", "", "1");
+        client.request(&message.reply, "", "+ACK");
+        asked += system.drain(questions).len();
+        (asked >= 3).then_some(())
+    });
+    servers.iter().for_each(|server| server.client("b").flush());
+}
+
+#[test]
+fn a_consumer_with_a_huge_start_sequence_leaves_the_servers_healthy() {
+    let mut servers = cluster(3, &format!("{JETSTREAM}{ACCOUNTS}"));
+    let mut client = servers[0].client("a");
+    client.api_ok("STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3}));
+    let config = json!({
+        "durable_name": "C", "ack_policy": "explicit", "deliver_policy": "by_start_sequence",
+        "opt_start_seq": (1_u64 << 63) + 5,
+    });
+    client.api_ok("CONSUMER.CREATE.S.C", &json!({"stream_name": "S", "config": config}));
+    let await_health = |server: &Server| {
+        eventually("it is healthy", || (server.get("/healthz")["status"] == "ok").then_some(()));
+    };
+    servers.iter().for_each(await_health);
+    // The members save snapshots as they stop.
+    servers.iter_mut().for_each(Server::stop);
+    servers.iter_mut().for_each(Server::run);
+    servers.iter().for_each(await_health);
+}
