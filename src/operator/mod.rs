@@ -601,6 +601,12 @@ impl Operator {
         Ok(())
     }
 
+    /// Holds back updates of accounts until the guard is dropped. Whoever applies the claims of all
+    /// accounts needs that, or older claims could replace those of an update.
+    pub async fn pause_updates(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.changing.lock().await
+    }
+
     /// Switches to another resolver. Loaded accounts take the later JWTs of its directory.
     async fn replace_resolver(&self, resolver: Resolver) {
         self.resolver.store(Some(Arc::new(resolver)));

@@ -318,6 +318,10 @@ impl Server {
             // The meta leader places streams by the tags and limits in the statistics.
             cluster.tell_statsz_soon();
         }
+        let _paused = match &self.0.ctx.operator {
+            Some(operator) => Some(operator.pause_updates().await),
+            None => None,
+        };
         if let Some(refusal) = self.adjust_accounts(&jetstream, options).await {
             log.error(format_args!("Error enabling jetstream on configured accounts: {refusal}"));
         }

@@ -128,14 +128,19 @@ impl Server {
         self.check_pinned_accounts(&before, &options).await?;
         let new_log = self.prepare_log(&running.options, &options).await?;
         let info = self.renewed_info(&options, &settings)?;
-        if let Some(operator) = &ctx.operator {
-            operator.reload(&options).await.map_err(StartError::from)?;
-        }
+        let paused = match &ctx.operator {
+            Some(operator) => {
+                operator.reload(&options).await.map_err(StartError::from)?;
+                Some(operator.pause_updates().await)
+            }
+            None => None,
+        };
         let options = settings.options.clone();
         // Nothing can fail from here on.
         self.apply(&options, accounts);
         ocsp::inherit_staples(&settings, &running);
         ctx.settings.store(Arc::new(settings));
+        drop(paused);
         ctx.hub.cluster.store(Arc::new(info.cluster.clone()));
         ctx.info.store(Arc::new(info));
         self.follow(&running, &changes, new_log);

@@ -43,6 +43,8 @@ mod permissions;
 
 mod protocol_text;
 
+mod reloads;
+
 mod remains;
 
 mod renamed_imports;
