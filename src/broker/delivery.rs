@@ -21,6 +21,7 @@ use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// The messages of one run that one target gets.
 #[derive(Clone, Copy, Debug)]
@@ -283,7 +284,8 @@ impl<'a> Delivery<'a> {
         let headers = if has_headers { headers.unwrap_or(own).len() } else { 0 };
         let is_of_client = !self.by.posted && self.by.endpoint.kind.is_here();
         let published = is_of_client.then_some(message.size as usize);
-        limit.sends(headers, &body[..body.len() - "\r\n".len()], published)
+        let own_max = self.by.hub.max_payload.load(Ordering::Relaxed);
+        limit.sends(headers, &body[..body.len() - "\r\n".len()], published, own_max)
     }
 
     /// Other headers for a request over a leaf connection; see [`request_info::renamed`].

@@ -37,6 +37,8 @@ mod jetstream_limits;
 
 mod json;
 
+mod leaf_payload;
+
 mod mqtt;
 
 mod permissions;
