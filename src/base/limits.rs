@@ -127,6 +127,11 @@ pub const FORWARDED_PER_ACCOUNT: usize = 10_000;
 /// Bytes of unanswered reply subjects after which a connection with `allow_responses` loses the
 /// right to answer those that came before them.
 pub const TRACKED_REPLIES_BYTES: usize = 64 * 1024 * 1024;
+/// Bytes in which an account's stream imports record the subscriptions that they concern. One
+/// subscription may concern thousands of imports.
+pub const SHADOW_BYTES: usize = 64 * 1024 * 1024;
+/// Each subscription of the account adds this much to [`SHADOW_BYTES`].
+pub const SHADOW_BYTES_PER_SUB: usize = 1024;
 /// Most pending requests that one `UNSUB` cancels. Others end at their export's threshold.
 pub const CANCELLED_PER_UNSUB: usize = 4096;
 /// Most requests from other servers whose latency one account measures at a time.

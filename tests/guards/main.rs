@@ -55,3 +55,4 @@ mod replicas;
 
 mod websocket;
 
+mod wide_subscriptions;

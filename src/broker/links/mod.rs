@@ -149,9 +149,10 @@ impl Account {
     ) -> Result<(), TransformError> {
         let (mut streams, mut services) = (Vec::new(), Vec::new());
         let mut streamed = BTreeMap::<u32, Vec<String>>::new();
+        let budget = Arc::new(shadows::Budget::new(self));
         for Linked { import, exporter } in imports {
             if let ImportKind::Stream { .. } = import.kind {
-                let stream = StreamImport::new(self, import, exporter)?;
+                let stream = StreamImport::new(self, import, exporter, &budget)?;
                 streamed.entry(exporter.id).or_default().push(stream.there().to_owned());
                 streams.push(stream);
             }

@@ -4,20 +4,45 @@
 //! therefore records which subscriptions it has counted, and where, so that none is counted twice
 //! or taken back without having been counted.
 
+use super::super::account::Account;
 use super::super::interest::{Interest, Key, weight};
 use super::super::kind::Kind;
 use super::super::sub::Subscription;
 use super::{ImportId, is_jetstream_local};
+use crate::base::limits::{SHADOW_BYTES, SHADOW_BYTES_PER_SUB};
 use crate::base::lock::{Mutex, Rank};
+use crate::base::long_step;
 use crate::config::accounts::ImportedSubjects;
 use hashbrown::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
+
+/// The memory that all stream imports of one account may take for their shadows.
+#[derive(Debug)]
+pub(super) struct Budget {
+    account: Weak<Account>,
+    used: AtomicUsize,
+}
+
+impl Budget {
+    pub(super) fn new(account: &Arc<Account>) -> Self {
+        Self { account: Arc::downgrade(account), used: AtomicUsize::new(0) }
+    }
+
+    /// The account, if it has no room for another shadow.
+    fn exhausted_by(&self) -> Option<Arc<Account>> {
+        let beyond = self.used.load(Ordering::Relaxed).checked_sub(SHADOW_BYTES)?;
+        let account = self.account.upgrade();
+        account.filter(|account| beyond / SHADOW_BYTES_PER_SUB >= account.sublist.len())
+    }
+}
 
 /// The subscriptions that want messages of one stream import.
 #[derive(Debug)]
 pub(super) struct Shadows {
     id: ImportId,
     subjects: Arc<ImportedSubjects>,
+    budget: Arc<Budget>,
     counted: Mutex<Counted>,
 }
 
@@ -37,6 +62,11 @@ struct Shadow {
 }
 
 impl Shadow {
+    /// About how much memory it takes, with the free places of its table.
+    fn bytes(&self) -> usize {
+        2 * size_of::<(usize, Self)>() + self.subject.capacity()
+    }
+
     /// Counts it as added or removed, if `interest` is for servers that are told of it.
     fn count(&self, interest: &Interest, comes: bool) -> Option<Key<'_>> {
         let key = Key { subject: &self.subject, ..interest.imported_key(&self.sub)? };
@@ -54,8 +84,8 @@ impl Counted {
 }
 
 impl Shadows {
-    pub(super) fn new(id: ImportId, subjects: Arc<ImportedSubjects>) -> Self {
-        Self { id, subjects, counted: Mutex::new(Rank::Sublist, Counted::default()) }
+    pub(super) fn new(id: ImportId, subjects: Arc<ImportedSubjects>, budget: Arc<Budget>) -> Self {
+        Self { id, subjects, budget, counted: Mutex::new(Rank::Sublist, Counted::default()) }
     }
 
     /// Announces or withdraws the interest of `sub`, so that it agrees with its present state.
@@ -65,17 +95,25 @@ impl Shadows {
         if !matches!(sub.kind(), Kind::Client | Kind::Leaf | Kind::Hub) {
             return;
         }
+        long_step::count(1);
         let Some(subject) = self.subjects.wanted(sub.subject()) else { return };
+        let exhausted = self.budget.exhausted_by();
         let (mut counted, address) = (self.counted.lock(), Arc::as_ptr(sub).addr());
         // Plain interest in too much does no harm, but a queue group's would draw messages away.
         let is_needed = !self.id.is_applied_behind(sub)
             || sub.queue().is_empty() && is_jetstream_local(&subject);
         if !exists || sub.is_closed() || !is_needed {
             if let Some(shadow) = counted.shadows.remove(&address) {
+                self.budget.used.fetch_sub(shadow.bytes(), Ordering::Relaxed);
                 counted.announce(&shadow, false);
             }
         } else if !counted.shadows.contains_key(&address) {
+            if let Some(account) = exhausted {
+                drop(counted);
+                return warn(&account, sub);
+            }
             let shadow = Shadow { sub: sub.clone(), subject };
+            self.budget.used.fetch_add(shadow.bytes(), Ordering::Relaxed);
             counted.announce(&shadow, true);
             counted.shadows.insert(address, shadow);
         }
@@ -103,4 +141,14 @@ impl Shadows {
         counted.shadows.values().for_each(|shadow| counted.announce(shadow, false));
         *counted = Counted::default();
     }
+}
+
+#[cold]
+fn warn(account: &Account, sub: &Subscription) {
+    let Some(endpoint) = sub.endpoint().upgrade() else { return };
+    endpoint.out.hub().warn_rarely(format_args!(
+        "Subscriptions of account {:?} match too many stream imports, so new ones may miss imported \
+         messages from other servers; use narrower subjects or fewer imports",
+        account.name
+    ));
 }

@@ -11,7 +11,7 @@ use super::super::service::Arrival;
 use super::super::sub::Subscription;
 use super::super::sublist::Sublist;
 use super::relay::Relay;
-use super::shadows::Shadows;
+use super::shadows::{Budget, Shadows};
 use super::{ImportId, request_info};
 use crate::config::accounts::{Import, ImportKind, ImportedSubjects};
 use crate::wire::subject;
@@ -41,10 +41,11 @@ impl StreamImport {
         account: &Arc<Account>,
         import: &Import,
         exporter: &Arc<Account>,
+        budget: &Arc<Budget>,
     ) -> Result<Self, TransformError> {
         let id = ImportId::new(import, &import.account);
         let subjects = Arc::new(ImportedSubjects::new(import)?);
-        let shadows = Arc::new(Shadows::new(id, subjects.clone()));
+        let shadows = Arc::new(Shadows::new(id, subjects.clone(), budget.clone()));
         let account = Arc::downgrade(account);
         let importer = Importer { account, id, subjects, shadows };
         Ok(Self { exporter: Arc::downgrade(exporter), importer })
