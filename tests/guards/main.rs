@@ -37,16 +37,24 @@ mod jetstream_limits;
 
 mod json;
 
+mod leaf_payload;
+
 mod mqtt;
 
 mod permissions;
 
 mod protocol_text;
 
+mod reloads;
+
 mod remains;
 
 mod renamed_imports;
 
+mod replicas;
+
 mod stores;
 
 mod websocket;
+
+mod wide_subscriptions;
