@@ -70,6 +70,14 @@ impl Kind {
 }
 
 impl JsAccount {
+    /// Whether a restore or a running stream may use the folder of this stream name. A restore has
+    /// the folder before its stream is registered, and removes it if it fails.
+    pub(super) fn uses_folder(&self, name: &str) -> bool {
+        // In this order, because a restore registers its stream before it ends.
+        self.transfers.restoring().iter().any(|config| config.name == name)
+            || self.stream(name).is_ok()
+    }
+
     /// Counts a transfer, and starts its thread.
     ///
     /// # Errors

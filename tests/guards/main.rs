@@ -51,6 +51,8 @@ mod remains;
 
 mod renamed_imports;
 
+mod replaced_restores;
+
 mod replicas;
 
 mod stores;

@@ -408,6 +408,9 @@ impl Cluster {
         let StreamAssignment { config, created, group, .. } = assignment;
         let (whose, dir) = (&account.account.name, account.dir().join(&config.name));
         if self.ctx.hub.env.fs().metadata(&dir).is_ok() {
+            if account.uses_folder(&config.name) {
+                return Err(errors::stream_create("a restore of this name is ending, try again"));
+            }
             // A folder without an identity has only its creation time. That alone is not enough: in
             // upstream's files it may differ from the assignment's.
             let may_be_stale = self.saved_identity(&dir).is_none()

@@ -121,7 +121,7 @@ impl Cluster {
             let name = name_of(&dir);
             let assigned = table.get(whose, &name);
             // Folders that begin with a dot are being restored or deleted.
-            let is_in_use = name.starts_with('.') || account.stream(&name).is_ok();
+            let is_in_use = name.starts_with('.') || account.uses_folder(&name);
             if is_in_use || assigned.is_some_and(|one| one.stream.group.has(self.id)) {
                 continue;
             }

@@ -1,0 +1,56 @@
+//! A restore that ends after its stream was replaced leaves the successor's files alone.
+
+use crate::kit::{ACCOUNTS, JETSTREAM, Server, cluster, eventually};
+use nats_server::store::archive::{Entry, Writer};
+use nats_server::wire::s2;
+use serde_json::{Value, json};
+
+/// An archive whose messages take a while to move into memory.
+fn archive() -> Vec<u8> {
+    let mut writer = Writer::new(Vec::new());
+    let mut add = |name: &str, sequence: u64| {
+        let entry = Entry { name: name.into(), sequence, payload_size: 2, ..Entry::default() };
+        writer.entry(&entry).unwrap();
+        writer.write(b"{}").unwrap();
+    };
+    add("state.json", 0);
+    (1..=60_000).for_each(|sequence| add("S", sequence));
+    writer.entry(&Entry::default()).unwrap();
+    let mut packed = Vec::new();
+    s2::encode(&writer.finish().unwrap(), &mut packed);
+    packed
+}
+
+#[test]
+fn a_stream_that_replaces_a_restore_keeps_its_folder() {
+    let servers = cluster(2, &format!("{JETSTREAM}{ACCOUNTS}"));
+    let (mut a, mut restorer) = (servers[0].client("a"), servers[0].client("a"));
+    let archive = archive();
+    for name in ["S0", "S1", "S2", "S3"] {
+        let folder = |server: &Server| server.store().join("jetstream/A/streams").join(name);
+        let has_folder = || servers.iter().any(|server| folder(server).exists());
+        let config = json!({"config": {"name": name, "storage": "memory"}});
+        let begun = restorer.api_ok(&format!("STREAM.RESTORE.{name}"), &config);
+        let to = begun["deliver_subject"].as_str().unwrap();
+        let (inbox, ended) = restorer.inbox();
+        archive.chunks(500_000).for_each(|chunk| restorer.publish(to, "unread", "", chunk));
+        restorer.publish(to, &inbox, "", "");
+        let mut has_ended = false;
+        eventually("the archive is unpacked", || {
+            has_ended = !restorer.drain(ended).is_empty();
+            (has_ended || has_folder()).then_some(())
+        });
+        a.publish(&format!("$JS.API.STREAM.DELETE.{name}"), "unread", "", "");
+        let created = a.api(&format!("STREAM.CREATE.{name}"), &json!({"name": name}));
+        if !has_ended {
+            restorer.next(ended);
+        }
+        if created["error"].is_null() {
+            assert!(has_folder(), "{created}");
+            a.api_ok(&format!("STREAM.DELETE.{name}"), &Value::Null);
+        }
+    }
+    for server in &servers {
+        assert!(!server.log().contains("critical write error"), "{}", server.log());
+    }
+}
