@@ -4,7 +4,8 @@ use bytes::Bytes;
 use nats_server::base::Mono;
 use nats_server::raft::core::{Action, Core, Inbox, Saved, Source, Start};
 use nats_server::raft::wire::{
-    AppendEntry, AppendEntryResponse, Batch, EntryKind, Header, PeerId, PeerState, VoteResponse,
+    AppendEntry, AppendEntryResponse, Batch, EntryKind, Header, PeerId, PeerState, VoteRequest,
+    VoteResponse,
 };
 use std::time::Duration;
 
@@ -14,7 +15,11 @@ const THIRD: PeerId = PeerId([b'C'; 8]);
 const START: Mono = Mono(1);
 
 fn member(is_new: bool) -> Core {
-    let peers = PeerState { size: 3, peers: vec![OWN, LEADER, THIRD], ..Default::default() };
+    member_among(vec![OWN, LEADER, THIRD], is_new)
+}
+
+fn member_among(peers: Vec<PeerId>, is_new: bool) -> Core {
+    let peers = PeerState { size: peers.len() as u32, peers, ..Default::default() };
     let start = Start {
         id: OWN,
         seed: 1,
@@ -87,6 +92,31 @@ fn an_empty_member_acknowledges_once_it_knows_the_term() {
     tell_term(&mut core, LEADER, 1);
     assert!(acknowledges(&tell_term(&mut core, THIRD, 1)));
     assert!(!core.is_doubtful());
+}
+
+fn votes(core: &mut Core, candidate: PeerId, term: u64) -> bool {
+    let request = VoteRequest { term, last_term: 1, last_index: 1, candidate };
+    core.vote_request(START, request, Bytes::from_static(b"reply"));
+    work(core).iter().any(|it| matches!(it, Action::Vote { response, .. } if response.granted))
+}
+
+#[test]
+fn an_empty_member_votes_in_the_next_term_once_all_have_told_theirs() {
+    for all_told in [false, true] {
+        let mut core = member(false);
+        live(&mut core, START, entry(1, (0, 0)));
+        tell_term(&mut core, LEADER, 1);
+        if all_told {
+            tell_term(&mut core, THIRD, 1);
+        }
+        assert!(!votes(&mut core, THIRD, 1));
+        assert_eq!(votes(&mut core, THIRD, 2), all_told);
+    }
+}
+
+#[test]
+fn an_empty_member_of_two_votes_at_once() {
+    assert!(votes(&mut member_among(vec![OWN, LEADER], false), LEADER, 2));
 }
 
 #[test]

@@ -158,7 +158,9 @@ impl Core {
     }
 
     fn is_silent(&self, now: Mono) -> bool {
-        self.silent_until.is_some_and(|until| now < until)
+        // Of two members, neither wins a term without the other, whatever this one has forgotten.
+        let is_pair = self.managed && self.members.size() == 2;
+        !is_pair && self.silent_until.is_some_and(|until| now < until)
     }
 
     fn count_vote(&mut self, now: Mono, peer: PeerId, in_doubt: bool) {

@@ -69,10 +69,17 @@ impl Core {
             let others = self.members.peers().iter().filter(|peer| **peer != self.id);
             let told: Vec<_> = others.map(|peer| query.told.get(peer)).collect();
             let sound = told.iter().filter(|told| **told == Some(&true)).count();
-            let is_known = sound + self.members.quorum() > self.members.size()
-                || told.iter().all(Option::is_some);
+            let all_told = told.iter().all(Option::is_some);
+            let is_known = all_told || sound + self.members.quorum() > self.members.size();
             if !is_known || query.matched != Some(self.term) {
                 return;
+            }
+            // Any candidate that had this member's vote has told that term or a later one. This term
+            // has its leader, so the member is free to vote in the next.
+            if all_told && self.leader.is_some() {
+                self.silent_until = None;
+                self.vote = self.vote.or(self.leader);
+                self.save_vote();
             }
             self.end_query();
         }
