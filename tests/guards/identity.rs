@@ -149,7 +149,8 @@ fn the_exporter_of_a_stream_cannot_ask_in_the_importing_account() {
     exporter.publish("help", "t", "", "");
     exporter.flush();
     assert!(exists(&mut importer, "T"));
-    assert_eq!(service.next(asked).reply, "", "the answer would be published in A");
+    importer.publish("help", "", "", "own");
+    assert_eq!(service.next(asked).payload, b"own", "the exporter's request was not relayed");
 }
 
 #[test]

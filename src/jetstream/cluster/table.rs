@@ -310,8 +310,16 @@ mod tests {
 
     #[test]
     fn a_snapshot_may_be_larger_than_the_blocks_of_the_library() {
-        let mut text = vec![b' '; minlz::s2::MAX_DECODE_DST_SIZE];
-        text.extend_from_slice(b"[]");
-        assert_eq!(Table::decode(&minlz::s2::encode(&text)).unwrap().counts(), (0, 0));
+        // The library's encoder garbles runs above 16 MiB, which no table has. So join pieces.
+        let tokens = |text: &[u8]| {
+            let block = minlz::s2::encode(text);
+            block[minlz::s2::decode_len(&block).unwrap().1..].to_vec()
+        };
+        let (len, piece) = (minlz::s2::MAX_DECODE_DST_SIZE, 1 << 20);
+        let mut snapshot = Vec::new();
+        crate::base::codec::put_uvarint(&mut snapshot, len as u64 + 2);
+        snapshot.extend(tokens(&vec![b' '; piece]).repeat(len / piece));
+        snapshot.extend(tokens(b"[]"));
+        assert_eq!(Table::decode(&snapshot).unwrap().counts(), (0, 0));
     }
 }
