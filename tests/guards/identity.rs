@@ -150,7 +150,7 @@ fn the_exporter_of_a_stream_cannot_ask_in_the_importing_account() {
     exporter.flush();
     assert!(exists(&mut importer, "T"));
     importer.publish("help", "", "", "own");
-    assert_eq!(service.next(asked).payload, b"own", "the exporter's request was not relayed");
+    assert_eq!(service.next(asked).body, b"own", "the exporter's request was not relayed");
 }
 
 #[test]

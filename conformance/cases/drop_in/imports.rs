@@ -89,6 +89,7 @@ async fn an_import_on_both_sides_delivers_once(cx: Cx) {
 }
 
 async fn an_import_on_both_sides_asks_the_hub_once(cx: Cx) {
+    crate::exercises!("gap_areas", "12.2");
     let [hub, leaf] = linked(&cx, &accounts(IMPORTS), "", &accounts(IMPORTS)).await;
     let mut a = subscriber(&hub, "A", "svc").await;
     told(&leaf, "svc", true).await;
@@ -98,6 +99,7 @@ async fn an_import_on_both_sides_asks_the_hub_once(cx: Cx) {
 }
 
 async fn a_denied_way_leaves_the_other_one(cx: Cx) {
+    crate::exercises!("gap_areas", "12.2");
     let [hub, leaf] =
         linked(&cx, &accounts(IMPORTS), "deny_imports: [ev]", &accounts(IMPORTS)).await;
     let mut b = subscriber(&leaf, "B", "ev").await;
@@ -108,6 +110,7 @@ async fn a_denied_way_leaves_the_other_one(cx: Cx) {
 }
 
 async fn an_import_of_the_hub_leads_back_to_a_leaf_cluster(cx: Cx) {
+    crate::exercises!("gap_areas", "12.2");
     let on_leaf = accounts("") + "\ncluster { name: L, listen: '127.0.0.1:-1' }";
     let [_hub, leaf] = linked(&cx, &accounts(IMPORTS), "", &on_leaf).await;
     let mut b = subscriber(&leaf, "B", "ev").await;
@@ -159,6 +162,7 @@ async fn a_leaf_node_learns_that_nobody_serves_an_import(cx: Cx) {
 }
 
 async fn a_responder_on_the_leaf_node_is_waited_for(cx: Cx) {
+    crate::exercises!("gap_areas", "12.2");
     let [_hub, leaf] = linked(&cx, &accounts(IMPORTS), "", &accounts("")).await;
     told(&leaf, "ask", true).await;
     let mut responder = subscriber(&leaf, "B", "ask").await;
@@ -178,6 +182,7 @@ const TWO_WAY: &str = "accounts {
 }";
 
 async fn an_imported_message_enters_no_service_import(cx: Cx) {
+    crate::exercises!("gap_areas", "9.10");
     let server = cx.server(TWO_WAY).await;
     let mut a = subscriber(&server, "A", "talk").await;
     let mut b = subscriber(&server, "B", "talk").await;
@@ -196,6 +201,7 @@ async fn a_relayed_message_reaches_the_importers_of_a_stream(cx: Cx) {
 }
 
 async fn a_relayed_request_concerns_two_accounts(cx: Cx) {
+    crate::exercises!("gap_areas", "9.10");
     let server = cx.server(TWO_WAY).await;
     let mut a = subscriber(&server, "A", "talk").await;
     let mut c = subscriber(&server, "C", "talk").await;
@@ -206,6 +212,7 @@ async fn a_relayed_request_concerns_two_accounts(cx: Cx) {
 
 /// Services copy the headers of a request, for the sake of trace contexts.
 async fn an_event_with_a_copied_header_arrives(cx: Cx) {
+    crate::exercises!("gap_areas", "9.10");
     let servers = cluster(&cx, 2, &TWO_WAY.replace("talk", "'talk.*'")).await;
     let mut a = subscriber(&servers[0], "A", "talk.up").await;
     let mut b = subscriber(&servers[1], "B", "talk.down").await;
@@ -222,16 +229,23 @@ async fn an_event_with_a_copied_header_arrives(cx: Cx) {
 }
 
 async fn a_denied_queue_group_leaves_the_other_way(cx: Cx) {
+    crate::exercises!("gap_areas", "12.2");
     let denied = "password: A, permissions: {subscribe: {deny: ['ev q']}}";
     let on_hub = accounts(IMPORTS).replace("password: A", denied);
     let [hub, leaf] = linked(&cx, &on_hub, "", &accounts(IMPORTS)).await;
     let mut b = subscriber(&leaf, "B", "ev q").await;
     told(&hub, "ev", true).await;
-    client(&hub, "A").await.send("PUB ev 0\r\n\r\n").await;
-    gets(&mut b, 1).await;
+    // Upstream loses those for which it picks the denied way.
+    let mut a = client(&hub, "A").await;
+    eventually(PATIENCE, async || {
+        a.send("PUB ev 0\r\n\r\n").await;
+        tokio::time::timeout(QUIET, b.read_msg()).await.is_ok()
+    })
+    .await;
 }
 
 async fn isolated_leaf_nodes_serve_each_other(cx: Cx) {
+    crate::exercises!("gap_areas", "12.2");
     let hub = hub(&cx, "isolate_leafnode_interest: true", &accounts(IMPORTS)).await;
     let [near, far] = [
         leaf_of(&cx, &hub, "", &accounts(IMPORTS)).await,
@@ -245,6 +259,7 @@ async fn isolated_leaf_nodes_serve_each_other(cx: Cx) {
 }
 
 async fn wide_imports_carry_renamed_jetstream_subjects(cx: Cx) {
+    crate::exercises!("gap_areas", "12.2");
     let imports = "imports: [{stream: {account: A, subject: '>'}, prefix: from}]";
     let config = accounts(imports).replace("{stream: ev}", "{stream: '>'}");
     let [hub, leaf] = linked(&cx, &config, "", &config).await;

@@ -81,6 +81,7 @@ async fn a_message_above_the_limit_of_the_hub_is_dropped(cx: Cx) {
 }
 
 async fn an_ack_is_confirmed_by_the_other_domain(cx: Cx) {
+    crate::exercises!("gap_areas", "12.4");
     let [hub, leaf] = domains(&cx).await;
     let mut js = Js::new(&hub).await;
     js.create("A", json!({})).await;
@@ -100,6 +101,7 @@ async fn an_ack_is_confirmed_by_the_other_domain(cx: Cx) {
 }
 
 async fn an_ack_for_no_consumer_has_no_responders(cx: Cx) {
+    crate::exercises!("gap_areas", "12.4");
     for server in &domains(&cx).await {
         let mut js = Js::new(server).await;
         js.send("$JS.ACK.A.C.1.1.1.1.0", "_R.ack", "", "+ACK").await;

@@ -39,6 +39,7 @@ async fn a_reserved_cluster_name(cx: Cx) {
 }
 
 async fn no_peer_brings_the_reserved_name(cx: Cx) {
+    crate::exercises!("config_keys", "cluster|name");
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let remote = format!("{{url: 'nats://{}'}}", listener.local_addr().unwrap());
     let block = format!("remotes: [{remote}]");
@@ -58,6 +59,7 @@ async fn no_peer_brings_the_reserved_name(cx: Cx) {
 }
 
 async fn nothing_passes_behind_a_refused_login(cx: Cx) {
+    crate::exercises!("config_keys", "accounts.<acc>.limits|max_connections");
     let account = "A { users: [{user: A, password: A}], limits: {max_connections: 1} }";
     let server = cx.server(&format!("accounts {{ {account} }}")).await;
     server.allow_errors("maximum account active connections exceeded");
@@ -72,6 +74,7 @@ async fn nothing_passes_behind_a_refused_login(cx: Cx) {
 }
 
 async fn an_atomic_batch_with_sync_always(cx: Cx) {
+    crate::exercises!("config_keys", "jetstream|sync");
     let config = "jetstream { store_dir: '{dir}/store', sync_interval: always }";
     let mut server = cx.server(config).await;
     let mut js = Js::new(&server).await;

@@ -16,6 +16,7 @@ crate::cases! {
 
 /// The leader sends two megabytes, and more only as the follower reports its progress.
 async fn progress_is_reported(cx: Cx) {
+    crate::exercises!("gap_areas", "8.3");
     let ports = [(); 3].map(|()| free_port());
     let routes = ports.map(|port| format!("'nats-route://127.0.0.1:{port}'")).join(", ");
     let upstream = Target::upstream_release(ORACLE_VERSION);

@@ -72,6 +72,7 @@ async fn a_consumer_that_is_ahead_of_its_stream(cx: Cx) {
 
 /// Upstream's servers send these requests for restored and for idle consumers, until they take effect.
 async fn servers_have_consumers_assigned_and_deleted(cx: Cx) {
+    crate::exercises!("gap_areas", "2.2");
     let cluster = cluster(&cx, 3).await;
     let leader = cluster.leader().await;
     let (js, sys) = (cluster.js(leader).await, cluster.sys(leader).await);
@@ -101,6 +102,7 @@ async fn servers_have_consumers_assigned_and_deleted(cx: Cx) {
 /// The messages are acknowledged while their interest streams have no leader. Upstream's server wins
 /// about half of the elections.
 async fn acknowledged_messages_go_whoever_is_elected(cx: Cx) {
+    crate::exercises!("gap_areas", "4.6");
     let mut fleet = Fleet::of_processes(&cx, &["", "2.15.1", ""]).await;
     let js = fleet.js(1);
     let names = Vec::from_iter((0..8).map(|n| format!("S{n}")));
@@ -127,6 +129,7 @@ async fn acknowledged_messages_go_whoever_is_elected(cx: Cx) {
 }
 
 async fn no_consumer_is_placed_on_a_crashed_server(cx: Cx) {
+    crate::exercises!("gap_areas", "2.8");
     let mut cluster = cluster(&cx, 3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let js = cluster.js(leader).await;

@@ -17,6 +17,7 @@ crate::cases! {
 
 /// The old entries make the server the only peer of each stream, and then scale it up.
 async fn the_origin_of_scaled_streams(cx: Cx) {
+    crate::exercises!("gap_areas", "2.6");
     let mut cluster = cluster_with(&cx, 3, "", "server_tags: ['{name}']").await;
     let js = cluster.js(1).await;
     let names = ["A", "B", "C", "D", "E", "F"];

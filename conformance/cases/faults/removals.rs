@@ -13,6 +13,7 @@ crate::cases! {
 }
 
 async fn a_successor_keeps_jetstream_on(cx: Cx) {
+    crate::exercises!("gap_areas", "2.4");
     let mut cluster = cluster(&cx, 3).await;
     let leader = cluster.leader().await;
     let gone = cluster.others(leader)[0];

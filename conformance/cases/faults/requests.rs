@@ -63,6 +63,7 @@ async fn the_first_pull_waits_for_its_consumer(cx: Cx) {
 }
 
 async fn only_replicated_groups_count_as_ha_assets(cx: Cx) {
+    crate::exercises!("gap_areas", "2.8");
     let cluster = cluster_with(&cx, 3, "limits: { max_ha_assets: 2 }", "").await;
     let js = cluster.js(0).await;
     let scale = async |name: &str| {
@@ -84,6 +85,7 @@ async fn only_replicated_groups_count_as_ha_assets(cx: Cx) {
 }
 
 async fn only_the_first_request_creates_a_stream(cx: Cx) {
+    crate::exercises!("gap_areas", "2.12");
     let cluster = cluster(&cx, 3).await;
     let js = cluster.js(0).await;
     for (name, replicas) in [("R1", 1), ("R3", 3)] {

@@ -45,6 +45,7 @@ async fn ask_as_source(js: &Js) -> (Message, Subscriber) {
 }
 
 async fn a_source_that_asks_again_gets_the_jobs_it_missed(cx: Cx) {
+    crate::exercises!("gap_areas", "4.9");
     let cluster = cluster(&cx, 3).await;
     let js = cluster.js(0).await;
     js.stream("S", 3, json!({"retention": "workqueue"})).await;
@@ -64,6 +65,7 @@ async fn a_source_that_asks_again_gets_the_jobs_it_missed(cx: Cx) {
 }
 
 async fn scaling_up_loses_no_sourced_message(cx: Cx) {
+    crate::exercises!("gap_areas", "4.9");
     let cluster = cluster(&cx, 3).await;
     let js = cluster.js(0).await;
     js.stream("S", 1, json!({})).await;
@@ -135,6 +137,7 @@ async fn a_snapshot_has_the_positions_in_the_sources(cx: Cx) {
 }
 
 async fn copies_go_on_when_the_origin_steps_down(cx: Cx) {
+    crate::exercises!("gap_areas", "4.9");
     let cluster = cluster(&cx, 3).await;
     let js = cluster.js(0).await;
     stream_led_by_first(&js, "S", json!({})).await;

@@ -45,6 +45,7 @@ async fn ten_messages(cx: &Cx) -> (Cluster, Js) {
 }
 
 async fn a_stream_that_is_created_again(cx: Cx) {
+    crate::exercises!("gap_areas", "2.2");
     let (mut cluster, js) = ten_messages(&cx).await;
     cluster.kill(2);
     cluster.leader().await;
@@ -60,6 +61,7 @@ async fn a_stream_that_is_created_again(cx: Cx) {
 }
 
 async fn a_consumer_that_is_created_again(cx: Cx) {
+    crate::exercises!("gap_areas", "2.2");
     let (mut cluster, js) = ten_messages(&cx).await;
     js.consumer("S", "C", json!({})).await;
     hand_lead(&js, "S.C", 2).await;
@@ -83,6 +85,7 @@ async fn a_consumer_that_is_created_again(cx: Cx) {
 }
 
 async fn a_deleted_stream_leaves_no_message(cx: Cx) {
+    crate::exercises!("gap_areas", "2.2");
     let (mut cluster, js) = ten_messages(&cx).await;
     cluster.kill(2);
     cluster.leader().await;
@@ -104,6 +107,7 @@ async fn a_deleted_stream_leaves_no_message(cx: Cx) {
 
 /// Upstream's stores have no identities, and a power cut may leave empty ones.
 async fn folders_without_an_identity(cx: Cx) {
+    crate::exercises!("gap_areas", "2.2");
     let (mut cluster, js) = ten_messages(&cx).await;
     js.consumer("S", "C", json!({"num_replicas": 1})).await;
     js.ack_all(&js.fetch("S", "C", 6).await).await;

@@ -31,6 +31,7 @@ async fn poison(cluster: &Cluster, group: &str, health: &str) -> usize {
 }
 
 async fn in_the_meta_log(cx: Cx) {
+    crate::exercises!("gap_areas", "2.10");
     let cluster = cluster(&cx, 3).await;
     poison(&cluster, "_meta_", "/healthz").await;
 }
