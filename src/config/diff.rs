@@ -126,6 +126,7 @@ pub fn reload_diff(old: &Options, new: &Options, same_tls_files: bool) -> Compar
         http_base_path: fixed("HTTPBasePath"),
         https_port: fixed("HTTPSPort"),
         http_authorization: changed("http_authorization"),
+        console: changed("console"),
         auth_timeout: seconds("authorization timeout"),
         max_control_line: told("max_control_line"),
         max_payload: told("max_payload"),

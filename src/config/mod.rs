@@ -8,6 +8,7 @@ pub mod accounts;
 mod authorization;
 mod cautions;
 pub mod cluster;
+pub mod console;
 pub mod diff;
 pub mod feature_flags;
 pub mod flags;

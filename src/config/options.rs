@@ -6,6 +6,7 @@
 
 use super::accounts::{AccountOptions, Mapping};
 use super::cluster::ClusterOptions;
+use super::console::ConsoleOptions;
 use super::flags::Flags;
 use super::gateway::GatewayOptions;
 use super::http_authorization::HttpAuthorization;
@@ -150,6 +151,8 @@ pub struct Options {
     pub https_port: i64,
     /// Credentials for the monitoring port.
     pub http_authorization: HttpAuthorization,
+    /// Logins by the web console.
+    pub console: ConsoleOptions,
     /// Time a client has to authenticate.
     pub auth_timeout: Duration,
     /// Longest protocol line, bytes.
@@ -304,6 +307,7 @@ impl Options {
             http_base_path: String::new(),
             https_port: 0,
             http_authorization: HttpAuthorization::default(),
+            console: ConsoleOptions::default(),
             auth_timeout: Duration::ZERO,
             max_control_line: 0,
             max_payload: 0,

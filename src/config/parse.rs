@@ -270,6 +270,7 @@ fn security(
         "mappings" | "maps" => options.mappings = mappings::parse(item, cx),
         "accounts" => accounts::parse(item, options, cx),
         "authorization" => authorization::top_level(item, options, cx)?,
+        "console" => options.console = super::console::parse(item, cx)?,
         "http_authorization" => options.http_authorization = http_authorization::parse(item, cx)?,
         "no_auth_user" => options.no_auth_user = item.text()?,
         // These were read before all others.

@@ -53,6 +53,8 @@ impl Options {
         self.check_cluster()?;
         self.check_mqtt()?;
         self.check_jetstream()?;
+        self.console.check(self)?;
+        self.console.allowed_origins.iter().try_for_each(|origin| check_origin(origin))?;
         self.check_websocket()
     }
 

@@ -8,7 +8,8 @@ use crate::base::limits::COMPATIBLE_VERSION;
 /// Where the source of this server is.
 const SOURCE: &str = env!("CARGO_PKG_NAME");
 
-const LINKS: [(&str, &str); 13] = [
+const LINKS: [(&str, &str); 14] = [
+    ("Console", "/console"),
     ("General", "/varz"),
     ("JetStream", "/jsz"),
     ("Connections", "/connz"),

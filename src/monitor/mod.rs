@@ -13,6 +13,7 @@
 //! blocks.rs     what /varz shows of subsystems
 //! links.rs      what /accountz shows of exports and imports
 //! documents.rs  the endpoints' documents for system account requests
+//! console/      the web console
 //! jetstream.rs  what /jsz and /varz show of JetStream
 //! ```
 //!
@@ -24,6 +25,7 @@ mod accstatz;
 mod blocks;
 mod cluster_health;
 mod connz;
+mod console;
 pub mod documents;
 mod expvar;
 mod gatewayz;
@@ -91,6 +93,7 @@ pub struct Monitor {
     disk: Gate,
     base_path: String,
     usage: Arc<Usage>,
+    history: Arc<console::History>,
     /// Limit how many HTTP requests are answered at once. Health checks do not wait for others.
     answers: Lane,
     health_checks: Lane,
@@ -124,6 +127,7 @@ impl Monitor {
             disk,
             base_path,
             usage: Arc::default(),
+            history: Arc::default(),
             answers: Lane::new(MONITOR_ANSWERS_MAX),
             health_checks: Lane::new(MONITOR_ANSWERS_MAX),
             kept: Arc::new(Semaphore::new(kept.min(MONITOR_KEPT_MAX))),

@@ -21,7 +21,7 @@ pub struct Reply {
 }
 
 /// Headers by name and value.
-type Headers = &'static [(&'static str, &'static str)];
+pub type Headers = &'static [(&'static str, &'static str)];
 
 const PLAIN: &str = "text/plain; charset=utf-8";
 const JSON: Headers = &[("access-control-allow-origin", "*"), ("content-type", "application/json")];
@@ -70,6 +70,11 @@ impl Reply {
     /// A file to download.
     pub fn binary(bytes: Vec<u8>) -> Self {
         Self::new(StatusCode::OK, &[("content-type", "application/octet-stream")], bytes)
+    }
+
+    /// 200 with a file of the console.
+    pub fn file(headers: Headers, content: &[u8]) -> Self {
+        Self::new(StatusCode::OK, headers, content.to_vec())
     }
 
     /// A sentence.

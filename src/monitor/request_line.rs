@@ -11,12 +11,15 @@ use crate::base::limits::MONITOR_HEADER_MAX;
 const HEAD_MAX: usize = (1 << 20) + 4096;
 
 /// The headers that hyper or an endpoint looks at.
-const KNOWN: [&str; 7] = [
+const KNOWN: [&str; 10] = [
     "authorization",
     "connection",
     "content-length",
     "expect",
     "host",
+    "origin",
+    "sec-websocket-key",
+    "sec-websocket-version",
     "transfer-encoding",
     "upgrade",
 ];

@@ -3,8 +3,8 @@
 use super::query::{Query, unescape};
 use super::reply::{Refusal, Reply};
 use super::{
-    Monitor, accountz, accstatz, connz, expvar, gatewayz, healthz, index, ipqueuesz, jsz, leafz,
-    metrics, raftz, routez, stacksz, subsz, varz,
+    Monitor, accountz, accstatz, connz, console, expvar, gatewayz, healthz, index, ipqueuesz, jsz,
+    leafz, metrics, raftz, routez, stacksz, subsz, varz,
 };
 use hyper::Method;
 
@@ -44,8 +44,11 @@ pub fn route(monitor: &Monitor, method: &Method, path: &str, query: &str) -> Rep
     }
     let Some(path) = unescape(path, false) else { return Reply::bad_request("400 Bad Request") };
     let endpoint = ENDPOINTS.iter().find(|(name, _)| join(&monitor.base_path, name) == path);
-    let Some((_, handle)) = endpoint else { return Reply::not_found() };
-    handle(monitor, &Query::parse(query)).unwrap_or_else(Reply::from)
+    let query = Query::parse(query);
+    match endpoint {
+        Some((_, handle)) => handle(monitor, &query).unwrap_or_else(Reply::from),
+        None => console::route(monitor, &path, &query).unwrap_or_else(Reply::not_found),
+    }
 }
 
 /// Resolves empty, `.` and `..` segments in a request path or `http_base_path`: `/` or `/a/b`.

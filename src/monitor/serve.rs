@@ -22,6 +22,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::mpsc;
 
 /// Wait after a failed accept.
 const ACCEPT_WAIT: Duration = Duration::from_millis(100);
@@ -78,9 +79,11 @@ impl Monitor {
         let kept = self.kept.clone().try_acquire_owned();
         let heads = Arc::new(AtomicU64::new(0));
         let transport = Transport::new(stream, tls, self.clock().clone(), heads.clone());
+        let (login, mut logins) = mpsc::channel(1);
+        let monitor = self.clone();
         let service = service_fn(move |request: Request<Incoming>| {
             heads.fetch_add(1, Ordering::Relaxed);
-            let monitor = self.clone();
+            let (monitor, login) = (monitor.clone(), login.clone());
             async move {
                 let (head, _) = request.into_parts();
                 let admitted = monitor.admit(&head.headers).await;
@@ -89,6 +92,11 @@ impl Monitor {
                 }
                 if port == Port::Profiling && admitted.is_ok() {
                     return Ok(monitor.dated(monitor.pprof(&head.uri).await));
+                }
+                if admitted.is_ok() && monitor.is_login(&head) {
+                    // The connection leaves hyper, and gets its response from its next owner.
+                    let _ = login.try_send(head);
+                    return std::future::pending().await;
                 }
                 let lane = match head.uri.path().ends_with("/healthz") {
                     true => &monitor.health_checks,
@@ -101,15 +109,20 @@ impl Monitor {
                 answer.ok_or(io::Error::other("it got no turn, or panicked"))
             }
         });
-        // Disconnects and malformed requests are not logged; hyper sends the error response.
-        let _ = http1::Builder::new()
+        let mut serving = http1::Builder::new()
             .auto_date_header(false)
             .keep_alive(kept.is_ok())
             // Match Go's header case, since some tools compare names literally.
             .title_case_headers(true)
             .header_read_timeout(None)
-            .serve_connection(TokioIo::new(transport), service)
-            .await;
+            .serve_connection(TokioIo::new(transport), service);
+        let head = tokio::select! {
+            biased;
+            // Disconnects and malformed requests are not logged; hyper sends the error response.
+            _ = &mut serving => return,
+            Some(head) = logins.recv() => head,
+        };
+        self.hand_over(serving.into_parts().io.into_inner().into_inner(), peer, &head);
     }
 
     /// Logs wrong credentials, at most once a second for each address.

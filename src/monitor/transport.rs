@@ -59,6 +59,11 @@ impl Transport {
         transport
     }
 
+    /// The connection below, for another protocol.
+    pub fn into_inner(self) -> tls::Transport {
+        self.inner
+    }
+
     fn arm(&mut self) {
         let clock = self.clock.clone();
         self.deadline = Some(Box::pin(async move { clock.sleep(HEAD_TIMEOUT).await }));

@@ -151,6 +151,11 @@ impl Server {
         let protocol = if secure { "https" } else { "http" };
         let at = host_port(&options.http_host, addr.port());
         self.0.log.info(format_args!("Starting {protocol} monitor on {at}"));
+        // Browsers do not open the address that stands for all interfaces.
+        let host = if addr.ip().is_unspecified() { "localhost" } else { &options.http_host };
+        let (at, path) = (host_port(host, addr.port()), self.0.monitor.console_path());
+        self.0.log.info(format_args!("The console is at {protocol}://{at}{path}"));
+        self.0.listeners.spawn_abortable(self.0.monitor.clone().keep_history());
         {
             let mut addresses = self.0.addresses.lock();
             addresses.monitor = Some(addr);

@@ -242,10 +242,22 @@ impl Server {
         log.set_trace(options.trace, options.trace_verbose);
         self.close_surplus_of_accounts();
         self.close_unpinned(running);
+        self.close_consoles(before, &options);
         for client in &ctx.registry.all() {
             client.apply_settings();
             client.set_trace();
             client.wake();
+        }
+    }
+
+    /// Closes the console's connections if what let them in has changed. Pages that may still connect
+    /// do so again.
+    fn close_consoles(&self, before: &Options, now: &Options) {
+        if (&before.console, &before.http_authorization) != (&now.console, &now.http_authorization)
+        {
+            for client in self.0.ctx.registry.all().iter().filter(|client| client.is_console()) {
+                client.close(CloseReason::AuthenticationViolation);
+            }
         }
     }
 
@@ -260,8 +272,8 @@ impl Server {
         let settings = self.0.ctx.settings.load_full();
         let clients = self.0.ctx.registry.all().into_iter();
         let unpinned = clients.filter(|client| {
-            let Some(tls) = settings.tls_options_for(client.connection()) else { return false };
-            let before = before.tls_options_for(client.connection());
+            let Some(tls) = settings.tls_options_for(client.listener()) else { return false };
+            let before = before.tls_options_for(client.listener());
             before.is_none_or(|before| before.pinned_certs != tls.pinned_certs)
                 && client.endpoint.out.tls().is_some()
                 && !pinned::accepts(&tls.pinned_certs, &client.peer_certs())

@@ -61,7 +61,7 @@ impl Session {
         let checked = match known.map(|identity| &identity.who) {
             Some(Who::User(name) | Who::Nkey(name)) => Some(name.as_str()),
             Some(Who::Anonymous | Who::Token | Who::Jwt(_)) => None,
-            None => settings.authenticator_for(client.connection).knows(user).then_some(user),
+            None => settings.authenticator_for(client.listener).knows(user).then_some(user),
         };
         if !decides(service, checked, own) {
             return Ok(decided.inspect_err(|refusal| {
@@ -206,7 +206,7 @@ impl Session {
                 let info = session.info();
                 let pem =
                     |chain: &[Vec<u8>]| chain.iter().map(|der| to_pem(der)).collect::<Vec<_>>();
-                let listener = ctx.listener_tls(client.connection);
+                let listener = ctx.listener_tls(client.listener);
                 let verified =
                     listener.and_then(|tls| tls.client_chain(&info.peer_certs)).unwrap_or_default();
                 let (certs, verified_chains) = match verified.is_empty() {

@@ -31,7 +31,7 @@ impl Session {
     pub(super) async fn connect_without_connect(&mut self) {
         let options = Arc::new(Connect::default());
         let settings = self.who.ctx().settings.load_full();
-        let authenticator = settings.authenticator_for(self.who.client.connection);
+        let authenticator = settings.authenticator_for(self.who.client.listener);
         let outcome = if authenticator.default_user().is_empty() {
             let refusal = Refusal::Unknown { detail: "CONNECT must come first" };
             Err(self.violation(&refusal, &options))
@@ -197,7 +197,7 @@ impl Session {
             .ctx()
             .settings
             .load()
-            .authenticator_for(self.who.client.connection)
+            .authenticator_for(self.who.client.listener)
             .hook()
             .cloned();
         if let Some(hook) = hook {
@@ -232,7 +232,7 @@ impl Session {
             connection: self.who.client.connection,
         };
         let Verdict { decision, mapping } =
-            settings.authenticator_for(attempt.connection).check(&attempt);
+            settings.authenticator_for(self.who.client.listener).check(&attempt);
         let options = match mapping {
             Some(mapping) => &self.mapped(options, mapping, chain.len()),
             None => options,

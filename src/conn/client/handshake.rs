@@ -42,15 +42,35 @@ pub async fn serve_upgraded(
     peer: Option<SocketAddr>,
     upgraded: Upgraded,
 ) {
+    run(over_websocket(ctx, stream, peer, upgraded, ConnectionType::Websocket)).await;
+}
+
+/// Like [`serve_upgraded`], with the settings of the client port.
+pub async fn serve_console(
+    ctx: Arc<Context>,
+    stream: Stream,
+    peer: SocketAddr,
+    upgraded: Upgraded,
+) {
+    run(over_websocket(ctx, stream, Some(peer), upgraded, ConnectionType::Standard)).await;
+}
+
+fn over_websocket(
+    ctx: Arc<Context>,
+    stream: Stream,
+    peer: Option<SocketAddr>,
+    upgraded: Upgraded,
+    listener: ConnectionType,
+) -> Arc<Client> {
     let cid = ctx.registry.next_cid();
     let endpoint = Arc::new(Endpoint::new(cid, stream, ctx.hub.clone()));
     endpoint.out.set_websocket(&endpoint, upgraded.session, upgraded.tls);
-    let client = Client::new(ctx, endpoint, peer, ConnectionType::Websocket);
+    let client = Client::as_on_listener(ctx, endpoint, peer, ConnectionType::Websocket, listener);
     {
         let mut ctl = client.ctl();
         (ctl.cookies, ctl.forwarded_for) = (upgraded.cookies, upgraded.forwarded_for);
     }
-    run(client).await;
+    client
 }
 
 /// Serves a client until its connection ends.
@@ -229,8 +249,8 @@ async fn open(client: &Arc<Client>, settings: &Settings) -> Result<Opened, Close
         info.tls_required = true;
         send(client, &info).await?;
     }
-    if settings.authenticator_for(client.connection).required() {
-        client.start_auth_timer(settings.auth_timeout_for(client.connection));
+    if settings.authenticator_for(client.listener).required() {
+        client.start_auth_timer(settings.auth_timeout_for(client.listener));
     }
     client.start_ping_timer();
     Ok(Opened { input, nonce })
@@ -255,8 +275,8 @@ pub(in crate::conn) async fn open_mqtt(
             input.clear();
         }
     }
-    if settings.authenticator_for(client.connection).required() {
-        client.start_auth_timer(settings.auth_timeout_for(client.connection));
+    if settings.authenticator_for(client.listener).required() {
+        client.start_auth_timer(settings.auth_timeout_for(client.listener));
     }
     Ok(Opened { input, nonce: String::new() })
 }
@@ -274,7 +294,11 @@ fn admit(client: &Arc<Client>, options: &Options) -> Result<(), CloseReason> {
     client.set_counted(true);
     // Check the phase after registering. A shutdown that began earlier is seen here; a later one
     // closes all registered connections.
+    // The same holds for a reload that turns the console's login off.
     match client.ctx.phase() {
+        _ if client.is_console() && !client.ctx.settings.load().options.console.login => {
+            Err(CloseReason::AuthenticationViolation)
+        }
         Phase::Running => Ok(()),
         _ => Err(CloseReason::ServerShutdown),
     }
@@ -291,7 +315,7 @@ fn client_info(client: &Client, settings: &Settings, nonce: &str) -> Info {
     // A client without credentials becomes `no_auth_user`, so authentication is not required. As
     // upstream, a user that the server itself created does not change this.
     let options = &settings.options;
-    if client.connection == ConnectionType::Websocket {
+    if client.listener == ConnectionType::Websocket {
         info.auth_required = settings.websocket.authenticator.required();
     } else if options.no_auth_user != options.guest_user {
         info.auth_required = false;

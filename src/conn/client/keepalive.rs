@@ -31,7 +31,7 @@ impl Client {
 
     /// Schedules the next PING after the configured interval.
     pub(super) fn start_ping_timer(&self) {
-        let interval = self.ctx.settings.load().ping_interval_for(self.connection);
+        let interval = self.ctx.settings.load().ping_interval_for(self.listener);
         self.set_ping_timer(interval);
     }
 
@@ -39,7 +39,7 @@ impl Client {
     /// clients that connect together are not pinged together.
     pub(super) fn start_first_ping_timer(&self) {
         let settings = self.ctx.settings.load();
-        let mut interval = settings.ping_interval_for(self.connection);
+        let mut interval = settings.ping_interval_for(self.listener);
         if !settings.options.disable_short_first_ping {
             interval = interval.min(FIRST_PING);
         }
@@ -113,7 +113,7 @@ impl Client {
 
     fn ping(&self) {
         let settings = self.ctx.settings.load();
-        let interval = settings.ping_interval_for(self.connection);
+        let interval = settings.ping_interval_for(self.listener);
         let now = self.ctx.hub.env.clock().now();
         self.log_debug("Client Ping Timer");
         self.endpoint.forget_stale_replies(now);

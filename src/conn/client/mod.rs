@@ -32,7 +32,7 @@ mod snapshot;
 mod trace;
 mod traced;
 
-pub use handshake::{serve, serve_upgraded};
+pub use handshake::{serve, serve_console, serve_upgraded};
 pub(in crate::conn) use leaf::LeafLogin;
 pub(in crate::conn) use session::{Session as Identified, read_error};
 pub use snapshot::Snapshot;
@@ -69,6 +69,9 @@ pub struct Client {
     pub endpoint: Arc<Endpoint>,
     /// The protocol by which the client connected.
     connection: ConnectionType,
+    /// The type of connection whose users, certificates and timeouts apply. It differs from
+    /// `connection` only for the console.
+    listener: ConnectionType,
     start: Mono,
     start_wall_ns: i64,
     /// When the client last published, subscribed or unsubscribed.
@@ -125,6 +128,17 @@ impl Client {
         peer: Option<SocketAddr>,
         connection: ConnectionType,
     ) -> Arc<Self> {
+        Self::as_on_listener(ctx, endpoint, peer, connection, connection)
+    }
+
+    /// Like [`Client::new`], with the settings for connections of the type `listener`.
+    fn as_on_listener(
+        ctx: Arc<Context>,
+        endpoint: Arc<Endpoint>,
+        peer: Option<SocketAddr>,
+        connection: ConnectionType,
+        listener: ConnectionType,
+    ) -> Arc<Self> {
         let clock = ctx.hub.env.clock();
         let (start, start_wall_ns) = (clock.now(), clock.wall_ns());
         let account = ctx.accounts.global().clone();
@@ -158,6 +172,7 @@ impl Client {
             ctx,
             endpoint,
             connection,
+            listener,
             start,
             start_wall_ns,
             last: AtomicU64::new(start.0),
@@ -176,6 +191,16 @@ impl Client {
     /// The protocol by which it connected.
     pub fn connection(&self) -> ConnectionType {
         self.connection
+    }
+
+    /// The type of connection whose settings apply to it.
+    pub fn listener(&self) -> ConnectionType {
+        self.listener
+    }
+
+    /// Whether it came by the console's WebSocket on the monitoring port.
+    pub fn is_console(&self) -> bool {
+        self.listener != self.connection
     }
 
     pub fn account(&self) -> Arc<Account> {
@@ -295,7 +320,7 @@ impl Client {
         }
         let ws_connect_urls = std::mem::take(&mut info.ws_connect_urls);
         if let Some(listener) = self.ctx.websocket.get()
-            && self.connection == ConnectionType::Websocket
+            && self.listener == ConnectionType::Websocket
         {
             info.host.clone_from(&listener.host);
             info.port = i64::from(listener.port);

@@ -144,7 +144,7 @@ impl Session {
         let options = &settings.options;
         let state = State {
             limits: settings.limits(false),
-            awaits_connect: settings.authenticator_for(client.connection).required(),
+            awaits_connect: settings.authenticator_for(client.listener).required(),
             verbose: true,
             pedantic: true,
             no_responders: false,

@@ -6,8 +6,10 @@
 //! request.rs  validates and answers the HTTP upgrade request
 //! origin.rs   the `Origin` check
 //! cookies.rs  credentials in cookies
+//! console.rs  the console's connections, which arrive on the monitoring port
 //! ```
 
+pub mod console;
 mod cookies;
 mod origin;
 mod request;

@@ -1,6 +1,7 @@
 //! The `Origin` check. It restricts only browsers, since other clients can omit or forge the
 //! header.
 
+use crate::config::console::{ConsoleOptions, is_loopback};
 use crate::config::url::Url;
 use crate::config::websocket::WebsocketOptions;
 
@@ -24,6 +25,15 @@ impl Origin {
         Self { scheme: scheme.to_owned(), host: name.to_lowercase(), port: port.to_owned() }
     }
 
+    /// The origin of the pages that a request to `host` gets.
+    fn of_server(host: &str, secure: bool) -> Self {
+        Self::new(if secure { "https" } else { "http" }, host)
+    }
+
+    fn is_in(&self, list: &[String]) -> bool {
+        list.iter().any(|text| Self::parse(text).is_ok_and(|listed| listed == *self))
+    }
+
     fn parse(text: &str) -> Result<Self, String> {
         // Browsers send `null` for local files, which fails to parse.
         Url::parse_target(text).map(|url| Self::new(&url.scheme, &url.host))
@@ -45,14 +55,33 @@ pub(super) fn check(
         return Ok(());
     }
     let origin = Origin::parse(origin)?;
-    if options.same_origin && origin != Origin::new(if secure { "https" } else { "http" }, host) {
+    if options.same_origin && origin != Origin::of_server(host, secure) {
         return Err("not same origin".to_owned());
     }
-    let listed = allowed.iter().any(|text| Origin::parse(text).is_ok_and(|ok| ok == origin));
-    if !allowed.is_empty() && !listed {
+    if !allowed.is_empty() && !origin.is_in(allowed) {
         return Err("not in the allowed list".to_owned());
     }
     Ok(())
+}
+
+/// Checks that a request to `host` comes from the console's own page.
+///
+/// # Errors
+/// Why pages from there may not connect.
+pub(super) fn check_console(
+    options: &ConsoleOptions,
+    origin: &str,
+    host: &str,
+    secure: bool,
+) -> Result<(), String> {
+    let parsed = Origin::parse(origin)?;
+    // Any site can point its own name at the loopback address. Only a certificate ties other names
+    // to this server.
+    let own = parsed == Origin::of_server(host, secure) && (secure || is_loopback(&parsed.host));
+    match own || parsed.is_in(&options.allowed_origins) {
+        true => Ok(()),
+        false => Err(format!("{origin:.200} is not the console's, nor in its allowed_origins")),
+    }
 }
 
 #[cfg(test)]

@@ -59,6 +59,17 @@ pub(super) async fn answer(options: &Options, carrier: Carrier<'_>) -> Result<Ac
         Ok(head) => Request::parse(&head).and_then(|request| judge(options, carrier, &request)),
         Err(refused) => Err(refused),
     };
+    respond(carrier, judged).await
+}
+
+/// Sends the response to a request that was judged.
+///
+/// # Errors
+/// Why the request was refused.
+pub(super) async fn respond(
+    carrier: Carrier<'_>,
+    judged: Result<(String, Accepted), Refused>,
+) -> Result<Accepted, String> {
     match judged {
         Ok((answer, accepted)) => {
             write(carrier, answer.as_bytes()).await.map_err(|e| e.to_string())?;
@@ -128,13 +139,14 @@ async fn read(carrier: Carrier<'_>) -> io::Result<Result<Vec<u8>, Refused>> {
                 let reason = "client sent data before handshake is complete";
                 return Ok(Err(Refused::new(400, reason)));
             }
-            None if head.len() > WEBSOCKET_REQUEST_MAX => {
-                let reason = format!("request is larger than {WEBSOCKET_REQUEST_MAX} bytes");
-                return Ok(Err(Refused::new(431, reason)));
-            }
+            None if head.len() > WEBSOCKET_REQUEST_MAX => return Ok(Err(too_large())),
             None => {}
         }
     }
+}
+
+pub(super) fn too_large() -> Refused {
+    Refused::new(431, format!("request is larger than {WEBSOCKET_REQUEST_MAX} bytes"))
 }
 
 async fn write(carrier: Carrier<'_>, mut bytes: &[u8]) -> io::Result<()> {

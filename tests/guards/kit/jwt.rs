@@ -16,6 +16,10 @@ impl Key {
         Self { public: pair.public().to_string(), pair }
     }
 
+    pub fn seed(&self) -> String {
+        self.pair.seed()
+    }
+
     /// Signs these claims as their issuer.
     pub fn sign(&self, mut claims: Value) -> String {
         claims["iss"] = json!(self.public);

@@ -1,13 +1,13 @@
 //! Server processes on loopback, and a blocking client that can send any bytes.
 
-#![allow(dead_code)]
+#![allow(dead_code, unused_imports)]
 
 mod client;
 pub mod jwt;
 mod server;
 
-pub use client::Client;
-pub use server::{Server, cluster, free_port};
+pub use client::{Client, Message};
+pub use server::{Server, cluster, cluster_of, free_port};
 
 use std::time::{Duration, Instant};
 

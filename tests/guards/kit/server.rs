@@ -30,6 +30,8 @@ pub struct Server {
     pub http: u16,
     /// The limit of open files for the next start.
     pub open_files: Option<u32>,
+    /// Another program than the one under test, for the next start.
+    pub program: Option<PathBuf>,
     name: String,
     dir: TempDir,
     process: Option<Child>,
@@ -46,8 +48,8 @@ impl Server {
     /// A server that is configured but not running.
     pub fn stopped(name: &str, config: &str) -> Self {
         let (port, http, dir) = (free_port(), free_port(), TempDir::new().unwrap());
-        let server =
-            Self { port, http, open_files: None, name: name.to_owned(), dir, process: None };
+        let name = name.to_owned();
+        let server = Self { port, http, open_files: None, program: None, name, dir, process: None };
         server.configure(config);
         server
     }
@@ -69,7 +71,8 @@ impl Server {
     pub fn command(&self) -> Command {
         let limit = self.open_files.map_or(String::new(), |files| format!("ulimit -n {files} && "));
         let mut command = Command::new("sh");
-        command.args(["-c", &format!("{limit}exec \"$0\" -c server.conf"), &Self::binary()]);
+        command.args(["-c", &format!("{limit}exec \"$0\" -c server.conf")]);
+        command.arg(self.program.clone().unwrap_or_else(|| Self::binary().into()));
         command.current_dir(self.dir.path());
         command
     }
@@ -159,13 +162,24 @@ impl Drop for Server {
 
 /// The servers n1, n2, ... of one cluster, once all are connected and healthy.
 pub fn cluster(size: usize, config: &str) -> Vec<Server> {
+    cluster_of(size, config, |_, _, _| {})
+}
+
+/// Like [`cluster`]. `prepare` gets each server before it starts, with its index and configuration.
+pub fn cluster_of(
+    size: usize,
+    config: &str,
+    prepare: impl Fn(&mut Server, usize, &str),
+) -> Vec<Server> {
     let ports: Vec<u16> = (0..size).map(|_| free_port()).collect();
     let routes: Vec<String> = ports.iter().map(|port| format!("nats://127.0.0.1:{port}")).collect();
     let routes = routes.join(", ");
     let start = |(at, port): (usize, &u16)| {
         let cluster =
             format!("cluster {{ name: C, listen: 127.0.0.1:{port}, routes: [{routes}] }}");
-        let mut server = Server::stopped(&format!("n{}", at + 1), &format!("{config}\n{cluster}"));
+        let config = format!("{config}\n{cluster}");
+        let mut server = Server::stopped(&format!("n{}", at + 1), &config);
+        prepare(&mut server, at, &config);
         server.run();
         server
     };

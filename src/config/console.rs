@@ -1,0 +1,59 @@
+//! The `console {}` block: logins by the web console. Upstream has no such block.
+
+use super::options::Options;
+use super::read::{ConfigError, Cx, Item};
+use std::net::IpAddr;
+
+/// The `console {}` block. Without it, the console shows only what monitoring shows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ConsoleOptions {
+    /// Clients may connect by WebSocket on the monitoring port.
+    pub login: bool,
+    /// Origins under which a proxy serves the console.
+    pub allowed_origins: Vec<String>,
+}
+
+/// Whether `host`, a name or an address without a port, always means this machine.
+pub(crate) fn is_loopback(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
+impl ConsoleOptions {
+    /// Refuses `login` where it would be easier to pass, or to overhear, than the client port.
+    pub(super) fn check(&self, options: &Options) -> Result<(), String> {
+        let secure = options.https_port != 0;
+        let host = if options.http_host.is_empty() { &options.host } else { &options.http_host };
+        let needs_certificates = options.tls.as_ref().is_some_and(|tls| {
+            tls.verify || tls.map || tls.check_known_urls || !tls.pinned_certs.is_empty()
+        });
+        let problem = if !self.login {
+            return Ok(());
+        } else if !secure && options.http_port == 0 {
+            "needs a monitoring port: set https, or http on a loopback address"
+        } else if !secure && !is_loopback(host) {
+            "would send passwords in clear text: set https, or bind http to a loopback address"
+        } else if needs_certificates && !(secure && options.http_authorization.verify) {
+            "must ask for certificates as the client port does: set https and \
+             http_authorization { verify: true }"
+        } else {
+            return Ok(());
+        };
+        Err(format!("console: 'login' {problem}"))
+    }
+}
+
+/// Reads the block.
+pub(super) fn parse(item: Item<'_>, cx: &mut Cx<'_>) -> Result<ConsoleOptions, ConfigError> {
+    let mut console = ConsoleOptions::default();
+    cx.block(item, "console to be a map", |entry, cx| {
+        match entry.key().as_str() {
+            "login" => console.login = entry.boolean()?,
+            "allowed_origins" => {
+                console.allowed_origins = cx.strings("allowed origins", entry).unwrap_or_default();
+            }
+            _ => cx.unknown(entry),
+        }
+        Ok(())
+    })?;
+    Ok(console)
+}

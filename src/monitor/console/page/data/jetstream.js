@@ -1,0 +1,212 @@
+// Streams and consumers. A user of an account asks JetStream's API; others get JSZ.
+
+import { token } from '../nats/subjects.js';
+import { ask, servers } from './servers.js';
+import { ApiError } from './session.js';
+
+/**
+ * The pause after reading a list, in milliseconds for each entry. It keeps the cost of a tab the
+ * same for any number of them: 10,000 consumers are read every five minutes.
+ */
+const REST_PER_ENTRY = 30;
+/** JetStream is off for the server, or for the account. */
+const NOT_ENABLED = [10076, 10039];
+
+/** A request to JetStream's API. @param {string} api @param {string[]} names @param {Doc} [body] @returns {Outgoing} */
+export const js = (api, names, body) => ({ subject: ['$JS.API', api, ...names.map(token)].join('.'), body });
+
+/** The key of a figure of a stream or consumer among the trends. @param {string} figure @param {Asset} asset */
+export const trendKey = (figure, { account, stream, name }) => [figure, account, stream, name];
+
+/** @param {Session} session @returns {Promise<{rows: Asset[], accounts: Account[]}>} */
+export function streams(session) {
+  return session.cache.get('streams', async () => {
+    const found = await (session.mode === 'account' ? streamsByApi(session) : streamsByJsz(session));
+    found.rows.forEach((row) => noteStream(session, row));
+    return found;
+  }, ({ rows }) => rows.length * REST_PER_ENTRY);
+}
+
+/** @param {Session} session */
+async function streamsByApi(session) {
+  /** @type {Asset[]} */
+  const rows = [];
+  /** @type {Doc} */
+  let info;
+  try {
+    info = await session.api(js('INFO', []));
+  } catch (error) {
+    const off = error instanceof ApiError ? NOT_ENABLED.includes(error.code) : /Nobody listens/.test(`${error}`);
+    if (off) return { rows, accounts: [] };
+    throw error;
+  }
+  for await (const page of pages(session, '')) rows.push(...page);
+  const usage = Object.entries(info.tiers ?? { '': info }).flatMap(([tier, { storage, memory, limits }]) =>
+    usageOf(tier, [storage, limits.max_storage], [memory, limits.max_memory]));
+  return { rows, accounts: [{ id: session.account, name: session.user.account_name ?? session.account, usage }] };
+}
+
+/** @param {string} tier @param {Int[]} disk @param {Int[]} memory Used bytes, and the limit. */
+function usageOf(tier, disk, memory) {
+  return Object.entries({ disk, memory }).map(([what, [used, limit]]) =>
+    // JSZ gives "unlimited" as 2^64 - 1.
+    ({ what: `${tier} ${what}`.trim(), used: Number(used), limit: typeof limit === 'bigint' ? -1 : limit }));
+}
+
+/** Lists the streams, or the consumers of `stream`. @param {Session} session @param {string} stream */
+async function* pages(session, stream) {
+  const { account } = session;
+  for (let offset = 0, total = 1; offset < total;) {
+    const page = await session.api(stream ? js('CONSUMER.LIST', [stream], { offset }) : js('STREAM.LIST', [], { offset }));
+    /** @type {Asset[]} */
+    const answered = (page.streams ?? page.consumers ?? []).map((/** @type {Doc} */ info) => ofInfo(account, info));
+    const missing = new Set([...page.missing ?? [], ...Object.keys(page.offline ?? {})]);
+    yield [...answered, ...[...missing].map((name) => unanswered(account, stream || name, name))];
+    offset += page.limit || Infinity;
+    total = page.total;
+  }
+}
+
+/** @param {string} account @param {Doc} info The API's info of a stream or consumer. @returns {Asset} */
+function ofInfo(account, info) {
+  const name = info.name ?? info.config.name;
+  const source = info.cluster && !info.cluster.leader ? 'leaderless' : 'leader';
+  return { account, name, stream: info.stream_name ?? name, info: { ...info, config: info.config ?? {} }, source };
+}
+
+/** @param {string} account @param {string} stream @param {string} name @returns {Asset} */
+const unanswered = (account, stream, name) =>
+  ({ account, stream, name, info: { config: {}, state: {} }, source: 'leaderless' });
+
+/** The streams that each session has seen last. @type {WeakMap<Session, Asset[]>} */
+const seen = new WeakMap();
+
+/** @param {Session} session */
+async function streamsByJsz(session) {
+  const answers = await ask(session, 'jsz', { accounts: true, streams: true, config: true, limit: 1_000_000 });
+  /** @type {Map<string, Account>} */
+  const accounts = new Map();
+  for (const account of answers.flatMap(({ data }) => data.account_details ?? [])) {
+    const usage = usageOf('', [account.storage, account.reserved_storage], [account.memory, account.reserved_memory]);
+    accounts.set(account.id, { id: account.id, name: account.name, usage });
+  }
+  const rows = byLeaders(session, answers, (stream) => [stream]);
+  // No server reports a stream whose only server is silent.
+  const silent = (await servers(session)).filter(({ state }) => state === 'silent').map(({ name }) => name);
+  const gone = (seen.get(session) ?? []).filter((old) => silent.includes(old.info.cluster?.leader)
+    && !rows.some(({ account, name }) => account === old.account && name === old.name));
+  rows.push(...gone.map((old) => /** @type {Asset} */ ({ ...old, source: 'leaderless' })));
+  seen.set(session, rows);
+  return { rows, accounts: [...accounts.values()] };
+}
+
+/**
+ * Picks one report of each stream or consumer: its leader's, since only that has all figures.
+ * @param {Session} session @param {{server: string, data: Doc}[]} answers @param {(stream: Doc) => Doc[]} infosOf
+ */
+function byLeaders(session, answers, infosOf) {
+  /** @type {Map<string, Asset>} */
+  const best = new Map();
+  for (const { server, data } of answers) {
+    for (const account of data.account_details ?? []) {
+      for (const info of (account.stream_detail ?? []).flatMap(infosOf)) {
+        const asset = ofInfo(account.id, { ts: data.now, ...info });
+        const leader = info.cluster?.leader;
+        if (leader && leader !== server) {
+          const silent = session.servers.get(leader)?.state === 'silent';
+          asset.source = silent ? 'leaderless' : 'follower';
+        }
+        const key = trendKey('', asset).join(' ');
+        if (asset.source === 'leader' || !best.has(key)) best.set(key, asset);
+      }
+    }
+  }
+  return [...best.values()];
+}
+
+/**
+ * All consumers. While they are first read, `complete` is false and `rows` has some of them.
+ * @param {Session} session @returns {Promise<{rows: Asset[], total: number, complete: boolean}>}
+ */
+export function consumers(session) {
+  return session.cache.get('consumers', async (progress) => {
+    const having = (await streams(session)).rows.filter(({ info }) => info.state.consumer_count);
+    const total = having.reduce((sum, { info }) => sum + info.state.consumer_count, 0);
+    /** @type {Asset[]} */
+    let rows = [];
+    progress({ rows, total, complete: false });
+    for await (const part of consumersOf(session, having)) {
+      part.forEach((row) => noteConsumer(session, row));
+      rows = rows.concat(part);
+      progress({ rows, total, complete: false });
+    }
+    return { rows, total: rows.length, complete: true };
+  }, ({ total }) => total * REST_PER_ENTRY);
+}
+
+/** @param {Session} session @param {Asset[]} having */
+async function* consumersOf(session, having) {
+  if (session.mode === 'account') {
+    for (const { name } of having) {
+      try {
+        yield* pages(session, name);
+      } catch (error) {
+        // The stream was deleted meanwhile.
+        if (!(error instanceof ApiError && error.code === 10059)) throw error;
+      }
+    }
+    return;
+  }
+  for (const account of new Set(having.map((stream) => stream.account))) {
+    const answers = await ask(session, 'jsz', { account, streams: true, consumer: true, config: true });
+    yield byLeaders(session, answers, (stream) => stream.consumer_detail ?? []).filter((row) => row.account === account);
+  }
+}
+
+/** One stream. @param {Session} session @param {string} account @param {string} name */
+export async function stream(session, account, name) {
+  if (session.mode !== 'account') return among((await streams(session)).rows, account, name, name);
+  return noteStream(session, await askInfo(session, account, js('STREAM.INFO', [name])));
+}
+
+/** One consumer. @param {Session} session @param {string} account @param {string} stream @param {string} name */
+export async function consumer(session, account, stream, name) {
+  if (session.mode === 'account') {
+    return noteConsumer(session, await askInfo(session, account, js('CONSUMER.INFO', [stream, name])));
+  }
+  const { rows, complete } = await consumers(session);
+  return complete ? among(rows, account, stream, name) : undefined;
+}
+
+/** @param {Session} session @param {string} account @param {Outgoing} request */
+async function askInfo(session, account, request) {
+  if (account !== session.account && account !== '-' && session.account !== '-') {
+    throw new Error(`This belongs to the account ${account}, and you are a user of ${session.account}.`);
+  }
+  return ofInfo(account, await session.cache.get(request.subject, () => session.api(request)));
+}
+
+/** @param {Asset[]} rows @param {string} account @param {string} stream @param {string} name */
+function among(rows, account, stream, name) {
+  const found = rows.find((row) => row.account === account && row.stream === stream && row.name === name);
+  if (found) return found;
+  throw new Error(`No server that could be asked has ${name} in the account ${account}.`);
+}
+
+/** @param {Session} session @param {Asset} row */
+function noteStream(session, row) {
+  const { ts, state } = row.info;
+  if (row.source === 'leaderless') return row;
+  // The low bits are enough for a rate, and exact as a number.
+  session.trends.add(trendKey('stored', row), Date.parse(ts), BigInt.asUintN(52, BigInt(state.last_seq)));
+  return row;
+}
+
+/** @param {Session} session @param {Asset} row */
+function noteConsumer(session, row) {
+  const { ts, num_pending, num_ack_pending, delivered } = row.info;
+  if (row.source !== 'leader') return row;
+  session.trends.add(trendKey('backlog', row), Date.parse(ts), Number(num_pending) + num_ack_pending);
+  session.trends.add(trendKey('delivered', row), Date.parse(ts), delivered.consumer_seq);
+  return row;
+}

@@ -1,0 +1,37 @@
+// Is there a leader, and do its replicas follow?
+
+import { count, duration } from '../ui/format.js';
+import { finding, NEWS } from './finding.js';
+
+/** Under load, a healthy replica is always a few entries and moments behind. */
+const [LAG_MAX, QUIET_MAX] = [1000, 3000];
+
+/** How a replica is behind; empty if it is not. @param {Doc} peer */
+export function behind({ offline, current, lag = 0, active = 0 }) {
+  const quiet = Number(active) / 1e6;
+  if (offline) return 'is offline';
+  if (lag > LAG_MAX || (lag && quiet > QUIET_MAX)) return `is ${count(lag, 'entry', 'entries')} behind`;
+  return !current && quiet > QUIET_MAX ? `has not answered for ${duration(quiet)}` : '';
+}
+
+/** @param {Asset} asset @param {string} title Such as "Stream ORDERS". @param {string[]} path @param {number} now */
+export function groupFindings({ info, source }, title, path, now) {
+  /** @type {{replicas?: Doc[], leader?: string, leader_since?: string}} */
+  const { replicas = [], leader, leader_since = '' } = info.cluster ?? {};
+  if (source === 'leaderless') {
+    const size = replicas.length ? Math.max(info.config.num_replicas ?? 0, replicas.length) : info.config.num_replicas;
+    const needs = size > 1 ? `: it needs ${Math.floor(size / 2) + 1} of its ${size} replicas` : '';
+    return [finding('no-quorum', 'critical', path, `${title} has no leader${needs}.`,
+      'Bring its servers back. Until then it takes and delivers no messages.')];
+  }
+  if (source !== 'leader') return [];
+  const found = replicas.filter(behind).map((peer) =>
+    finding('replica-behind', 'warning', path, `${title} has a replica on ${peer.name} that ${behind(peer)}.`,
+      `Check ${peer.name} before you stop another server, or the group may lose its quorum.`));
+  const elected = Date.parse(leader_since);
+  if (replicas.length && now - elected < NEWS && elected - Date.parse(info.created) > 10_000) {
+    found.push(finding('elected', 'info', path, `${title} elected ${leader} as its leader ${duration(now - elected)} ago.`,
+      'Elections without a restart or a request point to a slow disk or network.'));
+  }
+  return found;
+}

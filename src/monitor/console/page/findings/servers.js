@@ -1,0 +1,117 @@
+// Is everybody there? What changed, and what expires?
+
+import { bytes, count, duration, percent } from '../ui/format.js';
+import { finding, FULL, NEAR, NEWS } from './finding.js';
+import { behind } from './groups.js';
+
+const DAY = 86_400_000;
+
+/** @param {Server[]} servers @param {Doc | undefined} meta @param {number} now @returns {Finding[]} */
+export function serverFindings(servers, meta, now) {
+  const up = servers.filter(({ state }) => state === 'up');
+  return [
+    ...servers.filter(({ state }) => state === 'silent').map((server) => silent(server, now)),
+    ...(meta ? metaGroup(meta, servers) : []),
+    ...up.flatMap((server) => [
+      ...routes(server, servers, meta), ...storage(server), ...certificates(server, now), ...changes(server, up, now),
+    ]),
+    ...versions(up),
+  ];
+}
+
+/** @param {Server} server @param {number} now */
+function silent({ name, varz }, now) {
+  const since = varz ? `has been silent for ${duration(now - Date.parse(varz.now))}` : 'is silent';
+  return finding('silent', 'critical', ['servers', name], `Server ${name} ${since}.`,
+    'Check that its process runs, and that the other servers can reach its route port.');
+}
+
+/** @param {Doc} meta @param {Server[]} servers */
+function metaGroup(meta, servers) {
+  if (!meta.leader) {
+    const needed = Math.floor(meta.cluster_size / 2) + 1;
+    return [finding('no-meta-leader', 'critical', ['servers'],
+      `JetStream has no meta leader, which needs ${needed} of its ${meta.cluster_size} servers.`,
+      'Bring the missing servers back. Until then no stream or consumer can be created, changed or listed.')];
+  }
+  const reported = (/** @type {Doc} */ peer) => servers.some(({ name, state }) => name === peer.name && state === 'silent');
+  const leads = servers.some(({ name, state }) => name === meta.leader && state === 'up');
+  return (leads ? meta.replicas ?? [] : []).filter((/** @type {Doc} */ peer) => behind(peer) && !reported(peer))
+    .map((/** @type {Doc} */ peer) => finding('meta-behind', 'warning', ['servers', peer.name],
+      `Server ${peer.name} ${behind(peer)} in the meta group.`, 'Check its log, its disk and its routes.'));
+}
+
+/** @param {Server} server @param {Server[]} servers @param {Doc | undefined} meta */
+function routes({ name, cluster, routes, varz }, servers, meta) {
+  if (!cluster) return [];
+  const routed = new Set(routes.map((route) => route.remote_name));
+  const others = servers.filter((other) => other.cluster === cluster && other.name !== name);
+  const missing = others.filter((other) => other.state !== 'silent' && !routed.has(other.name));
+  // Without gateways, all members of the meta group are in this cluster, also those without a known name.
+  const unnamed = varz?.gateway?.name || varz?.leafnodes ? 0 : (meta?.cluster_size ?? 0) - 1 - others.length;
+  const lacks = [...missing.map((other) => other.name), ...(unnamed > 0 ? [count(unnamed, 'other server')] : [])];
+  if (!lacks.length) return [];
+  return [finding('routes', 'critical', ['servers', name], `Server ${name} has no route to ${lacks.join(', ')}.`,
+    'Check that they run, and the addresses, credentials and certificates of the routes.')];
+}
+
+/** @param {Server} server */
+function storage({ name, varz }) {
+  const { config = {}, stats = {} } = varz?.jetstream ?? {};
+  const stores = [['disk', stats.storage, config.max_storage, 'max_file_store'], ['memory', stats.memory, config.max_memory, 'max_memory_store']];
+  return stores.flatMap(([what, used, limit, option]) => {
+    const share = Number(used) / Number(limit);
+    if (!(limit > 0 && share >= NEAR)) return [];
+    return [finding('server-full', share >= FULL ? 'critical' : 'warning', ['servers', name],
+      `JetStream on ${name} uses ${percent(share)} of its ${what}: ${bytes(used)} of ${bytes(limit)}.`,
+      `At the limit, publishes fail. Raise ${option}, or limit, purge or move streams.`)];
+  });
+}
+
+/** When the certificates of a server's listeners expire. @param {Doc} varz @returns {[string, number][]} */
+export function expiries(varz) {
+  const { cluster, gateway, leaf, websocket, mqtt } = varz;
+  const blocks = { clients: varz, routes: cluster, gateways: gateway, 'leaf nodes': leaf, WebSocket: websocket, MQTT: mqtt };
+  return Object.entries(blocks).filter(([, block]) => block?.tls_cert_not_after)
+    .map(([listener, block]) => [listener, Date.parse(block.tls_cert_not_after)]);
+}
+
+/** @param {Server} server @param {number} now */
+function certificates({ name, varz = {} }, now) {
+  return expiries(varz).filter(([, end]) => end - now < 30 * DAY).map(([listener, end]) =>
+    finding('certificate', end - now < 7 * DAY ? 'critical' : 'warning', ['servers', name],
+      `The certificate of ${name} for ${listener} ${end > now ? `expires in ${duration(end - now)}` : `expired ${duration(now - end)} ago`}.`,
+      'Replace its files and reload the server. Open connections stay.'));
+}
+
+/** @param {Server} server @param {Server[]} up @param {number} now */
+function changes({ name, varz = {}, restarted }, up, now) {
+  const [start, loaded] = [Date.parse(varz.start), Date.parse(varz.config_load_time)];
+  const afterOthers = up.some((other) => Date.parse(other.varz?.start) < start - NEWS);
+  const found = [];
+  if (now - start < NEWS && (restarted || afterOthers)) {
+    found.push(finding('restarted', 'warning', ['servers', name],
+      `Server ${name} ${restarted ? 'restarted' : 'started'} ${duration(now - start)} ago.`,
+      'If that was not planned, read the end of its previous log.'));
+  }
+  if (now - loaded < NEWS && loaded - start > 2000) {
+    found.push(finding('reloaded', 'info', ['servers', name],
+      `Server ${name} reloaded its configuration ${duration(now - loaded)} ago.`, 'Its log lists what changed.'));
+  }
+  return found;
+}
+
+/** @param {Server[]} up */
+function versions(up) {
+  const all = [...new Set(up.map(({ varz }) => varz?.version))].sort();
+  if (all.length < 2) return [];
+  return [finding('versions', 'info', ['servers'], `The servers run ${all.length} versions: ${all.join(', ')}.`,
+    'Finish the upgrade before you use features of the newest.')];
+}
+
+/** @param {{server: string, data: Doc}[]} answers Those to HEALTHZ. */
+export function healthFindings(answers) {
+  return answers.filter(({ data }) => data.status !== 'ok').map(({ server, data }) =>
+    finding('unhealthy', 'warning', ['servers', server], `Server ${server} fails its health check: ${data.error ?? data.status}.`,
+      'This passes while a server catches up. If it lasts, read its log.'));
+}

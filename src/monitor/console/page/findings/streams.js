@@ -1,0 +1,50 @@
+// Why do publishes fail?
+
+import { bytes, count, number, percent } from '../ui/format.js';
+import { finding, FULL, NEAR, streamPath } from './finding.js';
+import { groupFindings } from './groups.js';
+
+/** A stream's limits that are set, the fullest first. @param {Doc} info */
+export function limitsOf({ config, state }) {
+  const limits = [
+    { option: 'max_bytes', used: state.bytes, show: bytes },
+    { option: 'max_msgs', used: state.messages, show: number },
+  ];
+  return limits.filter(({ option }) => config[option] > 0).map(({ option, used, show }) =>
+    ({ option, share: Number(used) / Number(config[option]), text: `${show(used)} of ${show(config[option])}` }))
+    .sort((a, b) => b.share - a.share);
+}
+
+/** @param {Asset} stream @param {number} now @returns {Finding[]} */
+export function streamFindings(stream, now) {
+  const [title, path] = [`Stream ${stream.name}`, streamPath(stream)];
+  const { config, mirror, sources = [] } = stream.info;
+  const found = groupFindings(stream, title, path, now);
+  const [fullest] = limitsOf(stream.info);
+  if (fullest?.share >= NEAR) {
+    const text = `${title} is at ${percent(fullest.share)} of its ${fullest.option}: ${fullest.text}.`;
+    // A log that drops its oldest messages is meant to be full. A queue loses work by it.
+    const dropping = config.retention === 'limits' ? 'info' : 'warning';
+    found.push(config.discard === 'new'
+      ? finding('stream-full', fullest.share >= FULL ? 'critical' : 'warning', path, text,
+        'At the limit it refuses publishes. Raise the limit, or consume or purge its messages.')
+      : finding('stream-full', dropping, path, text, 'At the limit it drops its oldest messages, read or not.'));
+  }
+  for (const { name, error, lag, active } of stream.source === 'leader' ? [mirror ?? [], sources].flat() : []) {
+    const unreached = active < 0 && now - Date.parse(stream.info.created) > 10_000;
+    const problem = error ? `cannot read ${name}: ${error.description}`
+      : unreached ? `has never reached ${name}` : lag > 10_000 && `is ${count(lag, 'message')} behind ${name}`;
+    if (!problem) continue;
+    found.push(finding('source', 'warning', path, `${title} ${problem}.`,
+      'Check that the origin exists, and the exports and links that lead to it.'));
+  }
+  return found;
+}
+
+/** @param {Account} account @returns {Finding[]} */
+export function accountFindings({ name, usage }) {
+  return usage.filter(({ used, limit }) => limit > 0 && used / limit >= NEAR).map(({ what, used, limit }) =>
+    finding('account-full', used / limit >= FULL ? 'critical' : 'warning', ['streams'],
+      `Account ${name} uses ${percent(used / limit)} of its ${what}: ${bytes(used)} of ${bytes(limit)}.`,
+      'At the limit, publishes to all its streams fail. Raise the limit, or purge streams.'));
+}

@@ -1,0 +1,119 @@
+// One consumer: its backlog, and the message that holds it up.
+
+import { consumer as load, js, stream as loadStream, trendKey } from '../data/jetstream.js';
+import { stored } from '../data/messages.js';
+import { rates } from '../data/trends.js';
+import { consumerFindings } from '../findings/consumers.js';
+import { streamPath } from '../findings/finding.js';
+import { filtersOf } from '../nats/subjects.js';
+import { chart } from '../ui/chart.js';
+import { actionButton, messageOf } from '../ui/dialog.js';
+import { ago, NONE, now, number, parsePeriod, parseWhole, period, rate, short } from '../ui/format.js';
+import { messageView } from '../ui/message.js';
+import {
+  badge, blank, card, code, columns, facts, heading, link, loading, locked, ownFindings, rawCard, replicas, tabs, tiles,
+} from '../ui/widgets.js';
+import { stateOf } from './consumers.js';
+import { deadLetters } from './letters.js';
+import { stepDownButton } from './stream.js';
+
+/** @param {View} view */
+export async function consumer(view) {
+  const { session, path: [, account, stream, name] } = view;
+  const [row, parent] = await Promise.all([load(session, account, stream, name), loadStream(session, account, stream).catch(() => undefined)]);
+  if (!row) return loading('Reading the consumers…');
+  const findings = consumerFindings(row, parent, now());
+  const [bar, tab] = tabs(view, ['State', 'Dead letters', 'Configuration']);
+  const { config } = row.info;
+  const about = [`${config.deliver_subject ? 'Push' : 'Pull'} consumer of `, link(streamPath(row), stream), config.description && `. ${config.description}`];
+  return [
+    heading([name, badge(...stateOf(row, findings))], about, actions(view, row)),
+    ownFindings(findings),
+    bar,
+    tab === 'state' && await state(view, row),
+    tab === 'dead-letters' && (locked(view, 'account', 'Dead letters are for users of the account') || await deadLetters(view, row)),
+    tab === 'configuration' && rawCard('Configuration', config),
+  ];
+}
+
+/** @param {View} view @param {Asset} row */
+async function state(view, row) {
+  const { config, delivered = {}, ack_floor = {} } = row.info;
+  const figure = (/** @type {string} */ name) => (row.source === 'leader' ? number(row.info[name]) : NONE);
+  const trend = (/** @type {string} */ name) => view.session.trends.points(trendKey(name, row));
+  const place = (/** @type {Doc} */ { stream_seq, last_active }) => (stream_seq ? `${stream_seq}${last_active ? `, ${ago(last_active)}` : ''}` : NONE);
+  return [
+    tiles([
+      ['Waiting', figure('num_pending'), 'not delivered yet'],
+      ['Unacknowledged', figure('num_ack_pending'), config.max_ack_pending > 0 && `of at most ${number(config.max_ack_pending)}`],
+      ['Redelivered', figure('num_redelivered')],
+      config.deliver_subject ? ['Subscriber', row.info.push_bound ? 'Listening' : 'None', config.deliver_subject] : ['Waiting pulls', figure('num_waiting')],
+    ]),
+    columns(
+      chart('Backlog', [{ name: 'Messages', points: trend('backlog') }], short),
+      chart('Deliveries', [{ name: 'Now', points: rates(trend('delivered')) }], rate),
+      card('Consumer', facts([
+        ['Filter', code(filtersOf(config).join(', ') || '>')],
+        ['Delivered up to', place(delivered)],
+        ['Acknowledged up to', place(ack_floor)],
+        ['Acknowledgements', config.ack_policy && `${config.ack_policy}${config.ack_wait ? `, within ${period(config.ack_wait)}` : ''}`],
+        ['Most deliveries', config.max_deliver > 0 ? number(config.max_deliver) : 'no limit'],
+        ['Replicas', replicas(row)],
+      ])),
+      await oldest(view, row)),
+  ];
+}
+
+/** The first message after the ack floor that the consumer's filters match. @param {View} view @param {Asset} row */
+async function oldest(view, { stream, info, source }) {
+  const title = info.num_ack_pending || !info.num_pending ? 'Oldest unacknowledged message' : 'Next message';
+  if (source !== 'leader') return undefined;
+  if (!info.num_ack_pending && !info.num_pending) return card(title, blank('good', 'All are acknowledged'));
+  const obstacle = view.session.obstacle('account', `$JS.API.STREAM.MSG.GET.${stream}`);
+  if (obstacle) return card(title, blank('lock', 'Not shown', obstacle));
+  const seq = BigInt((info.num_ack_pending ? info.ack_floor : info.delivered).stream_seq) + 1n;
+  const filters = filtersOf(info.config);
+  try {
+    const found = await view.once(['oldest', seq], () =>
+      Promise.all((filters.length ? filters : ['>']).map((next_by_subj) => stored(view.session, stream, { seq, next_by_subj }))));
+    const [message] = found.filter((one) => one !== undefined).sort((a, b) => Number(a.seq - b.seq));
+    return card(title, message ? messageView(message) : blank('info', 'The stream no longer has it'), message && `stored ${ago(message.time)}`);
+  } catch (error) {
+    return card(title, blank('critical', 'This could not be loaded', messageOf(error)));
+  }
+}
+
+/** @param {View} view @param {Asset} row */
+function actions(view, row) {
+  const { stream, name, info } = row;
+  const request = (/** @type {string} */ api, /** @type {Doc | undefined} */ body) => js(`CONSUMER.${api}`, [stream, name], body);
+  const button = (/** @type {string} */ verb, /** @type {string} */ api, /** @type {Omit<Action, 'title'>} */ action) =>
+    actionButton(view, verb, ['account', request(api, undefined).subject], () => ({ title: `${verb} ${name}`, ...action }), action.confirm && 'risky');
+  return [
+    info.paused ? button('Resume', 'PAUSE', {
+      about: 'It delivers messages again at once.',
+      request: () => request('PAUSE', {}),
+      done: `${name} is resumed.`,
+    }) : button('Pause', 'PAUSE', {
+      about: 'It delivers nothing until the pause ends. The stream goes on storing.',
+      fields: [{ name: 'time', label: 'For', value: '1h', hint: 'Such as 30s, 15m, 12h or 7d', required: true }],
+      request: ({ time }) => request('PAUSE', { pause_until: new Date(now() + Number(parsePeriod(time)) / 1e6).toISOString() }),
+      done: `${name} is paused.`,
+    }),
+    stepDownButton(view, row, 'CONSUMER.LEADER.STEPDOWN', [stream, name]),
+    button('Reset', 'RESET', {
+      about: 'It forgets what is unacknowledged, and goes on from the sequence: earlier messages are skipped, later ones are delivered again.',
+      fields: [{ name: 'seq', label: 'Sequence of the stream', hint: 'Empty for the oldest unacknowledged message' }],
+      confirm: name,
+      request: ({ seq }) => request('RESET', seq ? { seq: parseWhole(seq) } : {}),
+      done: `${name} is reset.`,
+    }),
+    button('Delete', 'DELETE', {
+      about: 'Its place in the stream is lost for good. A stream with interest retention drops the messages that only it waited for.',
+      confirm: name,
+      request: () => request('DELETE', undefined),
+      done: `${name} is deleted.`,
+      next: () => ['consumers'],
+    }),
+  ];
+}

@@ -1,0 +1,229 @@
+//! Each action is done in the page, and then checked over the API.
+
+use crate::kit::{Client, eventually};
+use crate::scene::{Scene, add_consumer, add_stream, info, last, pull, store};
+use serde_json::{Value, json};
+
+/// Moves the leader that `leader` reads to another server, by the button `verb`.
+fn move_leader(scene: &mut Scene, verb: &str, leader: impl Fn(&mut Scene) -> Value) {
+    let before = leader(scene);
+    let wanted = if before == "n2" { "n3" } else { "n2" };
+    scene.tab.act(verb, &[("preferred", wanted)]);
+    eventually("the leader has moved", || (leader(scene) == wanted).then_some(()));
+}
+
+/// The leader of a stream or consumer, from the server's own view, which needs no leader.
+fn leader_at(scene: &Scene, pointer: &str) -> Value {
+    let jsz = scene.servers[0].get("/jsz?acc=A&streams=true&consumers=true");
+    let path = format!("/account_details/0/stream_detail/0{pointer}/cluster/leader");
+    jsz.pointer(&path).cloned().unwrap_or_default()
+}
+
+#[test]
+fn streams_are_created_changed_and_deleted() {
+    let Some(mut scene) = Scene::of("a") else { return };
+    let Scene { tab, client, .. } = &mut scene;
+    add_stream(client, "Z", json!({"num_replicas": 3}));
+    client.api_ok("STREAM.DELETE.Z", &Value::Null);
+    tab.go("streams");
+    tab.see(".blank", "No streams yet");
+    tab.prepare("Create", &[("name", "S"), ("subjects", "s.>"), ("max_age", "soon")]);
+    tab.see(".request", "“soon” is not a duration");
+    tab.fill("max_age", "365d");
+    tab.fill("num_replicas", "3");
+    tab.fill("others", r#"{"metadata": {"team": "x"}}"#);
+    tab.see(".request", "$JS.API.STREAM.CREATE.S");
+    tab.confirm("Create");
+    tab.see("h1", "S");
+
+    tab.prepare("Edit", &[("subjects", "s.> s.a")]);
+    tab.click("Edit");
+    tab.see("dialog .notice", "10052");
+    tab.fill("subjects", "s.> t");
+    tab.fill("max_bytes", "1.5 MiB");
+    tab.confirm("Edit");
+    let config = &info(client, "STREAM.INFO.S")["config"];
+    assert_eq!(config["subjects"], json!(["s.>", "t"]));
+    assert_eq!(config["max_age"], 365 * 86_400_000_000_000_u64);
+    assert_eq!((&config["max_bytes"], &config["num_replicas"]), (&json!(1_572_864), &json!(3)));
+    assert_eq!(config["metadata"]["team"], "x");
+
+    ["s.a", "s.a", "s.b"].iter().for_each(|subject| store(client, subject, "", "x"));
+    tab.prepare("Purge", &[("filter", "s.a"), ("confirm", "wrong")]);
+    tab.until("document.querySelector('dialog button.danger').disabled");
+    tab.fill("confirm", "S");
+    tab.confirm("Purge");
+    assert_eq!(info(client, "STREAM.INFO.S")["state"]["messages"], 1);
+
+    move_leader(&mut scene, "Step down", |scene| leader_at(scene, ""));
+    scene.tab.act("Delete", &[("confirm", "S")]);
+    assert_eq!(info(&mut scene.client, "STREAM.NAMES")["total"], 0);
+    scene.tab.see(".blank", "No streams yet");
+}
+
+#[test]
+fn consumers_are_steered_and_their_letters_sent_again() {
+    let Some(mut scene) = Scene::of("a") else { return };
+    let Scene { tab, client, .. } = &mut scene;
+    add_stream(client, "S", json!({"num_replicas": 3}));
+    add_consumer(client, "S", "c", json!({"max_deliver": 1}));
+    store(client, "s.first", "Nats-Msg-Id: 1\r\nOwn: kept\r\n", "poison");
+    store(client, "s.second", "", "fine");
+    tab.go("consumers/A/S/c?tab=dead-letters");
+    tab.see(".blank", "No dead letters");
+    tab.act("Keep them", &[]);
+    pull(client, "S.c", "+TERM unreadable");
+    tab.see("td", "Terminated: unreadable");
+    tab.act("Send again", &[]);
+    let (headers, payload) = last(client, "S", "s.first");
+    assert!(headers.contains("Own: kept") && !headers.contains("Nats-Msg-Id"), "{headers}");
+    assert_eq!(payload, "poison");
+    assert_eq!(info(client, "STREAM.INFO.S")["state"]["messages"], 3);
+
+    // A later login has the letters from the stream that keeps them.
+    tab.click("Log out");
+    pull(client, "S.c", "-NAK");
+    pull(client, "S.c", "+ACK");
+    eventually("both are kept", || {
+        (info(client, "STREAM.INFO.DEAD_LETTERS")["state"]["messages"] == 2).then_some(())
+    });
+    tab.log_in("a");
+    tab.see("td", "Out of deliveries");
+    tab.see("td", "Terminated: unreadable");
+    client.api_ok("STREAM.DELETE.DEAD_LETTERS", &Value::Null);
+
+    let shows = |client: &mut Client, field: &str, value: Value| {
+        eventually(field, || (info(client, "CONSUMER.INFO.S.c")[field] == value).then_some(()));
+    };
+    tab.act("Pause", &[("time", "1h")]);
+    shows(client, "paused", json!(true));
+    tab.act("Resume", &[]);
+    shows(client, "paused", Value::Null);
+    tab.act("Reset", &[("seq", "2"), ("confirm", "c")]);
+    shows(client, "num_pending", json!(2));
+    move_leader(&mut scene, "Step down", |scene| leader_at(scene, "/consumer_detail/0"));
+    scene.tab.act("Delete", &[("confirm", "c")]);
+    assert_eq!(info(&mut scene.client, "CONSUMER.NAMES.S")["total"], 0);
+}
+
+#[test]
+fn keys_and_objects_are_put_and_deleted() {
+    let Some(mut scene) = Scene::of("a") else { return };
+    let Scene { tab, client, .. } = &mut scene;
+    tab.go("buckets");
+    tab.act("Create", &[("name", "b")]);
+    tab.act("Put", &[("key", "a.key"), ("value", "one")]);
+    assert_eq!(last(client, "KV_b", "$KV.b.a.key").1, "one");
+    tab.click("a.key");
+    tab.act("Edit", &[("value", "two")]);
+    assert_eq!(last(client, "KV_b", "$KV.b.a.key").1, "two");
+    tab.see("[data-key='a.key'] tr:nth-child(2)", "one");
+    tab.act("Delete", &[("confirm", "a.key")]);
+    assert!(last(client, "KV_b", "$KV.b.a.key").0.contains("KV-Operation: DEL"));
+
+    tab.go("buckets");
+    tab.act("Create", &[("name", "o"), ("kind", "OBJ")]);
+    let content: String = (0..60_000).map(|n| n.to_string()).collect();
+    for content in ["replaced", &content] {
+        tab.prepare("Put", &[]);
+        tab.choose_file(content);
+        tab.confirm("Put");
+    }
+    let described = |client: &mut Client| -> Value {
+        serde_json::from_str(&last(client, "OBJ_o", "$O.o.M.Y2hvc2VuLnR4dA==").1).unwrap()
+    };
+    assert_eq!(described(client)["size"], content.len());
+    assert_eq!(info(client, "STREAM.INFO.OBJ_o")["state"]["messages"], 4);
+    tab.see("td", "282 KiB");
+    tab.click("Download");
+    let saved = tab.dir.path().join("chosen.txt");
+    eventually("it is saved", || std::fs::read_to_string(&saved).ok().filter(|s| *s == content));
+    tab.act("Delete", &[("confirm", "chosen.txt")]);
+    assert_eq!(described(client)["deleted"], true);
+    assert_eq!(info(client, "STREAM.INFO.OBJ_o")["state"]["messages"], 1);
+}
+
+#[test]
+fn messages_are_published_requested_and_traced() {
+    let Some(mut scene) = Scene::of("a") else { return };
+    let Scene { tab, client, servers } = &mut scene;
+    add_stream(client, "S", json!({"num_replicas": 3}));
+    let mut far =
+        Client::connect(servers[1].port, &json!({"user": "a", "pass": "a", "name": "far"}));
+    let sid = far.subscribe("help");
+    eventually("n1 knows the subscriber", || {
+        client.publish("help", "", "", "");
+        far.drain(sid).pop()
+    });
+
+    tab.go("live?tab=trace");
+    for (subject, seen) in [
+        ("help", "to client far, subscribed to help"),
+        ("s.a", "S would store it"),
+        ("lost", "No stream takes lost, and 0 subscribers"),
+    ] {
+        tab.fill("subject", subject);
+        tab.click("Trace");
+        tab.see(".trace", seen);
+    }
+    assert_eq!(info(client, "STREAM.INFO.S")["state"]["messages"], 0);
+
+    far.drain(sid);
+    tab.act("Publish", &[("subject", "help"), ("payload", "größer"), ("headers", "A: b:c")]);
+    let message = far.next(sid);
+    assert_eq!(
+        (&*message.headers, &*message.body),
+        ("NATS/1.0\r\nA: b:c\r\n\r\n", "größer".as_bytes())
+    );
+
+    tab.prepare("Request", &[("subject", "lost")]);
+    tab.click("Request");
+    tab.see("dialog .notice", "Nobody listens on lost");
+    tab.fill("subject", "help");
+    tab.click("Request");
+    let request = far.next(sid);
+    far.publish(&request.reply, "", "", "at your service");
+    tab.see("dialog .payload", "at your service");
+    tab.click("Cancel");
+
+    tab.go("live?tab=advisories");
+    tab.click("Listen");
+    let mut n = 0;
+    tab.until_with(&crate::browser::with_text("td", "CONSUMER.CREATED.S"), || {
+        n += 1;
+        add_consumer(client, "S", &format!("c{n}"), json!({"num_replicas": 1}));
+    });
+}
+
+#[test]
+fn the_system_account_operates_servers() {
+    let Some(mut scene) = Scene::of("sys") else { return };
+    let Scene { tab, client, servers } = &mut scene;
+    let mut guest =
+        Client::connect(servers[1].port, &json!({"user": "b", "pass": "b", "name": "guest"}));
+    tab.go("connections");
+    tab.click("guest");
+    tab.act("Kick", &[("confirm", "guest")]);
+    guest.expect_closed();
+    tab.see("h1", "Kicked");
+
+    tab.go("servers/n2");
+    tab.see(".heading", "Go, version");
+    tab.act("Reload", &[]);
+    assert!(servers[1].log().contains("Reloaded server configuration"));
+
+    add_stream(client, "S", json!({}));
+    let home = info(client, "STREAM.INFO.S")["cluster"]["leader"].as_str().unwrap().to_owned();
+    tab.go(&format!("servers/{home}"));
+    tab.act("Evacuate", &[("confirm", &home)]);
+    eventually("the stream has moved", || {
+        let name = home.as_str();
+        let left = servers[name[1..].parse::<usize>().unwrap() - 1].get("/jsz")["streams"] == 0;
+        (left && info(client, "STREAM.INFO.S")["cluster"]["leader"] != name).then_some(())
+    });
+
+    tab.go("servers");
+    move_leader(&mut scene, "Move the meta leader", |scene| {
+        scene.servers[0].get("/jsz")["meta_cluster"]["leader"].take()
+    });
+}

@@ -1,0 +1,182 @@
+//! What holds while the user only looks.
+
+use crate::browser::{Tab, with_text};
+use crate::kit::{Client, JETSTREAM, Server};
+use crate::scene::{LOGIN, Scene, add_consumer, add_stream, info, pull, store};
+use serde_json::{Value, json};
+
+const MARKUP: &str = "<img/src=x/onerror=alert(1)><i>\"'&lt;";
+
+#[test]
+fn markup_stays_text() {
+    let Some(mut scene) = Scene::of("a") else { return };
+    let Scene { tab, client, servers } = &mut scene;
+    // All that a name can hold of it.
+    let (name, escaped) = ("<i&lt;\"'#?%", "%3Ci%26lt%3B%22'%23%3F%25");
+    let subject = format!("m.{MARKUP}");
+    add_stream(client, name, json!({"subjects": ["m.>"], "description": MARKUP}));
+    add_consumer(client, name, name, json!({"filter_subject": subject, "description": MARKUP}));
+    store(client, &subject, &format!("<i>: {MARKUP}\r\n"), json!({MARKUP: MARKUP}).to_string());
+    pull(client, &format!("{name}.{name}"), &format!("+TERM {MARKUP}"));
+    add_stream(client, "KV_b", json!({"subjects": ["$KV.b.>"]}));
+    store(client, &format!("$KV.b.{MARKUP}"), "", MARKUP);
+    let _named =
+        Client::connect(servers[1].port, &json!({"user": "a", "pass": "a", "name": MARKUP}));
+    let no_markup = "document.querySelectorAll('main img, i, body script').length";
+    for (address, selector, text) in [
+        ("streams".to_owned(), "td", name),
+        (format!("streams/A/{escaped}"), ".heading p", MARKUP),
+        (format!("streams/A/{escaped}?tab=subjects"), "td", MARKUP),
+        (format!("streams/A/{escaped}?tab=messages&seq=1"), ".message dd", MARKUP),
+        (format!("streams/A/{escaped}?tab=messages&seq=1"), ".payload .key", "<img/src=x"),
+        (format!("streams/A/{escaped}?tab=configuration"), "pre", "<img/src=x"),
+        ("consumers".to_owned(), "td", MARKUP),
+        (format!("consumers/A/{escaped}/{escaped}?tab=dead-letters"), "td", MARKUP),
+        ("buckets/A/KV_b".to_owned(), "td", MARKUP),
+        ("connections".to_owned(), "td", MARKUP),
+        // A link cannot write protocol either.
+        ("streams/A/x%0D%0APUB%20m.a%200%0D%0A%3Ci%3E".to_owned(), ".blank", "is no name"),
+    ] {
+        tab.go(&address);
+        tab.see(selector, text);
+        assert_eq!(tab.eval(no_markup), 0, "{address}");
+    }
+    tab.go("live?subject=other.*");
+    tab.click("Listen");
+    tab.until_with(&with_text("td.clip", MARKUP), || client.publish("other.a", "", "", MARKUP));
+    assert_eq!(tab.eval(no_markup), 0);
+}
+
+#[test]
+fn sequences_are_exact_and_pages_pass_gaps() {
+    const FIRST: u64 = (1 << 60) + 1;
+    let Some(mut scene) = Scene::of("a") else { return };
+    let Scene { tab, client, .. } = &mut scene;
+    add_stream(client, "S", json!({"first_seq": FIRST}));
+    for n in 0..90 {
+        store(
+            client,
+            if n % 3 == 0 { "s.third" } else { "s.other" },
+            "",
+            format!("[{}]", u64::MAX),
+        );
+    }
+    let listed = |tab: &mut Tab, sequences: Vec<u64>| {
+        let texts: Vec<String> = sequences.iter().map(|n| (FIRST + n).to_string()).collect();
+        let cells = "[...document.querySelectorAll('td:first-child')].map((c) => c.textContent)";
+        tab.until(&format!("{cells}.join() === '{}'", texts.join(",")));
+    };
+    tab.go("streams/A/S");
+    tab.see("dd", &FIRST.to_string());
+    tab.click("Messages");
+    listed(tab, (65..90).rev().collect());
+    tab.click(&(FIRST + 88).to_string());
+    tab.see(".message dd", &(FIRST + 88).to_string());
+    tab.see(".payload", &u64::MAX.to_string());
+    tab.click("Hex");
+    tab.see(".payload", "0000  5b 31 38");
+    tab.fill("subject", "s.third");
+    tab.click("Show");
+    listed(tab, (5..30).rev().map(|n| 3 * n).collect());
+    tab.click("Older");
+    listed(tab, (0..5).rev().map(|n| 3 * n).collect());
+
+    tab.act("Edit", &[("description", "edited")]);
+    assert_eq!(info(client, "STREAM.INFO.S")["config"]["first_seq"], FIRST);
+}
+
+#[test]
+fn looking_changes_nothing() {
+    let Some(mut scene) = Scene::of("a") else { return };
+    let Scene { tab, client, .. } = &mut scene;
+    add_stream(client, "Q", json!({"retention": "workqueue", "num_replicas": 3}));
+    add_consumer(client, "Q", "c", json!({"ack_wait": 3_600_000_000_000_u64}));
+    (0..3).for_each(|n| store(client, "q.job", "", format!("job {n}")));
+    let asked = client.subscribe("$JS.API.>");
+    let acks = client.subscribe("$JS.ACK.>");
+    for (address, text) in [
+        ("streams/A/Q?tab=messages&seq=1", "job 0"),
+        ("streams/A/Q?tab=subjects", "q.job"),
+        ("consumers/A/Q/c", "job 0"),
+        ("consumers/A/Q/c?tab=dead-letters", "No dead letters"),
+        ("overview", "Findings"),
+    ] {
+        tab.go(address);
+        tab.see("main", text);
+    }
+    for request in client.drain(asked) {
+        let reads = [".INFO", ".LIST", ".NAMES", "STREAM.MSG.GET."];
+        assert!(reads.iter().any(|api| request.subject.contains(api)), "{}", request.subject);
+    }
+    assert_eq!(info(client, "STREAM.INFO.Q")["state"]["messages"], 3);
+    assert_eq!(info(client, "CONSUMER.INFO.Q.c")["delivered"]["consumer_seq"], 0);
+
+    // A live view stops at its limit, and answers nothing.
+    tab.go("live?subject=watched");
+    tab.see(".notice", "no responders");
+    tab.click("Listen");
+    let (inbox, answers) = client.inbox();
+    tab.until_with(&with_text(".badge", "Stopped after 100 messages"), || {
+        (0..30).for_each(|_| client.publish("watched", &inbox, "", "x"));
+    });
+    assert!(client.drain(answers).iter().all(|answer| answer.headers.starts_with("NATS/1.0 503")));
+    assert!(client.drain(acks).is_empty());
+    assert!(client.request("watched", "", "").headers.starts_with("NATS/1.0 503"));
+}
+
+#[test]
+fn ten_thousand_consumers_are_paged_and_rarely_read() {
+    let Some(mut tab) = Tab::start() else { return };
+    let server = Server::start(&format!("{JETSTREAM}{LOGIN}"));
+    let mut client = server.client("");
+    add_stream(&mut client, "S", json!({"storage": "memory", "max_consumers": 20_000}));
+    for n in 0..10_000 {
+        add_consumer(&mut client, "S", &format!("c{n}"), json!({}));
+    }
+    let lists = client.subscribe("$JS.API.CONSUMER.LIST.S");
+    let infos = client.subscribe("$JS.API.CONSUMER.INFO.S.*");
+    client.flush();
+    // Without users, the page connects by itself.
+    tab.open(&server);
+    tab.go("consumers");
+    tab.see("footer", "1–25 of 10,000");
+    assert_eq!(tab.eval("document.querySelectorAll('tbody tr').length"), 25);
+
+    // Later drawings ask only for the rows that they show.
+    (0..75).for_each(|_| drop(client.next(infos)));
+    assert_eq!(client.drain(lists).len(), 40);
+
+    tab.press("/", "/");
+    tab.call("Input.insertText", json!({"text": "c9999"}));
+    tab.until("document.querySelectorAll('tbody tr').length === 1");
+    assert_eq!(tab.eval("location.hash"), "#/consumers?q=c9999");
+    ["Escape", "j"].iter().for_each(|key| tab.press(key, ""));
+    tab.press("Enter", "\r");
+    tab.see("h1", "c9999");
+    tab.press("4", "4");
+    tab.see("h1", "Streams");
+}
+
+#[test]
+fn a_hidden_tab_asks_nothing() {
+    let Some(mut tab) = Tab::start() else { return };
+    let server = Server::start(&format!("{JETSTREAM}{LOGIN}"));
+    tab.open(&server);
+    tab.until("document.querySelector('.plot')");
+    tab.see(".blank", "Nothing is wrong");
+    let mut hide = |hidden: bool| -> Value {
+        // Virtual time runs the page's timers for ten minutes, without waiting for them.
+        let end = tab.eval(&format!(
+            "Object.defineProperty(document, 'hidden', {{value: {hidden}, configurable: true}}); \
+             document.dispatchEvent(new Event('visibilitychange')); \
+             globalThis.asked = 0; \
+             globalThis.fetch = WebSocket.prototype.send = (what) => {{ asked += what !== 'PONG\\r\\n'; \
+             return new Promise(() => {{}}) }}; Date.now() + 600_000"
+        ));
+        tab.call("Emulation.setVirtualTimePolicy", json!({"policy": "advance", "budget": 601_000}));
+        tab.until(&format!("Date.now() >= {end}"));
+        tab.eval("asked")
+    };
+    assert_eq!(hide(true), 0);
+    assert_ne!(hide(false), 0);
+}

@@ -1,0 +1,170 @@
+//! Each finding is provoked, and then seen on the overview.
+
+use crate::browser::{Tab, with_text};
+use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, free_port};
+use crate::scene::{Scene, add_consumer, add_stream, pull, store};
+use rustix::process::Signal;
+use serde_json::json;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+#[track_caller]
+fn finds(tab: &mut Tab, kind: &str, text: &str) {
+    tab.see(&format!(".finding[data-kind={kind}]"), text);
+}
+
+/// Writes `cert.pem`, which expires in three days, and `key.pem`.
+pub fn write_certificate(dir: &Path) {
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+    let end = SystemTime::UNIX_EPOCH.elapsed().unwrap() + Duration::from_secs(3 * 86_400);
+    params.not_after = rcgen::date_time_ymd(1970, 1, 1) + end;
+    std::fs::write(dir.join("cert.pem"), params.self_signed(&key).unwrap().pem()).unwrap();
+    std::fs::write(dir.join("key.pem"), key.serialize_pem()).unwrap();
+}
+
+#[test]
+fn a_stuck_consumer_is_found_with_its_reason() {
+    let Some(Scene { mut tab, mut client, servers: _servers }) = Scene::of("a") else { return };
+    let client = &mut client;
+    add_stream(client, "S", json!({"num_replicas": 3}));
+    (0..3).for_each(|_| store(client, "s.a", "", "x"));
+    let hour = 3_600_000_000_000_u64;
+    for (name, settings) in [
+        ("idle", json!({})),
+        ("paused", json!({"pause_until": "2100-01-01T00:00:00Z"})),
+        ("deaf", json!({"deliver_subject": "nobody"})),
+        ("full", json!({"max_ack_pending": 1, "ack_wait": hour})),
+        ("again", json!({"ack_wait": hour})),
+        ("astray", json!({"filter_subject": "other.>"})),
+        ("well", json!({"deliver_policy": "new"})),
+    ] {
+        add_consumer(client, "S", name, settings);
+    }
+    pull(client, "S.full", "");
+    pull(client, "S.again", "-NAK");
+    pull(client, "S.again", "");
+    // An account's user reads the API, and the system account the leaders' JSZ.
+    for next_user in ["sys", "a"] {
+        finds(
+            &mut tab,
+            "no-puller",
+            "idle of S has a backlog of 3 messages, and nobody has pulled",
+        );
+        finds(&mut tab, "paused", "paused of S is paused");
+        finds(&mut tab, "no-listener", "deaf of S has a backlog of 3 messages, and nobody listens");
+        finds(&mut tab, "ack-limit", "full of S has reached its max_ack_pending of 1, with 2");
+        finds(&mut tab, "redelivering", "again of S is delivering 1 message again");
+        finds(&mut tab, "filter", "astray of S filters for other.>");
+        assert!(!tab.text().contains("well of S"));
+        tab.click("Log out");
+        tab.log_in(next_user);
+    }
+    tab.until("document.querySelector('[data-kind=ack-limit] a').click() ?? true");
+    tab.see("[data-key='Oldest unacknowledged message']", "s.a");
+    tab.until("document.querySelector('[data-key=Backlog] .stroke')");
+}
+
+#[test]
+fn limits_clients_and_certificates_are_found() {
+    let dir = tempfile::tempdir().unwrap();
+    write_certificate(dir.path());
+    let websocket = format!(
+        "websocket {{ listen: '127.0.0.1:{}', tls {{ cert_file: '{1}/cert.pem', key_file: '{1}/key.pem' }} }}",
+        free_port(),
+        dir.path().display()
+    );
+    let config = format!(
+        "jetstream {{ store_dir: '<store>', max_file_store: 1MB }}\nwrite_deadline: 10m\n{}",
+        ACCOUNTS.replace("A { jetstream: on", "A { jetstream: { max_file: 1MB }")
+    );
+    let Some(mut scene) = Scene::with(&config, &websocket, "sys") else { return };
+    let Scene { tab, client, servers } = &mut scene;
+    finds(tab, "certificate", "certificate of n1 for WebSocket expires in 3 days");
+
+    add_stream(client, "FULL", json!({"max_msgs": 2, "discard": "new"}));
+    add_stream(client, "COPY", json!({"subjects": [], "mirror": {"name": "NONE"}}));
+    (0..2).for_each(|_| store(client, "full.a", "", vec![0; 450_000]));
+    finds(tab, "stream-full", "FULL is at 100% of its max_msgs: 2 of 2");
+    finds(tab, "account-full", "Account A uses 85% of its disk");
+    finds(tab, "server-full", "uses 85% of its disk");
+    finds(tab, "source", "Stream COPY");
+
+    let named = |server: &Server, name: &str, pass: &str| {
+        Client::try_connect(server.port, &json!({"user": "a", "pass": pass, "name": name}))
+    };
+    assert!(named(&servers[1], "forgetful", "wrong").is_err());
+    finds(tab, "dropped", "Authentication Failure");
+
+    let mut sleeper = named(&servers[0], "sleeper", "a").unwrap();
+    sleeper.subscribe("much");
+    sleeper.flush();
+    (0..32).for_each(|_| client.publish("much", "", "", vec![0; 1_000_000]));
+    finds(tab, "slow", "Client sleeper on n1 reads too slowly");
+
+    let mut flooder = named(&servers[1], "flooder", "a").unwrap();
+    let found = with_text("[data-kind=flood]", "Client flooder on n2 sends most of all messages");
+    tab.until_with(&found, || flooder.send("PUB void 0\r\n\r\n".repeat(10_000)));
+}
+
+#[test]
+fn missing_servers_and_leaders_are_found() {
+    let Some(mut scene) = Scene::of("sys") else { return };
+    let Scene { tab, client, servers } = &mut scene;
+    add_stream(client, "S", json!({"num_replicas": 3}));
+    tab.see(".blank", "Nothing is wrong");
+
+    servers[1].signal(Signal::HUP);
+    finds(tab, "reloaded", "Server n2 reloaded");
+
+    servers[2].stop();
+    finds(tab, "silent", "Server n3 has been silent");
+    finds(tab, "replica-behind", "Stream S has a replica on n3");
+
+    servers[1].stop();
+    finds(tab, "no-meta-leader", "needs 2 of its 3 servers");
+    finds(tab, "no-quorum", "Stream S has no leader: it needs 2 of its 3 replicas");
+    finds(tab, "unhealthy", "Server n1 fails its health check");
+    tab.go("servers");
+    tab.see("tr:nth-child(1)", "Up");
+    tab.see("tr:nth-child(2)", "Silent");
+
+    // A new tab without a login has only what n1 knows.
+    tab.open(&servers[0]);
+    finds(tab, "routes", "Server n1 has no route to");
+    finds(tab, "no-meta-leader", "no meta leader");
+
+    tab.log_in("sys");
+    servers[1].run();
+    servers[2].run();
+    tab.see(".tile", "3 of 3");
+    servers[1].stop();
+    servers[1].run();
+    finds(tab, "restarted", "Server n2 restarted");
+    finds(tab, "elected", "Stream S elected");
+}
+
+/// What would need other releases or hours of waiting, from documents that a server gave.
+#[test]
+fn findings_are_functions_of_documents() {
+    let Some(mut tab) = Tab::start() else { return };
+    let server = Server::start(JETSTREAM);
+    let varz = server.get("/varz");
+    tab.open(&server);
+    let mut kinds = |second: &str, meta: &str| {
+        tab.eval(&format!(
+            "import('./findings/servers.js').then(({{serverFindings}}) => serverFindings(\
+             [{varz}, {{...{varz}, {second}}}].map((varz, at) => \
+             ({{name: `n${{at}}`, cluster: '', state: 'up', routes: [], varz}})), \
+             {meta}, Date.parse({})).map(({{kind}}) => kind))",
+            varz["now"]
+        ))
+    };
+    assert_eq!(kinds("", "undefined"), json!([]));
+    assert_eq!(kinds("version: '2.14.6'", "undefined"), json!(["versions"]));
+    let old = "start: '2020-01-01T00:00:00Z', config_load_time: '2020-01-01T00:00:00Z'";
+    assert_eq!(kinds(old, "undefined"), json!(["restarted"]));
+    let lagging = |lag: u32| format!("{{leader: 'n0', replicas: [{{name: 'n1', lag: {lag}}}]}}");
+    assert_eq!(kinds("", &lagging(3)), json!([]));
+    assert_eq!(kinds("", &lagging(5000)), json!(["meta-behind"]));
+}

@@ -1,0 +1,84 @@
+//! The ways to log in, and what each user may do.
+
+use crate::browser::Tab;
+use crate::kit::jwt::{Key, operator_of};
+use crate::kit::{JETSTREAM, Server};
+use crate::scene::{LOGIN, add_stream, store};
+use nats_server::auth::nkey::Kind;
+use rustix::process::Signal;
+use serde_json::json;
+
+#[test]
+fn a_token_an_nkey_or_a_credentials_file_logs_in() {
+    let Some(mut tab) = Tab::start() else { return };
+    let server = Server::start(&format!("{LOGIN}authorization {{ token: right, timeout: 60 }}"));
+    tab.open(&server);
+    tab.prepare("Log in", &[("method", "Token"), ("token", "wrong")]);
+    tab.click("Log in");
+    tab.see("dialog .notice", "Authorization Violation");
+    tab.fill("token", "right");
+    tab.confirm("Log in");
+    assert_eq!(tab.eval("localStorage.length + sessionStorage.length + document.cookie"), "0");
+    server.configure(&format!("{LOGIN}authorization {{ token: changed, timeout: 60 }}"));
+    server.signal(Signal::HUP);
+    tab.see(".toast", "You were logged out");
+
+    let (account, user) = (Key::new(Kind::Account), Key::new(Kind::User));
+    let jwt = account.issue("user", &user.public, r#""subs":-1,"payload":-1"#);
+    let creds = format!(
+        "-----BEGIN NATS USER JWT-----\n{jwt}\n------END NATS USER JWT------\n\n\
+         -----BEGIN USER NKEY SEED-----\n{}\n------END USER NKEY SEED------\n",
+        user.seed()
+    );
+    for (config, file) in [
+        (
+            format!("authorization {{ timeout: 60, users: [{{nkey: {}}}] }}", user.public),
+            user.seed(),
+        ),
+        (operator_of(&account, "") + "authorization { timeout: 60 }", creds),
+    ] {
+        let server = Server::start(&format!("{LOGIN}{config}"));
+        tab.open(&server);
+        tab.prepare("Log in", &[("method", "Credentials file")]);
+        tab.choose_file(&file);
+        tab.confirm("Log in");
+        assert_eq!(server.get("/connz?auth=1")["connections"][0]["authorized_user"], user.public);
+    }
+}
+
+#[test]
+fn a_user_sees_and_does_only_what_it_may() {
+    let Some(mut tab) = Tab::start() else { return };
+    let mut server = Server::start(&format!(
+        "{LOGIN}{JETSTREAM}authorization {{ timeout: 60 }}\n\
+         accounts {{ A {{ jetstream: on, users: [{{user: a, password: a}}, {{user: v, password: v, \
+         permissions {{ subscribe: 'own.>', publish {{ deny: ['$JS.API.STREAM.PURGE.*', secret] }} }} }}] }} }}"
+    ));
+    let mut client = server.client("a");
+    add_stream(&mut client, "S", json!({}));
+    store(&mut client, "s.a", "", "the payload");
+    tab.open(&server);
+    tab.go("streams/A/S?tab=messages&seq=1");
+    tab.see(".blank", "This needs a login");
+
+    tab.prepare("Log in", &[("user", "v"), ("pass", "v")]);
+    tab.click("Log in");
+    tab.see("dialog .notice", "Set an inbox prefix");
+    tab.fill("inbox", "own");
+    tab.confirm("Log in");
+    tab.see(".payload", "the payload");
+    let disabled =
+        "[...document.querySelectorAll('button[aria-disabled]')].map((b) => b.textContent)";
+    assert_eq!(tab.eval(disabled), json!(["Purge"]));
+
+    // The page connects again by itself.
+    server.stop();
+    tab.see(".notice", "What you see is from before");
+    server.run();
+    tab.until("!document.querySelector('.notice')");
+
+    tab.go("live");
+    tab.prepare("Publish", &[("subject", "secret")]);
+    tab.click("Publish");
+    tab.see("dialog .notice", "may not publish to secret");
+}
