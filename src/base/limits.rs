@@ -193,6 +193,10 @@ pub const MAX_CONFIG_SUBJECTS: usize = 32 * 1024;
 pub const MAX_CONFIG_TOKENS: usize = 128 * 1024;
 /// Longest configuration of a stream or consumer as JSON, bytes.
 pub const MAX_CONFIG_BYTES: usize = 8 << 20;
+/// Most bytes in the assignments of one account in a cluster: about 250,000 ordinary consumers.
+pub const MAX_ACCOUNT_ASSIGNMENT_BYTES: i64 = 256 << 20;
+/// Most bytes in the assignments of all accounts. A snapshot is one S2 block, which ends at 4 GiB.
+pub const MAX_ASSIGNMENT_BYTES: i64 = 2 << 30;
 /// Most arrangements of `*` among these: `a.*` and `b.*` share one, `*.b` has another. Matching a
 /// subject follows at most one path for each.
 pub const MAX_WILDCARD_LAYOUTS: usize = 128;

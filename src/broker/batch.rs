@@ -5,6 +5,7 @@
 //! end, the batch formats the output of one target after the other into a buffer that stays in the
 //! processor's cache, and writes it itself (see [`super::outbound`]).
 
+mod forwarded;
 mod posted;
 
 use super::account::Account;
@@ -21,12 +22,11 @@ use super::return_path::answer_targets;
 use super::rounds::Round;
 use super::sub::Subscription;
 use super::sublist::Change;
-use super::trace::Trace;
 use crate::base::limits::{
     DELIVERIES_PER_FLUSH, INPUT_PER_FLUSH, LONG_TURN_TIME, MESSAGES_PER_FLUSH, OUTPUT_PER_WRITE,
     READ_SCRATCH,
 };
-use crate::base::{Mono, Rng, text};
+use crate::base::{Mono, Rng};
 use crate::wire::line::{Arg, Unfit};
 use hashbrown::HashMap;
 use std::rc::Rc;
@@ -132,7 +132,7 @@ pub struct Batch {
     /// Most connections that one of them goes to.
     widest: usize,
     /// The read has taken so long, or caused so many answers, that it should be delivered.
-    overdue: bool,
+    pub(super) overdue: bool,
     /// A subscriber so far behind that the publisher should wait for it briefly.
     behind: Option<Arc<Endpoint>>,
     /// Reformatted copies of messages whose input did not have the form of a `MSG`.
@@ -211,6 +211,12 @@ impl Batch {
         }
     }
 
+    /// Prepares for another task. The batch belongs to the thread, and a turn that ended late must
+    /// not make the next one deliver its first message alone.
+    pub(super) fn begin_turn(&mut self) {
+        self.overdue = false;
+    }
+
     /// Where [`super::service::publish`] puts messages.
     pub(super) fn posts(&mut self) -> &mut Posts {
         &mut self.posts
@@ -242,76 +248,6 @@ impl Batch {
         if allowed { Ok(result) } else { Err(result) }
     }
 
-    /// Adds a message from another server. `key` is its destination subject, followed by the queue
-    /// groups to pick a member of. `own` marks a consumer's delivery, which subscribers see under
-    /// its stored subject. `marks` are flag bits for its notes.
-    pub(super) fn forward(
-        &mut self,
-        by: &Publisher<'_>,
-        key: &[u8],
-        publication: &Publication<'_>,
-        own: bool,
-        marks: u32,
-    ) {
-        if !self.changes.is_empty() {
-            self.apply_changes(by);
-        }
-        self.in_msgs += 1;
-        self.in_bytes += publication.payload.len() as u64;
-        if !text::same(&self.origin, by.origin) {
-            self.end_run();
-            by.origin.clone_into(&mut self.origin);
-        }
-        let result = self.look_up(by, key);
-        if by.endpoint.flags() & flag::NOTICES != 0 && !own && !publication.reply.is_empty() {
-            self.check_responders(by, publication, &result);
-        }
-        // All messages of a run must have one subject and the same marks.
-        let alone = own || marks != 0;
-        if alone {
-            self.end_run();
-        }
-        self.mark(key, own, marks);
-        self.deliver(by, publication, result);
-        if alone {
-            self.end_run();
-        }
-        (self.marks, self.to_len) = (0, 0);
-    }
-
-    /// Reports a request that came by a leaf connection to the other side, if it reaches nobody.
-    #[inline]
-    fn check_responders(&self, by: &Publisher<'_>, request: &Publication<'_>, result: &Matched) {
-        let is_import = |target: &Target| target.subs[0].kind() == Kind::Internal;
-        if result.members.is_empty()
-            && result.targets.iter().all(is_import)
-            && !self.has_responder(by, request.subject, result)
-            && !by.scope.account.reaches_somebody(request.subject)
-            && let Some(owner) = by.endpoint.owner()
-        {
-            owner.report_no_responders(request.subject, request.reply);
-        }
-    }
-
-    /// Sets the marks of the next message; the arguments are those of [`Batch::forward`].
-    #[inline]
-    fn mark(&mut self, key: &[u8], own: bool, marks: u32) {
-        self.marks = marks;
-        if own {
-            // Further servers and services need the deliver subject. They find it in front of the
-            // message, which is rebuilt in `side`.
-            let to = &key[..memchr::memchr(b' ', key).unwrap_or(key.len())];
-            self.side.extend_from_slice(to);
-            (self.marks, self.to_len) = (marks | OWN_SUBJECT, to.len() as u32);
-        }
-    }
-
-    /// The deliver subject of a traced message, if that is a consumer's delivery. A traced message
-    /// is alone in its batch, so `side` begins with the subject.
-    pub(super) fn traced_to(&self) -> Option<&[u8]> {
-        (self.to_len > 0).then(|| &self.side[..self.to_len as usize])
-    }
-
     /// Finds a message's targets. A weighted mapping picks a destination per message.
     #[inline]
     fn look_up(&mut self, by: &Publisher<'_>, key: &[u8]) -> Rc<Matched> {
@@ -330,26 +266,6 @@ impl Batch {
 
     fn check_time(&mut self, by: &Publisher<'_>) {
         self.overdue = by.hub.env.clock().now() >= by.now.after(LONG_TURN_TIME);
-    }
-
-    /// Like [`Batch::forward`], but delivers a traced message at once and alone. `publication` must
-    /// not be canonical, since the input buffer is not available.
-    pub(super) fn forward_traced(
-        &mut self,
-        by: &Publisher<'_>,
-        key: &[u8],
-        publication: &Publication<'_>,
-        own: bool,
-        marks: u32,
-        trace: &Arc<Trace>,
-    ) {
-        self.in_msgs += 1;
-        self.in_bytes += publication.payload.len() as u64;
-        by.origin.clone_into(&mut self.origin);
-        let result = self.look_up(by, key);
-        self.mark(key, own, marks);
-        self.trace(by, publication, result, &[], trace);
-        (self.marks, self.to_len) = (0, 0);
     }
 
     /// Adds an admitted message.

@@ -21,7 +21,6 @@ use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 /// The messages of one run that one target gets.
 #[derive(Clone, Copy, Debug)]
@@ -257,7 +256,7 @@ impl<'a> Delivery<'a> {
                 };
             }
             if (message.size as usize > limit.max || changed.is_some())
-                && !self.is_within(limit, message, changed.as_deref())
+                && !self.is_within(limit, message, changed.as_deref(), target.import.is_some())
             {
                 hub.warn_dropped(account, Dropped::TooLarge);
                 continue;
@@ -278,14 +277,19 @@ impl<'a> Delivery<'a> {
 
     /// Whether the peer takes a message of this size; `headers` replace its own.
     #[cold]
-    fn is_within(&self, limit: PayloadLimit, message: &Message, headers: Option<&[u8]>) -> bool {
+    fn is_within(
+        &self,
+        limit: PayloadLimit,
+        message: &Message,
+        headers: Option<&[u8]>,
+        is_imported: bool,
+    ) -> bool {
         let (_, own, body) = self.source.parts(message);
         let has_headers = message.has_headers() && self.flags & flag::HEADERS != 0;
         let headers = if has_headers { headers.unwrap_or(own).len() } else { 0 };
         let is_of_client = !self.by.posted && self.by.endpoint.kind.is_here();
         let published = is_of_client.then_some(message.size as usize);
-        let own_max = self.by.hub.max_payload.load(Ordering::Relaxed);
-        limit.sends(headers, &body[..body.len() - "\r\n".len()], published, own_max)
+        limit.sends(headers, &body[..body.len() - "\r\n".len()], published, is_imported)
     }
 
     /// Other headers for a request over a leaf connection; see [`request_info::renamed`].

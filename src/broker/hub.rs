@@ -41,8 +41,6 @@ pub struct Hub {
     /// Longest line between servers, bytes. Peers do not announce theirs, so this server's stands
     /// for it.
     peer_line_max: AtomicUsize,
-    /// The largest message that this server takes from a client, bytes.
-    pub max_payload: AtomicUsize,
     /// When [`Hub::warn_dropped`] may log again; see [`crate::base::Mono`].
     next_warning: AtomicU64,
     /// The server's name, once it has one.
@@ -111,7 +109,6 @@ impl Hub {
             no_stall: AtomicBool::new(false),
             no_match_cache: AtomicBool::new(false),
             peer_line_max: AtomicUsize::new(MAX_CONTROL_LINE * PEER_LINE_FACTOR),
-            max_payload: AtomicUsize::new(usize::MAX),
             next_warning: AtomicU64::new(0),
             server_name: OnceLock::new(),
             cluster: ArcSwap::default(),

@@ -28,13 +28,13 @@ impl PayloadLimit {
     }
 
     /// Whether to send such a message. Only the sender can tell whether servers made it that large:
-    /// `published` is its size if it comes straight from a client. `own_max` is this server's limit.
+    /// `published` is its size if it comes straight from a client.
     pub(super) fn sends(
         self,
         headers: usize,
         body: &[u8],
         published: Option<usize>,
-        own_max: usize,
+        is_imported: bool,
     ) -> bool {
         let size = headers + body.len();
         let is_response = published.is_none() && RESPONSES.iter().any(|it| body.starts_with(it));
@@ -44,9 +44,9 @@ impl PayloadLimit {
             _ if size <= self.max => true,
             true => has_grown && self.takes(headers, size),
             // Upstream's server takes no growth. It closes the connection for other messages, which
-            // is the only way to learn of a limit that it has raised meanwhile. What no client of this
-            // server could publish may come from another account's leaf node, and must not do that.
-            false => !has_grown && size <= own_max,
+            // is the only way to learn of a limit that it has raised meanwhile. Only the clients of
+            // the connection's own account may do that.
+            false => !has_grown && published.is_some() && !is_imported,
         }
     }
 

@@ -35,7 +35,9 @@ impl Workspace {
             }
             let lent = Lent(workspace);
             let Workspace { scratch, batches } = &mut *lent.0;
-            work(scratch, &mut batches[0].1)
+            let batch = &mut batches[0].1;
+            batch.begin_turn();
+            work(scratch, batch)
         })
     }
 
@@ -78,6 +80,14 @@ mod tests {
     use crate::base::tasks::TaskScope;
     use crate::logging::Logger;
     use std::panic::{AssertUnwindSafe, catch_unwind};
+
+    #[test]
+    fn a_turn_begins_with_room_in_the_batch() {
+        let env = Env::simulated(7);
+        let hub = Arc::new(Hub::new(env.clone(), Logger::none(&env), TaskScope::new()));
+        Workspace::with(&hub, |_, batch| batch.overdue = true);
+        assert!(!Workspace::with(&hub, |_, batch| batch.is_full()));
+    }
 
     #[test]
     fn what_a_panic_left_behind_is_nobodys() {

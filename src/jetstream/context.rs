@@ -152,13 +152,12 @@ impl Context {
         self.hub.env.file_pool().is_some_and(FilePool::is_stalled)
     }
 
-    /// Handles a stream's write error. Other streams may fail as well, so JetStream shuts down; the
-    /// server keeps running.
+    /// Shuts JetStream down after an error that all streams will meet; the server keeps running.
     pub fn disk_failed(self: &Arc<Self>, stream: &Stream, error: &io::Error) {
         if self.broken.send_replace(true) {
             return;
         }
-        let (log, name) = (&self.hub.log, &stream.name);
+        let log = &self.hub.log;
         match error.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
                 log.error(format_args!("JetStream out of File resources, will be DISABLED"));
@@ -167,7 +166,7 @@ impl Context {
             ErrorKind::PermissionDenied => log.warn(format_args!(
                 "Filesystem permission denied while writing msg, disabling JetStream: {error}"
             )),
-            _ => log.error(format_args!("JetStream stream '{name}' critical write error: {error}")),
+            _ => log.error(format_args!("JetStream cannot write, will be DISABLED: {error}")),
         }
     }
 

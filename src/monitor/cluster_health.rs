@@ -134,6 +134,8 @@ fn check(account: &JsAccount, one: &Assigned, only: &str, cluster: &Cluster) -> 
     }
     let running = account.stream(name);
     let failure = cluster.failure(whose, name, "").map(|e| format!("stream assignment error: {e}"));
+    let write_error = running.as_ref().ok().and_then(|stream| stream.write_error());
+    let failure = failure.or_else(|| write_error.map(|e| format!("stream write error: {e}")));
     let problem = match &running {
         _ if failure.is_some() => failure.as_deref(),
         // The stream starts when its archive has arrived.

@@ -216,9 +216,8 @@ impl Asked<'_> {
             let running = jetstream.account(&account);
             for name in names(monitor, &dir.join(&account).join(layout::STREAMS), stream) {
                 is_stream_there = true;
-                if running.as_ref().is_none_or(|running| !is_known(running, &name)) {
-                    let error =
-                        format!("JetStream stream '{account} > {name}' could not be recovered");
+                if let Some(problem) = stream_problem(running.as_deref(), &name) {
+                    let error = format!("JetStream stream '{account} > {name}' {problem}");
                     let (account, stream) = (account.clone(), name);
                     problems.push(Problem { account, stream, ..Problem::new("STREAM", error) });
                 }
@@ -238,10 +237,14 @@ impl Asked<'_> {
     }
 }
 
-/// Whether a stream is running, or kept offline because it needs a newer server.
-fn is_known(account: &JsAccount, name: &str) -> bool {
-    account.stream(name).is_ok()
-        || account.offline().iter().any(|stream| stream.config.name == name)
+/// What is wrong with a stream on disk. One that is offline because it needs a newer server is healthy.
+fn stream_problem(account: Option<&JsAccount>, name: &str) -> Option<String> {
+    if let Some(stream) = account.and_then(|account| account.stream(name).ok()) {
+        return stream.write_error().map(|error| format!("write error: {error}"));
+    }
+    let is_offline = account
+        .is_some_and(|account| account.offline().iter().any(|stream| stream.config.name == name));
+    (!is_offline).then(|| "could not be recovered".to_owned())
 }
 
 /// The entry names in `dir`, restricted to `wanted` unless that is empty.

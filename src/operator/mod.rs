@@ -715,8 +715,11 @@ impl Operator {
                 () = self.changed.notified() => continue,
             }
             let Some(at) = next else { continue };
-            after = at;
-            let expired = |known: &Arc<Known>| known.expiries().any(|expiry| expiry == at);
+            // Take all that are due. One by one, an account with an expiry in every second and a
+            // slow reapplication would put off the expiries of the others more and more.
+            let due = at..=self.now_s().max(at);
+            after = *due.end();
+            let expired = |known: &Arc<Known>| known.expiries().any(|expiry| due.contains(&expiry));
             let accounts: Vec<_> = self.accounts.lock().values().cloned().collect();
             let changed = accounts.iter().filter(|known| expired(known));
             let changed = changed.map(|known| known.claims.subject.clone()).collect();

@@ -336,8 +336,6 @@ impl Server {
         ctx.hub.no_stall.store(options.no_fast_producer_stall, Ordering::Relaxed);
         ctx.hub.no_match_cache.store(options.no_sublist_cache, Ordering::Relaxed);
         ctx.hub.set_max_control_line(usize::try_from(options.max_control_line).unwrap_or(0));
-        let max_payload = usize::try_from(options.max_payload).unwrap_or(usize::MAX);
-        ctx.hub.max_payload.store(max_payload, Ordering::Relaxed);
         self.apply_accounts(options, accounts);
     }
 

@@ -60,3 +60,4 @@ mod stores;
 mod websocket;
 
 mod wide_subscriptions;
+mod write_errors;

@@ -137,6 +137,7 @@ impl Cluster {
             let (Some(ahead), Some(group)) = (&mut meta.ahead, self.group()) else { return };
             outcome = decide(&ahead.table).and_then(|changes| {
                 for change in self.for_legacy_servers(&ahead.table, changes) {
+                    ahead.table.check_size(&change)?;
                     let entry = change.encode();
                     // An entry that nobody can read would stop all servers.
                     Change::decode(&entry).map_err(|_| errors::BAD_REQUEST)?;

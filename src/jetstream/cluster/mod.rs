@@ -5,6 +5,7 @@
 //! | `mod.rs` | start, shutdown and system account subscriptions |
 //! | `assignment.rs` | stream and consumer assignments, in upstream's JSON |
 //! | `table.rs` | the table of all assignments |
+//! | `table_size.rs` | the limits of its size |
 //! | `meta.rs` | the meta group, which replicates the table |
 //! | `lifecycle.rs` | from when on this server carries out the table |
 //! | `assets.rs` | reconciling local streams and consumers with the table |
@@ -47,6 +48,7 @@ mod reconcile;
 pub(in crate::jetstream) mod requests;
 mod restoring;
 pub mod table;
+mod table_size;
 mod usage;
 
 pub use extension::HubLink;

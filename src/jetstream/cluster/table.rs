@@ -4,7 +4,9 @@
 use super::assignment::{
     Assigned, ConsumerAssignment, RaftGroup, Requester, StreamAssignment, read_raw,
 };
+use super::table_size::{self, TableSize};
 use crate::base::json;
+use crate::jetstream::errors::ApiError;
 use crate::model::{StreamConfig, Time};
 use crate::store::s2_stream::Unpacker;
 use serde::{Deserialize, Serialize};
@@ -98,7 +100,10 @@ impl Change {
 
 /// The streams of all accounts.
 #[derive(Clone, Debug, Default)]
-pub struct Table(BTreeMap<String, BTreeMap<String, Assigned>>);
+pub struct Table {
+    streams: BTreeMap<String, BTreeMap<String, Assigned>>,
+    size: TableSize,
+}
 
 /// A stream's entry in a meta snapshot.
 #[derive(Serialize, Deserialize)]
@@ -119,7 +124,7 @@ struct Saved {
 impl Table {
     /// A stream.
     pub fn get(&self, account: &str, stream: &str) -> Option<&Assigned> {
-        self.0.get(account)?.get(stream)
+        self.streams.get(account)?.get(stream)
     }
 
     /// A consumer.
@@ -134,12 +139,12 @@ impl Table {
 
     /// The streams of an account, by name.
     pub fn of_account(&self, account: &str) -> impl Iterator<Item = &Assigned> {
-        self.0.get(account).into_iter().flat_map(BTreeMap::values)
+        self.streams.get(account).into_iter().flat_map(BTreeMap::values)
     }
 
     /// All streams.
     pub fn all(&self) -> impl Iterator<Item = &Assigned> {
-        self.0.values().flat_map(BTreeMap::values)
+        self.streams.values().flat_map(BTreeMap::values)
     }
 
     /// The groups of all streams and consumers.
@@ -161,12 +166,45 @@ impl Table {
         self.of_account(account).map(|one| one.stream.config.clone()).collect()
     }
 
+    /// Checks that the table stays within its limits with `change`.
+    ///
+    /// # Errors
+    /// If the change makes it larger, and too large.
+    pub fn check_size(&self, change: &Change) -> Result<(), ApiError> {
+        self.size.check(change.place().0, self.growth(change))
+    }
+
+    /// By how many bytes `change` makes the table larger.
+    fn growth(&self, change: &Change) -> i64 {
+        use table_size::{of_assigned, of_config};
+        let (account, name) = change.place();
+        let Some(known) = self.get(account, name) else {
+            return if let Change::Stream(new) = change { of_config(&new.written) } else { 0 };
+        };
+        match change {
+            Change::Stream(new) | Change::StreamUpdate(new) => {
+                of_config(&new.written) - of_config(&known.stream.written)
+            }
+            Change::StreamGone(_) => -of_assigned(known),
+            Change::Consumer(new) => {
+                let old = known.consumers.get(&new.name);
+                of_config(&new.written) - old.map_or(0, |old| of_config(&old.written))
+            }
+            Change::ConsumerGone(gone) => {
+                let old = known.consumers.get(&gone.name);
+                let old = old.filter(|old| old.group.name == gone.group.name);
+                old.map_or(0, |old| -of_config(&old.written))
+            }
+        }
+    }
+
     /// Applies a change. Updating a stream keeps its consumers.
     pub fn apply(&mut self, change: &Change) {
         let (account, name) = change.place();
+        self.size.add(account, self.growth(change));
         match change {
             Change::Stream(stream) | Change::StreamUpdate(stream) => {
-                let streams = self.0.entry(account.to_owned()).or_default();
+                let streams = self.streams.entry(account.to_owned()).or_default();
                 match streams.get_mut(name) {
                     Some(known) => known.stream = stream.clone(),
                     None if matches!(change, Change::StreamUpdate(_)) => {}
@@ -177,10 +215,10 @@ impl Table {
                 }
             }
             Change::StreamGone(_) => {
-                if let Some(streams) = self.0.get_mut(account) {
+                if let Some(streams) = self.streams.get_mut(account) {
                     streams.remove(name);
                     if streams.is_empty() {
-                        self.0.remove(account);
+                        self.streams.remove(account);
                     }
                 }
             }
@@ -204,7 +242,7 @@ impl Table {
     }
 
     fn stream_mut(&mut self, account: &str, stream: &str) -> Option<&mut Assigned> {
-        self.0.get_mut(account)?.get_mut(stream)
+        self.streams.get_mut(account)?.get_mut(stream)
     }
 
     /// Encodes the table as a meta snapshot; empty if there are no streams.
@@ -262,8 +300,9 @@ impl Table {
                 (consumer.name.clone(), Arc::new(consumer))
             };
             let consumers = consumers.unwrap_or_default().into_iter().map(named).collect();
-            let streams = table.0.entry(stream.account().to_owned()).or_default();
-            streams.insert(name.clone(), Assigned { stream, consumers });
+            let (account, one) = (stream.account().to_owned(), Assigned { stream, consumers });
+            table.size.add(&account, table_size::of_assigned(&one));
+            table.streams.entry(account).or_default().insert(name.clone(), one);
         }
         Ok(table)
     }
@@ -302,7 +341,10 @@ mod tests {
         assert_eq!(read.counts(), (1, 1));
         assert_eq!(read.encode(), table.encode());
         assert_eq!(read.consumer("A", "S", "D").unwrap().config.durable_name, "D");
+        assert_eq!(read.size, table.size);
+        assert_ne!(table.size, TableSize::default());
         table.apply(&Change::StreamGone(Arc::new(stream)));
+        assert_eq!(table.size, TableSize::default());
         assert!(table.encode().is_empty());
         assert!(Change::decode(b"").is_err() && Change::decode(b"\x63{}").is_err());
         assert!(Table::decode(b"damaged").is_err());

@@ -285,6 +285,12 @@ impl Group {
         result
     }
 
+    /// Hands over the leadership and closes the member, whose owner can store nothing more. Blocks.
+    pub fn give_up(&self, error: std::io::Error) {
+        self.step_down(None);
+        self.fail(&mut self.state.lock(), &LogError::Store(error.into()));
+    }
+
     /// Closes the member after a log error. A restart recovers the entries written so far.
     #[cold]
     fn fail(&self, state: &mut State, error: &LogError) {

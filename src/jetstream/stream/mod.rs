@@ -39,6 +39,7 @@ pub mod retention;
 pub mod sourcing;
 mod store;
 mod update;
+mod write_error;
 
 pub use freeze::Frozen;
 pub use info::StreamInfo;
@@ -101,6 +102,8 @@ pub struct Stream {
     caught_up: AtomicBool,
     /// Syncs a file store.
     syncs: OnceLock<CommitHandle>,
+    /// See [`Stream::write_error`].
+    write_error: OnceLock<String>,
     /// The bytes currently charged to the account.
     counted: AtomicU64,
     /// The cluster state; `None` on a standalone server.
@@ -194,6 +197,7 @@ impl Stream {
             state: Mutex::new(Rank::Stream, state),
             consumers: Mutex::new(Rank::Consumers, BTreeMap::new()),
             keeps_all: AtomicBool::new(false),
+            write_error: OnceLock::new(),
             unopened: Mutex::new(Rank::Leaf, Vec::new()),
             endpoint: OnceLock::new(),
             inbox: Inbox::default(),

@@ -350,7 +350,7 @@ impl Stream {
         armed.into_iter().for_each(|at| self.arm(at));
         match failed {
             None | Some(StoreError::Closed) => {}
-            Some(StoreError::Io(error)) => self.ctx.disk_failed(self, &error),
+            Some(StoreError::Io(error)) => self.write_failed(&error),
             Some(error) => {
                 let (whose, name) = (&account.account.name, &self.name);
                 self.ctx.hub.log.error(format_args!(
@@ -488,6 +488,9 @@ impl Turn<'_> {
     fn take(&mut self, message: &Incoming<'_>) {
         if self.failed.is_some() || self.waits(message) {
             return;
+        }
+        if let Some(error) = self.stream.write_error() {
+            return self.refuse(message.reply, &errors::stream_store_failed(error));
         }
         let relayed = asks::relayed_reply(message);
         let headers = asks::stored(message.headers);

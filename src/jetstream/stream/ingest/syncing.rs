@@ -127,6 +127,6 @@ impl Stream {
                 store.fail(error);
             }
         }
-        self.ctx.disk_failed(self, error);
+        self.write_failed(error);
     }
 }

@@ -31,7 +31,7 @@ pub fn begin(stream: &Arc<Stream>) {
         let done = run(&stream);
         stream.lock().intake.is_kept_up = false;
         if let Err(StoreError::Io(e)) = done {
-            stream.ctx.disk_failed(&stream, &e);
+            stream.write_failed(&e);
         }
     });
 }

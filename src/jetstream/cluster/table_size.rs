@@ -1,0 +1,74 @@
+//! Bounds the table of assignments. Every server holds all of it, and it must fit into one snapshot.
+
+use super::assignment::Assigned;
+use crate::base::limits::{MAX_ACCOUNT_ASSIGNMENT_BYTES, MAX_ASSIGNMENT_BYTES};
+use crate::jetstream::errors::{self, ApiError};
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+
+/// About what an assignment takes in a snapshot besides its configuration, bytes.
+const OVERHEAD: i64 = 512;
+
+/// The size of an assignment with this configuration.
+pub fn of_config(written: &RawValue) -> i64 {
+    written.get().len() as i64 + OVERHEAD
+}
+
+/// The size of a stream with its consumers.
+pub fn of_assigned(one: &Assigned) -> i64 {
+    let consumers = one.consumers.values().map(|consumer| of_config(&consumer.written));
+    of_config(&one.stream.written) + consumers.sum::<i64>()
+}
+
+/// The bytes of the assignments, by account and in all.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TableSize {
+    accounts: BTreeMap<String, i64>,
+    total: i64,
+}
+
+impl TableSize {
+    /// Counts `growth` more bytes for an account.
+    pub fn add(&mut self, account: &str, growth: i64) {
+        self.total += growth;
+        let size = self.accounts.entry(account.to_owned()).or_default();
+        *size += growth;
+        if *size == 0 {
+            self.accounts.remove(account);
+        }
+    }
+
+    /// Checks that an account has room for `growth` more bytes.
+    pub fn check(&self, account: &str, growth: i64) -> Result<(), ApiError> {
+        let own = self.accounts.get(account).copied().unwrap_or(0);
+        let (whose, max) = match growth {
+            ..=0 => return Ok(()),
+            _ if own + growth > MAX_ACCOUNT_ASSIGNMENT_BYTES => {
+                ("account", MAX_ACCOUNT_ASSIGNMENT_BYTES)
+            }
+            _ if self.total + growth > MAX_ASSIGNMENT_BYTES => ("cluster", MAX_ASSIGNMENT_BYTES),
+            _ => return Ok(()),
+        };
+        Err(errors::stream_invalid_config(format_args!(
+            "the configurations of the {whose}'s streams and consumers would exceed {} MiB; \
+             delete some or make them smaller",
+            max >> 20
+        )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_account_can_shrink_and_leaves_room_for_others() {
+        let mut size = TableSize::default();
+        size.add("A", MAX_ACCOUNT_ASSIGNMENT_BYTES + 1);
+        assert!(size.check("A", 1).unwrap_err().to_string().contains("account's"));
+        assert!(size.check("A", 0).is_ok() && size.check("A", -1).is_ok());
+        assert!(size.check("B", MAX_ACCOUNT_ASSIGNMENT_BYTES).is_ok());
+        size.add("C", MAX_ASSIGNMENT_BYTES);
+        assert!(size.check("B", 1).unwrap_err().to_string().contains("cluster's"));
+    }
+}
