@@ -27,7 +27,7 @@ const SCREENS = {
   'buckets 0': buckets, 'buckets 2': bucket, 'live 0': live,
 };
 /** The pauses between drawings. The first are short, since a rate needs two figures. */
-const PAUSES = [1700, 2500, 5000];
+const PAUSES = [2200, 2500, 5000];
 
 const screen = byId('screen');
 const app = { draw, logIn: () => openLogin(async (credentials) => use(await view.session.logIn(credentials))) };

@@ -18,10 +18,14 @@ export const js = (api, names, body) => ({ subject: ['$JS.API', api, ...names.ma
 /** The key of a figure of a stream or consumer among the trends. @param {string} figure @param {Asset} asset */
 export const trendKey = (figure, { account, stream, name }) => [figure, account, stream, name];
 
+/** What streams sort by: the server's own, such as MQTT's, come last. @param {Asset} stream */
+export const orderOf = ({ name }) => `${Number(name.startsWith('$'))} ${name}`;
+
 /** @param {Session} session @returns {Promise<{rows: Asset[], accounts: Account[]}>} */
 export function streams(session) {
   return session.cache.get('streams', async () => {
     const found = await (session.mode === 'account' ? streamsByApi(session) : streamsByJsz(session));
+    found.rows.sort((a, b) => orderOf(a).localeCompare(orderOf(b)));
     found.rows.forEach((row) => noteStream(session, row));
     return found;
   }, ({ rows }) => rows.length * REST_PER_ENTRY);
@@ -135,7 +139,7 @@ export function consumers(session) {
     /** @type {Asset[]} */
     let rows = [];
     progress({ rows, total, complete: false });
-    for await (const part of consumersOf(session, having)) {
+    for await (const part of consumersOf(session, having, total)) {
       part.forEach((row) => noteConsumer(session, row));
       rows = rows.concat(part);
       progress({ rows, total, complete: false });
@@ -144,8 +148,8 @@ export function consumers(session) {
   }, ({ total }) => total * REST_PER_ENTRY);
 }
 
-/** @param {Session} session @param {Asset[]} having */
-async function* consumersOf(session, having) {
+/** @param {Session} session @param {Asset[]} having @param {number} total */
+async function* consumersOf(session, having, total) {
   if (session.mode === 'account') {
     for (const { name } of having) {
       try {
@@ -158,7 +162,7 @@ async function* consumersOf(session, having) {
     return;
   }
   for (const account of new Set(having.map((stream) => stream.account))) {
-    const answers = await ask(session, 'jsz', { account, streams: true, consumer: true, config: true });
+    const answers = await ask(session, 'jsz', { account, streams: true, consumer: true, config: true }, 3 * total);
     yield byLeaders(session, answers, (stream) => stream.consumer_detail ?? []).filter((row) => row.account === account);
   }
 }

@@ -19,9 +19,11 @@ const CHARTED = ['in_msgs', 'out_msgs', 'in_bytes', 'out_bytes', 'connections', 
 
 /**
  * Asks for a document, such as `jsz`.
- * @param {Session} session @param {string} name @param {Doc} [options] @returns {Promise<Answer[]>}
+ * @param {Session} session @param {string} name @param {Doc} [options]
+ * @param {number} [extra] Further milliseconds that a long document may take.
+ * @returns {Promise<Answer[]>}
  */
-export async function ask(session, name, options = {}) {
+export async function ask(session, name, options = {}, extra = 0) {
   if (session.mode !== 'system') {
     const query = new URLSearchParams(Object.entries(options).map(([option, value]) =>
       [PARAMETERS[option] ?? option, option === 'state' ? ['open', 'closed', 'all'][value] : value]));
@@ -29,9 +31,7 @@ export async function ask(session, name, options = {}) {
   }
   const awaited = new Set((await rollCall(session)).map(({ server }) => server.name));
   const request = { subject: `$SYS.REQ.SERVER.PING.${name.toUpperCase()}`, body: options };
-  // A list of consumers can take long.
-  const timeout = options.consumer ? 30_000 : 2 * SILENCE;
-  return documents(await gather(session, request, timeout, (all) =>
+  return documents(await gather(session, request, 2 * SILENCE + extra, (all) =>
     awaited.delete(all[all.length - 1].server.name) && !awaited.size));
 }
 

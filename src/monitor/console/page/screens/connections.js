@@ -7,7 +7,7 @@ import { token } from '../nats/subjects.js';
 import { chart } from '../ui/chart.js';
 import { actionButton } from '../ui/dialog.js';
 import { h } from '../ui/dom.js';
-import { ago, bytes, count, moment, NONE, number, rate } from '../ui/format.js';
+import { ago, bytes, count, moment, NONE, number, rate, roundTrip } from '../ui/format.js';
 import { table } from '../ui/table.js';
 import { badge, blank, card, code, columns, facts, heading, link, notice, ownFindings, tabs, tiles, twoLines } from '../ui/widgets.js';
 
@@ -19,7 +19,7 @@ const ORDERS = { Subscriptions: 'subs', Pending: 'pending', In: 'msgs_from', Out
 const PROTOCOLS = { nats: 'NATS', websocket: 'WebSocket', mqtt: 'MQTT' };
 
 /** @param {Connection} row */
-const protocol = ({ type, kind }) => PROTOCOLS[type] ?? kind ?? 'NATS';
+const protocol = ({ type, kind }) => (kind === 'Leafnode' ? 'Leaf node' : PROTOCOLS[type] ?? 'NATS');
 
 /** @param {Connection} row */
 const reasonBadge = ({ reason }) => badge(adviceFor(reason) ? 'warning' : 'plain', reason);
@@ -86,7 +86,7 @@ export async function connection(view) {
     row.stop ? adviceFor(row.reason) && notice('warning', adviceFor(row.reason)) : ownFindings(slowFindings([row])),
     tiles([
       ['Messages in', number(row.in_msgs), bytes(row.in_bytes)], ['Messages out', number(row.out_msgs), bytes(row.out_bytes)],
-      ['Pending', bytes(row.pending_bytes)], ['Round trip', row.rtt ?? NONE],
+      ['Pending', bytes(row.pending_bytes)], ['Round trip', roundTrip(row.rtt)],
     ]),
     columns(
       card('Connection', facts([

@@ -57,7 +57,7 @@ async function state(view, row) {
         ['Delivered up to', place(delivered)],
         ['Acknowledged up to', place(ack_floor)],
         ['Acknowledgements', config.ack_policy && `${config.ack_policy}${config.ack_wait ? `, within ${period(config.ack_wait)}` : ''}`],
-        ['Most deliveries', config.max_deliver > 0 ? number(config.max_deliver) : 'no limit'],
+        ['Max deliveries', config.max_deliver > 0 ? number(config.max_deliver) : 'no limit'],
         ['Replicas', replicas(row)],
       ])),
       await oldest(view, row)),
@@ -72,6 +72,9 @@ async function oldest(view, { stream, info, source }) {
   const obstacle = view.session.obstacle('account', `$JS.API.STREAM.MSG.GET.${stream}`);
   if (obstacle) return card(title, blank('lock', 'Not shown', obstacle));
   const seq = BigInt((info.num_ack_pending ? info.ack_floor : info.delivered).stream_seq) + 1n;
+  if (seq === 1n && info.config.deliver_policy !== 'all') {
+    return card(title, blank('info', 'Not known', 'The server does not tell where this consumer began until it has an acknowledgement.'));
+  }
   const filters = filtersOf(info.config);
   try {
     const found = await view.once(['oldest', seq], () =>

@@ -20,7 +20,8 @@ export async function deadLetters(view, consumer) {
   const list = await table(view, {
     rows,
     sort: 'Given up',
-    empty: blank('good', 'No dead letters', 'Messages appear here when they reach max_deliver, or when a client terminates them.'),
+    empty: blank(keepers.length ? 'good' : 'info', keepers.length ? 'No dead letters' : 'No dead letters since you logged in',
+      'Messages appear here when they reach max_deliver, or when a client terminates them.'),
     columns: [
       { title: 'Message', sort: ({ seq }) => seq, cell: ({ seq }) => link(streamPath(consumer), String(seq), { tab: 'messages', seq: String(seq), from: String(seq) }) },
       { title: 'Reason', cell: ({ why }) => badge('warning', why) },

@@ -107,7 +107,7 @@ function watch(view, advisories) {
       tap?.messages.length ? grid(shown, tap.messages, { current: (message) => message === tap.chosen, key: (message) => message.seq })
         : tap?.running ? loading('Waiting for messages…')
         : blank('live', 'Not listening', advisories ? 'Advisories tell of elections, changes and messages that were given up.' : 'Name a subject to see its messages.'),
-    ], tap?.chosen && card('Message', messageView(tap.chosen), h('a', { href: view.link({ seq: '' }) }, 'Close'))),
+    ], tap?.chosen && card('Message', messageView(tap.chosen, false), h('a', { href: view.link({ seq: '' }) }, 'Close'))),
   ];
 }
 

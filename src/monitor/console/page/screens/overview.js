@@ -68,27 +68,29 @@ export async function overview(view) {
   };
   return [
     heading('Overview', scope[session.mode]),
-    findingsCard(checks),
+    findingsCard(checks, session.mode === 'system' || all?.length === 1 ? '' : session.mode === 'account'
+      ? `Of the servers, only ${home} was checked.` : `Only ${home} was checked, with the streams and consumers that it leads.`),
     all && figures(session, all, stored?.rows, past),
     columns(...trafficCharts(past, ` on ${home}`)),
     all && storage(all, stored?.accounts ?? []),
   ];
 }
 
-/** @param {{name: string, findings?: Finding[], error?: unknown}[]} checks */
-function findingsCard(checks) {
+/** @param {{name: string, findings?: Finding[], error?: unknown}[]} checks @param {string} reach What this user's checks leave out. */
+function findingsCard(checks, reach) {
   const findings = bySeverity(checks.flatMap((check) => check.findings ?? []));
   const failed = checks.filter(({ error }) => error);
   const waiting = checks.filter((check) => !check.findings && !check.error).map(({ name }) => name);
   const counts = [...Map.groupBy(findings, ({ severity }) => severity)].map(([severity, { length }]) =>
     badge(severity, severity === 'warning' ? count(length, severity) : `${number(length)} ${severity}`));
   const still = waiting.length > 0 && `Checking ${waiting.join(', ')}…`;
-  const well = failed.length ? blank('info', 'Nothing is wrong in what could be checked')
+  const well = failed.length || reach ? blank(failed.length ? 'info' : 'good', 'Nothing is wrong in what could be checked')
     : blank('good', 'Nothing is wrong', 'Servers, leaders, limits, consumers, clients and certificates were checked.');
   return card('Findings', [
     findings.length ? findingList(findings, true) : still ? loading(still) : well,
     failed.map(({ name, error }) => h('footer.muted', `Could not check ${name}. ${messageOf(error)}`)),
     findings.length > 0 && still && h('footer.muted', still),
+    reach && h('footer.muted', reach),
   ], counts);
 }
 

@@ -7,7 +7,7 @@ import { token } from '../nats/subjects.js';
 import { loadCharts, trafficCharts } from '../ui/chart.js';
 import { actionButton } from '../ui/dialog.js';
 import { h } from '../ui/dom.js';
-import { ago, bytes, count, moment, NONE, now, number } from '../ui/format.js';
+import { ago, bytes, count, moment, NONE, now, number, roundTrip } from '../ui/format.js';
 import { table } from '../ui/table.js';
 import { blank, card, code, columns, facts, heading, link, ownFindings, rawCard, tabs } from '../ui/widgets.js';
 import { usage } from './overview.js';
@@ -47,7 +47,7 @@ function details(varz) {
       ['Configuration loaded', ago(varz.config_load_time)],
       ['Subscriptions', number(varz.subscriptions)],
       ['Slow consumers', number(varz.slow_consumers)],
-      ['Largest payload', bytes(varz.max_payload)],
+      ['Max payload', bytes(varz.max_payload)],
       ['Tags', varz.tags?.join(', ')],
       ...expiries(varz).map(([listener, end]) => /** @type {Header} */ ([`Certificate for ${listener}`, `until ${moment(end)}`])),
       ['Id', code(varz.server_id)],
@@ -82,7 +82,7 @@ async function linkTable(view, server) {
       { title: 'Kind', sort: ({ type }) => type, cell: ({ type }) => type },
       { title: 'Account', kind: 'minor', cell: ({ account }) => account ?? NONE },
       { title: 'Address', kind: 'minor', cell: ({ ip, port }) => `${ip}:${port}` },
-      { title: 'Round trip', kind: 'number', cell: ({ rtt }) => rtt ?? NONE },
+      { title: 'Round trip', kind: 'number', cell: ({ rtt }) => roundTrip(rtt) },
       { title: 'Pending', kind: 'number', cell: (row) => bytes(row.pending_size ?? row.pending_bytes) },
       { title: 'In', kind: 'number minor', sort: (row) => row.in_msgs, cell: (row) => number(row.in_msgs) },
       { title: 'Out', kind: 'number minor', sort: (row) => row.out_msgs, cell: (row) => number(row.out_msgs) },

@@ -55,7 +55,7 @@ export async function servers(view) {
     columns: [
       { title: 'Server', sort: ({ name }) => name, cell: ({ name, cluster }) => twoLines(link(['servers', name], name), cluster) },
       { title: 'State', cell: (row) => h('span.badges', stateBadge(row), row.name === leader && badge('info', 'Meta leader')) },
-      { title: 'Version', cell: ({ varz }) => (varz ? twoLines(varz.version, implementation(varz)) : NONE) },
+      { title: 'Version', kind: 'minor', cell: ({ varz }) => (varz ? twoLines(varz.version, implementation(varz)) : NONE) },
       figure('Uptime', (varz) => now() - Date.parse(varz.start), duration),
       figure('Clients', (varz) => varz.connections, number, 'number'),
       figure('In', (_, name) => session.trends.rate(['in_msgs', name]), rate),

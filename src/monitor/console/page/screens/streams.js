@@ -1,6 +1,6 @@
 // The list of streams, and the forms that create and edit one.
 
-import { js, streams as load, trendKey } from '../data/jetstream.js';
+import { js, orderOf, streams as load, trendKey } from '../data/jetstream.js';
 import { streamPath } from '../findings/finding.js';
 import { limitsOf } from '../findings/streams.js';
 import { parse, stringify } from '../nats/json.js';
@@ -44,7 +44,7 @@ export async function streams(view) {
       ? blank('streams', 'No streams yet', 'A stream stores the messages of its subjects.')
       : blank('streams', 'JetStream is off', 'It is not enabled for this server or for this account.'),
     columns: [
-      { title: 'Stream', sort: ({ name }) => name, cell: (row) => twoLines(link(streamPath(row), row.name), intake(row.info.config)) },
+      { title: 'Stream', sort: orderOf, cell: (row) => twoLines(link(streamPath(row), row.name), intake(row.info.config)) },
       ...accountColumn(session, accounts),
       { title: 'Retention', kind: 'minor', cell: ({ info: { config } }) => twoLines(RETENTIONS[config.retention], config.storage) },
       stateColumn('Messages', 'messages', number),
@@ -74,10 +74,10 @@ const SETTINGS = [
   [{ name: 'description', label: 'Description' }, String, String],
   [REPLICAS, Number, String],
   [choice('discard', 'When full', { old: 'Drop the oldest', new: 'Refuse new messages' }), String, String],
-  [{ name: 'max_msgs', label: 'Most messages', hint: 'Empty for no limit' }, (text) => (text ? parseWhole(text) : -1), (n) => (n > 0 ? `${n}` : '')],
-  [{ name: 'max_bytes', label: 'Largest size', hint: 'Such as 10 GiB' }, (text) => (text ? parseBytes(text) : -1),
+  [{ name: 'max_msgs', label: 'Max messages', hint: 'Empty for no limit' }, (text) => (text ? parseWhole(text) : -1), (n) => (n > 0 ? `${n}` : '')],
+  [{ name: 'max_bytes', label: 'Max bytes', hint: 'Such as 10 GiB' }, (text) => (text ? parseBytes(text) : -1),
     (n) => (n <= 0 ? '' : parseBytes(bytes(n)) === BigInt(n) ? bytes(n) : `${n}`)],
-  [{ name: 'max_age', label: 'Greatest age', hint: 'Such as 7d' }, (text) => (text ? parsePeriod(text) : 0), (n) => (n ? period(n) : '')],
+  [{ name: 'max_age', label: 'Max age', hint: 'Such as 7d' }, (text) => (text ? parsePeriod(text) : 0), (n) => (n ? period(n) : '')],
 ];
 
 /** The fields for `config`, with its other settings as JSON. @param {Doc} config @returns {Field[]} */

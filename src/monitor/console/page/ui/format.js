@@ -55,6 +55,9 @@ export function period(nanoseconds) {
   return `${BigInt(nanoseconds) / BigInt(size)}${unit}`;
 }
 
+/** A round trip time of the server, such as 4.226182ms, with few digits. @param {string | undefined} text */
+export const roundTrip = (text) => text?.replace(/^([\d.]+)(\D+)$/, (_, value, unit) => `${short(Number(value))} ${unit}`) ?? NONE;
+
 /** @param {string | number | undefined} time */
 export function ago(time) {
   const then = new Date(time ?? 0).getTime();

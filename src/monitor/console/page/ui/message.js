@@ -56,8 +56,8 @@ export function preview(data) {
 /** The format that the user chose for a message. @type {WeakMap<Message, string>} */
 const chosen = new WeakMap();
 
-/** @param {Message} message @returns {HTMLElement} */
-export function messageView(message) {
+/** @param {Message} message @param {boolean} [stored] Whether `seq` is a stream's. @returns {HTMLElement} */
+export function messageView(message, stored = true) {
   const { subject, reply, seq, time, headers, data } = message;
   const start = data.subarray(0, SHOWN_MAX);
   const text = toText(start);
@@ -65,11 +65,11 @@ export function messageView(message) {
   const format = chosen.get(message) ?? formats[0];
   const choose = (/** @type {string} */ name) => (/** @type {any} */ event) => {
     chosen.set(message, name);
-    update(event.target.closest('.message'), [...messageView(message).childNodes]);
+    update(event.target.closest('.message'), [...messageView(message, stored).childNodes]);
   };
   return h('div.message',
     facts([
-      ['Subject', code(subject)], ['Reply to', reply && code(reply)], ['Sequence', seq && String(seq)], ['Time', time && moment(time)],
+      ['Subject', code(subject)], ['Reply to', reply && code(reply)], ['Sequence', stored && seq && String(seq)], ['Time', time && moment(time)],
       ...headers.map(([name, value]) => /** @type {[string, Child]} */ ([name, code(value)])),
     ]),
     h('div.toolbar',

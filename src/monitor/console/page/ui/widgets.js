@@ -4,7 +4,7 @@ import { FULL, NEAR } from '../findings/finding.js';
 import { behind } from '../findings/groups.js';
 import { stringify } from '../nats/json.js';
 import { h } from './dom.js';
-import { count, NONE, percent } from './format.js';
+import { NONE, number, percent } from './format.js';
 import { href } from './view.js';
 
 /** Outlines in a square of 24. @type {Record<string, string>} */
@@ -116,12 +116,15 @@ export function replicas({ info: { cluster }, source }) {
   const peers = (cluster.replicas ?? []).filter((/** @type {Doc} */ peer) => peer.name !== cluster.leader);
   return h('span.badges', h('span.badge.info', { title: 'Leader' }, `★ ${cluster.leader}`), peers.map((peer) => {
     const problem = source === 'leader' && behind(peer);
-    return badge(problem ? 'warning' : 'plain', problem ? `${peer.name} ${problem}` : peer.name);
+    return problem ? h('span.badge.warning', { title: `${peer.name} ${problem}` }, `${peer.name} behind`) : badge('plain', peer.name);
   }));
 }
 
-/** The most findings of one kind that are listed before the user asks for more, and after. */
-const [FIRST, MORE] = [3, 50];
+/** The most findings of one kind that are listed when the user asks for more. */
+const MORE = 50;
+
+/** How many are listed before that. One server's failure causes the same for all its groups. @param {Finding} finding */
+const firstOf = ({ kind }) => (kind === 'replica-behind' || kind === 'elected' ? 1 : 3);
 
 /** @param {Finding[]} findings @param {boolean} linked */
 export function findingList(findings, linked) {
@@ -129,11 +132,14 @@ export function findingList(findings, linked) {
     h(`li.finding.${severity}`, { 'data-kind': kind }, icon(severity),
       h('div', h('strong', linked ? link(path, text, params) : text), h('p.muted', advice)), badge(severity, severity));
   const kinds = [...Map.groupBy(findings, ({ kind, severity }) => kind + severity)];
-  return h('ul.findings', kinds.map(([kind, all]) => [
-    all.slice(0, FIRST).map(item),
-    all.length > FIRST && h('li.more', { 'data-key': kind }, h('details',
-      h('summary', `${count(all.length - FIRST, 'more', 'more')} of this kind`), h('ul', all.slice(FIRST, MORE).map(item)))),
-  ]));
+  return h('ul.findings', kinds.map(([kind, all]) => {
+    const rest = all.slice(firstOf(all[0]));
+    const summary = `${number(rest.length)} more of this kind${rest.length > MORE ? `; show the first ${MORE}` : ''}`;
+    return [
+      all.slice(0, firstOf(all[0])).map(item),
+      rest.length > 0 && h('li.more', { 'data-key': kind }, h('details', h('summary', summary), h('ul', rest.slice(0, MORE).map(item)))),
+    ];
+  }));
 }
 
 /** The findings about what a screen shows; nothing if there are none. @param {Finding[]} findings */
