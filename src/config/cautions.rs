@@ -8,7 +8,9 @@ use crate::conf::{Map, Pos, ValueKind};
 impl Options {
     /// Describes options that are probably a mistake.
     pub(crate) fn cautions(&self) -> Vec<String> {
-        self.noted.iter().cloned().chain(self.open_by_mistake()).collect()
+        // For `-t`. A start refuses this, unless its flags mend it.
+        let console = self.console.check(self).err();
+        self.noted.iter().cloned().chain(self.open_by_mistake()).chain(console).collect()
     }
 
     /// Warnings that a reload adds to those of `before`.

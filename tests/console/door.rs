@@ -125,7 +125,7 @@ fn the_credentials_of_monitoring_come_first() {
 
 #[test]
 fn a_door_that_is_weaker_than_the_client_port_is_refused() {
-    let server = Server::stopped("n1", "");
+    let mut server = Server::stopped("n1", "");
     crate::findings::write_certificate(&server.path(""));
     let tls = "tls { cert_file: cert.pem, key_file: key.pem, ca_file: cert.pem, verify: true }";
     for (config, problem) in [
@@ -133,7 +133,7 @@ fn a_door_that_is_weaker_than_the_client_port_is_refused() {
         ("http_port: 8222".to_owned(), "would send passwords in clear text"),
         (format!("http: 127.0.0.1:8222\n{tls}"), "must ask for certificates"),
         (format!("https_port: 8222\n{tls}"), "must ask for certificates"),
-        (format!("https_port: 8222\n{tls}\nhttp_authorization {{ verify: true }}"), "is valid"),
+        (format!("https_port: 8222\n{tls}\nhttp_authorization {{ verify: true }}"), ")\n"),
     ] {
         std::fs::write(server.path("checked.conf"), format!("{LOGIN}{config}")).unwrap();
         let mut check = std::process::Command::new(Server::binary());
@@ -142,6 +142,16 @@ fn a_door_that_is_weaker_than_the_client_port_is_refused() {
         let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(said.contains(problem), "{config}: {said}");
     }
+    server.configure(&format!("{LOGIN}{tls}"));
+    assert!(!server.command().output().unwrap().status.success());
+    server.configure(tls);
+    server.run();
+    server.configure(&format!("{LOGIN}{tls}"));
+    server.signal(Signal::HUP);
+    eventually("it is refused", || {
+        server.log().contains("must ask for certificates").then_some(())
+    });
+    assert_eq!(knock_as_the_page(&server, "").0, 404);
 }
 
 /// The files below `dir` that a browser loads, by their paths from there.
