@@ -108,6 +108,13 @@ pub struct Permissions {
 pub const CALLOUT_SUBJECT: &str = "$SYS.REQ.USER.AUTH";
 
 impl Permissions {
+    /// The number of tokens in all lists.
+    pub fn token_count(&self) -> usize {
+        let sides = self.publish.iter().chain(&self.subscribe);
+        let entries = sides.flat_map(|side| side.allow.iter().flatten().chain(&side.deny));
+        entries.map(|entry| crate::wire::subject::token_count(entry.as_bytes())).sum()
+    }
+
     /// Denies publishing to the auth callout subject, which is reserved for servers.
     pub fn without_callout(mut self) -> Self {
         self.publish.get_or_insert_default().deny.push(CALLOUT_SUBJECT.to_owned());

@@ -142,6 +142,10 @@ pub const MEASURED_REPLY_MAX: usize = 256;
 pub const CLOSED_NAME_MAX: usize = 1024;
 /// Most bytes that it keeps of a user's JWT with its name and tags. Of a larger one it keeps nothing.
 pub const CLOSED_PROFILE_MAX: usize = 16 * 1024;
+/// Logs, events and monitoring show this many bytes of the name in an account's JWT.
+pub const ACCOUNT_DISPLAY_NAME_MAX: usize = 256;
+/// Most tokens in all permissions that a user gets from JWTs. Each takes about 100 bytes.
+pub const CLAIMED_PERMISSION_TOKENS_MAX: usize = 128 * 1024;
 /// Most uses of the subject or its tokens in the destination of one transform or mapping.
 pub const MAX_TRANSFORM_PLACEHOLDERS: usize = 128;
 /// Longest subject that a transform may produce, bytes.

@@ -9,7 +9,7 @@ use super::sub::Subscription;
 use super::sublist::Collect;
 use crate::base::Rng;
 use crate::config::accounts::ImportedSubjects;
-use crate::wire::subject::is_gateway_reply;
+use crate::wire::subject::{is_gateway_reply, is_server_request};
 use smallvec::SmallVec;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -322,6 +322,9 @@ impl<'a> Builder<'a> {
     fn takes(&self) -> impl Fn(&Subscription) -> bool + use<'a> {
         let (scope, subject) = (self.scope, self.subject);
         let import = self.import.as_ref().map(|import| import.id);
+        // The other side of a leaf connection cannot tell that a message was imported, and would obey it.
+        let is_request =
+            self.import.as_ref().is_some_and(|import| is_server_request(&import.subject));
         // Gateway replies go only to servers on the return path.
         let returns = is_gateway_reply(subject);
         move |sub| {
@@ -334,6 +337,7 @@ impl<'a> Builder<'a> {
                 (Kind::Internal | Kind::Route | Kind::Gateway, Some(_)) => false,
                 (_, Some(import)) => {
                     scope.from.reaches(to)
+                        && !is_request
                         && (!import.is_applied_behind(sub) || is_jetstream_local(subject))
                 }
                 (_, None) => {

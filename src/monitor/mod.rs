@@ -164,7 +164,7 @@ impl Monitor {
     /// An account's display name: the name in its JWT in operator mode, where `account` is a key.
     fn name_tag(&self, account: &str) -> String {
         let known = self.ctx.operator.as_ref().and_then(|operator| operator.known(account));
-        known.map_or_else(|| account.to_owned(), |known| known.claims.name.clone())
+        known.map_or_else(|| account.to_owned(), |known| known.display_name().to_owned())
     }
 
     /// The account named `filter`, or all accounts if `filter` is empty. Leaves out those that the

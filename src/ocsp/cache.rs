@@ -169,6 +169,13 @@ impl Cache {
         found
     }
 
+    /// The responses that revoke a certificate of `subject`.
+    pub(super) fn revocations(&self, subject: &str) -> Vec<Vec<u8>> {
+        let state = self.state.lock();
+        let revokes = |kept: &&Kept| kept.subject == subject && kept.says(Status::Revoked);
+        state.answers.values().filter(revokes).map(|kept| kept.response.clone()).collect()
+    }
+
     pub(super) fn put(&self, cert: &[u8], kept: Kept) {
         let mut state = self.state.lock();
         state.answers.insert(key(cert), kept);

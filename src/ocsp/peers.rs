@@ -140,6 +140,7 @@ impl Peers {
                             "Attempt to obtain OCSP response from CA responder for [{name}] \
                              failed: {problem}"
                         ));
+                        let was_revoked = was_revoked || self.has_revoked_twin(name, link, issuer);
                         return self.unreachable(name, was_revoked, options);
                     }
                 }
@@ -155,6 +156,15 @@ impl Peers {
                 Err(format!("Invalid OCSP response status: {status}"))
             }
         }
+    }
+
+    /// Whether the cache has a revocation of the same serial number. The cache goes by a certificate's
+    /// hash, and whoever holds an ECDSA signature can turn it into another valid one.
+    fn has_revoked_twin(&self, name: &str, link: &[u8], issuer: &[u8]) -> bool {
+        let Some(cache) = self.cache.load_full() else { return false };
+        let concerns =
+            |response: &Vec<u8>| ocsp::read(response, link, issuer, self.now_s()).is_ok();
+        cache.revocations(name).iter().any(concerns)
     }
 
     fn unreachable(&self, name: &str, was_revoked: bool, options: &OcspPeer) -> Result<(), String> {

@@ -10,10 +10,15 @@ use crate::auth::claims::{self, Claims, User, account, template};
 use crate::auth::nkey::{Kind, PublicKey, decode_signature};
 use crate::auth::permissions::Checker;
 use crate::auth::users::Permissions;
+use crate::base::limits::CLAIMED_PERMISSION_TOKENS_MAX;
+use crate::base::long_step;
 use crate::base::secret::Secret;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+
+/// Permissions with this many tokens are compiled off the network threads.
+const LONG_PERMISSIONS: usize = 4096;
 
 /// The credentials and connection details of a JWT login.
 #[derive(Clone, Copy, Debug)]
@@ -101,11 +106,7 @@ impl Operator {
             return Err(refused(format!("User JWT no longer valid: {}", issues.join(", "))));
         }
         let name = user.account();
-        let pinned = self.pinned.load();
-        if !pinned.is_empty() && !pinned.contains(name) {
-            self.pinned_fails.fetch_add(1, Ordering::Relaxed);
-            return Err(refused(format!("Account {name} not listed as operator pinned account")));
-        }
+        self.check_pinned(name)?;
         let known = self.account(name).await.map_err(|e| match e {
             AccountError::Expired => refused("Account JWT has expired"),
             e => refused(format!("Account JWT lookup error: {e}")),
@@ -115,6 +116,15 @@ impl Operator {
             check_signature(&user.subject, login)?;
         }
         self.enter(&user, jwt, known, &limits, login.source)
+    }
+
+    fn check_pinned(&self, name: &str) -> Result<(), Refusal> {
+        let pinned = self.pinned.load();
+        if !pinned.is_empty() && !pinned.contains(name) {
+            self.pinned_fails.fetch_add(1, Ordering::Relaxed);
+            return Err(refused(format!("Account {name} not listed as operator pinned account")));
+        }
+        Ok(())
     }
 
     /// Lets in a user who has proven itself or whom a callout has named, unless its `limits` or its
@@ -142,7 +152,7 @@ impl Operator {
         })?;
         let until_expiry = user.left(self.env().clock().wall_ns());
         let valid_for = [in_range, until_expiry].into_iter().flatten().min();
-        self.member(user, jwt, known, limits, valid_for).map(Box::new)
+        self.member(user, jwt, known, limits, valid_for, None).map(Box::new)
     }
 
     /// The user's limits and permissions, from its claims or its scoped signing key's template.
@@ -169,6 +179,7 @@ impl Operator {
             .map_err(|e| refused(format!("User JWT generated invalid permissions: {e}")))
     }
 
+    /// `before` are the permissions that a connected user has.
     fn member(
         &self,
         user: &Claims<User>,
@@ -176,6 +187,7 @@ impl Operator {
         account: Arc<Known>,
         limits: &Limits,
         valid_for: Option<Duration>,
+        before: Option<&Arc<Checker>>,
     ) -> Result<Member, Refusal> {
         let of_account = &account.claims.body.limits;
         let most = |of_user: Option<i64>, of_account: i64| {
@@ -186,7 +198,7 @@ impl Operator {
             (most(limits.subs, of_account.subs), most(limits.payload, of_account.payload));
         let permissions = match limits.grants().to_options() {
             None => account.default_permissions(self)?,
-            own => self.compile(&account, own)?,
+            own => self.compile(&account, own, before)?,
         };
         let profile = Profile {
             jwt: if limits.bearer_token { String::new() } else { str::to_owned(&jwt) },
@@ -213,13 +225,24 @@ impl Operator {
         &self,
         account: &Known,
         permissions: Option<Permissions>,
+        before: Option<&Arc<Checker>>,
     ) -> Result<Option<Arc<Checker>>, Refusal> {
         let permissions = match account.has_service() {
             true => Some(permissions.unwrap_or_default().without_callout()),
             false => permissions,
         };
-        let Some(permissions) = permissions.map(Arc::new) else { return Ok(None) };
-        match Checker::compile(&permissions, &self.checker_ids) {
+        let Some(permissions) = permissions else { return Ok(None) };
+        // Keep an unchanged checker, since match caches are keyed by its id.
+        if let Some(before) = before.filter(|before| *before.listed() == permissions) {
+            return Ok(Some(before.clone()));
+        }
+        let (tokens, max) = (permissions.token_count(), CLAIMED_PERMISSION_TOKENS_MAX);
+        if tokens > max {
+            return Err(refused(format!("Invalid permissions: more than {max} tokens in all")));
+        }
+        long_step::count(tokens);
+        let compile = || Checker::compile(&permissions, &self.checker_ids);
+        match long_step::run_if(tokens >= LONG_PERMISSIONS, compile) {
             Ok(checker) => Ok(Some(Arc::new(checker))),
             Err(e) => Err(refused(format!("Invalid permissions: {e}"))),
         }
@@ -240,6 +263,12 @@ impl Operator {
         };
         if self.has_expired(&known) {
             return Standing::AccountExpired;
+        }
+        // The pins apply to the account of a client's own JWT, not to the one that a callout chose.
+        if member.admitted_as.is_none()
+            && let Err(refusal) = self.check_pinned(&known.claims.subject)
+        {
+            return Standing::Refused(refusal.detail());
         }
         if Arc::ptr_eq(&known, before) {
             return Standing::Member(Box::new(member.clone()));
@@ -262,14 +291,13 @@ impl Operator {
         if account::is_revoked(&known.claims.body.revocations, &user.subject, user.issued_at) {
             return Standing::Revoked;
         }
-        match self.member(&user, member.jwt.clone(), known, &limits, member.valid_for) {
+        let (jwt, permissions) = (member.jwt.clone(), member.permissions.as_ref());
+        match self.member(&user, jwt, known, &limits, member.valid_for, permissions) {
+            Ok(new) if before.has_service() && !member.is_external() && new.is_external() => {
+                Standing::Refused("User is no longer an auth callout user".to_owned())
+            }
             Ok(mut new) => {
                 new.admitted_as.clone_from(&member.admitted_as);
-                let same_service = before.has_service() == new.account.has_service();
-                if same_service && limits.grants().to_options().is_some() {
-                    // Keep the unchanged checker, since match caches are keyed by its id.
-                    new.permissions.clone_from(&member.permissions);
-                }
                 Standing::Member(Box::new(new))
             }
             Err(refusal) => Standing::Refused(refusal.detail()),
@@ -288,7 +316,8 @@ impl Known {
         if let Some(compiled) = self.defaults.get() {
             return Ok(compiled.clone());
         }
-        let compiled = operator.compile(self, self.claims.body.default_permissions.to_options())?;
+        let compiled =
+            operator.compile(self, self.claims.body.default_permissions.to_options(), None)?;
         Ok(self.defaults.get_or_init(|| compiled).clone())
     }
 }

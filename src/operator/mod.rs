@@ -27,7 +27,7 @@ use crate::auth::claims::{self, Account, Claims, ClaimsError};
 use crate::auth::nkey::{Kind, PublicKey};
 use crate::auth::permissions::{Checker, CheckerIds};
 use crate::base::lane::Lane;
-use crate::base::limits::{MISSING_EXPORTERS_WAIT, RESOLVER_FETCHES_MAX};
+use crate::base::limits::{ACCOUNT_DISPLAY_NAME_MAX, MISSING_EXPORTERS_WAIT, RESOLVER_FETCHES_MAX};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::text::go_duration;
 use crate::base::{Env, Mono, long_step};
@@ -44,7 +44,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 /// How long the server waits before it fetches the claims of the same account again.
 const FETCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -131,6 +131,12 @@ impl Known {
         tokens.chain([self.claims.expires])
     }
 
+    /// The account's name for logs, events and monitoring, which repeat it for each subscription.
+    pub fn display_name(&self) -> &str {
+        let name = &self.claims.name;
+        &name[..name.floor_char_boundary(ACCOUNT_DISPLAY_NAME_MAX)]
+    }
+
     /// The account's JWT; empty for a system account whose JWT is not there yet.
     pub fn jwt(&self) -> &str {
         &self.jwt
@@ -184,6 +190,7 @@ fn pinned(options: &Options) -> BTreeSet<String> {
 /// The accounts of a server in operator mode.
 #[derive(Debug)]
 pub struct Operator {
+    this: Weak<Self>,
     hub: Arc<Hub>,
     checker_ids: CheckerIds,
     trust: Trust,
@@ -202,7 +209,9 @@ pub struct Operator {
     /// The accounts that [`Operator::retry`] is busy with.
     retrying: Mutex<BTreeSet<String>>,
     /// Serializes account updates.
-    changing: tokio::sync::Mutex<()>,
+    changing: Arc<tokio::sync::Mutex<()>>,
+    /// Accounts that are loaded, but whose limits and imports do not hold yet.
+    unapplied: Mutex<BTreeSet<String>>,
     /// Wakes the expiry task, since an update may have added an earlier deadline.
     changed: Notify,
     host: OnceLock<Weak<dyn Host>>,
@@ -226,7 +235,8 @@ impl Operator {
             Some(wanted) => Some(Resolver::new(&hub.env, wanted, &options.operator)?),
             None => None,
         };
-        Ok(Some(Arc::new(Self {
+        Ok(Some(Arc::new_cyclic(|this| Self {
+            this: this.clone(),
             hub: hub.clone(),
             checker_ids: checker_ids.clone(),
             trust: Trust::new(options),
@@ -238,7 +248,8 @@ impl Operator {
             lapsed: Mutex::new(Rank::Leaf, BTreeSet::new()),
             fetches: Lane::new(RESOLVER_FETCHES_MAX),
             retrying: Mutex::new(Rank::Leaf, BTreeSet::new()),
-            changing: tokio::sync::Mutex::new(()),
+            changing: Arc::default(),
+            unapplied: Mutex::new(Rank::Leaf, BTreeSet::new()),
             changed: Notify::new(),
             host: OnceLock::new(),
             requests: OnceLock::new(),
@@ -290,7 +301,11 @@ impl Operator {
     /// # Errors
     /// If the account does not exist or cannot be trusted.
     pub async fn account(&self, name: &str) -> Result<Arc<Known>, AccountError> {
-        let known = self.known(name);
+        let mut known = self.known(name);
+        if known.is_some() && self.unapplied.lock().contains(name) {
+            drop(self.changing.lock().await);
+            known = self.known(name);
+        }
         if let Some(known) = &known {
             let stands_in = known.jwt.is_empty();
             let expired = self.has_expired(known);
@@ -390,7 +405,21 @@ impl Operator {
     /// # Errors
     /// If the JWT cannot be trusted or was deleted; the account then stays as it was.
     pub async fn take_over(&self, name: &str, jwt: &str) -> Result<Arc<Known>, AccountError> {
-        let _one_at_a_time = self.changing.lock().await;
+        let one_at_a_time = self.changing.clone().lock_owned().await;
+        let operator = self.this.upgrade().ok_or(FetchError::Busy)?;
+        let (name, jwt, (done, outcome)) = (name.to_owned(), jwt.to_owned(), oneshot::channel());
+        // The caller's connection may close at any time. A task of its own finishes the change, which
+        // also concerns other accounts.
+        self.hub.tasks.spawn_abortable(async move {
+            let loaded = operator.load(&name, &jwt).await;
+            drop(one_at_a_time);
+            let _ = done.send(loaded);
+        });
+        outcome.await.unwrap_or(Err(FetchError::Busy.into()))
+    }
+
+    /// The work of [`Operator::take_over`], which must not be cancelled.
+    async fn load(&self, name: &str, jwt: &str) -> Result<Arc<Known>, AccountError> {
         if let Some(known) = self.known(name).filter(|known| known.jwt == jwt && !known.removed) {
             self.log()
                 .debug(format_args!("Requested account update for [{name}], same claims detected"));
@@ -434,7 +463,11 @@ impl Operator {
             let has_service = !claims.body.authorization.auth_users.is_empty();
             (has_service, claims.body.default_permissions.clone())
         };
-        let before = self.known(&name).filter(|b| defaults(&b.claims) == defaults(&claims));
+        let before = self.known(&name);
+        if before.is_none() {
+            self.unapplied.lock().insert(name.clone());
+        }
+        let before = before.filter(|before| defaults(&before.claims) == defaults(&claims));
         let token = |import: &Import| claims::decode(&import.token).ok();
         let known = Arc::new(Known {
             tokens: read(jwt, || claims.body.imports.iter().map(token).collect()),
@@ -503,6 +536,7 @@ impl Operator {
             self.account_options(names)
         });
         host.accounts_changed(accounts, changed).await;
+        self.unapplied.lock().clear();
     }
 
     /// The accounts whose claims import from one of these.

@@ -155,7 +155,7 @@ impl System {
     /// An account's display name: the name in its claims in operator mode, otherwise its own.
     fn name_tag(&self, account: &str) -> String {
         let known = self.ctx.operator.as_ref().and_then(|operator| operator.known(account));
-        known.map_or_else(|| account.to_owned(), |known| known.claims.name.clone())
+        known.map_or_else(|| account.to_owned(), |known| known.display_name().to_owned())
     }
 
     /// Whether the server has no cluster, gateways or leaf nodes configured.

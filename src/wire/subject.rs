@@ -223,6 +223,21 @@ pub fn is_gateway_reply(subject: &[u8]) -> bool {
     [&b"_GR_."[..], b"$GR."].into_iter().any(|p| subject.len() > p.len() && subject.starts_with(p))
 }
 
+/// Prefix of loop detection subjects. A server that gets its own one back is part of a loop.
+pub const LOOP_DETECTION: &[u8] = b"$LDS.";
+
+/// Whether a server takes messages on this subject as requests, acks or replication.
+pub fn is_server_request(subject: &[u8]) -> bool {
+    let mut tokens = tokens(subject);
+    match [(); 3].map(|()| tokens.next().unwrap_or_default()) {
+        // The second token may name a domain.
+        [b"$JS", b"API" | b"ACK" | b"FC", _] => true,
+        [b"$JS", domain, b"API"] => domain != b"EVENT",
+        [b"$JSC" | b"$NRG", _, _] | [b"$SYS", b"REQ" | b"JSC", _] => true,
+        _ => false,
+    }
+}
+
 /// Whether the subject is server-generated, and so exempt from leaf node permissions.
 pub fn is_internal(subject: &[u8]) -> bool {
     let prefixes = ["$LDS.", "_R_.", "$JS.ACK.", "_GR_.", "$GR."];

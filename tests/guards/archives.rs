@@ -8,7 +8,7 @@ use nats_server::store::consumer::codec;
 use nats_server::store::file::compress::compress;
 use nats_server::store::file::hash::KeyedHash;
 use nats_server::store::file::index::Index;
-use nats_server::store::file::record::append_message;
+use nats_server::store::file::record::{append_message, append_skipped};
 use nats_server::store::file::state::{BlockState, Totals};
 use nats_server::wire::s2;
 use serde_json::{Value, json};
@@ -284,4 +284,35 @@ fn a_cluster_refuses_a_consumer_whose_state_it_could_not_assign() {
         ("obs/c/o.dat", &state),
     ]);
     assert_refused(&restore(&mut servers[0].client("a"), &archive), "that a cluster restores");
+}
+
+#[test]
+fn an_index_that_names_a_future_record_is_not_believed() {
+    let server = server();
+    let mut a = server.client("a");
+    // A repair would write this record for the last sequence of the index.
+    let mut skipped = Vec::new();
+    append_skipped(&mut skipped, &KeyedHash::for_block("S", 2), 5, 1).unwrap();
+    let first = BlockState {
+        index: 1,
+        messages: 1,
+        bytes: 1 << 50,
+        first_seq: 1,
+        last_seq: 1,
+        first_ns: 1,
+        last_ns: 1,
+        ..BlockState::default()
+    };
+    let second =
+        BlockState { index: 2, first_seq: 6, last_seq: 5, last_ns: 1, ..BlockState::default() };
+    let totals =
+        Totals { messages: 1, bytes: 1 << 50, first_seq: 1, first_ns: 1, last_seq: 5, last_ns: 1 };
+    let last_hash = *skipped.last_chunk().unwrap();
+    let mut index = Vec::new();
+    Index { totals, blocks: vec![first, second], last_block: 2, last_hash, ..Index::default() }
+        .encode(&mut index);
+    index.extend(KeyedHash::named("S").sum(&[&index]));
+    let files = [("msgs/1.blk", &block(&[1], "S", b"m")[..]), ("msgs/index.db", &index)];
+    let state = restore(&mut a, &tar(&files))["state"].take();
+    assert_eq!((&state["bytes"], &state["last_seq"]), (&json!(32), &json!(5)));
 }

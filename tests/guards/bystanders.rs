@@ -112,6 +112,23 @@ fn searches_of_many_connections_leave_threads_for_others() {
 }
 
 #[test]
+fn requests_without_responders_leave_threads_for_others() {
+    let server = start();
+    let (mut watcher, mut listener) = (Watcher::new(&server), server.client("a"));
+    listener.send((0..20_000).map(|sid| format!("SUB reply {sid}\r\n")).collect::<String>());
+    listener.flush();
+    let fields = json!({"user": "a", "pass": "a", "headers": true, "no_responders": true});
+    let mut askers: Vec<_> =
+        (0..workers()).map(|_| Client::connect(server.port, &fields)).collect();
+    let mut bystander = server.client("b");
+    let requests = "PUB nobody reply 0\r\n\r\n".repeat(5000) + "PUB ended 0\r\n\r\n";
+    askers.iter_mut().for_each(|client| Watcher::send(client, &requests));
+    watcher.await_begun(1);
+    (0..ROUNDS).for_each(|_| bystander.flush());
+    assert_eq!(watcher.ended(), 0);
+}
+
+#[test]
 fn unsubscribing_waits_for_no_other_account() {
     let server = start();
     let (search, mut watcher) = (slow_search(&server, "memory"), Watcher::new(&server));

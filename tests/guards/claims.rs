@@ -239,3 +239,22 @@ fn a_template_holds_for_the_users_of_a_callout() {
     // The other users' JWTs were issued a second later.
     assert!(!admits("", r#","revocations":{"*":0}"#));
 }
+
+#[test]
+fn the_issues_of_a_jwt_take_little_memory() {
+    let (account, exporter) = (Key::new(Kind::Account), Key::new(Kind::Account));
+    let local = "$9.".repeat(10_000) + "a";
+    let import = json!({"type": "stream", "account": exporter.public, "subject": "a", "local_subject": local});
+    let server = Server::start(&operator_of(&account, &format!(r#""imports":[{import}]"#)));
+    assert!(log_in(&server, &account.issue("user", &Key::new(Kind::User).public, FREE)).is_none());
+    assert!(server.peak_memory() < 100);
+}
+
+#[test]
+fn a_template_expands_to_a_bounded_number_of_tokens() {
+    let subject = format!("{{{{tag(a)}}}}.{{{{tag(b)}}}}{}", ".x".repeat(120));
+    let tags: Vec<_> = (0..64).flat_map(|n| [format!("a:{n}"), format!("b:{n}")]).collect();
+    let template = format!(r#""pub":{{"allow":["{subject}"]}}"#);
+    let (_server, client) = scoped_user(&template, &format!(r#","tags":{}"#, json!(tags)));
+    assert!(client.is_none());
+}

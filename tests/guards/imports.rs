@@ -119,3 +119,38 @@ fn imports_from_missing_accounts_do_not_hold_up_other_logins() {
     unknown.recv_timeout(crate::kit::PATIENCE).unwrap();
     Client::connect(server.port, &login(&other));
 }
+
+#[test]
+fn a_login_that_ends_early_leaves_no_account_half_loaded() {
+    let [importer, exporter, missing] = [(); 3].map(|()| Key::new(Kind::Account));
+    let operator = Key::new(Kind::Operator);
+    let limits = r#""limits":{"subs":-1,"payload":-1,"conn":-1,"imports":-1}"#;
+    let import =
+        |key: &Key| json!({"type": "stream", "subject": key.public, "account": key.public});
+    let imports = format!(r#"{limits},"imports":{}"#, json!([import(&exporter), import(&missing)]));
+    let mapping = format!(r#"{limits},"mappings":{{"a":[{{"subject":"b"}}]}}"#);
+    let (port, unknown) = resolver(HashMap::from([
+        (String::new(), String::new()),
+        (importer.public.clone(), operator.issue("account", &importer.public, &imports)),
+        (exporter.public.clone(), operator.issue("account", &exporter.public, &mapping)),
+    ]));
+    let (own, leafs) = (operator.issue("operator", &operator.public, ""), free_port());
+    let server = Server::start(&format!(
+        "operator: {own}\nresolver: URL(\"http://127.0.0.1:{port}/\")
+        authorization {{ timeout: 30 }}
+        leafnodes {{ listen: 127.0.0.1:{leafs}, authorization {{ timeout: 1 }} }}"
+    ));
+    let user = |account: &Key| {
+        let fields = r#""bearer_token":true,"subs":-1,"payload":-1"#;
+        json!({"name": "L", "jwt": account.issue("user", &Key::new(Kind::User).public, fields)})
+    };
+
+    // The leaf node's time runs out while the resolver keeps the server waiting.
+    let mut leaf = Client::open(leafs);
+    leaf.send(format!("CONNECT {}\r\n", user(&importer)));
+    unknown.recv_timeout(crate::kit::PATIENCE).unwrap();
+    let mut client = Client::connect(server.port, &user(&exporter));
+    let sid = client.subscribe("b");
+    client.publish("a", "", "", "");
+    assert_eq!(client.drain(sid).len(), 1);
+}

@@ -15,6 +15,8 @@ mod bystanders;
 
 mod certificates;
 
+mod claim_changes;
+
 mod claims;
 
 mod crossing;
@@ -36,6 +38,8 @@ mod imports;
 mod jetstream_limits;
 
 mod json;
+
+mod leaf_imports;
 
 mod leaf_payload;
 

@@ -256,3 +256,30 @@ fn a_leaf_node_with_permissions_keeps_its_mqtt_state_on_the_hub() {
     assert_eq!(hub.owner.next(seen).subject, "$MQTT.msgs.other");
     assert_eq!(hub.owner.next(seen).subject, "$MQTT.JSA.leaf.1");
 }
+
+#[test]
+fn a_return_path_diverts_no_message_to_a_leaf_node() {
+    let mut hub = Hub::start(r#"publish: "service", subscribe: "mine""#);
+    let mut responder = hub.server.client("a");
+    let (requests, orders) = (responder.subscribe("service"), hub.owner.subscribe("orders"));
+    responder.flush();
+    hub.owner.flush();
+    let mut leaf = hub.leaf();
+    leaf.exchange("LS+ _GR_.>\r\nLMSG service _GR_.aaaaaa.bbbbbb.orders 0\r\n\r\n");
+    responder.next(requests);
+    responder.publish("orders", "", "", "");
+    responder.flush();
+    assert_eq!(hub.owner.drain(orders).len(), 1);
+}
+
+#[test]
+fn a_leaf_node_with_an_invalid_denial_learns_no_subscriptions() {
+    let mut hub = Hub::start(r#"publish: "ok.>", subscribe: "ok.>""#);
+    hub.owner.subscribe("secret.subscription");
+    hub.owner.flush();
+    let mut socket = TcpStream::connect(("127.0.0.1", hub.leafs)).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    let connect = json!({"user": "l", "pass": "l", "name": "L", "deny_pub": ["a..b"]});
+    write!(socket, "CONNECT {connect}\r\n").unwrap();
+    assert!(!BufReader::new(socket).lines().map_while(Result::ok).any(|it| it.contains("secret")));
+}

@@ -1,6 +1,7 @@
 //! Results of validating claims.
 
 use super::Claims;
+use crate::base::text;
 use serde::{Serialize, Serializer};
 
 /// The severity of an issue.
@@ -12,6 +13,19 @@ enum Level {
     Time,
     /// The claims are invalid at any time.
     Error,
+}
+
+/// Most issues that are kept.
+const ISSUES_MAX: usize = 256;
+/// An issue quotes this many bytes of a value. Many issues may quote the same one.
+const QUOTED_MAX: usize = 256;
+
+/// A value of the claims, quoted for an issue.
+pub(super) fn quote(value: &[u8]) -> String {
+    match value.get(..QUOTED_MAX).filter(|start| start.len() < value.len()) {
+        Some(start) => text::quote(start) + "...",
+        None => text::quote(value),
+    }
 }
 
 /// The problems of claims, in the order in which they were found. The texts are upstream's.
@@ -38,12 +52,19 @@ impl Serialize for Issues {
 impl Issues {
     /// Adds an issue that invalidates the claims.
     pub(super) fn error(&mut self, text: impl Into<String>) {
-        self.0.push((Level::Error, text.into()));
+        self.add(Level::Error, text.into());
     }
 
     /// Adds an issue that leaves the claims valid.
     pub(super) fn warning(&mut self, text: impl Into<String>) {
-        self.0.push((Level::Warning, text.into()));
+        self.add(Level::Warning, text.into());
+    }
+
+    /// Beyond the limit, only the first issue of each level is kept, since it decides the verdict.
+    fn add(&mut self, level: Level, text: String) {
+        if self.0.len() < ISSUES_MAX || self.0.iter().all(|(known, _)| *known != level) {
+            self.0.push((level, text));
+        }
     }
 
     /// Checks whether the claims are valid at the Unix second `now_s`.

@@ -1,7 +1,7 @@
 //! The checks of subjects in claims. They are upstream's, and laxer than those for subscriptions.
 
 use super::Issues;
-use crate::base::text::quote;
+use crate::auth::claims::issues::quote;
 use crate::ds::overlap::{Relation, Steps, SubjectIndex, TooComplex};
 
 pub(super) fn check(subject: &str, issues: &mut Issues) {

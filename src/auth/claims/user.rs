@@ -3,9 +3,9 @@
 use super::sources::{Network, time_of_day};
 use super::token::{Body, Claims, ClaimsError, Document, read, read_raw};
 use super::{Issues, subjects};
+use crate::auth::claims::issues::quote;
 use crate::auth::nkey::{Kind, PublicKey};
 use crate::auth::users::{Permissions, ResponsePermission, SubjectPermission};
-use crate::base::text::quote;
 use crate::wire::json::Raw;
 use serde::Deserialize;
 use std::time::Duration;

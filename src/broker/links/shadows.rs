@@ -13,6 +13,7 @@ use crate::base::limits::{SHADOW_BYTES, SHADOW_BYTES_PER_SUB};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::long_step;
 use crate::config::accounts::ImportedSubjects;
+use crate::wire::subject::LOOP_DETECTION;
 use hashbrown::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -97,6 +98,10 @@ impl Shadows {
         }
         long_step::count(1);
         let Some(subject) = self.subjects.wanted(sub.subject()) else { return };
+        // The exporter's leaf nodes would take it for a loop, and close their connections.
+        if subject.starts_with(LOOP_DETECTION) {
+            return;
+        }
         let exhausted = self.budget.exhausted_by();
         let (mut counted, address) = (self.counted.lock(), Arc::as_ptr(sub).addr());
         // Plain interest in too much does no harm, but a queue group's would draw messages away.

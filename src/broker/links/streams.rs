@@ -13,6 +13,7 @@ use super::super::sublist::Sublist;
 use super::relay::Relay;
 use super::shadows::{Budget, Shadows};
 use super::{ImportId, request_info};
+use crate::base::long_step;
 use crate::config::accounts::{Import, ImportKind, ImportedSubjects};
 use crate::wire::subject;
 use crate::wire::transform::TransformError;
@@ -86,7 +87,8 @@ impl Exporters {
     pub fn invalidate<'a>(&self, changed: impl Iterator<Item = &'a [u8]> + Clone) {
         for StreamImport { exporter, importer } in &self.streams {
             let here = importer.subjects.here.as_bytes();
-            if changed.clone().any(|subject| subject::collide(subject, here))
+            let mut changed = changed.clone().inspect(|_| long_step::count(1));
+            if changed.any(|subject| subject::collide(subject, here))
                 && let Some(exporter) = exporter.upgrade()
             {
                 exporter.sublist.invalidate();

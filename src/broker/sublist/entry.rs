@@ -1,9 +1,13 @@
 //! The subscriptions of one subject.
 
 use super::Collect;
+use crate::base::long_step;
 use crate::broker::sub::Subscription;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// Looking at this many subscriptions is one unit of [`long_step::count`].
+const SUBS_PER_UNIT: usize = 8;
 
 /// Up to this many queue groups on one subject are found by a scan.
 const SCAN_MAX: usize = 16;
@@ -100,10 +104,14 @@ impl Entry {
             Self::One(sub) if sub.queue().is_empty() => found.plain(std::slice::from_ref(sub)),
             Self::One(sub) => found.group(std::slice::from_ref(sub)),
             Self::Many(many) => {
+                long_step::count(many.plain.len() / SUBS_PER_UNIT);
                 if !many.plain.is_empty() {
                     found.plain(&many.plain);
                 }
-                many.groups.iter().for_each(|group| found.group(group));
+                for group in many.groups.iter() {
+                    long_step::count(1 + group.len() / SUBS_PER_UNIT);
+                    found.group(group);
+                }
             }
         }
     }

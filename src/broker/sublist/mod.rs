@@ -16,6 +16,7 @@ use super::kind::Kind;
 use super::links::Exporters;
 use super::sub::Subscription;
 use crate::base::lock::{Rank, RwLock};
+use crate::base::long_step;
 use crate::wire::subject;
 use arc_swap::ArcSwapOption;
 pub use change::Change;
@@ -144,6 +145,7 @@ impl Sublist {
     /// Passes everything that matches the literal `subject` to `found`. A subject with an empty
     /// token matches nothing, not even `>`.
     pub fn collect(&self, subject: &[u8], found: &mut impl Collect) {
+        long_step::count(1);
         self.collect_family(subject, found);
     }
 
@@ -173,6 +175,7 @@ impl Sublist {
     pub fn collect_colliding(&self, pattern: &[u8], found: &mut impl Collect) {
         let index = self.index.read();
         let mut check = |entry: &Entry| {
+            long_step::count(1);
             if entry.subject().is_some_and(|subject| subject::collide(subject, pattern)) {
                 entry.collect(found);
             }

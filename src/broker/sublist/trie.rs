@@ -1,6 +1,7 @@
 //! A trie of the subscriptions with wildcards; each level is a token.
 
 use super::entry::Entry;
+use crate::base::long_step;
 use crate::broker::hash::Seed;
 use crate::broker::sub::Subscription;
 use crate::wire::subject;
@@ -140,6 +141,7 @@ fn walk(
                 None => found(&node.entry),
                 Some(_) => {
                     if let Some(next) = &node.next {
+                        long_step::count(1);
                         walk(next, after, free, found);
                     }
                 }

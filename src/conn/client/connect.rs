@@ -433,7 +433,7 @@ impl Session {
         let mut account = self.who.client.account().name.clone();
         let known = self.who.ctx().operator.as_ref().and_then(|operator| operator.known(&account));
         if let Some(known) = known.filter(|known| !known.claims.name.is_empty()) {
-            account = format!("{account}/{}", known.claims.name);
+            account = format!("{account}/{}", known.display_name());
         }
         let mut ctl = self.who.client.ctl();
         ctl.registered = true;

@@ -96,7 +96,7 @@ impl Leaf {
         let told = permissions.clone();
         permissions.subscribe.get_or_insert_default().deny.extend(said.deny_pub);
         self.ctl().domain = said.domain;
-        self.limit(permissions, &account);
+        self.limit(permissions, &account)?;
         self.endpoint.set_flag(flag::HEADERS, said.headers && info.headers);
         self.endpoint.set_flag(flag::NOTICES, said.notices);
         trace::note_proto(&self.endpoint, said.protocol);

@@ -84,8 +84,9 @@ impl Inbound<'_> {
         }
         let all = destinations(self.account, subject).unwrap_or_else(|| vec![subject.to_vec()]);
         match all.iter().map(|to| from.check_foreign_reply(user, to, reply, now)).max() {
-            None | Some(Reply::Keep) => Verdict::Deliver,
-            Some(Reply::Remove) => Verdict::DeliverBare,
+            // A return path would draw the responder's next message on that subject to the peer.
+            None | Some(Reply::Keep) if reply.len() == message.reply.len() => Verdict::Deliver,
+            None | Some(Reply::Keep | Reply::Remove) => Verdict::DeliverBare,
             Some(Reply::Refuse) => Verdict::Drop,
         }
     }

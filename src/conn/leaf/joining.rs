@@ -1,6 +1,6 @@
 //! Attaches a leaf connection to its account after the handshake, and detaches it at the end.
 
-use super::{LOOP_DETECTION, Leaf};
+use super::Leaf;
 use crate::auth::permissions::{Checker, CheckerIds};
 use crate::auth::users::{Permissions, SubjectPermission};
 use crate::broker::endpoint::Owner;
@@ -8,13 +8,21 @@ use crate::broker::interest::{Interest, Teller};
 use crate::broker::{Account, CloseReason, Kind};
 use crate::conn::context::Phase;
 use crate::conn::peer::pulse::Pulsing;
+use crate::wire::subject::LOOP_DETECTION;
 use crate::wire::subject::collide;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 impl Leaf {
     /// Sets the connection's permissions, and adds the JetStream subjects that must not cross it.
-    pub(super) fn limit(&self, mut permissions: Permissions, account: &Account) {
+    ///
+    /// # Errors
+    /// If they are invalid. The connection is closed then, and must not be told anything.
+    pub(super) fn limit(
+        &self,
+        mut permissions: Permissions,
+        account: &Account,
+    ) -> Result<(), CloseReason> {
         // MQTT clients of a leaf node may keep their sessions on the other side; only `deny`
         // forbids it. A hub decides itself whether its leaf nodes may.
         if self.remote.is_some() || reaches_mqtt_streams(&permissions) {
@@ -45,10 +53,12 @@ impl Leaf {
                 let now = self.ctx.hub.env.clock().now();
                 self.permissions.store(Some(checker.clone()));
                 self.endpoint.set_permissions(Some(checker), now);
+                Ok(())
             }
             Err(e) => {
                 self.log_error(&format!("Permissions of a leafnode: {e}"));
                 self.endpoint.close(CloseReason::ProtocolViolation);
+                Err(CloseReason::ProtocolViolation)
             }
         }
     }

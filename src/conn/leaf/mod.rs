@@ -66,9 +66,6 @@ use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// Prefix of loop detection subjects. A server that gets its own one back is part of a loop.
-const LOOP_DETECTION: &[u8] = b"$LDS.";
-
 /// Error texts of a hub. Leaf nodes match on them, so they must not change.
 const SAME_CLUSTER: &str = "remote leafnode has same cluster name";
 const MINIMUM_VERSION: &str = "connection rejected since minimum version required is";

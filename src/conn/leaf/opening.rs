@@ -75,7 +75,7 @@ impl Leaf {
         self.count_in()?;
         self.ctl().domain.clone_from(&info.domain);
         self.learn_hubs(&info);
-        self.limit_by(&info);
+        self.limit_by(&info)?;
         let connect = self.introduction(&remote, url, &info)?;
         self.send(&line("CONNECT", &connect));
         self.log_debug("Remote leafnode connect msg sent");
@@ -88,7 +88,7 @@ impl Leaf {
                 return Err(CloseReason::StaleConnection);
             };
             let info = info?;
-            self.limit_by(&info);
+            self.limit_by(&info)?;
             self.learn_account(&info);
         }
         Ok(input)
@@ -247,7 +247,7 @@ impl Leaf {
         match serde_json::from_slice::<ServerInfo>(json) {
             Ok(info) if self.remote.is_some() => {
                 if info.import.is_some() || info.export.is_some() {
-                    self.limit_by(&info);
+                    let Ok(()) = self.limit_by(&info) else { return };
                     self.review_importers();
                 }
                 self.learn_account(&info);
@@ -305,8 +305,8 @@ impl Leaf {
 
     /// Applies the hub's permissions and the configured denies. The hub's `export` is what this
     /// server may send. The hub itself enforces permissions for queue groups.
-    fn limit_by(&self, info: &ServerInfo) {
-        let Some(remote) = &self.remote else { return };
+    fn limit_by(&self, info: &ServerInfo) -> Result<(), CloseReason> {
+        let Some(remote) = &self.remote else { return Ok(()) };
         let lists = info.import.iter().chain(&info.export);
         let mut entries = lists.flat_map(|told| told.allow.iter().flatten().chain(&told.deny));
         self.ctl().has_queue_permissions = entries.any(|entry| entry.contains(' '));
@@ -323,7 +323,7 @@ impl Leaf {
             subscribe: side(&info.export, &remote.deny_exports),
             ..Permissions::default()
         };
-        self.limit(permissions, &self.account());
+        self.limit(permissions, &self.account())
     }
 
     /// The CONNECT with the configured credentials.

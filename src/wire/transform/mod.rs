@@ -126,7 +126,7 @@ pub enum DestinationError {
 /// Why a subject was not transformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MatchError {
-    /// Not a literal subject.
+    /// Not a literal subject, or nothing is left of it.
     #[error("invalid subject")]
     BadSubject,
     /// The source does not match.
@@ -219,9 +219,10 @@ impl Transform {
             return Err(MatchError::NoTransforms);
         }
         let result = self.apply(subject, rng);
-        match result.len() > MAX_TRANSFORMED_SUBJECT {
-            true => Err(MatchError::TooLong),
-            false => Ok(result),
+        match result.len() {
+            0 => Err(MatchError::BadSubject),
+            1..=MAX_TRANSFORMED_SUBJECT => Ok(result),
+            _ => Err(MatchError::TooLong),
         }
     }
 

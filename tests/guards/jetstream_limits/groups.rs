@@ -103,3 +103,36 @@ fn many_waiting_pulls_do_not_slow_each_turn_of_a_replicated_consumer() {
     }
     assert_eq!(client.api_ok("CONSUMER.INFO.S.c", &json!(null))["num_waiting"], 2000);
 }
+
+#[test]
+fn a_transform_that_leaves_no_subject_stops_no_replica() {
+    let servers = cluster(2, &accounts(""));
+    let mut client = servers[0].client("a");
+    stream(&mut client, "O", json!({"subjects": ["-", "x"]}));
+    let transform = json!({"src": "*", "dest": "{{split(1,-)}}"});
+    let source = json!({"name": "O", "subject_transforms": [transform]});
+    stream(&mut client, "S", json!({"num_replicas": 2, "sources": [source]}));
+    client.request("-", "", "");
+    client.request("x", "", [0; 20_000]);
+    eventually("both are sourced", || {
+        (client.api_ok("STREAM.INFO.S", &Value::Null)["state"]["messages"] == 2).then_some(())
+    });
+    assert_healthy(&servers);
+}
+
+#[test]
+fn a_refused_purge_does_not_keep_the_log_from_being_compacted() {
+    let servers = cluster(2, &accounts(""));
+    let mut client = servers[0].client("a");
+    stream(&mut client, "S", json!({"num_replicas": 2, "max_msgs": 1}));
+    assert!(client.api("STREAM.PURGE.S", &json!({"seq": 1_u64 << 63}))["error"].is_object());
+    let payload: Vec<u8> =
+        (0..62_500_u64).flat_map(|n| (n * n).wrapping_mul(n << 32 | 1).to_le_bytes()).collect();
+    eventually("the log is compacted", || {
+        client.request("S", "", &payload);
+        let groups = servers[0].get("/raftz?acc=A");
+        let accounts = groups.as_object()?.values();
+        let mut groups = accounts.filter_map(Value::as_object).flat_map(|groups| groups.values());
+        groups.any(|group| group["wal"]["first_seq"].as_u64() > Some(1)).then_some(())
+    });
+}

@@ -2,10 +2,10 @@
 
 use super::{Account, Authorization, Destination, Export, Import, Limits, Sharing};
 use crate::auth::claims::activation::Activation;
+use crate::auth::claims::issues::quote;
 use crate::auth::claims::subjects::{self, has_wildcard, is_within};
 use crate::auth::claims::{Claims, Issues, decode};
 use crate::auth::nkey::{Kind, PublicKey};
-use crate::base::text::quote;
 use crate::ds::overlap::Steps;
 use std::collections::BTreeMap;
 

@@ -348,8 +348,9 @@ impl Turn<'_> {
             request.seq = purge.last_seq.saturating_add(1);
         }
         let filter = Filter::of(request.filter.as_bytes());
-        // A purge of all subjects may skip sequences.
-        if matches!(filter, Filter::All) && request.seq > 1 {
+        // A purge of all subjects may skip sequences, unless the store has none that high.
+        if matches!(filter, Filter::All) && (2..=seq_max(self.store.kind())).contains(&request.seq)
+        {
             self.reached(request.seq - 1);
         }
         // A replayed purge must not see the messages that came after it.

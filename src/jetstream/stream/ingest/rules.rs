@@ -41,13 +41,14 @@ impl Rules {
     /// The subject to store a message under: transformed if the transform matches.
     ///
     /// # Errors
-    /// If the transformed subject is too long.
+    /// If the transformed subject is too long, or there is none: replicas take that for flow control.
     pub fn checked_subject<'a>(
         &self,
         subject: &'a [u8],
         rng: &mut Rng,
     ) -> Result<Cow<'a, [u8]>, ApiError> {
         match self.transform.as_ref().map(|of| of.match_subject(subject, rng)) {
+            _ if subject.is_empty() => Err(errors::stream_store_failed(MatchError::BadSubject)),
             Some(Ok(changed)) => Ok(Cow::Owned(changed)),
             Some(Err(error @ MatchError::TooLong)) => Err(errors::stream_store_failed(error)),
             _ => Ok(Cow::Borrowed(subject)),

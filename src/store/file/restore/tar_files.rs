@@ -255,9 +255,17 @@ fn verify(
         return Err(RestoreError::Order(found.totals.last_seq));
     }
     let (mut blocks, folder) = (found.blocks, found.messages_dir);
-    let last = blocks.last().filter(|_| found.index == IndexUse::Sound);
-    let Some(mut last_block) = last.map(|block| block.index) else { return Ok(()) };
+    if found.index == IndexUse::Absent {
+        return Ok(());
+    }
+    // An outdated one must go, too: it becomes sound when the record that it names is written.
+    let path = folder.join(layout::INDEX);
+    fs.remove_file(&path).map_err(FileError::io(&path)).map_err(RecoverError::from)?;
     let Totals { last_seq, last_ns, .. } = found.totals;
+    if last_seq == 0 {
+        return Ok(());
+    }
+    let mut last_block = blocks.last().map_or(0, |block| block.index);
     if blocks.iter().all(|block| block.last_seq < last_seq) {
         // An index must end where its blocks do, so the last sequence gets a block.
         last_block = last_block.checked_add(1).ok_or(BuildError::from(TooLarge))?;
@@ -273,8 +281,6 @@ fn verify(
     let mut content = Vec::new();
     let (totals, subjects) = (found.totals, found.subjects);
     Index { totals, subjects, blocks, last_block, last_hash }.encode(&mut content);
-    let path = folder.join(layout::INDEX);
-    fs.remove_file(&path).map_err(FileError::io(&path)).map_err(RecoverError::from)?;
     Ok(builder.add_index(content)?)
 }
 

@@ -14,7 +14,6 @@ use super::FileStore;
 use super::disk::Disk;
 use super::limits;
 use super::message_block::MessageBlock;
-use super::places::SPAN_MAX;
 use crate::base::Env;
 use crate::base::fs::Fs;
 use crate::ds::expiries::Expiries;
@@ -28,6 +27,10 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// Maximum number of sequences in a block. No server writes more, so a larger span means
+/// corruption.
+const SPAN_MAX: usize = 16 << 20;
 
 /// Options for opening a store.
 #[derive(Clone, Debug, Default)]
