@@ -121,7 +121,9 @@ fn requests_without_responders_leave_threads_for_others() {
     let mut askers: Vec<_> =
         (0..workers()).map(|_| Client::connect(server.port, &fields)).collect();
     let mut bystander = server.client("b");
-    let requests = "PUB nobody reply 0\r\n\r\n".repeat(5000) + "PUB ended 0\r\n\r\n";
+    // An UNSUB delivers the messages before it.
+    let asks = "PUB nobody reply 0\r\n\r\n".repeat(5000);
+    let requests = format!("UNSUB 0\r\n{asks}PUB ended 0\r\n\r\n");
     askers.iter_mut().for_each(|client| Watcher::send(client, &requests));
     watcher.await_begun(1);
     (0..ROUNDS).for_each(|_| bystander.flush());
