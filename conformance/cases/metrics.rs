@@ -51,13 +51,14 @@ impl Metrics {
             } else if let Some(kind) = line.strip_prefix("# TYPE ") {
                 let (name, kind) = kind.split_once(' ').expect(line);
                 assert!(name == family && !described, "{line}");
-                assert!(["counter", "gauge"].contains(&kind), "{line}");
+                assert!(["counter", "gauge", "histogram"].contains(&kind), "{line}");
                 assert_eq!(name.ends_with("_total"), kind == "counter", "{line}");
                 described = true;
             } else {
                 let (series, value) = line.rsplit_once(' ').expect(line);
                 let (name, labels) = series.split_at(series.find('{').unwrap_or(series.len()));
-                assert!(name == family && described, "{line}");
+                let end = name.strip_prefix(family).expect(line);
+                assert!(described && ["", "_bucket", "_sum", "_count"].contains(&end), "{line}");
                 check_labels(labels);
                 let value: f64 = value.parse().expect(line);
                 assert!(values.insert(series.to_owned(), value).is_none(), "{series} comes twice");

@@ -66,6 +66,8 @@ pub const MONITOR_KEPT_MAX: usize = 1024;
 pub const MONITOR_KEPT_SHARE: u64 = 8;
 /// How long a monitoring client may take nothing of a response before it is closed.
 pub const MONITOR_STALL_MAX: Duration = Duration::from_secs(10);
+/// Most bytes that `/metrics` shows of a description, or of a name that another server or a JWT gave.
+pub const METRIC_LABEL_MAX: usize = 256;
 /// Most logins that an embedding program's hooks check at once. Further ones wait.
 pub const AUTH_HOOKS_MAX: usize = 64;
 /// Most accounts that are fetched from the resolver at once. Further ones wait.

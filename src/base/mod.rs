@@ -15,6 +15,7 @@ pub mod contention;
 pub mod duration;
 pub mod env;
 pub mod fs;
+pub mod histogram;
 pub mod json;
 pub mod lane;
 pub mod limits;

@@ -1,6 +1,7 @@
 //! The open and the recently closed connections of a server.
 
 use super::client::{Client, Snapshot};
+use crate::auth::users::ConnectionType;
 use crate::base::limits::CLOSED_NAME_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::ds::ring::Ring;
@@ -29,6 +30,35 @@ pub struct Registry {
     total: AtomicU64,
     clients: Mutex<BTreeMap<u64, Arc<Client>>>,
     closed: Mutex<Closed>,
+    /// The totals of closed MQTT connections. It changes under the lock of `clients`, so that each
+    /// connection counts once.
+    closed_mqtt: Mutex<MqttTotals>,
+}
+
+/// What MQTT clients have done since the start.
+#[derive(Clone, Copy, Debug, Default)]
+#[allow(missing_docs)]
+pub struct MqttTotals {
+    pub open: u64,
+    pub accepted: u64,
+    pub in_msgs: u64,
+    pub in_bytes: u64,
+    pub out_msgs: u64,
+    pub out_bytes: u64,
+}
+
+impl MqttTotals {
+    /// Counts a client, if it speaks MQTT.
+    fn add(&mut self, client: &Client) {
+        if matches!(client.connection(), ConnectionType::Mqtt | ConnectionType::MqttWs) {
+            let stats = &client.endpoint.stats;
+            self.accepted += 1;
+            self.in_msgs += stats.in_msgs.load(Ordering::Relaxed);
+            self.in_bytes += stats.in_bytes.load(Ordering::Relaxed);
+            self.out_msgs += stats.out_msgs.load(Ordering::Relaxed);
+            self.out_bytes += stats.out_bytes.load(Ordering::Relaxed);
+        }
+    }
 }
 
 /// The most recently closed connections.
@@ -65,6 +95,7 @@ impl Registry {
         Self {
             next_cid: AtomicU64::new(1),
             total: AtomicU64::new(0),
+            closed_mqtt: Mutex::new(Rank::Leaf, MqttTotals::default()),
             clients: Mutex::new(Rank::ServerRegistry, BTreeMap::new()),
             closed: Mutex::new(
                 Rank::ServerRegistry,
@@ -101,7 +132,10 @@ impl Registry {
 
     /// Removes a connection and remembers how it ended.
     pub fn remove(&self, cid: u64, snapshot: Option<Snapshot>) {
-        let removed = self.clients.lock().remove(&cid);
+        let mut clients = self.clients.lock();
+        let removed = clients.remove(&cid);
+        removed.iter().for_each(|client| self.closed_mqtt.lock().add(client));
+        drop(clients);
         // Drop the connection after unlocking.
         drop(removed);
         if let Some(snapshot) = snapshot {
@@ -123,6 +157,15 @@ impl Registry {
     /// Number of open connections.
     pub fn num_open(&self) -> usize {
         self.clients.lock().len()
+    }
+
+    /// The totals of open and closed MQTT connections.
+    pub fn mqtt_totals(&self) -> MqttTotals {
+        let clients = self.clients.lock();
+        let closed = *self.closed_mqtt.lock();
+        let mut all = closed;
+        clients.values().for_each(|client| all.add(client));
+        MqttTotals { open: all.accepted - closed.accepted, ..all }
     }
 
     /// The remembered closed connections, oldest first.

@@ -5,6 +5,7 @@ use super::deadlines::Deadlines;
 use super::events::{self, OutOfStorage};
 use super::group::Groups;
 use super::held::Tally;
+use super::latencies::Latencies;
 use super::reservations::Reservations;
 use super::stream::Stream;
 use super::usage::Usage;
@@ -74,6 +75,8 @@ pub struct Context {
     pub fast: Arc<Tally>,
     /// The Raft groups that this server belongs to.
     pub groups: Groups,
+    /// How long acks, syncs, commits and API requests take.
+    pub latencies: Latencies,
     broken: watch::Sender<bool>,
     cluster: OnceLock<Weak<Cluster>>,
 }
@@ -136,6 +139,7 @@ impl Context {
             atomic: Arc::default(),
             fast: Arc::default(),
             groups: Groups::default(),
+            latencies: Latencies::default(),
             broken: watch::Sender::default(),
             cluster: OnceLock::new(),
         })

@@ -33,6 +33,7 @@ pub mod errors;
 pub mod events;
 pub mod group;
 mod held;
+pub mod latencies;
 pub mod metadata;
 pub mod reservations;
 pub mod stream;

@@ -99,9 +99,14 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     Ok(Reply::json_line(code, &health))
 }
 
+/// The `status` of a check of the whole server. Logs nothing.
+pub(super) fn status(monitor: &Monitor, depth: Depth) -> &'static str {
+    find(monitor, &Query::default(), depth).map_or("ok", |finding| finding.status)
+}
+
 /// How far a check goes.
 #[derive(PartialEq)]
-enum Depth {
+pub(super) enum Depth {
     /// Whether clients can connect.
     Server,
     /// Also whether JetStream is enabled.

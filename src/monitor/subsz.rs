@@ -5,15 +5,16 @@ use super::connz::SubDetail;
 use super::json::{Time, float};
 use super::query::Query;
 use super::reply::{Refusal, Reply};
-use crate::broker::sublist;
+use crate::broker::{Account, sublist};
 use crate::wire::subject;
 use serde::Serialize;
+use std::sync::Arc;
 
 /// Default page size.
 const LIMIT: usize = 1024;
 
 #[derive(Debug, Serialize)]
-struct Subsz {
+pub(super) struct Subsz {
     server_id: String,
     now: Time,
     #[serde(flatten)]
@@ -68,8 +69,6 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
         return Err(Refusal(text));
     }
     let accounts = monitor.accounts(query.text("acc"));
-    let mut stats = Stats::default();
-    accounts.iter().for_each(|account| stats.add(&account.sublist.stats()));
     let mut listed = Vec::new();
     if subs {
         let wanted = |subject: &[u8]| test.is_empty() || subject::matches(test.as_bytes(), subject);
@@ -90,13 +89,21 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
             SubDetail::with_account(sub, &account.name, monitor.name_tag(&account.name), *cid)
         })
         .collect();
-    Ok(Reply::json(&Subsz {
+    let head = summary(monitor, &accounts);
+    Ok(Reply::json(&Subsz { total, offset, limit, subscriptions_list: page, ..head }))
+}
+
+/// The document of these accounts without a list of subscriptions.
+pub(super) fn summary(monitor: &Monitor, accounts: &[Arc<Account>]) -> Subsz {
+    let mut stats = Stats::default();
+    accounts.iter().for_each(|account| stats.add(&account.sublist.stats()));
+    Subsz {
         server_id: monitor.server_id(),
         now: monitor.now(),
         stats,
-        total,
-        offset,
-        limit,
-        subscriptions_list: page,
-    }))
+        total: 0,
+        offset: 0,
+        limit: LIMIT,
+        subscriptions_list: Vec::new(),
+    }
 }

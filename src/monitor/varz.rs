@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 #[derive(Debug, Serialize)]
-struct Varz {
+pub(super) struct Varz {
     #[serde(flatten)]
     identity: Identity,
     #[serde(flatten)]
@@ -232,7 +232,7 @@ pub fn handle(monitor: &Monitor, _: &Query) -> Result<Reply, Refusal> {
     Ok(Reply::json(&varz(monitor)))
 }
 
-fn varz(monitor: &Monitor) -> Varz {
+pub(super) fn varz(monitor: &Monitor) -> Varz {
     let ctx = &monitor.ctx;
     let settings = ctx.settings.load();
     let options = &settings.options;

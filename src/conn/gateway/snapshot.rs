@@ -3,7 +3,7 @@
 use super::Gateway;
 use super::interest::InterestMode;
 use crate::broker::Subscription;
-use crate::conn::peer::Activity;
+use crate::conn::peer::{Activity, Link};
 use crate::wire::server_info::ServerInfo;
 use crate::wire::subject::is_gateway_reply;
 use std::collections::BTreeMap;
@@ -32,6 +32,12 @@ pub struct AccountInterest {
 }
 
 impl Gateway {
+    /// Its numbers; `None` before the peer's INFO.
+    pub fn figures(&self) -> Option<Link> {
+        self.ctl().info.as_ref()?;
+        Some(self.link_to(self.cluster(), String::new(), self.target.is_some()))
+    }
+
     /// The current state; `None` before the peer's INFO.
     pub fn snapshot(&self) -> Option<GatewaySnapshot> {
         let remote = self.ctl().info.clone()?;

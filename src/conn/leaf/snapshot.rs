@@ -3,7 +3,7 @@
 use super::Leaf;
 use crate::broker::Subscription;
 use crate::conn::compression::Mode;
-use crate::conn::peer::Activity;
+use crate::conn::peer::{Activity, Link};
 use std::sync::Arc;
 
 /// The state of a leaf connection at one moment.
@@ -24,6 +24,15 @@ pub struct LeafSnapshot {
 }
 
 impl Leaf {
+    /// Its numbers; `None` during the handshake.
+    pub fn figures(&self) -> Option<Link> {
+        let ctl = self.ctl();
+        ctl.interest.as_ref()?;
+        let (name, account) = (ctl.name.clone(), ctl.account.name.clone());
+        drop(ctl);
+        Some(self.link_to(name, account, !self.is_hub()))
+    }
+
     /// The current state; `None` during the handshake.
     pub fn snapshot(&self) -> Option<LeafSnapshot> {
         let subs = self.subs.all().into_iter().map(|(_, sub)| sub).collect();

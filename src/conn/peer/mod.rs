@@ -63,7 +63,29 @@ pub struct Activity {
     pub out_bytes: u64,
 }
 
+/// What `/metrics` shows of a [`Connection`]. Unlike a snapshot, it lists no subscriptions.
+#[derive(Clone, Debug)]
+pub struct Link {
+    /// The connection's id.
+    pub id: u64,
+    /// The name of the other server; for a gateway, of its cluster.
+    pub name: String,
+    /// The only account that uses the connection; empty if it is shared.
+    pub account: String,
+    /// Whether this server has dialled.
+    pub is_outbound: bool,
+    /// The number of the other side's subscriptions.
+    pub subs: usize,
+    /// Its times and counters.
+    pub activity: Activity,
+}
+
 impl Connection {
+    pub(super) fn link_to(&self, name: String, account: String, is_outbound: bool) -> Link {
+        let (id, subs, activity) = (self.endpoint.id, self.subs.count(), self.activity());
+        Link { id, name, account, is_outbound, subs, activity }
+    }
+
     pub(super) fn new(
         ctx: Arc<Context>,
         endpoint: Arc<Endpoint>,

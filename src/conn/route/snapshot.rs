@@ -3,7 +3,7 @@
 use super::Route;
 use crate::broker::Subscription;
 use crate::conn::compression::Mode;
-use crate::conn::peer::Activity;
+use crate::conn::peer::{Activity, Link};
 use crate::wire::server_info::ServerInfo;
 use std::sync::Arc;
 
@@ -22,6 +22,15 @@ pub struct RouteSnapshot {
 }
 
 impl Route {
+    /// Its numbers; `None` before the peer's INFO.
+    pub fn figures(&self) -> Option<Link> {
+        let ctl = self.ctl();
+        let (name, account) = (ctl.remote.as_ref()?.server_name.clone(), ctl.account.clone());
+        let is_outbound = ctl.target.is_some();
+        drop(ctl);
+        Some(self.link_to(name, account, is_outbound))
+    }
+
     /// The current state; `None` before the peer's INFO.
     pub fn snapshot(&self) -> Option<RouteSnapshot> {
         let subs = self.subs.all();

@@ -30,8 +30,8 @@ use super::consumer::{self, Hold};
 use super::errors::{self, ApiError};
 use super::events::{self, ApiAudit, Asker, LimitReached};
 use super::metadata;
-use crate::base::json;
 use crate::base::tasks::OwnThread;
+use crate::base::{Mono, json};
 use crate::broker::{Account, Post, Posts, service};
 use crate::model::ClientInfo;
 use crate::wire::json::Decoder;
@@ -265,7 +265,11 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
     let lane = Lane::of(subject);
     let names = subject.strip_prefix(b"CONSUMER.INFO.");
     let hold = names.and_then(|names| consumer::hold_for_info(account, names)).map(Arc::new);
-    let request = Request { hold, ..request };
+    let now = account.ctx.hub.env.clock().now();
+    if lane == Lane::Change && account.ctx.is_clustered() {
+        account.ctx.latencies.arrivals.note(&request.reply, now);
+    }
+    let request = Request { hold, queued: Some(now), ..request };
     let options = account.ctx.options.load();
     let limit = match lane {
         Lane::Info => options.info_queue_limit,
@@ -349,6 +353,7 @@ impl Later {
             relayed: true,
             headers: &self.headers,
         };
+        time_response(account, asked.subject, account.ctx.latencies.arrivals.take(asked.reply));
         post(account, &asked, text, posts);
     }
 
@@ -460,10 +465,21 @@ fn deliver(call: &Call<'_>, kind: &str, answer: Answer) {
         relayed: request.relayed.is_some(),
         headers: &headers,
     };
+    time_response(account, asked.subject, request.queued);
     service::publish(&account.ctx.hub, account.endpoint(), |posts| match is_quiet {
         true => self::answer(account, &asked, &text, posts),
         false => post(account, &asked, &text, posts),
     });
+}
+
+/// Records how long a request has waited for its response, if it is known when it was `queued`.
+fn time_response(account: &JsAccount, subject: &[u8], queued: Option<Mono>) {
+    let (Some(queued), ctx) = (queued, &account.ctx) else { return };
+    let histogram = match Lane::of(subject.strip_prefix(PREFIX).unwrap_or_default()) {
+        Lane::Info => &ctx.latencies.api_info,
+        Lane::Change => &ctx.latencies.api_change,
+    };
+    histogram.record(ctx.hub.env.clock().now().since(queued), 1);
 }
 
 /// Publishes the audit advisory of a request and its response.

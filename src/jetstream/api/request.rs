@@ -1,5 +1,6 @@
 //! API requests and the queue they wait in.
 
+use crate::base::Mono;
 use crate::base::limits::API_QUEUE_BYTES_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
@@ -37,6 +38,8 @@ pub struct Request {
     pub tries: u8,
     /// Keeps a consumer from beginning to deliver while the request waits.
     pub hold: Option<Arc<Hold>>,
+    /// When it entered its lane.
+    pub queued: Option<Mono>,
 }
 
 impl Request {
@@ -60,6 +63,7 @@ impl Request {
             was_absent: false,
             tries: 0,
             hold: None,
+            queued: None,
         }
     }
 
@@ -244,6 +248,7 @@ mod tests {
             was_absent: false,
             tries: 0,
             hold: None,
+            queued: None,
         }
     }
 

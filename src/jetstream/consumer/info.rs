@@ -83,7 +83,7 @@ pub struct PriorityGroupState {
 
 impl Consumer {
     /// Updates `num_pending` and `push_bound`, and drops requests that lost their subscriber.
-    fn refresh(self: &Arc<Self>, posts: &mut Posts) {
+    pub(super) fn refresh(self: &Arc<Self>, posts: &mut Posts) {
         let stream = self.stream.upgrade().filter(|stream| !stream.is_damaged());
         let account = stream.as_ref().and_then(|stream| stream.account.upgrade());
         let mut state = self.state.lock();

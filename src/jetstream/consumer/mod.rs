@@ -11,6 +11,7 @@
 //! | `timers.rs` | timers, and interest in the deliver subject |
 //! | `keep.rs` | its state on disk |
 //! | `info.rs` | the answer to `CONSUMER.INFO` |
+//! | `figures.rs` | its numbers in `/metrics` |
 //! | `events.rs` | advisories and metrics |
 //! | `replica/` | its place in a cluster |
 //!
@@ -23,6 +24,7 @@ pub mod config;
 mod arrivals;
 mod core;
 mod events;
+mod figures;
 mod hold;
 mod info;
 mod keep;
@@ -32,6 +34,7 @@ mod timers;
 mod turn;
 
 pub use arrivals::{acknowledge, flow_control, is_ack_of, next, no_responders};
+pub use figures::Figures;
 pub use hold::{Hold, hold_for_info};
 pub use info::{ConsumerInfo, PriorityGroupState, SequenceInfo};
 pub use replica::Replica;

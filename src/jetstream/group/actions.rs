@@ -76,6 +76,9 @@ impl Group {
             Action::Append(entry) => {
                 log.append(&entry, now_ns)?;
                 state.unsaved = Some((entry.header.term, entry.index()));
+                if state.leader_since.is_some() {
+                    state.uncommitted.begin(entry.index(), now);
+                }
                 state.recent.push(entry);
             }
             Action::Truncate { last } => {
@@ -91,7 +94,10 @@ impl Group {
                 }
             }
             Action::Restore(snapshot) => state.telling.add(Event::Restore(snapshot)),
-            Action::Commit { first, last } => state.telling.commit(first, last),
+            Action::Commit { first, last } => {
+                state.uncommitted.end(last, || now, &self.ctx.latencies.commit);
+                state.telling.commit(first, last);
+            }
             Action::Publish { entry, round: Some(round) } => {
                 let reply = reads::reply_subject(&subjects.answers, (entry.header.term, round));
                 self.post(&mut state.outbox, &subjects.entries, &reply, entry.bytes());
@@ -128,6 +134,7 @@ impl Group {
             }
             Action::Leader { leader, leading, term } => {
                 state.reads = Reads::default();
+                state.uncommitted.clear();
                 state.leader_since = leading.then_some(now_ns);
                 state.telling.add(Event::Leader { leader, leading, term });
             }

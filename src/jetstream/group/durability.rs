@@ -26,7 +26,9 @@ impl Syncable for Syncer {
                 Err(e) => return Err(io::Error::other(e)),
             }
         };
-        batch.map_or(Ok(0), |batch| batch.run())?;
+        if let Some(batch) = batch {
+            group.ctx.latencies.time_sync(group.ctx.hub.env.clock(), || batch.run())?;
+        }
         Ok(last)
     }
 

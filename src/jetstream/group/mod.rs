@@ -42,6 +42,7 @@ pub use status::Status;
 use super::context::Context;
 use super::deadlines::{Lane, Timed};
 use crate::base::Mono;
+use crate::base::histogram::Underway;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Posts, Service, Subscription, service};
 use crate::model::StorageType;
@@ -126,6 +127,8 @@ struct State {
     syncing: (u64, u64),
     /// Counts the requests for a sync. Indexes will not do, since a truncated log uses them again.
     syncs_requested: u64,
+    /// When this member, as the leader, appended the entries that are not committed yet.
+    uncommitted: Underway,
     /// When the log is to be synced.
     sync_at: Option<Mono>,
     /// Messages queued behind those being sent.
@@ -219,6 +222,7 @@ impl Group {
                     unsaved: None,
                     syncing: (0, 0),
                     syncs_requested: 0,
+                    uncommitted: Underway::default(),
                     sync_at: None,
                     outbox: Posts::default(),
                     sending: false,

@@ -33,6 +33,11 @@ pub struct StreamInfo {
 }
 
 impl Stream {
+    /// The state of the mirror's origin, or of each source.
+    pub fn origins(&self) -> Vec<SourceInfo> {
+        self.sourcing.info()
+    }
+
     /// The stream's information, with this server's version and API level in its metadata.
     pub fn info(&self) -> StreamInfo {
         let mut info = self.listed_info();

@@ -19,7 +19,7 @@ use sort::SortBy;
 use std::sync::Arc;
 
 /// Default page size.
-const LIMIT: usize = 1024;
+pub(super) const LIMIT: usize = 1024;
 
 #[derive(Debug, Serialize)]
 struct Connz {

@@ -1,110 +1,26 @@
 //! JetStream in `/metrics`: the server, its accounts, their streams and, if asked for, consumers.
 
-use super::Family;
-use super::text::Kind::{Counter, Gauge};
-use super::text::Text;
-use crate::jetstream::consumer::ConsumerInfo;
-use crate::jetstream::stream::Stream;
-use crate::jetstream::{JetStream, JsAccount};
-use crate::model::{StorageType, StreamState};
+use super::assets::{Assets, StreamFigures};
+use super::text::{Labels, Rows, Text};
+use crate::jetstream::Context;
+use crate::model::{DiscardPolicy, StorageType};
 
-const ACCOUNTS: [Family<JsAccount>; 6] = [
-    ("nats_jetstream_streams", Gauge, "Streams of an account.", |a| a.streams().len() as u64),
-    ("nats_jetstream_consumers", Gauge, "Consumers of an account.", |a| {
-        a.streams().iter().map(|stream| stream.client_consumers().len() as u64).sum()
-    }),
-    ("nats_jetstream_memory_bytes", Gauge, "Bytes that an account's streams use in memory.", |a| {
-        a.usage.get(StorageType::Memory)
-    }),
-    ("nats_jetstream_storage_bytes", Gauge, "Bytes that an account's streams use on disk.", |a| {
-        a.usage.get(StorageType::File)
-    }),
-    ("nats_jetstream_api_requests_total", Counter, "An account's requests to the API.", |a| {
-        a.requests.counts().0
-    }),
-    ("nats_jetstream_api_errors_total", Counter, "Requests to the API that failed.", |a| {
-        a.requests.counts().1
-    }),
-];
-
-const STREAMS: [Family<StreamState>; 4] = [
-    ("nats_stream_messages", Gauge, "Messages in a stream.", |s| s.messages),
-    ("nats_stream_bytes", Gauge, "Bytes in a stream.", |s| s.bytes),
-    ("nats_stream_first_sequence", Gauge, "Sequence of a stream's first message.", |s| s.first_seq),
-    ("nats_stream_last_sequence", Gauge, "Sequence of a stream's last message.", |s| s.last_seq),
-];
-
-const CONSUMERS: [Family<ConsumerInfo>; 4] = [
-    (
-        "nats_consumer_pending_messages",
-        Gauge,
-        "Messages that a consumer has yet to deliver.",
-        |c| c.num_pending,
-    ),
-    (
-        "nats_consumer_unacknowledged_messages",
-        Gauge,
-        "Delivered messages that wait for an acknowledgement.",
-        |c| c.num_ack_pending as u64,
-    ),
-    (
-        "nats_consumer_redelivered_messages",
-        Gauge,
-        "Unacknowledged messages that were delivered more than once.",
-        |c| c.num_redelivered as u64,
-    ),
-    ("nats_consumer_waiting_requests", Gauge, "Pull requests that wait for messages.", |c| {
-        c.num_waiting as u64
-    }),
-];
-
-/// Writes the JetStream metrics; only `nats_jetstream_enabled` if JetStream is disabled.
-pub fn write(jetstream: Option<&JetStream>, consumers: bool, text: &mut Text) {
-    let help = "1 if JetStream is on.";
-    text.one("nats_jetstream_enabled", Gauge, help, u8::from(jetstream.is_some()));
-    let Some(jetstream) = jetstream else { return };
-    limits(jetstream, text);
-    let accounts = jetstream.accounts();
-    for (name, kind, help, value) in ACCOUNTS {
-        text.family(name, kind, help);
-        for account in &accounts {
-            text.sample(name, &[("account", &account.account.name)], value(account));
-        }
-    }
-    let streams: Vec<_> = accounts
-        .iter()
-        .flat_map(|account| account.streams().into_iter().map(move |stream| (account, stream)))
-        .collect();
-    let states: Vec<_> = streams.iter().map(|(_, stream)| stream.state()).collect();
-    for (name, kind, help, value) in STREAMS {
-        text.family(name, kind, help);
-        for ((account, stream), state) in streams.iter().zip(&states) {
-            text.sample(name, &labels(account, stream), value(state));
-        }
-    }
-    if consumers {
-        let infos = |(account, stream): &(_, std::sync::Arc<Stream>)| -> Vec<_> {
-            let consumers = stream.client_consumers();
-            consumers.iter().map(|consumer| (*account, stream.clone(), consumer.info())).collect()
-        };
-        let infos: Vec<_> = streams.iter().flat_map(infos).collect();
-        for (name, kind, help, value) in CONSUMERS {
-            text.family(name, kind, help);
-            for (account, stream, info) in &infos {
-                let [account, stream] = labels(account, stream);
-                text.sample(name, &[account, stream, ("consumer", &info.name)], value(info));
-            }
-        }
-    }
-}
-
-fn labels<'a>(account: &'a JsAccount, stream: &'a Stream) -> [(&'static str, &'a str); 2] {
-    [("account", &account.account.name), ("stream", &stream.name)]
+pub fn write(assets: &Assets, text: &mut Text) {
+    let ctx = assets.jetstream.context();
+    limits(ctx, text);
+    latencies(ctx, text);
+    accounts(assets, text);
+    let labelled = |(account, s): (_, &StreamFigures)| {
+        Labels::new(&[("account", account), ("stream", &s.stream.name)])
+    };
+    let rows: Rows<_> = assets.streams().map(|one| (labelled(one), one.1)).collect();
+    streams(&rows, text);
+    origins(&rows, text);
+    consumers(&rows, ctx.now_ns(), text);
 }
 
 /// The server's storage limits and reservations.
-fn limits(jetstream: &JetStream, text: &mut Text) {
-    let ctx = jetstream.context();
+fn limits(ctx: &Context, text: &mut Text) {
     let rooms = ctx.reservations.rooms(&ctx.options.load());
     for (name, help, bytes) in [
         ("max_memory", "Memory that JetStream may use.", rooms.memory.total),
@@ -112,6 +28,103 @@ fn limits(jetstream: &JetStream, text: &mut Text) {
         ("reserved_memory", "Memory that streams have reserved.", rooms.memory.reserved),
         ("reserved_storage", "Disk space that streams have reserved.", rooms.file.reserved),
     ] {
-        text.one(&format!("nats_jetstream_{name}_bytes"), Gauge, help, bytes.max(0));
+        text.gauge(&format!("nats_jetstream_{name}_bytes"), help, bytes.max(0));
     }
+}
+
+fn latencies(ctx: &Context, text: &mut Text) {
+    let (all, none) = (&ctx.latencies, Labels::default);
+    let help = "Time from a message's arrival at its stream to its acknowledgement.";
+    text.histogram("nats_jetstream_ack_duration_seconds", help, &[(none(), &all.ack)]);
+    let help = "Time that a sync of a stream or a Raft log takes.";
+    text.histogram("nats_jetstream_sync_duration_seconds", help, &[(none(), &all.sync)]);
+    let rows = [("change", &all.api_change), ("info", &all.api_info)]
+        .map(|(sort, histogram)| (Labels::new(&[("request", sort)]), histogram));
+    let help = "Time from an API request's arrival to its response.";
+    text.histogram("nats_jetstream_api_duration_seconds", help, &rows);
+}
+
+fn accounts(assets: &Assets, text: &mut Text) {
+    let all = assets.accounts.iter();
+    let rows: Rows<_> = all.map(|a| (Labels::new(&[("account", a.name())]), a)).collect();
+    let mut t = text.table(&rows);
+    t.gauge("nats_jetstream_streams", "Streams of an account.", |a| a.streams.len());
+    t.gauge("nats_jetstream_consumers", "Consumers of an account.", |a| {
+        a.streams.iter().map(|stream| stream.state.consumer_count).sum::<u64>()
+    });
+    t.gauge("nats_jetstream_memory_bytes", "Bytes that an account's streams use in memory.", |a| {
+        a.account.usage.get(StorageType::Memory)
+    });
+    t.gauge("nats_jetstream_storage_bytes", "Bytes that an account's streams use on disk.", |a| {
+        a.account.usage.get(StorageType::File)
+    });
+    t.counter("nats_jetstream_api_requests_total", "An account's requests to the API.", |a| {
+        a.account.requests.counts().0
+    });
+    t.counter("nats_jetstream_api_errors_total", "Requests to the API that failed.", |a| {
+        a.account.requests.counts().1
+    });
+    t.gauge("nats_jetstream_api_queued_requests", "Requests that wait for their turn.", |a| {
+        let (changes, infos) = a.account.requests.waiting();
+        changes + infos
+    });
+}
+
+/// A limit's value; none for one that is not set.
+fn limit(max: i64) -> Option<i64> {
+    (max > 0).then_some(max)
+}
+
+fn streams(rows: &Rows<&StreamFigures>, text: &mut Text) {
+    let mut t = text.table(rows);
+    t.gauge("nats_stream_leader", "1 if this server leads the stream.", |s| s.leads);
+    t.gauge("nats_stream_messages", "Messages in a stream.", |s| s.state.messages);
+    t.gauge("nats_stream_bytes", "Bytes in a stream.", |s| s.state.bytes);
+    t.gauge("nats_stream_first_sequence", "Sequence of its first message.", |s| s.state.first_seq);
+    t.gauge("nats_stream_last_sequence", "Sequence of its last message.", |s| s.state.last_seq);
+    t.gauge("nats_stream_max_messages", "Its limit of messages.", |s| limit(s.config.max_msgs));
+    t.gauge("nats_stream_max_bytes", "Its limit of bytes.", |s| limit(s.config.max_bytes));
+    t.gauge("nats_stream_discards_new", "1 if it refuses messages at a limit.", |s| {
+        s.config.discard == DiscardPolicy::New
+    });
+}
+
+/// Only a stream's leader reads its origins.
+fn origins(streams: &Rows<&StreamFigures>, text: &mut Text) {
+    let led = streams.iter().filter(|(_, s)| s.leads);
+    let rows: Rows<_> = led
+        .flat_map(|(labels, s)| s.origin_rows(|origin| labels.with(&[("origin", &origin.name)])))
+        .collect();
+    let mut t = text.table(&rows);
+    t.gauge("nats_stream_origin_lag_messages", "Messages that a mirror or source lacks.", |o| {
+        o.lag
+    });
+    t.gauge("nats_stream_origin_connected", "1 if the origin answers.", |o| o.active_ns >= 0);
+}
+
+fn consumers(streams: &Rows<&StreamFigures>, now_ns: i64, text: &mut Text) {
+    let mut rows = Rows::new();
+    for (labels, stream) in streams {
+        let all = stream.consumers.iter();
+        rows.extend(all.map(|(it, figures)| (labels.with(&[("consumer", &it.name)]), figures)));
+    }
+    let mut t = text.table(&rows);
+    t.gauge("nats_consumer_leader", "1 if this server leads the consumer.", |c| c.leads);
+    let help = "Messages that a consumer has yet to deliver; 0 unless this server leads it.";
+    t.gauge("nats_consumer_pending_messages", help, |c| c.pending);
+    let help = "Delivered messages that wait for an acknowledgement.";
+    t.gauge("nats_consumer_unacknowledged_messages", help, |c| c.unacknowledged);
+    let help = "The most messages that may wait for an acknowledgement.";
+    t.gauge("nats_consumer_max_unacknowledged_messages", help, |c| limit(c.config.max_ack_pending));
+    let help = "Unacknowledged messages that were delivered more than once.";
+    t.gauge("nats_consumer_redelivered_messages", help, |c| c.redelivered);
+    let help = "Pull requests that wait for messages.";
+    t.gauge("nats_consumer_waiting_requests", help, |c| c.waiting);
+    let help = "The number of the last delivery, redeliveries included.";
+    t.gauge("nats_consumer_delivery_sequence", help, |c| c.delivered.consumer_seq);
+    let help = "The stream sequence up to which all messages are acknowledged.";
+    t.gauge("nats_consumer_ack_floor_sequence", help, |c| c.ack_floor.stream_seq);
+    t.gauge("nats_consumer_paused", "1 while a consumer is paused; otherwise absent.", |c| {
+        c.config.pause_until.filter(|until| now_ns < until.unix_ns()).map(|_| true)
+    });
 }

@@ -34,6 +34,7 @@ impl Cluster {
             was_absent: false,
             tries: 0,
             hold: None,
+            queued: None,
         };
         let Some(ticket) = js.requests.put_off.admit(&request) else { return false };
         self.ctx.tasks.spawn_abortable(async move {

@@ -2,7 +2,7 @@
 
 use super::{Core, Event, Outlet, Source};
 use crate::jetstream::stream::removals::gone;
-use crate::model::AckPolicy;
+use crate::model::{AckPolicy, StreamState};
 use crate::store::stream::{Filter, StoreError};
 
 /// Up to this many new messages are matched one by one; the store counts larger ranges.
@@ -31,6 +31,15 @@ impl Lag {
 }
 
 impl Core {
+    /// Whether the count holds for this state of the stream. That of a consumer that `sleeps` does:
+    /// any change that concerns it would have woken it.
+    pub fn is_counted(&self, stream: &StreamState, sleeps: bool) -> bool {
+        let Lag { counted, gone, known, .. } = self.lag;
+        let is_same = gone == stream.last_seq.wrapping_sub(stream.messages)
+            && (counted >= stream.last_seq || self.next > stream.last_seq);
+        known && (sleeps || is_same)
+    }
+
     /// Updates the count for messages that were stored or removed since the last call.
     ///
     /// # Errors

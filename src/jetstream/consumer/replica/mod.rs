@@ -233,6 +233,11 @@ impl Replica {
         self.agreed.lock().core.state().clone()
     }
 
+    /// Looks at the committed state without copying it.
+    pub(super) fn read_agreed(&self, read: impl FnOnce(&ConsumerState)) {
+        read(self.agreed.lock().core.state());
+    }
+
     /// When this server applied the last delivery and the last acknowledgement.
     pub fn last_times(&self) -> (Option<i64>, Option<i64>) {
         self.agreed.lock().last_times

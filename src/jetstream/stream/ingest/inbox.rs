@@ -5,6 +5,7 @@
 
 use super::Incoming;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::{Clock, Mono};
 use crate::broker::Arrival;
 
 /// Copies of messages, one after the other in one buffer.
@@ -13,6 +14,8 @@ pub struct Letters {
     buffer: Vec<u8>,
     /// The end offsets of each message's subject, reply, headers and payload.
     ends: Vec<[usize; 4]>,
+    /// When the first one arrived, if they wait for a turn.
+    pub arrived: Mono,
 }
 
 impl Letters {
@@ -94,11 +97,19 @@ impl Default for Inbox {
 impl Inbox {
     /// Makes the caller the ingesting thread, or else queues the messages, up to `max` messages and
     /// `max_bytes`.
-    pub fn offer(&self, arrivals: &[Arrival<'_>], (max, max_bytes): (usize, usize)) -> Offered {
+    pub fn offer(
+        &self,
+        arrivals: &[Arrival<'_>],
+        (max, max_bytes): (usize, usize),
+        clock: &Clock,
+    ) -> Offered {
         let mut waiting = self.0.lock();
         if !waiting.is_busy {
             waiting.is_busy = true;
             return Offered::Begin;
+        }
+        if waiting.letters.is_empty() {
+            waiting.letters.arrived = clock.now();
         }
         for (left, arrival) in arrivals.iter().enumerate() {
             let message = Incoming::new(arrival);

@@ -16,12 +16,14 @@
 //! | `ids.rs` | duplicate detection |
 //! | `rules.rs` | the configuration, prepared for ingesting |
 //! | `timers.rs` | expiry, schedules and other deadlines |
+//! | `ack_times.rs` | how long publishers wait for their acks |
 //! | `traced.rs` | message tracing |
 //! | `syncing.rs`, `upkeep.rs` | syncing and file maintenance |
 //!
 //! The two stages are independent, so a checked message can be stored at once or after Raft has
 //! committed it.
 
+mod ack_times;
 mod advisories;
 mod agreed;
 mod answers;
@@ -156,6 +158,8 @@ struct Turn<'a> {
     /// When the turn began, and whether slow messages have used up its time.
     began: Mono,
     is_spent: bool,
+    /// When the messages that it is ingesting reached the stream.
+    arrived: Mono,
     /// The messages that it has ingested.
     taken: usize,
 }
@@ -214,17 +218,22 @@ impl Stream {
         if self.ctx.is_disk_stalled() && self.syncs.get().is_some() {
             return self.refuse_full(arrivals, posts);
         }
-        match self.inbox.offer(arrivals, self.waiting_max()) {
+        match self.inbox.offer(arrivals, self.waiting_max(), self.ctx.hub.env.clock()) {
             Offered::Begin => {}
             Offered::Left => return,
             Offered::Full(left) => return self.refuse_full(&arrivals[left..], posts),
         }
         let at_work = AtWork::new(self);
+        let mut arrived = None;
         for (part, some) in arrivals.chunks(HOLD).enumerate() {
             let mut taken = some.len();
-            at_work.stream.turn(posts, |turn| taken = turn.take_arrivals(some));
+            at_work.stream.turn(posts, |turn| {
+                turn.arrived = *arrived.get_or_insert(turn.began);
+                taken = turn.take_arrivals(some);
+            });
             if taken < some.len() {
                 let mut letters = Letters::default();
+                letters.arrived = arrived.unwrap_or_default();
                 let rest = &arrivals[part * HOLD + taken..];
                 rest.iter().for_each(|arrival| letters.push(&Incoming::new(arrival)));
                 return at_work.postpone(letters, 0, posts);
@@ -312,6 +321,7 @@ impl Stream {
                 failed: None,
                 began: now,
                 is_spent: false,
+                arrived: now,
                 taken: 0,
             };
             work(&mut turn);
@@ -320,6 +330,7 @@ impl Stream {
             intake.ids_held.set(intake.ids.bytes());
             if failed.is_none() {
                 intake.propose_batches(self, posts);
+                intake.time_acks(&self.ctx, always);
             }
             let written = &mut intake.written;
             written.count += u64::from(is_changed);
@@ -328,6 +339,7 @@ impl Stream {
                 // The publishers get no answer, because it is unknown what was stored.
                 parked = Posts::default();
                 posts.undo(mark);
+                written.unacked.clear();
             } else if always && (is_changed || !written.parked.is_empty()) {
                 written.parked.push_back((written.count, std::mem::take(&mut parked)));
                 sync = Some(written.count);
@@ -475,6 +487,7 @@ impl Turn<'_> {
 
     /// Ingests these letters until the turn is spent. Returns the first one that is left.
     fn take_letters(&mut self, letters: &Letters, some: Range<usize>) -> usize {
+        self.arrived = letters.arrived;
         for at in some.clone() {
             if self.is_spent {
                 return at;
@@ -507,8 +520,9 @@ impl Turn<'_> {
         match self.check(message, &asks, Origin::Client) {
             Ok(checked) => match self.put(message, &checked, message.reply) {
                 // A replicated stream acks after the commit.
-                Ok(_) if self.is_replicated() => {}
+                Ok(_) if self.is_replicated() => self.time_ack(message),
                 Ok(seq) => {
+                    self.time_ack(message);
                     let value = checked.value.as_deref();
                     self.acknowledge(message.reply, seq, value.map_or(More::Nothing, More::Value));
                 }

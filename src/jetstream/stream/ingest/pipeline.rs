@@ -12,6 +12,8 @@ use super::counters::Counter;
 use super::inbox::Letters;
 use super::timers::Task;
 use super::{HOLD, Incoming, Intake, Turn};
+use crate::base::Mono;
+use crate::base::histogram::Underway;
 use crate::base::limits::MAX_SKIPS_IN_FLIGHT;
 use crate::broker::posts::Mark;
 use crate::broker::{Posts, service};
@@ -66,12 +68,15 @@ struct Waiting {
     chunks: VecDeque<Letters>,
     /// The number of messages already taken from the first chunk.
     taken: usize,
+    /// When each message reached the stream.
+    arrived: VecDeque<Mono>,
     messages: usize,
     bytes: usize,
 }
 
 impl Waiting {
-    fn push(&mut self, message: &Incoming<'_>) {
+    fn push(&mut self, message: &Incoming<'_>, arrived: Mono) {
+        self.arrived.push_back(arrived);
         let mut chunk = self.chunks.pop_back_if(|last| last.len() < HOLD).unwrap_or_default();
         chunk.push(message);
         self.chunks.push_back(chunk);
@@ -86,6 +91,7 @@ impl Waiting {
     fn pop(&mut self) {
         self.bytes -= self.first().map_or(0, |message| message.len());
         self.messages -= 1;
+        self.arrived.pop_front();
         self.taken += 1;
         if self.chunks.pop_front_if(|first| first.len() == self.taken).is_some() {
             self.taken = 0;
@@ -117,6 +123,8 @@ pub struct Leading {
     hasher: DefaultHashBuilder,
     /// Acks, each held until its sequence is stored.
     parked: VecDeque<(u64, Posts)>,
+    /// When the messages in flight arrived, by the value of `last_seq` after each.
+    pub unacked: Underway,
     /// When the leader last warned of [`HIGH_LAG`].
     warned_ns: i64,
     /// Reused to encode messages.
@@ -132,6 +140,11 @@ struct InFlight {
 }
 
 impl Leading {
+    /// The value of `last_seq` up to which all messages are stored.
+    pub fn stored_seq(&self) -> u64 {
+        self.in_flight.front().map_or(self.last_seq, |one| one.last_seq)
+    }
+
     fn of_subject(&self, subject: &[u8]) -> u64 {
         self.subjects.get(&self.hasher.hash_one(subject)).copied().unwrap_or(0)
     }
@@ -373,7 +386,9 @@ impl Turn<'_> {
         }
         let max = self.stream.waiting_max();
         match &mut self.intake.pipeline {
-            Some(pipeline) if messages < max.0 && bytes < max.1 => pipeline.waiting.push(message),
+            Some(pipeline) if messages < max.0 && bytes < max.1 => {
+                pipeline.waiting.push(message, self.arrived)
+            }
             _ => self.refuse(message.reply, &errors::STREAM_TOO_MANY_REQUESTS),
         }
         true
@@ -391,6 +406,7 @@ impl Turn<'_> {
 
     fn take_ready(&mut self, waiting: &mut Waiting) {
         while let Some(message) = waiting.first().filter(|message| self.is_ready_for(message)) {
+            self.arrived = waiting.arrived.front().copied().unwrap_or(self.began);
             self.take(&message);
             waiting.pop();
         }

@@ -6,6 +6,7 @@
 //! interval.
 
 use super::Stream;
+use crate::base::histogram::Underway;
 use crate::broker::{Posts, Work, service};
 use crate::jetstream::stream::Store;
 use crate::store::commit::{CommitError, Syncable};
@@ -22,6 +23,8 @@ pub struct Written {
     pub count: u64,
     /// Parked output, each with the count that must be durable first.
     pub parked: VecDeque<(u64, Posts)>,
+    /// When the messages arrived that are not acknowledged yet, by the same count.
+    pub unacked: Underway,
 }
 
 /// The sync threads' handle on a stream.
@@ -42,7 +45,7 @@ impl Syncable for Syncer {
                 Err(e) => return Err(io::Error::other(e)),
             }
         };
-        batch.run()?;
+        stream.ctx.latencies.time_sync(stream.ctx.hub.env.clock(), || batch.run())?;
         Ok(count)
     }
 
@@ -53,7 +56,8 @@ impl Syncable for Syncer {
             Err(e) => return stream.sync_failed(e.source()),
         };
         let released = {
-            let parked = &mut stream.lock().intake.written.parked;
+            let Written { parked, unacked, .. } = &mut stream.lock().intake.written;
+            unacked.end(durable, || stream.ctx.hub.env.clock().now(), &stream.ctx.latencies.ack);
             let end = parked.partition_point(|(count, _)| *count <= durable);
             parked.drain(..end).collect::<Vec<_>>()
         };

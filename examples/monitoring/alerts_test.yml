@@ -1,0 +1,249 @@
+# Each test has series that must raise an alert, and similar ones that must not.
+rule_files: [alerts.yml]
+tests:
+  - name: a server that was seen and is gone, but no other target
+    interval: 1m
+    input_series:
+      - { series: 'up{instance="bad"}', values: 1 0x30 }
+      - { series: 'up{instance="good"}', values: 1x30 }
+      - { series: 'up{instance="other"}', values: 0x30 }
+      - { series: 'nats_server_info{instance="bad"}', values: 1 stale }
+      - { series: 'nats_server_info{instance="good"}', values: 1x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsServerDown",instance="bad"}', value: 1 }
+  - name: a certificate with a week left
+    interval: 1m
+    input_series:
+      - { series: 'nats_server_certificate_expiry_time_seconds{instance="bad"}', values: 604800x30 }
+      - { series: 'nats_server_certificate_expiry_time_seconds{instance="good"}', values: 6048000x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsCertificateExpires",instance="bad"}', value: 1 }
+  - name: connections near a limit, but not without one
+    interval: 1m
+    input_series:
+      - { series: 'nats_server_connections{instance="bad"}', values: 95x30 }
+      - { series: 'nats_server_connections{instance="good"}', values: 95x30 }
+      - { series: 'nats_server_max_connections{instance="bad"}', values: 100x30 }
+      - { series: 'nats_server_max_connections{instance="good"}', values: 0x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsConnectionsNearLimit",instance="bad"}', value: 1 }
+  - name: a new slow consumer, but not an old one
+    interval: 1m
+    input_series:
+      - { series: 'nats_server_slow_consumers_total{instance="bad"}', values: 0x15 1x15 }
+      - { series: 'nats_server_slow_consumers_total{instance="good"}', values: 3x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsSlowConsumers",instance="bad"}', value: 1 }
+  - name: a lost route, but not one that came back
+    interval: 1m
+    input_series:
+      - { series: 'nats_route_peers{instance="bad"}', values: 2 1x30 }
+      - { series: 'nats_route_peers{instance="good"}', values: 2 1 2x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsRouteMissing",instance="bad"}', value: 1 }
+  - name: a gateway
+    interval: 1m
+    input_series:
+      - { series: 'nats_gateway_connected{gateway="bad"}', values: 0x30 }
+      - { series: 'nats_gateway_connected{gateway="good"}', values: 1x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsGatewayDown",gateway="bad"}', value: 1 }
+  - name: a leaf node
+    interval: 1m
+    input_series:
+      - { series: 'nats_leafnode_remotes{instance="bad"}', values: 2x30 }
+      - { series: 'nats_leafnode_remotes{instance="good"}', values: 2x30 }
+      - { series: 'nats_leafnode_connected_remotes{instance="bad"}', values: 1x30 }
+      - { series: 'nats_leafnode_connected_remotes{instance="good"}', values: 2x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsLeafNodeDisconnected",instance="bad"}', value: 1 }
+  - name: JetStream that stopped, but not where it never ran
+    interval: 1m
+    input_series:
+      - { series: 'nats_jetstream_enabled{instance="bad"}', values: 1 0x30 }
+      - { series: 'nats_jetstream_enabled{instance="good"}', values: 0x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsJetStreamStopped",instance="bad"}', value: 1 }
+  - name: the storage of all accounts together
+    interval: 1m
+    input_series:
+      - { series: 'nats_jetstream_storage_bytes{instance="bad",account="A"}', values: 50x30 }
+      - { series: 'nats_jetstream_storage_bytes{instance="bad",account="B"}', values: 45x30 }
+      - { series: 'nats_jetstream_storage_bytes{instance="good",account="A"}', values: 50x30 }
+      - { series: 'nats_jetstream_max_storage_bytes{instance="bad"}', values: 100x30 }
+      - { series: 'nats_jetstream_max_storage_bytes{instance="good"}', values: 100x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsStorageNearLimit",instance="bad"}', value: 1 }
+  - name: the memory of all accounts together
+    interval: 1m
+    input_series:
+      - { series: 'nats_jetstream_memory_bytes{instance="bad",account="A"}', values: 50x30 }
+      - { series: 'nats_jetstream_memory_bytes{instance="bad",account="B"}', values: 45x30 }
+      - { series: 'nats_jetstream_memory_bytes{instance="good",account="A"}', values: 50x30 }
+      - { series: 'nats_jetstream_max_memory_bytes{instance="bad"}', values: 100x30 }
+      - { series: 'nats_jetstream_max_memory_bytes{instance="good"}', values: 100x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsMemoryNearLimit",instance="bad"}', value: 1 }
+  - name: full streams, but not one that discards old messages
+    interval: 1m
+    input_series:
+      - { series: 'nats_stream_bytes{stream="bad"}', values: 95x30 }
+      - { series: 'nats_stream_bytes{stream="good"}', values: 100x30 }
+      - { series: 'nats_stream_max_bytes{stream="bad"}', values: 100x30 }
+      - { series: 'nats_stream_max_bytes{stream="good"}', values: 100x30 }
+      - { series: 'nats_stream_discards_new{stream="bad"}', values: 1x30 }
+      - { series: 'nats_stream_discards_new{stream="good"}', values: 0x30 }
+      - { series: 'nats_stream_messages{stream="many"}', values: 10x30 }
+      - { series: 'nats_stream_max_messages{stream="many"}', values: 10x30 }
+      - { series: 'nats_stream_discards_new{stream="many"}', values: 1x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsStreamNearLimit",stream="bad"}', value: 1 }
+          - { labels: '{alertname="NatsStreamNearLimit",stream="many"}', value: 1 }
+  - name: an origin
+    interval: 1m
+    input_series:
+      - { series: 'nats_stream_origin_connected{origin="bad"}', values: 0x30 }
+      - { series: 'nats_stream_origin_connected{origin="good"}', values: 1x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsOriginDisconnected",origin="bad"}', value: 1 }
+  - name: a group of which no member knows a leader
+    interval: 1m
+    input_series:
+      - { series: 'nats_raft_has_leader{instance="n1",group="bad"}', values: 0x30 }
+      - { series: 'nats_raft_has_leader{instance="n2",group="bad"}', values: 0x30 }
+      - { series: 'nats_raft_has_leader{instance="n1",group="good"}', values: 0x30 }
+      - { series: 'nats_raft_has_leader{instance="n2",group="good"}', values: 1x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsGroupWithoutLeader",group="bad"}', value: 1 }
+  - name: replicas that lag or are silent
+    interval: 1m
+    input_series:
+      - { series: 'nats_raft_peer_lag_entries{peer="bad"}', values: 5000x30 }
+      - { series: 'nats_raft_peer_lag_entries{peer="good"}', values: 3x30 }
+      - { series: 'nats_raft_peer_silence_seconds{peer="bad"}', values: 1x30 }
+      - { series: 'nats_raft_peer_silence_seconds{peer="good"}', values: 1x30 }
+      - { series: 'nats_raft_peer_silence_seconds{peer="silent"}', values: 0+60x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsReplicaBehind",peer="bad"}', value: 1 }
+          - { labels: '{alertname="NatsReplicaBehind",peer="silent"}', value: 1 }
+  - name: a consumer that no server leads
+    interval: 1m
+    input_series:
+      - { series: 'nats_consumer_leader{instance="n1",consumer="bad"}', values: 0x30 }
+      - { series: 'nats_consumer_leader{instance="n1",consumer="good"}', values: 0x30 }
+      - { series: 'nats_consumer_leader{instance="n2",consumer="good"}', values: 1x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsConsumerWithoutLeader",consumer="bad"}', value: 1 }
+  - name: a stuck consumer once, but none that is busy, done or paused
+    interval: 1m
+    input_series:
+      - { series: 'nats_consumer_leader{instance="n1",consumer="bad"}', values: 1x30 }
+      - { series: 'nats_consumer_pending_messages{instance="n1",consumer="bad"}', values: 70x30 }
+      - { series: 'nats_consumer_unacknowledged_messages{instance="n1",consumer="bad"}', values: 0x30 }
+      - { series: 'nats_consumer_ack_floor_sequence{instance="n1",consumer="bad"}', values: 5x30 }
+      - { series: 'nats_consumer_leader{instance="n2",consumer="bad"}', values: 0x30 }
+      - { series: 'nats_consumer_pending_messages{instance="n2",consumer="bad"}', values: 0x30 }
+      - { series: 'nats_consumer_unacknowledged_messages{instance="n2",consumer="bad"}', values: 0x30 }
+      - { series: 'nats_consumer_ack_floor_sequence{instance="n2",consumer="bad"}', values: 5x30 }
+      - { series: 'nats_consumer_leader{instance="n1",consumer="busy"}', values: 1x30 }
+      - { series: 'nats_consumer_pending_messages{instance="n1",consumer="busy"}', values: 70x30 }
+      - { series: 'nats_consumer_unacknowledged_messages{instance="n1",consumer="busy"}', values: 0x30 }
+      - { series: 'nats_consumer_ack_floor_sequence{instance="n1",consumer="busy"}', values: 0+9x30 }
+      - { series: 'nats_consumer_leader{instance="n1",consumer="done"}', values: 1x30 }
+      - { series: 'nats_consumer_pending_messages{instance="n1",consumer="done"}', values: 0x30 }
+      - { series: 'nats_consumer_unacknowledged_messages{instance="n1",consumer="done"}', values: 0x30 }
+      - { series: 'nats_consumer_ack_floor_sequence{instance="n1",consumer="done"}', values: 5x30 }
+      - { series: 'nats_consumer_leader{instance="n1",consumer="paused"}', values: 1x30 }
+      - { series: 'nats_consumer_pending_messages{instance="n1",consumer="paused"}', values: 70x30 }
+      - { series: 'nats_consumer_unacknowledged_messages{instance="n1",consumer="paused"}', values: 0x30 }
+      - { series: 'nats_consumer_ack_floor_sequence{instance="n1",consumer="paused"}', values: 5x30 }
+      - { series: 'nats_consumer_paused{instance="n1",consumer="paused"}', values: 1x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsConsumerStuck",consumer="bad"}', value: 1 }
+  - name: a slow ack time
+    interval: 1m
+    input_series:
+      - { series: 'nats_jetstream_ack_duration_seconds_bucket{instance="bad",le="2.5"}', values: 0x30 }
+      - { series: 'nats_jetstream_ack_duration_seconds_bucket{instance="bad",le="5"}', values: 0+60x30 }
+      - { series: 'nats_jetstream_ack_duration_seconds_bucket{instance="bad",le="+Inf"}', values: 0+60x30 }
+      - { series: 'nats_jetstream_ack_duration_seconds_bucket{instance="good",le="0.1"}', values: 0+60x30 }
+      - { series: 'nats_jetstream_ack_duration_seconds_bucket{instance="good",le="+Inf"}', values: 0+60x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsSlowAcks",instance="bad"}', value: 1 }
+  - name: a slow sync time
+    interval: 1m
+    input_series:
+      - { series: 'nats_jetstream_sync_duration_seconds_bucket{instance="bad",le="2.5"}', values: 0x30 }
+      - { series: 'nats_jetstream_sync_duration_seconds_bucket{instance="bad",le="5"}', values: 0+60x30 }
+      - { series: 'nats_jetstream_sync_duration_seconds_bucket{instance="bad",le="+Inf"}', values: 0+60x30 }
+      - { series: 'nats_jetstream_sync_duration_seconds_bucket{instance="good",le="0.1"}', values: 0+60x30 }
+      - { series: 'nats_jetstream_sync_duration_seconds_bucket{instance="good",le="+Inf"}', values: 0+60x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsSlowSyncs",instance="bad"}', value: 1 }
+  - name: a slow api time
+    interval: 1m
+    input_series:
+      - { series: 'nats_jetstream_api_duration_seconds_bucket{instance="bad",le="2.5"}', values: 0x30 }
+      - { series: 'nats_jetstream_api_duration_seconds_bucket{instance="bad",le="5"}', values: 0+60x30 }
+      - { series: 'nats_jetstream_api_duration_seconds_bucket{instance="bad",le="+Inf"}', values: 0+60x30 }
+      - { series: 'nats_jetstream_api_duration_seconds_bucket{instance="good",le="0.1"}', values: 0+60x30 }
+      - { series: 'nats_jetstream_api_duration_seconds_bucket{instance="good",le="+Inf"}', values: 0+60x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsSlowApi",instance="bad"}', value: 1 }

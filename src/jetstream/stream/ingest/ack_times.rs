@@ -1,0 +1,34 @@
+//! Measures how long publishers wait for their acks. Messages that arrived together share their
+//! times, so a turn reads the clock at most once more for this.
+
+use super::{Incoming, Intake, Turn};
+use crate::jetstream::Context;
+
+impl Turn<'_> {
+    /// Starts timing a message that was just stored or proposed, if its publisher awaits an ack.
+    pub(super) fn time_ack(&mut self, message: &Incoming<'_>) {
+        if message.reply.is_empty() || self.rules.config.no_ack {
+            return;
+        }
+        let Intake { pipeline, written, .. } = &mut *self.intake;
+        match pipeline.as_mut().map(|pipeline| &mut pipeline.leading) {
+            Some(Some(leading)) => leading.unacked.begin(leading.last_seq, self.arrived),
+            Some(None) => {}
+            None => written.unacked.begin(written.count + 1, self.arrived),
+        }
+    }
+}
+
+impl Intake {
+    /// At the end of a turn, records the acks that leave now. Those that are `parked` until a sync
+    /// are recorded after it.
+    pub(super) fn time_acks(&mut self, ctx: &Context, parked: bool) {
+        let (now, acks) = (|| ctx.hub.env.clock().now(), &ctx.latencies.ack);
+        if let Some(leading) = self.pipeline.as_mut().and_then(|it| it.leading.as_mut()) {
+            leading.unacked.end(leading.stored_seq(), now, acks);
+        }
+        if !parked {
+            self.written.unacked.end(u64::MAX, now, acks);
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! The process, the server, its accounts and MQTT in `/metrics`.
+
+use super::assets::Assets;
+use super::seconds;
+use super::text::{Labels, Rows, Text};
+use crate::monitor::Monitor;
+use crate::monitor::process::{self, Resources};
+use crate::tls::ServerTls;
+use std::sync::atomic::Ordering;
+
+/// The streams that hold the state of MQTT, and the gauges that show their sizes.
+const MQTT_STREAMS: [(&str, &str, &str); 3] = [
+    ("$MQTT_sess", "nats_mqtt_sessions", "Stored MQTT sessions."),
+    ("$MQTT_rmsgs", "nats_mqtt_retained_messages", "Retained messages."),
+    ("$MQTT_msgs", "nats_mqtt_queued_messages", "QoS 1 and 2 messages that a session lacks."),
+];
+
+pub fn write(monitor: &Monitor, assets: Option<&Assets>, text: &mut Text) {
+    process(monitor, text);
+    server(monitor, text);
+    traffic(monitor, text);
+    accounts(monitor, text);
+    if monitor.ctx.mqtt.port().is_some() || monitor.ctx.websocket.get().is_some() {
+        mqtt_clients(monitor, text);
+    }
+    assets.into_iter().for_each(|assets| mqtt_state(assets, text));
+}
+
+/// Writes the standard Prometheus `process_*` metrics.
+fn process(monitor: &Monitor, text: &mut Text) {
+    let env = &monitor.ctx.hub.env;
+    let started = seconds(monitor.start_wall_ns);
+    text.gauge("process_start_time_seconds", "When the server started.", started);
+    text.counter("process_cpu_seconds_total", "Processor time used.", process::cpu_seconds(env));
+    text.gauge("process_resident_memory_bytes", "Memory in use.", Resources::of(env).memory);
+}
+
+fn server(monitor: &Monitor, text: &mut Text) {
+    let (ctx, settings) = (&monitor.ctx, monitor.ctx.settings.load());
+    let info = ctx.info.load();
+    let labels = Labels::new(&[
+        ("server_id", &info.server_id),
+        ("server_name", &info.server_name),
+        ("version", &info.version),
+    ]);
+    let help = "Always 1. The labels describe the server.";
+    text.table(&[(labels, ())]).gauge("nats_server_info", help, |()| true);
+    let help = "When the configuration was loaded.";
+    text.gauge("nats_server_config_load_time_seconds", help, seconds(settings.loaded_ns));
+    let end = settings.tls.as_ref().and_then(ServerTls::not_after);
+    let help = "When the server's certificate expires.";
+    text.gauge("nats_server_certificate_expiry_time_seconds", help, end);
+    text.gauge("nats_server_connections", "Connected clients.", ctx.registry.num_open());
+    let max = settings.options.max_conn.max(0);
+    text.gauge("nats_server_max_connections", "Most clients that may be connected.", max);
+    let accepted = ctx.registry.total();
+    text.counter("nats_server_accepted_connections_total", "Connections accepted.", accepted);
+    let subscriptions: usize = ctx.accounts.all().iter().map(|a| a.sublist.len()).sum();
+    text.gauge("nats_server_subscriptions", "Subscriptions.", subscriptions);
+}
+
+fn traffic(monitor: &Monitor, text: &mut Text) {
+    let stats = &monitor.ctx.hub.stats;
+    for (name, help, counter) in [
+        ("nats_server_received_messages_total", "Messages received.", &stats.in_msgs),
+        ("nats_server_received_bytes_total", "Payload bytes received.", &stats.in_bytes),
+        ("nats_server_sent_messages_total", "Messages sent.", &stats.out_msgs),
+        ("nats_server_sent_bytes_total", "Payload bytes sent.", &stats.out_bytes),
+        (
+            "nats_server_slow_consumers_total",
+            "Connections that read too slowly.",
+            &stats.slow_consumers.all,
+        ),
+        (
+            "nats_server_stale_connections_total",
+            "Connections that stopped answering.",
+            &stats.stale_connections.all,
+        ),
+    ] {
+        text.counter(name, help, counter);
+    }
+    let help = "How often a publisher waited for a slow subscriber.";
+    text.counter("nats_server_publisher_stalls_total", help, stats.stalls.load(Ordering::Relaxed));
+}
+
+fn accounts(monitor: &Monitor, text: &mut Text) {
+    let accounts = monitor.accounts("").into_iter();
+    let rows: Rows<_> = accounts.map(|a| (Labels::new(&[("account", &a.name)]), a)).collect();
+    let mut t = text.table(&rows);
+    t.gauge("nats_account_connections", "An account's clients.", |a| &a.stats.clients);
+    t.gauge("nats_account_subscriptions", "Its subscriptions.", |a| a.sublist.len());
+    t.counter("nats_account_received_messages_total", "Messages received.", |a| &a.stats.in_msgs);
+    t.counter("nats_account_received_bytes_total", "Bytes received.", |a| &a.stats.in_bytes);
+    t.counter("nats_account_sent_messages_total", "Messages sent.", |a| &a.stats.out_msgs);
+    t.counter("nats_account_sent_bytes_total", "Bytes sent.", |a| &a.stats.out_bytes);
+    let help = "An account's clients that read too slowly.";
+    t.counter("nats_account_slow_consumers_total", help, |a| &a.stats.slow_consumers);
+}
+
+fn mqtt_clients(monitor: &Monitor, text: &mut Text) {
+    let mqtt = monitor.ctx.registry.mqtt_totals();
+    text.gauge("nats_mqtt_connections", "Connected MQTT clients.", mqtt.open);
+    for (name, help, count) in [
+        ("nats_mqtt_accepted_connections_total", "MQTT connections accepted.", mqtt.accepted),
+        ("nats_mqtt_received_messages_total", "Messages from MQTT clients.", mqtt.in_msgs),
+        ("nats_mqtt_received_bytes_total", "Bytes of those messages.", mqtt.in_bytes),
+        ("nats_mqtt_sent_messages_total", "Messages to MQTT clients.", mqtt.out_msgs),
+        ("nats_mqtt_sent_bytes_total", "Bytes of those messages.", mqtt.out_bytes),
+    ] {
+        text.counter(name, help, count);
+    }
+}
+
+/// Only the leader of each stream reports, so that a sum over the servers is right.
+fn mqtt_state(assets: &Assets, text: &mut Text) {
+    for (stream, name, help) in MQTT_STREAMS {
+        let led = assets.streams().filter(|(_, s)| s.leads && s.stream.name == stream);
+        let rows: Rows<_> = led.map(|(of, s)| (Labels::new(&[("account", of)]), s)).collect();
+        text.table(&rows).gauge(name, help, |s| s.state.messages);
+    }
+}
