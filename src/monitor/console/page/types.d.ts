@@ -49,6 +49,7 @@ interface Server {
   /** Its last VARZ, also if it is silent now. */
   varz?: Doc;
   routes: Doc[];
+  /** When it last answered, or was named by another. */
   heard?: number;
   /** Whether its start time changed while this tab was open. */
   restarted?: boolean;

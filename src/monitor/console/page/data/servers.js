@@ -46,7 +46,7 @@ export const recent = (session, name, options = {}, rest = 0) =>
 export async function gather(session, request, timeout, enough) {
   /** @type {Doc[]} */
   const all = [];
-  const client = await session.client();
+  const client = await session.clientFor(request);
   await client.gather(request, ({ data }) => all.push(parse(toText(data))) > 0 && enough(all), timeout);
   if (!all.length) throw new Error(`No server answers ${request.subject}.`);
   return all;
@@ -87,7 +87,7 @@ export function servers(session) {
       for (const peer of [...routes.map((/** @type {Doc} */ route) => route.remote_name), ...peers]) {
         const routed = routes.some((/** @type {Doc} */ route) => route.remote_name === peer);
         const cluster = routed || !data.gateway?.name ? home : '';
-        if (peer && !known.has(peer)) known.set(peer, { name: peer, cluster, state: absent, routes: [] });
+        if (peer) known.set(peer, { name: peer, cluster, state: absent, routes: [], ...known.get(peer), heard: Date.now() });
       }
     }
     return [...known.values()].sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }));

@@ -29,6 +29,9 @@ export async function http(path) {
   throw new Error(`The monitoring port says: ${text.trim() || response.status}.`);
 }
 
+/** @param {string} subject */
+const forbidden = (subject) => `This user may not publish to ${subject}.`;
+
 export class Session {
   /** `monitor`: not logged in. @type {'monitor' | 'account' | 'system'} */
   mode = 'monitor';
@@ -59,7 +62,7 @@ export class Session {
     const session = new Session(this.home, true);
     session.#credentials = credentials;
     session.#client = await Client.connect(credentials);
-    const info = await session.api({ subject: '$SYS.REQ.USER.INFO' }, 3000).catch(() => undefined);
+    const info = await session.api({ subject: '$SYS.REQ.USER.INFO' }).catch(() => undefined);
     session.user = info?.data ?? { user: credentials.user };
     const isSystem = session.user.account
       ? session.user.account === this.home.system_account
@@ -93,6 +96,12 @@ export class Session {
     return this.#connecting;
   }
 
+  /** The connection, if the user may send `request`. The server would log each refusal. @param {Outgoing} request */
+  async clientFor({ subject }) {
+    if (!permits(this.user.permissions?.publish, subject)) throw new Error(forbidden(subject));
+    return this.client();
+  }
+
   /** @param {Client} lost */
   async #reconnect(lost) {
     try {
@@ -106,7 +115,7 @@ export class Session {
 
   /** Sends a request to an API that answers in JSON. @param {Outgoing} request @param {number} [timeout] @returns {Promise<Doc>} */
   async api(request, timeout) {
-    const answer = await (await this.client()).request(request, timeout);
+    const answer = await (await this.clientFor(request)).request(request, timeout);
     const document = parse(toText(answer.data));
     if (document.error) throw new ApiError(document.error);
     return document;
@@ -122,7 +131,6 @@ export class Session {
     if (this.mode === 'monitor') return 'This needs a login.';
     if (needs === 'system' && this.mode !== needs) return 'This needs a user of the system account.';
     if (needs === 'account' && this.mode !== needs) return 'This needs a user of the account itself.';
-    if (!subject || permits(this.user.permissions?.publish, subject)) return '';
-    return `This user may not publish to ${subject}.`;
+    return !subject || permits(this.user.permissions?.publish, subject) ? '' : forbidden(subject);
   }
 }

@@ -50,6 +50,8 @@ function routes({ name, cluster, routes, varz }, servers, meta) {
   // Without gateways, all members of the meta group are in this cluster, also those without a known name.
   const unnamed = varz?.gateway?.name || varz?.leafnodes ? 0 : (meta?.cluster_size ?? 0) - 1 - others.length;
   const lacks = [...missing.map((other) => other.name), ...(unnamed > 0 ? [count(unnamed, 'other server')] : [])];
+  // One configured address may be the server's own.
+  if (!lacks.length && !others.length && varz?.cluster.urls?.length > 1) lacks.push('any other server');
   if (!lacks.length) return [];
   return [finding('routes', 'critical', ['servers', name], `Server ${name} has no route to ${lacks.join(', ')}.`,
     'Check that they run, and the addresses, credentials and certificates of the routes.')];

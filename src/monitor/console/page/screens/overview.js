@@ -51,15 +51,18 @@ export async function overview(view) {
   const { session } = view;
   const home = session.home.server_name;
   const late = pause(PATIENCE);
-  /** @template T @param {Promise<T>} loading @returns {Promise<T | undefined>} */
-  const soon = (loading) => Promise.race([loading.catch(() => undefined), late]);
+  /** The result if it comes in time, and else the one before. @template T @param {string} name @param {Promise<T>} loading @returns {Promise<T | undefined>} */
+  const soon = async (name, loading) => {
+    await Promise.race([loading.then((result) => (view.state[name] = result), () => delete view.state[name]), late]);
+    return view.state[name];
+  };
   const [checks, past, all, stored] = await Promise.all([
     Promise.all(Object.entries(CHECKS).map(async ([name, check]) => {
       /** @type {{findings?: Finding[], error?: unknown} | undefined} */
-      const result = await soon(check(session).then((findings) => ({ findings }), (error) => ({ error })));
+      const result = await soon(`check ${name}`, check(session).then((findings) => ({ findings }), (error) => ({ error })));
       return { name, ...result };
     })),
-    history(session, home), soon(servers(session)), soon(streams(session)),
+    history(session, home), soon('servers', servers(session)), soon('streams', streams(session)),
   ]);
   const scope = {
     monitor: `What ${home} knows.${session.offersLogin ? ' Log in to the system account to see all servers.' : ''}`,
