@@ -130,8 +130,14 @@ fn ten_thousand_consumers_are_paged_and_rarely_read() {
     let server = Server::start(&format!("{JETSTREAM}{LOGIN}"));
     let mut client = server.client("");
     add_stream(&mut client, "S", json!({"storage": "memory", "max_consumers": 20_000}));
-    for n in 0..10_000 {
-        add_consumer(&mut client, "S", &format!("c{n}"), json!({}));
+    let (inbox, answers) = client.inbox();
+    for hundred in 0..100 {
+        for n in 100 * hundred..100 * (hundred + 1) {
+            let subject = format!("$JS.API.CONSUMER.CREATE.S.c{n}");
+            let request = json!({"stream_name": "S", "config": {"durable_name": format!("c{n}")}});
+            client.publish(&subject, &inbox, "", request.to_string());
+        }
+        (0..100).for_each(|_| assert!(client.next(answers).json()["error"].is_null()));
     }
     let lists = client.subscribe("$JS.API.CONSUMER.LIST.S");
     let infos = client.subscribe("$JS.API.CONSUMER.INFO.S.*");
@@ -143,7 +149,10 @@ fn ten_thousand_consumers_are_paged_and_rarely_read() {
     assert_eq!(tab.eval("document.querySelectorAll('tbody tr').length"), 25);
 
     // Later drawings ask only for the rows that they show.
-    (0..75).for_each(|_| drop(client.next(infos)));
+    client.drain(infos);
+    tab.click("Next");
+    tab.see("footer", "26–50 of 10,000");
+    assert!((25..=50).contains(&client.drain(infos).len()));
     assert_eq!(client.drain(lists).len(), 40);
 
     tab.press("/", "/");

@@ -61,7 +61,7 @@ function open(session) {
     scrollTo(0, 0);
     [drawn, pauses] = ['', 0];
   }
-  view.params = params;
+  Object.assign(view, { params, rest: 0 });
   // What is being drawn belongs to the previous address.
   shown = begun;
   screen.ariaBusy = 'true';
@@ -90,7 +90,7 @@ async function draw() {
   screen.ariaBusy = null;
   drawShell(view, logOut);
   clearTimeout(timer);
-  timer = setTimeout(() => (pauses++, draw()), PAUSES[Math.min(pauses, PAUSES.length - 1)]);
+  timer = setTimeout(() => (pauses++, draw()), Math.max(view.rest, PAUSES[Math.min(pauses, PAUSES.length - 1)]));
 }
 
 /** @param {unknown} error @param {boolean} keep Whether the screen has older figures that are worth keeping. */

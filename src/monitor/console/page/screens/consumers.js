@@ -40,6 +40,7 @@ export async function consumerTable(view, stream) {
   const [all, { accounts }] = await Promise.all([load(session), streams(session)]);
   const rows = stream ? all.rows.filter((row) => row.account === stream.account && row.stream === stream.name) : all.rows;
   const findings = await findingsByConsumer(session, all.rows);
+  view.rest = all.complete ? Math.min(20_000, 2 * rows.length) : 0;
   /** @type {Map<Asset, Finding[]>} */
   let newer = new Map();
   const state = (/** @type {Asset} */ row) => stateOf(row, newer.get(row) ?? findings.get(row) ?? []);

@@ -20,6 +20,8 @@ export class View {
   params = {};
   /** What the screen keeps from one drawing to the next. @type {Doc} */
   state = {};
+  /** The least pause between drawings, for a screen that is costly to draw. */
+  rest = 0;
   /** Called when the user leaves the screen. */
   onleave = () => {};
   /** @type {Map<string, Promise<any>>} */
