@@ -144,6 +144,8 @@ pub const MEASURED_REPLY_MAX: usize = 256;
 pub const CLOSED_NAME_MAX: usize = 1024;
 /// Most bytes that it keeps of a user's JWT with its name and tags. Of a larger one it keeps nothing.
 pub const CLOSED_PROFILE_MAX: usize = 16 * 1024;
+/// Longest text in the options of a request to the system account, bytes.
+pub const SYSTEM_REQUEST_TEXT_MAX: usize = 4096;
 /// Logs, events and monitoring show this many bytes of the name in an account's JWT.
 pub const ACCOUNT_DISPLAY_NAME_MAX: usize = 256;
 /// Most tokens in all permissions that a user gets from JWTs. Each takes about 100 bytes.
@@ -236,6 +238,9 @@ pub const MAX_REPLICATED_BYTES: usize = (32 << 20) - (512 << 10);
 /// Longest configuration and state of a consumer that is restored in a cluster, as JSON, bytes.
 /// They are proposed together with who asked, within [`MAX_REPLICATED_BYTES`].
 pub const MAX_RESTORED_CONSUMER_BYTES: usize = 28 << 20;
+/// Most bytes in the configurations of an archive's consumers, in a cluster. The meta leader cannot
+/// refuse them, so an account's restores together must stay well below [`MAX_ASSIGNMENT_BYTES`].
+pub const MAX_RESTORED_CONFIG_BYTES: usize = 64 << 20;
 /// Bytes of all open atomic batches of a server, which it holds in memory.
 pub const MAX_OPEN_BATCH_BYTES: usize = 1 << 30;
 /// Bytes of open atomic batches that an account may always have, however small its storage limit

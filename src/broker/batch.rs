@@ -30,8 +30,8 @@ use crate::base::{Mono, Rng};
 use crate::wire::line::{Arg, Unfit};
 use hashbrown::HashMap;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 /// A parsed message, as offsets into the batch's input.
 #[derive(Clone, Copy, Debug)]
@@ -310,6 +310,11 @@ impl Batch {
     #[cold]
     fn apply_changes(&mut self, by: &Publisher<'_>) {
         by.scope.account.sublist.apply(&mut self.changes);
+        // Changes of interest are output to other servers, which is never dropped.
+        let link = by.hub.congested_link.load().as_deref().and_then(Weak::upgrade);
+        if let Some(link) = link.filter(|link| link.is_congested()) {
+            self.behind = Some(link);
+        }
         self.changes.shrink_to(READ_SCRATCH / size_of::<Change>());
     }
 

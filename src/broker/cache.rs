@@ -336,7 +336,9 @@ pub(super) fn fill_for(
     }
     let mut builder = Builder::new(matched, scope, subject, queues);
     let mut free_tail = scope.account.sublist.collect_family(subject, &mut builder);
+    // A return path leads past the checks of the subject behind it, so none crosses an import.
     if scope.importers != Importers::Nobody
+        && !subject::is_gateway_reply(subject)
         && let Some(importers) = scope.account.links.importers()
     {
         free_tail = 0;
@@ -344,6 +346,7 @@ pub(super) fn fill_for(
             if let Some(as_subject) = importer.subjects.seen(subject)
                 && let Some(account) = importer.account.upgrade()
                 && is_deliverable(&as_subject)
+                && !subject::is_gateway_reply(&as_subject)
                 && scope.importers.include(&account)
             {
                 builder.import(importer, &as_subject);

@@ -14,6 +14,7 @@ use super::service::{Arrival, Hears};
 use super::sub::Subscription;
 use super::trace::{HOP, untraced};
 use crate::base::limits::OUTPUT_PER_WRITE;
+use crate::base::long_step;
 use crate::wire::headers;
 use crate::wire::parser::parse_size;
 use crate::wire::subject::is_gateway_reply;
@@ -195,6 +196,7 @@ impl<'a> Delivery<'a> {
                 {
                     sub.deliver(u64::from(note.count));
                 }
+                long_step::count(same.len() / 16);
                 // Several imports may give a leaf node one message under several subjects.
                 let is_alike = |other: &Note| other.routed_as(result) == note.routed_as(result);
                 if same[..at].iter().any(|other| goes(other) && is_alike(other)) {

@@ -1,5 +1,6 @@
 //! State shared by all endpoints of a server.
 
+use super::endpoint::Endpoint;
 use super::hash::Seed;
 use super::kind::ByKind;
 use super::links::remote_latency::SystemPublisher;
@@ -43,6 +44,8 @@ pub struct Hub {
     peer_line_max: AtomicUsize,
     /// When [`Hub::warn_dropped`] may log again; see [`crate::base::Mono`].
     next_warning: AtomicU64,
+    /// The route or gateway that was last congested. Subscribing waits for it, as publishing does.
+    pub(super) congested_link: ArcSwapOption<Weak<Endpoint>>,
     /// The server's name, once it has one.
     pub server_name: OnceLock<String>,
     /// The name of its cluster; empty if it is in none.
@@ -110,6 +113,7 @@ impl Hub {
             no_match_cache: AtomicBool::new(false),
             peer_line_max: AtomicUsize::new(MAX_CONTROL_LINE * PEER_LINE_FACTOR),
             next_warning: AtomicU64::new(0),
+            congested_link: ArcSwapOption::empty(),
             server_name: OnceLock::new(),
             cluster: ArcSwap::default(),
             other_clusters: ArcSwap::default(),

@@ -30,6 +30,8 @@ pub struct Matched {
     pub members: Vec<Target>,
     /// Number of plain subscriptions.
     plain: usize,
+    /// Bytes of the subjects that importers see.
+    renamed_bytes: usize,
     /// Whether the publisher may publish to this subject.
     pub verdict: Verdict,
     /// Whether the subject is literal and has no empty tokens, as pedantic clients require.
@@ -170,7 +172,7 @@ impl Matched {
         self.targets.clear();
         self.groups.clear();
         self.members.clear();
-        self.plain = 0;
+        (self.plain, self.renamed_bytes) = (0, 0);
         self.verdict = Verdict::Allowed;
         self.valid = false;
         self.deliver_as = None;
@@ -230,9 +232,10 @@ impl Matched {
         self.plain + self.groups.len() + self.members.len() / 16
     }
 
-    /// Number of subscriptions, as a measure of memory.
+    /// Its memory, in subscriptions. Long subjects count as several.
     pub fn memory(&self) -> usize {
-        self.plain + self.members.len()
+        let subjects = self.renamed_bytes + self.deliver_as.as_ref().map_or(0, |it| it.len());
+        self.plain + self.members.len() + subjects / size_of::<Target>()
     }
 }
 
@@ -367,6 +370,7 @@ impl<'a> Builder<'a> {
             self.importers.insert(before.account.as_ptr().addr());
         }
         self.matched.imported_twice |= self.importers.contains(&account.as_ptr().addr());
+        self.matched.renamed_bytes += subject.len();
         let (account, subject, subjects) = (account.clone(), subject.into(), subjects.clone());
         self.import = Some(Rc::new(Imported { account, subject, subjects, id: *id }));
         self.first = self.matched.targets.len();

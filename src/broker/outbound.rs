@@ -380,6 +380,9 @@ impl Outbound {
         }
         parts.iter().for_each(|part| state.append(part));
         self.pending_mirror.store(state.pending, Ordering::Relaxed);
+        if endpoint.is_congested() {
+            self.hub.congested_link.store(Some(Arc::new(Arc::downgrade(endpoint))));
+        }
         self.outcome(state.pending)
     }
 

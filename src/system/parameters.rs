@@ -1,5 +1,6 @@
 //! Parses the JSON of system requests: server filters and request options.
 
+use crate::base::limits::SYSTEM_REQUEST_TEXT_MAX;
 use crate::conn::Context;
 use crate::monitor::documents::Query;
 use crate::wire::json;
@@ -167,7 +168,7 @@ impl Form {
     /// Parses a request's payload, which may be empty.
     ///
     /// # Errors
-    /// If it is not JSON, or a value has the wrong type. The text matches Go's.
+    /// If it is not JSON, or a value has the wrong type or is too long. The first two texts match Go's.
     pub(super) fn read(&self, payload: &[u8]) -> Result<Parameters, String> {
         if payload.is_empty() {
             return Ok(Parameters::default());
@@ -197,6 +198,10 @@ impl Form {
                     "json: cannot unmarshal {found} into Go struct field {form}.{name} of type {go_type}"
                 )
             })?;
+            if values.iter().any(|value| value.len() > SYSTEM_REQUEST_TEXT_MAX) {
+                let name = field.name;
+                return Err(format!("{name} is longer than {SYSTEM_REQUEST_TEXT_MAX} bytes"));
+            }
             read.extend(values.into_iter().map(|value| (field, value)));
         }
         Ok(Parameters(read))

@@ -6,6 +6,7 @@
 //! and [`collide`]. They are kept because permissions and imports depend on them. Go:
 //! `server/sublist.go`.
 
+use crate::base::long_step;
 use memchr::memchr;
 
 /// Separates the tokens of a subject.
@@ -160,12 +161,21 @@ pub fn is_valid_literal_subject(subject: &[u8]) -> bool {
         && tokens(subject).all(|t| !t.is_empty() && t != [WILDCARD] && t != [FULL_WILDCARD])
 }
 
+/// Reports one comparison as work. Clients choose how long the lists are that callers compare with,
+/// so this keeps every such loop from holding a network thread.
+#[inline]
+fn count_comparison(a: &[u8], b: &[u8]) {
+    const BYTES_PER_UNIT: usize = 256;
+    long_step::count(1 + (a.len() + b.len()) / BYTES_PER_UNIT);
+}
+
 /// Whether `literal`, whose wildcard characters have no meaning, matches `pattern`.
 ///
 /// Neither needs to be valid. A `*` in the middle of the pattern accepts an empty token, one at its
 /// end does not. A `>` that is not last is an ordinary token.
 #[inline]
 pub fn matches(literal: &[u8], pattern: &[u8]) -> bool {
+    count_comparison(literal, pattern);
     let (mut have, mut want) = (tokens(literal), tokens(pattern));
     while let Some(token) = want.next() {
         let last = want.rest.is_none();
@@ -187,6 +197,7 @@ pub fn matches(literal: &[u8], pattern: &[u8]) -> bool {
 ///
 /// As upstream, a pattern token that begins with `*` (`*foo`) matches any literal token.
 pub fn subset_match(subject: &[u8], pattern: &[u8]) -> bool {
+    count_comparison(subject, pattern);
     let mut have = tokens(subject);
     for token in tokens(pattern) {
         let Some(actual) = have.next() else { return false };
@@ -260,6 +271,7 @@ pub fn split_return_path(subject: &[u8]) -> Option<(&[u8], &[u8])> {
 /// As upstream, if both have wildcards, a token that begins with a wildcard character counts as a
 /// wildcard, so false positives are possible.
 pub fn collide(a: &[u8], b: &[u8]) -> bool {
+    count_comparison(a, b);
     if a == b {
         return true;
     }

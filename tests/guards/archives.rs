@@ -316,3 +316,10 @@ fn an_index_that_names_a_future_record_is_not_believed() {
     let state = restore(&mut a, &tar(&files))["state"].take();
     assert_eq!((&state["bytes"], &state["last_seq"]), (&json!(32), &json!(5)));
 }
+
+#[test]
+fn an_archive_leaves_numbers_for_further_blocks() {
+    let server = server();
+    let answer = restore(&mut server.client("a"), &tar(&[("msgs/4294967295.blk", b"")]));
+    assert_refused(&answer, "expected a file of a stream");
+}

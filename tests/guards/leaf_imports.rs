@@ -5,7 +5,7 @@ use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
-/// A hub in which B imports everything from A, and the lines that it sends to a leaf node of `user`,
+/// A hub in which B imports everything from A, and `inner.>` also without that token, and the lines that it sends to a leaf node of `user`,
 /// which subscribes to everything.
 fn hub_with_leaf(user: &str) -> (Server, impl Iterator<Item = String> + use<>) {
     let port = free_port();
@@ -14,7 +14,10 @@ fn hub_with_leaf(user: &str) -> (Server, impl Iterator<Item = String> + use<>) {
             A {{ users: [{{user: a, password: a}}], exports: [{{stream: ">"}}] }}
             B {{
                 users: [{{user: b, password: b}}]
-                imports: [{{stream: {{account: A, subject: ">"}}}}]
+                imports: [
+                    {{stream: {{account: A, subject: ">"}}}}
+                    {{stream: {{account: A, subject: "inner.>"}}, to: ">"}}
+                ]
             }}
         }}
         leafnodes {{ listen: 127.0.0.1:{port} }}"#
@@ -22,7 +25,7 @@ fn hub_with_leaf(user: &str) -> (Server, impl Iterator<Item = String> + use<>) {
     let mut leaf = TcpStream::connect(("127.0.0.1", port)).unwrap();
     leaf.set_read_timeout(Some(PATIENCE)).unwrap();
     let connect = json!({"user": user, "pass": user, "name": "L"});
-    write!(leaf, "CONNECT {connect}\r\nLS+ >\r\nPING\r\n").unwrap();
+    write!(leaf, "CONNECT {connect}\r\nLS+ >\r\nLS+ _GR_.>\r\nPING\r\n").unwrap();
     let mut lines = BufReader::new(leaf).lines().map(Result::unwrap);
     assert!(lines.any(|line| line == "PONG"));
     (server, lines)
@@ -36,6 +39,16 @@ fn an_imported_message_is_no_request_behind_a_leaf_connection() {
     requests.into_iter().for_each(|subject| exporter.publish(subject, "", "", ""));
     exporter.publish("$JS.EVENT.x", "", "", "");
     assert_eq!(lines.find(|line| line.starts_with("LMSG")).unwrap(), "LMSG $JS.EVENT.x 0");
+}
+
+#[test]
+fn an_import_makes_no_return_path() {
+    let (server, lines) = hub_with_leaf("b");
+    let mut exporter = server.client("a");
+    exporter.publish("inner._GR_.aaaaaa.bbbbbb.$JS.hub.API.STREAM.DELETE.S", "", "", "");
+    exporter.publish("last", "", "", "");
+    let mut sent = lines.take_while(|line| line != "LMSG last 0");
+    assert!(!sent.any(|line| line.starts_with("LMSG _GR_.")));
 }
 
 #[test]

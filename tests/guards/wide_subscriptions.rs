@@ -22,3 +22,36 @@ fn subscriptions_that_match_many_imports_take_little_memory() {
     exporter.publish(&format!("e.199.{long}"), "", "", "imported");
     assert_eq!(importer.next(sids[999]).body, b"imported");
 }
+
+#[test]
+fn long_subjects_of_imports_do_not_fill_the_match_cache() {
+    let import = |stars: usize| {
+        let tokens: Vec<_> = (0..5).map(|at| ["x", "*"][stars >> at & 1]).collect();
+        let (subject, prefix) = (tokens.join("."), "p".repeat(16_000));
+        format!("{{stream: {{account: A, subject: \"{subject}.*\"}}, prefix: {prefix}}}")
+    };
+    let imports: Vec<_> = (0..32).map(import).collect();
+    let server = Server::start(&format!(
+        "accounts {{
+            A {{ users: [{{user: a, password: a}}], exports: [{{stream: \">\"}}] }}
+            B {{ users: [{{user: b, password: b}}], imports: [{}] }}
+        }}",
+        imports.join(",")
+    ));
+    let (mut exporter, mut importer) = (server.client("a"), server.client("b"));
+    importer.send("SUB > group 1\r\n");
+    importer.flush();
+    for n in 0..400 {
+        exporter.send(format!("PUB x.x.x.x.x.{n} 0\r\n\r\n").repeat(2));
+        exporter.flush();
+    }
+    assert!(server.peak_memory() < 160);
+}
+
+#[test]
+fn a_long_filter_of_connections_is_refused() {
+    let server = Server::start(crate::kit::ACCOUNTS);
+    let options = serde_json::json!({"filter_subject": "a.".repeat(400_000) + "a"}).to_string();
+    let answer = server.client("a").request("$SYS.REQ.ACCOUNT.PING.CONNZ", "", options).json();
+    assert!(answer["error"]["description"].as_str().unwrap().contains("longer than"), "{answer}");
+}

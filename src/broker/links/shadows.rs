@@ -63,9 +63,9 @@ struct Shadow {
 }
 
 impl Shadow {
-    /// About how much memory it takes, with the free places of its table.
+    /// About how much memory it takes, with the free places of its table. Interests copy its queue.
     fn bytes(&self) -> usize {
-        2 * size_of::<(usize, Self)>() + self.subject.capacity()
+        2 * size_of::<(usize, Self)>() + self.subject.capacity() + self.sub.queue().len()
     }
 
     /// Counts it as added or removed, if `interest` is for servers that are told of it.

@@ -87,8 +87,7 @@ impl Exporters {
     pub fn invalidate<'a>(&self, changed: impl Iterator<Item = &'a [u8]> + Clone) {
         for StreamImport { exporter, importer } in &self.streams {
             let here = importer.subjects.here.as_bytes();
-            let mut changed = changed.clone().inspect(|_| long_step::count(1));
-            if changed.any(|subject| subject::collide(subject, here))
+            if changed.clone().any(|subject| subject::collide(subject, here))
                 && let Some(exporter) = exporter.upgrade()
             {
                 exporter.sublist.invalidate();
@@ -119,6 +118,7 @@ impl Account {
         let imports = from.imports();
         let mut arrivals = arrivals.to_vec();
         for arrival in arrivals.iter_mut().filter(|arrival| !arrival.reply.is_empty()) {
+            long_step::count(imports.len() / 16);
             let returns = imports.iter().any(|import| {
                 matches!(import.kind, ImportKind::Stream { .. })
                     && import.account == self.name

@@ -175,7 +175,6 @@ impl Sublist {
     pub fn collect_colliding(&self, pattern: &[u8], found: &mut impl Collect) {
         let index = self.index.read();
         let mut check = |entry: &Entry| {
-            long_step::count(1);
             if entry.subject().is_some_and(|subject| subject::collide(subject, pattern)) {
                 entry.collect(found);
             }

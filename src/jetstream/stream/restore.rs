@@ -2,7 +2,7 @@
 
 use super::{Store, Stream};
 use crate::base::json;
-use crate::base::limits::MAX_RESTORED_CONSUMER_BYTES;
+use crate::base::limits::{MAX_RESTORED_CONFIG_BYTES, MAX_RESTORED_CONSUMER_BYTES};
 use crate::jetstream::account::JsAccount;
 use crate::jetstream::consumer::config::{self as consumer, Plan};
 use crate::jetstream::errors::{self, ApiError};
@@ -94,7 +94,13 @@ impl JsAccount {
         let on_disk = StreamConfig { storage: StorageType::File, ..config.clone() };
         let now_ns = ctx.now_ns();
         let info = FileStreamInfo { created, config: on_disk };
-        let admission = AsCreated { account: self, config, reserved: 0, consumers: Vec::new() };
+        let admission = AsCreated {
+            account: self,
+            config,
+            reserved: 0,
+            consumers: Vec::new(),
+            config_bytes: 0,
+        };
         restore::restore(place, &info, admission, now_ns, input).map_err(|e| {
             match self.stream(&config.name) {
                 Ok(_) => Failure::Taken(errors::STREAM_NAME_EXIST_RESTORE_FAILED),
@@ -118,6 +124,8 @@ struct AsCreated<'a> {
     config: &'a StreamConfig,
     reserved: i64,
     consumers: Vec<(String, Arc<ConsumerConfig>)>,
+    /// The size of their configurations as JSON.
+    config_bytes: usize,
 }
 
 impl Admission for AsCreated<'_> {
@@ -151,6 +159,11 @@ impl Admission for AsCreated<'_> {
         if self.account.ctx.is_clustered() && !fits_assignment(&info.config, state) {
             let max = MAX_RESTORED_CONSUMER_BYTES;
             return Err(format!("its state exceeds {max} bytes, the most that a cluster restores"));
+        }
+        self.config_bytes += json::compact(&info.config).len();
+        if self.account.ctx.is_clustered() && self.config_bytes > MAX_RESTORED_CONFIG_BYTES {
+            let max = MAX_RESTORED_CONFIG_BYTES;
+            return Err(format!("the consumers' configurations exceed {max} bytes in all"));
         }
         self.consumers.push((info.name.clone(), Arc::new(info.config.clone())));
         Ok(())

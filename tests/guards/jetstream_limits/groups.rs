@@ -136,3 +136,35 @@ fn a_refused_purge_does_not_keep_the_log_from_being_compacted() {
         groups.any(|group| group["wal"]["first_seq"].as_u64() > Some(1)).then_some(())
     });
 }
+
+#[test]
+fn replicas_forget_the_redeliveries_of_removed_messages() {
+    let servers = cluster(2, &accounts(""));
+    let mut client = servers[0].client("a");
+    stream(&mut client, "S", json!({"num_replicas": 2, "max_msgs": 10}));
+    let (inbox, deliveries) = client.inbox();
+    let config =
+        json!({"name": "C", "deliver_subject": inbox, "ack_policy": "explicit", "max_deliver": 2});
+    client.api_ok("CONSUMER.CREATE.S.C", &json!({"stream_name": "S", "config": config}));
+    let most_counted = || {
+        let counted = |server: &Server| {
+            let report = server.get("/jsz?acc=A&consumers=1");
+            let consumer = &report["account_details"][0]["stream_detail"][0]["consumer_detail"][0];
+            consumer["num_redelivered"].as_u64().unwrap()
+        };
+        servers.iter().map(counted).max().unwrap()
+    };
+    let mut peak = 0;
+    eventually("the counts go down", || {
+        for _ in 0..50 {
+            client.request("S", "", "");
+            for _ in 0..2 {
+                let delivery = client.next(deliveries);
+                client.request(&delivery.reply, "", "-NAK");
+            }
+        }
+        let counted = most_counted();
+        peak = peak.max(counted);
+        (counted + 50 < peak).then_some(())
+    });
+}

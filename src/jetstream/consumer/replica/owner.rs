@@ -284,8 +284,12 @@ impl Owner for Replica {
     }
 
     fn snapshot(&self) -> Option<Vec<u8>> {
-        let now_ns = self.consumer.upgrade()?.ctx.now_ns();
-        let agreed = self.agreed.lock();
+        let consumer = self.consumer.upgrade()?;
+        let now_ns = consumer.ctx.now_ns();
+        let first_seq = consumer.stream.upgrade().map_or(0, |stream| stream.state().first_seq);
+        let mut agreed = self.agreed.lock();
+        // No entry tells that a limit has removed a message whose deliveries were used up.
+        agreed.core.remove_redelivered_below(first_seq);
         agreed.has_begun.then(|| codec::encode(agreed.core.state(), now_ns))
     }
 

@@ -68,11 +68,18 @@ impl Stream {
         done: usize,
         posts: &mut Posts,
     ) -> Agreed {
-        let mut agreed = Agreed::Failed;
+        let (mut agreed, mut refusal) = (Agreed::Failed, None);
         self.turn(posts, |turn| {
             agreed = turn.apply_agreed(entries, done);
+            let is_other =
+                |error: &&StoreError| !matches!(error, StoreError::Closed | StoreError::Io(_));
+            refusal = turn.failed.as_ref().filter(is_other).map(StoreError::to_string);
             turn.take_waiting();
         });
+        // A member that applies nothing more would keep every later entry in its log.
+        if let Some(refusal) = refusal {
+            self.write_failed(&std::io::Error::other(refusal));
+        }
         agreed
     }
 }

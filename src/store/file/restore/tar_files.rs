@@ -47,6 +47,9 @@ impl ConsumerFiles {
     }
 }
 
+/// The highest number of a block in an archive. It leaves numbers for the blocks that follow.
+const BLOCK_INDEX_MAX: u32 = u32::MAX / 2;
+
 /// The meaning of a file's name in a tar archive.
 enum FileName<'a> {
     Meta,
@@ -69,7 +72,8 @@ impl<'a> FileName<'a> {
             ["errors.txt"] => Self::Errors,
             [layout::MESSAGES, layout::INDEX] => Self::Index,
             [layout::MESSAGES, file] => match layout::block_index(file.as_ref()) {
-                Some(index) => Self::Block(index),
+                Some(index @ ..=BLOCK_INDEX_MAX) => Self::Block(index),
+                Some(_) => return None,
                 None => Self::Derived,
             },
             [layout::CONSUMERS, consumer, file] if layout::is_asset_name(consumer) => {

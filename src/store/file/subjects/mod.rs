@@ -209,6 +209,11 @@ impl Subjects {
             return;
         }
         let hash = self.hash(name);
+        // An archive's index may repeat a subject, and each repetition would make the next slower.
+        let is_it = |slot: &Slot| slot.hash == hash && self.entries.name(slot.id) == name;
+        if self.table.find(table_hash(hash), is_it).is_some() {
+            return;
+        }
         let Some(id) = self.entries.push(name, state) else { return };
         self.live += usize::from(state.messages > 0);
         self.table.insert_unique(table_hash(hash), Slot { hash, id }, Slot::table_hash);
