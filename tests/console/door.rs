@@ -3,13 +3,17 @@
 use crate::kit::{ACCOUNTS, PATIENCE, Server, eventually, free_port};
 use crate::scene::LOGIN;
 use rustix::process::Signal;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use serde_json::json;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
+use std::sync::Arc;
 
 /// Reads until the input holds `mark`, or ends.
-fn read_until(socket: &mut TcpStream, mark: &str) -> String {
+fn read_until(socket: &mut impl Read, mark: &str) -> String {
     let (mut input, mut byte) = (Vec::new(), [0]);
     while !input.ends_with(mark.as_bytes()) && socket.read(&mut byte).is_ok_and(|n| n == 1) {
         input.push(byte[0]);
@@ -27,12 +31,15 @@ fn get(server: &Server, path: &str, headers: &str) -> (String, TcpStream) {
 
 /// Asks for the WebSocket as a page of `origin` does. Returns the response's status.
 fn knock(server: &Server, host: &str, origin: &str, more: &str) -> (u16, TcpStream) {
-    let headers = format!(
-        "Host: {host}\r\nOrigin: {origin}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
-         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n{more}"
-    );
-    let (head, socket) = get(server, "/console/ws", &headers);
+    let (head, socket) = get(server, "/console/ws", &(upgrade(host, origin) + more));
     (head[9..12].parse().unwrap(), socket)
+}
+
+fn upgrade(host: &str, origin: &str) -> String {
+    format!(
+        "Host: {host}\r\nOrigin: {origin}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
+         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n"
+    )
 }
 
 fn knock_as_the_page(server: &Server, more: &str) -> (u16, TcpStream) {
@@ -43,11 +50,15 @@ fn knock_as_the_page(server: &Server, more: &str) -> (u16, TcpStream) {
 fn connect(server: &Server, fields: &str) -> Option<TcpStream> {
     let (status, mut socket) = knock_as_the_page(server, "");
     assert_eq!(status, 101);
+    is_admitted(&mut socket, fields).then_some(socket)
+}
+
+fn is_admitted(socket: &mut (impl Read + Write), fields: &str) -> bool {
     let text = format!("CONNECT {{{fields}}}\r\nPING\r\n");
     // One binary frame, with a mask of zeros.
     let head = [0x82, 0x80 | u8::try_from(text.len()).unwrap(), 0, 0, 0, 0];
     socket.write_all(&[&head, text.as_bytes()].concat()).unwrap();
-    read_until(&mut socket, "PONG").ends_with("PONG").then_some(socket)
+    read_until(socket, "PONG").ends_with("PONG")
 }
 
 fn reload(server: &Server, config: &str) {
@@ -152,6 +163,41 @@ fn a_door_that_is_weaker_than_the_client_port_is_refused() {
         server.log().contains("must ask for certificates").then_some(())
     });
     assert_eq!(knock_as_the_page(&server, "").0, 404);
+}
+
+#[test]
+fn over_https_a_certificate_names_the_user() {
+    let mut server = Server::stopped("n1", "");
+    crate::findings::write_certificate(&server.path(""));
+    let config = format!(
+        "{LOGIN}listen: 127.0.0.1:{}\nhttps: 127.0.0.1:{}\nhttp_authorization {{ verify: true }}\n\
+         tls {{ cert_file: cert.pem, key_file: key.pem, ca_file: cert.pem, verify_and_map: true }}\n\
+         authorization {{ timeout: 60, users: [{{user: localhost}}] }}",
+        server.port, server.http
+    );
+    std::fs::write(server.path("server.conf"), config).unwrap();
+    server.run();
+    let cert = CertificateDer::from_pem_file(server.path("cert.pem")).unwrap();
+    let key = PrivateKeyDer::from_pem_file(server.path("key.pem")).unwrap();
+    let mut roots = RootCertStore::empty();
+    roots.add(cert.clone()).unwrap();
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let builder = ClientConfig::builder_with_provider(provider);
+    let builder = builder.with_safe_default_protocol_versions().unwrap();
+    let builder = builder.with_root_certificates(roots);
+    let logs_in = |config: ClientConfig, origin: &str| {
+        let session = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap());
+        let socket = TcpStream::connect(("127.0.0.1", server.http)).unwrap();
+        let mut socket = StreamOwned::new(session.unwrap(), socket);
+        let request = format!("GET /console/ws HTTP/1.1\r\n{}\r\n", upgrade("nats.test", origin));
+        socket.write_all(request.as_bytes()).is_ok()
+            && read_until(&mut socket, "\r\n\r\n").starts_with("HTTP/1.1 101")
+            && is_admitted(&mut socket, "")
+    };
+    let certified = builder.clone().with_client_auth_cert(vec![cert], key).unwrap();
+    assert!(logs_in(certified.clone(), "https://nats.test"));
+    assert!(!logs_in(certified, "http://nats.test"));
+    assert!(!logs_in(builder.with_no_client_auth(), "https://nats.test"));
 }
 
 /// The files below `dir` that a browser loads, by their paths from there.

@@ -1,18 +1,37 @@
 // Messages and advisories as they pass, and publishing. Nothing here answers or acknowledges.
 
+import { toText } from '../nats/bytes.js';
+import { parse } from '../nats/json.js';
 import { checked, literal } from '../nats/subjects.js';
 import { actionButton, messageOf } from '../ui/dialog.js';
 import { h } from '../ui/dom.js';
 import { count, now, number } from '../ui/format.js';
-import { messageView } from '../ui/message.js';
+import { messageView, preview } from '../ui/message.js';
 import { grid } from '../ui/table.js';
-import { badge, blank, card, heading, loading, locked, notice, tabs } from '../ui/widgets.js';
+import { badge, blank, card, code, heading, loading, locked, notice, tabs } from '../ui/widgets.js';
 import { messageColumns, split } from './stream.js';
 import { trace } from './trace.js';
 
 const LIMITS = [100, 1000, 10_000];
 /** The newest messages that are listed. */
 const KEPT = 100;
+
+/** All advisories begin alike, in their subjects and in their payloads. @type {Column<Message>[]} */
+const ADVISORY_COLUMNS = [
+  { title: 'Event', cell: ({ subject }) => code(subject.replace(/^\$(JS\.EVENT\.ADVISORY|SYS)\./, '')) },
+  { title: 'Details', kind: 'minor clip', cell: ({ data }) => detailsOf(data) },
+];
+
+/** @param {Bytes} data */
+function detailsOf(data) {
+  try {
+    const { type, id, timestamp, server, client, ...details } = parse(toText(data));
+    const all = Object.entries({ server: server?.name, client: client?.name, user: client?.user, ...details });
+    return all.filter(([, value]) => value && typeof value !== 'object').map((pair) => pair.join(': ')).join(', ').slice(0, 300);
+  } catch {
+    return preview(data);
+  }
+}
 
 /** A subscription with a limit, and its newest messages. */
 class Tap {
@@ -95,6 +114,7 @@ function watch(view, advisories) {
   const status = tap && (tap.running ? badge('good', `Listening, ${number(tap.received)} of ${number(tap.limit)}`)
     : badge('plain', `Stopped after ${count(tap.received, 'message')}`));
   const shown = messageColumns((message) => view.link({ seq: String(message.seq) }), 'No.');
+  if (advisories) shown.splice(1, 2, ...ADVISORY_COLUMNS);
   return [
     !advisories && notice('info', 'While you listen, requests to these subjects wait for their timeout instead of failing with “no responders”, '
       + 'and a push consumer whose deliver subject you name starts to deliver. The console never answers or acknowledges.'),

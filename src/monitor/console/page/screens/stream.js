@@ -95,7 +95,7 @@ async function messages(view, name) {
   const rows = page.slice(0, PAGE);
   const shown = messageColumns((message) => view.link({ seq: String(message.seq) }));
   return split([
-    paramForm(view, [['subject', 'Subject, with wildcards'], ['from', 'Back from sequence']], 'Show'),
+    paramForm(view, [['subject', 'Subject filter'], ['from', 'Back from sequence']], 'Show'),
     rows.length ? grid(shown, rows, { current: (message) => String(message.seq) === seq })
       : blank('streams', 'No messages', subject || from ? 'None match here.' : 'This stream is empty.'),
     h('footer', h('span.muted', 'Newest first. Reading here takes nothing from the stream.'), h('div.actions',
@@ -108,7 +108,7 @@ async function messages(view, name) {
 async function subjectTable(view, name) {
   const filter = checked(view.params.subject || '>');
   const { rows, total } = await view.once(['subjects', filter], () => subjects(view.session, name, filter));
-  return h('section.card', paramForm(view, [['subject', 'Subject, with wildcards']], 'Show'), await table(view, {
+  return h('section.card', paramForm(view, [['subject', 'Subject filter']], 'Show'), await table(view, {
     rows,
     empty: blank('streams', 'No subjects', 'No stored message matches.'),
     note: rows.length < total && `These are ${number(rows.length)} of ${number(total)}. Narrow the subject to see others.`,
