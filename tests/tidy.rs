@@ -127,6 +127,22 @@ fn only_the_broker_vouches_for_arguments_of_lines() {
     no_line_has(&["src"], &["checked_before("], |name| !vouches.contains(&name));
 }
 
+/// Otherwise tokio draws lots among the ready branches, and a seed does not repeat a run.
+#[test]
+fn every_select_is_biased() {
+    let mut problems = Vec::new();
+    for file in sources(&["src"]) {
+        let code = without_comments(&file.text);
+        for (at, select) in code.match_indices("select! {") {
+            if !code[at + select.len()..].trim_start().starts_with("biased;") {
+                let line = 1 + code[..at].matches('\n').count();
+                problems.push(format!("{}:{line}: select! without `biased;`", file.name));
+            }
+        }
+    }
+    report(&problems);
+}
+
 #[test]
 fn ignored_tests_say_why() {
     no_line_has(&ALL, &[concat!("#[", "ignore]")], |_| true);

@@ -7,6 +7,7 @@
 // This module implements that access, so it may use what the rest of the crate may not.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
+pub mod blocking_task;
 pub mod cached_clock;
 pub mod clock;
 pub mod codec;
@@ -21,6 +22,7 @@ pub mod limits;
 pub mod lock;
 pub mod long_step;
 pub mod net;
+pub mod pipe;
 pub mod rng;
 pub mod sampler;
 pub mod secret;

@@ -6,7 +6,8 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
-type Job = Box<dyn FnOnce() + Send>;
+/// Work that counts as running until it drops its argument.
+type Job = Box<dyn FnOnce(Running) + Send>;
 
 /// Runs blocking work in order on a limited number of threads, so that the rest of the pool stays
 /// free for others. Clones share the limit.
@@ -34,21 +35,34 @@ impl ThreadShare {
 
     /// Runs `work` once one of the threads is free. It must not wait for other work of this share.
     pub fn spawn(&self, work: impl FnOnce() + Send + 'static) {
+        self.add(Box::new(|_running| work()));
+    }
+
+    /// Like [`ThreadShare::spawn`], for a blocking task. It keeps its place in the share while it
+    /// waits.
+    pub fn spawn_task(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let tasks = self.0.tasks.clone();
+        self.add(Box::new(move |running| {
+            tasks.begin_in_this_job(Box::pin(async move {
+                let _running = running;
+                task.await;
+            }));
+        }));
+    }
+
+    fn add(&self, job: Job) {
         let mut queue = self.0.queue.lock();
         if queue.running >= self.0.threads {
-            return queue.waiting.push_back(Box::new(work));
+            return queue.waiting.push_back(job);
         }
         queue.running += 1;
         drop(queue);
-        self.start(Box::new(work));
+        self.start(job);
     }
 
     fn start(&self, job: Job) {
         let share = self.clone();
-        self.0.tasks.spawn_blocking(move || {
-            let _running = Running(share);
-            job();
-        });
+        self.0.tasks.spawn_blocking(move || job(Running(share)));
     }
 }
 

@@ -111,6 +111,7 @@ mod tests {
         };
         let run = timers.run(&clock, fire, |due| broken.borrow_mut().push(due.cid));
         tokio::select! {
+            biased;
             () = run => {}
             () = tokio::task::yield_now() => {}
         }

@@ -21,6 +21,9 @@
 //! ([`crate::broker::Service`]), and stores and acks it there. Waiting consumers deliver it after
 //! the acks are sent. Streams and consumers have no task or timer of their own.
 
+// A simulation repeats a run only if no hash order decides what happens first.
+#![deny(clippy::iter_over_hash_type)]
+
 pub mod account;
 pub mod api;
 mod bounds;

@@ -187,6 +187,7 @@ fn a_stuck_log_holds_nobody_up_and_tells_what_is_missing() {
         tell.send(count - 1).unwrap();
         reader
     });
+    #[expect(clippy::disallowed_methods, reason = "the writer is a real thread")]
     let kept: usize = told.recv_timeout(std::time::Duration::from_secs(60)).expect("it hangs");
     let reader = talker.unwrap().join().unwrap();
     assert_eq!(log.lost(), 10);

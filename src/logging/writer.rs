@@ -9,6 +9,8 @@
 //! files, and on simulated machines, there is no thread, and the caller that logs empties the
 //! queue.
 
+#![allow(clippy::disallowed_methods, reason = "only the writer's own thread is waited for")]
+
 use super::Level;
 use super::file::LogFile;
 use super::line::Form;

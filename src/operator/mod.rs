@@ -711,6 +711,7 @@ impl Operator {
                 self.env().clock().sleep(left).await;
             };
             tokio::select! {
+                biased;
                 () = waiting => {}
                 () = self.changed.notified() => continue,
             }

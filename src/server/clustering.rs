@@ -14,11 +14,10 @@ use crate::jetstream::cluster::peers::Peer;
 use crate::jetstream::cluster::{Accounts, Cluster, HubLink, Setting};
 use crate::wire::subject;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Weak, mpsc};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
+use tokio::sync::oneshot;
 
-/// How long JetStream waits for the resolver.
-const FETCH: Duration = Duration::from_secs(3);
 /// Interval between checks of the hub connections.
 const HUB_CHECK: Duration = Duration::from_millis(250);
 /// How long a shutdown waits for the next leaders to answer, and how often it looks.
@@ -47,15 +46,16 @@ impl Accounts for Handle {
         self.0.upgrade()?.ctx.accounts.get(name)
     }
 
-    fn fetch(&self, name: &str) {
-        let Some(server) = self.0.upgrade() else { return };
-        let Some(operator) = server.ctx.operator.clone() else { return };
-        let (name, (done, wait)) = (name.to_owned(), mpsc::channel());
+    fn fetch(&self, name: &str) -> Option<oneshot::Receiver<()>> {
+        let server = self.0.upgrade()?;
+        let operator = server.ctx.operator.clone()?;
+        let (name, (done, ended)) = (name.to_owned(), oneshot::channel());
         server.listeners.spawn_abortable(async move {
-            _ = done.send(operator.account(&name).await.is_ok());
+            // The caller looks the account up again either way.
+            _ = operator.account(&name).await;
+            _ = done.send(());
         });
-        // Ignore the result: the caller looks the account up again either way.
-        let _ = wait.recv_timeout(FETCH);
+        Some(ended)
     }
 }
 

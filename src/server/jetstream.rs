@@ -152,6 +152,7 @@ impl Server {
         let server = self.clone();
         self.0.listeners.spawn_abortable(async move {
             tokio::select! {
+                biased;
                 () = context.broken() => server.stop_jetstream().await,
                 () = tasks.cancelled() => {}
             }

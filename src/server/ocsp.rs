@@ -121,6 +121,7 @@ impl Server {
                 staple.keep_new(first).await;
             });
             tokio::select! {
+                biased;
                 () = renewing => {
                     let ending = server.clone();
                     server.0.endings.spawn(async move { ending.shutdown().await });

@@ -1,7 +1,7 @@
 //! Group commit: one sync makes the writes of many requests durable.
 //!
 //! A store that has written data requests a sync up to a sequence ([`CommitHandle::request`]) and
-//! continues. Repeated requests queue the store only once. A pool thread syncs everything written
+//! continues. Repeated requests queue the store only once. One job syncs everything written
 //! so far, then calls [`Syncable::committed`]. If more was requested meanwhile, the store goes to
 //! the end of the queue again. Several threads help because file systems merge the syncs of
 //! different files. Stores that sync at intervals make the same request from a timer.
@@ -10,8 +10,8 @@
 //! failure is therefore final: all later requests get the same error.
 
 use crate::base::lock::{Mutex, Rank};
+use crate::base::share::ThreadShare;
 use crate::base::tasks::TaskScope;
-use std::collections::VecDeque;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -47,21 +47,8 @@ impl CommitError {
 }
 
 /// Threads that sync stores.
-#[derive(Clone)]
-pub struct CommitPool(Arc<Pool>);
-
-struct Pool {
-    tasks: TaskScope,
-    threads: usize,
-    queue: Mutex<Queue>,
-}
-
-#[derive(Default)]
-struct Queue {
-    waiting: VecDeque<Arc<Member>>,
-    /// Number of running threads. They end when nothing is queued.
-    active: usize,
-}
+#[derive(Clone, Debug)]
+pub struct CommitPool(ThreadShare);
 
 /// Maximum number of times a thread yields before a sync, to let more requests join it.
 const GATHER_MAX: usize = 64;
@@ -91,8 +78,7 @@ impl CommitPool {
     /// A pool of up to `threads` threads (at least 1) in `tasks`. They exist only while there is
     /// work.
     pub fn new(tasks: &TaskScope, threads: usize) -> Self {
-        let queue = Mutex::new(Rank::Leaf, Queue::default());
-        Self(Arc::new(Pool { tasks: tasks.clone(), threads: threads.max(1), queue }))
+        Self(ThreadShare::new(tasks, threads.max(1)))
     }
 
     /// Adds a store.
@@ -104,55 +90,12 @@ impl CommitPool {
 
     /// Queues a store that is already marked as scheduled.
     fn schedule(&self, member: Arc<Member>) {
-        self.0.queue.lock().waiting.push_back(member);
-        self.start_thread();
-    }
-
-    /// Starts another thread if stores are queued and the limit allows it.
-    fn start_thread(&self) {
-        {
-            let mut queue = self.0.queue.lock();
-            if queue.waiting.is_empty() || queue.active >= self.0.threads {
-                return;
-            }
-            queue.active += 1;
-        }
         let pool = self.clone();
-        self.0.tasks.spawn_blocking(move || pool.work());
-    }
-
-    /// Syncs queued stores until none is left.
-    fn work(&self) {
-        let _active = Active(self);
-        loop {
-            let member = {
-                let mut queue = self.0.queue.lock();
-                let Some(member) = queue.waiting.pop_front() else {
-                    // Decrement while still holding the lock, so that a store queued later starts a
-                    // new thread.
-                    queue.active -= 1;
-                    return;
-                };
-                member
-            };
+        self.0.spawn(move || {
             if member.sync() {
-                let mut queue = self.0.queue.lock();
-                queue.waiting.push_back(member);
+                pool.schedule(member);
             }
-        }
-    }
-}
-
-/// Guard that replaces the pool thread if a store panics.
-struct Active<'a>(&'a CommitPool);
-
-impl Drop for Active<'_> {
-    fn drop(&mut self) {
-        if !std::thread::panicking() {
-            return;
-        }
-        self.0.0.queue.lock().active -= 1;
-        self.0.start_thread();
+        });
     }
 }
 
@@ -253,12 +196,6 @@ impl CommitHandle {
     pub fn progress(&self) -> (u64, Option<CommitError>) {
         let progress = self.member.progress.borrow();
         (progress.durable, progress.failed.clone())
-    }
-}
-
-impl fmt::Debug for CommitPool {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CommitPool").field("threads", &self.0.threads).finish_non_exhaustive()
     }
 }
 

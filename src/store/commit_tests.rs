@@ -18,6 +18,7 @@ impl Syncable for Fake {
         let written = self.written.load(Ordering::SeqCst);
         self.syncs.fetch_add(1, Ordering::SeqCst);
         self.began.send(self.id).unwrap();
+        #[expect(clippy::disallowed_methods, reason = "a slow disk blocks its thread")]
         let end = self.end.lock().recv();
         end.expect("the test panics this way").map(|()| written)
     }

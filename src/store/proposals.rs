@@ -3,6 +3,7 @@
 
 use crate::ds::expiries::Expiries;
 use hashbrown::HashMap;
+use std::collections::BTreeMap;
 
 /// The owner is asked again if it has not removed a message after this time.
 const PATIENCE_NS: i64 = 2_000_000_000;
@@ -10,7 +11,7 @@ const PATIENCE_NS: i64 = 2_000_000_000;
 /// Messages that the owner was asked to remove and that still exist.
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
-    by_seq: HashMap<u64, Proposal>,
+    by_seq: BTreeMap<u64, Proposal>,
     /// When to ask again for each message.
     again: Expiries,
     /// The number of these messages by subject.

@@ -72,8 +72,9 @@ impl Context {
                 let usual = ctx.settings.load().options.leafnode.reconnect_interval;
                 let pause = clock.sleep(pause.unwrap_or(usual));
                 tokio::select! {
-                    () = pause => {}
+                    biased;
                     () = ctx.tasks.cancelled() => return,
+                    () = pause => {}
                 }
             }
         });

@@ -45,7 +45,7 @@ struct StreamInfoRequest {
 
 /// The paging fields of a response.
 #[derive(Default, Serialize)]
-struct Page {
+pub(in crate::jetstream) struct Page {
     total: usize,
     offset: usize,
     limit: usize,
@@ -147,14 +147,23 @@ pub(in crate::jetstream) fn name_streams(
     Ok(json::compact(&StreamNames { page, streams }))
 }
 
-/// Builds a stream list response; `describe` supplies the infos for the page.
-pub(in crate::jetstream) fn list_streams<T: Serialize>(
+/// The page of these streams that a `STREAM.LIST` request asks for.
+///
+/// # Errors
+/// If the request is malformed.
+pub(in crate::jetstream) fn streams_to_list(
     call: &Call<'_>,
     streams: Vec<Arc<StreamConfig>>,
-    describe: impl FnOnce(Vec<Arc<StreamConfig>>) -> (Vec<T>, Missing),
+) -> Result<(Page, Vec<Arc<StreamConfig>>), ApiError> {
+    page_of_streams(call, streams, DESCRIPTIONS)
+}
+
+/// The answer with the infos of a page of streams.
+pub(in crate::jetstream) fn list_streams<T: Serialize>(
+    page: Page,
+    streams: Vec<T>,
+    missing: Missing,
 ) -> Answer {
-    let (page, streams) = page_of_streams(call, streams, DESCRIPTIONS)?;
-    let (streams, missing) = describe(streams);
     Ok(json::compact(&StreamList { page, streams, missing }))
 }
 
@@ -165,17 +174,16 @@ pub(super) fn stream_names(call: &Call<'_>) -> Answer {
 
 /// `STREAM.LIST`.
 pub(super) fn stream_list(call: &Call<'_>) -> Answer {
-    list_streams(call, streams(call), |listed| {
-        let (mut streams, mut missing) = (Vec::new(), Missing::default());
-        for config in listed {
-            if let Some(offline) = call.account.offline_stream(&config.name) {
-                missing.add(&config.name, offline.reason);
-            } else if let Ok(stream) = call.account.stream(&config.name) {
-                streams.push(stream.listed_info());
-            }
+    let (page, listed) = streams_to_list(call, streams(call))?;
+    let (mut streams, mut missing) = (Vec::new(), Missing::default());
+    for config in listed {
+        if let Some(offline) = call.account.offline_stream(&config.name) {
+            missing.add(&config.name, offline.reason);
+        } else if let Ok(stream) = call.account.stream(&config.name) {
+            streams.push(stream.listed_info());
         }
-        (streams, missing)
-    })
+    }
+    list_streams(page, streams, missing)
 }
 
 /// A stream info response, with the requested page of subjects.
@@ -248,15 +256,24 @@ pub(in crate::jetstream) fn name_consumers(call: &Call<'_>, names: Vec<String>) 
     Ok(json::compact(&ConsumerNames { page, consumers }))
 }
 
-/// Builds a consumer list response; `describe` supplies the infos for the page.
-pub(in crate::jetstream) fn list_consumers<C, T: Serialize>(
+/// The page of these consumers that a `CONSUMER.LIST` request asks for.
+///
+/// # Errors
+/// If the request is malformed.
+pub(in crate::jetstream) fn consumers_to_list<C>(
     call: &Call<'_>,
     consumers: Vec<C>,
-    describe: impl FnOnce(Vec<C>) -> (Vec<T>, Missing),
-) -> Answer {
+) -> Result<(Page, Vec<C>), ApiError> {
     let request: ConsumersRequest = call.optional_body()?;
-    let (page, consumers) = Page::of(consumers, request.offset, DESCRIPTIONS);
-    let (consumers, missing) = describe(consumers);
+    Ok(Page::of(consumers, request.offset, DESCRIPTIONS))
+}
+
+/// The answer with the infos of a page of consumers.
+pub(in crate::jetstream) fn list_consumers<T: Serialize>(
+    page: Page,
+    consumers: Vec<T>,
+    missing: Missing,
+) -> Answer {
     Ok(json::compact(&ConsumerList { page, consumers, missing }))
 }
 
@@ -273,14 +290,12 @@ pub(super) fn consumer_list(call: &Call<'_>) -> Answer {
     call.optional_body::<ConsumersRequest>()?;
     let (running, offline) = consumers(call)?;
     if offline.is_empty() {
-        let describe = |all: Vec<Arc<Consumer>>| {
-            (all.iter().map(|consumer| consumer.info()).collect(), Missing::default())
-        };
-        return list_consumers::<_, ConsumerInfo>(call, running, describe);
+        let (page, listed) = consumers_to_list(call, running)?;
+        let infos = listed.iter().map(|consumer| consumer.info()).collect();
+        return list_consumers(page, infos, Missing::default());
     }
-    list_consumers::<_, ConsumerInfo>(call, offline.into_iter().collect(), |all| {
-        let mut missing = Missing::default();
-        all.into_iter().for_each(|(name, reason)| missing.add(&name, reason));
-        (Vec::new(), missing)
-    })
+    let (page, listed) = consumers_to_list(call, offline.into_iter().collect())?;
+    let mut missing = Missing::default();
+    listed.into_iter().for_each(|(name, reason)| missing.add(&name, reason));
+    list_consumers::<ConsumerInfo>(page, Vec::new(), missing)
 }

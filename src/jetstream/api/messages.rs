@@ -55,10 +55,13 @@ pub(super) fn purge(call: &Call<'_>) -> Answer {
         };
         return call.answer_later(stream.propose(&purge.encode()));
     }
-    let filter = Filter::of(request.filter.as_bytes());
-    let purged = stream.purge(filter, request.seq, request.keep);
-    let purged = purged.map_err(errors::stream_general_error)?;
-    Ok(json::compact(&Purged { success: true, purged }))
+    let purge = async move {
+        stream.purge(Filter::of(request.filter.as_bytes()), request.seq, request.keep).await
+    };
+    call.answer_after(purge, |_, purged| {
+        let purged = purged.map_err(errors::stream_general_error)?;
+        Ok(json::compact(&Purged { success: true, purged }))
+    })
 }
 
 #[derive(Default, Deserialize)]
@@ -92,11 +95,13 @@ pub(super) fn delete(call: &Call<'_>) -> Answer {
     }
     // As upstream, failures after this point do not count as API errors.
     call.is_forgiven.set(true);
-    match stream.delete_message(request.seq, !request.no_erase) {
+    let DeleteRequest { seq, no_erase } = request;
+    let delete = async move { stream.delete_message(seq, !no_erase).await };
+    call.answer_after(delete, move |_, deleted| match deleted {
         Ok(true) => success(),
-        Ok(false) => Err(errors::sequence_not_found(request.seq)),
+        Ok(false) => Err(errors::sequence_not_found(seq)),
         Err(e) => Err(errors::stream_msg_delete_failed(e)),
-    }
+    })
 }
 
 /// Selects one or more messages of a stream.

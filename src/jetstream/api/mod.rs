@@ -1,7 +1,7 @@
 //! Requests to `$JS.API.`: how they are queued and answered.
 //!
 //! Frequent requests (pulls, direct gets) are answered on the connection's thread. All others may
-//! wait for the disk, so they are queued. One thread answers the changing requests in order,
+//! wait for the disk, so they are queued. One blocking task answers the changing requests in order,
 //! another one the read-only requests.
 
 pub(in crate::jetstream) mod account;
@@ -30,8 +30,8 @@ use super::consumer::{self, Hold};
 use super::errors::{self, ApiError};
 use super::events::{self, ApiAudit, Asker, LimitReached};
 use super::metadata;
-use crate::base::json;
-use crate::base::tasks::OwnThread;
+use crate::base::blocking_task::BoxFuture;
+use crate::base::{json, tasks};
 use crate::broker::{Account, Post, Posts, service};
 use crate::model::ClientInfo;
 use crate::wire::json::Decoder;
@@ -40,7 +40,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use std::cell::{Cell, RefCell};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -53,8 +52,10 @@ pub struct Call<'a> {
     pub request: &'a Request,
     /// Header block of the answer.
     headers: RefCell<Vec<u8>>,
-    /// Work to run after the response is sent.
-    after: RefCell<Option<After>>,
+    /// What the handler waits for before it answers.
+    awaited: RefCell<Option<BoxFuture<Resume>>>,
+    /// A blocking task to start after the response is sent.
+    after: RefCell<Option<BoxFuture>>,
     /// Excludes an error response from the API error count.
     is_forgiven: Cell<bool>,
     /// The response is deferred until a proposal commits.
@@ -63,8 +64,8 @@ pub struct Call<'a> {
     hold: Cell<Option<Hold>>,
 }
 
-/// Slow work that runs after the response is sent, and its thread.
-type After = (OwnThread, Box<dyn FnOnce() + Send>);
+/// The rest of a handler that has waited.
+type Resume = Box<dyn FnOnce(&Call<'_>) -> Answer + Send>;
 
 /// The response's fields as a JSON object, or an error.
 pub type Answer = Result<Vec<u8>, ApiError>;
@@ -275,7 +276,7 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
         Pushed::Waits => {}
         Pushed::NeedsWorker => {
             let worker = account.clone();
-            account.ctx.tasks.spawn_blocking(move || work_off(&worker, lane));
+            account.ctx.tasks.spawn_blocking_task(async move { work_off(&worker, lane).await });
         }
         Pushed::Dropped(dropped) => {
             let (ctx, name) = (&account.ctx, lane.name());
@@ -290,10 +291,9 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
 }
 
 /// Handles a lane's requests until the lane is empty.
-fn work_off(account: &Arc<JsAccount>, lane: Lane) {
+async fn work_off(account: &Arc<JsAccount>, lane: Lane) {
     while let Some(request) = account.requests.pop(lane) {
-        let answered = catch_unwind(AssertUnwindSafe(|| respond(account, &request)));
-        if answered.is_err() {
+        if tasks::panics(respond(account, &request)).await {
             let subject = String::from_utf8_lossy(&request.subject);
             account.ctx.hub.log.error(format_args!("A JetStream request to {subject} panicked"));
         }
@@ -390,14 +390,14 @@ fn answer(account: &Arc<JsAccount>, asked: &Asked<'_>, text: &[u8], posts: &mut 
 }
 
 /// Answers a request and publishes the audit advisory.
-fn respond(account: &Arc<JsAccount>, request: &Request) {
+async fn respond(account: &Arc<JsAccount>, request: &Request) {
     let subject = request.subject.strip_prefix(PREFIX).unwrap_or_default();
     // As upstream, other subjects get no answer.
     let route = ROUTES.iter().find(|route| subject::matches(subject, route.subject));
     let Some(Route { kind, handler, place, of_clusters, .. }) = route else { return };
     let call = Call::new(account, request);
     let is_enough = metadata::is_level_enough(&request.headers);
-    let outcome = match (account.ctx.cluster(), handler) {
+    let mut outcome = match (account.ctx.cluster(), handler) {
         (Some(cluster), handler) => cluster.answer(&call, *place, *handler, is_enough),
         (None, _) if *of_clusters => errors::CLUSTER_REQUIRED.into(),
         (None, _) if !is_enough => errors::REQUIRED_API_LEVEL.into(),
@@ -407,6 +407,11 @@ fn respond(account: &Arc<JsAccount>, request: &Request) {
         (None, Some(handler)) => Outcome::Answer(handler(&call)),
         (None, None) => Outcome::Silence,
     };
+    let awaited = call.awaited.take();
+    if let Some(awaited) = awaited {
+        let resume = awaited.await;
+        outcome = Outcome::Answer(resume(&call));
+    }
     match outcome {
         // The stream is another account's, whose answer would arrive second.
         Outcome::Answer(Err(error))
@@ -424,22 +429,25 @@ fn respond(account: &Arc<JsAccount>, request: &Request) {
             });
         }
         Outcome::Again if request.tries >= AGAIN.1 => {}
-        Outcome::Again => {
-            let Some(ticket) = account.requests.put_off.admit(request) else { return };
-            let (account, tries) = (account.clone(), request.tries + 1);
-            let request = Request { tries, ..request.clone() };
-            account.ctx.tasks.clone().spawn(async move {
-                account.ctx.hub.env.clock().sleep(AGAIN.0).await;
-                account.threads.clone().spawn(move || {
-                    drop(ticket);
-                    respond(&account, &request);
-                });
-            });
-        }
+        Outcome::Again => retry(account, request),
     }
-    if let Some((thread, work)) = call.after.take() {
-        thread.run(work);
+    if let Some(task) = call.after.take() {
+        account.ctx.tasks.spawn_blocking_task(task);
     }
+}
+
+/// Handles a request again after a short delay, outside of its lane.
+fn retry(account: &Arc<JsAccount>, request: &Request) {
+    let Some(ticket) = account.requests.put_off.admit(request) else { return };
+    let (account, tries) = (account.clone(), request.tries + 1);
+    let request = Request { tries, ..request.clone() };
+    account.ctx.tasks.clone().spawn(async move {
+        account.ctx.hub.env.clock().sleep(AGAIN.0).await;
+        account.threads.clone().spawn_task(async move {
+            drop(ticket);
+            respond(&account, &request).await;
+        });
+    });
 }
 
 /// Sends an answer.
@@ -531,6 +539,7 @@ impl<'a> Call<'a> {
             account,
             request,
             headers: RefCell::default(),
+            awaited: RefCell::default(),
             after: RefCell::default(),
             is_forgiven: Cell::default(),
             is_late: Cell::default(),
@@ -593,9 +602,23 @@ impl Call<'_> {
         self.is_late.get()
     }
 
-    /// Schedules slow work for after the response.
-    pub fn afterwards(&self, thread: OwnThread, work: impl FnOnce() + Send + 'static) {
-        *self.after.borrow_mut() = Some((thread, Box::new(work)));
+    /// Answers with `then` once `awaited` has completed, which may block on the disk. The next
+    /// request of the lane waits for that. The handler returns this function's result.
+    pub fn answer_after<T: Send + 'static>(
+        &self,
+        awaited: impl Future<Output = T> + Send + 'static,
+        then: impl FnOnce(&Call<'_>, T) -> Answer + Send + 'static,
+    ) -> Answer {
+        *self.awaited.borrow_mut() = Some(Box::pin(async move {
+            let output = awaited.await;
+            Box::new(move |call: &Call<'_>| then(call, output)) as Resume
+        }));
+        Ok(b"{}".to_vec())
+    }
+
+    /// Schedules a blocking task for after the response.
+    pub fn afterwards(&self, task: impl Future<Output = ()> + Send + 'static) {
+        *self.after.borrow_mut() = Some(Box::pin(task));
     }
 
     /// The subject after `$JS.API.`, from token `index` on.

@@ -3,7 +3,7 @@
 use crate::base::limits::API_QUEUE_BYTES_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
-use crate::broker::{Arrival, Sender};
+use crate::broker::{Arrival, Post, Sender};
 use crate::jetstream::cluster::assignment::Requester;
 use crate::jetstream::consumer::Hold;
 use crate::model::ClientInfo;
@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 const UNAUDITED: [&[u8]; 2] = [b"$JS.API.CONSUMER.MSG.NEXT.", b"$JS.API.DIRECT.GET."];
 
 /// A message to `$JS.API.`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Request {
     /// Its subject.
     pub subject: Vec<u8>,
@@ -40,6 +40,17 @@ pub struct Request {
 }
 
 impl Request {
+    /// A request of no connection, as the server has posted it.
+    pub(crate) fn of_post(post: &Post<'_>) -> Self {
+        Self {
+            subject: post.to.to_vec(),
+            reply: post.reply.to_vec(),
+            headers: post.headers.to_vec(),
+            payload: post.payload.to_vec(),
+            ..Self::default()
+        }
+    }
+
     /// The request in a delivery from the broker.
     pub(crate) fn new(
         arrival: &Arrival<'_>,
@@ -233,18 +244,7 @@ mod tests {
     use super::*;
 
     fn request(payload: usize) -> Request {
-        Request {
-            subject: Vec::new(),
-            reply: Vec::new(),
-            headers: Vec::new(),
-            payload: vec![0; payload],
-            from: None,
-            is_answer: false,
-            relayed: None,
-            was_absent: false,
-            tries: 0,
-            hold: None,
-        }
+        Request { payload: vec![0; payload], ..Request::default() }
     }
 
     #[test]

@@ -7,7 +7,8 @@ use super::snapshot::Listening;
 use super::{Answer, Call, envelope};
 use crate::base::json;
 use crate::base::limits::TRANSFER_BYTES_MAX;
-use crate::base::lock::{Condvar, Mutex, Rank};
+use crate::base::lock::{Mutex, Rank};
+use crate::base::pipe::Input;
 use crate::base::tasks::OwnThread;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Endpoint, Post, Posts, Service, service};
@@ -26,6 +27,7 @@ use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// The timeout for the next chunk.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -68,13 +70,12 @@ pub(super) fn restore(call: &Call<'_>) -> Answer {
         if error == errors::STREAM_SUBJECT_OVERLAP { errors::stream_restore(error) } else { error }
     })?;
     let created = Time::from_unix_ns(account.ctx.now_ns());
-    let (answer, restore, thread) = begin(account, config, created, Some(call.client()))?;
-    call.afterwards(thread, move || restore.run(drop));
+    let (answer, restore) = begin(account, config, created, Some(call.client()))?;
+    call.afterwards(async move { restore.run().await.respond() });
     Ok(answer)
 }
 
-/// Subscribes for an archive's chunks. Returns the response naming that subject, the restore, and
-/// the thread to run it on.
+/// Subscribes for an archive's chunks. Returns the response naming that subject, and the restore.
 ///
 /// # Errors
 /// If too many transfers are under way.
@@ -83,13 +84,13 @@ pub(in crate::jetstream) fn begin(
     config: StreamConfig,
     created: Time,
     client: Option<Asker>,
-) -> Result<(Vec<u8>, Restore, OwnThread), ApiError> {
+) -> Result<(Vec<u8>, Restore), ApiError> {
     let kind = Kind::Restore(Arc::new(config.clone()));
     let (permit, thread) = account.begin_transfer(kind).map_err(errors::stream_restore)?;
     let (ctx, name) = (&account.ctx, config.name.clone());
     let inbox = Arc::new(Inbox {
         state: Mutex::new(Rank::Leaf, State::default()),
-        more: Condvar::default(),
+        more: Notify::new(),
         unread: account.transfers.unread.clone(),
     });
     let weak: Weak<dyn Service> = Arc::<Inbox>::downgrade(&inbox) as _;
@@ -100,17 +101,18 @@ pub(in crate::jetstream) fn begin(
     let whose = &account.account.name;
     ctx.hub.log.info(format_args!("Starting restore for stream '{whose} > {name}'"));
     events::tell(account, &RestoreCreate { stream: &name, client: &client });
-    let restore = Restore {
+    let upload = Upload {
         account: account.clone(),
-        config,
-        created,
-        client,
+        label: format!("{whose} > {name}"),
         inbox,
-        permit: Some(permit),
+        unacked: Vec::new(),
+        last: None,
+        bytes: 0,
         _endpoint: endpoint,
         _listening: listening,
     };
-    Ok((json::compact(&Begun { deliver_subject: &deliver_subject }), restore, thread))
+    let restore = Restore { config, created, client, upload, permit, thread };
+    Ok((json::compact(&Begun { deliver_subject: &deliver_subject }), restore))
 }
 
 /// Maps a restore failure to its API error.
@@ -131,7 +133,7 @@ fn refusal(failure: &Failure, storage: StorageType) -> ApiError {
 #[derive(Debug)]
 struct Inbox {
     state: Mutex<State>,
-    more: Condvar,
+    more: Notify,
     /// The bytes in the inboxes of all the account's restores.
     unread: Arc<AtomicU64>,
 }
@@ -172,58 +174,53 @@ impl Service for Inbox {
             }
         }
         drop(state);
-        self.more.notify_all();
+        self.more.notify_one();
     }
 }
 
 /// A stream that is being restored.
 pub(in crate::jetstream) struct Restore {
-    account: Arc<JsAccount>,
     config: StreamConfig,
     created: Time,
     client: Option<Asker>,
-    inbox: Arc<Inbox>,
-    permit: Option<Permit>,
-    _endpoint: Arc<Endpoint>,
-    _listening: Listening,
+    upload: Upload,
+    permit: Permit,
+    thread: OwnThread,
+}
+
+/// A restore that has ended, and whose client waits for the response to its last chunk.
+pub(in crate::jetstream) struct Ended {
+    /// The stream; `None` after a failure.
+    pub stream: Option<Arc<Stream>>,
+    answer: Answer,
+    upload: Upload,
+    permit: Permit,
 }
 
 impl Restore {
-    /// Restores the stream from the chunks and responds to the last one. Before that response,
-    /// `conclude` gets the stream, or `None` after a failure. Blocks.
-    pub fn run(mut self, conclude: impl FnOnce(Option<Arc<Stream>>)) {
-        let permit = self.permit.take();
-        let (account, stream, client) = (&self.account, &*self.config.name, &self.client);
-        let ctx = &account.ctx;
+    /// Restores the stream from the chunks. Blocks.
+    pub async fn run(self) -> Ended {
+        let Self { config, created, client, mut upload, permit, thread } = self;
+        let (account, stream, storage) =
+            (upload.account.clone(), config.name.clone(), config.storage);
+        let (ctx, owner) = (&account.ctx, account.clone());
         let clock = ctx.hub.env.clock();
         let (start, begun) = (Time::from_unix_ns(ctx.now_ns()), clock.now());
-        let name = format!("{} > {stream}", account.account.name);
-        // `last` is the final chunk's reply subject, once it has arrived.
-        let (mut last, mut unread, mut bytes) = (None, Vec::new(), 0);
-        let mut next = || -> io::Result<Option<Vec<u8>>> {
-            // Ack the previous chunk: the reader has consumed it.
-            let read = std::mem::take(&mut unread);
-            if !read.is_empty() {
-                self.reply(&read, b"");
-            }
-            if last.is_some() {
-                return Ok(None);
-            }
-            let (chunk, reply) = self.next(&name)?;
-            bytes += chunk.len() as u64;
-            if chunk.is_empty() {
-                last = Some(reply);
-                return Ok(None);
-            }
-            unread = reply;
-            Ok(Some(chunk))
-        };
-        let input = ChunkReader::new(&mut next);
-        let restored = account.restore_stream(&self.config, self.created, input);
+        let mut reader = thread.consume(&ctx.hub.env, move |read| {
+            owner.restore_stream(&config, created, ChunkReader::new(read))
+        });
+        while reader.wants_more().await {
+            reader.give(upload.read().await);
+        }
+        let panicked = || Err(Failure::Recover("the restore panicked".to_owned()));
+        let restored = reader.finish().await.unwrap_or_else(panicked);
         // Accept the chunks after the archive's end, so that the client can finish.
-        while let Ok(Some(_)) = next() {}
-        let end = Time::from_unix_ns(ctx.now_ns());
-        events::tell(account, &RestoreComplete { stream, start, end, bytes, client });
+        while let Ok(Some(_)) = upload.read().await {}
+        let (end, bytes, name) = (Time::from_unix_ns(ctx.now_ns()), upload.bytes, &upload.label);
+        events::tell(
+            &account,
+            &RestoreComplete { stream: &stream, start, end, bytes, client: &client },
+        );
         let took = crate::base::text::go_duration(clock.now().since(begun));
         let answer = match &restored {
             Ok(stream) => {
@@ -236,40 +233,89 @@ impl Restore {
                 ctx.hub.log.warn(format_args!(
                     "Restore failed for {bytes} bytes for stream '{name}' in {took}: {e}"
                 ));
-                Err(refusal(e, self.config.storage))
+                Err(refusal(e, storage))
             }
         };
-        conclude(restored.ok());
+        Ended { stream: restored.ok(), answer, upload, permit }
+    }
+}
+
+impl Ended {
+    /// Responds to the last chunk.
+    pub fn respond(self) {
         // The client may ask for its next stream as soon as it has the response.
-        drop(permit);
-        if let Some(reply) = last {
-            self.reply(&reply, &envelope("stream_create", answer));
+        drop(self.permit);
+        if let Some(reply) = &self.upload.last {
+            self.upload.reply(reply, &envelope("stream_create", self.answer));
+        }
+    }
+}
+
+/// The receiving end of an archive's chunks.
+struct Upload {
+    account: Arc<JsAccount>,
+    /// The account and the stream, for messages.
+    label: String,
+    inbox: Arc<Inbox>,
+    /// The reply subject of the chunk that is being read.
+    unacked: Vec<u8>,
+    /// The reply subject of the final chunk, once it has arrived.
+    last: Option<Vec<u8>>,
+    bytes: u64,
+    _endpoint: Arc<Endpoint>,
+    _listening: Listening,
+}
+
+impl Upload {
+    /// Acks the previous chunk, which the reader has consumed, and waits for the next one.
+    async fn read(&mut self) -> Input {
+        let unacked = std::mem::take(&mut self.unacked);
+        if !unacked.is_empty() {
+            self.reply(&unacked, b"");
+        }
+        if self.last.is_some() {
+            return Ok(None);
+        }
+        let (chunk, reply) = self.next().await?;
+        self.bytes += chunk.len() as u64;
+        if chunk.is_empty() {
+            self.last = Some(reply);
+            return Ok(None);
+        }
+        self.unacked = reply;
+        Ok(Some(chunk))
+    }
+
+    /// The next chunk and its reply subject.
+    async fn next(&self) -> io::Result<Chunk> {
+        let clock = self.account.ctx.hub.env.clock();
+        let begun = clock.now();
+        loop {
+            if let Some(chunk) = self.take()? {
+                return Ok(chunk);
+            }
+            let left = PATIENCE.saturating_sub(clock.now().since(begun));
+            if left.is_zero() {
+                let text = format!("restore for stream '{}' is stalled", self.label);
+                return Err(io::Error::new(ErrorKind::TimedOut, text));
+            }
+            clock.timeout(left, self.inbox.more.notified()).await;
         }
     }
 
-    /// The next chunk and its reply subject. Blocks.
-    fn next(&self, name: &str) -> io::Result<Chunk> {
-        let clock = self.account.ctx.hub.env.clock();
-        let begun = clock.now();
+    /// The next chunk, if it has arrived.
+    fn take(&self) -> io::Result<Option<Chunk>> {
         let mut state = self.inbox.state.lock();
-        loop {
-            if let Some(reason) = state.broken {
-                return Err(io::Error::other(format!("restore for stream '{name}' {reason}")));
-            }
-            // A client that keeps sending must not keep JetStream from stopping.
-            if self.account.ctx.tasks.is_cancelled() {
-                return Err(io::Error::other("JetStream is stopping"));
-            }
-            if let Some(chunk) = state.chunks.pop_front() {
-                self.inbox.unread.fetch_sub(size(&chunk), Ordering::Relaxed);
-                return Ok(chunk);
-            }
-            let Some(left) = PATIENCE.checked_sub(clock.now().since(begun)) else {
-                let text = format!("restore for stream '{name}' is stalled");
-                return Err(io::Error::new(ErrorKind::TimedOut, text));
-            };
-            self.inbox.more.wait_for(&mut state, left);
+        if let Some(reason) = state.broken {
+            return Err(io::Error::other(format!("restore for stream '{}' {reason}", self.label)));
         }
+        // A client that keeps sending must not keep JetStream from stopping.
+        if self.account.ctx.tasks.is_cancelled() {
+            return Err(io::Error::other("JetStream is stopping"));
+        }
+        let chunk = state.chunks.pop_front();
+        self.inbox.unread.fetch_sub(chunk.as_ref().map_or(0, size), Ordering::Relaxed);
+        Ok(chunk)
     }
 
     fn reply(&self, to: &[u8], payload: &[u8]) {

@@ -5,7 +5,8 @@
 
 use super::{Answer, Call};
 use crate::base::json;
-use crate::base::lock::{Condvar, Mutex, Rank};
+use crate::base::pipe::Producer;
+use crate::base::tasks::OwnThread;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Endpoint, Post, Posts, Service, Subscription, service};
 use crate::jetstream::account::JsAccount;
@@ -14,12 +15,14 @@ use crate::jetstream::events::{self, Asker, SnapshotComplete, SnapshotCreate};
 use crate::jetstream::stream::Frozen;
 use crate::jetstream::transfers::{Kind, Permit};
 use crate::model::{StorageType, StreamConfig, StreamState, Time};
+use crate::store::file::snapshot::SnapshotError;
 use crate::store::s2_stream::Chunks;
 use crate::wire::subject;
 use serde::{Deserialize, Serialize};
-use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// The default chunk and window sizes, in bytes.
 const CHUNK: i64 = 128 << 10;
@@ -63,11 +66,9 @@ pub(super) fn snapshot(call: &Call<'_>) -> Answer {
     let what = if request.jsck { "health check and snapshot" } else { "snapshot" };
     let name = format!("{} > {}", account.account.name, stream.name);
     account.ctx.hub.log.info(format_args!("Starting {what} for stream '{name}'"));
-    let frozen = stream.freeze(!request.no_consumers).map_err(errors::stream_snapshot)?;
     let or = |size: i64, default| if size == 0 { default } else { size };
     let chunk = or(request.chunk_size, CHUNK).clamp(1 << 10, 1 << 20) as usize;
     let window = or(request.window_size, WINDOW).clamp(1 << 10, 32 << 20) as usize;
-    let begun = Begun { config: StreamConfig::clone(&stream.config()), state: frozen.state() };
     let transfer = Transfer {
         account: account.clone(),
         stream: stream.name.clone(),
@@ -76,21 +77,27 @@ pub(super) fn snapshot(call: &Call<'_>) -> Answer {
         chunk_len: chunk,
         unanswered_max: (window / chunk).max(1) as u64,
     };
-    call.afterwards(thread, move || transfer.run(frozen, permit));
-    Ok(json::compact(&begun))
+    let with_consumers = !request.no_consumers;
+    let freeze = async move { (stream.freeze(with_consumers).await, stream.config()) };
+    call.answer_after(freeze, |call, (frozen, config)| {
+        let frozen = frozen.map_err(errors::stream_snapshot)?;
+        let begun = Begun { config: StreamConfig::clone(&config), state: frozen.state() };
+        call.afterwards(transfer.run(frozen, permit, thread));
+        Ok(json::compact(&begun))
+    })
 }
 
 /// Counts the receiver's acks.
-#[derive(Debug)]
-struct Answers {
-    count: Mutex<u64>,
-    more: Condvar,
+#[derive(Debug, Default)]
+struct Acks {
+    count: AtomicU64,
+    more: Notify,
 }
 
-impl Service for Answers {
+impl Service for Acks {
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, _: &mut Posts) {
-        *self.count.lock() += arrivals.len() as u64;
-        self.more.notify_all();
+        self.count.fetch_add(arrivals.len() as u64, Ordering::Relaxed);
+        self.more.notify_one();
     }
 }
 
@@ -105,16 +112,20 @@ struct Transfer {
 }
 
 impl Transfer {
-    fn run(self, frozen: Frozen, permit: Permit) {
+    async fn run(self, frozen: Frozen, permit: Permit, thread: OwnThread) {
         let (account, stream) = (&self.account, &*self.stream);
         let (ctx, client) = (&account.ctx, &self.client);
         let clock = ctx.hub.env.clock();
         let (start, begun) = (Time::from_unix_ns(ctx.now_ns()), clock.now());
         let state = frozen.state();
         events::tell(account, &SnapshotCreate { stream, state: &state, client });
-        let (sent, any) = self.send(&frozen);
+        let (now_ns, chunk_len) = (ctx.now_ns(), self.chunk_len);
+        let archive = thread.produce(&ctx.hub.env, move |write| {
+            frozen.archive(now_ns, Chunks::new(chunk_len, write))
+        });
+        let (sent, any) = self.send(archive).await;
         // The client may ask for the next snapshot as soon as it has the end of this one.
-        drop((frozen, permit));
+        drop(permit);
         let end = match &sent {
             Ok(()) if any => "NATS/1.0 204\r\n\r\n".to_owned(),
             Ok(()) => String::new(),
@@ -150,35 +161,37 @@ impl Transfer {
     }
 
     /// Sends all chunks. Also returns whether any of them required an ack.
-    fn send(&self, frozen: &Frozen) -> (Result<(), Failure>, bool) {
+    async fn send(
+        &self,
+        mut archive: Producer<Result<(), SnapshotError>>,
+    ) -> (Result<(), Failure>, bool) {
         let ctx = &self.account.ctx;
-        let answers =
-            Arc::new(Answers { count: Mutex::new(Rank::Leaf, 0), more: Condvar::default() });
-        let weak: Weak<dyn Service> = Arc::<Answers>::downgrade(&answers) as _;
+        let acks = Arc::new(Acks::default());
+        let weak: Weak<dyn Service> = Arc::<Acks>::downgrade(&acks) as _;
         let endpoint = service::endpoint(&ctx.hub, weak);
         let id = events::unique_id(&mut ctx.hub.rng());
         let reply = format!("$JS.SNAPSHOT.ACK.{}.{id}", self.stream);
         let listening = Listening::new(&self.account, &endpoint, &format!("{reply}.>"));
         let (mut sent, mut failure) = (0, None);
-        let mut sink = |chunk: &[u8]| {
-            if let Err(e) = self.wait(&answers, sent) {
+        while let Some(chunk) = archive.next().await {
+            if let Err(e) = self.wait(&acks, sent).await {
                 failure = Some(e);
-                return Err(io::Error::other("given up"));
+                break;
             }
             // Only the last chunk is short, and it needs no ack.
             if chunk.len() < self.chunk_len {
-                self.post(b"", b"", chunk);
+                self.post(b"", b"", &chunk);
             } else {
                 sent += 1;
-                self.post(format!("{reply}.{}.{sent}", chunk.len()).as_bytes(), b"", chunk);
+                self.post(format!("{reply}.{}.{sent}", chunk.len()).as_bytes(), b"", &chunk);
             }
-            Ok(())
-        };
-        let made = frozen.archive(ctx.now_ns(), Chunks::new(self.chunk_len, &mut sink));
+        }
+        let made = archive.finish().await;
         drop(listening);
         let done = match (failure, made) {
             (Some(failure), _) => Err(failure),
-            (None, made) => made.map_err(|e| Failure::Other(e.to_string())),
+            (None, Some(made)) => made.map_err(|e| Failure::Other(e.to_string())),
+            (None, None) => Err(Failure::Other("the snapshot panicked".to_owned())),
         };
         (done, sent > 0)
     }
@@ -195,30 +208,27 @@ impl Transfer {
     }
 
     /// Waits until the window allows another chunk. `sent` counts the chunks that required an ack.
-    fn wait(&self, answers: &Answers, sent: u64) -> Result<(), Failure> {
+    async fn wait(&self, acks: &Acks, sent: u64) -> Result<(), Failure> {
         let clock = self.account.ctx.hub.env.clock();
         let begun = clock.now();
-        let mut count = answers.count.lock();
         loop {
             // A client that keeps answering must not keep JetStream from stopping.
             if self.account.ctx.tasks.is_cancelled() {
                 return Err(Failure::Other("JetStream is stopping".to_owned()));
             }
             let waited = clock.now().since(begun);
-            drop(count);
             let is_early = sent == 0 && waited < INTEREST && !self.is_awaited();
             let interest = !is_early && self.account.account.has_interest(&self.to);
             if !interest && (sent > 0 || waited >= INTEREST) {
                 return Err(Failure::NoInterest);
             }
-            count = answers.count.lock();
-            if interest && sent < *count + self.unanswered_max {
+            if interest && sent < acks.count.load(Ordering::Relaxed) + self.unanswered_max {
                 return Ok(());
             }
             if waited >= PATIENCE {
                 return Err(Failure::NoAnswer);
             }
-            answers.more.wait_for(&mut count, LOOK);
+            clock.timeout(LOOK, acks.more.notified()).await;
         }
     }
 }

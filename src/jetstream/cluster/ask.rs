@@ -1,62 +1,73 @@
-//! Blocking requests to other servers.
+//! Requests to other servers, and their replies.
 
 use super::{ANSWER, Cluster};
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Arrival, Subscription};
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-/// The timeout for each response.
-const PATIENCE: Duration = Duration::from_secs(4);
+/// The timeout for each reply.
+pub const REPLY_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// A message that a thread waits for.
+/// A message that a task waits for.
 #[derive(Debug)]
-pub struct Heard {
-    /// The subject of the answer.
+pub struct Reply {
+    /// Its subject.
     pub to: Vec<u8>,
-    /// The reply subject.
+    /// Its own reply subject.
     pub reply: Vec<u8>,
     /// The body.
     pub payload: Vec<u8>,
 }
 
-/// Channels to the waiting threads, by subscribed subject.
+/// Channels to the waiting tasks, by subscribed subject.
 #[derive(Debug)]
-pub struct Questions(Mutex<HashMap<Vec<u8>, Sender<Heard>>>);
+pub struct Inboxes(Mutex<HashMap<Vec<u8>, UnboundedSender<Reply>>>);
 
-impl Default for Questions {
+impl Default for Inboxes {
     fn default() -> Self {
         Self(Mutex::new(Rank::Leaf, HashMap::new()))
     }
 }
 
-impl Questions {
-    /// Passes a response to the thread that waits for it.
-    pub fn answered(&self, arrival: &Arrival<'_>) {
+impl Inboxes {
+    /// Passes a reply to the task that waits for it.
+    pub fn deliver(&self, arrival: &Arrival<'_>) {
         if let Some(sender) = self.0.lock().get(arrival.sub.subject()) {
             let (to, reply) = (arrival.to.to_vec(), arrival.reply.to_vec());
-            // Fails only if the thread has stopped waiting.
-            let _ = sender.send(Heard { to, reply, payload: arrival.payload.to_vec() });
+            // Fails only if the task has stopped waiting.
+            let _ = sender.send(Reply { to, reply, payload: arrival.payload.to_vec() });
         }
     }
 }
 
-/// Listens to a subject of the system account until it is dropped.
-pub struct Ears<'a> {
+/// A subscription in the system account, until it is dropped.
+pub struct ReplySubscription<'a> {
     cluster: &'a Cluster,
     sub: Option<Arc<Subscription>>,
-    /// The answers so far.
-    pub heard: Receiver<Heard>,
+    replies: UnboundedReceiver<Reply>,
+}
+
+impl ReplySubscription<'_> {
+    /// The next reply, if one arrives within `timeout`.
+    pub async fn next(&mut self, timeout: Duration) -> Option<Reply> {
+        self.cluster.ctx.hub.env.clock().timeout(timeout, self.replies.recv()).await?
+    }
+
+    /// The replies that have arrived already.
+    pub fn arrived(&mut self) -> impl Iterator<Item = Reply> {
+        std::iter::from_fn(|| self.replies.try_recv().ok())
+    }
 }
 
 impl Cluster {
-    /// Listens to a subject.
-    pub fn listen(&self, subject: &[u8]) -> Ears<'_> {
-        let (sender, heard) = channel();
-        self.questions.0.lock().insert(subject.to_vec(), sender);
-        Ears { cluster: self, sub: self.subscribe(subject, ANSWER), heard }
+    /// Subscribes to replies at a subject.
+    pub fn subscribe_replies(&self, subject: &[u8]) -> ReplySubscription<'_> {
+        let (sender, replies) = unbounded_channel();
+        self.inboxes.0.lock().insert(subject.to_vec(), sender);
+        ReplySubscription { cluster: self, sub: self.subscribe(subject, ANSWER), replies }
     }
 
     /// A unique inbox subject.
@@ -64,24 +75,25 @@ impl Cluster {
         format!("$JSC.{kind}.{}", self.ctx.hub.rng().letters(8))
     }
 
-    /// Sends a request to each subject and passes the responses to `take`, until it returns true or
-    /// the wait times out. Blocks.
-    pub fn ask(&self, subjects: &[String], question: &[u8], mut take: impl FnMut(&[u8]) -> bool) {
+    /// Sends a request to each subject.
+    pub fn request_all(&self, subjects: &[String], payload: &[u8]) -> ReplySubscription<'_> {
         let inbox = self.inbox("R").into_bytes();
-        let ears = self.listen(&inbox);
-        subjects.iter().for_each(|subject| self.send(subject.as_bytes(), &inbox, question));
-        while let Ok(answer) = ears.heard.recv_timeout(PATIENCE) {
-            if take(&answer.payload) {
-                break;
-            }
-        }
+        let replies = self.subscribe_replies(&inbox);
+        subjects.iter().for_each(|subject| self.send(subject.as_bytes(), &inbox, payload));
+        replies
+    }
+
+    /// Sends a request and returns the first reply, unless that takes too long.
+    pub async fn request(&self, subject: String, payload: &[u8]) -> Option<Vec<u8>> {
+        let mut replies = self.request_all(&[subject], payload);
+        Some(replies.next(REPLY_TIMEOUT).await?.payload)
     }
 }
 
-impl Drop for Ears<'_> {
+impl Drop for ReplySubscription<'_> {
     fn drop(&mut self) {
         if let Some(sub) = &self.sub {
-            self.cluster.questions.0.lock().remove(sub.subject());
+            self.cluster.inboxes.0.lock().remove(sub.subject());
             self.cluster.unsubscribe(sub);
         }
     }

@@ -189,24 +189,23 @@ impl Cluster {
         }
         if let Some(cluster) = self.ctx.cluster().filter(|_| !stream.reply.is_empty()) {
             let asked = stream.clone();
-            self.ctx.tasks.spawn_blocking(move || cluster.respond_for_leader(&asked));
+            self.ctx.tasks.spawn_abortable(async move { cluster.respond_for_leader(&asked).await });
         }
         Change::Stream(Arc::new(stream.unasked()))
     }
 
     /// Responds to an update with the info of the stream's leader, once the update is committed.
-    /// Blocks.
-    fn respond_for_leader(&self, asked: &StreamAssignment) {
+    async fn respond_for_leader(&self, asked: &StreamAssignment) {
         let (whose, name, env) = (asked.account(), &asked.config.name, &self.ctx.hub.env);
         let Some(account) = self.account(whose) else { return };
         let inbox = self.inbox("R").into_bytes();
-        let ears = self.listen(&inbox);
-        for _ in (0..POLLS).take_while(|_| !self.ctx.tasks.is_cancelled()) {
+        let mut replies = self.subscribe_replies(&inbox);
+        for _ in 0..POLLS {
             if self.stream(whose, name).is_some_and(|stream| stream.config == asked.config) {
                 self.send(format!("$JSC.SI.{whose}.{name}").as_bytes(), &inbox, b"");
             }
-            env.pause(POLL);
-            let mut infos = ears.heard.try_iter().flat_map(|it| json::parse(&it.payload));
+            env.clock().sleep(POLL).await;
+            let mut infos = replies.arrived().flat_map(|it| json::parse(&it.payload));
             if let Some(info) = infos.find(|info| info["config"]["num_replicas"] == 1) {
                 return asked.request().send(
                     &account,

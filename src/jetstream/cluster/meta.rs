@@ -230,7 +230,7 @@ impl Cluster {
         }
     }
 
-    fn handle(self: &Arc<Self>, event: Event) -> Result<(), BadEntry> {
+    async fn handle(self: &Arc<Self>, event: Event) -> Result<(), BadEntry> {
         match event {
             Event::Restore(snapshot) => {
                 let table = Arc::new(Table::decode(&snapshot.data)?);
@@ -240,7 +240,11 @@ impl Cluster {
                 }
                 self.advance(snapshot.index);
             }
-            Event::Committed(entries) => entries.iter().try_for_each(|entry| self.apply(entry))?,
+            Event::Committed(entries) => {
+                for entry in &entries {
+                    self.apply(entry).await?;
+                }
+            }
             Event::Leader { leader, leading, term } => self.led_by(leader, leading, term),
             Event::LeaderAt(last) => {
                 let applied = {
@@ -315,7 +319,7 @@ impl Cluster {
         Told::Unreadable
     }
 
-    fn apply(self: &Arc<Self>, entry: &AppendEntry) -> Result<(), BadEntry> {
+    async fn apply(self: &Arc<Self>, entry: &AppendEntry) -> Result<(), BadEntry> {
         let (index, is_live) = (entry.index(), self.is_live());
         let removed = entry.entries().filter(|item| item.kind == EntryKind::RemovePeer);
         for peer in removed.filter_map(|item| PeerId::decode(item.data)) {
@@ -333,7 +337,8 @@ impl Cluster {
         {
             self.heal();
         }
-        for item in entry.entries().filter(|item| item.kind == EntryKind::Normal) {
+        let items: Vec<_> = entry.entries().filter(|item| item.kind == EntryKind::Normal).collect();
+        for item in items {
             let mut change = Change::decode(item.data)?;
             if let Change::Stream(stream) | Change::StreamUpdate(stream) = &change
                 && stream.group.has(self.id)
@@ -341,7 +346,7 @@ impl Cluster {
             {
                 // Load the account before applying the change, so that the stream is treated as
                 // new.
-                self.fetch_account(stream.account());
+                self.fetch_account(stream.account()).await;
             }
             let mut is_forwarded = false;
             let before = {
@@ -438,8 +443,8 @@ impl Owner for Cluster {
     fn take(self: Arc<Self>, group: &Arc<Group>, event: Event, _: &mut Posts) -> Told {
         let group = group.clone();
         // Handling an event may open streams, which can block for long.
-        self.ctx.tasks.clone().spawn_blocking(move || {
-            let handled = self.handle(event);
+        self.ctx.tasks.clone().spawn_blocking_task(async move {
+            let handled = self.handle(event).await;
             group.go_on_after(handled.map_or_else(|problem| self.fail(problem), |()| Told::Done));
         });
         Told::Later

@@ -12,7 +12,7 @@
 //! | `failures.rs` | assignments that this server could not carry out |
 //! | `peers.rs` | known servers, with their limits and usage |
 //! | `placement.rs` | which servers get a stream |
-//! | `ask.rs` | blocking requests to other servers |
+//! | `ask.rs` | requests to other servers |
 //! | `info.rs` | the `cluster` field of API responses |
 //! | `desired.rs` | the target of a move or scaling |
 //! | `reconcile.rs` | the meta leader's part in a move or scaling |
@@ -63,7 +63,7 @@ use crate::model::StorageType;
 use crate::raft::log::LogError;
 use crate::raft::wire::{Extension, PeerId, PeerState};
 use crate::wire::subject;
-use ask::Questions;
+use ask::Inboxes;
 use failures::Failures;
 use meta::Meta;
 use migration::Migrations;
@@ -72,6 +72,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// The name of the meta group.
 pub const META: &str = "_meta_";
@@ -98,13 +99,16 @@ const ASK_STATSZ: &[u8] = b"$SYS.REQ.SERVER.PING.STATSZ";
 /// Time between two rounds of upkeep.
 const TICK: Duration = Duration::from_millis(250);
 
+/// How long JetStream waits for the resolver.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// The accounts of the server, with or without JetStream.
 pub trait Accounts: Send + Sync + std::fmt::Debug {
     /// An account that the server has loaded.
     fn get(&self, name: &str) -> Option<Arc<Account>>;
 
-    /// Loads an account through the resolver, if there is one. Blocks.
-    fn fetch(&self, name: &str);
+    /// Starts to load an account through the resolver, if there is one. The channel signals the end.
+    fn fetch(&self, name: &str) -> Option<oneshot::Receiver<()>>;
 }
 
 /// The cluster settings that this server starts with.
@@ -138,7 +142,7 @@ pub struct Cluster {
     group: OnceLock<Arc<Group>>,
     /// Names the history of the meta log; see `identity.rs`.
     history: OnceLock<String>,
-    questions: Questions,
+    inboxes: Inboxes,
     deferred: requests::Deferred,
     subs: Mutex<Vec<Arc<Subscription>>>,
     /// Held while streams and consumers are brought in line with the table.
@@ -173,7 +177,7 @@ impl Cluster {
             meta: Mutex::new(Rank::Cluster, Meta::default()),
             group: OnceLock::new(),
             history: OnceLock::new(),
-            questions: Questions::default(),
+            inboxes: Inboxes::default(),
             deferred: requests::Deferred::default(),
             subs: Mutex::new(Rank::Leaf, Vec::new()),
             settling: Mutex::new(Rank::Assigned, ()),
@@ -257,7 +261,7 @@ impl Cluster {
             // Twice in a row, so that a pause in a catch-up is not taken for its end.
             if std::mem::replace(&mut was_current, is_due) && is_due {
                 let cluster = self.clone();
-                self.ctx.tasks.blocking(move || cluster.sweep()).await;
+                self.ctx.tasks.blocking_task(async move { cluster.sweep().await }).await;
             }
         }
     }
@@ -272,12 +276,13 @@ impl Cluster {
     }
 
     /// As [`Cluster::account`], also for an account that no client of this server has used yet.
-    /// Blocks.
-    fn fetch_account(&self, name: &str) -> Option<Arc<JsAccount>> {
-        self.account(name).or_else(|| {
-            self.setting.accounts.fetch(name);
-            self.account(name)
-        })
+    async fn fetch_account(&self, name: &str) -> Option<Arc<JsAccount>> {
+        if self.account(name).is_none()
+            && let Some(fetched) = self.setting.accounts.fetch(name)
+        {
+            self.ctx.hub.env.clock().timeout(FETCH_TIMEOUT, fetched).await;
+        }
+        self.account(name)
     }
 
     /// The account of this name, if it carries the traffic of its own groups.
@@ -422,7 +427,7 @@ impl Service for Cluster {
                     let (cluster, request) = (self.clone(), arrival.payload.to_vec());
                     self.ctx.tasks.spawn_blocking(move || cluster.unassign_consumer(&request));
                 }
-                ANSWER => self.questions.answered(arrival),
+                ANSWER => self.inboxes.deliver(arrival),
                 _ => {}
             }
         }

@@ -74,15 +74,16 @@ impl Cluster {
     }
 
     /// Compares the store with the table, which has to be current. Blocks.
-    pub(super) fn sweep(self: &Arc<Self>) {
+    pub(super) async fn sweep(self: &Arc<Self>) {
         let Some(meta) = self.group().filter(|meta| meta.peers().contains(&self.id)) else {
             return;
         };
         self.needs_sweep.store(false, Ordering::Relaxed);
         let table = self.table();
         let here = table.all().filter(|one| one.stream.group.has(self.id));
-        for account in here.map(|one| one.stream.account()).collect::<BTreeSet<_>>() {
-            self.fetch_account(account);
+        let accounts: BTreeSet<_> = here.map(|one| one.stream.account()).collect();
+        for account in accounts {
+            self.fetch_account(account).await;
         }
         let _assigned = self.settling.lock();
         let table = self.table();

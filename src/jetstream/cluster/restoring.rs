@@ -74,7 +74,7 @@ impl Cluster {
         let begun =
             api::restore::begin(account, config, assignment.created, client.map(Asker::Elsewhere));
         let (cluster, account) = (self.clone(), account.clone());
-        let (answer, restore, thread) = match begun {
+        let (answer, restore) = match begun {
             Ok(begun) => begun,
             Err(refusal) => {
                 return self.ctx.tasks.spawn_abortable(async move {
@@ -85,7 +85,7 @@ impl Cluster {
                 });
             }
         };
-        thread.run(move || {
+        self.ctx.tasks.spawn_blocking_task(async move {
             let mut done = StreamAssignment { restore: None, ..assignment.unasked() };
             if assignment.group.is_replicated() {
                 let mut alone = assignment.unasked();
@@ -94,28 +94,28 @@ impl Cluster {
                 done.group.rename(assignment.group.peers.len(), &mut cluster.stamp());
                 done.group.scale_up = true;
             }
-            cluster.ctx.hub.env.pause(INTEREST_LEAD);
+            cluster.ctx.hub.env.clock().sleep(INTEREST_LEAD).await;
             assignment.request().send(&account, "stream_restore", Ok(answer));
-            restore.run(|restored| {
-                let changes = cluster.end_restore(&account, Arc::new(done), restored);
-                changes.iter().for_each(|change| cluster.forward(change));
-                let repeated = cluster.clone().repeat_end(account.clone(), changes.clone());
-                cluster.ctx.tasks.spawn_abortable(repeated);
-                cluster.await_end(&account, &assignment.config.name, &changes);
-            });
+            let ended = restore.run().await;
+            let changes = cluster.end_restore(&account, Arc::new(done), ended.stream.clone());
+            changes.iter().for_each(|change| cluster.forward(change));
+            let repeated = cluster.clone().repeat_end(account.clone(), changes.clone());
+            cluster.ctx.tasks.spawn_abortable(repeated);
+            cluster.await_end(&account, &assignment.config.name, &changes).await;
+            ended.respond();
         });
     }
 
     /// Waits a while until the changes that end a restore have applied, and the stream and its
-    /// consumers have leaders. Clients use them right after the response, or try again. Blocks.
-    fn await_end(&self, account: &JsAccount, name: &str, changes: &[Change]) {
+    /// consumers have leaders. Clients use them right after the response, or try again.
+    async fn await_end(&self, account: &JsAccount, name: &str, changes: &[Change]) {
         for _ in 0..LEADERS.1 {
             let is_over = !changes.iter().any(|change| self.restore_awaits(account, change))
                 && account.stream(name).ok().is_none_or(|stream| has_leaders(&stream));
             if is_over || self.ctx.tasks.is_cancelled() {
                 return;
             }
-            self.ctx.hub.env.pause(LEADERS.0);
+            self.ctx.hub.env.clock().sleep(LEADERS.0).await;
         }
     }
 

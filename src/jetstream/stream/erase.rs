@@ -11,13 +11,13 @@ impl Stream {
     ///
     /// # Errors
     /// On an I/O error.
-    pub fn purge(
+    pub async fn purge(
         self: &Arc<Self>,
         filter: Filter<'_>,
         seq: u64,
         keep: u64,
     ) -> Result<u64, StoreError> {
-        self.change(|store| store.purge_ex(filter, seq, keep))
+        self.change(|store| store.purge_ex(filter, seq, keep)).await
     }
 
     /// Deletes a message and returns whether it existed. With `erase`, its bytes become
@@ -25,7 +25,11 @@ impl Stream {
     ///
     /// # Errors
     /// If `seq` is outside the range of a stream in files, or on an I/O error.
-    pub fn delete_message(self: &Arc<Self>, seq: u64, erase: bool) -> Result<bool, StoreError> {
+    pub async fn delete_message(
+        self: &Arc<Self>,
+        seq: u64,
+        erase: bool,
+    ) -> Result<bool, StoreError> {
         self.change(|store| match seq {
             _ if seq < store.fast_state().first_seq.max(1) => {
                 self.out_of_range(StoreError::NotFound)
@@ -34,6 +38,7 @@ impl Stream {
             _ if erase => store.erase(seq),
             _ => store.remove(seq),
         })
+        .await
     }
 
     /// The outcome of deleting a sequence outside the stream's range.

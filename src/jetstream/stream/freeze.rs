@@ -24,14 +24,14 @@ impl Stream {
     ///
     /// # Errors
     /// On an I/O error, or if a clustered consumer's leader does not respond.
-    pub fn freeze(&self, with_consumers: bool) -> Result<Frozen, StoreError> {
+    pub async fn freeze(&self, with_consumers: bool) -> Result<Frozen, StoreError> {
         let messages = match &mut self.lock().store {
             Store::File(store) => Messages::File(store.freeze()?),
             Store::Memory(store) => Messages::Memory(store.freeze()?),
         };
         // Capture consumers after the messages; the archive clamps their state to those messages.
         if let Some(replica) = self.replica().filter(|_| with_consumers) {
-            return Ok(Frozen { messages, consumers: replica.archived_consumers()? });
+            return Ok(Frozen { messages, consumers: replica.archived_consumers().await? });
         }
         // Mirrors and sources make their direct consumers again, and upstream restores none.
         let consumers = if with_consumers { self.client_consumers() } else { Vec::new() };

@@ -138,6 +138,7 @@ fn check(env: &Env, keys: &Keys, place: &Place) -> Result<Option<Checked>, Strin
             return only(checked).map(Some);
         }
         seen = checked.damaged_places();
+        #[expect(clippy::disallowed_methods, reason = "the command runs without a runtime")]
         env.pause(PAUSE);
     }
 }

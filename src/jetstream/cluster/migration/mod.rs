@@ -128,27 +128,31 @@ impl Cluster {
                 false => self.ctx.hub.env.clock().sleep(ROUND).await,
             }
             let cluster = self.clone();
-            running =
-                self.ctx.tasks.blocking(move || cluster.round(running)).await.unwrap_or_default();
+            let round = async move { cluster.round(running).await };
+            running = self.ctx.tasks.blocking_task(round).await.unwrap_or_default();
         }
     }
 
     /// Takes one step in each migration, and returns those that go on. Blocks.
-    fn round(&self, mut running: BTreeMap<Asset, Migration>) -> BTreeMap<Asset, Migration> {
+    async fn round(&self, mut running: BTreeMap<Asset, Migration>) -> BTreeMap<Asset, Migration> {
         for asset in self.migrations.reassigned.lock().drain(..) {
             running.entry(asset).or_default();
         }
         let (mut progress, mut statuses) = (Progress::default(), BTreeMap::new());
-        running.retain(|asset, migration| {
+        let mut settled = Vec::new();
+        for (asset, migration) in &mut running {
             let table = self.table();
-            let Some(watched) = self.unsettled(&table, asset) else { return false };
+            let Some(watched) = self.unsettled(&table, asset) else {
+                settled.push(asset.clone());
+                continue;
+            };
             if watched.status.is_leader {
+                let view = self.view(&watched, migration, &mut progress).await;
                 let name = |peer: &str| {
                     self.peers
                         .find(peer)
                         .map_or_else(|| format!("with id {peer}"), |peer| peer.name)
                 };
-                let view = self.view(&watched, migration, &mut progress);
                 if !watched.is_legacy {
                     let (step, status) = view.next(&name);
                     self.take_step(&watched, migration, step);
@@ -161,8 +165,8 @@ impl Cluster {
             } else if watched.status.leader.is_none() {
                 self.evict_removed(&watched);
             }
-            true
-        });
+        }
+        settled.iter().for_each(|asset| _ = running.remove(asset));
         *self.migrations.statuses.lock() = statuses;
         running
     }
@@ -194,8 +198,8 @@ impl Cluster {
         })
     }
 
-    /// Gathers what the next step depends on. Blocks.
-    fn view<'a>(
+    /// Gathers what the next step depends on.
+    async fn view<'a>(
         &self,
         watched: &Watched<'a>,
         migration: &mut Migration,
@@ -204,7 +208,7 @@ impl Cluster {
         let &Watched { asset, known, assigned, replicas, ref group, ref status, .. } = watched;
         let mut live = names(&group.answering(&assigned.ids()));
         live.retain(|peer| !self.peers.all_offline([peer]));
-        let current = self.caught_up(watched, &live, migration, progress);
+        let current = self.caught_up(watched, &live, migration, progress).await;
         let mut members = status.peers.clone();
         members.sort_by_cached_key(|peer| {
             let name = peer.id.to_string();
@@ -233,8 +237,8 @@ impl Cluster {
         }
     }
 
-    /// The `live` members that have both the log and the stream's messages. Blocks.
-    fn caught_up(
+    /// The `live` members that have both the log and the stream's messages.
+    async fn caught_up(
         &self,
         watched: &Watched<'_>,
         live: &[String],
@@ -263,7 +267,7 @@ impl Cluster {
             // A consumer may have been reset meanwhile.
             let goal = migration.goal.1.min(watched.last_seq);
             for peer in without(&logged, &migration.stored) {
-                match progress.last_seq(self, &peer, asset) >= Some(goal) {
+                match progress.last_seq(self, &peer, asset).await >= Some(goal) {
                     true => migration.stored.push(peer),
                     false => migration.asked = Some(status.now),
                 }

@@ -17,25 +17,28 @@ pub struct Progress(BTreeMap<(String, String, bool), Sequences>);
 
 impl Progress {
     /// The last sequence that a stream has stored, or a consumer has delivered, according to a
-    /// peer; `None` if the peer lacks the asset or does not respond. Blocks.
-    pub(super) fn last_seq(&mut self, cluster: &Cluster, peer: &str, asset: &Asset) -> Option<u64> {
+    /// peer; `None` if the peer lacks the asset or does not respond.
+    pub(super) async fn last_seq(
+        &mut self,
+        cluster: &Cluster,
+        peer: &str,
+        asset: &Asset,
+    ) -> Option<u64> {
         let Asset { account, stream, consumer } = asset;
         let consumers = !consumer.is_empty();
-        let known = self.0.entry((peer.to_owned(), account.clone(), consumers));
-        let all =
-            known.or_insert_with(|| ask(cluster, peer, account, consumers).unwrap_or_default());
-        all.get(&(stream.clone(), consumer.clone())).copied()
+        let key = (peer.to_owned(), account.clone(), consumers);
+        if !self.0.contains_key(&key) {
+            let all = ask(cluster, peer, account, consumers).await;
+            self.0.insert(key.clone(), all.unwrap_or_default());
+        }
+        self.0.get(&key)?.get(&(stream.clone(), consumer.clone())).copied()
     }
 }
 
-fn ask(cluster: &Cluster, peer: &str, account: &str, consumers: bool) -> Option<Sequences> {
+async fn ask(cluster: &Cluster, peer: &str, account: &str, consumers: bool) -> Option<Sequences> {
     let subject = format!("$SYS.REQ.SERVER.{}.JSZ", cluster.peers.find(peer)?.id);
     let request = serde_json::json!({ "account": account, "streams": true, "consumer": consumers });
-    let mut jsz = Value::Null;
-    cluster.ask(&[subject], &json::compact(&request), |answer| {
-        jsz = json::parse(answer).unwrap_or_default();
-        true
-    });
+    let jsz = json::parse(&cluster.request(subject, &json::compact(&request)).await?).ok()?;
     let name = |asset: &Value| asset["name"].as_str().unwrap_or_default().to_owned();
     let mut all = Sequences::new();
     for stream in jsz["data"]["account_details"][0]["stream_detail"].as_array()? {

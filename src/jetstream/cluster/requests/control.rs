@@ -114,12 +114,14 @@ impl Cluster {
             return;
         }
         let cluster = self.clone();
-        self.ctx.tasks.spawn_blocking(move || cluster.answer_control(&control, &request));
+        self.ctx
+            .tasks
+            .spawn_blocking_task(async move { cluster.answer_control(&control, &request).await });
     }
 
     /// Carries out an authorized request, and answers it. Blocks.
-    pub(super) fn answer_control(&self, control: &Control, request: &Request) {
-        let Some(answer) = self.control(control, request).transpose() else { return };
+    pub(super) async fn answer_control(&self, control: &Control, request: &Request) {
+        let Some(answer) = self.control(control, request).await.transpose() else { return };
         let refused = answer.is_err();
         let answer = api::response(control.kind(), answer);
         let mut text = answer.get().to_owned();
@@ -152,14 +154,12 @@ impl Cluster {
     }
 
     /// Proposes a changed assignment for a stream of any account. The stream's leader responds.
-    /// Blocks.
     fn reassign(
         &self,
         request: &Request,
         (account, stream): (&str, &str),
         change: impl FnOnce(&Table, &StreamAssignment) -> Result<StreamAssignment, ApiError>,
     ) -> Decision {
-        self.fetch_account(account);
         self.setting.accounts.get(account).ok_or(errors::NO_ACCOUNT)?;
         self.decide(|table| {
             let known = table.get(account, stream).ok_or(errors::STREAM_NOT_FOUND)?;
@@ -173,7 +173,7 @@ impl Cluster {
         Ok(None)
     }
 
-    fn control(&self, control: &Control, request: &Request) -> Decision {
+    async fn control(&self, control: &Control, request: &Request) -> Decision {
         let (group, payload) = (self.group().ok_or(errors::CLUSTER_NOT_ACTIVE)?, &*request.payload);
         if !metadata::is_level_enough(&request.headers) {
             return Err(errors::REQUIRED_API_LEVEL);
@@ -181,11 +181,13 @@ impl Cluster {
         let answer = match control {
             Control::Move(account, stream) => {
                 let wanted: MoveRequest = read(payload)?;
+                self.fetch_account(account).await;
                 return self.reassign(request, (account, stream), |table, stream| {
                     self.moved(table, stream, wanted)
                 });
             }
             Control::CancelMove(account, stream) => {
+                self.fetch_account(account).await;
                 return self
                     .reassign(request, (account, stream), |_, stream| self.cancelled(stream));
             }
@@ -204,7 +206,7 @@ impl Cluster {
             Control::RemoveServer => {
                 let peer = self.named_server(group, payload)?;
                 match group.remove_peer(peer) {
-                    Ok(()) => self.when_removed(group, peer),
+                    Ok(()) => self.when_removed(group, peer).await,
                     Err(MembershipError::InProgress) => {
                         Err(errors::CLUSTER_SERVER_MEMBER_CHANGE_INFLIGHT)
                     }
@@ -222,10 +224,10 @@ impl Cluster {
         answer.map(Some)
     }
 
-    /// Waits until the server's removal is committed. Blocks.
-    fn when_removed(&self, group: &Group, peer: PeerId) -> Answer {
+    /// Waits until the server's removal is committed.
+    async fn when_removed(&self, group: &Group, peer: PeerId) -> Answer {
         while group.status().changing == Some(peer) && !self.ctx.tasks.is_cancelled() {
-            self.ctx.hub.env.pause(POLL);
+            self.ctx.hub.env.clock().sleep(POLL).await;
         }
         match !group.peers().contains(&peer) && group.status().changing != Some(peer) {
             true => success(),

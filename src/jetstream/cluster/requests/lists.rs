@@ -4,6 +4,7 @@ use super::{Cluster, Decision};
 use crate::base::json;
 use crate::jetstream::api::lists::{self, Missing};
 use crate::jetstream::api::{Call, account};
+use crate::jetstream::cluster::ask::REPLY_TIMEOUT;
 use crate::jetstream::cluster::assignment::{Assigned, RaftGroup, consumer_replicas};
 use crate::jetstream::errors;
 use crate::jetstream::stream::Offline;
@@ -30,42 +31,52 @@ struct Named {
     name: String,
 }
 
-impl Cluster {
-    /// Requests each asset's info from its leader at `<subject>.<name>`. An asset is given as name,
-    /// group and offline reason. Returns the infos sorted by name, and the missing assets. Blocks.
-    fn describe<'a>(
-        &self,
-        assets: impl Iterator<Item = (&'a str, &'a RaftGroup, Option<String>)>,
-        subject: &str,
+/// The entries of a list whose infos are being collected.
+#[derive(Default)]
+struct Listing {
+    awaited: BTreeSet<String>,
+    missing: Missing,
+}
+
+impl Listing {
+    fn add(&mut self, cluster: &Cluster, name: &str, group: &RaftGroup, offline: Option<String>) {
+        match offline {
+            Some(reason) => self.missing.add(name, reason),
+            None if cluster.peers.all_offline(&group.peers) => {
+                self.missing.names.push(name.to_owned())
+            }
+            None => _ = self.awaited.insert(name.to_owned()),
+        }
+    }
+
+    /// Requests each entry's info from its leader at `<subject>.<name>`. Returns the infos sorted by
+    /// name, and the missing entries.
+    async fn collect(
+        self,
+        cluster: Arc<Cluster>,
+        subject: String,
     ) -> (Vec<Box<RawValue>>, Missing) {
-        let (mut found, mut missing, mut awaited) =
-            (BTreeMap::new(), Missing::default(), BTreeSet::new());
-        for (name, group, reason) in assets {
-            match reason {
-                Some(reason) => missing.add(name, reason),
-                None if self.peers.all_offline(&group.peers) => missing.names.push(name.to_owned()),
-                None => _ = awaited.insert(name),
+        let (Self { mut awaited, mut missing }, mut found) = (self, BTreeMap::new());
+        let subjects: Vec<_> = awaited.iter().map(|name| format!("{subject}.{name}")).collect();
+        let mut replies = (!subjects.is_empty()).then(|| cluster.request_all(&subjects, b""));
+        while let Some(replies) = &mut replies
+            && !awaited.is_empty()
+            && let Some(reply) = replies.next(REPLY_TIMEOUT).await
+        {
+            let Described { name, config, offline_reason } =
+                json::from_slice(&reply.payload).unwrap_or_default();
+            let name = if name.is_empty() { config.name } else { name };
+            if let Ok(text) =
+                RawValue::from_string(String::from_utf8_lossy(&reply.payload).into_owned())
+                && awaited.remove(&name)
+            {
+                match offline_reason.is_empty() {
+                    true => _ = found.insert(name, text),
+                    false => missing.add(&name, offline_reason),
+                }
             }
         }
-        let subjects: Vec<_> = awaited.iter().map(|name| format!("{subject}.{name}")).collect();
-        if !subjects.is_empty() {
-            self.ask(&subjects, b"", |answer| {
-                let Described { name, config, offline_reason } =
-                    json::from_slice(answer).unwrap_or_default();
-                let name = if name.is_empty() { config.name } else { name };
-                if let Ok(text) =
-                    RawValue::from_string(String::from_utf8_lossy(answer).into_owned())
-                    && awaited.remove(&*name)
-                {
-                    match offline_reason.is_empty() {
-                        true => _ = found.insert(name, text),
-                        false => missing.add(&name, offline_reason),
-                    }
-                }
-                awaited.is_empty()
-            });
-        }
-        missing.names.extend(awaited.into_iter().map(str::to_owned));
+        missing.names.extend(awaited);
         missing.names.sort();
         (found.into_values().collect(), missing)
     }
@@ -81,23 +92,18 @@ pub fn name_streams(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
 pub fn streams(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
     let account = &call.account.account.name;
     let streams = cluster.look(|table| table.configs(account))?;
-    let answer = lists::list_streams(call, streams, |streams| {
-        let page = cluster.look_anywhere(|table| {
-            streams
-                .iter()
-                .filter_map(|stream| table.get(account, &stream.name).cloned())
-                .collect::<Vec<_>>()
-        });
-        let assets = page.iter().map(|one| {
-            (
-                &*one.stream.config.name,
-                &one.stream.group,
-                Offline::assigned(one).map(|offline| offline.reason),
-            )
-        });
-        cluster.describe(assets, &format!("$JSC.SI.{account}"))
+    let (page, streams) = lists::streams_to_list(call, streams)?;
+    let assigned: Vec<_> = cluster.look_anywhere(|table| {
+        streams.iter().filter_map(|stream| table.get(account, &stream.name).cloned()).collect()
     });
-    answer.map(Some)
+    let mut listing = Listing::default();
+    for one in &assigned {
+        let offline = Offline::assigned(one).map(|offline| offline.reason);
+        listing.add(cluster, &one.stream.config.name, &one.stream.group, offline);
+    }
+    let infos = listing.collect(cluster.clone(), format!("$JSC.SI.{account}"));
+    call.answer_after(infos, |_, (infos, missing)| lists::list_streams(page, infos, missing))
+        .map(Some)
 }
 
 /// The sorted names of a stream's assigned consumers.
@@ -121,19 +127,17 @@ pub fn name_consumers(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
 /// `CONSUMER.LIST.<stream>`.
 pub fn consumers(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
     let (account, stream) = (&call.account.account.name, call.name(2));
-    let answer =
-        lists::list_consumers(call, consumers_of(cluster, call, &stream)?, |names: Vec<String>| {
-            let page = cluster.look_anywhere(|table| {
-                names
-                    .iter()
-                    .filter_map(|name| table.consumer(account, &stream, name).cloned())
-                    .collect::<Vec<_>>()
-            });
-            let assets =
-                page.iter().map(|one| (&*one.name, &one.group, Offline::consumer_reason(one)));
-            cluster.describe(assets, &format!("$JSC.CI.{account}.{stream}"))
-        });
-    answer.map(Some)
+    let (page, names) = lists::consumers_to_list(call, consumers_of(cluster, call, &stream)?)?;
+    let assigned: Vec<_> = cluster.look_anywhere(|table| {
+        names.iter().filter_map(|name| table.consumer(account, &stream, name).cloned()).collect()
+    });
+    let mut listing = Listing::default();
+    for one in &assigned {
+        listing.add(cluster, &one.name, &one.group, Offline::consumer_reason(one));
+    }
+    let infos = listing.collect(cluster.clone(), format!("$JSC.CI.{account}.{stream}"));
+    call.answer_after(infos, |_, (infos, missing)| lists::list_consumers(page, infos, missing))
+        .map(Some)
 }
 
 /// `INFO`.

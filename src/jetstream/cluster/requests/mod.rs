@@ -41,6 +41,7 @@ use super::assignment::{RaftGroup, Requester};
 use super::table::Table;
 use crate::base::limits::QUEUED_PER_ACCOUNT;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::tasks;
 use crate::base::turns::{Pushed, Turns};
 use crate::broker::batch::Publisher;
 use crate::broker::links::request_info::{Asker, asker};
@@ -50,7 +51,6 @@ use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::group::Group;
 use control::Control;
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 
 /// The meta leader's result for a request: a response, or none until its proposal is committed.
@@ -168,14 +168,16 @@ impl Cluster {
             )),
             Pushed::MustWork => {
                 let cluster = self.clone();
-                self.ctx.tasks.spawn_blocking(move || {
+                self.ctx.tasks.spawn_blocking_task(async move {
                     while let Some((control, request)) = queue.pop() {
                         // A panic would otherwise leave the queue busy forever.
-                        let handled = catch_unwind(AssertUnwindSafe(|| match control {
-                            Some(control) => cluster.answer_control(&control, &request),
-                            None => cluster.take_stranger(&account, request),
-                        }));
-                        if handled.is_err() {
+                        let handle = async {
+                            match control {
+                                Some(control) => cluster.answer_control(&control, &request).await,
+                                None => cluster.take_stranger(&account, request).await,
+                            }
+                        };
+                        if tasks::panics(handle).await {
                             cluster.ctx.hub.log.error(format_args!("A JetStream request panicked"));
                         }
                     }
@@ -185,8 +187,8 @@ impl Cluster {
     }
 
     /// Takes the request of an account that has no JetStream here, or is not loaded yet. Blocks.
-    fn take_stranger(&self, name: &str, request: Request) {
-        let (enabled, account) = (self.fetch_account(name), self.setting.accounts.get(name));
+    async fn take_stranger(&self, name: &str, request: Request) {
+        let (enabled, account) = (self.fetch_account(name).await, self.setting.accounts.get(name));
         service::publish(&self.ctx.hub, self.endpoint(), |posts| {
             if let Some(account) = enabled {
                 return api::take(&account, request, posts);

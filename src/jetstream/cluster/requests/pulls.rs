@@ -23,18 +23,7 @@ impl Cluster {
         let whose = &post.account.name;
         let account = names.filter(|(stream, name)| self.may_be_new(whose, stream, name));
         let Some(js) = account.and_then(|_| self.account(whose)) else { return false };
-        let request = Request {
-            subject: post.to.to_vec(),
-            reply: post.reply.to_vec(),
-            headers: post.headers.to_vec(),
-            payload: post.payload.to_vec(),
-            from: None,
-            is_answer: false,
-            relayed: None,
-            was_absent: false,
-            tries: 0,
-            hold: None,
-        };
+        let request = Request::of_post(post);
         let Some(ticket) = js.requests.put_off.admit(&request) else { return false };
         self.ctx.tasks.spawn_abortable(async move {
             let (Request { subject, reply, headers, payload, .. }, account) =

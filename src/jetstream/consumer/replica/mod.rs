@@ -397,7 +397,7 @@ impl Replica {
         }
     }
 
-    fn tell_info(&self, to: &[u8]) {
+    async fn tell_info(&self, to: &[u8]) {
         let (Some(consumer), Some(cluster)) = (self.consumer.upgrade(), self.cluster()) else {
             return;
         };
@@ -405,7 +405,7 @@ impl Replica {
             if self.group().is_some_and(|group| !group.is_leaderless()) {
                 return;
             }
-            consumer.ctx.hub.env.pause(DELAY);
+            consumer.ctx.hub.env.clock().sleep(DELAY).await;
         }
         cluster.send(to, b"", &json::compact(&consumer.info()));
     }
@@ -420,7 +420,7 @@ impl Service for Replica {
         let Some(consumer) = self.consumer.upgrade() else { return };
         for arrival in arrivals {
             let (replica, to) = (self.clone(), arrival.reply.to_vec());
-            consumer.ctx.tasks.spawn_blocking(move || replica.tell_info(&to));
+            consumer.ctx.tasks.spawn_blocking_task(async move { replica.tell_info(&to).await });
         }
     }
 }

@@ -14,8 +14,8 @@ use crate::raft::core::Snapshot;
 use crate::raft::wire::{AppendEntry, EntryKind};
 use crate::store::consumer::codec;
 use crate::store::consumer::core::ConsumerCore;
-use hashbrown::HashSet;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ pub(super) struct Agreed {
     is_as_opened: bool,
     pub recovered: Recovered,
     /// The reply subjects of the pull requests that wait at the leader.
-    pub requests: HashSet<Box<[u8]>>,
+    pub requests: BTreeSet<Box<[u8]>>,
     /// When this server applied the last delivery and the last acknowledgement.
     pub last_times: (Option<i64>, Option<i64>),
 }
@@ -46,7 +46,7 @@ impl Agreed {
             is_in_log: false,
             is_as_opened: has_begun,
             recovered: Recovered::default(),
-            requests: HashSet::new(),
+            requests: BTreeSet::new(),
             last_times: (None, None),
         }
     }

@@ -11,7 +11,7 @@ use crate::model::ConsumerState;
 use crate::raft::wire::{AppendEntry, Batch, EntryKind};
 use crate::store::consumer::codec;
 use hashbrown::HashSet;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// The maximum number of entries in one append entry.
@@ -30,13 +30,13 @@ pub struct Proposals {
     /// Outgoing messages, each held until its index is committed.
     parked: VecDeque<(u64, Posts)>,
     /// The reply subjects of the pull requests that the followers know of.
-    requests: HashSet<Box<[u8]>>,
+    requests: BTreeSet<Box<[u8]>>,
     /// Turns until they are next compared with those that wait.
     skips: usize,
 }
 
 impl Proposals {
-    pub(super) fn new(group: Arc<Group>, term: u64, requests: HashSet<Box<[u8]>>) -> Box<Self> {
+    pub(super) fn new(group: Arc<Group>, term: u64, requests: BTreeSet<Box<[u8]>>) -> Box<Self> {
         Box::new(Self { group, term, parked: VecDeque::new(), requests, skips: 0 })
     }
 
@@ -65,9 +65,9 @@ impl Proposals {
         let bytes = core.waiting_replies().map(|reply| reply.len() + size_of::<&[u8]>());
         self.skips = bytes.sum::<usize>() / COMPARED_PER_TURN;
         let waiting: HashSet<&[u8]> = core.waiting_replies().collect();
-        let gone = self.requests.extract_if(|reply| !waiting.contains(&**reply));
+        let gone = self.requests.extract_if(.., |reply| !waiting.contains(&**reply));
         out.extend(gone.map(|reply| entries::encode_request(&reply, false)));
-        for reply in waiting {
+        for reply in core.waiting_replies() {
             if !self.requests.contains(reply) {
                 self.requests.insert(reply.into());
                 out.push(entries::encode_request(reply, true));

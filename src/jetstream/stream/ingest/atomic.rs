@@ -18,14 +18,14 @@ use crate::base::text;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
 use crate::wire::headers;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 /// The maximum length of a batch id, in bytes.
 pub(super) const ID_LEN_MAX: usize = 64;
 
 /// Batches of a stream that are not committed yet.
 #[derive(Debug, Default)]
-pub struct Batches(pub(super) HashMap<Vec<u8>, Batch>);
+pub struct Batches(pub(super) BTreeMap<Vec<u8>, Batch>);
 
 /// A batch that is under way.
 #[derive(Debug)]

@@ -12,8 +12,8 @@ use crate::store::commit::{CommitError, Syncable};
 use crate::store::stream::{StoreError, StreamStore};
 use std::collections::VecDeque;
 use std::io;
-use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Weak};
+use tokio::sync::mpsc;
 
 /// Unsynced writes, and the output that waits for their sync.
 #[derive(Debug, Default)]
@@ -65,13 +65,13 @@ impl Syncable for Syncer {
     }
 }
 
-/// Wakes a thread that waits for a sync.
+/// Wakes a task that waits for a sync.
 #[derive(Debug)]
-struct Waker(SyncSender<()>);
+struct Waker(mpsc::Sender<()>);
 
 impl Work for Waker {
     fn run(self: Arc<Self>, _: &mut Posts) {
-        // This fails only if the thread has stopped waiting.
+        // This fails only if the task has stopped waiting.
         let _ = self.0.try_send(());
     }
 }
@@ -82,12 +82,12 @@ impl Stream {
     ///
     /// # Errors
     /// If the change or the disk fails.
-    pub(in crate::jetstream::stream) fn change<R>(
+    pub(in crate::jetstream::stream) async fn change<R>(
         self: &Arc<Self>,
         change: impl FnOnce(&mut dyn StreamStore) -> Result<R, StoreError>,
     ) -> Result<R, StoreError> {
         let mut changed = Err(StoreError::Closed);
-        let (waker, written) = sync_channel(1);
+        let (waker, mut written) = mpsc::channel(1);
         service::publish(&self.ctx.hub, self.endpoint(), |posts| {
             self.turn(posts, |turn| {
                 changed = change(turn.store);
@@ -95,7 +95,7 @@ impl Stream {
                 turn.posts.later(Arc::new(Waker(waker)));
             });
         });
-        if changed.is_ok() && written.recv().is_err() {
+        if changed.is_ok() && written.recv().await.is_none() {
             return Err(StoreError::Closed);
         }
         changed

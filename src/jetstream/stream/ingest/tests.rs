@@ -216,7 +216,7 @@ async fn what_was_deleted_stays_so() {
             tokio::task::yield_now().await;
         }
         for (seq, erase) in [(1, false), (3, true)] {
-            assert!(stream.delete_message(seq, erase).unwrap());
+            assert!(stream.delete_message(seq, erase).await.unwrap());
             let fs = if always { bench.fs.crash(seq) } else { bench.fs.kill() };
             let after = Bench::new(fs, always).account.stream("S").unwrap();
             assert!(after.lock().store.get_mut().subject_for_seq(seq).is_err(), "{seq} {always}");

@@ -2,12 +2,10 @@
 
 use super::Replica;
 use crate::base::json;
-use crate::jetstream::cluster::assignment::ConsumerAssignment;
 use crate::model::{ConsumerState, SequencePair};
 use crate::store::file::snapshot::Consumer;
 use serde::Deserialize;
 use std::io;
-use std::sync::Arc;
 
 /// The part of a consumer's info that a backup keeps.
 #[derive(Deserialize)]
@@ -18,20 +16,19 @@ struct Position {
 }
 
 impl Replica {
-    /// Asks the leader of each consumer for its position. Blocks.
+    /// Asks the leader of each consumer for its position.
     ///
     /// # Errors
     /// If one of them does not answer.
-    pub fn archived_consumers(&self) -> io::Result<Vec<Consumer>> {
+    pub async fn archived_consumers(&self) -> io::Result<Vec<Consumer>> {
         let cluster = self.cluster.upgrade().ok_or(io::ErrorKind::NotConnected)?;
         let (table, assignment) = (cluster.table(), self.assignment());
         let (account, stream) = (assignment.account(), &assignment.config.name);
-        let archived = |consumer: &Arc<ConsumerAssignment>| {
-            let (name, mut position) = (&consumer.name, None);
-            cluster.ask(&[format!("$JSC.CI.{account}.{stream}.{name}")], b"", |answer| {
-                position = json::from_slice(answer).ok();
-                true
-            });
+        let mut archived = Vec::new();
+        let Some(known) = table.get(account, stream) else { return Ok(archived) };
+        for (name, consumer) in &known.consumers {
+            let info = cluster.request(format!("$JSC.CI.{account}.{stream}.{name}"), b"").await;
+            let position = info.and_then(|info| json::from_slice(&info).ok());
             let Some(Position { delivered, ack_floor, num_ack_pending }) = position else {
                 return Err(io::Error::other(format!(
                     "failed to get consumer state for '{stream} > {name}'"
@@ -40,9 +37,8 @@ impl Replica {
             // The info does not list the pending messages, so redeliver all above the ack floor.
             let delivered = if num_ack_pending > 0 { ack_floor } else { delivered };
             let state = ConsumerState { delivered, ack_floor, ..ConsumerState::default() };
-            Ok(Consumer { config: consumer.named_config(), state })
-        };
-        let known = table.get(account, stream);
-        known.into_iter().flat_map(|known| known.consumers.values()).map(archived).collect()
+            archived.push(Consumer { config: consumer.named_config(), state });
+        }
+        Ok(archived)
     }
 }

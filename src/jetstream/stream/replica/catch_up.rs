@@ -17,7 +17,7 @@ const FIRST: Duration = Duration::from_secs(2);
 const NEXT: Duration = Duration::from_secs(10);
 /// Time between two attempts.
 const PAUSE: Duration = Duration::from_millis(250);
-/// How often a waiting thread checks for a leader change or a stopped stream.
+/// How often a waiting task checks for a leader change or a stopped stream.
 pub(super) const POLL: Duration = Duration::from_millis(50);
 /// How many catch-up messages are stored in one batch.
 const AT_ONCE: usize = 256;
@@ -58,7 +58,7 @@ impl Replica {
 
     /// Applies the snapshot at `index`, catching up if needed. Returns whether it succeeded.
     /// Blocks.
-    pub(super) fn restore(
+    pub(super) async fn restore(
         self: &Arc<Self>,
         stream: &Arc<Stream>,
         group: &Arc<Group>,
@@ -67,7 +67,7 @@ impl Replica {
     ) -> bool {
         stream.follow_state(state);
         if stream.state().last_seq < state.last_seq
-            && !self.catch_up(stream, group, state.last_seq, index)
+            && !self.catch_up(stream, group, state.last_seq, index).await
         {
             return false;
         }
@@ -80,8 +80,8 @@ impl Replica {
     }
 
     /// Fetches the messages up to `last_seq`, from a leader that has applied index `min_applied`.
-    /// Blocks until they are here, and returns `false` if the stream leaves its group before.
-    pub(super) fn catch_up(
+    /// Blocks. Waits until they are here, and returns `false` if the stream leaves its group before.
+    pub(super) async fn catch_up(
         self: &Arc<Self>,
         stream: &Arc<Stream>,
         group: &Arc<Group>,
@@ -95,7 +95,7 @@ impl Replica {
             // Only another server can supply the messages, so this one must not lead.
             group.step_down(None);
             if group.leader().is_none() {
-                stream.ctx.hub.env.pause(POLL);
+                stream.ctx.hub.env.clock().sleep(POLL).await;
                 continue;
             }
             let first_seq = match self.is_damaged() {
@@ -105,9 +105,9 @@ impl Replica {
             let peer = stream.ctx.peer_id().to_string();
             let request =
                 SyncRequest { peer, first_seq, last_seq, delete_ranges: true, min_applied };
-            if let Err(problem) = self.fetch(stream, group, &request) {
+            if let Err(problem) = self.fetch(stream, group, &request).await {
                 self.warn(&format!("will retry: {problem}"));
-                stream.ctx.hub.env.pause(PAUSE);
+                stream.ctx.hub.env.clock().sleep(PAUSE).await;
             }
         }
         self.catching_up.store(false, Ordering::Release);
@@ -121,7 +121,7 @@ impl Replica {
         true
     }
 
-    fn fetch(
+    async fn fetch(
         &self,
         stream: &Arc<Stream>,
         group: &Arc<Group>,
@@ -129,21 +129,21 @@ impl Replica {
     ) -> Result<(), &'static str> {
         let cluster = self.cluster.upgrade().ok_or("JetStream has stopped")?;
         let (inbox, clock) = (cluster.inbox("R").into_bytes(), stream.ctx.hub.env.clock());
-        let ears = cluster.listen(&inbox);
+        let mut received = cluster.subscribe_replies(&inbox);
         // The term counts, too: in a move, a server before 2.15 leads for half a second at a time.
         let leadership = || (group.leader(), group.status().term);
         let asked = leadership();
         cluster.send(self.assignment().sync.as_bytes(), &inbox, &json::compact(request));
         let mut deadline = clock.now().after(FIRST);
         while self.has(group) {
-            let Ok(first) = ears.heard.recv_timeout(POLL) else {
+            let Some(first) = received.next(POLL).await else {
                 if clock.now() > deadline || leadership() != asked {
                     return Err("catchup stalled");
                 }
                 continue;
             };
             let mut parts = vec![first];
-            parts.extend(ears.heard.try_iter().take(AT_ONCE));
+            parts.extend(received.arrived().take(AT_ONCE));
             let has_ended = parts.pop_if(|last| last.payload.is_empty()).is_some();
             let is_served = !parts.is_empty() || request.first_seq > request.last_seq;
             if is_served && self.is_damaged() && stream.rewind(0) {

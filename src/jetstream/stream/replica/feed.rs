@@ -74,7 +74,7 @@ impl Replica {
     }
 
     /// Answers a request for messages. Blocks.
-    pub(super) fn feed(&self, request: &[u8], to: &[u8]) {
+    pub(super) async fn feed(&self, request: &[u8], to: &[u8]) {
         let Ok(request) = json::from_slice::<SyncRequest>(request) else { return };
         let (Some(stream), Some(group)) = (self.stream.upgrade(), self.group()) else { return };
         let lag = request.last_seq.saturating_sub(request.first_seq.saturating_sub(1));
@@ -82,18 +82,18 @@ impl Replica {
         // A follower may apply an entry before its leader does.
         let needed = request.min_applied.min(group.status().commit);
         while group.status().applied < needed && self.leads() {
-            stream.ctx.hub.env.pause(POLL);
+            stream.ctx.hub.env.clock().sleep(POLL).await;
         }
         if stream.state().last_seq < request.last_seq {
             // Sending a gap instead would lose messages that another replica may have.
             self.warn(&format!("sequence {} is not here, stepping down", request.last_seq));
             group.step_down(None);
-        } else if let Err(problem) = self.send_parts(&stream, &request, to) {
+        } else if let Err(problem) = self.send_parts(&stream, &request, to).await {
             self.warn(&problem);
         }
     }
 
-    fn send_parts(
+    async fn send_parts(
         &self,
         stream: &Arc<Stream>,
         request: &SyncRequest,
@@ -101,7 +101,7 @@ impl Replica {
     ) -> Result<(), String> {
         let Some(cluster) = self.cluster.upgrade() else { return Ok(()) };
         let (inbox, clock) = (cluster.inbox("ACK"), stream.ctx.hub.env.clock());
-        let ears = cluster.listen(format!("{inbox}.*").as_bytes());
+        let mut acks = cluster.subscribe_replies(format!("{inbox}.*").as_bytes());
         let mut window = Window { ctx: &stream.ctx, parts: VecDeque::new(), bytes: 0 };
         let (mut next, last, mut heard_at) =
             (request.first_seq.max(1), request.last_seq, clock.now());
@@ -129,12 +129,13 @@ impl Replica {
             } else if is_stalled {
                 return Err("stalled".to_owned());
             }
-            for heard in ears.heard.recv_timeout(POLL).into_iter().chain(ears.heard.try_iter()) {
-                if !heard.payload.is_empty() {
-                    let why = String::from_utf8_lossy(&heard.payload);
+            let first_ack = acks.next(POLL).await;
+            for ack in first_ack.into_iter().chain(acks.arrived()) {
+                if !ack.payload.is_empty() {
+                    let why = String::from_utf8_lossy(&ack.payload);
                     return Err(format!("was aborted on the remote due to: {why:?}"));
                 }
-                let seq = heard.to.rsplit(|byte| *byte == b'.').next().and_then(text::parse_u64);
+                let seq = ack.to.rsplit(|byte| *byte == b'.').next().and_then(text::parse_u64);
                 window.acknowledged(seq.unwrap_or(0));
                 heard_at = clock.now();
             }

@@ -30,24 +30,19 @@ impl Replica {
         if self.unneeded_seq.swap(first, Ordering::Relaxed) != first {
             return self.remove_leftovers_soon();
         }
-        match self.first_seq_of_leader(&stream) {
-            Some(kept) => retention::remove_unneeded_before(&stream, kept),
-            None => self.remove_leftovers_soon(),
-        }
+        let replica = self.clone();
+        stream.ctx.tasks.clone().spawn_blocking_task(async move {
+            match replica.first_seq_of_leader(&stream).await {
+                Some(kept) => retention::remove_unneeded_before(&stream, kept),
+                None => replica.remove_leftovers_soon(),
+            }
+        });
     }
 
-    /// Blocks.
-    fn first_seq_of_leader(&self, stream: &Stream) -> Option<u64> {
+    async fn first_seq_of_leader(&self, stream: &Stream) -> Option<u64> {
         let subject = format!("$JSC.SI.{}.{}", self.assignment().account(), stream.name);
-        let mut first_seq = None;
-        self.cluster.upgrade()?.ask(&[subject], b"", |answer| {
-            let info = json::parse(answer).unwrap_or_default();
-            // Followers answer, too, if they have no leader.
-            if info["cluster"]["leader"].is_string() {
-                first_seq = info["state"]["first_seq"].as_u64();
-            }
-            true
-        });
-        first_seq
+        let info = json::parse(&self.cluster.upgrade()?.request(subject, b"").await?).ok()?;
+        // Followers answer, too, if they have no leader.
+        info["state"]["first_seq"].as_u64().filter(|_| info["cluster"]["leader"].is_string())
     }
 }

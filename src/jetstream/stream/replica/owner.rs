@@ -14,11 +14,16 @@ use std::sync::Arc;
 
 impl Replica {
     /// Handles an event that may block.
-    fn handle(self: &Arc<Self>, stream: &Arc<Stream>, group: &Arc<Group>, event: Event) -> Told {
+    async fn handle(
+        self: &Arc<Self>,
+        stream: &Arc<Stream>,
+        group: &Arc<Group>,
+        event: Event,
+    ) -> Told {
         let mut is_done = true;
         match event {
             Event::Restore(snapshot) => match EncodedStreamState::decode(&snapshot.data) {
-                Ok(state) => is_done = self.restore(stream, group, &state, snapshot.index),
+                Ok(state) => is_done = self.restore(stream, group, &state, snapshot.index).await,
                 Err(e) => {
                     self.warn(&format!("snapshot: {e}"));
                     return Told::Unreadable;
@@ -26,7 +31,7 @@ impl Replica {
             },
             Event::Leader { leader, leading, term } => {
                 self.led_by(stream, group, leader, leading.then_some(term));
-                is_done = !self.is_damaged() || self.repair(stream, group);
+                is_done = !self.is_damaged() || self.repair(stream, group).await;
             }
             Event::QuorumLost => self.tell_quorum_lost(),
             // The meta group removes the stream.
@@ -87,9 +92,9 @@ impl Replica {
             }
         };
         let (ctx, group) = (stream.ctx.clone(), group.clone());
-        ctx.tasks.clone().spawn_blocking(move || {
+        ctx.tasks.clone().spawn_blocking_task(async move {
             let mut told = Told::Stopped;
-            if self.catch_up(&stream, &group, last_seq, index - 1) {
+            if self.catch_up(&stream, &group, last_seq, index - 1).await {
                 service::publish(&ctx.hub, stream.endpoint(), |posts| {
                     told = self.apply(stream.clone(), &group, (entries, done), posts);
                 });
@@ -124,8 +129,8 @@ impl Owner for Replica {
             Event::Restore(_) if self.leads() => Told::Done,
             event => {
                 let group = group.clone();
-                stream.ctx.tasks.clone().spawn_blocking(move || {
-                    group.go_on_after(self.handle(&stream, &group, event));
+                stream.ctx.tasks.clone().spawn_blocking_task(async move {
+                    group.go_on_after(self.handle(&stream, &group, event).await);
                 });
                 Told::Later
             }

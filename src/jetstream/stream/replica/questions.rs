@@ -32,7 +32,7 @@ impl Replica {
         }
     }
 
-    fn tell_info(&self, to: &[u8], request: &[u8]) {
+    async fn tell_info(&self, to: &[u8], request: &[u8]) {
         let (Some(stream), Some(cluster)) = (self.stream.upgrade(), self.cluster.upgrade()) else {
             return;
         };
@@ -46,7 +46,7 @@ impl Replica {
             if self.group().is_some_and(|group| !group.is_leaderless()) {
                 return;
             }
-            stream.ctx.hub.env.pause(DELAY);
+            stream.ctx.hub.env.clock().sleep(DELAY).await;
         }
         cluster.send(to, b"", &json::compact(&stream.listed_info()));
     }
@@ -63,9 +63,15 @@ impl Service for Replica {
             let (replica, to) = (self.clone(), arrival.reply.to_vec());
             let request = arrival.payload.to_vec();
             match arrival.sub.sid() {
-                INFO => stream.ctx.tasks.spawn_blocking(move || replica.tell_info(&to, &request)),
+                INFO => stream
+                    .ctx
+                    .tasks
+                    .spawn_blocking_task(async move { replica.tell_info(&to, &request).await }),
                 SYNC if self.leads() => {
-                    stream.ctx.tasks.spawn_blocking(move || replica.feed(&request, &to));
+                    stream
+                        .ctx
+                        .tasks
+                        .spawn_blocking_task(async move { replica.feed(&request, &to).await });
                 }
                 _ => {}
             }

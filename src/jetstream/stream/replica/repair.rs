@@ -142,12 +142,12 @@ impl Replica {
     }
 
     /// Replaces all messages with the leader's. Returns whether it succeeded. Blocks.
-    pub(super) fn repair(self: &Arc<Self>, stream: &Arc<Stream>, group: &Arc<Group>) -> bool {
+    pub(super) async fn repair(self: &Arc<Self>, stream: &Arc<Stream>, group: &Arc<Group>) -> bool {
         self.warn(&format!(
             "the files are damaged, and all messages are fetched from the leader. To go on with \
              what is left instead, remove {MARK} from the stream's folder and restart"
         ));
-        self.catch_up(stream, group, stream.applied_seq(), group.status().applied)
+        self.catch_up(stream, group, stream.applied_seq(), group.status().applied).await
     }
 
     /// Removes the mark. Blocks.
