@@ -36,6 +36,7 @@ pub mod errors;
 pub mod events;
 pub mod group;
 mod held;
+pub mod latencies;
 pub mod metadata;
 pub mod reservations;
 pub mod stream;
