@@ -60,7 +60,13 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "JetStream has stopped on {{ $labels.instance }}"
-          description: A full or failing disk stops it. See the log, mend the disk, and restart.
+          description: A full or read-only disk stops it. See the log, mend the disk, and restart.
+      - alert: NatsStreamWriteFailed
+        expr: nats_stream_write_failed == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The stream {{ $labels.stream }} cannot write on {{ $labels.instance }}"
+          description: It stores nothing there. The log has the error; mend it and restart.
       - alert: NatsStorageNearLimit
         expr: >
           sum without (account) (nats_jetstream_storage_bytes)

@@ -57,6 +57,11 @@ fn consumers_have_the_numbers_of_their_information() {
     let mut client = server.client("a");
     client.api_ok("STREAM.CREATE.S", &json!({"name": "S", "subjects": ["s.*"], "max_msgs": 20}));
     add_consumer(&mut client, "idle", json!({}));
+    add_consumer(
+        &mut client,
+        "late",
+        json!({"deliver_policy": "by_start_sequence", "opt_start_seq": 9}),
+    );
     add_consumer(&mut client, "filtered", json!({"filter_subject": "s.b"}));
     add_consumer(&mut client, "full", json!({"deliver_subject": "to", "max_ack_pending": 2}));
     add_consumer(&mut client, "waits", json!({"filter_subject": "s.none"}));
@@ -74,7 +79,7 @@ fn consumers_have_the_numbers_of_their_information() {
         client.flush();
         // The scrape comes first, since a request for information brings the numbers up to date.
         let scrape = Scrape::of(&server, "consumers=true");
-        for name in ["idle", "filtered", "full", "waits"] {
+        for name in ["idle", "late", "filtered", "full", "waits"] {
             let info = client.api_ok(&format!("CONSUMER.INFO.S.{name}"), &Value::Null);
             for (metric, field) in [
                 ("nats_consumer_pending_messages", "num_pending"),

@@ -36,7 +36,9 @@ impl Consumer {
         let follows =
             self.replica().filter(|replica| !replica.leads() && replica.group().is_some());
         let mut state = self.state.lock();
-        let is_stale = follows.is_none() && !state.core.is_counted(stream, state.listed);
+        let left =
+            if follows.is_some() { Some(0) } else { state.core.left_in(stream, state.listed) };
+        let is_stale = left.is_none();
         if is_stale || state.core.num_waiting() > 0 {
             drop(state);
             self.publish(|posts| match is_stale {
@@ -59,11 +61,11 @@ impl Consumer {
             unacknowledged,
             redelivered,
             waiting: core.num_waiting() + state.requests.len(),
-            pending: core.left(),
+            pending: left.unwrap_or(core.left()),
         };
         drop(state);
         if let Some(replica) = follows {
-            (figures.pending, figures.last_times) = (0, replica.last_times());
+            figures.last_times = replica.last_times();
             replica.read_agreed(|agreed| {
                 (figures.delivered, figures.ack_floor) = (agreed.delivered, agreed.ack_floor);
                 figures.unacknowledged = agreed.pending.len();

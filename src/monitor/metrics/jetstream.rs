@@ -84,6 +84,9 @@ fn streams(rows: &Rows<&StreamFigures>, text: &mut Text) {
     t.gauge("nats_stream_last_sequence", "Sequence of its last message.", |s| s.state.last_seq);
     t.gauge("nats_stream_max_messages", "Its limit of messages.", |s| limit(s.config.max_msgs));
     t.gauge("nats_stream_max_bytes", "Its limit of bytes.", |s| limit(s.config.max_bytes));
+    t.gauge("nats_stream_write_failed", "1 if a write error has stopped it here.", |s| {
+        s.stream.write_error().is_some()
+    });
     t.gauge("nats_stream_discards_new", "1 if it refuses messages at a limit.", |s| {
         s.config.discard == DiscardPolicy::New
     });

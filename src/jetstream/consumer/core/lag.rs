@@ -31,13 +31,29 @@ impl Lag {
 }
 
 impl Core {
-    /// Whether the count holds for this state of the stream. That of a consumer that `sleeps` does:
-    /// any change that concerns it would have woken it.
-    pub fn is_counted(&self, stream: &StreamState, sleeps: bool) -> bool {
+    /// The undelivered messages in this state of the stream, if they are known without its store. The
+    /// count of a consumer that `sleeps` holds: any change that concerns it would have woken it.
+    pub fn left_in(&self, stream: &StreamState, sleeps: bool) -> Option<u64> {
         let Lag { counted, gone, known, .. } = self.lag;
-        let is_same = gone == stream.last_seq.wrapping_sub(stream.messages)
-            && (counted >= stream.last_seq || self.next > stream.last_seq);
-        known && (sleeps || is_same)
+        let after = |seq: u64| stream.last_seq.saturating_sub(seq.max(self.next.saturating_sub(1)));
+        let none_removed = gone == stream.last_seq.wrapping_sub(stream.messages);
+        if !known {
+            return None;
+        }
+        if sleeps || none_removed && after(counted) == 0 {
+            return Some(self.left());
+        }
+        if !matches!(self.filters.get(), Filter::All) {
+            return None;
+        }
+        if none_removed {
+            return Some(self.left() + after(counted));
+        }
+        // Only the oldest messages were removed, and the consumer holds none that may be among them.
+        let holds_none =
+            self.first.is_empty() && self.pending.is_empty() && self.redelivered.is_empty();
+        let is_trimmed = stream.messages > 0 && stream.num_deleted == 0;
+        (holds_none && is_trimmed).then(|| after(stream.first_seq.saturating_sub(1)))
     }
 
     /// Updates the count for messages that were stored or removed since the last call.
