@@ -68,11 +68,18 @@ impl Stream {
         done: usize,
         posts: &mut Posts,
     ) -> Agreed {
-        let mut agreed = Agreed::Failed;
+        let (mut agreed, mut refusal) = (Agreed::Failed, None);
         self.turn(posts, |turn| {
             agreed = turn.apply_agreed(entries, done);
+            let is_other =
+                |error: &&StoreError| !matches!(error, StoreError::Closed | StoreError::Io(_));
+            refusal = turn.failed.as_ref().filter(is_other).map(StoreError::to_string);
             turn.take_waiting();
         });
+        // A member that applies nothing more would keep every later entry in its log.
+        if let Some(refusal) = refusal {
+            self.write_failed(&std::io::Error::other(refusal));
+        }
         agreed
     }
 }
@@ -348,8 +355,9 @@ impl Turn<'_> {
             request.seq = purge.last_seq.saturating_add(1);
         }
         let filter = Filter::of(request.filter.as_bytes());
-        // A purge of all subjects may skip sequences.
-        if matches!(filter, Filter::All) && request.seq > 1 {
+        // A purge of all subjects may skip sequences, unless the store has none that high.
+        if matches!(filter, Filter::All) && (2..=seq_max(self.store.kind())).contains(&request.seq)
+        {
             self.reached(request.seq - 1);
         }
         // A replayed purge must not see the messages that came after it.
