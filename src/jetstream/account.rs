@@ -5,7 +5,7 @@ use super::consumer;
 use super::context::Context;
 use super::errors::{self, ApiError};
 use super::events::{self, Action, StreamAction};
-use super::held::Holdings;
+use super::held::HeldMemory;
 use super::stream::{Offline, Stream};
 use super::transfers::Transfers;
 use super::usage::{Tiers, Usage};
@@ -38,7 +38,7 @@ pub struct JsAccount {
     /// Usage by tier, on this server and on the others.
     pub tiers: Tiers,
     /// The memory that it holds outside its streams.
-    pub held: Holdings,
+    pub held: HeldMemory,
     /// Queued API requests.
     pub requests: Queue,
     /// Its share of the blocking threads, for work that clients can cause in any amount.
@@ -73,7 +73,7 @@ impl JsAccount {
             limits: ArcSwap::from_pointee(limits),
             usage: Usage::default(),
             tiers: Tiers::default(),
-            held: Holdings::default(),
+            held: HeldMemory::default(),
             requests: Queue::default(),
             threads: ThreadShare::new(&ctx.tasks, ACCOUNT_THREADS_MAX),
             transfers: Transfers::default(),
@@ -156,8 +156,8 @@ impl JsAccount {
         self.streams.lock().values().cloned().collect()
     }
 
-    pub(super) fn tell_stream(&self, stream: &str, action: Action) {
-        events::tell(self, &StreamAction { stream, action });
+    pub(super) fn publish_stream_advisory(&self, stream: &str, action: Action) {
+        events::send(self, &StreamAction { stream, action });
     }
 
     /// Deletes a stream with its messages and consumers. Blocks.
@@ -179,9 +179,11 @@ impl JsAccount {
         let consumers = stream.consumers().into_iter().filter(|consumer| consumer.leads());
         let consumers: Vec<_> = consumers.map(|consumer| consumer.name.clone()).collect();
         stream.delete()?;
-        consumers.iter().for_each(|consumer| stream.tell_consumer(consumer, Action::Delete));
+        consumers
+            .iter()
+            .for_each(|consumer| stream.publish_consumer_advisory(consumer, Action::Delete));
         if leads {
-            self.tell_stream(name, Action::Delete);
+            self.publish_stream_advisory(name, Action::Delete);
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use super::account::JsAccount;
 use super::errors::{self, ApiError};
 use super::events::Action;
 use super::metadata;
-use super::stream::config::{self, Creation, Rooms, Setting};
+use super::stream::config::{self, Capacities, Creation, Setting};
 use super::stream::{Offline, Stream};
 use crate::base::text::comma;
 use crate::model::{StreamConfig, Time};
@@ -51,7 +51,7 @@ impl JsAccount {
     }
 
     fn recover_stream(self: &Arc<Self>, dir: &Path) -> Result<(), String> {
-        if let Some(offline) = Offline::look(self, dir) {
+        if let Some(offline) = Offline::on_disk(self, dir) {
             let (account, name) = (&self.account.name, &offline.config.name);
             let reason = &offline.reason;
             self.ctx
@@ -116,7 +116,7 @@ impl JsAccount {
         streams.dedup_by(|a, b| a.name == b.name);
         self.check_among(&streams, false, |setting| {
             config::check_streams(new, setting)?;
-            config::check_room(new, None, setting)
+            config::check_capacity(new, None, setting)
         })
     }
 
@@ -136,12 +136,12 @@ impl JsAccount {
             return Err(errors::NO_LIMITS);
         }
         // In a cluster, capacity is checked on the servers that get the stream.
-        let rooms = match clustered {
-            true => Rooms::UNLIMITED,
-            false => self.ctx.reservations.rooms(&options),
+        let capacities = match clustered {
+            true => Capacities::UNLIMITED,
+            false => self.ctx.reservations.capacities(&options),
         };
         let (server, account) = (&options.limits, &**limits);
-        check(&Setting { server, account, streams, rooms, pedantic, clustered })
+        check(&Setting { server, account, streams, capacities, pedantic, clustered })
     }
 
     /// Creates a stream, or returns the existing one if its configuration is identical. Blocks.
@@ -161,7 +161,7 @@ impl JsAccount {
                 let stream = Stream::create(self, *config, Time::from_unix_ns(self.ctx.now_ns()))?;
                 self.streams.lock().insert(name, stream.clone());
                 stream.start_consumers();
-                self.tell_stream(&stream.name, Action::Create);
+                self.publish_stream_advisory(&stream.name, Action::Create);
                 Ok(stream)
             }
         }
@@ -192,7 +192,7 @@ impl JsAccount {
             return Err(errors::STREAM_NAME_EXIST_RESTORE_FAILED);
         }
         stream.start_consumers();
-        self.tell_stream(&stream.name, Action::Create);
+        self.publish_stream_advisory(&stream.name, Action::Create);
         Ok(())
     }
 
@@ -215,7 +215,7 @@ impl JsAccount {
         let old = stream.config();
         let new = self.check(pedantic, |setting| config::check_update(&old, config, setting))?;
         stream.update(new)?;
-        self.tell_stream(name, Action::Modify);
+        self.publish_stream_advisory(name, Action::Modify);
         Ok(stream)
     }
 }

@@ -165,7 +165,7 @@ impl Context {
         match error.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
                 log.error(format_args!("JetStream out of File resources, will be DISABLED"));
-                self.tell_full(stream);
+                self.publish_out_of_storage(stream);
             }
             ErrorKind::PermissionDenied => log.warn(format_args!(
                 "Filesystem permission denied while writing msg, disabling JetStream: {error}"
@@ -176,7 +176,7 @@ impl Context {
 
     /// Publishes the out-of-storage advisory in the system account. Uses a task, because the caller
     /// may be inside a delivery.
-    fn tell_full(self: &Arc<Self>, stream: &Stream) {
+    fn publish_out_of_storage(self: &Arc<Self>, stream: &Stream) {
         let Some(system) = self.system.clone() else { return };
         let (ctx, by, name) = (self.clone(), stream.endpoint().clone(), stream.name.clone());
         self.tasks.spawn(async move {

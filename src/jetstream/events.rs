@@ -66,7 +66,7 @@ pub fn publish<E: Event>(ctx: &Context, account: &Arc<Account>, posts: &mut Post
 
 /// Like [`publish`], but delivers the event before returning, and may block. Do not call it from
 /// within a delivery.
-pub fn tell(account: &JsAccount, event: &impl Event) {
+pub fn send(account: &JsAccount, event: &impl Event) {
     service::publish(&account.ctx.hub, account.endpoint(), |posts| {
         publish(&account.ctx, &account.account, posts, event);
     });

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// What an account holds on this server, by kind.
 #[derive(Debug, Default)]
-pub struct Holdings {
+pub struct HeldMemory {
     /// Open atomic batches.
     pub atomic: Arc<Tally>,
     /// Open fast batches.

@@ -51,13 +51,13 @@ use crate::broker::Account;
 use crate::config::accounts::AccountJetStream;
 use crate::raft::log::LogError;
 use crate::store::file::layout;
-use api::Other;
+use api::DisabledAccount;
 use cluster::Cluster;
 use errors::ApiError;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
-use stream::config::Room;
+use stream::config::Capacity;
 
 /// JetStream of a server.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ pub struct JetStream {
     ctx: Arc<Context>,
     accounts: Mutex<BTreeMap<String, Arc<JsAccount>>>,
     /// Accounts without JetStream.
-    others: Mutex<BTreeMap<String, Arc<Other>>>,
+    disabled: Mutex<BTreeMap<String, Arc<DisabledAccount>>>,
     cluster: Mutex<Option<Arc<Cluster>>>,
 }
 
@@ -73,8 +73,8 @@ impl JetStream {
     /// JetStream without accounts.
     pub fn new(ctx: Arc<Context>) -> Self {
         let accounts = Mutex::new(Rank::JetStream, BTreeMap::new());
-        let others = Mutex::new(Rank::JetStream, BTreeMap::new());
-        Self { ctx, accounts, others, cluster: Mutex::new(Rank::Leaf, None) }
+        let disabled = Mutex::new(Rank::JetStream, BTreeMap::new());
+        Self { ctx, accounts, disabled, cluster: Mutex::new(Rank::Leaf, None) }
     }
 
     /// The shared state.
@@ -87,12 +87,12 @@ impl JetStream {
         let enabled = JsAccount::new(&self.ctx, account, limits);
         enabled.remove_leftovers();
         self.accounts.lock().insert(account.name.clone(), enabled.clone());
-        drop(self.others.lock().remove(&account.name));
+        drop(self.disabled.lock().remove(&account.name));
         match self.ctx.cluster() {
             // The cluster decides which streams run here.
             Some(cluster) => {
                 cluster.route_traffic(&enabled);
-                cluster.settle_account(&account.name);
+                cluster.reconcile_account(&account.name);
             }
             None => {
                 enabled.recover();
@@ -108,7 +108,7 @@ impl JetStream {
     ///
     /// # Errors
     /// If the limits do not fit, or the account's name cannot be that of its folder.
-    pub fn check_promise(
+    pub fn check_account_limits(
         &self,
         name: &str,
         limits: &AccountJetStream,
@@ -121,8 +121,8 @@ impl JetStream {
         }
         let before = self.account(name).map(|account| account.limits.load_full());
         let options = self.ctx.options.load();
-        let rooms = self.ctx.reservations.rooms(&options);
-        let fits = |room: Room, of: fn(&AccountJetStream) -> i64| {
+        let capacities = self.ctx.reservations.capacities(&options);
+        let fits = |room: Capacity, of: fn(&AccountJetStream) -> i64| {
             let more = of(limits) - before.as_ref().map_or(0, |before| of(before).max(0));
             if more <= 0 || room.total < 0 {
                 return true;
@@ -131,12 +131,13 @@ impl JetStream {
             let all = promised.fold(0, i64::saturating_add);
             all.max(room.reserved).saturating_add(more) <= room.total
         };
-        if !fits(Room { total: memory.max(rooms.memory.total), ..rooms.memory }, |limits| {
-            limits.max_memory
-        }) {
+        if !fits(
+            Capacity { total: memory.max(capacities.memory.total), ..capacities.memory },
+            |limits| limits.max_memory,
+        ) {
             return Err(errors::MEMORY_RESOURCES_EXCEEDED);
         }
-        if has_disk_limit && !fits(rooms.file, |limits| limits.max_store) {
+        if has_disk_limit && !fits(capacities.file, |limits| limits.max_store) {
             return Err(errors::STORAGE_RESOURCES_EXCEEDED);
         }
         Ok(())
@@ -145,7 +146,7 @@ impl JetStream {
     /// Closes the streams of an account, and stops answering its requests. Blocks.
     pub fn forget(&self, account: &Account) {
         self.disable(account);
-        let other = self.others.lock().remove(&account.name);
+        let other = self.disabled.lock().remove(&account.name);
         drop(other);
     }
 
@@ -160,11 +161,11 @@ impl JetStream {
     pub fn refuse(self: &Arc<Self>, account: &Arc<Account>) {
         self.disable(account);
         // In a cluster, one server answers for all.
-        if self.ctx.cluster().is_some() || self.others.lock().contains_key(&account.name) {
+        if self.ctx.cluster().is_some() || self.disabled.lock().contains_key(&account.name) {
             return;
         }
-        let other = Other::new(self, account);
-        let before = self.others.lock().insert(account.name.clone(), other);
+        let other = DisabledAccount::new(self, account);
+        let before = self.disabled.lock().insert(account.name.clone(), other);
         drop(before);
     }
 
@@ -235,8 +236,8 @@ impl JetStream {
         if let Some(cluster) = &cluster {
             cluster.stop();
         }
-        let others = std::mem::take(&mut *self.others.lock());
-        drop(others);
+        let disabled = std::mem::take(&mut *self.disabled.lock());
+        drop(disabled);
         let accounts = std::mem::take(&mut *self.accounts.lock());
         accounts.into_values().for_each(|account| account.stop());
     }

@@ -1,6 +1,6 @@
 //! Bytes that the streams of all accounts have reserved by their `max_bytes`.
 
-use super::stream::config::{Room, Rooms};
+use super::stream::config::{Capacities, Capacity};
 use crate::config::jetstream::JetStreamOptions;
 use crate::model::{StorageType, StreamConfig};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -26,12 +26,12 @@ impl Reservations {
     }
 
     /// The server's limits and reservations.
-    pub fn rooms(&self, options: &JetStreamOptions) -> Rooms {
-        let room = |total, reserved: &AtomicI64| Room {
+    pub fn capacities(&self, options: &JetStreamOptions) -> Capacities {
+        let room = |total, reserved: &AtomicI64| Capacity {
             total,
             reserved: reserved.load(Ordering::Relaxed),
         };
-        Rooms {
+        Capacities {
             file: room(options.max_store, &self.file),
             memory: room(options.max_memory, &self.memory),
         }

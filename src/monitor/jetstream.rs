@@ -123,11 +123,11 @@ impl Stats {
     pub fn of(jetstream: &JetStream) -> Self {
         let ctx = jetstream.context();
         let accounts = jetstream.accounts();
-        let rooms = ctx.reservations.rooms(&ctx.options.load());
+        let capacities = ctx.reservations.capacities(&ctx.options.load());
         let reserved = |bytes: i64| u64::try_from(bytes).unwrap_or(0);
         let mut stats = Self {
-            reserved_memory: reserved(rooms.memory.reserved),
-            reserved_storage: reserved(rooms.file.reserved),
+            reserved_memory: reserved(capacities.memory.reserved),
+            reserved_storage: reserved(capacities.file.reserved),
             accounts: accounts.len(),
             ha_assets: ctx.groups.count() as u64,
             api: Api { level: API_LEVEL, ..Api::default() },

@@ -74,7 +74,7 @@ impl Watcher for Handle {
             && jetstream
                 .context()
                 .cluster()
-                .is_some_and(|cluster| cluster.met_hub(leaf.extends_jetstream()))
+                .is_some_and(|cluster| cluster.on_hub_connected(leaf.extends_jetstream()))
         {
             server.0.listeners.clone().spawn(async move {
                 let _reloading = server.0.reloading.lock().await;

@@ -253,7 +253,7 @@ impl Server {
             for (limits, account) in accounts {
                 if let Some(limits) = &limits
                     && let Err(e) =
-                        jetstream.check_promise(&account.name, limits, memory, has_limit)
+                        jetstream.check_account_limits(&account.name, limits, memory, has_limit)
                 {
                     refusal = Some(e);
                     server.0.unadjusted.lock().insert(account.name.clone());
@@ -317,7 +317,7 @@ impl Server {
         }
         if let Some(cluster) = ctx.cluster() {
             // The meta leader places streams by the tags and limits in the statistics.
-            cluster.tell_statsz_soon();
+            cluster.publish_statsz_soon();
         }
         let _paused = match &self.0.ctx.operator {
             Some(operator) => Some(operator.pause_updates().await),

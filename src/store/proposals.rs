@@ -6,7 +6,7 @@ use hashbrown::HashMap;
 use std::collections::BTreeMap;
 
 /// The owner is asked again if it has not removed a message after this time.
-const PATIENCE_NS: i64 = 2_000_000_000;
+const RETRY_NS: i64 = 2_000_000_000;
 
 /// Messages that the owner was asked to remove and that still exist.
 #[derive(Debug, Default)]
@@ -55,7 +55,7 @@ impl Proposals {
         if let Some(before) = before {
             self.again.remove(seq, before.again_ns);
         }
-        let again_ns = now_ns.saturating_add(PATIENCE_NS);
+        let again_ns = now_ns.saturating_add(RETRY_NS);
         self.again.add(seq, again_ns);
         self.by_seq.insert(seq, Proposal { last, again_ns });
         Some(last)
@@ -101,13 +101,13 @@ mod tests {
         assert_eq!(proposals.propose(4, b"b", 1, 0), Some(true));
         assert_eq!(proposals.propose(3, b"a", 3, 1), Some(true));
         // The owner has not removed the message.
-        assert_eq!(proposals.propose(3, b"a", 3, PATIENCE_NS), None);
-        assert_eq!(proposals.next(), Some(PATIENCE_NS));
-        assert!(proposals.due(PATIENCE_NS).eq([1, 2, 4]));
-        assert_eq!(proposals.propose(3, b"a", 3, 1 + PATIENCE_NS), Some(true));
+        assert_eq!(proposals.propose(3, b"a", 3, RETRY_NS), None);
+        assert_eq!(proposals.next(), Some(RETRY_NS));
+        assert!(proposals.due(RETRY_NS).eq([1, 2, 4]));
+        assert_eq!(proposals.propose(3, b"a", 3, 1 + RETRY_NS), Some(true));
         // Another message arrived and is removed, too. The marker would belong to that one.
-        assert_eq!(proposals.propose(3, b"a", 4, 1 + 2 * PATIENCE_NS), Some(false));
-        assert_eq!(proposals.propose(3, b"a", 3, 1 + 3 * PATIENCE_NS), Some(false));
+        assert_eq!(proposals.propose(3, b"a", 4, 1 + 2 * RETRY_NS), Some(false));
+        assert_eq!(proposals.propose(3, b"a", 3, 1 + 3 * RETRY_NS), Some(false));
         for (seq, subject) in [(1, b"a"), (2, b"a"), (3, b"a"), (4, b"b"), (4, b"b")] {
             proposals.remove(seq, subject);
         }

@@ -441,7 +441,7 @@ impl Cluster {
                 let next = (first + PART).min(last + 1);
                 for index in first..next {
                     let Some(entry) = self.members[at].disk.entry(index) else { break };
-                    let body = entry.sent_again(term);
+                    let body = entry.encode_for_catch_up(term);
                     self.send_to_inbox(at, &to, body);
                 }
                 let State::Running(core) = &mut self.members[at].state else { return };

@@ -87,7 +87,7 @@ impl CreateConsumerRequest {
 
     /// Whether the request is for a mirror's or source's ephemeral consumer, which lasts only while
     /// that stream is connected.
-    pub fn is_passing(&self, retention: RetentionPolicy) -> bool {
+    pub fn is_transient(&self, retention: RetentionPolicy) -> bool {
         self.config.direct && (!self.config.sourcing || retention == RetentionPolicy::Limits)
     }
 }
@@ -133,7 +133,7 @@ fn finish(call: &Call<'_>, request: CreateConsumerRequest) -> Answer {
             RetentionPolicy::Limits => {
                 config.name = format!("{}-{}", config.name, stream.free_name());
             }
-            _ => make_lasting(&mut config),
+            _ => make_durable(&mut config),
         }
     }
     check_identity(call, &config, &stream.identity())?;
@@ -143,13 +143,15 @@ fn finish(call: &Call<'_>, request: CreateConsumerRequest) -> Answer {
             return error;
         }
         // Log the disk's error, and keep its details from the client.
-        let (log, whose) = (&call.account.ctx.hub.log, &call.account.account.name);
+        let (log, account_name) = (&call.account.ctx.hub.log, &call.account.account.name);
         let text = error.description;
-        log.warn(format_args!("Consumer create failed for '{whose} > {stream_name}': {text}"));
+        log.warn(format_args!(
+            "Consumer create failed for '{account_name} > {stream_name}': {text}"
+        ));
         errors::consumer_create("error creating store for consumer")
     })?;
     call.hold.set(hold);
-    Ok(described(&consumer))
+    Ok(encode_info(&consumer))
 }
 
 /// Checks the stream identity that a mirror or source expects, and returns the actual one in a
@@ -173,13 +175,13 @@ pub(in crate::jetstream) fn check_identity(
 }
 
 /// The body of a response that describes one consumer.
-pub(in crate::jetstream) fn described(consumer: &Arc<Consumer>) -> Vec<u8> {
+pub(in crate::jetstream) fn encode_info(consumer: &Arc<Consumer>) -> Vec<u8> {
     json::compact(&consumer.info_with_server())
 }
 
 /// Makes the consumer of a source durable, with acknowledgements by flow control. A stream that
 /// removes acknowledged messages needs that.
-pub(in crate::jetstream) fn make_lasting(config: &mut ConsumerConfig) {
+pub(in crate::jetstream) fn make_durable(config: &mut ConsumerConfig) {
     config.direct = false;
     config.durable_name.clone_from(&config.name);
     config.ack_policy = AckPolicy::FlowControl;
@@ -197,7 +199,7 @@ pub(super) fn info(call: &Call<'_>) -> Answer {
         return Err(errors::consumer_offline_reason(reason));
     }
     let consumer = call.account.stream(&stream)?.consumer(&name)?;
-    Ok(described(&consumer))
+    Ok(encode_info(&consumer))
 }
 
 /// `CONSUMER.DELETE.<stream>.<consumer>`.

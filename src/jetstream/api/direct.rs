@@ -52,7 +52,7 @@ pub(super) fn get(account: &Arc<JsAccount>, names: &[u8], request: &Request, pos
     let Some(stream) = find(account, name).filter(|_| subject != Some(b"")) else {
         return consumer::no_responders(&account.account, &request.subject, &request.reply, posts);
     };
-    let to = To { account: account.account.clone(), reply: request.reply.clone() };
+    let to = ReplyTo { account: account.account.clone(), reply: request.reply.clone() };
     if to.reply.is_empty() {
         return;
     }
@@ -88,7 +88,7 @@ fn parse(payload: &[u8], subject: Option<&[u8]>) -> Result<GetRequest, &'static 
     let read = || json::from_slice::<GetRequest>(payload).map_err(|_| MALFORMED);
     if let Some(subject) = subject {
         let mut request = if payload.is_empty() { GetRequest::default() } else { read()? };
-        let more = !request.means_nothing()
+        let more = !request.selects_nothing()
             || !request.multi_last.is_empty()
             || request.batch != 0
             || request.up_to_seq != 0
@@ -98,10 +98,10 @@ fn parse(payload: &[u8], subject: Option<&[u8]>) -> Result<GetRequest, &'static 
     }
     let request = if payload.is_empty() { Err(EMPTY) } else { read() }?;
     let multi = !request.multi_last.is_empty();
-    if request.means_nothing() && !multi {
+    if request.selects_nothing() && !multi {
         return Err(EMPTY);
     }
-    let wrong = request.contradicts_itself()
+    let wrong = request.is_contradictory()
         || request.is_too_large()
         || !request.last_by_subj.is_empty() && (request.batch > 0 || multi)
         || !request.next_by_subj.is_empty() && multi
@@ -111,12 +111,12 @@ fn parse(payload: &[u8], subject: Option<&[u8]>) -> Result<GetRequest, &'static 
 
 /// The account and subject that get the answer.
 #[derive(Debug)]
-struct To {
+struct ReplyTo {
     account: Arc<Account>,
     reply: Vec<u8>,
 }
 
-impl To {
+impl ReplyTo {
     fn send(&self, posts: &mut Posts, headers: &[u8], payload: &[u8]) {
         let (account, to) = (&self.account, &self.reply);
         posts.post_unmapped(&Post { account, to, subject: to, reply: b"", headers, payload });
@@ -168,7 +168,7 @@ fn bytes_max(request: &GetRequest) -> u64 {
 }
 
 /// Sends a single message, or starts a batch.
-fn one_or_more(stream: &Arc<Stream>, request: GetRequest, to: To, posts: &mut Posts) {
+fn one_or_more(stream: &Arc<Stream>, request: GetRequest, to: ReplyTo, posts: &mut Posts) {
     let next = {
         let mut state = stream.lock();
         let store = state.store.get_mut();
@@ -206,7 +206,7 @@ fn one_or_more(stream: &Arc<Stream>, request: GetRequest, to: To, posts: &mut Po
 struct Batch {
     stream: Arc<Stream>,
     request: GetRequest,
-    to: To,
+    to: ReplyTo,
     next: Mutex<Next>,
 }
 
@@ -284,7 +284,7 @@ fn multi(
     account: &JsAccount,
     stream: &Arc<Stream>,
     request: &GetRequest,
-    to: To,
+    to: ReplyTo,
     posts: &mut Posts,
 ) {
     const NONE: &str = "404 No Results";
@@ -341,7 +341,7 @@ fn multi(
 #[derive(Debug)]
 struct Multi {
     stream: Arc<Stream>,
-    to: To,
+    to: ReplyTo,
     rest: Mutex<Rest>,
     _held: Held,
 }

@@ -12,7 +12,7 @@ const HEADER: &[u8] = b"Nats-Read";
 const LINEARIZABLE: &[u8] = b"linearizable";
 
 /// How long a quorum may take; less than the request timeout of clients.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// `STREAM.MSG.GET.<stream>`, with or without the header.
 pub(super) fn get(call: &Call<'_>) -> Answer {
@@ -24,12 +24,12 @@ pub(super) fn get(call: &Call<'_>) -> Answer {
     let Some(group) = call.account.stream(&call.name(3))?.group() else {
         return get_confirmed(call);
     };
-    let ticket = call.account.requests.put_off.admit(call.request);
+    let ticket = call.account.requests.backlog.admit(call.request);
     let ticket = ticket.ok_or(errors::STREAM_TOO_MANY_REQUESTS)?;
     let confirmed = group.confirm_read();
     let (account, request) = (call.account.clone(), call.request.clone());
     call.account.ctx.tasks.spawn_abortable(async move {
-        let confirmed = account.ctx.hub.env.clock().timeout(PATIENCE, confirmed).await;
+        let confirmed = account.ctx.hub.env.clock().timeout(TIMEOUT, confirmed).await;
         account.threads.clone().spawn(move || {
             drop(ticket);
             let call = Call::new(&account, &request);

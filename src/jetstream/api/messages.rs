@@ -94,7 +94,7 @@ pub(super) fn delete(call: &Call<'_>) -> Answer {
         return call.answer_later(stream.propose(&delete.encode()));
     }
     // As upstream, failures after this point do not count as API errors.
-    call.is_forgiven.set(true);
+    call.skips_error_count.set(true);
     let DeleteRequest { seq, no_erase } = request;
     let delete = async move { stream.delete_message(seq, !no_erase).await };
     call.answer_after(delete, move |_, deleted| match deleted {
@@ -122,7 +122,7 @@ pub(super) struct GetRequest {
 
 impl GetRequest {
     /// Whether the request combines selectors that exclude each other.
-    pub(super) fn contradicts_itself(&self) -> bool {
+    pub(super) fn is_contradictory(&self) -> bool {
         let by_last = !self.last_by_subj.is_empty();
         let places = usize::from(self.seq > 0)
             + usize::from(by_last)
@@ -138,7 +138,7 @@ impl GetRequest {
     }
 
     /// Whether the request selects no message.
-    pub(super) fn means_nothing(&self) -> bool {
+    pub(super) fn selects_nothing(&self) -> bool {
         self.seq == 0
             && self.last_by_subj.is_empty()
             && self.next_by_subj.is_empty()
@@ -147,7 +147,7 @@ impl GetRequest {
 }
 
 #[derive(Serialize)]
-struct Got<'a> {
+struct GetResponse<'a> {
     message: Message<'a>,
 }
 
@@ -166,7 +166,7 @@ struct Message<'a> {
 pub(super) fn get(call: &Call<'_>) -> Answer {
     let request: GetRequest = call.required_body()?;
     let several = request.batch > 0 || request.max_bytes > 0;
-    if several || request.means_nothing() || request.contradicts_itself() || request.is_too_large()
+    if several || request.selects_nothing() || request.is_contradictory() || request.is_too_large()
     {
         return Err(errors::BAD_REQUEST);
     }
@@ -193,7 +193,7 @@ pub(super) fn get(call: &Call<'_>) -> Answer {
         false => errors::NO_MESSAGE_FOUND,
     })?;
     let headers: &[u8] = if request.no_hdr { b"" } else { found.headers() };
-    Ok(json::compact(&Got {
+    Ok(json::compact(&GetResponse {
         message: Message {
             subject: &String::from_utf8_lossy(found.subject()),
             seq: found.seq,

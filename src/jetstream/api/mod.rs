@@ -18,7 +18,7 @@ mod snapshot;
 mod spokes;
 pub(in crate::jetstream) mod streams;
 
-pub use others::Other;
+pub use others::DisabledAccount;
 pub(in crate::jetstream) use pacer::Pacer;
 use request::{Lane, Pushed};
 pub use request::{Queue, Request};
@@ -57,7 +57,7 @@ pub struct Call<'a> {
     /// A blocking task to start after the response is sent.
     after: RefCell<Option<BoxFuture>>,
     /// Excludes an error response from the API error count.
-    is_forgiven: Cell<bool>,
+    skips_error_count: Cell<bool>,
     /// The response is deferred until a proposal commits.
     is_late: Cell<bool>,
     /// Keeps a consumer from delivering before the response is sent.
@@ -102,7 +102,7 @@ struct Route {
     /// The server that answers in a cluster.
     place: Place,
     /// The request needs a cluster.
-    of_clusters: bool,
+    needs_cluster: bool,
 }
 
 const fn route(
@@ -111,16 +111,16 @@ const fn route(
     handler: Handler,
     place: Place,
 ) -> Route {
-    Route { subject, kind, handler: Some(handler), place, of_clusters: false }
+    Route { subject, kind, handler: Some(handler), place, needs_cluster: false }
 }
 
-const fn of_clusters(
+const fn needs_cluster(
     subject: &'static [u8],
     kind: &'static str,
     handler: Option<Handler>,
     place: Place,
 ) -> Route {
-    Route { subject, kind, handler, place, of_clusters: true }
+    Route { subject, kind, handler, place, needs_cluster: true }
 }
 
 /// All requests that are queued.
@@ -172,28 +172,28 @@ const ROUTES: &[Route] = &[
         lists::consumer_list,
         Place::Meta(requests::list_consumers),
     ),
-    of_clusters(
+    needs_cluster(
         b"STREAM.LEADER.STEPDOWN.*",
         "stream_leader_stepdown",
         Some(requests::stream_step_down),
         Place::Stream(3),
     ),
-    of_clusters(
+    needs_cluster(
         b"CONSUMER.LEADER.STEPDOWN.*.*",
         "consumer_leader_stepdown",
         Some(requests::consumer_step_down),
         Place::Consumer(3),
     ),
-    of_clusters(b"STREAM.PEER.REMOVE.*", "stream_remove_peer", None, STREAM_PEER),
-    of_clusters(b"STREAM.PEER.EVACUATE.*", "stream_evacuate_peer", None, STREAM_PEER),
-    of_clusters(
+    needs_cluster(b"STREAM.PEER.REMOVE.*", "stream_remove_peer", None, STREAM_PEER),
+    needs_cluster(b"STREAM.PEER.EVACUATE.*", "stream_evacuate_peer", None, STREAM_PEER),
+    needs_cluster(
         b"STREAM.CANCEL_MOVE.*",
         "stream_cancel_move",
         None,
         Place::Meta(requests::cancel_move),
     ),
-    of_clusters(b"CONSUMER.PEER.REMOVE.*.*", "consumer_remove_peer", None, CONSUMER_PEER),
-    of_clusters(b"CONSUMER.PEER.EVACUATE.*.*", "consumer_evacuate_peer", None, CONSUMER_PEER),
+    needs_cluster(b"CONSUMER.PEER.REMOVE.*.*", "consumer_remove_peer", None, CONSUMER_PEER),
+    needs_cluster(b"CONSUMER.PEER.EVACUATE.*.*", "consumer_evacuate_peer", None, CONSUMER_PEER),
 ];
 
 const STREAM_PEER: Place = Place::Meta(requests::replace_stream_peer);
@@ -280,7 +280,7 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
         Pushed::Waits => {}
         Pushed::NeedsWorker => {
             let worker = account.clone();
-            account.ctx.tasks.spawn_blocking_task(async move { work_off(&worker, lane).await });
+            account.ctx.tasks.spawn_blocking_task(async move { drain_lane(&worker, lane).await });
         }
         Pushed::Dropped(dropped) => {
             let (ctx, name) = (&account.ctx, lane.name());
@@ -295,7 +295,7 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
 }
 
 /// Handles a lane's requests until the lane is empty.
-async fn work_off(account: &Arc<JsAccount>, lane: Lane) {
+async fn drain_lane(account: &Arc<JsAccount>, lane: Lane) {
     while let Some(request) = account.requests.pop(lane) {
         if tasks::panics(respond(account, &request)).await {
             let subject = String::from_utf8_lossy(&request.subject);
@@ -306,7 +306,7 @@ async fn work_off(account: &Arc<JsAccount>, lane: Lane) {
 
 /// The parts of a request that its response and audit advisory need.
 #[derive(Clone, Copy, Debug)]
-pub struct Asked<'a> {
+pub struct RequestParts<'a> {
     subject: &'a [u8],
     reply: &'a [u8],
     payload: &'a [u8],
@@ -318,7 +318,7 @@ pub struct Asked<'a> {
 
 /// A request whose response is deferred until the cluster has applied the change.
 #[derive(Clone, Debug)]
-pub struct Later {
+pub struct DeferredResponse {
     subject: String,
     reply: String,
     client: Option<Asker>,
@@ -326,7 +326,7 @@ pub struct Later {
     headers: Vec<u8>,
 }
 
-impl Later {
+impl DeferredResponse {
     /// Rebuilds the request from the fields kept in an assignment or log entry.
     pub fn new(subject: &str, reply: &str, client: Option<&Requester>) -> Self {
         let client = client.map(|client| Asker::Elsewhere(client.for_advisory()));
@@ -345,7 +345,7 @@ impl Later {
     }
 
     fn add(&self, account: &Arc<JsAccount>, text: &[u8], posts: &mut Posts) {
-        let asked = Asked {
+        let asked = RequestParts {
             subject: self.subject.as_bytes(),
             reply: self.reply.as_bytes(),
             payload: b"",
@@ -375,12 +375,12 @@ impl Later {
 }
 
 /// Adds a response and its audit advisory to `posts`.
-fn post(account: &Arc<JsAccount>, asked: &Asked<'_>, text: &[u8], posts: &mut Posts) {
+fn post(account: &Arc<JsAccount>, asked: &RequestParts<'_>, text: &[u8], posts: &mut Posts) {
     answer(account, asked, text, posts);
     audit(account, asked, text, posts);
 }
 
-fn answer(account: &Arc<JsAccount>, asked: &Asked<'_>, text: &[u8], posts: &mut Posts) {
+fn answer(account: &Arc<JsAccount>, asked: &RequestParts<'_>, text: &[u8], posts: &mut Posts) {
     let system = account.ctx.system.as_ref().filter(|_| asked.relayed);
     if !asked.reply.is_empty() {
         posts.post(&Post {
@@ -399,13 +399,13 @@ async fn respond(account: &Arc<JsAccount>, request: &Request) {
     let subject = request.subject.strip_prefix(PREFIX).unwrap_or_default();
     // As upstream, other subjects get no answer.
     let route = ROUTES.iter().find(|route| subject::matches(subject, route.subject));
-    let Some(Route { kind, handler, place, of_clusters, .. }) = route else { return };
+    let Some(Route { kind, handler, place, needs_cluster, .. }) = route else { return };
     let call = Call::new(account, request);
-    let is_enough = metadata::is_level_enough(&request.headers);
+    let is_level_enough = metadata::is_level_enough(&request.headers);
     let mut outcome = match (account.ctx.cluster(), handler) {
-        (Some(cluster), handler) => cluster.answer(&call, *place, *handler, is_enough),
-        (None, _) if *of_clusters => errors::CLUSTER_REQUIRED.into(),
-        (None, _) if !is_enough => errors::REQUIRED_API_LEVEL.into(),
+        (Some(cluster), handler) => cluster.answer(&call, *place, *handler, is_level_enough),
+        (None, _) if *needs_cluster => errors::CLUSTER_REQUIRED.into(),
+        (None, _) if !is_level_enough => errors::REQUIRED_API_LEVEL.into(),
         (None, _) if account.ctx.is_disk_stalled() && Lane::of(subject) == Lane::Change => {
             errors::INSUFFICIENT_RESOURCES.into()
         }
@@ -425,7 +425,7 @@ async fn respond(account: &Arc<JsAccount>, request: &Request) {
         Outcome::Answer(answer) => deliver(&call, kind, answer),
         Outcome::Silence => {}
         Outcome::Late(error) => {
-            let Some(ticket) = account.requests.put_off.admit(request) else { return };
+            let Some(ticket) = account.requests.backlog.admit(request) else { return };
             let (account, request) = (account.clone(), request.clone());
             account.ctx.tasks.clone().spawn_abortable(async move {
                 account.ctx.hub.env.clock().sleep(LATE).await;
@@ -443,7 +443,7 @@ async fn respond(account: &Arc<JsAccount>, request: &Request) {
 
 /// Handles a request again after a short delay, outside of its lane.
 fn retry(account: &Arc<JsAccount>, request: &Request) {
-    let Some(ticket) = account.requests.put_off.admit(request) else { return };
+    let Some(ticket) = account.requests.backlog.admit(request) else { return };
     let (account, tries) = (account.clone(), request.tries + 1);
     let request = Request { tries, ..request.clone() };
     account.ctx.tasks.clone().spawn(async move {
@@ -462,10 +462,10 @@ fn deliver(call: &Call<'_>, kind: &str, answer: Answer) {
     let is_quiet = kind == MSG_GET && answer.is_ok() || kind == RESET;
     let headers = if answer.is_ok() || kind == MSG_GET { call.headers.take() } else { Vec::new() };
     if !is_quiet {
-        account.requests.count(answer.is_err() && !call.is_forgiven.get());
+        account.requests.count(answer.is_err() && !call.skips_error_count.get());
     }
     let (text, client) = (envelope(kind, answer), Some(call.client()));
-    let asked = Asked {
+    let asked = RequestParts {
         subject: &request.subject,
         reply: &request.reply,
         payload: &request.payload,
@@ -491,7 +491,7 @@ fn time_response(account: &JsAccount, subject: &[u8], queued: Option<Mono>) {
 }
 
 /// Publishes the audit advisory of a request and its response.
-fn audit(account: &Arc<JsAccount>, asked: &Asked<'_>, answer: &[u8], posts: &mut Posts) {
+fn audit(account: &Arc<JsAccount>, asked: &RequestParts<'_>, answer: &[u8], posts: &mut Posts) {
     let event = ApiAudit {
         server: &account.ctx.identity.name,
         client: asked.client,
@@ -557,7 +557,7 @@ impl<'a> Call<'a> {
             headers: RefCell::default(),
             awaited: RefCell::default(),
             after: RefCell::default(),
-            is_forgiven: Cell::default(),
+            skips_error_count: Cell::default(),
             is_late: Cell::default(),
             hold: Cell::default(),
         }
@@ -679,7 +679,7 @@ impl Call<'_> {
     /// # Errors
     /// If the payload is empty or malformed.
     pub fn required_body<T: DeserializeOwned + Default>(&self) -> Result<T, ApiError> {
-        self.says_something()?;
+        self.require_body()?;
         self.body()
     }
 
@@ -687,12 +687,12 @@ impl Call<'_> {
     ///
     /// # Errors
     /// If the payload is empty or `{}`.
-    pub fn says_something(&self) -> Result<(), ApiError> {
-        if self.says_nothing() { Err(errors::BAD_REQUEST) } else { Ok(()) }
+    pub fn require_body(&self) -> Result<(), ApiError> {
+        if self.is_body_empty() { Err(errors::BAD_REQUEST) } else { Ok(()) }
     }
 
     /// Whether the payload is empty, or an object without fields.
-    fn says_nothing(&self) -> bool {
+    fn is_body_empty(&self) -> bool {
         let payload = &self.request.payload;
         payload.is_empty()
             || json::parse(payload)
@@ -704,7 +704,7 @@ impl Call<'_> {
     /// # Errors
     /// If the payload is neither empty nor `{}`.
     pub fn no_body(&self) -> Result<(), ApiError> {
-        match self.says_nothing() {
+        match self.is_body_empty() {
             true => Ok(()),
             false => Err(errors::NOT_EMPTY_REQUEST),
         }

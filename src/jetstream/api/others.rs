@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 /// An account without JetStream on a JetStream-enabled server.
 #[derive(Debug)]
-pub struct Other {
+pub struct DisabledAccount {
     ctx: Arc<Context>,
     account: Arc<Account>,
     jetstream: Weak<JetStream>,
@@ -23,7 +23,7 @@ pub struct Other {
     sub: OnceLock<Arc<Subscription>>,
 }
 
-impl Other {
+impl DisabledAccount {
     /// Responds to the account's API requests until the result is dropped.
     pub fn new(jetstream: &Arc<JetStream>, account: &Arc<Account>) -> Arc<Self> {
         let new = Arc::new(Self {
@@ -76,7 +76,7 @@ impl Other {
     }
 }
 
-impl Service for Other {
+impl Service for DisabledAccount {
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
         for arrival in arrivals {
             let (Arrival { subject, reply, .. }, asker) = (arrival, asker(arrival, by));
@@ -106,7 +106,7 @@ impl Service for Other {
     }
 }
 
-impl Drop for Other {
+impl Drop for DisabledAccount {
     fn drop(&mut self) {
         if let Some(sub) = self.sub.get() {
             self.account.sublist.remove(sub);

@@ -140,7 +140,7 @@ pub struct Queue {
     change: Mutex<Waiting>,
     info: Mutex<Waiting>,
     /// Requests that were put off, until an election ends or a quorum answers.
-    pub put_off: Backlog,
+    pub backlog: Backlog,
     total: AtomicU64,
     errors: AtomicU64,
 }
@@ -184,7 +184,7 @@ impl Default for Queue {
         Self {
             change: lane(),
             info: lane(),
-            put_off: Backlog::default(),
+            backlog: Backlog::default(),
             total: AtomicU64::new(0),
             errors: AtomicU64::new(0),
         }
@@ -268,10 +268,10 @@ mod tests {
     fn headers_count_in_lanes_and_backlogs() {
         let large = Request { headers: vec![0; API_QUEUE_BYTES_MAX], ..request(1) };
         let queue = Queue::default();
-        let ticket = queue.put_off.admit(&large);
-        assert!(ticket.is_some() && queue.put_off.admit(&request(1)).is_none());
+        let ticket = queue.backlog.admit(&large);
+        assert!(ticket.is_some() && queue.backlog.admit(&request(1)).is_none());
         drop(ticket);
-        assert!(queue.put_off.admit(&request(1)).is_some());
+        assert!(queue.backlog.admit(&request(1)).is_some());
         assert_eq!(queue.push(Lane::Info, large, 3), Pushed::Dropped(1));
     }
 

@@ -30,7 +30,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// The timeout for the next chunk.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename = "JSApiStreamRestoreRequest")]
@@ -42,7 +42,7 @@ struct RestoreRequest {
 }
 
 #[derive(Serialize)]
-struct Begun<'a> {
+struct StartResponse<'a> {
     deliver_subject: &'a str,
 }
 
@@ -98,12 +98,12 @@ pub(in crate::jetstream) fn begin(
     let id = events::unique_id(&mut ctx.hub.rng());
     let deliver_subject = format!("$JS.SNAPSHOT.RESTORE.{name}.{id}");
     let listening = Listening::new(account, &endpoint, &deliver_subject);
-    let whose = &account.account.name;
-    ctx.hub.log.info(format_args!("Starting restore for stream '{whose} > {name}'"));
-    events::tell(account, &RestoreCreate { stream: &name, client: &client });
+    let account_name = &account.account.name;
+    ctx.hub.log.info(format_args!("Starting restore for stream '{account_name} > {name}'"));
+    events::send(account, &RestoreCreate { stream: &name, client: &client });
     let upload = Upload {
         account: account.clone(),
-        label: format!("{whose} > {name}"),
+        label: format!("{account_name} > {name}"),
         inbox,
         unacked: Vec::new(),
         last: None,
@@ -112,7 +112,7 @@ pub(in crate::jetstream) fn begin(
         _listening: listening,
     };
     let restore = Restore { config, created, client, upload, permit, thread };
-    Ok((json::compact(&Begun { deliver_subject: &deliver_subject }), restore))
+    Ok((json::compact(&StartResponse { deliver_subject: &deliver_subject }), restore))
 }
 
 /// Maps a restore failure to its API error.
@@ -217,7 +217,7 @@ impl Restore {
         // Accept the chunks after the archive's end, so that the client can finish.
         while let Ok(Some(_)) = upload.read().await {}
         let (end, bytes, name) = (Time::from_unix_ns(ctx.now_ns()), upload.bytes, &upload.label);
-        events::tell(
+        events::send(
             &account,
             &RestoreComplete { stream: &stream, start, end, bytes, client: &client },
         );
@@ -294,7 +294,7 @@ impl Upload {
             if let Some(chunk) = self.take()? {
                 return Ok(chunk);
             }
-            let left = PATIENCE.saturating_sub(clock.now().since(begun));
+            let left = TIMEOUT.saturating_sub(clock.now().since(begun));
             if left.is_zero() {
                 let text = format!("restore for stream '{}' is stalled", self.label);
                 return Err(io::Error::new(ErrorKind::TimedOut, text));

@@ -28,10 +28,10 @@ use tokio::sync::Notify;
 const CHUNK: i64 = 128 << 10;
 const WINDOW: i64 = 8 << 20;
 /// The ack timeout.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for a subscription to the deliver subject, and the polling interval.
 const INTEREST: Duration = Duration::from_secs(2);
-const LOOK: Duration = Duration::from_millis(20);
+const POLL: Duration = Duration::from_millis(20);
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename = "JSApiStreamSnapshotRequest")]
@@ -45,7 +45,7 @@ struct SnapshotRequest {
 }
 
 #[derive(Serialize)]
-struct Begun {
+struct StartResponse {
     config: StreamConfig,
     state: StreamState,
 }
@@ -53,7 +53,7 @@ struct Begun {
 /// Responds with the stream's configuration and state, then sends the chunks.
 pub(super) fn snapshot(call: &Call<'_>) -> Answer {
     let account = call.account;
-    call.says_something()?;
+    call.require_body()?;
     let stream = account.stream(&call.name(2))?;
     let request: SnapshotRequest = call.body()?;
     let to = request.deliver_subject.into_bytes();
@@ -81,7 +81,7 @@ pub(super) fn snapshot(call: &Call<'_>) -> Answer {
     let freeze = async move { (stream.freeze(with_consumers).await, stream.config()) };
     call.answer_after(freeze, |call, (frozen, config)| {
         let frozen = frozen.map_err(errors::stream_snapshot)?;
-        let begun = Begun { config: StreamConfig::clone(&config), state: frozen.state() };
+        let begun = StartResponse { config: StreamConfig::clone(&config), state: frozen.state() };
         call.afterwards(transfer.run(frozen, permit, thread));
         Ok(json::compact(&begun))
     })
@@ -118,7 +118,7 @@ impl Transfer {
         let clock = ctx.hub.env.clock();
         let (start, begun) = (Time::from_unix_ns(ctx.now_ns()), clock.now());
         let state = frozen.state();
-        events::tell(account, &SnapshotCreate { stream, state: &state, client });
+        events::send(account, &SnapshotCreate { stream, state: &state, client });
         let (now_ns, chunk_len) = (ctx.now_ns(), self.chunk_len);
         let archive = thread.produce(&ctx.hub.env, move |write| {
             frozen.archive(now_ns, Chunks::new(chunk_len, write))
@@ -138,7 +138,7 @@ impl Transfer {
         self.post(b"", end.as_bytes(), b"");
         let error = sent.err().map(|e| e.to_string()).unwrap_or_default();
         let end = Time::from_unix_ns(ctx.now_ns());
-        events::tell(account, &SnapshotComplete { stream, start, end, client, error: &error });
+        events::send(account, &SnapshotComplete { stream, start, end, client, error: &error });
         let took = crate::base::text::go_duration(clock.now().since(begun));
         let name = format!("{} > {stream}", account.account.name);
         match &*error {
@@ -225,10 +225,10 @@ impl Transfer {
             if interest && sent < acks.count.load(Ordering::Relaxed) + self.unanswered_max {
                 return Ok(());
             }
-            if waited >= PATIENCE {
+            if waited >= TIMEOUT {
                 return Err(Failure::NoAnswer);
             }
-            clock.timeout(LOOK, acks.more.notified()).await;
+            clock.timeout(POLL, acks.more.notified()).await;
         }
     }
 }

@@ -20,7 +20,7 @@ struct Created {
 /// The fields of a create or update request besides the configuration.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Manner {
+struct RequestFlags {
     pedantic: bool,
 }
 
@@ -28,8 +28,8 @@ struct Manner {
 pub(in crate::jetstream) fn config(call: &Call<'_>) -> Result<(StreamConfig, bool), ApiError> {
     let request = call.decoder("StreamConfigRequest");
     let config = call.read(&Decoder { also: &["pedantic"], ..request })?;
-    let manner: Manner = call.read(&Decoder { strict: false, ..request })?;
-    Ok((config, manner.pedantic))
+    let flags: RequestFlags = call.read(&Decoder { strict: false, ..request })?;
+    Ok((config, flags.pedantic))
 }
 
 /// `STREAM.CREATE.<stream>`.

@@ -3,12 +3,12 @@
 
 use super::assignment::{Assigned, ConsumerAssignment, RaftGroup, Requester, StreamAssignment};
 use super::identity::stored_creation;
-use super::meta::Before;
+use super::meta::Previous;
 use super::table::Change;
 use super::{CONSUMER_RESULT, Cluster, STREAM_RESULT};
 use crate::base::json;
 use crate::jetstream::account::JsAccount;
-use crate::jetstream::api::{self, Later};
+use crate::jetstream::api::{self, DeferredResponse};
 use crate::jetstream::consumer::{self, Consumer};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::Action;
@@ -59,21 +59,21 @@ impl StreamAssignment {
         if cancels { "stream_cancel_move" } else { "stream_update" }
     }
 
-    pub(super) fn request(&self) -> Later {
-        Later::new(&self.subject, &self.reply, self.client.as_ref())
+    pub(super) fn request(&self) -> DeferredResponse {
+        DeferredResponse::new(&self.subject, &self.reply, self.client.as_ref())
     }
 }
 
 impl ConsumerAssignment {
-    pub(super) fn request(&self) -> Later {
-        Later::new(&self.subject, &self.reply, self.client.as_ref())
+    pub(super) fn request(&self) -> DeferredResponse {
+        DeferredResponse::new(&self.subject, &self.reply, self.client.as_ref())
     }
 }
 
 /// Leaves the group of a consumer that lives on elsewhere. A leader hands over, which spares the
 /// others an election timeout, and does not announce a deletion. Blocks.
-fn give_up_consumer(consumer: &Consumer) {
-    consumer.send_source_away();
+fn leave_consumer_group(consumer: &Consumer) {
+    consumer.redirect_source();
     let Some(replica) = consumer.replica() else { return };
     if let Some(group) = replica.group() {
         group.step_down(None);
@@ -81,9 +81,9 @@ fn give_up_consumer(consumer: &Consumer) {
     replica.leave(true);
 }
 
-/// Like [`give_up_consumer`], for a stream and its consumers.
-fn give_up_stream(stream: &Stream) {
-    stream.consumers().iter().for_each(|consumer| give_up_consumer(consumer));
+/// Like [`leave_consumer_group`], for a stream and its consumers.
+fn leave_stream_groups(stream: &Stream) {
+    stream.consumers().iter().for_each(|consumer| leave_consumer_group(consumer));
     let Some(replica) = stream.replica() else { return };
     if let Some(group) = replica.group() {
         group.step_down(None);
@@ -112,21 +112,21 @@ fn close(account: &JsAccount, name: &str) {
 
 impl Cluster {
     /// Reconciles every JetStream account with the table. Blocks.
-    pub(super) fn settle_all(self: &Arc<Self>) {
+    pub(super) fn reconcile_all(self: &Arc<Self>) {
         // The sweep also loads the accounts that no client has used yet.
         self.needs_sweep.store(true, Ordering::Relaxed);
         for account in self.accounts() {
-            self.settle_account(&account.account.name);
+            self.reconcile_account(&account.account.name);
         }
     }
 
     /// Reconciles an account's streams with the table, if this server is live. Blocks.
-    pub fn settle_account(self: &Arc<Self>, name: &str) {
+    pub fn reconcile_account(self: &Arc<Self>, name: &str) {
         if !self.is_live() {
             return;
         }
         let Some(account) = self.account(name) else { return };
-        let _assigned = self.settling.lock();
+        let _assigned = self.reconciling.lock();
         let table = self.table();
         self.failures.prune(&table);
         self.needs_sweep.store(true, Ordering::Relaxed);
@@ -138,18 +138,20 @@ impl Cluster {
                 self.warn(name, &config.name, &e);
             }
         }
-        table.of_account(name).for_each(|assigned| self.settle_whole(&account, assigned));
+        table
+            .of_account(name)
+            .for_each(|assigned| self.reconcile_with_consumers(&account, assigned));
     }
 
     /// Reconciles a stream and all its consumers, without responding to any request.
-    fn settle_whole(self: &Arc<Self>, account: &Arc<JsAccount>, assigned: &Assigned) {
+    fn reconcile_with_consumers(self: &Arc<Self>, account: &Arc<JsAccount>, assigned: &Assigned) {
         let name = &assigned.stream.config.name;
         let check = |result: Result<(), ApiError>| {
             if let Err(e) = result {
                 self.warn(&account.account.name, name, &e);
             }
         };
-        check(self.settle_stream(account, assigned, None));
+        check(self.apply_stream(account, assigned, None));
         let Ok(stream) = account.stream(name) else { return };
         for consumer in stream.client_consumers() {
             // A consumer found only on disk may be assigned by later entries, so leave it to the
@@ -159,7 +161,7 @@ impl Cluster {
             }
         }
         for consumer in assigned.consumers.values() {
-            check(self.settle_consumer(&stream, consumer, None));
+            check(self.apply_consumer(&stream, consumer, None));
         }
     }
 
@@ -169,10 +171,10 @@ impl Cluster {
     }
 
     /// Applies a committed change locally and responds to its request. Blocks.
-    pub(super) fn settle(self: &Arc<Self>, change: &Change, before: &Before) {
+    pub(super) fn apply_change(self: &Arc<Self>, change: &Change, before: &Previous) {
         let (name, stream) = change.place();
         let Some(account) = self.account(name) else { return };
-        let _assigned = self.settling.lock();
+        let _assigned = self.reconciling.lock();
         let table = self.table();
         if matches!(change, Change::StreamGone(_) | Change::ConsumerGone(_)) {
             self.failures.prune(&table);
@@ -182,21 +184,21 @@ impl Cluster {
             (Change::StreamGone(gone), _) => self.remove_stream(&account, gone),
             (_, None) => {}
             (Change::Stream(_) | Change::StreamUpdate(_), Some(assigned)) => {
-                if let Err(e) = self.settle_stream(&account, assigned, Some(before)) {
-                    self.tell_failure(change, before.stream.is_some(), e);
+                if let Err(e) = self.apply_stream(&account, assigned, Some(before)) {
+                    self.report_failure(change, before.stream.is_some(), e);
                 } else if !was_running && !assigned.consumers.is_empty() {
-                    self.settle_whole(&account, assigned);
+                    self.reconcile_with_consumers(&account, assigned);
                 }
             }
             (Change::Consumer(one), Some(assigned)) => match account.stream(stream) {
                 Ok(stream) if Offline::consumer_reason(one).is_none() => {
-                    if let Err(e) = self.settle_consumer(&stream, one, Some(before)) {
-                        self.tell_failure(change, before.consumer.is_some(), e);
+                    if let Err(e) = self.apply_consumer(&stream, one, Some(before)) {
+                        self.report_failure(change, before.consumer.is_some(), e);
                     }
                 }
                 // An unsupported consumer takes its stream offline, because the stream cannot tell
                 // which messages to retain for it.
-                _ => self.settle_whole(&account, assigned),
+                _ => self.reconcile_with_consumers(&account, assigned),
             },
             // The consumer has been recreated under the same name.
             (Change::ConsumerGone(gone), Some(assigned))
@@ -204,16 +206,16 @@ impl Cluster {
             (Change::ConsumerGone(gone), Some(assigned)) => {
                 self.remove_consumer(&account, gone);
                 if !was_running {
-                    self.settle_whole(&account, assigned);
+                    self.reconcile_with_consumers(&account, assigned);
                 }
             }
         }
         if was_running || account.stream(stream).is_ok() {
-            self.tell_statsz_soon();
+            self.publish_statsz_soon();
         }
     }
 
-    fn tell_failure(&self, change: &Change, is_update: bool, error: ApiError) {
+    fn report_failure(&self, change: &Change, is_update: bool, error: ApiError) {
         let (account, stream) = change.place();
         self.warn(account, stream, &error);
         let (to, kind, consumer) = match change {
@@ -239,38 +241,37 @@ impl Cluster {
 
     /// Opens, changes or removes a stream. Without `before`, the assignment is not new and has no
     /// request.
-    fn settle_stream(
+    fn apply_stream(
         self: &Arc<Self>,
         account: &Arc<JsAccount>,
         assigned: &Assigned,
-        before: Option<&Before>,
+        before: Option<&Previous>,
     ) -> Result<(), ApiError> {
-        let outcome = self.try_settle_stream(account, assigned, before);
+        let outcome = self.try_apply_stream(account, assigned, before);
         self.failures.note([&account.account.name, &assigned.stream.config.name, ""], &outcome);
         outcome
     }
 
-    fn try_settle_stream(
+    fn try_apply_stream(
         self: &Arc<Self>,
         account: &Arc<JsAccount>,
         assigned: &Assigned,
-        before: Option<&Before>,
+        before: Option<&Previous>,
     ) -> Result<(), ApiError> {
         let (assignment, name) = (&assigned.stream, &*assigned.stream.config.name);
         self.drop_predecessor(account, assignment, before.is_some())?;
         if !assignment.group.has(self.id) {
             if let Ok(stream) = account.stream(name) {
-                give_up_stream(&stream);
+                leave_stream_groups(&stream);
             }
             return delete_if_there(account, name);
         }
         self.drop_predecessor_files(account, assignment)?;
         if let Some(offline) = Offline::assigned(assigned) {
-            let (whose, reason) = (&account.account.name, &offline.reason);
-            self.ctx
-                .hub
-                .log
-                .warn(format_args!("Detected unsupported stream '{whose} > {name}': {reason}"));
+            let (account_name, reason) = (&account.account.name, &offline.reason);
+            self.ctx.hub.log.warn(format_args!(
+                "Detected unsupported stream '{account_name} > {name}': {reason}"
+            ));
             account.offline.lock().insert(name.to_owned(), offline);
             close(account, name);
             return Ok(());
@@ -298,7 +299,7 @@ impl Cluster {
             }
             // Upstream's meta leader repeats the last request in each step of a migration.
             Ok(stream) if old.is_none_or(|old| old.reply == assignment.reply) => {
-                self.update_stream(account, &stream, &Arc::new(assignment.unasked()))?
+                self.update_stream(account, &stream, &Arc::new(assignment.without_request()))?
             }
             Ok(stream) => {
                 self.check_capacity(assignment, Some(&stream.config()))?;
@@ -364,10 +365,10 @@ impl Cluster {
         old: Option<&StreamConfig>,
     ) -> Result<(), ApiError> {
         let options = self.ctx.options.load();
-        let rooms = self.ctx.reservations.rooms(&options);
+        let capacities = self.ctx.reservations.capacities(&options);
         let (room, error) = match assignment.config.storage {
-            StorageType::File => (rooms.file, errors::STORAGE_RESOURCES_EXCEEDED),
-            StorageType::Memory => (rooms.memory, errors::MEMORY_RESOURCES_EXCEEDED),
+            StorageType::File => (capacities.file, errors::STORAGE_RESOURCES_EXCEEDED),
+            StorageType::Memory => (capacities.memory, errors::MEMORY_RESOURCES_EXCEEDED),
         };
         let more = assignment.config.max_bytes.max(0) - old.map_or(0, |old| old.max_bytes.max(0));
         if more > 0 && !room.fits(more) {
@@ -392,8 +393,9 @@ impl Cluster {
             return stream.join_restored(self, assignment).map_err(errors::stream_create);
         };
         replica.reassign(stream, assignment).map_err(errors::stream_update)?;
-        if !assignment.subject.is_empty() && !replica.owe(assignment) {
-            account.tell_stream(&stream.name, assignment.answer(account, stream, false));
+        if !assignment.subject.is_empty() && !replica.defer_response(assignment) {
+            account
+                .publish_stream_advisory(&stream.name, assignment.answer(account, stream, false));
         }
         Ok(())
     }
@@ -406,7 +408,7 @@ impl Cluster {
         is_new: bool,
     ) -> Result<Arc<Stream>, ApiError> {
         let StreamAssignment { config, created, group, .. } = assignment;
-        let (whose, dir) = (&account.account.name, account.dir().join(&config.name));
+        let (account_name, dir) = (&account.account.name, account.dir().join(&config.name));
         if self.ctx.hub.env.fs().metadata(&dir).is_ok() {
             if account.uses_folder(&config.name) {
                 return Err(errors::stream_create("a restore of this name is ending, try again"));
@@ -414,7 +416,7 @@ impl Cluster {
             // A folder without an identity has only its creation time. That alone is not enough: in
             // upstream's files it may differ from the assignment's.
             let may_be_stale = self.saved_identity(&dir).is_none()
-                && (is_new || self.meta.lock().may_be_stale(whose, &config.name));
+                && (is_new || self.meta.lock().may_be_stale(account_name, &config.name));
             let is_stale = |stream: &Stream| {
                 config.storage == StorageType::Memory
                     || may_be_stale && stream.created.unix_ns() < created.unix_ns()
@@ -431,58 +433,58 @@ impl Cluster {
                 }
                 Err(e) => return Err(errors::stream_create(e)),
             }
-            self.set_aside(whose, &dir).map_err(errors::stream_create)?;
+            self.set_aside(account_name, &dir).map_err(errors::stream_create)?;
         }
         Stream::create(account, assignment.running_config(), *created)
     }
 
     /// Whether this member answers for the deletion of a group: as its leader, or because there is
     /// none.
-    fn answers_deletion(&self, group: Option<Arc<Group>>) -> bool {
+    fn responds_to_deletion(&self, group: Option<Arc<Group>>) -> bool {
         let leader = group.and_then(|group| group.leader());
         leader
             .is_none_or(|leader| leader == self.id || self.peers.all_offline([&leader.to_string()]))
     }
 
     /// Whether this server responds to the deletion of an asset that does not run here.
-    fn stands_in_for(&self, group: &RaftGroup) -> bool {
+    fn responds_for_absent(&self, group: &RaftGroup) -> bool {
         group.has(self.id) || self.is_leader() && self.peers.all_offline(&group.peers)
     }
 
     fn remove_stream(&self, account: &Arc<JsAccount>, gone: &StreamAssignment) {
         let name = &*gone.config.name;
-        let speaks = match account.stream(name) {
+        let responds = match account.stream(name) {
             Ok(stream) => {
-                self.answers_deletion(stream.replica().and_then(|replica| replica.group()))
+                self.responds_to_deletion(stream.replica().and_then(|replica| replica.group()))
             }
-            Err(_) => self.stands_in_for(&gone.group),
+            Err(_) => self.responds_for_absent(&gone.group),
         };
         let deleted = delete_if_there(account, name).and_then(|()| api::success());
         // A stream that could not be opened has left its files.
         if self.ctx.hub.env.fs().metadata(&account.dir().join(name)).is_ok() {
             self.needs_sweep.store(true, Ordering::Relaxed);
         }
-        if speaks {
+        if responds {
             gone.request().send(account, "stream_delete", deleted);
         }
     }
 
-    fn settle_consumer(
+    fn apply_consumer(
         self: &Arc<Self>,
         stream: &Arc<Stream>,
         assignment: &Arc<ConsumerAssignment>,
-        before: Option<&Before>,
+        before: Option<&Previous>,
     ) -> Result<(), ApiError> {
-        let outcome = self.try_settle_consumer(stream, assignment, before);
+        let outcome = self.try_apply_consumer(stream, assignment, before);
         self.failures.note([assignment.account(), &stream.name, &assignment.name], &outcome);
         outcome
     }
 
-    fn try_settle_consumer(
+    fn try_apply_consumer(
         self: &Arc<Self>,
         stream: &Arc<Stream>,
         assignment: &Arc<ConsumerAssignment>,
-        before: Option<&Before>,
+        before: Option<&Previous>,
     ) -> Result<(), ApiError> {
         let (name, is_member) = (&assignment.name, assignment.group.has(self.id));
         let dir = stream.dir().map(|dir| layout::consumer(&dir, name));
@@ -500,7 +502,7 @@ impl Cluster {
                 None => has_other_files().unwrap_or(before.is_some() && created < own.created),
             };
             if is_other || !is_member {
-                give_up_consumer(&consumer);
+                leave_consumer_group(&consumer);
                 stream.delete_consumer(name)?;
             }
         } else if let Some(dir) = &dir
@@ -526,9 +528,10 @@ impl Cluster {
         consumer.set_nameless(consumer::config::name(&assignment.config).is_empty());
         if let Some(replica) = consumer.replica() {
             let is_asked = old.is_some_and(|old| old.reply != assignment.reply);
-            let assignment = if is_asked { assignment } else { &Arc::new(assignment.unasked()) };
+            let assignment =
+                if is_asked { assignment } else { &Arc::new(assignment.without_request()) };
             replica.reassign(&consumer, assignment).map_err(errors::consumer_create)?;
-            if !assignment.reply.is_empty() && !replica.owe(assignment) {
+            if !assignment.reply.is_empty() && !replica.defer_response(assignment) {
                 consumer.respond_to(assignment);
             }
         } else {
@@ -568,14 +571,16 @@ impl Cluster {
             }
             Ok((stream.consumer(&gone.name)?, stream))
         });
-        let (speaks, deleted) = match consumer {
+        let (responds, deleted) = match consumer {
             Ok((consumer, stream)) => (
-                self.answers_deletion(consumer.replica().and_then(|replica| replica.group())),
+                self.responds_to_deletion(consumer.replica().and_then(|replica| replica.group())),
                 stream.delete_consumer(&gone.name).and_then(|()| api::success()),
             ),
-            Err(_) => (self.stands_in_for(&gone.group), unopened.and_then(|()| api::success())),
+            Err(_) => {
+                (self.responds_for_absent(&gone.group), unopened.and_then(|()| api::success()))
+            }
         };
-        if speaks {
+        if responds {
             gone.request().send(account, "consumer_delete", deleted);
         }
     }

@@ -3,7 +3,7 @@
 
 use super::desired::{Desired, same};
 use crate::base::json::{self, is_zero};
-use crate::jetstream::group::Plan;
+use crate::jetstream::group::GroupSetup;
 use crate::model::{
     ConsumerConfig, ConsumerState, RetentionPolicy, StorageType, StreamConfig, StreamState, Time,
 };
@@ -145,8 +145,8 @@ impl RaftGroup {
         storage: StorageType,
         labels: &[(&str, &str)],
         is_new: bool,
-        brings_state: bool,
-    ) -> Plan {
+        has_initial_state: bool,
+    ) -> GroupSetup {
         let size = u32::try_from(self.peers.len()).unwrap_or(u32::MAX);
         let preferred = match (&self.peers[..], &self.desired) {
             ([alone], _) => alone,
@@ -155,14 +155,14 @@ impl RaftGroup {
         };
         let all_have_data =
             self.desired.as_ref().is_some_and(|desired| same(&desired.members, &self.peers));
-        Plan {
+        GroupSetup {
             name: self.name.clone(),
             storage,
             peers: PeerState { size, peers: self.ids(), extension: Extension::Undetermined },
             labels: labels.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect(),
             existed: !is_new,
             maybe_lost: false,
-            joins: self.scale_up && !brings_state && !all_have_data,
+            joins: self.scale_up && !has_initial_state && !all_have_data,
             managed: true,
             observer: false,
             preferred: PeerId::decode(preferred.as_bytes()),
@@ -249,7 +249,7 @@ pub struct ConsumerAssignment {
 impl StreamAssignment {
     /// A copy without the request, for a change that no client waits for.
     #[must_use]
-    pub fn unasked(&self) -> Self {
+    pub fn without_request(&self) -> Self {
         Self { subject: String::new(), reply: String::new(), ..self.clone() }
     }
 
@@ -284,11 +284,11 @@ impl StreamAssignment {
     /// Reads the JSON of an entry.
     pub fn read(text: &[u8]) -> Option<Self> {
         let read: Self = json::from_slice(text).ok()?;
-        Some(read.understood())
+        Some(read.with_parsed_config())
     }
 
     /// Parses the raw configuration into `config`.
-    pub(super) fn understood(mut self) -> Self {
+    pub(super) fn with_parsed_config(mut self) -> Self {
         self.config = Arc::new(json::from_slice(self.written.get().as_bytes()).unwrap_or_default());
         self
     }
@@ -314,7 +314,7 @@ pub fn consumer_replicas(config: &ConsumerConfig, stream: &StreamConfig) -> usiz
 impl ConsumerAssignment {
     /// A copy without the request and initial state, for a change that no client waits for.
     #[must_use]
-    pub fn unasked(&self) -> Self {
+    pub fn without_request(&self) -> Self {
         Self { subject: String::new(), reply: String::new(), state: None, ..self.clone() }
     }
 
@@ -351,11 +351,11 @@ impl ConsumerAssignment {
     /// Reads the JSON of an entry.
     pub fn read(text: &[u8]) -> Option<Self> {
         let read: Self = json::from_slice(text).ok()?;
-        Some(read.understood())
+        Some(read.with_parsed_config())
     }
 
     /// Parses the raw configuration into `config`.
-    pub(super) fn understood(mut self) -> Self {
+    pub(super) fn with_parsed_config(mut self) -> Self {
         self.config = Arc::new(json::from_slice(self.written.get().as_bytes()).unwrap_or_default());
         self
     }

@@ -138,7 +138,7 @@ impl RaftGroup {
     }
 
     /// Sets a new target. A change that is under way keeps its origin.
-    pub(super) fn head_for(&mut self, peers: Vec<String>, stamp: &mut Stamp) -> &mut Desired {
+    pub(super) fn set_target(&mut self, peers: Vec<String>, stamp: &mut Stamp) -> &mut Desired {
         if !self.is_replicated() {
             self.rename(peers.len(), stamp);
         }
@@ -206,7 +206,7 @@ impl RaftGroup {
         let Some(desired) = &mut group.desired else {
             // Servers before 2.15 express a move by appending the target to the peers.
             let surplus = self.peers.len().saturating_sub(replicas);
-            let desired = group.head_for(self.peers[surplus..].to_vec(), stamp);
+            let desired = group.set_target(self.peers[surplus..].to_vec(), stamp);
             (desired.term, desired.moves) = (report.term, surplus > 0);
             desired.members.truncate(replicas);
             return (report.id.is_empty() && self.is_replicated()).then_some(group);
@@ -316,7 +316,7 @@ mod tests {
     fn only_the_present_leader_advances_the_present_state() {
         let stamp = &mut Stamp { now: Time::default(), rng: Rng::from_seed(1) };
         let mut group = RaftGroup { peers: peers("ab"), ..RaftGroup::default() };
-        let desired = group.head_for(peers("bc"), stamp);
+        let desired = group.set_target(peers("bc"), stamp);
         desired.term = 2;
         let id = desired.id.clone();
         let report =

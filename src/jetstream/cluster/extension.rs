@@ -20,11 +20,11 @@ pub enum HubLink {
 }
 
 /// How long the hub's meta leader may stay unknown without a warning.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Warns if the hub shows no meta leader, since nothing else tells why JetStream is unavailable.
 async fn explain_waiting(ctx: Arc<Context>) {
-    ctx.hub.env.clock().sleep(PATIENCE).await;
+    ctx.hub.env.clock().sleep(TIMEOUT).await;
     let group = ctx.cluster().and_then(|cluster| cluster.group().cloned());
     if group.is_some_and(|group| group.status().is_observer && group.leader().is_none()) {
         ctx.hub.log.warn(format_args!(
@@ -54,7 +54,7 @@ impl Cluster {
 
     /// The system account has connected to a hub. Returns whether JetStream has to start again,
     /// because this server has given up a meta group of its own for the hub's.
-    pub fn met_hub(&self, extends: bool) -> bool {
+    pub fn on_hub_connected(&self, extends: bool) -> bool {
         let Some(group) = self.group() else { return false };
         let status = group.status();
         if !status.is_open || status.is_observer == extends {

@@ -191,18 +191,18 @@ impl Cluster {
             let asked = stream.clone();
             self.ctx.tasks.spawn_abortable(async move { cluster.respond_for_leader(&asked).await });
         }
-        Change::Stream(Arc::new(stream.unasked()))
+        Change::Stream(Arc::new(stream.without_request()))
     }
 
     /// Responds to an update with the info of the stream's leader, once the update is committed.
     async fn respond_for_leader(&self, asked: &StreamAssignment) {
-        let (whose, name, env) = (asked.account(), &asked.config.name, &self.ctx.hub.env);
-        let Some(account) = self.account(whose) else { return };
+        let (account_name, name, env) = (asked.account(), &asked.config.name, &self.ctx.hub.env);
+        let Some(account) = self.account(account_name) else { return };
         let inbox = self.inbox("R").into_bytes();
         let mut replies = self.subscribe_replies(&inbox);
         for _ in 0..POLLS {
-            if self.stream(whose, name).is_some_and(|stream| stream.config == asked.config) {
-                self.send(format!("$JSC.SI.{whose}.{name}").as_bytes(), &inbox, b"");
+            if self.stream(account_name, name).is_some_and(|stream| stream.config == asked.config) {
+                self.send(format!("$JSC.SI.{account_name}.{name}").as_bytes(), &inbox, b"");
             }
             env.clock().sleep(POLL).await;
             let mut infos = replies.arrived().flat_map(|it| json::parse(&it.payload));
@@ -231,7 +231,7 @@ impl Cluster {
         let mut target = union(&among(&group.peers, &desired.peers), &desired.peers);
         if desired.scale_down {
             // A server that was killed does not count as offline for minutes.
-            let answering = self.group()?.answering(&group.ids());
+            let answering = self.group()?.responsive_peers(&group.ids());
             target.sort_by_cached_key(|peer| {
                 self.peers.all_offline([peer])
                     || !answering.iter().any(|id| id.0 == peer.as_bytes())

@@ -4,13 +4,13 @@
 use super::Cluster;
 use super::assignment::{ConsumerAssignment, StreamAssignment};
 use super::lifecycle::Lifecycle;
-use super::peers::PeerRoom;
-use super::placement::Chooser;
+use super::peers::PeerCapacity;
+use super::placement::Placer;
 use super::table::{BadEntry, Change, Table};
 use crate::broker::{Posts, service};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::{self, DomainLeader, ServerRemoved};
-use crate::jetstream::group::{Event, Group, Owner, Told};
+use crate::jetstream::group::{ApplyResult, Event, Group, Owner};
 use crate::model::StorageType;
 use crate::raft::wire::{AppendEntry, Batch, EntryKind, PeerId};
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 pub struct Meta {
     table: Arc<Table>,
     /// Only on the leader.
-    ahead: Option<Ahead>,
+    proposed: Option<Proposed>,
     lifecycle: Lifecycle,
     /// The last entry that the table includes.
     applied: u64,
@@ -36,7 +36,7 @@ pub struct Meta {
 
 /// The table as it will be when all proposals are committed.
 #[derive(Debug)]
-struct Ahead {
+struct Proposed {
     term: u64,
     table: Table,
     /// Indexes of the leader's own proposals.
@@ -60,14 +60,14 @@ impl Meta {
 
 /// The assignments before a change.
 #[derive(Clone, Debug, Default)]
-pub struct Before {
+pub struct Previous {
     /// The stream.
     pub stream: Option<Arc<StreamAssignment>>,
     /// The consumer, if the change is about one.
     pub consumer: Option<Arc<ConsumerAssignment>>,
 }
 
-impl Before {
+impl Previous {
     fn new(table: &Table, change: &Change) -> Self {
         let (account, name) = change.place();
         let Some(known) = table.get(account, name) else { return Self::default() };
@@ -97,7 +97,7 @@ impl Cluster {
 
     /// Whether this server leads the meta group.
     pub fn is_leader(&self) -> bool {
-        self.meta.lock().ahead.is_some()
+        self.meta.lock().proposed.is_some()
     }
 
     /// Whether this server has a meta leader, has caught up and has applied its whole log.
@@ -116,10 +116,10 @@ impl Cluster {
     ///
     /// # Errors
     /// When this server does not lead.
-    pub fn look<R>(&self, look: impl FnOnce(&Table) -> R) -> Result<R, ApiError> {
+    pub fn read_proposed_table<R>(&self, read: impl FnOnce(&Table) -> R) -> Result<R, ApiError> {
         let meta = self.meta.lock();
-        let ahead = meta.ahead.as_ref().ok_or(errors::CLUSTER_NOT_LEADER)?;
-        Ok(look(&ahead.table))
+        let proposed = meta.proposed.as_ref().ok_or(errors::CLUSTER_NOT_LEADER)?;
+        Ok(read(&proposed.table))
     }
 
     /// On the leader, runs `decide` on the table including uncommitted proposals, and proposes the
@@ -134,18 +134,18 @@ impl Cluster {
         let mut outcome = Err(errors::CLUSTER_NOT_LEADER);
         service::publish(&self.ctx.hub, self.endpoint(), |posts| {
             let mut meta = self.meta.lock();
-            let (Some(ahead), Some(group)) = (&mut meta.ahead, self.group()) else { return };
-            outcome = decide(&ahead.table).and_then(|changes| {
-                for change in self.for_legacy_servers(&ahead.table, changes) {
-                    ahead.table.check_size(&change)?;
+            let (Some(proposed), Some(group)) = (&mut meta.proposed, self.group()) else { return };
+            outcome = decide(&proposed.table).and_then(|changes| {
+                for change in self.for_legacy_servers(&proposed.table, changes) {
+                    proposed.table.check_size(&change)?;
                     let entry = change.encode();
                     // An entry that nobody can read would stop all servers.
                     Change::decode(&entry).map_err(|_| errors::BAD_REQUEST)?;
                     let batch = Batch::of(EntryKind::Normal, &entry);
-                    let index = group.propose(ahead.term, batch, posts);
+                    let index = group.propose(proposed.term, batch, posts);
                     let index = index.map_err(|_| errors::CLUSTER_NOT_LEADER)?;
-                    ahead.own.insert(index);
-                    ahead.table.apply(&change);
+                    proposed.own.insert(index);
+                    proposed.table.apply(&change);
                 }
                 Ok(())
             });
@@ -165,7 +165,7 @@ impl Cluster {
         decide: impl Fn(&Table, Checked) -> Result<Vec<Change>, ApiError>,
     ) -> Result<(), ApiError> {
         loop {
-            let input = self.look(&read)??;
+            let input = self.read_proposed_table(&read)??;
             let checked = check(&input)?;
             let mut is_current = false;
             self.decide(|table| {
@@ -194,10 +194,10 @@ impl Cluster {
     }
 
     /// Runs `choose` with the current placement inputs.
-    pub fn chooser<R>(&self, table: &Table, choose: impl FnOnce(&Chooser<'_>) -> R) -> R {
+    pub fn placer<R>(&self, table: &Table, choose: impl FnOnce(&Placer<'_>) -> R) -> R {
         let members = self.group().map(|group| group.peers()).unwrap_or_default();
-        self.peers.set_room(self.id, self.room());
-        choose(&Chooser {
+        self.peers.set_capacity(self.id, self.room());
+        choose(&Placer {
             peers: &self.peers,
             members: &members,
             unreachable: &self.unreachable(&members),
@@ -212,7 +212,7 @@ impl Cluster {
         let (Some(group), Some(system)) = (self.group(), &self.ctx.system) else {
             return Vec::new();
         };
-        let (answering, own) = (group.answering(members), self.ctx.cluster_name());
+        let (answering, own) = (group.responsive_peers(members), self.ctx.cluster_name());
         // A route's subscriptions end with it, and every server has one for its statistics.
         let lacks_route = |id: PeerId| {
             let peer = self.peers.get(id).filter(|peer| id != self.id && peer.cluster == *own);
@@ -223,9 +223,9 @@ impl Cluster {
     }
 
     /// This server's storage limits and usage.
-    fn room(&self) -> PeerRoom {
+    fn room(&self) -> PeerCapacity {
         let (options, usage) = (self.ctx.options.load(), &self.ctx.usage);
-        PeerRoom {
+        PeerCapacity {
             max: (options.max_memory, options.max_store),
             used: (usage.get(StorageType::Memory), usage.get(StorageType::File)),
         }
@@ -237,7 +237,7 @@ impl Cluster {
                 let table = Arc::new(Table::decode(&snapshot.data)?);
                 self.meta.lock().table = table;
                 if self.is_live() {
-                    self.settle_all();
+                    self.reconcile_all();
                 }
                 self.advance(snapshot.index);
             }
@@ -246,7 +246,7 @@ impl Cluster {
                     self.apply(entry).await?;
                 }
             }
-            Event::Leader { leader, leading, term } => self.led_by(leader, leading, term),
+            Event::Leader { leader, leading, term } => self.on_leader_change(leader, leading, term),
             Event::LeaderAt(last) => {
                 let applied = {
                     let mut meta = self.meta.lock();
@@ -277,7 +277,7 @@ impl Cluster {
     }
 
     /// Handles a server that is new or back online.
-    pub(super) fn met_server(&self) {
+    pub(super) fn on_server_online(&self) {
         let (all, with_jetstream) = self.peers.counts();
         // A new group waits for as many servers as are configured, and some of them may have no
         // JetStream.
@@ -296,9 +296,9 @@ impl Cluster {
     }
 
     /// Publishes the server-removed advisory in the system account.
-    fn tell_removed(&self, peer: PeerId) {
+    fn publish_server_removed(&self, peer: PeerId) {
         let Some(peer) = self.peers.get(peer) else { return };
-        self.tell_system(&ServerRemoved {
+        self.publish_system_event(&ServerRemoved {
             server: &peer.name,
             server_id: &peer.id,
             cluster: &peer.cluster,
@@ -306,18 +306,18 @@ impl Cluster {
     }
 
     /// Publishes an event in the system account.
-    pub(super) fn tell_system(&self, event: &impl events::Event) {
+    pub(super) fn publish_system_event(&self, event: &impl events::Event) {
         let Some(system) = &self.ctx.system else { return };
         service::publish(&self.ctx.hub, self.endpoint(), |posts| {
             events::publish(&self.ctx, system, posts, event);
         });
     }
 
-    fn fail(&self, problem: BadEntry) -> Told {
+    fn fail(&self, problem: BadEntry) -> ApplyResult {
         let log = &self.ctx.hub.log;
         log.error(format_args!("JetStream cluster meta group critical write error: {problem}"));
         self.meta.lock().lifecycle.enter(Lifecycle::Failed);
-        Told::Unreadable
+        ApplyResult::Unreadable
     }
 
     async fn apply(self: &Arc<Self>, entry: &AppendEntry) -> Result<(), BadEntry> {
@@ -329,7 +329,7 @@ impl Cluster {
             }
             self.forget_usage(peer);
             if self.is_leader() {
-                self.tell_removed(peer);
+                self.publish_server_removed(peer);
             }
         }
         if entry
@@ -353,12 +353,12 @@ impl Cluster {
             let before = {
                 let mut meta = self.meta.lock();
                 change.mark_growth(&meta.table);
-                let before = Before::new(&meta.table, &change);
+                let before = Previous::new(&meta.table, &change);
                 Arc::make_mut(&mut meta.table).apply(&change);
-                if let Some(ahead) = &mut meta.ahead
-                    && !ahead.own.remove(&index)
+                if let Some(proposed) = &mut meta.proposed
+                    && !proposed.own.remove(&index)
                 {
-                    ahead.table.apply(&change);
+                    proposed.table.apply(&change);
                     is_forwarded = true;
                 }
                 if !is_live && let Change::StreamGone(gone) = &change {
@@ -367,7 +367,7 @@ impl Cluster {
                 before
             };
             if is_live {
-                self.settle(&change, &before);
+                self.apply_change(&change, &before);
             }
             if is_forwarded && matches!(change, Change::Consumer(_) | Change::StreamUpdate(_)) {
                 self.recall_consumers(change.place());
@@ -384,11 +384,11 @@ impl Cluster {
         let Some(group) = self.group().filter(|_| !self.is_live()) else { return };
         if self.lifecycle().is_due(index, group.status().last.1) {
             self.meta.lock().lifecycle.enter(Lifecycle::Live);
-            self.settle_all();
+            self.reconcile_all();
         }
     }
 
-    fn led_by(&self, leader: Option<PeerId>, leading: bool, term: u64) {
+    fn on_leader_change(&self, leader: Option<PeerId>, leading: bool, term: u64) {
         let log = &self.ctx.hub.log;
         match leader {
             _ if leading => {
@@ -408,20 +408,20 @@ impl Cluster {
         {
             let mut meta = self.meta.lock();
             let table = Table::clone(&meta.table);
-            meta.ahead = leading.then(|| Ahead { term, table, own: BTreeSet::new() });
+            meta.proposed = leading.then(|| Proposed { term, table, own: BTreeSet::new() });
         }
         if leading {
-            self.ask_statsz();
-            self.tell_elected();
+            self.request_statsz();
+            self.publish_leader_elected();
             self.heal();
         }
     }
 
-    fn tell_elected(&self) {
+    fn publish_leader_elected(&self) {
         let Some(group) = self.group() else { return };
         let replicas = self.members_of(group);
         let (leader, cluster) = (&self.id.to_string(), &self.ctx.cluster_name());
-        self.tell_system(&DomainLeader { leader, replicas: &replicas, cluster });
+        self.publish_system_event(&DomainLeader { leader, replicas: &replicas, cluster });
     }
 
     /// The stream of an account.
@@ -441,14 +441,16 @@ impl Cluster {
 }
 
 impl Owner for Cluster {
-    fn take(self: Arc<Self>, group: &Arc<Group>, event: Event, _: &mut Posts) -> Told {
+    fn on_event(self: Arc<Self>, group: &Arc<Group>, event: Event, _: &mut Posts) -> ApplyResult {
         let group = group.clone();
         // Handling an event may open streams, which can block for long.
         self.ctx.tasks.clone().spawn_blocking_task(async move {
             let handled = self.handle(event).await;
-            group.go_on_after(handled.map_or_else(|problem| self.fail(problem), |()| Told::Done));
+            group.resume_with(
+                handled.map_or_else(|problem| self.fail(problem), |()| ApplyResult::Done),
+            );
         });
-        Told::Later
+        ApplyResult::Later
     }
 
     fn snapshot(&self) -> Option<Vec<u8>> {

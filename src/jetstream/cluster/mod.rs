@@ -56,7 +56,7 @@ pub use info::{Alternate, ClusterInfo, PeerInfo};
 pub use lifecycle::Lifecycle;
 
 use super::context::Context;
-use super::group::{Group, Owner, Plan};
+use super::group::{Group, GroupSetup, Owner};
 use super::{JetStream, JsAccount};
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
@@ -148,7 +148,7 @@ pub struct Cluster {
     deferred: requests::Deferred,
     subs: Mutex<Vec<Arc<Subscription>>>,
     /// Held while streams and consumers are brought in line with the table.
-    settling: Mutex<()>,
+    reconciling: Mutex<()>,
     failures: Failures,
     migrations: Migrations,
     /// Accounts that carry the traffic of their own groups, by name.
@@ -156,7 +156,7 @@ pub struct Cluster {
     /// The store has to be compared with the table.
     needs_sweep: AtomicBool,
     /// Assets or options have changed since this server last published its statistics.
-    has_news: AtomicBool,
+    statsz_is_stale: AtomicBool,
 }
 
 impl Cluster {
@@ -182,12 +182,12 @@ impl Cluster {
             inboxes: Inboxes::default(),
             deferred: requests::Deferred::default(),
             subs: Mutex::new(Rank::Leaf, Vec::new()),
-            settling: Mutex::new(Rank::Assigned, ()),
+            reconciling: Mutex::new(Rank::Assigned, ()),
             failures: Failures::default(),
             migrations: Migrations::default(),
             own_traffic: Mutex::new(Rank::Leaf, BTreeMap::new()),
             needs_sweep: AtomicBool::new(false),
-            has_news: AtomicBool::new(false),
+            statsz_is_stale: AtomicBool::new(false),
             setting,
         });
         let service: Weak<dyn Service> = Arc::<Self>::downgrade(&cluster) as _;
@@ -198,14 +198,14 @@ impl Cluster {
         let known: Vec<_> = cluster.peers.all().into_iter().map(|(id, _)| id).collect();
         let expected = known.len().max(cluster.setting.expected).max(2);
         let size = u32::try_from(expected).unwrap_or(u32::MAX);
-        let plan = Plan {
+        let plan = GroupSetup {
             name: META.to_owned(),
             storage: StorageType::File,
             peers: PeerState { size, peers: known, extension: Extension::Undetermined },
             // Servers that lost their disks must not begin a new cluster without those that did
             // not.
             maybe_lost: true,
-            ..Plan::default()
+            ..GroupSetup::default()
         };
         let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(&cluster) as _;
         cluster.mark_for_adoption();
@@ -236,27 +236,27 @@ impl Cluster {
         if is_new {
             group.campaign();
         }
-        cluster.ask_statsz();
+        cluster.request_statsz();
         Ok(cluster)
     }
 
     /// Runs migrations and upkeep, forever.
     pub async fn run(self: Arc<Self>) {
-        tokio::join!(self.clone().run_migrations(), self.share_usage(), self.keep_up());
+        tokio::join!(self.clone().run_migrations(), self.share_usage(), self.run_upkeep());
     }
 
     /// Publishes this server's statistics at the next tick, ahead of their regular interval.
-    pub fn tell_statsz_soon(&self) {
-        self.has_news.store(true, Ordering::Relaxed);
+    pub fn publish_statsz_soon(&self) {
+        self.statsz_is_stale.store(true, Ordering::Relaxed);
     }
 
-    async fn keep_up(self: &Arc<Self>) {
+    async fn run_upkeep(self: &Arc<Self>) {
         let mut was_current = false;
         loop {
             self.ctx.hub.env.clock().sleep(TICK).await;
             self.peers.age(TICK);
-            if self.has_news.swap(false, Ordering::Relaxed) {
-                self.tell_statsz();
+            if self.statsz_is_stale.swap(false, Ordering::Relaxed) {
+                self.publish_statsz();
             }
             let is_due =
                 self.needs_sweep.load(Ordering::Relaxed) && self.is_live() && self.is_current();
@@ -354,7 +354,7 @@ impl Cluster {
     }
 
     /// Has this server's system account publish the statistics that meta leaders place streams by.
-    fn tell_statsz(&self) {
+    fn publish_statsz(&self) {
         let Some(account) = &self.ctx.system else { return };
         let id = &self.ctx.identity.id;
         let (request, event) =
@@ -364,7 +364,7 @@ impl Cluster {
         service::publish(&self.ctx.hub, self.endpoint(), |posts| posts.post_internal(&post));
     }
 
-    fn ask_statsz(&self) {
+    fn request_statsz(&self) {
         self.send(ASK_STATSZ, b"", b"");
     }
 
@@ -402,11 +402,11 @@ impl Service for Cluster {
                     let domain = &self.ctx.options.load().domain;
                     let has_old = || !self.peers.needing_system_traffic().is_empty();
                     let had_old = has_old();
-                    if self.peers.heard(arrival.payload, domain) {
+                    if self.peers.record_statsz(arrival.payload, domain) {
                         // The new server may not know this one yet.
                         self.post(posts, ASK_STATSZ, b"", b"");
                         let cluster = self.clone();
-                        self.ctx.tasks.spawn_blocking(move || cluster.met_server());
+                        self.ctx.tasks.spawn_blocking(move || cluster.on_server_online());
                     }
                     // Such a server may also have joined or left a group since its last statistics.
                     if (had_old || has_old()) && !self.own_traffic.lock().is_empty() {

@@ -85,7 +85,7 @@ impl Cluster {
         for account in accounts {
             self.fetch_account(account).await;
         }
-        let _assigned = self.settling.lock();
+        let _assigned = self.reconciling.lock();
         let table = self.table();
         self.accounts().iter().for_each(|account| self.sweep_consumers(&table, account));
         let streams =
@@ -100,27 +100,27 @@ impl Cluster {
 
     /// Deletes consumers whose deletion this server has missed. They would hold messages back.
     fn sweep_consumers(&self, table: &Table, account: &JsAccount) {
-        let whose = &account.account.name;
+        let account_name = &account.account.name;
         for stream in account.streams().iter().filter(|stream| stream.replica().is_some()) {
             for consumer in
                 stream.client_consumers().iter().filter(|consumer| consumer.replica().is_none())
             {
-                if table.consumer(whose, &stream.name, &consumer.name).is_none()
+                if table.consumer(account_name, &stream.name, &consumer.name).is_none()
                     && let Err(e) = stream.delete_consumer(&consumer.name)
                 {
-                    self.warn(whose, &stream.name, &e);
+                    self.warn(account_name, &stream.name, &e);
                 }
             }
         }
     }
 
     fn sweep_streams(&self, table: &Table, account: &Arc<JsAccount>) -> io::Result<()> {
-        let (fs, whose) = (self.ctx.hub.env.fs(), &account.account.name);
-        let marker = self.ctx.dir.join(whose).join(ADOPT);
+        let (fs, account_name) = (self.ctx.hub.env.fs(), &account.account.name);
+        let marker = self.ctx.dir.join(account_name).join(ADOPT);
         let (adopts, mut is_done) = (fs.metadata(&marker).is_ok(), true);
         for dir in self.list(&account.dir()) {
             let name = name_of(&dir);
-            let assigned = table.get(whose, &name);
+            let assigned = table.get(account_name, &name);
             // Folders that begin with a dot are being restored or deleted.
             let is_in_use = name.starts_with('.') || account.uses_folder(&name);
             if is_in_use || assigned.is_some_and(|one| one.stream.group.has(self.id)) {
@@ -142,7 +142,7 @@ impl Cluster {
                     });
                     self.is_of_this_history(&saved) && !is_only_copy
                 });
-                self.discard(whose, &dir, is_deleted)?;
+                self.discard(account_name, &dir, is_deleted)?;
             }
         }
         if adopts && is_done { fs.remove_dir_all(&marker) } else { Ok(()) }
@@ -151,15 +151,16 @@ impl Cluster {
     /// The assignments of a stream on disk and of its consumers, if it fits among the cluster's
     /// streams.
     fn adoption(&self, table: &Table, account: &Arc<JsAccount>, dir: &Path) -> Option<Vec<Change>> {
-        if Offline::look(account, dir).is_some() {
+        if Offline::on_disk(account, dir).is_some() {
             return None;
         }
         let stream = Stream::recover(account, dir).ok()?;
-        let (whose, cluster) = (&account.account.name, &self.ctx.cluster_name());
+        let (account_name, cluster) = (&account.account.name, &self.ctx.cluster_name());
         let config = StreamConfig::clone(&stream.config());
         let unsealed = StreamConfig { sealed: false, ..config.clone() };
-        let checked = account
-            .check_among(&table.configs(whose), false, |setting| check_new(unsealed, setting));
+        let checked = account.check_among(&table.configs(account_name), false, |setting| {
+            check_new(unsealed, setting)
+        });
         let fits = checked.is_ok() && config.num_replicas <= 1;
         let group = RaftGroup {
             name: group_name('S', 1, config.storage, &mut self.ctx.hub.rng()),
@@ -169,7 +170,7 @@ impl Cluster {
             ..RaftGroup::default()
         };
         let new = StreamAssignment::new(
-            Requester::of_account(whose, cluster),
+            Requester::of_account(account_name, cluster),
             stream.created,
             config,
             group,

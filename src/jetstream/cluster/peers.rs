@@ -31,7 +31,7 @@ pub struct Peer {
     /// The server has shut down, or has fallen silent.
     pub offline: bool,
     /// The server's limits and usage; `None` until it has reported them.
-    pub room: Option<PeerRoom>,
+    pub room: Option<PeerCapacity>,
     /// Time since its last statistics.
     pub silence: Duration,
     /// The server announced its shutdown, so late statistics do not mark it online again.
@@ -44,14 +44,14 @@ pub struct Peer {
 
 /// A server's storage limits and usage.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct PeerRoom {
+pub struct PeerCapacity {
     /// Bytes that streams may take in memory and in files.
     pub max: (i64, i64),
     /// Bytes in use.
     pub used: (u64, u64),
 }
 
-impl PeerRoom {
+impl PeerCapacity {
     /// Bytes that are neither used nor `reserved`.
     pub fn free(&self, in_files: bool, reserved: u64) -> u64 {
         let (max, used) =
@@ -120,7 +120,7 @@ impl Peers {
 
     /// Records a server's statistics. Returns whether the server is new, back online, or reports
     /// its limits for the first time.
-    pub fn heard(&self, message: &[u8], domain: &str) -> bool {
+    pub fn record_statsz(&self, message: &[u8], domain: &str) -> bool {
         let Ok(Message { server, statsz }) = json::from_slice(message) else { return false };
         let same = domain.is_empty() || server.domain.is_empty() || server.domain == domain;
         if server.name.is_empty() || !same {
@@ -128,7 +128,7 @@ impl Peers {
         }
         let room = statsz.jetstream.and_then(|jetstream| {
             let (config, stats) = (jetstream.config?, jetstream.stats?);
-            Some(PeerRoom {
+            Some(PeerCapacity {
                 max: (config.max_memory, config.max_storage),
                 used: (stats.memory, stats.storage),
             })
@@ -170,7 +170,7 @@ impl Peers {
     }
 
     /// Sets this server's limits and usage.
-    pub fn set_room(&self, id: PeerId, room: PeerRoom) {
+    pub fn set_capacity(&self, id: PeerId, room: PeerCapacity) {
         if let Some(peer) = self.0.lock().get_mut(&id) {
             peer.room = Some(room);
         }
@@ -234,18 +234,19 @@ mod tests {
     fn servers_come_and_go() {
         let peers = Peers::new(Peer { name: "own".to_owned(), ..Peer::default() });
         let statsz = br#"{"server":{"name":"b","id":"NB","cluster":"C","jetstream":true},"statsz":{"jetstream":{"config":{"max_storage":100},"stats":{"storage":10,"reserved_storage":30}}}}"#;
-        assert!(peers.heard(statsz, "") && !peers.heard(statsz, ""));
+        assert!(peers.record_statsz(statsz, "") && !peers.record_statsz(statsz, ""));
         let id = PeerId::of_server("b");
         assert_eq!(peers.get(id).unwrap().room.unwrap().free(true, 30), 70);
         let all = [String::from_utf8(id.0.to_vec()).unwrap()];
         assert!(!peers.all_offline(&all));
         peers.left(br#"{"name":"b","id":"NB"}"#);
-        assert!(!peers.heard(statsz, "") && peers.all_offline(&all));
+        assert!(!peers.record_statsz(statsz, "") && peers.all_offline(&all));
         assert!(
-            peers.heard(br#"{"server":{"name":"b","id":"NC"}}"#, "") && !peers.all_offline(&all)
+            peers.record_statsz(br#"{"server":{"name":"b","id":"NC"}}"#, "")
+                && !peers.all_offline(&all)
         );
         peers.age(2 * SILENCE_MAX);
         assert!(peers.all_offline(&all));
-        assert!(!peers.heard(b"{", "") && !peers.all_offline(&[]));
+        assert!(!peers.record_statsz(b"{", "") && !peers.all_offline(&[]));
     }
 }

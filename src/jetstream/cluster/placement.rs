@@ -1,7 +1,7 @@
 //! Which servers get a stream. Go: `selectPeerGroup`.
 
 use super::assignment::{RaftGroup, Requester, StreamAssignment};
-use super::peers::{Peer, PeerRoom, Peers};
+use super::peers::{Peer, PeerCapacity, Peers};
 use super::table::Table;
 use crate::base::Rng;
 use crate::jetstream::errors::{self, ApiError};
@@ -14,7 +14,7 @@ const EXCLUDED: &str = "!jetstream";
 
 /// Why servers were passed over.
 #[derive(Debug, Default)]
-struct Reasons {
+struct Rejections {
     offline: bool,
     excluded: bool,
     storage: bool,
@@ -25,7 +25,7 @@ struct Reasons {
     forbidden: BTreeSet<String>,
 }
 
-impl Reasons {
+impl Rejections {
     /// The reasons as an error description.
     fn text(&self) -> String {
         let mut text = "no suitable peers for placement".to_owned();
@@ -55,7 +55,7 @@ impl Reasons {
 }
 
 /// The inputs of a placement.
-pub struct Chooser<'a> {
+pub struct Placer<'a> {
     /// All servers.
     pub peers: &'a Peers,
     /// The members of the meta group.
@@ -89,7 +89,7 @@ struct Load {
     reserved: u64,
 }
 
-impl Chooser<'_> {
+impl Placer<'_> {
     /// The servers for a new stream: in the cluster that it names, else in that of the client, else
     /// in another one near it.
     ///
@@ -107,7 +107,7 @@ impl Chooser<'_> {
             Some(named) => vec![named],
             None => client.clusters().collect(),
         };
-        let mut reasons = Reasons::default();
+        let mut reasons = Rejections::default();
         for cluster in clusters {
             if let Some(peers) = self.choose(cluster, config, &[], &[], &mut reasons, rng) {
                 let mut group = RaftGroup {
@@ -136,7 +136,7 @@ impl Chooser<'_> {
         ignored: &[String],
         rng: &mut Rng,
     ) -> Result<Vec<String>, ApiError> {
-        let mut reasons = Reasons::default();
+        let mut reasons = Rejections::default();
         self.choose(cluster, config, existing, ignored, &mut reasons, rng)
             .ok_or_else(|| errors::cluster_no_peers(reasons.text()))
     }
@@ -159,7 +159,7 @@ impl Chooser<'_> {
             let room = self.peers.find(peer).and_then(|peer| peer.room);
             // As on the server itself, only reservations count.
             room.is_some_and(|room| {
-                PeerRoom { used: (0, 0), ..room }.free(in_files, reserved) < more
+                PeerCapacity { used: (0, 0), ..room }.free(in_files, reserved) < more
             })
         };
         let peers = stream.group.target().0;
@@ -244,7 +244,7 @@ impl Chooser<'_> {
         config: &StreamConfig,
         existing: &[String],
         ignored: &[String],
-        reasons: &mut Reasons,
+        reasons: &mut Rejections,
         rng: &mut Rng,
     ) -> Option<Vec<String>> {
         let wanted = usize::try_from(config.num_replicas).unwrap_or(1).max(1);
@@ -328,7 +328,7 @@ impl Chooser<'_> {
 }
 
 /// Whether a server has all tags that are asked for, and none that is forbidden.
-fn matches(tags: &[String], wanted: &[String], reasons: &mut Reasons) -> bool {
+fn matches(tags: &[String], wanted: &[String], reasons: &mut Rejections) -> bool {
     for want in wanted {
         let (tag, forbidden) = match want.strip_prefix('!') {
             Some(tag) => (tag, true),
@@ -369,7 +369,7 @@ mod tests {
                 r#"{{"server":{{"name":"s{n}","cluster":"C","tags":["az:{}","n{n}"],"jetstream":true}},"statsz":{{"jetstream":{{"config":{{"max_storage":100}},"stats":{{}}}}}}}}"#,
                 n % 3
             );
-            peers.heard(statsz.as_bytes(), "");
+            peers.record_statsz(statsz.as_bytes(), "");
         }
         let ids = (0..count).map(|n| PeerId::of_server(&format!("s{n}"))).collect();
         (peers, ids)
@@ -378,7 +378,7 @@ mod tests {
     fn place(unique_tag: &str, replicas: i64, tags: &[&str], bytes: i64) -> Result<usize, String> {
         let (peers, members) = peers(6);
         let table = Table::default();
-        let chooser = Chooser {
+        let placer = Placer {
             peers: &peers,
             members: &members,
             unreachable: &[],
@@ -394,7 +394,7 @@ mod tests {
             ..StreamConfig::default()
         };
         let client = Requester::of_account("A", "C");
-        let group = chooser.group(&client, &config, &mut Rng::from_seed(1));
+        let group = placer.group(&client, &config, &mut Rng::from_seed(1));
         group.map(|group| group.peers.len()).map_err(|e| e.description.into_owned())
     }
 

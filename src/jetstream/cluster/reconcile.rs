@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 /// How a peer leaves a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Leaving {
+pub(super) enum Departure {
     /// Immediately; data that only this peer has is lost.
     Removed,
     /// When its replacement has caught up.
@@ -26,11 +26,14 @@ pub(super) enum Leaving {
 
 /// Collects the changes for each stream. `decide` gets the table with the changes so far, so that
 /// placement does not give the same free room to all streams.
-fn in_turn(table: &Table, decide: impl Fn(&Table, &Assigned) -> Vec<Change>) -> Vec<Change> {
-    let (mut ahead, mut all) = (Cow::Borrowed(table), Vec::new());
+fn for_each_stream(
+    table: &Table,
+    decide: impl Fn(&Table, &Assigned) -> Vec<Change>,
+) -> Vec<Change> {
+    let (mut proposed, mut all) = (Cow::Borrowed(table), Vec::new());
     for known in table.all() {
-        let changes = decide(&ahead, known);
-        changes.iter().for_each(|change| ahead.to_mut().apply(change));
+        let changes = decide(&proposed, known);
+        changes.iter().for_each(|change| proposed.to_mut().apply(change));
         all.extend(changes);
     }
     all
@@ -74,7 +77,10 @@ impl Cluster {
             }
             changes.insert(
                 0,
-                Change::StreamUpdate(Arc::new(StreamAssignment { group, ..stream.unasked() })),
+                Change::StreamUpdate(Arc::new(StreamAssignment {
+                    group,
+                    ..stream.without_request()
+                })),
             );
         }
         changes
@@ -88,7 +94,7 @@ impl Cluster {
         }
         let replicas = consumer_replicas(&consumer.config, &known.stream.config);
         let group = consumer.group.reconciled(report, replicas, true, &mut self.stamp())?;
-        Some(Change::Consumer(Arc::new(ConsumerAssignment { group, ..consumer.unasked() })))
+        Some(Change::Consumer(Arc::new(ConsumerAssignment { group, ..consumer.without_request() })))
     }
 
     /// The changes that bring the consumers of `known` onto the peers that `stream` is heading for.
@@ -101,9 +107,9 @@ impl Cluster {
             let group = self.consumer_group(consumer, stream, &[])?;
             let is_lost = among(&consumer.group.peers, &stream.group.peers).is_empty();
             if is_lost && consumer.config.durable_name.is_empty() {
-                return Some(Change::ConsumerGone(Arc::new(consumer.unasked())));
+                return Some(Change::ConsumerGone(Arc::new(consumer.without_request())));
             }
-            let mut new = ConsumerAssignment { group, ..consumer.unasked() };
+            let mut new = ConsumerAssignment { group, ..consumer.without_request() };
             let num_replicas = consumer_replicas(&new.config, &stream.config) as i64;
             // Writing a newer server's configuration anew would lose the fields that are unknown
             // here.
@@ -149,7 +155,7 @@ impl Cluster {
         spare.truncate(wanted.saturating_sub(peers.len()));
         peers.append(&mut spare);
         let mut group = before.clone();
-        let desired = group.head_for(peers, &mut stamp);
+        let desired = group.set_target(peers, &mut stamp);
         (desired.scale_down, desired.cluster) = (scale_down, stream.group.target().1.to_owned());
         group.remove(&dropped);
         Some(group)
@@ -162,22 +168,22 @@ impl Cluster {
         table: &Table,
         stream: &StreamAssignment,
         old: &[String],
-        leaving: Leaving,
+        departure: Departure,
     ) -> Option<RaftGroup> {
         let (mut group, mut stamp) = (stream.group.clone(), self.stamp());
         let (target, cluster) = stream.group.target();
         let (kept, ignored) = (without(target, old), union(old, &group.excluded));
-        let grown = self.chooser(table, |chooser| {
+        let grown = self.placer(table, |placer| {
             (kept.len() + 1..=stream.replicas()).rev().find_map(|size| {
                 let config = StreamConfig {
                     num_replicas: size as i64,
                     ..StreamConfig::clone(&stream.config)
                 };
-                chooser.grow(cluster, &config, &kept, &ignored, &mut stamp.rng).ok()
+                placer.grow(cluster, &config, &kept, &ignored, &mut stamp.rng).ok()
             })
         });
         let peers = grown.unwrap_or(kept);
-        let removes = leaving == Leaving::Removed && !old.is_empty();
+        let removes = departure == Departure::Removed && !old.is_empty();
         if peers.is_empty() || peers == target && !removes {
             return None;
         }
@@ -186,7 +192,7 @@ impl Cluster {
             true => among(&ignored, &self.members()),
             false => Vec::new(),
         };
-        let desired = group.head_for(peers, &mut stamp);
+        let desired = group.set_target(peers, &mut stamp);
         desired.scale_down = desired.peers.len() > stream.replicas();
         desired.moves = stream.is_moving();
         if removes {
@@ -197,7 +203,7 @@ impl Cluster {
 
     /// The changes that give a stream this group, and have its consumers follow.
     pub(super) fn regroup(&self, known: &Assigned, group: RaftGroup) -> Vec<Change> {
-        let stream = StreamAssignment { group, ..known.stream.unasked() };
+        let stream = StreamAssignment { group, ..known.stream.without_request() };
         let mut changes = self.remap_consumers(known, &stream);
         changes.insert(0, Change::Stream(Arc::new(stream)));
         changes
@@ -207,9 +213,11 @@ impl Cluster {
     pub(super) fn evacuate(&self, peer: &str) {
         let old = [peer.to_owned()];
         self.propose(|table| {
-            in_turn(table, |table, known| match known.stream.group.target().0.contains(&old[0]) {
-                true => self.refill(table, known, &old, Leaving::Evacuated),
-                false => Vec::new(),
+            for_each_stream(table, |table, known| {
+                match known.stream.group.target().0.contains(&old[0]) {
+                    true => self.refill(table, known, &old, Departure::Evacuated),
+                    false => Vec::new(),
+                }
             })
         });
     }
@@ -223,13 +231,13 @@ impl Cluster {
         let mut members = self.members();
         members.extend(changing.map(|peer| peer.to_string()));
         self.propose(|table| {
-            in_turn(table, |table, known| {
+            for_each_stream(table, |table, known| {
                 let stream = &*known.stream;
                 let gone = without(&stream.group.involved(), &members);
                 if stream.awaits_archive() {
                     Vec::new()
                 } else if !gone.is_empty() || stream.group.target().0.len() < stream.replicas() {
-                    self.refill(table, known, &gone, Leaving::Removed)
+                    self.refill(table, known, &gone, Departure::Removed)
                 } else if stream.group.desired.is_some() && !stream.group.is_scaling_down() {
                     self.remap_consumers(known, stream)
                 } else {
@@ -244,13 +252,13 @@ impl Cluster {
         table: &Table,
         known: &Assigned,
         old: &[String],
-        leaving: Leaving,
+        departure: Departure,
     ) -> Vec<Change> {
         let stream = &*known.stream;
         if Offline::stream_reason(stream).is_some() {
             return Vec::new();
         }
-        let group = self.replace_peers(table, stream, old, leaving);
+        let group = self.replace_peers(table, stream, old, departure);
         if !old.is_empty()
             && group.as_ref().is_none_or(|group| group.target().0.len() < stream.replicas())
         {

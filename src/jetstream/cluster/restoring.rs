@@ -51,7 +51,7 @@ impl StreamAssignment {
             return self.clone();
         }
         let group = RaftGroup { scale_up: true, ..self.group.clone() };
-        Arc::new(Self { group, ..self.unasked() })
+        Arc::new(Self { group, ..self.without_request() })
     }
 }
 
@@ -78,7 +78,7 @@ impl Cluster {
             Ok(begun) => begun,
             Err(refusal) => {
                 return self.ctx.tasks.spawn_abortable(async move {
-                    let gone = Change::StreamGone(Arc::new(assignment.unasked()));
+                    let gone = Change::StreamGone(Arc::new(assignment.without_request()));
                     cluster.forward(&gone);
                     assignment.request().send(&account, "stream_restore", Err(refusal));
                     cluster.repeat_end(account, vec![gone]).await;
@@ -86,9 +86,9 @@ impl Cluster {
             }
         };
         self.ctx.tasks.spawn_blocking_task(async move {
-            let mut done = StreamAssignment { restore: None, ..assignment.unasked() };
+            let mut done = StreamAssignment { restore: None, ..assignment.without_request() };
             if assignment.group.is_replicated() {
-                let mut alone = assignment.unasked();
+                let mut alone = assignment.without_request();
                 alone.group.peers = vec![cluster.id.to_string()];
                 cluster.forward(&Change::StreamUpdate(Arc::new(alone)));
                 done.group.rename(assignment.group.peers.len(), &mut cluster.stamp());
@@ -134,8 +134,8 @@ impl Cluster {
 
     /// Whether a change that ends a restore is neither applied nor overtaken by a client's request.
     fn restore_awaits(&self, account: &JsAccount, change: &Change) -> bool {
-        let (whose, name) = change.place();
-        let Some(now) = self.stream(whose, name) else { return false };
+        let (account_name, name) = change.place();
+        let Some(now) = self.stream(account_name, name) else { return false };
         match change {
             Change::StreamUpdate(done) | Change::StreamGone(done) => {
                 now.created == done.created && now.restore.is_some()
@@ -146,7 +146,7 @@ impl Cluster {
                 let waits = |own: &Arc<Consumer>| {
                     *own.name == *new.name && own.created == new.created && own.replica().is_none()
                 };
-                self.consumer(whose, name, &new.name).is_none()
+                self.consumer(account_name, name, &new.name).is_none()
                     && account
                         .stream(name)
                         .is_ok_and(|own| own.client_consumers().iter().any(waits))
@@ -163,9 +163,10 @@ impl Cluster {
         done: Arc<StreamAssignment>,
         restored: Option<Arc<Stream>>,
     ) -> Vec<Change> {
-        let _assigned = self.settling.lock();
-        let whose = &account.account.name;
-        let own = self.stream(whose, &done.config.name).filter(|now| now.created == done.created);
+        let _assigned = self.reconciling.lock();
+        let account_name = &account.account.name;
+        let own =
+            self.stream(account_name, &done.config.name).filter(|now| now.created == done.created);
         match (restored, own) {
             (Some(stream), Some(_)) => {
                 let mut changes = self.assign_consumers(&done, &stream);
@@ -177,7 +178,7 @@ impl Cluster {
                     && account.stream(&stream.name).is_ok_and(|open| Arc::ptr_eq(&open, &stream))
                     && let Err(e) = account.delete_stream(&stream.name)
                 {
-                    self.warn(whose, &stream.name, &e);
+                    self.warn(account_name, &stream.name, &e);
                 }
                 Vec::new()
             }

@@ -252,7 +252,7 @@ impl Table {
             let client = |client: &Option<Requester>| client.as_ref().map(Requester::for_snapshot);
             let consumers = one.consumers.values().map(|consumer| ConsumerAssignment {
                 client: client(&consumer.client),
-                ..consumer.unasked()
+                ..consumer.without_request()
             });
             Saved {
                 client: client(&stream.client),
@@ -293,10 +293,11 @@ impl Table {
                 restore: None,
                 config: Arc::default(),
             };
-            let stream = Arc::new(stream.understood());
+            let stream = Arc::new(stream.with_parsed_config());
             let name = stream.config.name.clone();
             let named = |consumer: ConsumerAssignment| {
-                let consumer = ConsumerAssignment { stream: name.clone(), ..consumer }.understood();
+                let consumer =
+                    ConsumerAssignment { stream: name.clone(), ..consumer }.with_parsed_config();
                 (consumer.name.clone(), Arc::new(consumer))
             };
             let consumers = consumers.unwrap_or_default().into_iter().map(named).collect();

@@ -109,7 +109,7 @@ impl Consumer {
         payload: &[u8],
         posts: &mut Posts,
     ) -> bool {
-        if reply.is_empty() || state.closed || state.rests {
+        if reply.is_empty() || state.closed || state.is_follower {
             return false;
         }
         if is_reserved(reply) {
@@ -195,17 +195,17 @@ impl Consumer {
         posts: &mut Posts,
     ) {
         let mut state = self.state.lock();
-        if state.closed || state.rests {
+        if state.closed || state.is_follower {
             return;
         }
         let mark = posts.mark();
-        let mut wake = state.core.rests_for_acks();
+        let mut wake = state.core.is_at_max_ack_pending();
         let now = self.now();
         for arrival in arrivals {
             let Some(token) = Token::parse(&arrival.subject[numbers_at..]) else { continue };
             wake |= self.answered(&mut state, account, arrival, token, now, posts);
         }
-        self.tell_done(stream, &mut state, posts);
+        self.report_done(stream, &mut state, posts);
         if !state.confirm.is_empty() {
             self.save_soon(&mut state);
         }
@@ -302,7 +302,7 @@ pub fn flow_control(
     let Some(stream) = consumer.stream.upgrade() else { return };
     {
         let mut state = consumer.state.lock();
-        if state.closed || state.rests || !state.core.answered(arrival.subject) {
+        if state.closed || state.is_follower || !state.core.answered(arrival.subject) {
             return;
         }
         let mark = posts.mark();
@@ -311,7 +311,7 @@ pub fn flow_control(
             let mut out = Out::new(&consumer, &account.account, posts);
             state.core.flow_ack(token, now, &mut out);
         }
-        consumer.tell_done(&stream, &mut state, posts);
+        consumer.report_done(&stream, &mut state, posts);
         consumer.replicate(&mut state, mark, false, posts);
         consumer.after_change(&mut state);
     }

@@ -132,7 +132,7 @@ pub(super) fn payload(
 
 impl Consumer {
     /// Publishes the advisory of a pause or its end.
-    pub(super) fn tell_pause(self: &Arc<Self>, posts: &mut Posts) {
+    pub(super) fn publish_pause_advisory(self: &Arc<Self>, posts: &mut Posts) {
         self.with_outlet(posts, |state, out| {
             let until = state.core.config().pause_until.unwrap_or_default();
             state.paused = self.pauses(state);
@@ -142,9 +142,9 @@ impl Consumer {
 
     /// Publishes the advisory of a new consumer that begins paused. Not to be called from within a
     /// delivery.
-    pub(in crate::jetstream) fn tell_initial_pause(self: &Arc<Self>) {
+    pub(in crate::jetstream) fn publish_initial_pause(self: &Arc<Self>) {
         if self.config().pause_until.is_some_and(|until| until.unix_ns() > self.ctx.now_ns()) {
-            self.publish(|posts| self.tell_pause(posts));
+            self.publish(|posts| self.publish_pause_advisory(posts));
         }
     }
 

@@ -66,10 +66,10 @@ impl Consumer {
         drop(state);
         if let Some(replica) = follows {
             figures.last_times = replica.last_times();
-            replica.read_agreed(|agreed| {
-                (figures.delivered, figures.ack_floor) = (agreed.delivered, agreed.ack_floor);
-                figures.unacknowledged = agreed.pending.len();
-                figures.redelivered = agreed.redelivered.len();
+            replica.read_committed(|committed| {
+                (figures.delivered, figures.ack_floor) = (committed.delivered, committed.ack_floor);
+                figures.unacknowledged = committed.pending.len();
+                figures.redelivered = committed.redelivered.len();
             });
         }
         // Without redeliveries, the counts only mark exhausted messages.

@@ -36,7 +36,7 @@ pub fn hold_for_info(account: &JsAccount, names: &[u8]) -> Option<Hold> {
 impl Drop for Hold {
     fn drop(&mut self) {
         if self.0.holds.fetch_sub(1, Ordering::AcqRel) == 1 {
-            self.0.call_soon();
+            self.0.fire_timer_now();
         }
     }
 }

@@ -89,9 +89,9 @@ impl Consumer {
         let mut state = self.state.lock();
         if state.listeners.is_some() {
             let was_active = state.core.is_active();
-            self.look_for_listeners(&mut state);
+            self.watch_interest(&mut state);
             if state.core.is_active() != was_active {
-                self.call_soon();
+                self.fire_timer_now();
             }
         }
         if let (Some(stream), Some(account)) = (&stream, &account) {
@@ -132,7 +132,7 @@ impl Consumer {
         let follows =
             self.replica().filter(|replica| !replica.leads() && replica.group().is_some());
         let applied = follows.as_ref().map(|replica| replica.last_times());
-        let agreed = follows.map(|replica| replica.agreed());
+        let committed = follows.map(|replica| replica.committed());
         let state = self.state.lock();
         let core = &state.core;
         let time = |at: i64| Time::from_unix_ns(at - now + wall_ns);
@@ -145,10 +145,11 @@ impl Consumer {
         };
         let (mut num_ack_pending, mut num_redelivered) = core.outstanding();
         // Only the leader knows what is left to deliver.
-        let num_pending = if agreed.is_some() { 0 } else { core.left() };
-        if let Some(agreed) = agreed {
-            (delivered, floor) = (agreed.delivered, agreed.ack_floor);
-            (num_ack_pending, num_redelivered) = (agreed.pending.len(), agreed.redelivered.len());
+        let num_pending = if committed.is_some() { 0 } else { core.left() };
+        if let Some(committed) = committed {
+            (delivered, floor) = (committed.delivered, committed.ack_floor);
+            (num_ack_pending, num_redelivered) =
+                (committed.pending.len(), committed.redelivered.len());
         }
         let mut config = ConsumerConfig::clone(core.config());
         if self.is_nameless.load(Ordering::Relaxed) {

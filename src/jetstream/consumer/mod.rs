@@ -53,7 +53,7 @@ use crate::store::stream::StoredMessage;
 use arc_swap::ArcSwapOption;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Weak};
-use timers::Listeners;
+use timers::InterestWatch;
 use turn::Steps;
 
 /// A consumer.
@@ -91,7 +91,7 @@ struct State {
     /// The consumer was stopped or deleted.
     closed: bool,
     /// This server is not the consumer's leader, so it does not deliver.
-    rests: bool,
+    is_follower: bool,
     /// Set only while this server leads the consumer's Raft group.
     proposals: Option<Box<replica::Proposals>>,
     /// In a cluster, the position that the consumer had before it was opened, until it is known that
@@ -110,7 +110,7 @@ struct State {
     /// Pull requests that the core has not seen yet.
     requests: Vec<self::core::Request>,
     /// Watches for interest in the deliver subject.
-    listeners: Option<Box<Listeners>>,
+    listeners: Option<Box<InterestWatch>>,
     /// The earliest deadline queued for this consumer.
     timer: Option<Mono>,
     /// When to save the state, if it has changed.
@@ -199,7 +199,7 @@ impl Consumer {
         let state = State {
             core,
             closed: false,
-            rests: ctx.is_clustered(),
+            is_follower: ctx.is_clustered(),
             proposals: None,
             recovered_seq: None,
             busy: false,
@@ -242,8 +242,8 @@ impl Consumer {
     /// acks and flow control replies would find no consumer. In a cluster, its election starts it.
     pub fn start(self: &Arc<Self>) {
         if !self.ctx.is_clustered() {
-            self.look_for_listeners(&mut self.state.lock());
-            self.call_soon();
+            self.watch_interest(&mut self.state.lock());
+            self.fire_timer_now();
         }
     }
 
@@ -284,7 +284,7 @@ impl Consumer {
         }
         if old.pause_until != config.pause_until {
             match self.leads() {
-                true => self.publish(|posts| self.tell_pause(posts)),
+                true => self.publish(|posts| self.publish_pause_advisory(posts)),
                 false => self.note_pause(),
             }
         }
@@ -293,10 +293,10 @@ impl Consumer {
             // A work queue keeps the messages that the old filters skipped: nobody acked them.
             let by_interest = stream.config().retention == RetentionPolicy::Interest;
             if by_interest && config::filters(&old).ne(config::filters(&config)) {
-                retention::tidy(&stream);
+                retention::enforce(&stream);
             }
         }
-        self.call_soon();
+        self.fire_timer_now();
         Ok(())
     }
 
@@ -314,7 +314,7 @@ impl Consumer {
     /// Adapts to a change of the stream's retention policy.
     pub fn follow_retention(&self, retention: RetentionPolicy) {
         let state = &mut *self.state.lock();
-        state.core.tell_done(retention != RetentionPolicy::Limits && state.proposals.is_none());
+        state.core.report_done(retention != RetentionPolicy::Limits && state.proposals.is_none());
     }
 
     /// Restarts delivery at a stream sequence, or after the ack floor if that is 0. Returns the new
@@ -336,8 +336,8 @@ impl Consumer {
             state.core.reset(seq, &mut source).map_err(errors::consumer_invalid_reset)?
         };
         self.save_now().map_err(errors::consumer_store_failed)?;
-        retention::tidy(&stream);
-        self.call_soon();
+        retention::enforce(&stream);
+        self.fire_timer_now();
         Ok(seq)
     }
 
@@ -359,7 +359,7 @@ impl Consumer {
         self.publish(|posts| {
             self.with_outlet(posts, |state, out| state.core.unpin(group, "admin", out));
         });
-        self.call_soon();
+        self.fire_timer_now();
     }
 
     /// Whether the consumer still needs a message.
@@ -381,7 +381,7 @@ impl Consumer {
 
     /// Has the mirror or source of a direct consumer ask the stream's leader for a new one, without
     /// waiting for the silence to last.
-    pub fn send_source_away(&self) {
+    pub fn redirect_source(&self) {
         if self.is_direct() {
             self.publish(|posts| {
                 self.with_outlet(posts, |state, out| {
@@ -395,7 +395,7 @@ impl Consumer {
     /// Ends all pull requests with `409 Server Shutdown`.
     pub fn end_with_server(&self) {
         if self.stream.upgrade().is_some_and(|stream| !stream.leads()) {
-            self.send_source_away();
+            self.redirect_source();
         }
         self.publish(|posts| {
             self.with_outlet(posts, |state, out| state.core.end_with_server(out));
@@ -464,7 +464,7 @@ fn fresh_core(
     let mut core = Core::new(config.clone(), names(account, &stream.name, name), now);
     core.limit_rate(stream.largest_message(), now);
     core.set_threshold(threshold(config, &mut ctx.hub.env.rng()));
-    core.tell_done(stream.config().retention != RetentionPolicy::Limits);
+    core.report_done(stream.config().retention != RetentionPolicy::Limits);
     let mut messages = stream.lock();
     let last_seq = messages.store.get().fast_state().last_seq;
     match found {

@@ -1,6 +1,6 @@
 //! Timers of a consumer, and interest in its deliver subject.
 
-use super::core::Life;
+use super::core::Inactivity;
 use super::outlet::Out;
 use super::{Consumer, State};
 use crate::base::{Env, Mono};
@@ -23,13 +23,13 @@ const SAVE_AFTER: Duration = Duration::from_millis(100);
 const BOUND_AFTER: Duration = Duration::from_millis(1);
 
 /// A waker that runs the consumer through its timer.
-struct Alarm {
+struct TimerWaker {
     consumer: Weak<Consumer>,
     deadlines: Arc<Deadlines>,
     env: Env,
 }
 
-impl Wake for Alarm {
+impl Wake for TimerWaker {
     fn wake(self: Arc<Self>) {
         self.deadlines.set(self.consumer.clone(), self.env.clock().now().after(BOUND_AFTER));
     }
@@ -37,9 +37,9 @@ impl Wake for Alarm {
 
 /// Watches whether a subject has subscriptions, in its account and in those that import it.
 #[derive(Debug)]
-pub struct Listeners(Vec<Watch>);
+pub struct InterestWatch(Vec<Watch>);
 
-impl Listeners {
+impl InterestWatch {
     /// Whether there are subscriptions now. When that changes, `waker` is woken.
     fn look(&mut self, waker: &Waker) -> bool {
         // Poll every watch, so that each registers the waker.
@@ -93,11 +93,11 @@ impl Timed for Consumer {
     fn due(self: Arc<Self>, now: Mono, posts: &mut Posts) {
         let goes_on = {
             let mut state = self.state.lock();
-            if state.closed || state.rests {
+            if state.closed || state.is_follower {
                 return;
             }
             state.timer.take_if(|at| *at <= now);
-            self.look_for_listeners(&mut state);
+            self.watch_interest(&mut state);
             let goes_on = state.paused && !self.pauses(&state);
             if state.save_at.is_some_and(|at| at <= now) {
                 self.save_soon(&mut state);
@@ -110,7 +110,7 @@ impl Timed for Consumer {
             goes_on
         };
         if goes_on {
-            self.tell_pause(posts);
+            self.publish_pause_advisory(posts);
         }
         self.run(posts);
     }
@@ -118,14 +118,14 @@ impl Timed for Consumer {
 
 impl Consumer {
     /// Sets the consumer's timer to fire at once.
-    pub(super) fn call_soon(self: &Arc<Self>) {
+    pub(super) fn fire_timer_now(self: &Arc<Self>) {
         let me: Weak<Self> = Arc::downgrade(self);
         self.ctx.deadlines.set(me, Mono(0));
     }
 
     /// Notes whether the deliver subject has subscriptions, and has the timer called when that
     /// changes.
-    pub(super) fn look_for_listeners(self: &Arc<Self>, state: &mut State) {
+    pub(super) fn watch_interest(self: &Arc<Self>, state: &mut State) {
         let config = state.core.config().clone();
         if config.deliver_subject.is_empty() {
             return;
@@ -143,11 +143,11 @@ impl Consumer {
                 Some(Watch { interest, change: None })
             };
             let watches = places.into_iter().filter_map(watch).collect();
-            state.listeners = Some(Box::new(Listeners(watches)));
+            state.listeners = Some(Box::new(InterestWatch(watches)));
         }
         let Some(listeners) = &mut state.listeners else { return };
         let (deadlines, env) = (self.ctx.deadlines.clone(), self.ctx.hub.env.clone());
-        let alarm = Arc::new(Alarm { consumer: Arc::downgrade(self), deadlines, env });
+        let alarm = Arc::new(TimerWaker { consumer: Arc::downgrade(self), deadlines, env });
         let active = listeners.look(&alarm.into());
         state.core.set_active(active, self.now());
     }
@@ -158,7 +158,7 @@ impl Consumer {
             return false;
         };
         let mut out = Out::new(self, &account.account, posts);
-        !state.busy && state.core.life(self.now(), &mut out) == Life::Over
+        !state.busy && state.core.life(self.now(), &mut out) == Inactivity::Over
     }
 
     /// Deletes the inactive consumer, unless a new one has its name by now. Blocks.
@@ -166,7 +166,7 @@ impl Consumer {
         let Some(stream) = self.stream.upgrade() else { return };
         let is_there = stream.consumer(&self.name).is_ok_and(|other| Arc::ptr_eq(&other, &self));
         if is_there && !self.is_direct() && self.ctx.is_clustered() {
-            return self.give_back();
+            return self.request_deletion();
         }
         if is_there && let Err(e) = stream.delete_consumer(&self.name) {
             let consumer = self.label();
@@ -175,7 +175,7 @@ impl Consumer {
     }
 
     /// Asks the cluster to delete the consumer, and retries until it has.
-    fn give_back(self: Arc<Self>) {
+    fn request_deletion(self: Arc<Self>) {
         const AGAIN: Duration = Duration::from_secs(5);
         let Some(assignment) = self.replica().map(|replica| replica.assignment()) else { return };
         let gone = ConsumerAssignment {

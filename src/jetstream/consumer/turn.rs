@@ -4,7 +4,7 @@
 //! order. After a few turns a task takes over, so that a long backlog does not hold up a
 //! connection.
 
-use super::core::{Rest, Source};
+use super::core::{Source, StopReason};
 use super::outlet::Out;
 use super::{Consumer, State};
 use crate::broker::{Endpoint, Posts, Work};
@@ -54,7 +54,7 @@ impl Work for Step {
             state.turns += 1;
             if state.turns >= TURNS {
                 state.turns = 0;
-                consumer.go_on_elsewhere(None);
+                consumer.continue_in_task(None);
                 return;
             }
         } else {
@@ -72,7 +72,7 @@ impl Work for Consumer {
             state.again = true;
             return;
         }
-        if !state.closed && !state.rests && !self.is_held() {
+        if !state.closed && !state.is_follower && !self.is_held() {
             self.turn(&mut state, posts);
         }
     }
@@ -106,42 +106,44 @@ impl Consumer {
             }
             let rest = match stream.is_damaged() {
                 // Delivering now would skip the lost messages. The repair wakes the consumer.
-                true => Rest::CaughtUp,
+                true => StopReason::CaughtUp,
                 // The first new message has come since the check above.
                 false
                     if state.recovered_seq.is_some()
                         && stream.first_new_seq(source.store).is_some() =>
                 {
-                    Rest::Full
+                    StopReason::Full
                 }
                 false => state.core.deliver(&mut source, now, wall_ns, &mut out),
             };
             // Overflow requests may wait for more messages than there are.
             let overflows = state.core.config().priority_policy == PriorityPolicy::Overflow;
             let watches = overflows || state.recovered_seq.is_some();
-            if (watches || matches!(rest, Rest::CaughtUp | Rest::AckPending)) && !state.listed {
+            if (watches || matches!(rest, StopReason::CaughtUp | StopReason::AckPending))
+                && !state.listed
+            {
                 state.listed = true;
                 messages.readers.sleep(self.id, self.steps.woken.clone());
             }
             rest
         };
         let (posted, behind) = out.finish();
-        if rest == Rest::Behind && !state.waits {
+        if rest == StopReason::Behind && !state.waits {
             state.waits = true;
-            self.go_on_elsewhere(behind);
+            self.continue_in_task(behind);
         }
-        if posted || rest == Rest::Full {
+        if posted || rest == StopReason::Full {
             state.busy = true;
-            state.again = rest == Rest::Full;
+            state.again = rest == StopReason::Full;
             posts.later(self.steps.delivered.clone());
         }
-        self.tell_done(&stream, state, posts);
+        self.report_done(&stream, state, posts);
         self.replicate(state, mark, false, posts);
         self.after_change(state);
     }
 
     /// Reports finished messages to the stream, if its retention needs them.
-    pub(super) fn tell_done(
+    pub(super) fn report_done(
         self: &Arc<Self>,
         stream: &Arc<Stream>,
         state: &mut State,
@@ -155,7 +157,7 @@ impl Consumer {
 
     /// Hands the next turn to a task, which first waits for the client that is `behind` to read its
     /// output.
-    fn go_on_elsewhere(self: &Arc<Self>, behind: Option<Arc<Endpoint>>) {
+    fn continue_in_task(self: &Arc<Self>, behind: Option<Arc<Endpoint>>) {
         let consumer = self.clone();
         self.ctx.tasks.spawn_abortable(async move {
             if let Some(endpoint) = behind {
@@ -176,8 +178,8 @@ impl Consumer {
     pub fn snapshot(&self) -> crate::model::ConsumerState {
         let (now, wall_ns) = (self.now(), self.ctx.now_ns());
         let state = self.state.lock();
-        match self.replica().filter(|_| state.rests || state.proposals.is_some()) {
-            Some(replica) => replica.agreed(),
+        match self.replica().filter(|_| state.is_follower || state.proposals.is_some()) {
+            Some(replica) => replica.committed(),
             None => state.core.state(now, wall_ns),
         }
     }

@@ -1,6 +1,6 @@
 //! Carries out the actions of the Raft core.
 
-use super::mail::Subjects;
+use super::input::Subjects;
 use super::reads::{self, Reads};
 use super::{Event, Group, State};
 use crate::base::Mono;
@@ -17,7 +17,7 @@ const PART: usize = 2 << 20;
 impl Group {
     /// Executes the core's actions until none remain. Messages go to `posts`, unless another thread
     /// is still sending earlier ones.
-    pub(super) fn carry_out(
+    pub(super) fn execute_actions(
         &self,
         state: &mut State,
         now: Mono,
@@ -35,7 +35,7 @@ impl Group {
             posts.undo(mark);
         } else if posts.bytes() > before {
             state.sending = true;
-            posts.later(self.teller.sender());
+            posts.later(self.dispatcher.sender());
         }
         done
     }
@@ -61,7 +61,7 @@ impl Group {
         state.sending = !state.outbox.is_empty();
         if state.sending {
             posts.append(std::mem::take(&mut state.outbox));
-            posts.later(self.teller.sender());
+            posts.later(self.dispatcher.sender());
         }
     }
 
@@ -93,10 +93,10 @@ impl Group {
                     false => (state.recent, state.unsaved) = Default::default(),
                 }
             }
-            Action::Restore(snapshot) => state.telling.add(Event::Restore(snapshot)),
+            Action::Restore(snapshot) => state.events.add(Event::Restore(snapshot)),
             Action::Commit { first, last } => {
                 state.uncommitted.end(last, || now, &self.ctx.latencies.commit);
-                state.telling.commit(first, last);
+                state.events.commit(first, last);
             }
             Action::Publish { entry, round: Some(round) } => {
                 let reply = reads::reply_subject(&subjects.answers, (entry.header.term, round));
@@ -136,20 +136,20 @@ impl Group {
                 state.reads = Reads::default();
                 state.uncommitted.clear();
                 state.leader_since = leading.then_some(now_ns);
-                state.telling.add(Event::Leader { leader, leading, term });
+                state.events.add(Event::Leader { leader, leading, term });
             }
-            Action::LeaderAt(last) => state.telling.add(Event::LeaderAt(last)),
-            Action::QuorumLost => state.telling.add(Event::QuorumLost),
+            Action::LeaderAt(last) => state.events.add(Event::LeaderAt(last)),
+            Action::QuorumLost => state.events.add(Event::QuorumLost),
             Action::Diverged => self.ctx.hub.log.warn(format_args!(
                 "RAFT [{}] The leader lacks entries that are committed on this server, which keeps \
                  them and does not follow. To drop them, restart it with an empty store directory",
                 self.name
             )),
-            Action::Removed => state.telling.add(Event::Removed),
+            Action::Removed => state.events.add(Event::Removed),
             // The commits up to the read's index are queued already.
             Action::Read { round, .. } => {
                 while let Some(reader) = state.reads.pop_confirmed((state.core.term(), round)) {
-                    state.telling.add_read(reader);
+                    state.events.add_read(reader);
                 }
             }
         }
@@ -168,7 +168,7 @@ impl Group {
         let (mut next, mut sent) = (first, 0);
         while next <= last && sent < PART {
             let entry = state.entry(next)?;
-            let bytes = entry.sent_again(term);
+            let bytes = entry.encode_for_catch_up(term);
             sent += bytes.len();
             self.post(&mut state.outbox, to, b"", &bytes);
             next += 1;

@@ -22,7 +22,7 @@ pub(super) fn own_traffic(ctx: &Context, owner: &str, members: &[PeerId]) -> Opt
 impl Group {
     /// The responsive ones among `peers`. A recently removed peer counts too, since its messages
     /// are ignored.
-    pub fn answering(&self, peers: &[PeerId]) -> Vec<PeerId> {
+    pub fn responsive_peers(&self, peers: &[PeerId]) -> Vec<PeerId> {
         let (now, state) = (self.ctx.hub.env.clock().now(), self.state.lock());
         let core = &state.core;
         let answers = |peer: &PeerId| {
@@ -57,7 +57,7 @@ impl Group {
 
     /// Sets observer mode, in which this member never leads. A leader steps down.
     pub fn set_observer(&self, observer: bool) {
-        self.drive_alone(|state, now| state.core.set_observer(now, observer));
+        self.drive_outside_delivery(|state, now| state.core.set_observer(now, observer));
         if observer {
             self.step_down(None);
         }

@@ -36,7 +36,7 @@ impl Syncable for Syncer {
         let Some(group) = self.0.upgrade() else { return };
         match outcome {
             Ok(_) => {
-                group.drive_alone(|state, now| {
+                group.drive_outside_delivery(|state, now| {
                     let (term, index) = state.syncing;
                     state.core.persisted(now, term, index);
                 });

@@ -6,7 +6,7 @@
 //! thread empties. Later input queues behind it, without taking the group's lock.
 
 use super::Group;
-use super::mail::Mail;
+use super::input::Input;
 use crate::base::lock::{Mutex, Rank};
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub struct Mailbox(Mutex<Queue>);
 
 #[derive(Debug, Default)]
 struct Queue {
-    waiting: Vec<Mail>,
+    waiting: Vec<Input>,
     bytes: usize,
     /// A thread is emptying the mailbox, or is about to.
     is_busy: bool,
@@ -40,13 +40,13 @@ impl Mailbox {
 
 impl Group {
     /// Has a blocking thread handle this input, after all that waits already.
-    pub(super) fn defer(self: &Arc<Self>, mails: impl IntoIterator<Item = Mail>) {
+    pub(super) fn defer(self: &Arc<Self>, mails: impl IntoIterator<Item = Input>) {
         let mut queue = self.mailbox.0.lock();
-        for mail in mails {
+        for input in mails {
             // Nothing would repeat a lost timer.
-            if queue.bytes < BYTES_MAX || matches!(mail, Mail::Due(_)) {
-                queue.bytes += mail.size();
-                queue.waiting.push(mail);
+            if queue.bytes < BYTES_MAX || matches!(input, Input::Due(_)) {
+                queue.bytes += input.size();
+                queue.waiting.push(input);
             }
         }
         if !queue.waiting.is_empty() && !std::mem::replace(&mut queue.is_busy, true) {
@@ -64,8 +64,8 @@ impl Group {
                 queue.bytes = 0;
                 std::mem::take(&mut queue.waiting)
             };
-            group.drive_alone(|state, now| {
-                mails.into_iter().for_each(|mail| group.receive(state, now, mail));
+            group.drive_outside_delivery(|state, now| {
+                mails.into_iter().for_each(|input| group.receive(state, now, input));
             });
             let mut queue = group.mailbox.0.lock();
             queue.is_busy = !queue.waiting.is_empty();

@@ -6,7 +6,7 @@
 //! | `mod.rs` | start, proposals and shutdown |
 //! | `open.rs` | opening or creating the log |
 //! | `actions.rs` | executing the core's actions |
-//! | `mail.rs` | the group's subjects and incoming messages |
+//! | `input.rs` | the group's subjects and incoming messages |
 //! | `mailbox.rs` | input that waits for a blocking thread |
 //! | `control.rs` | operations for the meta layer |
 //! | `owner.rs` | delivering events to the owner, in order |
@@ -25,7 +25,7 @@
 mod actions;
 mod control;
 mod durability;
-mod mail;
+mod input;
 mod mailbox;
 mod open;
 mod owner;
@@ -35,7 +35,7 @@ mod running;
 mod snapshots;
 mod status;
 
-pub use owner::{Event, Owner, Told};
+pub use owner::{ApplyResult, Event, Owner};
 pub use running::Groups;
 pub use status::Status;
 
@@ -52,11 +52,11 @@ use crate::raft::wire::{Batch, PeerId, PeerState};
 use crate::store::commit::CommitHandle;
 use arc_swap::ArcSwap;
 use durability::Syncer;
-use mail::{Mail, Subjects};
+use input::{Input, Subjects};
 use mailbox::Mailbox;
-use owner::{Teller, Telling};
+use owner::{EventDispatcher, EventQueue};
 use reads::Reads;
-use recent::Recent;
+use recent::EntryCache;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
@@ -69,7 +69,7 @@ const LOG_BLOCK_LEN: u64 = 2 << 20;
 
 /// How a group begins on this server.
 #[derive(Clone, Debug, Default)]
-pub struct Plan {
+pub struct GroupSetup {
     /// Its name.
     pub name: String,
     /// Where its log is kept.
@@ -107,7 +107,7 @@ pub struct Group {
     endpoint: OnceLock<Arc<Endpoint>>,
     subjects: Subjects,
     owner: Weak<dyn Owner>,
-    teller: Arc<Teller>,
+    dispatcher: Arc<EventDispatcher>,
     mailbox: Mailbox,
     state: Mutex<State>,
     last_health: Mutex<Option<status::Health>>,
@@ -120,7 +120,7 @@ struct State {
     /// `None` once the group is closed.
     log: Option<Log>,
     always_synced: bool,
-    recent: Recent,
+    recent: EntryCache,
     /// The last entry that was added to the log and not reported to the core.
     unsaved: Option<(u64, u64)>,
     /// Term and index of the last entry that was in the log when its last sync began.
@@ -135,7 +135,7 @@ struct State {
     outbox: Posts,
     /// A thread is sending this group's messages.
     sending: bool,
-    telling: Telling,
+    events: EventQueue,
     reads: Reads,
     /// The earliest deadline queued for this group.
     timer: Option<Mono>,
@@ -161,56 +161,56 @@ impl Group {
     /// When there is no system account, or the log cannot be used.
     pub fn start(
         ctx: &Arc<Context>,
-        plan: Plan,
+        setup: GroupSetup,
         owner: Weak<dyn Owner>,
     ) -> Result<Arc<Self>, LogError> {
         let system = ctx.system.clone().ok_or(LogError::NoPeers)?;
         let env = &ctx.hub.env;
         let now = env.clock().now();
-        let always_synced = ctx.options.load().sync_always && plan.storage == StorageType::File;
+        let always_synced = ctx.options.load().sync_always && setup.storage == StorageType::File;
         let options = Options {
-            storage: plan.storage,
-            keys: ctx.keys(&plan.name),
+            storage: setup.storage,
+            keys: ctx.keys(&setup.name),
             block_len_max: Some(LOG_BLOCK_LEN),
             always_synced,
             boot: boot_id(env.fs()),
         };
-        let account = plan.labels.get("account").unwrap_or(&system.name).clone();
-        let (mut opened, existed) = open::open(ctx, &plan, &options)?;
+        let account = setup.labels.get("account").unwrap_or(&system.name).clone();
+        let (mut opened, existed) = open::open(ctx, &setup, &options)?;
         for finding in &opened.findings {
-            ctx.hub.log.warn(format_args!("RAFT [{}] {finding}", plan.name));
+            ctx.hub.log.warn(format_args!("RAFT [{}] {finding}", setup.name));
         }
         let start = Start {
             id: PeerId::of_server(&ctx.identity.name),
             seed: env.rng().next_u64(),
             saved: opened.saved,
-            new: !existed && !plan.existed,
-            maybe_lost: plan.maybe_lost,
-            joins: plan.joins,
-            managed: plan.managed,
-            observer: plan.observer,
+            new: !existed && !setup.existed,
+            maybe_lost: setup.maybe_lost,
+            joins: setup.joins,
+            managed: setup.managed,
+            observer: setup.observer,
         };
         let mut core = Core::new(now, start);
         if core.is_doubtful() {
             opened.log.doubt(core.forgot_term());
         }
-        if plan.preferred == Some(core.id()) && core.term() == 0 {
+        if setup.preferred == Some(core.id()) && core.term() == 0 {
             core.campaign_first(now);
-        } else if plan.managed && open::was_leading(&core, &mut opened.log) {
+        } else if setup.managed && open::was_leading(&core, &mut opened.log) {
             core.campaign_soon(now);
         }
         let traffic =
             ArcSwap::new(control::own_traffic(ctx, &account, core.peers()).unwrap_or(system));
         let group = Arc::new_cyclic(|me: &Weak<Self>| Self {
-            subjects: Subjects::new(&plan.name, &mut env.rng()),
-            name: plan.name,
+            subjects: Subjects::new(&setup.name, &mut env.rng()),
+            name: setup.name,
             account,
             created: now,
             ctx: ctx.clone(),
             traffic,
             endpoint: OnceLock::new(),
             owner,
-            teller: Teller::new(me),
+            dispatcher: EventDispatcher::new(me),
             mailbox: Mailbox::default(),
             state: Mutex::new(
                 Rank::Group,
@@ -218,7 +218,7 @@ impl Group {
                     core,
                     log: Some(opened.log),
                     always_synced,
-                    recent: Recent::default(),
+                    recent: EntryCache::default(),
                     unsaved: None,
                     syncing: (0, 0),
                     syncs_requested: 0,
@@ -226,7 +226,7 @@ impl Group {
                     sync_at: None,
                     outbox: Posts::default(),
                     sending: false,
-                    telling: Telling::beginning_with(opened.snapshot),
+                    events: EventQueue::beginning_with(opened.snapshot),
                     reads: Reads::default(),
                     timer: None,
                     inbox: None,
@@ -252,7 +252,7 @@ impl Group {
     /// Starts delivering events to the owner, beginning with the log's content. The owner calls
     /// this once it has stored its handle on the group.
     pub fn begin(self: &Arc<Self>) {
-        self.state.lock().telling.allow();
+        self.state.lock().events.allow();
         self.ctx.deadlines.set(Arc::<Self>::downgrade(self), Mono(0));
     }
 
@@ -272,18 +272,18 @@ impl Group {
         let mut state = self.state.lock();
         state.log.as_ref()?;
         let result = work(&mut state, now);
-        if let Err(error) = self.carry_out(&mut state, now, posts) {
+        if let Err(error) = self.execute_actions(&mut state, now, posts) {
             self.fail(&mut state, &error);
         }
-        if state.telling.begin() {
-            posts.later(self.teller.clone());
+        if state.events.begin() {
+            posts.later(self.dispatcher.clone());
         }
         self.arm(&mut state);
         Some(result)
     }
 
     /// Like [`Group::drive`], for callers outside a delivery.
-    fn drive_alone<R>(&self, work: impl FnOnce(&mut State, Mono) -> R) -> Option<R> {
+    fn drive_outside_delivery<R>(&self, work: impl FnOnce(&mut State, Mono) -> R) -> Option<R> {
         let mut result = None;
         service::publish(&self.ctx.hub, self.endpoint(), |posts| result = self.drive(posts, work));
         result
@@ -302,7 +302,7 @@ impl Group {
         // Name no successor, since nothing can be appended.
         let _ = state.core.step_down(self.ctx.hub.env.clock().now(), None, |_| false);
         self.close(state);
-        self.tell_failure(state.core.term());
+        self.report_failure(state.core.term());
     }
 
     /// Unregisters the group, unsubscribes, and returns the log.
@@ -312,7 +312,7 @@ impl Group {
         for sub in state.subs.drain(..).chain(inbox) {
             self.unsubscribe(&sub);
         }
-        state.recent = Recent::default();
+        state.recent = EntryCache::default();
         state.log.take()
     }
 
@@ -320,7 +320,7 @@ impl Group {
         let next = state.sync_at.map_or(state.core.deadline(), |at| at.min(state.core.deadline()));
         if state.timer.is_none_or(|at| at > next) {
             state.timer = Some(next);
-            let me: Weak<Self> = self.teller.group();
+            let me: Weak<Self> = self.dispatcher.group();
             self.ctx.deadlines.set(me, next);
         }
     }
@@ -347,13 +347,14 @@ impl Group {
     /// Transfers leadership to `preferred` or the best follower. Returns whether this member was
     /// the leader.
     pub fn step_down(&self, preferred: Option<PeerId>) -> bool {
-        let stepped = self.drive_alone(|state, now| state.core.step_down(now, preferred, |_| true));
+        let stepped = self
+            .drive_outside_delivery(|state, now| state.core.step_down(now, preferred, |_| true));
         stepped.is_some_and(|stepped| stepped.is_ok())
     }
 
     /// Starts an election soon.
     pub fn campaign(&self) {
-        self.drive_alone(|state, now| state.core.campaign_soon(now));
+        self.drive_outside_delivery(|state, now| state.core.campaign_soon(now));
     }
 
     /// Adds a member.
@@ -361,7 +362,7 @@ impl Group {
     /// # Errors
     /// When this member does not lead, or another change is under way.
     pub fn add_peer(&self, peer: PeerId) -> Result<(), MembershipError> {
-        let added = self.drive_alone(|state, now| state.core.add_peer(now, peer));
+        let added = self.drive_outside_delivery(|state, now| state.core.add_peer(now, peer));
         added.unwrap_or(Err(MembershipError::NotLeader))
     }
 
@@ -370,7 +371,7 @@ impl Group {
     /// # Errors
     /// When this member does not lead, or another change is under way.
     pub fn remove_peer(&self, peer: PeerId) -> Result<(), MembershipError> {
-        let removed = self.drive_alone(|state, now| state.core.remove_peer(now, peer));
+        let removed = self.drive_outside_delivery(|state, now| state.core.remove_peer(now, peer));
         removed.unwrap_or(Err(MembershipError::NotLeader))
     }
 
@@ -379,7 +380,7 @@ impl Group {
     /// # Errors
     /// If the core refuses, for example because the group has a leader.
     pub fn evict(&self, peers: &[PeerId]) -> Result<Vec<PeerId>, MembershipError> {
-        let evicted = self.drive_alone(|state, now| state.core.evict(now, peers));
+        let evicted = self.drive_outside_delivery(|state, now| state.core.evict(now, peers));
         evicted.unwrap_or(Err(MembershipError::NotVoting))
     }
 
@@ -388,7 +389,7 @@ impl Group {
     /// # Errors
     /// If the core refuses, for example because the group has a leader.
     pub fn rescue(&self, quorum: usize) -> Result<(usize, usize), MembershipError> {
-        let rescued = self.drive_alone(|state, now| {
+        let rescued = self.drive_outside_delivery(|state, now| {
             let before = state.core.quorum();
             state.core.rescue(now, quorum).map(|()| (before, state.core.quorum()))
         });
@@ -397,12 +398,12 @@ impl Group {
 
     /// Corrects how many members a new group expects.
     pub fn set_boot_size(&self, size: u32) {
-        self.drive_alone(|state, _| state.core.set_boot_size(size));
+        self.drive_outside_delivery(|state, _| state.core.set_boot_size(size));
     }
 
     /// Corrects the size of the group, as its leader.
     pub fn set_size(&self, size: u32) {
-        self.drive_alone(|state, now| state.core.set_size(now, size));
+        self.drive_outside_delivery(|state, now| state.core.set_size(now, size));
     }
 
     /// Steps down, writes a final snapshot and closes the log. Blocks.
@@ -434,6 +435,6 @@ impl Timed for Group {
     }
 
     fn due(self: Arc<Self>, now: Mono, posts: &mut Posts) {
-        self.dispatch(std::iter::once(Mail::Due(now)), posts);
+        self.dispatch(std::iter::once(Input::Due(now)), posts);
     }
 }

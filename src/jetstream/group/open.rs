@@ -1,6 +1,6 @@
 //! Opens the log of a group, or creates it.
 
-use super::{Group, Plan};
+use super::{Group, GroupSetup};
 use crate::jetstream::context::Context;
 use crate::model::{FileStreamInfo, StreamConfig, Time};
 use crate::raft::core::Core;
@@ -17,8 +17,12 @@ const SET_ASIDE: &str = "set_aside";
 /// Returns the log, and whether this server had one before. A log that is damaged beyond repair is
 /// set aside: the member then begins like one that has lost its disk, and the leader fills its log.
 /// Blocks.
-pub fn open(ctx: &Context, plan: &Plan, options: &Options) -> Result<(Opened, bool), LogError> {
-    let (env, now_ns, dir) = (&ctx.hub.env, ctx.now_ns(), Group::dir(ctx, &plan.name));
+pub fn open(
+    ctx: &Context,
+    setup: &GroupSetup,
+    options: &Options,
+) -> Result<(Opened, bool), LogError> {
+    let (env, now_ns, dir) = (&ctx.hub.env, ctx.now_ns(), Group::dir(ctx, &setup.name));
     let existed = env.fs().metadata(&dir).is_ok();
     if existed {
         let error = match Log::open(env, &dir, options, now_ns) {
@@ -26,15 +30,15 @@ pub fn open(ctx: &Context, plan: &Plan, options: &Options) -> Result<(Opened, bo
             opened => return Ok((opened?, true)),
         };
         let place = dir.parent().unwrap_or(&dir).with_file_name(SET_ASIDE);
-        let kept = place.join(format!("{}.{now_ns}", plan.name));
+        let kept = place.join(format!("{}.{now_ns}", setup.name));
         let moved = env.fs().create_dir_all(&place).and_then(|()| env.fs().rename(&dir, &kept));
         moved.map_err(FileError::io(&kept))?;
-        let (name, kept) = (&plan.name, kept.display());
+        let (name, kept) = (&setup.name, kept.display());
         ctx.hub.log.warn(format_args!("RAFT [{name}] {error}; the log is kept in {kept}"));
     }
-    let config = StreamConfig { metadata: plan.labels.clone(), ..StreamConfig::default() };
+    let config = StreamConfig { metadata: setup.labels.clone(), ..StreamConfig::default() };
     let info = FileStreamInfo { created: Time::from_unix_ns(now_ns), config };
-    Log::create(env, &dir, info, &plan.peers, options, now_ns)?;
+    Log::create(env, &dir, info, &setup.peers, options, now_ns)?;
     Ok((Log::open(env, &dir, options, now_ns)?, existed))
 }
 

@@ -13,9 +13,9 @@ use std::sync::{Arc, Weak};
 use tokio::sync::oneshot;
 
 /// The maximum entries and bytes in one [`Event::Committed`].
-const AT_ONCE: (usize, usize) = (64, 1 << 20);
+const BATCH_MAX: (usize, usize) = (64, 1 << 20);
 /// The most events that a connection's thread delivers before a task takes over.
-const IN_A_ROW: u32 = 32;
+const CONSECUTIVE_MAX: u32 = 32;
 
 /// An event for the owner of a group.
 #[derive(Clone, Debug)]
@@ -34,7 +34,7 @@ pub enum Event {
         term: u64,
     },
     /// Entries after this index are younger than this process. Only for a group that began with
-    /// [`super::Plan::maybe_lost`].
+    /// [`super::GroupSetup::maybe_lost`].
     LeaderAt(u64),
     /// The group lost its quorum.
     QuorumLost,
@@ -55,12 +55,12 @@ impl Event {
 
 /// The owner's result for an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum ApplyResult {
     /// The event is applied.
     Done,
     /// The event is processed, but a restart must replay the entries after this index.
     UpTo(u64),
-    /// The owner is still working, and will call [`Group::go_on`].
+    /// The owner is still working, and will call [`Group::resume`].
     Later,
     /// The owner cannot read an entry or snapshot. Skipping it would make this member differ from
     /// the others, so the member stops.
@@ -74,7 +74,12 @@ pub enum Told {
 pub trait Owner: Send + Sync + fmt::Debug {
     /// Handles an event; the next one follows only when this one is finished. Runs on a
     /// connection's thread and must not block.
-    fn take(self: Arc<Self>, group: &Arc<Group>, event: Event, posts: &mut Posts) -> Told;
+    fn on_event(
+        self: Arc<Self>,
+        group: &Arc<Group>,
+        event: Event,
+        posts: &mut Posts,
+    ) -> ApplyResult;
 
     /// The owner's state after all delivered events; `None` if it is unavailable.
     fn snapshot(&self) -> Option<Vec<u8>>;
@@ -107,16 +112,16 @@ enum Waiting {
 
 /// Events that the owner has yet to get.
 #[derive(Debug, Default)]
-pub struct Telling {
+pub struct EventQueue {
     waiting: VecDeque<Waiting>,
     /// An event is being delivered, or its delivery is scheduled.
     busy: bool,
     /// The last index of the event in progress.
     end: Option<u64>,
-    in_a_row: u32,
+    consecutive: u32,
 }
 
-impl Telling {
+impl EventQueue {
     /// A paused queue that starts with the log's snapshot, if there is one.
     pub fn beginning_with(snapshot: Option<Snapshot>) -> Self {
         let waiting = snapshot.into_iter().map(|it| Waiting::Event(Event::Restore(it))).collect();
@@ -151,7 +156,7 @@ impl Telling {
 
 /// The snapshot embedded in an entry. A group's first leader uses one to share state that the
 /// others lack.
-fn carried(entry: &AppendEntry) -> Option<Snapshot> {
+fn embedded_snapshot(entry: &AppendEntry) -> Option<Snapshot> {
     let is_snapshot = |kind| matches!(kind, EntryKind::Snapshot | EntryKind::OldSnapshot);
     let item = entry.entries().find(|item| is_snapshot(item.kind))?;
     let data = entry.bytes().slice_ref(item.data);
@@ -173,7 +178,7 @@ impl State {
     fn next_event(&mut self) -> Result<Option<Event>, LogError> {
         let mut event = None;
         while event.is_none()
-            && let Some(waiting) = self.telling.waiting.pop_front()
+            && let Some(waiting) = self.events.waiting.pop_front()
         {
             event = match waiting {
                 Waiting::Event(event) => Some(event),
@@ -189,8 +194,8 @@ impl State {
                 }
             };
         }
-        self.telling.busy = event.is_some();
-        self.telling.end = event.as_ref().and_then(Event::end);
+        self.events.busy = event.is_some();
+        self.events.end = event.as_ref().and_then(Event::end);
         Ok(event)
     }
 
@@ -198,7 +203,7 @@ impl State {
     fn committed(&mut self, first: u64, last: u64) -> Result<Option<Event>, LogError> {
         let (mut entries, mut bytes, mut next) = (Vec::new(), 0, first);
         let mut event = None;
-        while next <= last && entries.len() < AT_ONCE.0 && bytes < AT_ONCE.1 {
+        while next <= last && entries.len() < BATCH_MAX.0 && bytes < BATCH_MAX.1 {
             let entry = self.entry(next)?;
             if entry.entries().any(|item| matches!(item.kind, EntryKind::Unknown(_))) {
                 if entries.is_empty() {
@@ -206,7 +211,7 @@ impl State {
                 }
                 break;
             }
-            if let Some(snapshot) = carried(&entry) {
+            if let Some(snapshot) = embedded_snapshot(&entry) {
                 if entries.is_empty() {
                     event = Some(Event::Restore(snapshot));
                     next += 1;
@@ -218,7 +223,7 @@ impl State {
             next += 1;
         }
         if next <= last {
-            self.telling.waiting.push_front(Waiting::Commit(next, last));
+            self.events.waiting.push_front(Waiting::Commit(next, last));
         }
         Ok(event.or((!entries.is_empty()).then_some(Event::Committed(entries))))
     }
@@ -226,12 +231,12 @@ impl State {
 
 /// Delivers events to the owner, after the replies to peers have left.
 #[derive(Debug)]
-pub struct Teller {
+pub struct EventDispatcher {
     group: Weak<Group>,
     sender: Arc<Sender>,
 }
 
-impl Teller {
+impl EventDispatcher {
     pub fn new(group: &Weak<Group>) -> Arc<Self> {
         Arc::new(Self { group: group.clone(), sender: Arc::new(Sender(group.clone())) })
     }
@@ -245,10 +250,10 @@ impl Teller {
     }
 }
 
-impl Work for Teller {
+impl Work for EventDispatcher {
     fn run(self: Arc<Self>, posts: &mut Posts) {
         if let Some(group) = self.group.upgrade() {
-            group.tell(posts);
+            group.deliver_event(posts);
         }
     }
 }
@@ -260,11 +265,11 @@ impl Group {
             Waiting::Commit(first, last) => (last + 1).saturating_sub(*first) as usize,
             Waiting::Event(_) | Waiting::Read(_) => 0,
         };
-        self.state.lock().telling.waiting.iter().map(entries).sum()
+        self.state.lock().events.waiting.iter().map(entries).sum()
     }
 
     /// Delivers one event.
-    fn tell(self: &Arc<Self>, posts: &mut Posts) {
+    fn deliver_event(self: &Arc<Self>, posts: &mut Posts) {
         let event = {
             let mut state = self.state.lock();
             if state.log.is_none() {
@@ -276,68 +281,70 @@ impl Group {
             }
         };
         let (Some(event), Some(owner)) = (event, self.owner.upgrade()) else { return };
-        let told = owner.take(self, event, posts);
-        self.told(told, posts);
+        let result = owner.on_event(self, event, posts);
+        self.finish_event(result, posts);
     }
 
     /// The owner has finished an event.
-    fn told(self: &Arc<Self>, told: Told, posts: &mut Posts) {
-        let applied = match told {
-            Told::Later | Told::Stopped => return,
-            Told::Unreadable => return self.fail(&mut self.state.lock(), &LogError::Unreadable),
-            Told::Done => None,
-            Told::UpTo(applied) => Some(applied),
+    fn finish_event(self: &Arc<Self>, result: ApplyResult, posts: &mut Posts) {
+        let applied = match result {
+            ApplyResult::Later | ApplyResult::Stopped => return,
+            ApplyResult::Unreadable => {
+                return self.fail(&mut self.state.lock(), &LogError::Unreadable);
+            }
+            ApplyResult::Done => None,
+            ApplyResult::UpTo(applied) => Some(applied),
         };
         let next = self.drive(posts, |state, _| {
-            if let Some(end) = state.telling.end.take() {
+            if let Some(end) = state.events.end.take() {
                 state.core.processed(end, applied.unwrap_or(end));
                 state.recent.forget(end);
             }
             // Stay busy, so that no other thread starts delivering.
-            state.telling.in_a_row += 1;
-            state.telling.in_a_row
+            state.events.consecutive += 1;
+            state.events.consecutive
         });
         self.compact_if_large();
         match next {
             None => {}
-            Some(row) if row % IN_A_ROW != 0 => posts.later(self.teller.clone()),
+            Some(row) if row % CONSECUTIVE_MAX != 0 => posts.later(self.dispatcher.clone()),
             Some(_) => {
                 let group = self.clone();
                 self.ctx.tasks.spawn(async move {
                     let hub = group.ctx.hub.clone();
-                    service::publish(&hub, group.endpoint(), |posts| group.tell(posts));
+                    service::publish(&hub, group.endpoint(), |posts| group.deliver_event(posts));
                 });
             }
         }
     }
 
-    /// Resumes event delivery after [`Told::Later`]. Do not call it from within a delivery.
-    pub fn go_on(self: &Arc<Self>) {
-        self.go_on_after(Told::Done);
+    /// Resumes event delivery after [`ApplyResult::Later`]. Do not call it from within a delivery.
+    pub fn resume(self: &Arc<Self>) {
+        self.resume_with(ApplyResult::Done);
     }
 
-    /// As [`Group::go_on`], with another outcome.
-    pub fn go_on_after(self: &Arc<Self>, told: Told) {
-        service::publish(&self.ctx.hub, self.endpoint(), |posts| self.told(told, posts));
+    /// As [`Group::resume`], with another outcome.
+    pub fn resume_with(self: &Arc<Self>, result: ApplyResult) {
+        service::publish(&self.ctx.hub, self.endpoint(), |posts| self.finish_event(result, posts));
     }
 
     /// On a follower, repeats the leader event, so that the owner can act between two events.
     pub fn repeat_leader(&self) {
-        self.drive_alone(|state, _| {
+        self.drive_outside_delivery(|state, _| {
             let (leader, term) = (state.core.leader(), state.core.term());
             if !state.core.is_leader() {
-                state.telling.add(Event::Leader { leader, leading: false, term });
+                state.events.add(Event::Leader { leader, leading: false, term });
             }
         });
     }
 
     /// After a log failure, notifies the owner that it does not lead.
-    pub(super) fn tell_failure(&self, term: u64) {
-        let (group, owner) = (self.teller.group(), self.owner.clone());
+    pub(super) fn report_failure(&self, term: u64) {
+        let (group, owner) = (self.dispatcher.group(), self.owner.clone());
         self.ctx.tasks.spawn(async move {
             let (Some(group), Some(owner)) = (group.upgrade(), owner.upgrade()) else { return };
             service::publish(&group.ctx.hub, group.endpoint(), |posts| {
-                owner.take(&group, Event::Leader { leader: None, leading: false, term }, posts);
+                owner.on_event(&group, Event::Leader { leader: None, leading: false, term }, posts);
             });
         });
     }

@@ -4,7 +4,7 @@
 //! a quorum prove that nobody else led when the read began. Upstream's followers respond, too.
 
 use super::Group;
-use super::mail::ROUNDS;
+use super::input::ROUNDS;
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
 
@@ -43,7 +43,7 @@ impl Group {
     /// from within a delivery.
     pub fn confirm_read(&self) -> oneshot::Receiver<()> {
         let (reader, confirmed) = oneshot::channel();
-        self.drive_alone(|state, now| {
+        self.drive_outside_delivery(|state, now| {
             // Subscribe at the first read, since most groups never have one.
             if !state.subs.iter().any(|sub| sub.sid() == ROUNDS) {
                 let pattern = [&self.subjects.answers[..], b".*.*"].concat();

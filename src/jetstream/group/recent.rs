@@ -8,12 +8,12 @@ const BYTES_MAX: usize = 8 << 20;
 
 /// The last entries of the log.
 #[derive(Debug, Default)]
-pub struct Recent {
+pub struct EntryCache {
     entries: VecDeque<AppendEntry>,
     bytes: usize,
 }
 
-impl Recent {
+impl EntryCache {
     /// Adds the next entry.
     pub fn push(&mut self, entry: AppendEntry) {
         self.bytes += entry.bytes().len();

@@ -150,9 +150,9 @@ impl Group {
 
     /// Whether it has no leader, though there was time to elect one.
     pub fn is_leaderless(&self) -> bool {
-        const PATIENCE: Duration = Duration::from_secs(10);
+        const TIMEOUT: Duration = Duration::from_secs(10);
         let age = self.ctx.hub.env.clock().now().since(self.created);
-        age > PATIENCE && self.leader().is_none()
+        age > TIMEOUT && self.leader().is_none()
     }
 
     /// Whether a leader is being elected, or this server will lead as soon as its owner is ready.

@@ -49,8 +49,8 @@ impl Stream {
                 if let Some(cluster) = self.ctx.cluster() {
                     cluster.host(self, &consumer)?;
                 }
-                self.tell_consumer(&consumer.name, Action::Create);
-                consumer.tell_initial_pause();
+                self.publish_consumer_advisory(&consumer.name, Action::Create);
+                consumer.publish_initial_pause();
                 Ok((consumer, Some(hold)))
             }
             Plan::Change(name, config) => {
@@ -109,7 +109,7 @@ impl Stream {
             self.lock().readers.remove(&replaced);
         }
         if self.forget_unopened(&consumer.name) {
-            retention::tidy(self);
+            retention::enforce(self);
         }
         consumer.start();
         Ok((consumer, hold))
@@ -158,9 +158,9 @@ impl Stream {
     }
 
     /// Publishes the advisory of a created or deleted consumer.
-    pub(in crate::jetstream) fn tell_consumer(&self, consumer: &str, action: Action) {
+    pub(in crate::jetstream) fn publish_consumer_advisory(&self, consumer: &str, action: Action) {
         if let Some(account) = self.account.upgrade() {
-            events::tell(
+            events::send(
                 &account,
                 &events::ConsumerAction { stream: &self.name, consumer, action },
             );

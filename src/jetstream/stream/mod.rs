@@ -58,7 +58,7 @@ use crate::broker::{Endpoint, Service, service};
 use crate::model::{StreamConfig, StreamState, Time, short_hash};
 use crate::store::commit::CommitHandle;
 use arc_swap::{ArcSwap, ArcSwapOption};
-use ingest::{Inbox, Intake, Syncer};
+use ingest::{Inbox, IngestState, Syncer};
 use readers::Readers;
 use removals::Removals;
 use replica::Replica;
@@ -119,7 +119,7 @@ pub struct State {
     pub readers: Readers,
     /// Recently removed messages.
     pub removals: Removals,
-    intake: Intake,
+    ingest: IngestState,
 }
 
 impl Stream {
@@ -133,8 +133,9 @@ impl Stream {
         created: Time,
     ) -> Result<Arc<Self>, ApiError> {
         let failed = |e| {
-            let (log, whose, name) = (&account.ctx.hub.log, &account.account.name, &config.name);
-            log.warn(format_args!("Stream create failed for '{whose} > {name}': {e}"));
+            let (log, account_name, name) =
+                (&account.ctx.hub.log, &account.account.name, &config.name);
+            log.warn(format_args!("Stream create failed for '{account_name} > {name}': {e}"));
             errors::stream_create("error creating store for stream")
         };
         if let Some(store) = Store::adopt(account, &config, created).map_err(failed)? {
@@ -173,7 +174,7 @@ impl Stream {
         *self.unopened.lock() = unopened;
         let found = found.into_iter().map(|consumer| (consumer.name.clone(), consumer));
         self.consumers.lock().extend(found);
-        retention::tidy(self);
+        retention::enforce(self);
     }
 
     fn start(
@@ -183,10 +184,10 @@ impl Stream {
         mut store: Store,
     ) -> Arc<Self> {
         let config = Arc::new(config);
-        let intake = Intake::new(account, config.clone(), store.get_mut());
+        let ingest = IngestState::new(account, config.clone(), store.get_mut());
         let syncs = matches!(store, Store::File(_));
         let removals = Removals::new(store.get());
-        let state = State { store, readers: Readers::default(), removals, intake };
+        let state = State { store, readers: Readers::default(), removals, ingest };
         let stream = Arc::new(Self {
             ctx: account.ctx.clone(),
             account: Arc::downgrade(account),
@@ -218,20 +219,20 @@ impl Stream {
         drop(stream.lock());
         // A clustered stream starts when it becomes the leader.
         if !account.ctx.is_clustered() {
-            stream.speak();
+            stream.start_ingest();
         }
         stream
     }
 
     /// Starts ingesting from the stream's subjects and origins.
-    fn speak(self: &Arc<Self>) {
+    fn start_ingest(self: &Arc<Self>) {
         self.subscribe(&self.config().subjects);
         self.begin();
         self.sourcing.follow(self, None);
     }
 
     /// Stops ingesting, because another server leads.
-    fn retire(&self) {
+    fn stop_ingest(&self) {
         self.unsubscribe(false);
     }
 
@@ -247,7 +248,7 @@ impl Stream {
             && self.config().mirror_direct
             && let Some(replica) = self.replica()
         {
-            replica.answer_direct_soon();
+            replica.update_direct_subscriptions_soon();
         }
     }
 
@@ -318,7 +319,7 @@ impl Stream {
             replica.leave(false);
         }
         let mut state = self.lock();
-        state.intake.close();
+        state.ingest.close();
         if let Err(e) = state.store.stop() {
             self.ctx.hub.log.error(format_args!("Error stopping stream {}: {e}", self.name));
         }
@@ -344,7 +345,7 @@ impl Stream {
         }
         self.forget_usage();
         let mut state = self.lock();
-        state.intake.close();
+        state.ingest.close();
         state.store.delete().map_err(errors::stream_delete)
     }
 
@@ -381,7 +382,7 @@ impl Stream {
         retention::consumer_removed(self, &consumer.config());
         deleted?;
         if leads {
-            self.tell_consumer(name, Action::Delete);
+            self.publish_consumer_advisory(name, Action::Delete);
         }
         Ok(())
     }

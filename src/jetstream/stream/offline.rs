@@ -61,7 +61,7 @@ impl Offline {
 
     /// Checks whether the stream in a folder must stay offline. `None` if it can run, or if its
     /// files are unreadable, which opening it reports.
-    pub(in crate::jetstream) fn look(account: &JsAccount, dir: &Path) -> Option<Self> {
+    pub(in crate::jetstream) fn on_disk(account: &JsAccount, dir: &Path) -> Option<Self> {
         let fs = account.ctx.hub.env.fs();
         let keys = account.ctx.keys(&account.account.name);
         let name = dir.file_name()?.to_str()?;

@@ -94,7 +94,7 @@ impl JsAccount {
         let on_disk = StreamConfig { storage: StorageType::File, ..config.clone() };
         let now_ns = ctx.now_ns();
         let info = FileStreamInfo { created, config: on_disk };
-        let admission = AsCreated {
+        let admission = RestoreAdmission {
             account: self,
             config,
             reserved: 0,
@@ -119,7 +119,7 @@ impl JsAccount {
 }
 
 /// Admits what the account could create and publish. The bytes count as used while they arrive.
-struct AsCreated<'a> {
+struct RestoreAdmission<'a> {
     account: &'a JsAccount,
     config: &'a StreamConfig,
     reserved: i64,
@@ -128,7 +128,7 @@ struct AsCreated<'a> {
     config_bytes: usize,
 }
 
-impl Admission for AsCreated<'_> {
+impl Admission for RestoreAdmission<'_> {
     fn limits(&self) -> Limits {
         let message = self.account.ctx.max_payload.load(Ordering::Relaxed) as u64;
         Limits { message, stream: self.account.room(self.config) }
@@ -178,7 +178,7 @@ fn fits_assignment(config: &ConsumerConfig, state: &ConsumerState) -> bool {
         && json::compact(&(config, state)).len() <= MAX_RESTORED_CONSUMER_BYTES
 }
 
-impl Drop for AsCreated<'_> {
+impl Drop for RestoreAdmission<'_> {
     fn drop(&mut self) {
         self.account.change_usage(self.config, -self.reserved);
     }

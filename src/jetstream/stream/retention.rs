@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 /// The most messages processed per hold of the stream's lock.
-const AT_ONCE: usize = 256;
+const BATCH_MAX: usize = 256;
 
 /// Whether the retention policy would keep a new message on this subject.
 pub fn is_wanted(stream: &Stream, readers: &Readers, subject: &[u8]) -> bool {
@@ -30,7 +30,7 @@ pub fn is_wanted(stream: &Stream, readers: &Readers, subject: &[u8]) -> bool {
 fn awaits_consumers(stream: &Stream) -> bool {
     let lacks =
         |replica: &Arc<Replica>| replica.consumer_count() > Some(stream.num_consumers() as u64);
-    stream.replica().filter(lacks).inspect(Replica::tidy_soon).is_some()
+    stream.replica().filter(lacks).inspect(Replica::enforce_retention_soon).is_some()
 }
 
 /// Whether messages without an interested consumer are dropped: with interest retention, if all
@@ -86,7 +86,7 @@ impl Work for Done {
         if by_interest && stream.lock().readers.has_other_than(consumer.id) {
             // Another replica may deliver a message before this one has stored it.
             if self.seqs.iter().max() > Some(&stream.state().last_seq) {
-                stream.replica().inspect(Replica::tidy_soon);
+                stream.replica().inspect(Replica::enforce_retention_soon);
             }
             let messages = stream.lock().subjects(&self.seqs);
             gone = unneeded(&stream, &messages, Some(consumer.id));
@@ -98,7 +98,7 @@ impl Work for Done {
 /// Removes the messages that no consumer needs any more. That is necessary after a consumer was
 /// removed or changed its filters, and when a stream is opened, since removals may not have been on
 /// disk. Blocks. Not to be called from within a delivery.
-pub fn tidy(stream: &Arc<Stream>) {
+pub fn enforce(stream: &Arc<Stream>) {
     let retention = stream.config().retention;
     let is_queue = retention == RetentionPolicy::WorkQueue;
     // In a cluster, the leader decides for all servers.
@@ -177,11 +177,11 @@ impl State {
         seqs.iter().filter_map(subject).collect()
     }
 
-    /// The sequences and subjects of up to [`AT_ONCE`] matching messages, from `next` on.
+    /// The sequences and subjects of up to [`BATCH_MAX`] matching messages, from `next` on.
     fn subjects_from(&mut self, filter: Filter<'_>, mut next: u64) -> Vec<(u64, Vec<u8>)> {
         let (store, mut message) = (self.store.get_mut(), StoredMessage::default());
         let mut found = Vec::new();
-        while found.len() < AT_ONCE && store.load_next(filter, next, &mut message).is_ok() {
+        while found.len() < BATCH_MAX && store.load_next(filter, next, &mut message).is_ok() {
             next = message.seq + 1;
             found.push((message.seq, message.subject().to_vec()));
         }
@@ -198,7 +198,7 @@ impl State {
 impl Stream {
     /// Removes messages that no consumer needs. A replicated stream proposes the removals instead.
     fn remove_done(self: &Arc<Self>, seqs: &[u64], posts: &mut Posts) {
-        for seqs in seqs.chunks(AT_ONCE) {
+        for seqs in seqs.chunks(BATCH_MAX) {
             match self.is_replicated() {
                 true => self.propose_removals(seqs, posts),
                 false => self.remove_now(seqs, posts),

@@ -38,7 +38,7 @@ impl Stream {
         self.begin();
         if old.retention != new.retention {
             consumers.iter().for_each(|consumer| consumer.follow_retention(new.retention));
-            retention::tidy(self);
+            retention::enforce(self);
         }
         retention::messages_removed(self);
         if self.leads() {

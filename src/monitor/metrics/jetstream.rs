@@ -21,12 +21,12 @@ pub fn write(assets: &Assets, text: &mut Text) {
 
 /// The server's storage limits and reservations.
 fn limits(ctx: &Context, text: &mut Text) {
-    let rooms = ctx.reservations.rooms(&ctx.options.load());
+    let capacities = ctx.reservations.capacities(&ctx.options.load());
     for (name, help, bytes) in [
-        ("max_memory", "Memory that JetStream may use.", rooms.memory.total),
-        ("max_storage", "Disk space that JetStream may use.", rooms.file.total),
-        ("reserved_memory", "Memory that streams have reserved.", rooms.memory.reserved),
-        ("reserved_storage", "Disk space that streams have reserved.", rooms.file.reserved),
+        ("max_memory", "Memory that JetStream may use.", capacities.memory.total),
+        ("max_storage", "Disk space that JetStream may use.", capacities.file.total),
+        ("reserved_memory", "Memory that streams have reserved.", capacities.memory.reserved),
+        ("reserved_storage", "Disk space that streams have reserved.", capacities.file.reserved),
     ] {
         text.gauge(&format!("nats_jetstream_{name}_bytes"), help, bytes.max(0));
     }

@@ -82,7 +82,7 @@ pub enum Action {
         header: Header,
     },
     /// Send entries to a follower that catches up, about two megabytes of them, each with the term
-    /// of this leader ([`AppendEntry::sent_again`]). Then call [`super::Core::sent`].
+    /// of this leader ([`AppendEntry::encode_for_catch_up`]). Then call [`super::Core::sent`].
     SendEntries {
         /// The follower.
         peer: PeerId,

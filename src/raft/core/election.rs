@@ -40,7 +40,7 @@ impl Core {
     }
 
     /// Campaigns as the leader's successor.
-    pub(super) fn succeed(&mut self, now: Mono) {
+    pub(super) fn campaign_as_successor(&mut self, now: Mono) {
         self.chosen = true;
         // A paused member campaigns once it has resumed.
         if !self.paused {
@@ -151,7 +151,7 @@ impl Core {
             self.enter_term(response.term);
             self.save_vote();
         } else if response.granted && response.term == self.term {
-            self.hear(now, response.peer);
+            self.record_contact(now, response.peer);
             self.count_vote(now, response.peer, response.empty);
         }
         self.note_term(&response);

@@ -92,9 +92,9 @@ impl Core {
             self.reset_election(now, ELECTION_TIMEOUT);
         }
         if live {
-            self.hear_leader(now, header.leader);
+            self.record_leader_contact(now, header.leader);
             self.ask_terms(now);
-            self.meet_leader(header.prev_index);
+            self.note_leader_log_end(header.prev_index);
         }
         if self.diverged || self.contradicts_commit(live, &entry) {
             if !std::mem::replace(&mut self.diverged, true) {
@@ -102,7 +102,7 @@ impl Core {
             }
             return self.end_catch_up();
         }
-        if !self.keeps_up() {
+        if !self.is_applying_fast_enough() {
             self.end_catch_up();
             return;
         }
@@ -181,7 +181,7 @@ impl Core {
         false
     }
 
-    fn hear_leader(&mut self, now: Mono, leader: Option<PeerId>) {
+    fn record_leader_contact(&mut self, now: Mono, leader: Option<PeerId>) {
         if self.leader != leader {
             self.set_leader(leader);
         }
@@ -193,7 +193,7 @@ impl Core {
     }
 
     /// Whether the owner applies entries fast enough to take more.
-    fn keeps_up(&mut self) -> bool {
+    fn is_applying_fast_enough(&mut self) -> bool {
         let backlog = self.commit.saturating_sub(self.applied.max(self.snapshot().index));
         self.overruns += u64::from(!self.overrun && backlog > BACKLOG_MAX);
         self.overrun = backlog > if self.overrun { BACKLOG_LOW } else { BACKLOG_MAX };
@@ -252,7 +252,7 @@ impl Core {
         if !entry.is_empty() {
             self.store(now, &entry);
             if live {
-                self.look_for_transfer(now, &entry);
+                self.check_leader_transfer(now, &entry);
             }
             self.actions.push(Action::Append(entry));
         }
@@ -284,10 +284,10 @@ impl Core {
     }
 
     /// Campaigns if the entry transfers leadership to this member.
-    fn look_for_transfer(&mut self, now: Mono, entry: &AppendEntry) {
+    fn check_leader_transfer(&mut self, now: Mono, entry: &AppendEntry) {
         let chosen = Entry { kind: EntryKind::LeaderTransfer, data: &self.id.0 };
         if !self.observer && entry.entries().any(|entry| entry == chosen) {
-            self.succeed(now);
+            self.campaign_as_successor(now);
         }
     }
 
@@ -347,7 +347,7 @@ impl Core {
 
     /// Handles the election timeout: campaigns unless a catch-up is running. A catch-up without
     /// progress is cancelled.
-    pub(super) fn miss_leader(&mut self, now: Mono) {
+    pub(super) fn on_election_timeout(&mut self, now: Mono) {
         let Some(catch_up) = self.catching_up() else { return self.campaign(now) };
         let last = self.last();
         if catch_up.progress.0 == last {

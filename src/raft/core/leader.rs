@@ -142,7 +142,7 @@ impl Core {
         inbox: Option<Bytes>,
         round: Option<u64>,
     ) {
-        self.hear(now, response.peer);
+        self.record_contact(now, response.peer);
         self.hand_over.take_if(|(peer, index)| *peer == response.peer && response.index >= *index);
         if !self.is_leader() || response.term > NUMBER_MAX {
             return;
@@ -233,7 +233,7 @@ impl Core {
         // Enough members have confirmed that their logs are not ahead.
         self.end_query();
         self.trust();
-        self.meet_leader(self.last().index);
+        self.note_leader_log_end(self.last().index);
         let mut state = self.members.state().clone();
         if state.peers.len() < self.members.size() {
             state.peers.extend(voters);
@@ -271,7 +271,7 @@ impl Core {
     }
 
     /// The leader's periodic work.
-    pub(super) fn lead_on(&mut self, now: Mono) {
+    pub(super) fn leader_tick(&mut self, now: Mono) {
         let lost = self.has_lost_quorum(now);
         let (term, base) = (self.term, self.snapshot().index);
         let Role::Leader(leading) = &mut self.role else { return };

@@ -231,7 +231,7 @@ impl Core {
     }
 
     /// Records contact with a peer. The leader of an unmanaged group adds an unknown peer.
-    pub(super) fn hear(&mut self, now: Mono, peer: PeerId) {
+    pub(super) fn record_contact(&mut self, now: Mono, peer: PeerId) {
         let removed = self.has_removed(now, peer);
         if self.members.has(peer) || (self.managed && !removed) {
             self.contacts.entry(peer).or_default().heard = Some(now);
@@ -242,7 +242,7 @@ impl Core {
     }
 
     /// Updates the peer tracking and saves the membership, after a commit or snapshot changed it.
-    pub(super) fn settle_members(&mut self, now: Mono, before: &PeerState) {
+    pub(super) fn apply_membership(&mut self, now: Mono, before: &PeerState) {
         let committed = self.members.committed().clone();
         for peer in &committed.peers {
             self.removed.remove(peer);

@@ -288,7 +288,7 @@ impl Core {
 
     /// Replaces the contents of `out` with the queued actions, reusing its buffer.
     pub fn take_actions(&mut self, out: &mut Vec<Action>) {
-        self.tell_leader();
+        self.report_leader();
         out.clear();
         mem::swap(&mut self.actions, out);
     }
@@ -309,10 +309,10 @@ impl Core {
             self.members.end_rescue();
         }
         match self.role {
-            Role::Leader(_) => self.lead_on(now),
+            Role::Leader(_) => self.leader_tick(now),
             Role::Candidate { .. } if now >= self.election => self.campaign(now),
             Role::Candidate { again, .. } if now >= again => self.ask_again(now),
-            Role::Follower(_) if now >= self.election => self.miss_leader(now),
+            Role::Follower(_) if now >= self.election => self.on_election_timeout(now),
             _ => {}
         }
     }

@@ -53,7 +53,7 @@ impl Core {
         self.paused = false;
         self.release();
         if self.chosen {
-            self.succeed(now);
+            self.campaign_as_successor(now);
         } else {
             self.reset_election(now, ELECTION_TIMEOUT);
         }
@@ -116,18 +116,18 @@ impl Core {
 
     /// Whether the owner has applied everything that is committed, as far as this member knows.
     pub fn is_current(&self, now: Mono) -> bool {
-        self.is_in_step(now) && (self.is_leader() || self.applied >= self.commit)
+        self.is_log_current(now) && (self.is_leader() || self.applied >= self.commit)
     }
 
     /// As [`Core::is_current`], but the owner may still be working on what was just committed.
     /// Under load it nearly always is.
     pub fn is_healthy(&self, now: Mono) -> bool {
         let is_recent = self.backlog.1.is_some_and(|at| now.since(at) < APPLIES_WITHIN);
-        self.is_current(now) || (self.is_in_step(now) && is_recent)
+        self.is_current(now) || (self.is_log_current(now) && is_recent)
     }
 
     /// Whether the log keeps up with the leader's.
-    fn is_in_step(&self, now: Mono) -> bool {
+    fn is_log_current(&self, now: Mono) -> bool {
         if self.commit == 0 || self.diverged || self.forgot_term() {
             return false;
         }
@@ -174,7 +174,7 @@ impl Core {
         self.release();
         self.adopt_carried();
         let Some((before, removed)) = changed else { return };
-        self.settle_members(now, &before);
+        self.apply_membership(now, &before);
         // Require an explicit removal: a peer state without this member may predate its addition.
         if removed.contains(&self.id) && !self.members.committed().peers.contains(&self.id) {
             // The leader transfer entry also announces this commit. On a follower the call fails
@@ -192,7 +192,7 @@ impl Core {
     }
 
     /// Notes where the leader's log ends, if this is the first that the member hears of it.
-    pub(super) fn meet_leader(&mut self, last: u64) {
+    pub(super) fn note_leader_log_end(&mut self, last: u64) {
         if self.leader_at.is_none() {
             self.leader_at = Some(last);
             self.report_leader_at();
@@ -207,7 +207,7 @@ impl Core {
     }
 
     /// Queues [`Action::Leader`] if the leadership has changed.
-    pub(super) fn tell_leader(&mut self) {
+    pub(super) fn report_leader(&mut self) {
         let (leader, leading) = (self.leader, self.leads());
         // Without a leader, a term change is not reported.
         let now = (leader, leading, if leader.is_some() { self.term } else { 0 });

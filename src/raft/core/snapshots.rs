@@ -88,7 +88,7 @@ impl Core {
         self.persisted = self.persisted.min(self.last().index).max(end.index);
         let before = self.members.committed().clone();
         self.members.install(end.index, snapshot.peers.clone());
-        self.settle_members(now, &before);
+        self.apply_membership(now, &before);
         (self.checkpoint, self.carried) = (None, None);
         (self.commit, self.released) = (end.index, end.index);
         self.backlog = (end.index, None);

@@ -173,7 +173,7 @@ impl AppendEntry {
     }
 
     /// Encodes the message for a catch-up, with the sending leader's `term` appended.
-    pub fn sent_again(&self, term: u64) -> Bytes {
+    pub fn encode_for_catch_up(&self, term: u64) -> Bytes {
         let mut out = Vec::with_capacity(self.end + 10);
         out.extend_from_slice(&self.bytes[..self.end]);
         codec::put_uvarint(&mut out, term);

@@ -64,7 +64,7 @@ fn append_entries() {
     assert_eq!(data, [(EntryKind::Normal, &b"abc"[..]), (EntryKind::AddPeer, &PEER.0)]);
 
     // Sent again by the leader of term 300.
-    let again = read.sent_again(300);
+    let again = read.encode_for_catch_up(300);
     assert_eq!(again, [&head[..], entries, b"\xac\x02"].concat());
     let again = AppendEntry::decode(again).unwrap();
     assert_eq!((again.header.term, again.header.sender_term()), (4, 300));

@@ -128,7 +128,7 @@ pub fn repair(
     now_ns: Option<i64>,
 ) -> Result<Repaired, RecoverError> {
     let options = Options { keys: place.keys, verify, now_ns };
-    let purge = settle_purge(place.fs, place.dir)?;
+    let purge = finish_interrupted_purge(place.fs, place.dir)?;
     let mut stream = recover::stream(place.fs, place.dir, options)?;
     sweep(place.fs, &stream)?;
     if stream.damage.is_empty() {
@@ -142,7 +142,7 @@ pub fn repair(
 }
 
 /// Completes a purge whose new block is in place, and undoes any other.
-fn settle_purge(fs: &dyn Fs, dir: &Path) -> Result<Option<Purge>, FileError> {
+fn finish_interrupted_purge(fs: &dyn Fs, dir: &Path) -> Result<Option<Purge>, FileError> {
     let (new, messages) = (dir.join(layout::NEW_MESSAGES), dir.join(layout::MESSAGES));
     let mut purge = None;
     if let Some(paths) = list(fs, &new)? {

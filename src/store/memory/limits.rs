@@ -90,7 +90,7 @@ impl MemoryStore {
     /// Removes expired messages, or asks the owner to do so. Returns when the next ones expire, if
     /// ever.
     pub(super) fn expire_at(&mut self, now_ns: i64) -> Option<i64> {
-        let mut due = self.take_old(now_ns);
+        let mut due = self.take_expired(now_ns);
         self.expiries.expire(now_ns, |seq, _| {
             long_step::count(1);
             due.push(seq);
@@ -99,7 +99,7 @@ impl MemoryStore {
         due.extend(self.proposals.due(now_ns));
         due.sort_unstable();
         due.dedup();
-        if self.marks_ends() {
+        if self.writes_delete_markers() {
             due.iter().for_each(|seq| self.propose(*seq, now_ns));
         } else {
             due.iter().for_each(|seq| _ = self.remove_one(*seq, false));
@@ -108,12 +108,12 @@ impl MemoryStore {
     }
 
     /// Whether the owner must write subject delete markers.
-    fn marks_ends(&self) -> bool {
+    fn writes_delete_markers(&self) -> bool {
         self.config.subject_delete_marker_ttl.0 >= SECOND_NS
     }
 
     /// The messages that have exceeded `max_age` since the last call.
-    fn take_old(&mut self, now_ns: i64) -> Vec<u64> {
+    fn take_expired(&mut self, now_ns: i64) -> Vec<u64> {
         let mut old = Vec::new();
         let Some(oldest_ns) = self.oldest_ns(now_ns) else { return old };
         for (seq, message) in self.messages.range(self.aged_seq..=self.last_seq) {
@@ -149,7 +149,7 @@ impl MemoryStore {
     pub(super) fn reconsider(&mut self, now_ns: i64) {
         // The new limit on age may differ, so check all messages again.
         self.aged_seq = 0;
-        let marks = self.marks_ends();
+        let marks = self.writes_delete_markers();
         let asked: Vec<u64> = self.proposals.iter().collect();
         for seq in asked {
             if marks && self.is_due(seq, now_ns) {

@@ -162,7 +162,7 @@ impl MemoryStore {
     }
 
     /// Sets the first sequence to that of the first remaining message.
-    fn settle_first(&mut self) {
+    fn advance_first_seq(&mut self) {
         let first = self.messages.range(self.first_seq..=self.last_seq).next();
         self.first_seq = first.map_or(self.last_seq.saturating_add(1), |(seq, _)| seq);
     }
@@ -171,7 +171,7 @@ impl MemoryStore {
     fn remove_one(&mut self, seq: u64, wipe: bool) -> bool {
         let Some(mut message) = self.unlink(seq) else { return false };
         if seq == self.first_seq {
-            self.settle_first();
+            self.advance_first_seq();
         }
         self.effects.push_removed(seq, message.subject());
         if wipe {
@@ -186,7 +186,7 @@ impl MemoryStore {
             return u64::from(self.remove_one(*seq, false));
         }
         let removed = seqs.iter().filter_map(|seq| self.unlink(*seq)).count();
-        self.settle_first();
+        self.advance_first_seq();
         removed as u64
     }
 

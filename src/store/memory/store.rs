@@ -202,7 +202,7 @@ impl StreamStore for MemoryStore {
         let below = self.messages.range(self.first_seq..=seq.saturating_sub(1));
         let seqs: Vec<u64> = below.map(|(seq, _)| seq).collect();
         let removed = seqs.iter().filter_map(|seq| self.unlink(*seq)).count();
-        self.settle_first();
+        self.advance_first_seq();
         Ok(removed as u64)
     }
 

@@ -101,7 +101,7 @@ struct Migration {
 }
 
 /// A group of this server at one moment.
-struct Watched<'a> {
+struct LocalGroup<'a> {
     asset: &'a Asset,
     known: &'a Assigned,
     assigned: &'a RaftGroup,
@@ -142,28 +142,28 @@ impl Cluster {
         let mut settled = Vec::new();
         for (asset, migration) in &mut running {
             let table = self.table();
-            let Some(watched) = self.unsettled(&table, asset) else {
+            let Some(local) = self.unsettled(&table, asset) else {
                 settled.push(asset.clone());
                 continue;
             };
-            if watched.status.is_leader {
-                let view = self.view(&watched, migration, &mut progress).await;
+            if local.status.is_leader {
+                let view = self.view(&local, migration, &mut progress).await;
                 let name = |peer: &str| {
                     self.peers
                         .find(peer)
                         .map_or_else(|| format!("with id {peer}"), |peer| peer.name)
                 };
-                if !watched.is_legacy {
+                if !local.is_legacy {
                     let (step, status) = view.next(&name);
-                    self.take_step(&watched, migration, step);
-                    statuses.insert(watched.assigned.name.clone(), status);
+                    self.take_step(&local, migration, step);
+                    statuses.insert(local.assigned.name.clone(), status);
                 } else if let Some(step) = view.next_legacy(&name) {
-                    self.take_step(&watched, migration, step);
+                    self.take_step(&local, migration, step);
                 } else {
-                    self.end_legacy_move(&watched, migration);
+                    self.end_legacy_move(&local, migration);
                 }
-            } else if watched.status.leader.is_none() {
-                self.evict_removed(&watched);
+            } else if local.status.leader.is_none() {
+                self.evict_removed(&local);
             }
         }
         settled.iter().for_each(|asset| _ = running.remove(asset));
@@ -172,7 +172,7 @@ impl Cluster {
     }
 
     /// An asset's group, if it runs here and has not reached its assigned state.
-    fn unsettled<'a>(&self, table: &'a Table, asset: &'a Asset) -> Option<Watched<'a>> {
+    fn unsettled<'a>(&self, table: &'a Table, asset: &'a Asset) -> Option<LocalGroup<'a>> {
         let known = table.get(&asset.account, &asset.stream)?;
         let stream = self.account(&asset.account)?.stream(&asset.stream).ok()?;
         let (assigned, replicas, group) = if asset.consumer.is_empty() {
@@ -194,21 +194,21 @@ impl Cluster {
                 None => stream.state().last_seq,
             };
             let is_legacy = assigned.desired.is_none() && self.is_legacy(&known.stream.group);
-            Watched { asset, known, assigned, replicas, group, status, last_seq, is_legacy }
+            LocalGroup { asset, known, assigned, replicas, group, status, last_seq, is_legacy }
         })
     }
 
     /// Gathers what the next step depends on.
     async fn view<'a>(
         &self,
-        watched: &Watched<'a>,
+        local: &LocalGroup<'a>,
         migration: &mut Migration,
         progress: &mut Progress,
     ) -> View<'a> {
-        let &Watched { asset, known, assigned, replicas, ref group, ref status, .. } = watched;
-        let mut live = names(&group.answering(&assigned.ids()));
+        let &LocalGroup { asset, known, assigned, replicas, ref group, ref status, .. } = local;
+        let mut live = names(&group.responsive_peers(&assigned.ids()));
         live.retain(|peer| !self.peers.all_offline([peer]));
-        let current = self.caught_up(watched, &live, migration, progress).await;
+        let current = self.caught_up(local, &live, migration, progress).await;
         let mut members = status.peers.clone();
         members.sort_by_cached_key(|peer| {
             let name = peer.id.to_string();
@@ -216,13 +216,13 @@ impl Cluster {
         });
         let is_stream = asset.consumer.is_empty();
         let hosts = match is_stream {
-            _ if watched.is_legacy => known.stream.consumer_hosts(),
+            _ if local.is_legacy => known.stream.consumer_hosts(),
             true => assigned.target().0,
             false => &known.stream.group.peers,
         };
         let mut consumers = known.consumers.values().take_while(|_| is_stream);
         let blocking = consumers.find(|one| !without(&one.group.peers, hosts).is_empty());
-        let awaits_stream = watched.is_legacy && !is_stream && self.holds_interest(&known.stream);
+        let awaits_stream = local.is_legacy && !is_stream && self.holds_interest(&known.stream);
         View {
             leader: self.id.to_string(),
             term: status.term,
@@ -240,15 +240,15 @@ impl Cluster {
     /// The `live` members that have both the log and the stream's messages.
     async fn caught_up(
         &self,
-        watched: &Watched<'_>,
+        local: &LocalGroup<'_>,
         live: &[String],
         migration: &mut Migration,
         progress: &mut Progress,
     ) -> Vec<String> {
-        let Watched { asset, known, status, .. } = watched;
+        let LocalGroup { asset, known, status, .. } = local;
         let of = (status.term, status.peers.iter().map(|peer| peer.id).collect());
         if migration.of != of {
-            let (goal, stored) = ((status.last.1, watched.last_seq), vec![self.id.to_string()]);
+            let (goal, stored) = ((status.last.1, local.last_seq), vec![self.id.to_string()]);
             *migration = Migration { of, goal, stored, ..Migration::default() };
         }
         let logged =
@@ -257,7 +257,7 @@ impl Cluster {
             logged.map(|peer| peer.id.to_string()).filter(|peer| live.contains(peer)).collect();
         // A server before 2.15 ignores a consumer's snapshot if it leads by the time that it
         // applies it, so there the log is not enough.
-        if !asset.consumer.is_empty() && !watched.is_legacy {
+        if !asset.consumer.is_empty() && !local.is_legacy {
             return match &known.stream.group.desired {
                 Some(desired) if !desired.members.is_empty() => among(&logged, &desired.members),
                 _ => logged,
@@ -265,7 +265,7 @@ impl Cluster {
         }
         if migration.asked.is_none_or(|at| status.now.since(at) >= REPEAT) {
             // A consumer may have been reset meanwhile.
-            let goal = migration.goal.1.min(watched.last_seq);
+            let goal = migration.goal.1.min(local.last_seq);
             for peer in without(&logged, &migration.stored) {
                 match progress.last_seq(self, &peer, asset).await >= Some(goal) {
                     true => migration.stored.push(peer),
@@ -277,8 +277,8 @@ impl Cluster {
     }
 
     /// A step that the group refuses now is decided again in the next round.
-    fn take_step(&self, watched: &Watched<'_>, migration: &mut Migration, step: Step) {
-        let Watched { asset, group, status, .. } = watched;
+    fn take_step(&self, local: &LocalGroup<'_>, migration: &mut Migration, step: Step) {
+        let LocalGroup { asset, group, status, .. } = local;
         let id = |peer: String| PeerId::decode(peer.as_bytes());
         match step {
             Step::Wait => {}
@@ -294,7 +294,7 @@ impl Cluster {
                 // A single peer gives up its log, so its store has to be durable first.
                 if report.matches
                     && report.meta_peers.len() == 1
-                    && let Err(e) = self.save_asset(watched)
+                    && let Err(e) = self.save_asset(local)
                 {
                     self.ctx.hub.log.warn(format_args!("RAFT [{}] Error syncing: {e}", group.name));
                 } else {
@@ -312,52 +312,55 @@ impl Cluster {
 
     /// Saves what only the group's log holds. A server that restarts with the final assignment of
     /// a single peer never reads that log. Blocks.
-    fn save_asset(&self, watched: &Watched<'_>) -> io::Result<()> {
-        let Asset { account, stream, consumer } = watched.asset;
+    fn save_asset(&self, local: &LocalGroup<'_>) -> io::Result<()> {
+        let Asset { account, stream, consumer } = local.asset;
         let stream = self.account(account).and_then(|account| account.stream(stream).ok());
         match stream.and_then(|stream| stream.consumer(consumer).ok()) {
             Some(consumer) => consumer.save_now().map_err(io::Error::other),
-            None => watched.group.save_owner(),
+            None => local.group.save_owner(),
         }
     }
 
     /// Proposes the assignment that names only the target. Blocks.
-    fn end_legacy_move(&self, watched: &Watched<'_>, migration: &mut Migration) {
-        let Watched { asset, known, assigned, group, status, .. } = watched;
+    fn end_legacy_move(&self, local: &LocalGroup<'_>, migration: &mut Migration) {
+        let LocalGroup { asset, known, assigned, group, status, .. } = local;
         // The proposal replaces the whole assignment, so an outdated one would undo an update.
         if !self.is_current() || migration.ended.is_some_and(|at| status.now.since(at) < REPEAT_END)
         {
             return;
         }
         migration.ended = Some(status.now);
-        if let Err(e) = self.save_asset(watched) {
+        if let Err(e) = self.save_asset(local) {
             return self.ctx.hub.log.warn(format_args!("RAFT [{}] Error syncing: {e}", group.name));
         }
-        let target = assigned.with_legacy_target(watched.replicas);
+        let target = assigned.with_legacy_target(local.replicas);
         let group = RaftGroup {
             preferred: self.id.to_string(),
             cluster: self.ctx.cluster_name(),
-            ..target.arrived(watched.replicas, &mut self.stamp())
+            ..target.arrived(local.replicas, &mut self.stamp())
         };
         self.forward(&match known.consumers.get(&asset.consumer) {
-            Some(one) => Change::Consumer(Arc::new(ConsumerAssignment { group, ..one.unasked() })),
+            Some(one) => {
+                Change::Consumer(Arc::new(ConsumerAssignment { group, ..one.without_request() }))
+            }
             None => {
-                let stream = StreamAssignment { group, restore: None, ..known.stream.unasked() };
+                let stream =
+                    StreamAssignment { group, restore: None, ..known.stream.without_request() };
                 Change::StreamUpdate(Arc::new(stream))
             }
         });
     }
 
     /// Gives a group its quorum back by dropping the peers that an operator has removed.
-    fn evict_removed(&self, watched: &Watched<'_>) {
-        let Watched { assigned, group, .. } = watched;
+    fn evict_removed(&self, local: &LocalGroup<'_>) {
+        let LocalGroup { assigned, group, .. } = local;
         let was_removed = |peer: &PeerId| match &assigned.desired {
             Some(desired) => desired.removed.contains(&peer.to_string()),
             // Servers before 2.15 only leave the peer out.
-            None => watched.is_legacy,
+            None => local.is_legacy,
         };
         let mut removed = group.peers();
-        removed.extend(watched.status.changing);
+        removed.extend(local.status.changing);
         removed.retain(|peer| was_removed(peer) && !assigned.has(*peer));
         if !removed.is_empty()
             && self.is_current()
@@ -370,7 +373,7 @@ impl Cluster {
                 .log
                 .info(format_args!("JetStream cluster evicted peers [{evicted}] for group {name}"));
             // A new peer only observes until it has data, which nobody is left to send.
-            if watched.status.last.1 == 0 && (!assigned.scale_up || assigned.peers.len() == 1) {
+            if local.status.last.1 == 0 && (!assigned.scale_up || assigned.peers.len() == 1) {
                 group.set_observer(false);
             }
             group.campaign();

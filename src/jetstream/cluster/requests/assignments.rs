@@ -75,7 +75,7 @@ impl Cluster {
                 state: request.state,
                 config: Arc::default(),
             };
-            let new = new.understood();
+            let new = new.with_parsed_config();
             let Ok(group) = new_group(self, table, known, &new.config) else { return Vec::new() };
             vec![Change::Consumer(Arc::new(ConsumerAssignment { group, ..new }))]
         });
@@ -87,7 +87,7 @@ impl Cluster {
         self.propose(|table| {
             let known = table.consumer(&request.account, &request.stream, &request.consumer);
             let meant = known.filter(|one| one.created.unix_ns() == request.created.unix_ns());
-            Vec::from_iter(meant.map(|one| Change::ConsumerGone(Arc::new(one.unasked()))))
+            Vec::from_iter(meant.map(|one| Change::ConsumerGone(Arc::new(one.without_request()))))
         });
     }
 }

@@ -3,7 +3,7 @@
 use super::{Cluster, Decision};
 use crate::config::accounts::AccountJetStream;
 use crate::jetstream::api::consumers::{
-    self, CreateConsumerRequest, PauseRequest, check_identity, make_lasting,
+    self, CreateConsumerRequest, PauseRequest, check_identity, make_durable,
 };
 use crate::jetstream::api::{Call, Outcome};
 use crate::jetstream::cluster::assignment::{
@@ -21,7 +21,7 @@ use std::sync::Arc;
 /// The length of a generated consumer name.
 const NAME_LEN: usize = 8;
 
-fn asked(call: &Call<'_>, assignment: ConsumerAssignment) -> Arc<ConsumerAssignment> {
+fn with_request(call: &Call<'_>, assignment: ConsumerAssignment) -> Arc<ConsumerAssignment> {
     Arc::new(ConsumerAssignment {
         client: Some(call.requester().for_proposal()),
         subject: String::from_utf8_lossy(&call.request.subject).into_owned(),
@@ -37,14 +37,15 @@ pub fn create(cluster: &Arc<Cluster>, call: &Call<'_>, is_enough: bool) -> Outco
         && request.config.direct
     {
         let (account, stream) = (&call.account.account.name, &request.stream_name);
-        let known = cluster
-            .look_anywhere(|table| table.get(account, stream).map(|one| one.stream.config.clone()));
+        let known = cluster.read_latest_table(|table| {
+            table.get(account, stream).map(|one| one.stream.config.clone())
+        });
         // Only the meta leader knows all consumers that count towards a limit.
         let is_counted = |stream: &StreamConfig| {
             config::is_counted(&request.config)
                 && config::is_limited(stream, &call.account.limits.load())
         };
-        if known.is_some_and(|known| request.is_passing(known.retention) && !is_counted(&known)) {
+        if known.is_some_and(|known| request.is_transient(known.retention) && !is_counted(&known)) {
             return match call.account.stream(stream) {
                 Ok(stream) if stream.leads() => Outcome::Answer(consumers::create(call)),
                 // A source waits long for its answer, so it must not get lost in an election.
@@ -53,24 +54,26 @@ pub fn create(cluster: &Arc<Cluster>, call: &Call<'_>, is_enough: bool) -> Outco
             };
         }
     }
-    cluster.lead_decision(call, is_enough, create_everywhere)
+    cluster.decide_as_leader(call, is_enough, propose_consumer)
 }
 
-fn create_everywhere(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
+fn propose_consumer(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
     let request = CreateConsumerRequest::read(call)?;
     let CreateConsumerRequest { stream_name, mut config, action, pedantic } = request;
     if config.direct && config.sourcing && !config.name.is_empty() {
-        make_lasting(&mut config);
+        make_durable(&mut config);
     }
     let account = call.account;
-    let (whose, created) = (&account.account.name, Time::from_unix_ns(cluster.ctx.now_ns()));
-    let since = cluster.look(|table| Some(table.get(whose, &stream_name)?.stream.created))?;
+    let (account_name, created) = (&account.account.name, Time::from_unix_ns(cluster.ctx.now_ns()));
+    let since = cluster
+        .read_proposed_table(|table| Some(table.get(account_name, &stream_name)?.stream.created))?;
     let since = since.ok_or(errors::STREAM_NOT_FOUND)?;
     check_identity(call, &config, &identity(since))?;
     // The cluster would keep the assignment of a direct consumer after its end.
     config.direct = false;
     let read = |table: &Table| {
-        let known = table.get(whose, &stream_name).filter(|known| known.stream.created == since);
+        let known =
+            table.get(account_name, &stream_name).filter(|known| known.stream.created == since);
         let known = known.ok_or(errors::STREAM_NOT_FOUND)?;
         let named = |(name, one): (&String, &Arc<ConsumerAssignment>)| {
             let is_named = !one.config.name.is_empty() || !one.config.durable_name.is_empty();
@@ -86,7 +89,7 @@ fn create_everywhere(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
         config::plan(config.clone(), action, &setting, all, is_bound)
     };
     cluster.check_and_decide(read, check, |table, plan| {
-        let known = table.get(whose, &stream_name).ok_or(errors::STREAM_NOT_FOUND)?;
+        let known = table.get(account_name, &stream_name).ok_or(errors::STREAM_NOT_FOUND)?;
         let stream = &*known.stream.config;
         let assignment = match plan {
             Plan::Change(name, config) => {
@@ -99,11 +102,11 @@ fn create_everywhere(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
                 }
                 let scales = consumer_replicas(&config, stream)
                     != consumer_replicas(&consumer.config, stream);
-                let mut changed = consumer.unasked().with_config(config);
+                let mut changed = consumer.without_request().with_config(config);
                 if scales && let Some(group) = cluster.consumer_group(&changed, &known.stream, &[])
                 {
                     let (before, after) = (consumer.group.target().0, group.target().0);
-                    cluster.chooser(table, |chooser| chooser.check_scaling(before, after, 1))?;
+                    cluster.placer(table, |placer| placer.check_scaling(before, after, 1))?;
                     changed.group = group;
                 }
                 changed
@@ -119,7 +122,7 @@ fn create_everywhere(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
                 ConsumerAssignment::new(client, created, place, config, group)
             }
         };
-        Ok(vec![Change::Consumer(asked(call, assignment))])
+        Ok(vec![Change::Consumer(with_request(call, assignment))])
     })?;
     Ok(None)
 }
@@ -159,17 +162,17 @@ pub(super) fn new_group(
     };
     let mut peers = stream.group.peers.clone();
     shuffle(&mut peers, rng);
-    cluster.chooser(table, |chooser| {
+    cluster.placer(table, |placer| {
         peers.sort_by_cached_key(|peer| {
             let is_leaving = !stream.consumer_hosts().contains(peer);
-            (is_down(peer), is_empty(peer), chooser.is_unreachable(peer), is_leaving)
+            (is_down(peer), is_empty(peer), placer.is_unreachable(peer), is_leaving)
         });
     });
     peers.truncate(consumer_replicas(config, &stream.config));
     let has_quorum = peers.iter().filter(|peer| !is_down(peer)).count() > peers.len() / 2;
     if !has_quorum
         || peers.len() > 1
-            && cluster.chooser(table, |chooser| peers.iter().any(|peer| chooser.is_full(peer)))
+            && cluster.placer(table, |placer| peers.iter().any(|peer| placer.is_full(peer)))
     {
         return Err(errors::INSUFFICIENT_RESOURCES);
     }
@@ -191,7 +194,7 @@ pub fn delete(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
     cluster.decide(|table| {
         let known = table.get(account, &stream).ok_or(errors::STREAM_NOT_FOUND)?;
         let consumer = known.consumers.get(&name).ok_or(errors::CONSUMER_NOT_FOUND)?;
-        Ok(vec![Change::ConsumerGone(asked(call, ConsumerAssignment::clone(consumer)))])
+        Ok(vec![Change::ConsumerGone(with_request(call, ConsumerAssignment::clone(consumer)))])
     })?;
     Ok(None)
 }
@@ -206,7 +209,7 @@ pub fn pause(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
         if let Some(reason) = Offline::consumer_reason(consumer) {
             return Err(errors::consumer_offline_reason(reason));
         }
-        let new = consumer.unasked();
+        let new = consumer.without_request();
         Ok(vec![Change::Consumer(Arc::new(new.with_config(request.apply(&consumer.config))))])
     })?;
     Ok(Some(request.answer(cluster.ctx.now_ns())))

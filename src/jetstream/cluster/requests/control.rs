@@ -135,7 +135,7 @@ impl Cluster {
         if !request.reply.is_empty() {
             self.send(&request.reply, b"", text.as_bytes());
         }
-        self.tell_system(&ApiAudit {
+        self.publish_system_event(&ApiAudit {
             server: &self.ctx.identity.name,
             client: &Some(Asker::Elsewhere(self.operator_of(request).for_advisory())),
             subject: &String::from_utf8_lossy(&request.subject),
@@ -249,7 +249,13 @@ impl Cluster {
             "JetStream cluster quorum lowered from {prev_quorum} to {new_quorum}"
         ));
         let cluster = &self.ctx.cluster_name();
-        self.tell_system(&MetaRescue { server, server_id, prev_quorum, new_quorum, cluster });
+        self.publish_system_event(&MetaRescue {
+            server,
+            server_id,
+            prev_quorum,
+            new_quorum,
+            cluster,
+        });
         Ok(json::compact(&Rescued { server, server_id, prev_quorum, new_quorum }))
     }
 
@@ -277,9 +283,9 @@ impl Cluster {
             let mut changes = Vec::new();
             for assigned in table.of_account(account) {
                 for consumer in assigned.consumers.values() {
-                    changes.push(Change::ConsumerGone(Arc::new(consumer.unasked())));
+                    changes.push(Change::ConsumerGone(Arc::new(consumer.without_request())));
                 }
-                changes.push(Change::StreamGone(Arc::new(assigned.stream.unasked())));
+                changes.push(Change::StreamGone(Arc::new(assigned.stream.without_request())));
             }
             let (log, count) = (&self.ctx.hub.log, table.of_account(account).count());
             log.info(format_args!("Purge request for account {account} (streams: {count})"));

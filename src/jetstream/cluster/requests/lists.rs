@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// The fields that identify a stream or consumer info response.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Described {
+struct InfoResponse {
     /// The consumer's name.
     name: String,
     /// Holds the stream's name.
@@ -63,7 +63,7 @@ impl Listing {
             && !awaited.is_empty()
             && let Some(reply) = replies.next(REPLY_TIMEOUT).await
         {
-            let Described { name, config, offline_reason } =
+            let InfoResponse { name, config, offline_reason } =
                 json::from_slice(&reply.payload).unwrap_or_default();
             let name = if name.is_empty() { config.name } else { name };
             if let Ok(text) =
@@ -84,16 +84,16 @@ impl Listing {
 
 /// `STREAM.NAMES`.
 pub fn name_streams(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
-    let streams = cluster.look(|table| table.configs(&call.account.account.name))?;
+    let streams = cluster.read_proposed_table(|table| table.configs(&call.account.account.name))?;
     lists::name_streams(call, streams).map(Some)
 }
 
 /// `STREAM.LIST`.
 pub fn streams(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
     let account = &call.account.account.name;
-    let streams = cluster.look(|table| table.configs(account))?;
+    let streams = cluster.read_proposed_table(|table| table.configs(account))?;
     let (page, streams) = lists::streams_to_list(call, streams)?;
-    let assigned: Vec<_> = cluster.look_anywhere(|table| {
+    let assigned: Vec<_> = cluster.read_latest_table(|table| {
         streams.iter().filter_map(|stream| table.get(account, &stream.name).cloned()).collect()
     });
     let mut listing = Listing::default();
@@ -112,7 +112,7 @@ fn consumers_of(
     call: &Call<'_>,
     stream: &str,
 ) -> Result<Vec<String>, errors::ApiError> {
-    cluster.look(|table| {
+    cluster.read_proposed_table(|table| {
         let known = table.get(&call.account.account.name, stream);
         let known = known.ok_or(errors::STREAM_NOT_FOUND)?;
         Ok(known.consumers.keys().cloned().collect())
@@ -128,7 +128,7 @@ pub fn name_consumers(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
 pub fn consumers(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
     let (account, stream) = (&call.account.account.name, call.name(2));
     let (page, names) = lists::consumers_to_list(call, consumers_of(cluster, call, &stream)?)?;
-    let assigned: Vec<_> = cluster.look_anywhere(|table| {
+    let assigned: Vec<_> = cluster.read_latest_table(|table| {
         names.iter().filter_map(|name| table.consumer(account, &stream, name).cloned()).collect()
     });
     let mut listing = Listing::default();
@@ -151,6 +151,7 @@ pub fn account_info(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
             .map(|consumer| consumer_replicas(&consumer.config, &one.stream.config))
             .collect(),
     };
-    let streams: Vec<_> = cluster.look(|table| table.of_account(name).map(used).collect())?;
+    let streams: Vec<_> =
+        cluster.read_proposed_table(|table| table.of_account(name).map(used).collect())?;
     Ok(Some(account::describe(call, &streams)))
 }

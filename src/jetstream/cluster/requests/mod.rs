@@ -148,7 +148,7 @@ impl Cluster {
             status.is_some_and(|status| status.applied >= status.commit)
         };
         // The last look at the table follows the status, so it has all that counts as applied.
-        self.look(lacks).is_ok_and(|is_unknown| {
+        self.read_proposed_table(lacks).is_ok_and(|is_unknown| {
             is_unknown || lacks(&self.table()) && is_applied() && lacks(&self.table())
         })
     }
@@ -174,7 +174,7 @@ impl Cluster {
                         let handle = async {
                             match control {
                                 Some(control) => cluster.answer_control(&control, &request).await,
-                                None => cluster.take_stranger(&account, request).await,
+                                None => cluster.handle_unloaded_account(&account, request).await,
                             }
                         };
                         if tasks::panics(handle).await {
@@ -187,7 +187,7 @@ impl Cluster {
     }
 
     /// Takes the request of an account that has no JetStream here, or is not loaded yet. Blocks.
-    async fn take_stranger(&self, name: &str, request: Request) {
+    async fn handle_unloaded_account(&self, name: &str, request: Request) {
         let (enabled, account) = (self.fetch_account(name).await, self.setting.accounts.get(name));
         service::publish(&self.ctx.hub, self.endpoint(), |posts| {
             if let Some(account) = enabled {
@@ -210,14 +210,14 @@ impl Cluster {
         call: &Call<'_>,
         place: Place,
         handler: Option<Handler>,
-        is_enough: bool,
+        is_level_enough: bool,
     ) -> Outcome {
         let concerned = match place {
-            Place::Meta(decide) => return self.lead_decision(call, is_enough, decide),
-            Place::Depends(decide) => return decide(self, call, is_enough),
-            Place::Stream(at) => self.speaks_for_stream(call, &call.name(at)),
+            Place::Meta(decide) => return self.decide_as_leader(call, is_level_enough, decide),
+            Place::Depends(decide) => return decide(self, call, is_level_enough),
+            Place::Stream(at) => self.check_stream_responder(call, &call.name(at)),
             Place::Consumer(at) => {
-                self.speaks_for_consumer(call, &call.name(at), &call.name(at + 1))
+                self.check_consumer_responder(call, &call.name(at), &call.name(at + 1))
             }
         };
         match (concerned, handler) {
@@ -228,7 +228,7 @@ impl Cluster {
                 Outcome::Answer(handler(call))
             }
             (Err(outcome), _) => outcome,
-            (Ok(()), _) if !is_enough => errors::REQUIRED_API_LEVEL.into(),
+            (Ok(()), _) if !is_level_enough => errors::REQUIRED_API_LEVEL.into(),
             (Ok(()), Some(handler)) => {
                 let answer = handler(call);
                 if call.is_late() { Outcome::Silence } else { Outcome::Answer(answer) }
@@ -239,14 +239,14 @@ impl Cluster {
 
     /// Runs `decide` if this server is the meta leader. Without a leader, every server responds
     /// "temporarily unavailable".
-    fn lead_decision(
+    fn decide_as_leader(
         self: &Arc<Self>,
         call: &Call<'_>,
-        is_enough: bool,
+        is_level_enough: bool,
         decide: fn(&Arc<Self>, &Call<'_>) -> Decision,
     ) -> Outcome {
         match self.is_leader() {
-            true if !is_enough => errors::REQUIRED_API_LEVEL.into(),
+            true if !is_level_enough => errors::REQUIRED_API_LEVEL.into(),
             true => match decide(self, call) {
                 Ok(Some(answer)) => Outcome::Answer(Ok(answer)),
                 Ok(None) => Outcome::Silence,
@@ -262,31 +262,31 @@ impl Cluster {
     }
 
     /// Reads the table of assignments; on the leader, including uncommitted proposals.
-    fn look_anywhere<R>(&self, look: impl Fn(&Table) -> R) -> R {
-        self.look(&look).unwrap_or_else(|_| look(&self.table()))
+    fn read_latest_table<R>(&self, read: impl Fn(&Table) -> R) -> R {
+        self.read_proposed_table(&read).unwrap_or_else(|_| read(&self.table()))
     }
 
     /// Checks that this server is the one to respond for a stream.
     ///
     /// # Errors
     /// The request's outcome, if this server does not answer for the stream.
-    fn speaks_for_stream(&self, call: &Call<'_>, name: &str) -> Result<(), Outcome> {
+    fn check_stream_responder(&self, call: &Call<'_>, name: &str) -> Result<(), Outcome> {
         let account = &call.account.account.name;
         let find = |table: &Table| table.get(account, name).map(|one| one.stream.group.clone());
         let group = self.assigned_group(call, find)?;
         let local = call.account.stream(name);
         let missing = errors::STREAM_NOT_FOUND;
-        self.speaks(call, group, missing, errors::STREAM_OFFLINE, || match local {
-            Ok(stream) if stream.leads() => Speaks::Here,
-            Ok(stream) => Speaks::of(stream.replica().and_then(|replica| replica.group())),
-            Err(error) if error == errors::STREAM_NOT_FOUND => Speaks::NotOpen,
+        self.check_responder(call, group, missing, errors::STREAM_OFFLINE, || match local {
+            Ok(stream) if stream.leads() => Responder::Here,
+            Ok(stream) => Responder::of(stream.replica().and_then(|replica| replica.group())),
+            Err(error) if error == errors::STREAM_NOT_FOUND => Responder::NotOpen,
             // The stream is offline here; the handler reports why.
-            Err(_) => Speaks::Here,
+            Err(_) => Responder::Here,
         })
     }
 
-    /// As [`Cluster::speaks_for_stream`], for a consumer.
-    fn speaks_for_consumer(
+    /// As [`Cluster::check_stream_responder`], for a consumer.
+    fn check_consumer_responder(
         &self,
         call: &Call<'_>,
         stream: &str,
@@ -296,17 +296,17 @@ impl Cluster {
         let find =
             |table: &Table| table.consumer(account, stream, name).map(|one| one.group.clone());
         let group = self.assigned_group(call, find)?;
-        let missing = match self.look_anywhere(|table| table.get(account, stream).is_some()) {
+        let missing = match self.read_latest_table(|table| table.get(account, stream).is_some()) {
             true => errors::CONSUMER_NOT_FOUND,
             false => errors::STREAM_NOT_FOUND,
         };
         let local = call.account.stream(stream).and_then(|stream| stream.consumer(name));
         let unknown = [errors::CONSUMER_NOT_FOUND, errors::STREAM_NOT_FOUND];
-        self.speaks(call, group, missing, errors::CONSUMER_OFFLINE, || match local {
-            Ok(consumer) if consumer.leads() => Speaks::Here,
-            Ok(consumer) => Speaks::of(consumer.replica().and_then(|replica| replica.group())),
-            Err(error) if unknown.contains(&error) => Speaks::NotOpen,
-            Err(_) => Speaks::Here,
+        self.check_responder(call, group, missing, errors::CONSUMER_OFFLINE, || match local {
+            Ok(consumer) if consumer.leads() => Responder::Here,
+            Ok(consumer) => Responder::of(consumer.replica().and_then(|replica| replica.group())),
+            Err(error) if unknown.contains(&error) => Responder::NotOpen,
+            Err(_) => Responder::Here,
         })
     }
 
@@ -323,7 +323,7 @@ impl Cluster {
         call: &Call<'_>,
         find: impl Fn(&Table) -> Option<RaftGroup>,
     ) -> Result<Option<RaftGroup>, Outcome> {
-        let found = self.look_anywhere(&find);
+        let found = self.read_latest_table(&find);
         let Some(meta) = self.group().filter(|_| is_info(call)) else { return Ok(found) };
         let leads = self.is_leader();
         if leads && call.request.was_absent {
@@ -343,13 +343,13 @@ impl Cluster {
         }
     }
 
-    fn speaks(
+    fn check_responder(
         &self,
         call: &Call<'_>,
         group: Option<RaftGroup>,
         missing: ApiError,
         offline: ApiError,
-        who: impl FnOnce() -> Speaks,
+        who: impl FnOnce() -> Responder,
     ) -> Result<(), Outcome> {
         let (leads, leaderless) = (self.is_leader(), self.is_leaderless());
         match group {
@@ -361,13 +361,13 @@ impl Cluster {
                 Err(Outcome::Late(offline))
             }
             Some(group) => match who() {
-                Speaks::Here => Ok(()),
-                Speaks::Soon => Err(Outcome::Again),
-                Speaks::NotOpen if !leaderless && group.has(self.id) && is_info(call) => {
+                Responder::Here => Ok(()),
+                Responder::Soon => Err(Outcome::Again),
+                Responder::NotOpen if !leaderless && group.has(self.id) && is_info(call) => {
                     Err(Outcome::Again)
                 }
-                Speaks::Elsewhere | Speaks::NotOpen if !leaderless => Err(Outcome::Silence),
-                Speaks::Elsewhere | Speaks::NotOpen | Speaks::Nobody => {
+                Responder::Elsewhere | Responder::NotOpen if !leaderless => Err(Outcome::Silence),
+                Responder::Elsewhere | Responder::NotOpen | Responder::Nobody => {
                     Err(Outcome::Late(errors::CLUSTER_NOT_AVAIL))
                 }
             },
@@ -376,7 +376,7 @@ impl Cluster {
 }
 
 /// The server that answers for a stream or consumer, as far as this one knows.
-enum Speaks {
+enum Responder {
     Here,
     Elsewhere,
     /// It does not run on this server, or not yet.
@@ -387,7 +387,7 @@ enum Speaks {
     Nobody,
 }
 
-impl Speaks {
+impl Responder {
     /// For a group that this server does not lead; `None` if it is being joined.
     fn of(group: Option<Arc<Group>>) -> Self {
         match group {

@@ -6,7 +6,7 @@ use crate::jetstream::cluster::assignment::{
     RaftGroup, Requester, StreamAssignment, consumer_replicas,
 };
 use crate::jetstream::cluster::desired::{among, without};
-use crate::jetstream::cluster::placement::Chooser;
+use crate::jetstream::cluster::placement::Placer;
 use crate::jetstream::cluster::table::Table;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::{RetentionPolicy, StreamConfig};
@@ -24,7 +24,7 @@ pub struct MoveRequest {
     tags: Vec<String>,
 }
 
-fn check_at_rest(stream: &StreamAssignment) -> Result<(), ApiError> {
+fn check_no_migration(stream: &StreamAssignment) -> Result<(), ApiError> {
     match stream.group.desired {
         _ if stream.is_moving() => Err(errors::STREAM_MOVE_IN_PROGRESS),
         Some(_) => Err(errors::STREAM_RECONFIGURE_IN_PROGRESS),
@@ -46,10 +46,9 @@ impl Cluster {
         let mut group = match (moves, new.num_replicas != old.num_replicas) {
             (true, true) => return Err(errors::STREAM_MOVE_AND_SCALE),
             (true, false) => {
-                check_at_rest(stream)?;
-                let target = self.chooser(table, |chooser| {
-                    chooser.group(client, new, &mut self.ctx.hub.rng())
-                })?;
+                check_no_migration(stream)?;
+                let target = self
+                    .placer(table, |placer| placer.group(client, new, &mut self.ctx.hub.rng()))?;
                 self.moving(stream, target.peers, target.cluster)
             }
             (false, true) => self.scaling(table, stream, new)?,
@@ -57,7 +56,7 @@ impl Cluster {
         };
         let changes_retention = new.retention != old.retention;
         if changes_retention && group.is_replicated() && group.desired.is_none() {
-            group.head_for(stream.consumer_hosts().to_vec(), &mut self.stamp()).moves =
+            group.set_target(stream.consumer_hosts().to_vec(), &mut self.stamp()).moves =
                 stream.is_moving();
         }
         if let Some(desired) = &mut group.desired {
@@ -73,7 +72,7 @@ impl Cluster {
 
     fn moving(&self, stream: &StreamAssignment, peers: Vec<String>, cluster: String) -> RaftGroup {
         let mut group = stream.group.clone();
-        let desired = group.head_for(peers, &mut self.stamp());
+        let desired = group.set_target(peers, &mut self.stamp());
         (desired.cluster, desired.moves, desired.origin) =
             (cluster, true, Some(stream.as_origin()));
         group
@@ -91,7 +90,7 @@ impl Cluster {
         let (mut group, mut stamp) = (stream.group.clone(), self.stamp());
         let (peers, cluster) = stream.group.target();
         if new.num_replicas <= peers.len() as i64 {
-            group.head_for(peers.to_vec(), &mut stamp).scale_down = true;
+            group.set_target(peers.to_vec(), &mut stamp).scale_down = true;
             return Ok(group);
         }
         // Old assignments name no cluster.
@@ -104,15 +103,15 @@ impl Cluster {
         let consumers = known.into_iter().flat_map(|known| known.consumers.values());
         let following = consumers.filter(|one| consumer_replicas(&one.config, new) > peers.len());
         let groups = 1 + following.count();
-        let peers = self.chooser(table, |chooser| {
+        let peers = self.placer(table, |placer| {
             // If only full servers are left, the check below names the reason.
-            let unlimited = Chooser { ha_assets_max: 0, ..*chooser };
-            let grown = chooser
+            let unlimited = Placer { ha_assets_max: 0, ..*placer };
+            let grown = placer
                 .grow(&cluster, new, peers, &[], &mut stamp.rng)
                 .or_else(|_| unlimited.grow(&cluster, new, peers, &[], &mut stamp.rng))?;
-            chooser.check_scaling(peers, &grown, groups).map(|()| grown)
+            placer.check_scaling(peers, &grown, groups).map(|()| grown)
         })?;
-        group.head_for(peers, &mut stamp).cluster = cluster;
+        group.set_target(peers, &mut stamp).cluster = cluster;
         Ok(group)
     }
 
@@ -139,16 +138,16 @@ impl Cluster {
             .map(|(_, peer)| peer.cluster)
             .filter(|other| other != own)
             .collect();
-        let (peers, cluster) = self.chooser(table, |chooser| {
+        let (peers, cluster) = self.placer(table, |placer| {
             let place = |cluster: &str, kept: &[String]| {
-                chooser
+                placer
                     .grow(cluster, &config, kept, &old, &mut self.ctx.hub.rng())
                     .map(|peers| (peers, cluster.to_owned()))
             };
             place(own, &without(peers, &old))
                 .or_else(|e| others.iter().find_map(|other| place(other, &[]).ok()).ok_or(e))
         })?;
-        check_at_rest(stream)?;
+        check_no_migration(stream)?;
         if self.peers.all_offline(&stream.group.peers) {
             return Err(errors::STREAM_OFFLINE);
         }
@@ -183,7 +182,7 @@ impl Cluster {
             return Err(errors::PEER_REMAP);
         }
         let mut group = stream.group.clone();
-        let desired = group.head_for(peers, &mut self.stamp());
+        let desired = group.set_target(peers, &mut self.stamp());
         (desired.moves, desired.cancel_move) = (stream.is_moving(), true);
         desired.cluster.clone_from(&origin.cluster);
         desired.origin = Some(origin);

@@ -4,7 +4,7 @@
 use super::{Cluster, Decision};
 use crate::jetstream::api::{Call, success};
 use crate::jetstream::cluster::assignment::{ConsumerAssignment, RaftGroup, consumer_replicas};
-use crate::jetstream::cluster::reconcile::Leaving;
+use crate::jetstream::cluster::reconcile::Departure;
 use crate::jetstream::cluster::table::Change;
 use crate::jetstream::errors::{self, ApiError};
 use crate::raft::wire::PeerId;
@@ -18,11 +18,12 @@ struct RemoveRequest {
 }
 
 impl RemoveRequest {
-    fn read(call: &Call<'_>, go_type: &'static str) -> Result<(Self, Leaving), ApiError> {
-        call.says_something()?;
+    fn read(call: &Call<'_>, go_type: &'static str) -> Result<(Self, Departure), ApiError> {
+        call.require_body()?;
         let request: Self = call.read(&call.decoder(go_type))?;
-        let leaving = if call.name(2) == "REMOVE" { Leaving::Removed } else { Leaving::Evacuated };
-        if request.peer.is_empty() { Err(errors::BAD_REQUEST) } else { Ok((request, leaving)) }
+        let departure =
+            if call.name(2) == "REMOVE" { Departure::Removed } else { Departure::Evacuated };
+        if request.peer.is_empty() { Err(errors::BAD_REQUEST) } else { Ok((request, departure)) }
     }
 
     /// Finds the requested peer in `group`, by server name or peer id.
@@ -36,12 +37,12 @@ impl RemoveRequest {
 
 /// `STREAM.PEER.REMOVE.<stream>` and `STREAM.PEER.EVACUATE.<stream>`.
 pub fn replace_stream_peer(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
-    let (request, leaving) = RemoveRequest::read(call, "JSApiStreamRemovePeerRequest")?;
+    let (request, departure) = RemoveRequest::read(call, "JSApiStreamRemovePeerRequest")?;
     cluster.decide(|table| {
         let known =
             table.get(&call.account.account.name, &call.name(3)).ok_or(errors::STREAM_NOT_FOUND)?;
         let old = [request.peer_in(&known.stream.group)?];
-        let group = cluster.replace_peers(table, &known.stream, &old, leaving);
+        let group = cluster.replace_peers(table, &known.stream, &old, departure);
         let whole = group.filter(|group| group.target().0.len() >= known.stream.replicas());
         Ok(cluster.regroup(known, whole.ok_or(errors::PEER_REMAP)?))
     })?;
@@ -50,7 +51,7 @@ pub fn replace_stream_peer(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision 
 
 /// `CONSUMER.PEER.REMOVE.<stream>.<consumer>` and `CONSUMER.PEER.EVACUATE.<stream>.<consumer>`.
 pub fn replace_consumer_peer(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
-    let (request, leaving) = RemoveRequest::read(call, "JSApiConsumerRemovePeerRequest")?;
+    let (request, departure) = RemoveRequest::read(call, "JSApiConsumerRemovePeerRequest")?;
     cluster.decide(|table| {
         let known =
             table.get(&call.account.account.name, &call.name(3)).ok_or(errors::STREAM_NOT_FOUND)?;
@@ -60,10 +61,13 @@ pub fn replace_consumer_peer(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decisio
         let group = cluster.consumer_group(consumer, &known.stream, &old);
         let mut group =
             group.filter(|group| group.target().0.len() >= replicas).ok_or(errors::PEER_REMAP)?;
-        if leaving == Leaving::Removed {
+        if departure == Departure::Removed {
             group.remove(&old);
         }
-        Ok(vec![Change::Consumer(Arc::new(ConsumerAssignment { group, ..consumer.unasked() }))])
+        Ok(vec![Change::Consumer(Arc::new(ConsumerAssignment {
+            group,
+            ..consumer.without_request()
+        }))])
     })?;
     success().map(Some)
 }

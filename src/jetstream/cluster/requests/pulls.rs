@@ -12,7 +12,7 @@ use std::time::Duration;
 /// The age, in nanoseconds, up to which a consumer counts as new.
 const NEW_NS: u64 = 5_000_000_000;
 /// The interval and number of the checks for its subscription.
-const LOOKS: (Duration, u32) = (Duration::from_millis(2), 100);
+const POLLS: (Duration, u32) = (Duration::from_millis(2), 100);
 
 impl Cluster {
     /// Delivers a request without responders later, if it pulls from such a consumer. Returns whether
@@ -20,17 +20,17 @@ impl Cluster {
     pub(in crate::jetstream::cluster) fn hold_pull(&self, post: &Post<'_>) -> bool {
         let names = post.to.strip_prefix(b"$JS.API.CONSUMER.MSG.NEXT.");
         let names = names.and_then(|names| std::str::from_utf8(names).ok()?.split_once('.'));
-        let whose = &post.account.name;
-        let account = names.filter(|(stream, name)| self.may_be_new(whose, stream, name));
-        let Some(js) = account.and_then(|_| self.account(whose)) else { return false };
+        let account_name = &post.account.name;
+        let account = names.filter(|(stream, name)| self.may_be_new(account_name, stream, name));
+        let Some(js) = account.and_then(|_| self.account(account_name)) else { return false };
         let request = Request::of_post(post);
-        let Some(ticket) = js.requests.put_off.admit(&request) else { return false };
+        let Some(ticket) = js.requests.backlog.admit(&request) else { return false };
         self.ctx.tasks.spawn_abortable(async move {
             let (Request { subject, reply, headers, payload, .. }, account) =
                 (&request, &js.account);
-            let mut looks = 0..LOOKS.1;
+            let mut looks = 0..POLLS.1;
             while !account.sublist.has_interest(subject) && looks.next().is_some() {
-                js.ctx.hub.env.clock().sleep(LOOKS.0).await;
+                js.ctx.hub.env.clock().sleep(POLLS.0).await;
             }
             service::publish(&js.ctx.hub, js.endpoint(), |posts| {
                 match account.sublist.has_interest(subject) {

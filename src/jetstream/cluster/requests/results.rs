@@ -34,10 +34,10 @@ impl Cluster {
         }
         let Ok(outcome) = json::from_slice::<Outcome>(arrival.payload) else { return };
         let cluster = self.clone();
-        self.ctx.tasks.spawn_blocking(move || cluster.settle_failure(&outcome));
+        self.ctx.tasks.spawn_blocking(move || cluster.handle_failure_report(&outcome));
     }
 
-    fn settle_failure(&self, outcome: &Outcome) {
+    fn handle_failure_report(&self, outcome: &Outcome) {
         let Outcome { account, stream, consumer, .. } = outcome;
         let is_new = |created: i64| {
             !outcome.is_update.unwrap_or(!consumer.is_empty())
@@ -51,11 +51,14 @@ impl Cluster {
             let (created, removal) = match known.consumers.get(consumer) {
                 Some(one) => {
                     request = Some(one.request());
-                    (one.created, Change::ConsumerGone(Arc::new(one.unasked())))
+                    (one.created, Change::ConsumerGone(Arc::new(one.without_request())))
                 }
                 None if consumer.is_empty() => {
                     request = Some(known.stream.request());
-                    (known.stream.created, Change::StreamGone(Arc::new(known.stream.unasked())))
+                    (
+                        known.stream.created,
+                        Change::StreamGone(Arc::new(known.stream.without_request())),
+                    )
                 }
                 None => return Vec::new(),
             };

@@ -14,7 +14,7 @@ use crate::model::{StreamConfig, StreamState, Time};
 use std::sync::Arc;
 
 /// Attaches the request to an assignment, so that the stream's leader can respond.
-fn asked(call: &Call<'_>, assignment: StreamAssignment) -> Arc<StreamAssignment> {
+fn with_request(call: &Call<'_>, assignment: StreamAssignment) -> Arc<StreamAssignment> {
     Arc::new(StreamAssignment {
         client: Some(call.requester().for_proposal()),
         subject: String::from_utf8_lossy(&call.request.subject).into_owned(),
@@ -44,12 +44,12 @@ pub fn create(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
             Creation::New(config) => {
                 let mut rng = cluster.ctx.hub.rng();
                 let group =
-                    cluster.chooser(table, |chooser| chooser.group(&client, &config, &mut rng))?;
+                    cluster.placer(table, |placer| placer.group(&client, &config, &mut rng))?;
                 let new = StreamAssignment::new(client.clone(), created, *config, group);
                 StreamAssignment { sync: cluster.inbox("SYNC"), ..new }
             }
         };
-        Ok(vec![Change::Stream(asked(call, assignment))])
+        Ok(vec![Change::Stream(with_request(call, assignment))])
     })?;
     Ok(None)
 }
@@ -64,11 +64,11 @@ pub fn restore(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
     };
     cluster.check_and_decide(read, check, |table, config| {
         let mut rng = cluster.ctx.hub.rng();
-        let group = cluster.chooser(table, |chooser| chooser.group(&client, &config, &mut rng))?;
+        let group = cluster.placer(table, |placer| placer.group(&client, &config, &mut rng))?;
         let new = StreamAssignment::new(client.clone(), created, config, group);
         let restore = Some(StreamState::default());
         let assignment = StreamAssignment { sync: cluster.inbox("SYNC"), restore, ..new };
-        Ok(vec![Change::Stream(asked(call, assignment))])
+        Ok(vec![Change::Stream(with_request(call, assignment))])
     })?;
     Ok(None)
 }
@@ -100,7 +100,7 @@ pub fn update(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
             metadata::set_stream_level(&mut config);
             if config.num_replicas > old.num_replicas {
                 config::check_streams(&config, setting)?;
-                config::check_room(&config, None, setting)?;
+                config::check_capacity(&config, None, setting)?;
             }
             config::check_update(&old, config, setting)
         })
@@ -111,12 +111,13 @@ pub fn update(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
         let consumers = known.consumers.iter().map(|(name, one)| (&**name, &*one.config));
         config::check_consumers(old, &new, consumers)?;
         let group = cluster.updated_group(table, &known.stream, &new, &call.requester())?;
-        cluster.chooser(table, |chooser| chooser.check_growth(&known.stream, &new))?;
-        let mut assignment = StreamAssignment { group, restore: None, ..known.stream.unasked() };
+        cluster.placer(table, |placer| placer.check_growth(&known.stream, &new))?;
+        let mut assignment =
+            StreamAssignment { group, restore: None, ..known.stream.without_request() };
         if assignment.sync.is_empty() {
             assignment.sync = cluster.inbox("SYNC");
         }
-        Ok(vec![Change::StreamUpdate(asked(call, assignment.with_config(new)))])
+        Ok(vec![Change::StreamUpdate(with_request(call, assignment.with_config(new)))])
     })?;
     Ok(None)
 }
@@ -127,7 +128,7 @@ pub fn delete(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
     let (account, name) = (&call.account.account.name, call.name(2));
     cluster.decide(|table| {
         let known = table.get(account, &name).ok_or(errors::STREAM_NOT_FOUND)?;
-        Ok(vec![Change::StreamGone(asked(call, StreamAssignment::clone(&known.stream)))])
+        Ok(vec![Change::StreamGone(with_request(call, StreamAssignment::clone(&known.stream)))])
     })?;
     Ok(None)
 }
@@ -137,7 +138,7 @@ pub fn cancel_move(cluster: &Arc<Cluster>, call: &Call<'_>) -> Decision {
     cluster.decide(|table| {
         let known =
             table.get(&call.account.account.name, &call.name(2)).ok_or(errors::STREAM_NOT_FOUND)?;
-        Ok(vec![Change::StreamUpdate(asked(call, cluster.cancelled(&known.stream)?))])
+        Ok(vec![Change::StreamUpdate(with_request(call, cluster.cancelled(&known.stream)?))])
     })?;
     Ok(None)
 }

@@ -23,7 +23,7 @@ pub(super) const SOURCE_HEARTBEAT: GoDuration = GoDuration(1_000_000_000);
 /// # Errors
 /// In pedantic mode, if a value would have to be corrected.
 pub fn fill(config: &mut ConsumerConfig, setting: &Setting<'_>) -> Result<(), ApiError> {
-    put_right(config, setting)?;
+    normalize(config, setting)?;
     let pulls = config.deliver_subject.is_empty();
     if pulls && config.max_waiting == 0 {
         config.max_waiting = MAX_WAITING;
@@ -86,7 +86,7 @@ pub(super) fn ack_pending_limit(config: &ConsumerConfig, setting: &Setting<'_>) 
 }
 
 /// Normalizes negative values, which mean either the default or no limit.
-fn put_right(config: &mut ConsumerConfig, setting: &Setting<'_>) -> Result<(), ApiError> {
+fn normalize(config: &mut ConsumerConfig, setting: &Setting<'_>) -> Result<(), ApiError> {
     if config.max_deliver < -1 {
         setting.or_pedantic("max_deliver must be set to -1")?;
     }

@@ -68,7 +68,7 @@ impl Core {
             AckPolicy::None => return false,
             AckPolicy::Explicit => {
                 let was_redelivered = self.redelivered.remove(&seq).is_some();
-                self.tell(Update::Acked { consumer_seq, seq });
+                self.record_update(Update::Acked { consumer_seq, seq });
                 if let Some(entry) = self.take_pending(seq) {
                     if sampled {
                         let delay = now.saturating_sub(entry.time);
@@ -100,7 +100,7 @@ impl Core {
     }
 
     fn ack_all(&mut self, seq: u64, consumer_seq: u64) {
-        self.tell(Update::Acked { consumer_seq, seq });
+        self.record_update(Update::Acked { consumer_seq, seq });
         let up_to = self.pending.iter().take_while(|entry| entry.seq <= seq);
         let seqs: Vec<u64> = up_to.map(|entry| entry.seq).collect();
         for seq in seqs {
@@ -140,7 +140,7 @@ impl Core {
             entry.time = now.saturating_add(delay).saturating_sub(wait);
             let (consumer_seq, time) = (entry.consumer_seq, entry.time);
             self.changed = true;
-            self.tell(Update::Delivered { consumer_seq, seq, deliveries, time });
+            self.record_update(Update::Delivered { consumer_seq, seq, deliveries, time });
         }
         self.unqueue(seq);
         self.watch_acks(seq, now);
@@ -153,7 +153,7 @@ impl Core {
             entry.time = now;
             let (consumer_seq, seq) = (entry.consumer_seq, token.seq);
             self.changed = true;
-            self.tell(Update::Delivered { consumer_seq, seq, deliveries: 1, time: now });
+            self.record_update(Update::Delivered { consumer_seq, seq, deliveries: 1, time: now });
         }
     }
 

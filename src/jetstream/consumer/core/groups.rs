@@ -1,6 +1,6 @@
 //! Priority groups: chooses the waiting request that gets a message.
 
-use super::{Core, Event, Interest, Outlet, Rest};
+use super::{Core, Event, Interest, Outlet, StopReason};
 use crate::model::PriorityPolicy;
 
 /// How many requests that stand by are checked for a subscriber, for each message.
@@ -31,10 +31,10 @@ impl Core {
         left: u64,
         now: i64,
         out: &mut dyn Outlet,
-    ) -> Result<bool, Rest> {
+    ) -> Result<bool, StopReason> {
         let size = i64::try_from(size).unwrap_or(i64::MAX);
         let policy = self.config.priority_policy;
-        let (mut passed, mut rest) = (0, Rest::Idle);
+        let (mut passed, mut rest) = (0, StopReason::Idle);
         while passed < self.requests.len() {
             let pinned = self.pin.as_ref().map(|pin| pin.id.as_str());
             let Some(request) = self.requests.front() else { break };
@@ -68,7 +68,7 @@ impl Core {
                 continue;
             }
             if interest == Interest::Behind {
-                rest = Rest::Behind;
+                rest = StopReason::Behind;
                 if policy == PriorityPolicy::Prioritized {
                     break;
                 }
@@ -144,7 +144,7 @@ impl Core {
     }
 
     /// Unpins a client whose `priority_timeout` has passed.
-    pub(super) fn unpin_late(&mut self, now: i64, out: &mut dyn Outlet) {
+    pub(super) fn unpin_expired(&mut self, now: i64, out: &mut dyn Outlet) {
         if let Some(pin) = self.pin.take_if(|pin| pin.ends <= now) {
             out.event(Event::Unpinned { group: &pin.group, reason: "timeout" });
         }

@@ -71,7 +71,7 @@ impl Core {
             return self.recount(source, gone);
         }
         if gone != self.lag.gone {
-            let mut vanished = Vec::new();
+            let mut forget_removed = Vec::new();
             let removals = self.lag.read.and_then(|read| source.removals.since(read, gone));
             let Some(removals) = removals else { return self.recount(source, gone) };
             let filter = self.filters.get();
@@ -84,13 +84,13 @@ impl Core {
                     self.lag.left = self.lag.left.saturating_sub(1);
                 }
                 if self.pending.get(seq).is_some() || self.redelivered.contains_key(&seq) {
-                    vanished.push(seq);
+                    forget_removed.push(seq);
                 }
                 if let Ok(at) = self.first.binary_search(&seq) {
                     self.first.remove(at);
                 }
             }
-            vanished.into_iter().for_each(|seq| self.vanished(seq, out));
+            forget_removed.into_iter().for_each(|seq| self.forget_removed(seq, out));
             (self.lag.gone, self.lag.read) = (gone, Some(source.removals.end()));
         }
         let from = self.next.max(self.lag.counted + 1);
@@ -134,7 +134,7 @@ impl Core {
             }
             if left == 0 || self.next == state.first_seq {
                 self.delivered.stream_seq = self.delivered.stream_seq.max(self.next - 1);
-                self.tell_start();
+                self.replicate_start();
                 self.changed = true;
             }
         }
@@ -144,7 +144,7 @@ impl Core {
                 && let Some(entry) = self.take_pending(seq)
             {
                 self.changed = true;
-                self.tell_removed(entry.consumer_seq, seq);
+                self.replicate_removal(entry.consumer_seq, seq);
             }
         }
         let again = self.redelivered.len();
@@ -165,20 +165,20 @@ impl Core {
     }
 
     /// Replicates the removal of a pending message as an ack, unless that would cover earlier ones.
-    fn tell_removed(&mut self, consumer_seq: u64, seq: u64) {
+    fn replicate_removal(&mut self, consumer_seq: u64, seq: u64) {
         let was_first = self.pending.first().is_none_or(|first| first.seq > seq);
         if was_first || self.config.ack_policy == AckPolicy::Explicit {
-            self.tell(super::Update::Acked { consumer_seq, seq });
+            self.record_update(super::Update::Acked { consumer_seq, seq });
         }
     }
 
     /// Forgets a delivered message that the stream removed, which frees its place in
     /// `max_ack_pending`.
-    pub(super) fn vanished(&mut self, seq: u64, out: &mut dyn Outlet) {
+    pub(super) fn forget_removed(&mut self, seq: u64, out: &mut dyn Outlet) {
         let deliveries = self.redelivered.remove(&seq).unwrap_or(0).saturating_add(1);
         self.changed = true;
         if let Some(entry) = self.take_pending(seq) {
-            self.tell_removed(entry.consumer_seq, seq);
+            self.replicate_removal(entry.consumer_seq, seq);
             out.event(Event::Terminated {
                 seq,
                 consumer_seq: entry.consumer_seq,

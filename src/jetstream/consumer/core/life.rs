@@ -1,7 +1,7 @@
 //! A consumer's start position, its saved state, and its inactivity threshold.
 
 use super::push::Push;
-use super::{Core, Filters, Names, Outlet, Rest, Source, Update};
+use super::{Core, Filters, Names, Outlet, Source, StopReason, Update};
 use crate::model::{
     AckPolicy, ConsumerConfig, ConsumerState, DeliverPolicy, Pending, ReplayPolicy, SequencePair,
 };
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// The result of the inactivity check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Life {
+pub enum Inactivity {
     /// The consumer is not abandoned yet; check again at this time.
     Until(i64),
     /// The consumer has been inactive for too long.
@@ -44,9 +44,9 @@ impl Core {
             last_used: now,
             last_delivery: None,
             last_ack: None,
-            rest: Rest::Idle,
+            rest: StopReason::Idle,
             changed: false,
-            tells_done: false,
+            reports_done: false,
             done: Vec::new(),
             updates: None,
             config,
@@ -54,8 +54,8 @@ impl Core {
     }
 
     /// Sets whether finished messages are reported to the stream, for its retention.
-    pub fn tell_done(&mut self, tells: bool) {
-        self.tells_done = tells;
+    pub fn report_done(&mut self, tells: bool) {
+        self.reports_done = tells;
     }
 
     /// Sets the start position from the deliver policy.
@@ -148,13 +148,13 @@ impl Core {
         self.first.clear();
         (self.last_delivery, self.last_ack) = (None, None);
         self.set_start(seq);
-        self.tell(Update::Reset(seq));
+        self.record_update(Update::Reset(seq));
         Ok(seq)
     }
 
     /// Replicates the consumer's position.
-    pub fn tell_start(&mut self) {
-        self.tell(Update::Begins(self.delivered.stream_seq + 1));
+    pub fn replicate_start(&mut self) {
+        self.record_update(Update::Begins(self.delivered.stream_seq + 1));
     }
 
     /// The state to save. `wall_ns` is the wall clock at `now`.
@@ -189,7 +189,7 @@ impl Core {
             self.pending.push(entry);
         }
         if self.delivered.stream_seq > last_seq {
-            self.go_back(last_seq);
+            self.rewind(last_seq);
         }
         self.next = self.delivered.stream_seq + 1;
         self.check_at = (!self.pending.is_empty()).then_some(now);
@@ -200,7 +200,7 @@ impl Core {
     }
 
     /// Moves back, because the stream has lost its last messages.
-    pub fn go_back(&mut self, last_seq: u64) {
+    pub fn rewind(&mut self, last_seq: u64) {
         let beyond = self.pending.iter().filter(|entry| entry.seq > last_seq);
         let beyond: Vec<u64> = beyond.map(|entry| entry.seq).collect();
         for seq in beyond {
@@ -230,13 +230,13 @@ impl Core {
 
     /// Whether the consumer is in use: by a client that pulled lately, has requests waiting or may
     /// still be working on a message, or by a subscription to the deliver subject.
-    pub fn life(&mut self, now: i64, out: &mut dyn Outlet) -> Life {
-        let Some(at) = self.next_life_check() else { return Life::Until(i64::MAX) };
+    pub fn life(&mut self, now: i64, out: &mut dyn Outlet) -> Inactivity {
+        let Some(at) = self.next_life_check() else { return Inactivity::Until(i64::MAX) };
         if at > now {
-            return Life::Until(at);
+            return Inactivity::Until(at);
         }
         if self.push.is_some() {
-            return Life::Over;
+            return Inactivity::Over;
         }
         self.requests.sweep(now, true, &self.idle(), out);
         let acks = self.config.ack_policy != AckPolicy::None;
@@ -248,9 +248,9 @@ impl Core {
         {
             self.last_used = until;
         } else {
-            return Life::Over;
+            return Inactivity::Over;
         }
-        Life::Until(self.last_used.saturating_add(self.threshold))
+        Inactivity::Until(self.last_used.saturating_add(self.threshold))
     }
 
     /// The last delivery and the ack floor.

@@ -31,7 +31,7 @@ mod requests;
 mod status;
 
 pub use acks::{Token, nak_delay};
-pub use life::Life;
+pub use life::Inactivity;
 pub use requests::Request;
 
 use crate::ds::generic_sublist::SimpleSublist;
@@ -142,7 +142,7 @@ impl Source<'_> {
 
 /// Why nothing more is delivered now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rest {
+pub enum StopReason {
     /// The turn has reached its limit.
     Full,
     /// There is nothing more to deliver. The next message changes that.
@@ -232,11 +232,11 @@ pub struct Core {
     last_delivery: Option<i64>,
     last_ack: Option<i64>,
     /// Why the last turn ended.
-    rest: Rest,
+    rest: StopReason,
     /// The state has changed since it was saved.
     changed: bool,
     /// The stream's retention depends on which messages are finished.
-    tells_done: bool,
+    reports_done: bool,
     done: Vec<u64>,
     /// Changes to replicate; `None` without replicas.
     updates: Option<Vec<Update>>,
@@ -277,7 +277,7 @@ impl Core {
     }
 
     /// Sets whether changes are collected for the replicas.
-    pub fn tell_updates(&mut self, tells: bool) {
+    pub fn set_collects_updates(&mut self, tells: bool) {
         self.updates = tells.then(Vec::new);
     }
 
@@ -286,7 +286,7 @@ impl Core {
         self.requests.replies()
     }
 
-    fn tell(&mut self, update: Update) {
+    fn record_update(&mut self, update: Update) {
         if let Some(updates) = &mut self.updates {
             updates.push(update);
         }
@@ -294,7 +294,7 @@ impl Core {
 
     /// Whether a delivery must be committed before its message is sent. Otherwise a new leader
     /// could not tell which acks to expect.
-    pub fn waits_for_agreement(&self) -> bool {
+    pub fn waits_for_commit(&self) -> bool {
         self.config.ack_policy != AckPolicy::None && !self.config.flow_control
     }
 
@@ -310,8 +310,8 @@ impl Core {
 
     /// Whether the last turn stopped at `max_ack_pending`, so that an acknowledgement allows more
     /// deliveries.
-    pub fn rests_for_acks(&self) -> bool {
-        self.rest == Rest::AckPending
+    pub fn is_at_max_ack_pending(&self) -> bool {
+        self.rest == StopReason::AckPending
     }
 
     /// Whether the consumer is paused.
@@ -326,34 +326,36 @@ impl Core {
         now: i64,
         wall_ns: i64,
         out: &mut dyn Outlet,
-    ) -> Rest {
+    ) -> StopReason {
         let mut reply = Vec::new();
         self.passed = 0;
         let rest = match self.sync(source, out) {
-            Ok(()) if self.paused(wall_ns) => Rest::Idle,
+            Ok(()) if self.paused(wall_ns) => StopReason::Idle,
             Ok(()) => loop {
                 if out.is_full() || self.passed >= PASSED_MAX {
-                    break Rest::Full;
+                    break StopReason::Full;
                 }
                 if let Some(rest) = self.deliver_one(source, &mut reply, now, out) {
                     break rest;
                 }
             },
-            Err(error) if out.repairs(&error) => Rest::CaughtUp,
+            Err(error) if out.repairs(&error) => StopReason::CaughtUp,
             Err(error) => {
                 out.event(Event::Unreadable { error: &error });
-                Rest::Idle
+                StopReason::Idle
             }
         };
         // A `no_wait` request ends when no message is left, but not while `max_ack_pending` holds
         // messages back.
-        let end = !matches!(rest, Rest::Full | Rest::Behind | Rest::AckPending);
-        if end && self.requests.has_impatient() {
-            self.requests.end_impatient(now, &self.idle(), out);
+        let end = !matches!(rest, StopReason::Full | StopReason::Behind | StopReason::AckPending);
+        if end && self.requests.has_no_wait() {
+            self.requests.end_no_wait(now, &self.idle(), out);
         }
         self.rest = match rest {
             // No waiting request can take the next message.
-            Rest::CaughtUp if self.push.is_none() && self.requests.is_empty() => Rest::Idle,
+            StopReason::CaughtUp if self.push.is_none() && self.requests.is_empty() => {
+                StopReason::Idle
+            }
             rest => rest,
         };
         self.rest
@@ -366,26 +368,26 @@ impl Core {
         reply: &mut Vec<u8>,
         now: i64,
         out: &mut dyn Outlet,
-    ) -> Option<Rest> {
+    ) -> Option<StopReason> {
         match &self.push {
-            Some(push) if !push.ready() => return Some(Rest::Idle),
-            None if self.requests.is_empty() => return Some(Rest::Idle),
+            Some(push) if !push.ready() => return Some(StopReason::Idle),
+            None if self.requests.is_empty() => return Some(StopReason::Idle),
             _ => {}
         }
-        if let Some(seq) = self.next_again(source, out) {
+        if let Some(seq) = self.next_redelivery(source, out) {
             let deliveries = self.redelivered.get(&seq).copied().unwrap_or(0).saturating_add(2);
             return self.send(source, reply, deliveries, now, out);
         }
         let most = usize::try_from(self.config.max_ack_pending).unwrap_or(usize::MAX);
         let acks = self.config.ack_policy != AckPolicy::None;
         if acks && most > 0 && self.pending.len() >= most {
-            return Some(Rest::AckPending);
+            return Some(StopReason::AckPending);
         }
         while let Some(seq) = self.first.front().copied() {
             match source.store.load(seq, source.message) {
                 Ok(()) => return self.send(source, reply, 1, now, out),
                 Err(StoreError::NotFound | StoreError::Eof) => {}
-                Err(error) if out.repairs(&error) => return Some(Rest::CaughtUp),
+                Err(error) if out.repairs(&error) => return Some(StopReason::CaughtUp),
                 Err(error) => out.event(Event::Unreadable { error: &error }),
             }
             self.first.pop_front();
@@ -402,13 +404,13 @@ impl Core {
                     if !acks {
                         self.floor = self.delivered;
                     }
-                    self.tell_start();
+                    self.replicate_start();
                 }
                 self.next = self.next.max(last_seq + 1);
                 self.lag.left = 0;
-                Some(Rest::CaughtUp)
+                Some(StopReason::CaughtUp)
             }
-            Err(error) if out.repairs(&error) => Some(Rest::CaughtUp),
+            Err(error) if out.repairs(&error) => Some(StopReason::CaughtUp),
             Err(StoreError::BadMessage(seq)) => {
                 out.event(Event::Unreadable { error: &StoreError::BadMessage(seq) });
                 self.next = self.next.max(seq + 1);
@@ -417,7 +419,7 @@ impl Core {
             }
             Err(error) => {
                 out.event(Event::Unreadable { error: &error });
-                Some(Rest::Idle)
+                Some(StopReason::Idle)
             }
         }
     }
@@ -430,10 +432,10 @@ impl Core {
         deliveries: u64,
         now: i64,
         out: &mut dyn Outlet,
-    ) -> Option<Rest> {
+    ) -> Option<StopReason> {
         let message = &*source.message;
         if self.pace.as_mut().is_some_and(|pace| !pace.allows(message, now)) {
-            return Some(Rest::Idle);
+            return Some(StopReason::Idle);
         }
         let again = deliveries > 1;
         let left = self.left().saturating_sub(u64::from(!again));
@@ -452,10 +454,10 @@ impl Core {
         if self.push.is_some() {
             let to = self.config.deliver_subject.as_bytes();
             match out.wants(to) {
-                Interest::Behind => return Some(Rest::Behind),
+                Interest::Behind => return Some(StopReason::Behind),
                 // The interest watch reports an unsubscribe late; sending now would lose the
                 // message.
-                Interest::None => return Some(Rest::Idle),
+                Interest::None => return Some(StopReason::Idle),
                 Interest::Ready => {}
             }
             out.message(to, message.subject(), reply, headers, payload);
@@ -469,7 +471,7 @@ impl Core {
                 headers::append(&mut pinned, b"Nats-Pin-Id", id.as_bytes());
                 headers = &pinned;
             }
-            let Some(request) = self.requests.front() else { return Some(Rest::Idle) };
+            let Some(request) = self.requests.front() else { return Some(StopReason::Idle) };
             out.message(&request.reply, message.subject(), reply, headers, payload);
             let served = self.requests.served(self.config.priority_policy, fills, now);
             if let Some(request) = served.filter(|request| request.bytes > 0) {
@@ -493,7 +495,7 @@ impl Core {
         let consumer_seq = self.delivered.consumer_seq;
         self.last_delivery = Some(now);
         self.last_used = now;
-        self.tell(Update::Delivered { consumer_seq, seq, deliveries, time: now });
+        self.record_update(Update::Delivered { consumer_seq, seq, deliveries, time: now });
         if deliveries > 1 {
             self.again.pop_front();
             self.redelivered.insert(seq, deliveries - 1);
@@ -525,7 +527,7 @@ impl Core {
     }
 
     fn is_done(&mut self, seq: u64) {
-        if self.tells_done {
+        if self.reports_done {
             self.done.push(seq);
         }
     }
@@ -592,11 +594,11 @@ impl Core {
     pub fn tick(&mut self, now: i64, out: &mut dyn Outlet) {
         self.pace.iter_mut().for_each(|pace| pace.tick(now));
         self.expire(now, out);
-        self.unpin_late(now, out);
-        self.beat(now, out);
+        self.unpin_expired(now, out);
+        self.send_heartbeat(now, out);
         if self.requests.is_due(now) {
             // As upstream, a heartbeat ends `no_wait` requests that `max_ack_pending` holds up.
-            let end = self.rest == Rest::AckPending || self.requests.take_ending();
+            let end = self.rest == StopReason::AckPending || self.requests.take_ending();
             self.requests.sweep(now, end, &self.idle(), out);
         }
     }

@@ -125,7 +125,7 @@ impl World {
         self.with_source(|core, source, out| core.pull_from(request, source, now, out));
     }
 
-    fn deliver(&mut self) -> Rest {
+    fn deliver(&mut self) -> StopReason {
         let now = self.now;
         self.clients.sent = 0;
         self.core.tick(now, &mut self.clients);
@@ -198,7 +198,7 @@ impl World {
         }
     }
 
-    fn check(&mut self, rest: Rest, seed: u64) {
+    fn check(&mut self, rest: StopReason, seed: u64) {
         let left = self.undelivered();
         self.with_source(|core, source, out| core.sync(source, out)).unwrap();
         assert_eq!(self.core.left(), left, "seed {seed}");
@@ -210,10 +210,10 @@ impl World {
         let most = self.core.config().max_ack_pending as usize;
         assert!(self.core.outstanding().0 <= most, "seed {seed}");
         match rest {
-            Rest::CaughtUp => assert_eq!(left, 0, "seed {seed}"),
-            Rest::Idle => assert!(self.core.requests.is_empty(), "seed {seed}"),
-            Rest::AckPending => assert_eq!(self.core.outstanding().0, most, "seed {seed}"),
-            Rest::Full | Rest::Behind => assert!(self.clients.is_full(), "seed {seed}"),
+            StopReason::CaughtUp => assert_eq!(left, 0, "seed {seed}"),
+            StopReason::Idle => assert!(self.core.requests.is_empty(), "seed {seed}"),
+            StopReason::AckPending => assert_eq!(self.core.outstanding().0, most, "seed {seed}"),
+            StopReason::Full | StopReason::Behind => assert!(self.clients.is_full(), "seed {seed}"),
         }
         // The store must accept the saved state.
         let state = self.core.state(self.now, self.now);

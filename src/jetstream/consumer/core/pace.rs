@@ -5,7 +5,7 @@ use crate::store::stream::StoredMessage;
 
 const SECOND: i64 = 1_000_000_000;
 /// Replay ignores gaps up to this many nanoseconds.
-const AT_ONCE: i64 = 1_000_000;
+const BURST: i64 = 1_000_000;
 
 /// How fast a consumer delivers.
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ impl Pace {
         self.replay.take_if(|replay| message.seq > replay.until);
         if let Some((stored, delivered)) = self.replay.as_ref().and_then(|replay| replay.last) {
             let gap = message.time_ns.saturating_sub(stored);
-            if gap > AT_ONCE {
+            if gap > BURST {
                 at = at.max(delivered.saturating_add(gap));
             }
         }

@@ -29,7 +29,7 @@ impl Core {
             status::send(&text, &request.reply, out);
             return;
         }
-        if self.is_crowded(now, out) {
+        if self.is_at_max_waiting(now, out) {
             // A client that expects heartbeats notices their absence. An error would make it retry
             // at once.
             if request.heartbeat == 0 {
@@ -71,7 +71,7 @@ impl Core {
     }
 
     /// Whether `max_waiting` is reached. Requests without a subscriber do not count.
-    fn is_crowded(&mut self, now: i64, out: &mut dyn Outlet) -> bool {
+    fn is_at_max_waiting(&mut self, now: i64, out: &mut dyn Outlet) -> bool {
         let most = usize::try_from(self.config.max_waiting).ok().filter(|most| *most > 0);
         let most = most.map_or(MAX_WAITING_PULLS, |most| most.min(MAX_WAITING_PULLS));
         if self.requests.len() < most {

@@ -83,7 +83,7 @@ impl Core {
     }
 
     /// Sends the heartbeat that is due.
-    pub(super) fn beat(&mut self, now: i64, out: &mut dyn Outlet) {
+    pub(super) fn send_heartbeat(&mut self, now: i64, out: &mut dyn Outlet) {
         let idle = self.idle();
         let Some(push) = &mut self.push else { return };
         if push.next_heartbeat().is_none_or(|at| at > now) {

@@ -97,7 +97,7 @@ impl Core {
         out.event(Event::MaxDeliveries { seq, deliveries });
         let (consumer_seq, time) = (self.delivered.consumer_seq, self.last_used);
         // A count above `max_deliver` tells the replicas that the message is exhausted.
-        self.tell(Update::Delivered { consumer_seq, seq, deliveries: most + 1, time });
+        self.record_update(Update::Delivered { consumer_seq, seq, deliveries: most + 1, time });
         // The message is not acked, so the ack floor moves only with a later ack.
         self.pending.remove(seq);
         // The entry makes an interest or work queue stream keep the message.
@@ -107,7 +107,7 @@ impl Core {
     }
 
     /// Reads the next message that is to be delivered again.
-    pub(super) fn next_again(
+    pub(super) fn next_redelivery(
         &mut self,
         source: &mut Source<'_>,
         out: &mut dyn Outlet,
@@ -121,7 +121,7 @@ impl Core {
                     Err(error) if seq > source.store.last_seq() || out.repairs(&error) => {
                         return None;
                     }
-                    Err(StoreError::NotFound | StoreError::Eof) => self.vanished(seq, out),
+                    Err(StoreError::NotFound | StoreError::Eof) => self.forget_removed(seq, out),
                     Err(error) => {
                         out.event(Event::Unreadable { error: &error });
                         self.take_pending(seq);

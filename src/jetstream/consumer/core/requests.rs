@@ -19,7 +19,7 @@ const SWEEP_PAUSE: i64 = 5_000;
 /// The JSON body of a pull request.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Wish {
+struct PullOptions {
     expires: GoDuration,
     batch: i64,
     max_bytes: i64,
@@ -32,7 +32,7 @@ struct Wish {
     priority: i64,
 }
 
-impl Wish {
+impl PullOptions {
     /// Parses the body, with upstream's error texts.
     fn read(document: &[u8]) -> Result<Self, String> {
         const INTS: &[(&str, &str)] =
@@ -106,7 +106,7 @@ impl Request {
         };
         let payload = payload.trim_ascii();
         if payload.first() == Some(&b'{') {
-            let wish = Wish::read(payload).map_err(|e| format!("400 Bad Request - {e}"))?;
+            let wish = PullOptions::read(payload).map_err(|e| format!("400 Bad Request - {e}"))?;
             request.fill(wish, now)?;
         } else if let Some(batch) = std::str::from_utf8(payload).ok().and_then(|n| n.parse().ok()) {
             request.left = batch;
@@ -115,7 +115,7 @@ impl Request {
         Ok(request)
     }
 
-    fn fill(&mut self, wish: Wish, now: i64) -> Result<(), String> {
+    fn fill(&mut self, wish: PullOptions, now: i64) -> Result<(), String> {
         let heartbeat = wish.idle_heartbeat.0;
         if heartbeat > 0 && heartbeat.saturating_mul(2) > wish.expires.0 {
             return Err("400 Bad Request - heartbeat value too large".to_owned());
@@ -190,7 +190,7 @@ impl Request {
     }
 
     /// Whether it ends as soon as no message is left.
-    fn is_impatient(&self) -> bool {
+    fn ends_when_drained(&self) -> bool {
         self.no_wait && (self.expires.is_none() || self.delivered > 0)
     }
 
@@ -212,9 +212,9 @@ pub struct Requests {
     wanted: u128,
     /// No request expires or needs a heartbeat before this time.
     due: Option<i64>,
-    /// False if no request is impatient.
-    has_impatient: bool,
-    /// The impatient requests are to end at the next sweep.
+    /// False if no request has `no_wait`.
+    has_no_wait: bool,
+    /// The `no_wait` requests are to end at the next sweep.
     is_ending: bool,
     /// A long queue is not swept before this time.
     paused_until: Option<i64>,
@@ -245,7 +245,7 @@ impl Requests {
     fn recount(&mut self) {
         self.wanted = self.queue.iter().map(Request::wanted).sum();
         self.due = self.queue.iter().filter_map(Request::next_due).min();
-        self.has_impatient = self.queue.iter().any(Request::is_impatient);
+        self.has_no_wait = self.queue.iter().any(Request::ends_when_drained);
     }
 
     /// The total number of messages that the requests still want.
@@ -263,7 +263,7 @@ impl Requests {
         };
         self.wanted += request.wanted();
         self.due = self.due.into_iter().chain(request.next_due()).min();
-        self.has_impatient |= request.is_impatient();
+        self.has_no_wait |= request.ends_when_drained();
         self.queue.insert(at, request);
     }
 
@@ -318,7 +318,7 @@ impl Requests {
                 request.status("408 Request Timeout").send(&request.reply, out);
                 return false;
             }
-            if end && request.is_impatient() {
+            if end && request.ends_when_drained() {
                 status::send("404 No Messages", &request.reply, out);
                 return false;
             }
@@ -346,21 +346,21 @@ impl Requests {
 
     /// Ends the `no_wait` requests because no message is left. If the queue cannot be swept now,
     /// that becomes due after the pause.
-    pub fn end_impatient(&mut self, now: i64, idle: &status::Idle, out: &mut dyn Outlet) {
+    pub fn end_no_wait(&mut self, now: i64, idle: &status::Idle, out: &mut dyn Outlet) {
         match self.may_sweep(now) {
             true => self.sweep(now, true, idle, out),
             false => (self.due, self.is_ending) = (Some(now), true),
         }
     }
 
-    /// Whether [`Requests::end_impatient`] was put off since the last call.
+    /// Whether [`Requests::end_no_wait`] was put off since the last call.
     pub fn take_ending(&mut self) -> bool {
         std::mem::take(&mut self.is_ending)
     }
 
     /// Whether a request may have to end when no message is left.
-    pub fn has_impatient(&self) -> bool {
-        self.has_impatient
+    pub fn has_no_wait(&self) -> bool {
+        self.has_no_wait
     }
 
     /// Whether it is time to sweep for an expiry or a heartbeat.

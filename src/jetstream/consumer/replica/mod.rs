@@ -36,7 +36,7 @@ use crate::jetstream::stream::STREAM_IDENTITY;
 use crate::model::{ConsumerState, StorageType};
 use crate::raft::log::LogError;
 use arc_swap::{ArcSwap, ArcSwapOption};
-use owner::Agreed;
+use owner::CommittedState;
 use recovered::Recovered;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -56,12 +56,12 @@ pub struct Replica {
     /// Serializes leadership changes.
     leading: Mutex<()>,
     /// The committed state.
-    agreed: Mutex<Agreed>,
+    committed: Mutex<CommittedState>,
     /// Requests to respond to if this server becomes the leader.
-    owed: Mutex<Vec<Arc<ConsumerAssignment>>>,
+    deferred_responses: Mutex<Vec<Arc<ConsumerAssignment>>>,
     endpoint: OnceLock<Arc<Endpoint>>,
     /// The subscription for info requests from other servers.
-    question: Mutex<Option<Arc<Subscription>>>,
+    info_sub: Mutex<Option<Arc<Subscription>>>,
     /// The subscriptions for acks, flow control and pulls; only on the leader.
     subs: Mutex<Vec<Arc<Subscription>>>,
 }
@@ -71,7 +71,7 @@ impl Consumer {
     /// to propose acks for the purged messages that were pending.
     pub fn stream_purged(self: &Arc<Self>, first_seq: u64, posts: &mut Posts) {
         if let Some(replica) = self.replica() {
-            replica.agreed.lock().core.remove_redelivered_below(first_seq);
+            replica.committed.lock().core.remove_redelivered_below(first_seq);
         }
         posts.later(self.clone());
     }
@@ -110,12 +110,15 @@ impl Consumer {
         else {
             return;
         };
-        let mut request =
-            api::Later::new(&assignment.subject, &assignment.reply, assignment.client.as_ref());
+        let mut request = api::DeferredResponse::new(
+            &assignment.subject,
+            &assignment.reply,
+            assignment.client.as_ref(),
+        );
         if assignment.config.sourcing {
             request.answer_with(STREAM_IDENTITY, &stream.identity());
         }
-        let answer = self.restart_for_source().map(|()| api::consumers::described(self));
+        let answer = self.restart_for_source().map(|()| api::consumers::encode_info(self));
         request.send(&account, "consumer_create", answer);
     }
 
@@ -140,9 +143,9 @@ impl Consumer {
         let is_recovered = !is_new && (kept.is_some() || assignment.state.is_none());
         let states = assignment.state.clone().filter(|_| !is_latest).into_iter().chain(kept);
         let state = states.max_by_key(|state| state.delivered.consumer_seq);
-        let mut agreed = Agreed::new(&self.config(), state);
+        let mut committed = CommittedState::new(&self.config(), state);
         if is_recovered {
-            agreed.recovered = Recovered::new(agreed.core.state().delivered.stream_seq);
+            committed.recovered = Recovered::new(committed.core.state().delivered.stream_seq);
         }
         let replica = Arc::new(Replica {
             consumer: Arc::downgrade(self),
@@ -151,10 +154,13 @@ impl Consumer {
             group: ArcSwapOption::empty(),
             leads: AtomicBool::new(false),
             leading: Mutex::new(Rank::Leading, ()),
-            agreed: Mutex::new(Rank::Leaf, agreed),
-            owed: Mutex::new(Rank::Leaf, is_new.then(|| assignment.clone()).into_iter().collect()),
+            committed: Mutex::new(Rank::Leaf, committed),
+            deferred_responses: Mutex::new(
+                Rank::Leaf,
+                is_new.then(|| assignment.clone()).into_iter().collect(),
+            ),
             endpoint: OnceLock::new(),
-            question: Mutex::new(Rank::Leaf, None),
+            info_sub: Mutex::new(Rank::Leaf, None),
             subs: Mutex::new(Rank::Leaf, Vec::new()),
         });
         let service: Weak<dyn Service> = Arc::<Replica>::downgrade(&replica) as _;
@@ -165,7 +171,7 @@ impl Consumer {
             let sub = Subscription::new(Arc::downgrade(endpoint), subject.as_bytes(), b"", b"info");
             let sub = Arc::new(sub);
             if system.sublist.insert(sub.clone()).is_ok() {
-                *replica.question.lock() = Some(sub);
+                *replica.info_sub.lock() = Some(sub);
             }
         }
         self.replica.store(Some(replica.clone()));
@@ -217,41 +223,41 @@ impl Replica {
             true => StorageType::Memory,
             false => group.store,
         };
-        let brings_state = self.agreed.lock().has_begun;
-        let plan = group.plan(storage, &labels, is_new, brings_state);
+        let has_initial_state = self.committed.lock().has_begun;
+        let plan = group.plan(storage, &labels, is_new, has_initial_state);
         let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(self) as _;
         let group = Group::start(&consumer.ctx, plan, owner)?;
         let log_end = group.status().last;
-        self.agreed.lock().recovered.set_log_end(log_end);
+        self.committed.lock().recovered.set_log_end(log_end);
         self.group.store(Some(group.clone()));
         group.begin();
         Ok(())
     }
 
     /// The committed state.
-    pub fn agreed(&self) -> ConsumerState {
-        self.agreed.lock().core.state().clone()
+    pub fn committed(&self) -> ConsumerState {
+        self.committed.lock().core.state().clone()
     }
 
     /// Looks at the committed state without copying it.
-    pub(super) fn read_agreed(&self, read: impl FnOnce(&ConsumerState)) {
-        read(self.agreed.lock().core.state());
+    pub(super) fn read_committed(&self, read: impl FnOnce(&ConsumerState)) {
+        read(self.committed.lock().core.state());
     }
 
     /// When this server applied the last delivery and the last acknowledgement.
     pub fn last_times(&self) -> (Option<i64>, Option<i64>) {
-        self.agreed.lock().last_times
+        self.committed.lock().last_times
     }
 
     /// The last stream sequence whose delivery is committed.
     pub fn delivered_seq(&self) -> u64 {
-        self.agreed.lock().core.state().delivered.stream_seq
+        self.committed.lock().core.state().delivered.stream_seq
     }
 
     /// Whether the consumer still needs a message, according to the committed state.
     pub fn needs(&self, seq: u64) -> bool {
-        let agreed = self.agreed.lock();
-        let state = agreed.core.state();
+        let committed = self.committed.lock();
+        let state = committed.core.state();
         // A message that reached `max_deliver` is retained, even below the ack floor.
         seq > state.delivered.stream_seq
             || state.pending.contains_key(&seq)
@@ -306,7 +312,7 @@ impl Replica {
             ));
         }
         if let (Some(cluster), Some(group)) = (self.cluster(), self.group()) {
-            events::tell(
+            events::send(
                 &account,
                 &events::ConsumerLeader {
                     stream: &stream.name,
@@ -316,22 +322,25 @@ impl Replica {
                 },
             );
         }
-        let owed = std::mem::take(&mut *self.owed.lock());
-        for (at, assignment) in owed.iter().enumerate() {
+        let deferred_responses = std::mem::take(&mut *self.deferred_responses.lock());
+        for (at, assignment) in deferred_responses.iter().enumerate() {
             consumer.respond_to(assignment);
             if at == 0 {
-                stream.tell_consumer(&consumer.name, Action::Create);
-                consumer.tell_initial_pause();
+                stream.publish_consumer_advisory(&consumer.name, Action::Create);
+                consumer.publish_initial_pause();
             }
         }
     }
 
     /// Leaves the response to an assignment's request to the current or next leader. Returns false
     /// if this server leads, so the caller must respond. Blocks.
-    pub(in crate::jetstream) fn owe(&self, assignment: &Arc<ConsumerAssignment>) -> bool {
+    pub(in crate::jetstream) fn defer_response(
+        &self,
+        assignment: &Arc<ConsumerAssignment>,
+    ) -> bool {
         let _leading = self.leading.lock();
         if !self.leads() && self.group().is_some_and(|group| group.awaits_leader()) {
-            self.owed.lock().push(assignment.clone());
+            self.deferred_responses.lock().push(assignment.clone());
         }
         !self.leads()
     }
@@ -378,8 +387,9 @@ impl Replica {
             return Ok(());
         }
         let own = self.leads.swap(false, Ordering::AcqRel).then(|| consumer.snapshot());
-        let agreed = Agreed::new(&consumer.config(), own.or_else(|| assignment.state.clone()));
-        *self.agreed.lock() = agreed;
+        let committed =
+            CommittedState::new(&consumer.config(), own.or_else(|| assignment.state.clone()));
+        *self.committed.lock() = committed;
         self.begin(consumer, true)
     }
 
@@ -388,8 +398,8 @@ impl Replica {
         self.leads.store(false, Ordering::Release);
         let consumer = self.consumer.upgrade();
         if let Some(consumer) = &consumer {
-            let question = self.question.lock().take();
-            if let (Some(system), Some(sub)) = (&consumer.ctx.system, question) {
+            let info_sub = self.info_sub.lock().take();
+            if let (Some(system), Some(sub)) = (&consumer.ctx.system, info_sub) {
                 system.sublist.remove(&sub);
                 sub.close();
             }
@@ -402,7 +412,7 @@ impl Replica {
         }
     }
 
-    async fn tell_info(&self, to: &[u8]) {
+    async fn answer_info_request(&self, to: &[u8]) {
         let (Some(consumer), Some(cluster)) = (self.consumer.upgrade(), self.cluster()) else {
             return;
         };
@@ -425,7 +435,10 @@ impl Service for Replica {
         let Some(consumer) = self.consumer.upgrade() else { return };
         for arrival in arrivals {
             let (replica, to) = (self.clone(), arrival.reply.to_vec());
-            consumer.ctx.tasks.spawn_blocking_task(async move { replica.tell_info(&to).await });
+            consumer
+                .ctx
+                .tasks
+                .spawn_blocking_task(async move { replica.answer_info_request(&to).await });
         }
     }
 }

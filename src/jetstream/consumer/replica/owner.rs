@@ -7,7 +7,7 @@ use crate::broker::Posts;
 use crate::jetstream::cluster::PeerInfo;
 use crate::jetstream::consumer::Consumer;
 use crate::jetstream::events;
-use crate::jetstream::group::{Event, Group, Owner, Told};
+use crate::jetstream::group::{ApplyResult, Event, Group, Owner};
 use crate::jetstream::stream::retention;
 use crate::model::{AckPolicy, ConsumerConfig, ConsumerState, RetentionPolicy};
 use crate::raft::core::Snapshot;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 /// The committed state of a consumer.
 #[derive(Debug)]
-pub(super) struct Agreed {
+pub(super) struct CommittedState {
     pub core: ConsumerCore,
     /// Whether the start position is set. The state alone cannot show a start at sequence 1.
     pub has_begun: bool,
@@ -36,7 +36,7 @@ pub(super) struct Agreed {
     pub last_times: (Option<i64>, Option<i64>),
 }
 
-impl Agreed {
+impl CommittedState {
     pub fn new(config: &ConsumerConfig, state: Option<ConsumerState>) -> Self {
         let has_begun = state.is_some();
         let core = ConsumerCore::with_state(config, state.unwrap_or_default());
@@ -138,7 +138,7 @@ impl events::Event for QuorumLost<'_> {
 }
 
 impl Consumer {
-    fn tell_quorum_lost(&self) {
+    fn report_quorum_lost(&self) {
         let Some(stream) = self.stream.upgrade() else { return };
         let Some(account) = stream.account.upgrade() else { return };
         self.ctx.hub.log.warn(format_args!(
@@ -146,7 +146,7 @@ impl Consumer {
             account.account.name, stream.name, self.name
         ));
         let replicas = &self.cluster_info().unwrap_or_default().replicas;
-        events::tell(
+        events::send(
             &account,
             &QuorumLost { stream: &stream.name, consumer: &self.name, replicas },
         );
@@ -154,9 +154,9 @@ impl Consumer {
 
     /// Has the stream recheck retention after a reset or snapshot, which finishes messages without
     /// reporting each one.
-    fn tidy_stream(&self) {
+    fn recheck_retention(&self) {
         match self.stream.upgrade().and_then(|stream| stream.replica()) {
-            Some(replica) if replica.leads() => replica.tidy_soon(),
+            Some(replica) if replica.leads() => replica.enforce_retention_soon(),
             Some(replica) => replica.remove_leftovers_soon(),
             None => {}
         }
@@ -169,12 +169,12 @@ impl Replica {
         consumer: &Arc<Consumer>,
         entries: &[AppendEntry],
         posts: &mut Posts,
-    ) -> Told {
+    ) -> ApplyResult {
         let (config, mut done, mut is_reset) = (consumer.config(), Vec::new(), false);
         let now = consumer.now();
         {
-            let mut agreed = self.agreed.lock();
-            agreed.core.config.max_deliver = config.max_deliver;
+            let mut committed = self.committed.lock();
+            committed.core.config.max_deliver = config.max_deliver;
             let items = entries.iter().flat_map(|entry| {
                 entry.entries().map(|item| ((entry.header.term, entry.index()), item))
             });
@@ -183,14 +183,14 @@ impl Replica {
                     Some(Entry::Update(update)) => {
                         is_reset |= matches!(update, Update::Reset(_));
                         // Until its start was committed, the consumer held back earlier messages.
-                        is_reset |= !agreed.is_in_log && matches!(update, Update::Begins(2..));
-                        agreed.update(update, now, &mut done);
-                        let seq = agreed.core.state().delivered.stream_seq;
-                        agreed.recovered.updated(at, seq);
+                        is_reset |= !committed.is_in_log && matches!(update, Update::Begins(2..));
+                        committed.update(update, now, &mut done);
+                        let seq = committed.core.state().delivered.stream_seq;
+                        committed.recovered.updated(at, seq);
                     }
-                    Some(Entry::Request(reply)) => _ = agreed.requests.insert(reply.into()),
-                    Some(Entry::RequestGone(reply)) => _ = agreed.requests.remove(reply),
-                    None => return Told::Unreadable,
+                    Some(Entry::Request(reply)) => _ = committed.requests.insert(reply.into()),
+                    Some(Entry::RequestGone(reply)) => _ = committed.requests.remove(reply),
+                    None => return ApplyResult::Unreadable,
                 }
             }
         }
@@ -198,20 +198,20 @@ impl Replica {
             proposals.committed(entries, posts);
         }
         if is_reset {
-            consumer.tidy_stream();
+            consumer.recheck_retention();
         }
         let Some(stream) = consumer.stream.upgrade().filter(|_| !done.is_empty()) else {
-            return Told::Done;
+            return ApplyResult::Done;
         };
         if !stream.leads() {
             stream.replica().inspect(|replica| replica.remove_leftovers_soon());
         } else if stream.config().retention != RetentionPolicy::Limits {
             posts.later(Arc::new(retention::Done::new(&stream, consumer, done)));
         }
-        Told::Done
+        ApplyResult::Done
     }
 
-    fn restore(&self, consumer: &Consumer, snapshot: &Snapshot) -> Told {
+    fn restore(&self, consumer: &Consumer, snapshot: &Snapshot) -> ApplyResult {
         let state = match codec::decode_snapshot(&snapshot.data) {
             Ok(state) => state,
             Err(e) => {
@@ -219,25 +219,25 @@ impl Replica {
                 log.error(format_args!(
                     "JetStream cluster could not decode consumer snapshot for '{label}': {e}"
                 ));
-                return Told::Unreadable;
+                return ApplyResult::Unreadable;
             }
         };
         {
-            let mut agreed = self.agreed.lock();
+            let mut committed = self.committed.lock();
             // A log snapshot applies even if it is behind, as after a reset. A snapshot inside an
             // entry (it names no peers) may be older than the entries before it.
             let is_behind =
-                state.delivered.consumer_seq < agreed.core.state().delivered.consumer_seq;
+                state.delivered.consumer_seq < committed.core.state().delivered.consumer_seq;
             if !is_behind || !snapshot.peers.peers.is_empty() {
-                agreed.replace(state);
+                committed.replace(state);
             }
-            let seq = agreed.core.state().delivered.stream_seq;
-            agreed.recovered.replaced((snapshot.term, snapshot.index), seq);
-            agreed.is_in_log = true;
-            agreed.requests.clear();
+            let seq = committed.core.state().delivered.stream_seq;
+            committed.recovered.replaced((snapshot.term, snapshot.index), seq);
+            committed.is_in_log = true;
+            committed.requests.clear();
         }
-        consumer.tidy_stream();
-        Told::Done
+        consumer.recheck_retention();
+        ApplyResult::Done
     }
 
     /// Handles an event that may block.
@@ -252,22 +252,27 @@ impl Replica {
             Event::Leader { leader, .. } => {
                 if leader.is_some() {
                     // The new leader responds to these requests.
-                    self.owed.lock().clear();
+                    self.deferred_responses.lock().clear();
                 } else if self.leads() && !group.status().has_quorum {
-                    consumer.tell_quorum_lost();
+                    consumer.report_quorum_lost();
                 }
                 self.follow(consumer);
             }
-            Event::QuorumLost => consumer.tell_quorum_lost(),
+            Event::QuorumLost => consumer.report_quorum_lost(),
             _ => {}
         }
     }
 }
 
 impl Owner for Replica {
-    fn take(self: Arc<Self>, group: &Arc<Group>, event: Event, posts: &mut Posts) -> Told {
+    fn on_event(
+        self: Arc<Self>,
+        group: &Arc<Group>,
+        event: Event,
+        posts: &mut Posts,
+    ) -> ApplyResult {
         let Some(consumer) = self.consumer.upgrade().filter(|_| self.has(group)) else {
-            return Told::Stopped;
+            return ApplyResult::Stopped;
         };
         match event {
             Event::Committed(entries) => self.apply(&consumer, &entries, posts),
@@ -276,9 +281,9 @@ impl Owner for Replica {
                 let group = group.clone();
                 consumer.ctx.tasks.clone().spawn_blocking(move || {
                     self.handle(&consumer, &group, &event);
-                    group.go_on();
+                    group.resume();
                 });
-                Told::Later
+                ApplyResult::Later
             }
         }
     }
@@ -287,10 +292,10 @@ impl Owner for Replica {
         let consumer = self.consumer.upgrade()?;
         let now_ns = consumer.ctx.now_ns();
         let first_seq = consumer.stream.upgrade().map_or(0, |stream| stream.state().first_seq);
-        let mut agreed = self.agreed.lock();
+        let mut committed = self.committed.lock();
         // No entry tells that a limit has removed a message whose deliveries were used up.
-        agreed.core.remove_redelivered_below(first_seq);
-        agreed.has_begun.then(|| codec::encode(agreed.core.state(), now_ns))
+        committed.core.remove_redelivered_below(first_seq);
+        committed.has_begun.then(|| codec::encode(committed.core.state(), now_ns))
     }
 
     fn save(&self) -> io::Result<()> {

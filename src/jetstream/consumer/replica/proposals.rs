@@ -122,7 +122,7 @@ impl Consumer {
         // A repeated acknowledgement has no entry, and must not be confirmed before the first one.
         let before = proposals.parked.back().filter(|_| !output.is_empty());
         match index.or(before.map(|(index, _)| *index)) {
-            Some(index) if confirms || state.core.waits_for_agreement() => {
+            Some(index) if confirms || state.core.waits_for_commit() => {
                 proposals.parked.push_back((index, output))
             }
             _ => posts.append(output),

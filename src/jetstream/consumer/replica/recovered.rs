@@ -73,7 +73,7 @@ impl Consumer {
         self.ctx.hub.log.warn(format_args!(
             "Consumer '{label}' goes back to sequence {first}: its stream lost messages up to {delivered}"
         ));
-        state.core.go_back(first - 1);
+        state.core.rewind(first - 1);
         if let Some(proposals) = &state.proposals {
             // No update moves a consumer back and keeps its pending messages. The whole state does,
             // and includes the updates that are not proposed yet.
@@ -90,7 +90,7 @@ impl Consumer {
         let recovered = match replica.group() {
             Some(_) => {
                 let config = self.config();
-                replica.agreed.lock().recovered_seq(&config)
+                replica.committed.lock().recovered_seq(&config)
             }
             None => self.state.lock().recovered_seq,
         };

@@ -22,17 +22,18 @@ impl Replica {
     ) -> Result<Posts, String> {
         let config = consumer.config();
         let (found, requests, last_times, recovered_seq) = {
-            let mut agreed = self.agreed.lock();
-            let found = agreed.has_begun.then(|| agreed.core.state().clone());
+            let mut committed = self.committed.lock();
+            let found = committed.has_begun.then(|| committed.core.state().clone());
             (
                 found,
-                std::mem::take(&mut agreed.requests),
-                agreed.last_times,
-                agreed.recovered_seq(&config),
+                std::mem::take(&mut committed.requests),
+                committed.last_times,
+                committed.recovered_seq(&config),
             )
         };
-        let (is_new, rested) = (found.is_none(), consumer.state.lock().rests);
-        let core = rested.then(|| fresh_core(stream, account, &consumer.name, &config, found));
+        let (is_new, was_follower) = (found.is_none(), consumer.state.lock().is_follower);
+        let core =
+            was_follower.then(|| fresh_core(stream, account, &consumer.name, &config, found));
         let (core, group) = (core.transpose()?, self.group());
         let has_files = consumer.kept.lock().is_some();
         let mut ended = Posts::default();
@@ -41,8 +42,8 @@ impl Replica {
             if let Some(core) = core {
                 (state.core, state.recovered_seq) = (core, recovered_seq);
                 state.core.set_last_times(last_times);
-                (state.rests, state.busy, state.again) = (false, false, false);
-                consumer.look_for_listeners(state);
+                (state.is_follower, state.busy, state.again) = (false, false, false);
+                consumer.watch_interest(state);
                 for reply in &requests {
                     let headers = b"NATS/1.0 409 Leadership Change\r\n\r\n";
                     ended.post_unmapped(&Post { headers, ..answer(&account.account, reply) });
@@ -53,21 +54,21 @@ impl Replica {
             }
             // In a group, the log keeps the state and tells the stream what is acknowledged.
             state.volatile = group.is_some() || !has_files;
-            state.core.tell_updates(group.is_some());
-            state
-                .core
-                .tell_done(group.is_none() && stream.config().retention != RetentionPolicy::Limits);
+            state.core.set_collects_updates(group.is_some());
+            state.core.report_done(
+                group.is_none() && stream.config().retention != RetentionPolicy::Limits,
+            );
             let Some(group) = group else { return };
             let (proposals, wall_ns) =
                 (Proposals::new(group, term, requests), consumer.ctx.now_ns());
-            if rested && is_new {
-                state.core.tell_start();
-            } else if !rested || !self.agreed.lock().is_in_log {
+            if was_follower && is_new {
+                state.core.replicate_start();
+            } else if !was_follower || !self.committed.lock().is_in_log {
                 // The consumer predates its group, so propose its state. On failure, the next term
                 // retries.
                 let own = state.core.state(consumer.now(), wall_ns);
                 proposals.propose_state(&own, wall_ns, posts);
-                self.agreed.lock().replace(own);
+                self.committed.lock().replace(own);
             }
             state.proposals = Some(proposals);
         });
@@ -79,7 +80,7 @@ impl Consumer {
     /// Stops delivering. Drops the pull requests, which the next leader ends.
     pub(super) fn rest(&self) {
         let mut state = self.state.lock();
-        (state.rests, state.proposals, state.listeners) = (true, None, None);
+        (state.is_follower, state.proposals, state.listeners) = (true, None, None);
         state.requests.clear();
         state.core.forget_requests();
     }

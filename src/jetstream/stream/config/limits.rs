@@ -9,7 +9,7 @@ use crate::store::stream::seq_max;
 
 /// A storage limit, and how much of it streams have reserved with `max_bytes`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Room {
+pub struct Capacity {
     /// The limit in bytes; -1 means none.
     pub total: i64,
     /// Bytes that streams have reserved.
@@ -18,20 +18,22 @@ pub struct Room {
 
 /// A server's limits and reservations, by kind of storage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Rooms {
+pub struct Capacities {
     /// On disk.
-    pub file: Room,
+    pub file: Capacity,
     /// In memory.
-    pub memory: Room,
+    pub memory: Capacity,
 }
 
-impl Rooms {
+impl Capacities {
     /// No limit.
-    pub const UNLIMITED: Self =
-        Self { file: Room { total: -1, reserved: 0 }, memory: Room { total: -1, reserved: 0 } };
+    pub const UNLIMITED: Self = Self {
+        file: Capacity { total: -1, reserved: 0 },
+        memory: Capacity { total: -1, reserved: 0 },
+    };
 }
 
-impl Room {
+impl Capacity {
     /// Whether that many bytes still fit.
     pub fn fits(self, bytes: i64) -> bool {
         self.total < 0 || (self.reserved <= self.total && bytes <= self.total - self.reserved)
@@ -69,7 +71,7 @@ pub(super) fn check_max_bytes(
 }
 
 /// The other streams that count against the same limits as this one.
-fn rivals<'a>(
+fn competing_streams<'a>(
     config: &'a StreamConfig,
     setting: &'a Setting<'_>,
 ) -> impl Iterator<Item = &'a StreamConfig> {
@@ -83,7 +85,7 @@ fn rivals<'a>(
 ///
 /// # Errors
 /// If a limit would be exceeded.
-pub fn check_room(
+pub fn check_capacity(
     config: &StreamConfig,
     old: Option<&StreamConfig>,
     setting: &Setting<'_>,
@@ -99,18 +101,18 @@ pub fn check_room(
     }
     let (total, server, error) = match config.storage {
         StorageType::File => {
-            (account.max_store, setting.rooms.file, errors::STORAGE_RESOURCES_EXCEEDED)
+            (account.max_store, setting.capacities.file, errors::STORAGE_RESOURCES_EXCEEDED)
         }
         StorageType::Memory => {
-            (account.max_memory, setting.rooms.memory, errors::MEMORY_RESOURCES_EXCEEDED)
+            (account.max_memory, setting.capacities.memory, errors::MEMORY_RESOURCES_EXCEEDED)
         }
     };
-    let others = rivals(config, setting).filter(|other| other.storage == config.storage);
+    let others = competing_streams(config, setting).filter(|other| other.storage == config.storage);
     let reserved = others.fold(0i64, |sum, other| sum.saturating_add(footprint(other)));
     // A new stream without `max_bytes` needs at least one free byte.
     let least = if old.is_none() { 1 } else { 0 };
     let more = config.max_bytes.max(0) - old.map_or(0, |old| old.max_bytes.max(0));
-    let fits = Room { total, reserved }.fits(footprint(config).max(least));
+    let fits = Capacity { total, reserved }.fits(footprint(config).max(least));
     match fits && server.fits(more.max(least)) {
         true => Ok(()),
         false => Err(error),
@@ -123,7 +125,7 @@ pub fn check_room(
 /// If the account has reached its limit of streams.
 pub fn check_streams(config: &StreamConfig, setting: &Setting<'_>) -> Result<(), ApiError> {
     let account = setting.account.tier(config.num_replicas).ok_or(errors::NO_LIMITS)?;
-    let others = rivals(config, setting).count();
+    let others = competing_streams(config, setting).count();
     match usize::try_from(account.max_streams) {
         Ok(limit @ 1..) if others >= limit => Err(errors::MAXIMUM_STREAMS_LIMIT),
         _ => Ok(()),

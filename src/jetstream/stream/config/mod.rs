@@ -26,7 +26,7 @@ mod tests;
 mod update;
 
 pub use defaults::{DESCRIPTION_LEN_MAX, NAME_LEN_MAX};
-pub use limits::{Room, Rooms, check_room, check_streams};
+pub use limits::{Capacities, Capacity, check_capacity, check_streams};
 pub use new::{Creation, check_new};
 pub use recovered::repair;
 pub use subjects::check_overlap;
@@ -50,7 +50,7 @@ pub struct Setting<'a> {
     /// The account's streams in the order of their names.
     pub streams: &'a [Arc<StreamConfig>],
     /// The server's storage limits and reservations.
-    pub rooms: Rooms,
+    pub capacities: Capacities,
     /// Refuse invalid values instead of correcting them.
     pub pedantic: bool,
     /// Whether JetStream is clustered.

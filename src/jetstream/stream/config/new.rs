@@ -1,6 +1,6 @@
 //! Checks that apply only to a new stream.
 
-use super::limits::{check_first_seq, check_max_bytes, check_room, check_streams};
+use super::limits::{check_capacity, check_first_seq, check_max_bytes, check_streams};
 use super::subjects::check_overlap;
 use super::{Setting, check, invalid};
 use crate::jetstream::errors::{self, ApiError};
@@ -37,7 +37,7 @@ pub fn check_new(mut config: StreamConfig, setting: &Setting<'_>) -> Result<Crea
         check_max_bytes(&config, setting.account)?;
     }
     check_streams(&config, setting)?;
-    check_room(&config, None, setting)?;
+    check_capacity(&config, None, setting)?;
     let mut config = check(config, setting)?;
     if config.num_replicas > 1 && !setting.clustered {
         return Err(errors::STREAM_REPLICAS_NOT_SUPPORTED);

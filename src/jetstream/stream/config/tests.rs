@@ -14,7 +14,7 @@ fn with<T>(streams: &[&str], then: impl FnOnce(&Setting<'_>) -> T) -> T {
         server: &server,
         account: &account,
         streams: &[],
-        rooms: Rooms::UNLIMITED,
+        capacities: Capacities::UNLIMITED,
         pedantic: false,
         clustered: false,
     };
@@ -72,8 +72,9 @@ fn room_is_what_others_leave() {
         [r#"{"name":"a","max_bytes":600}"#, r#"{"name":"b","max_bytes":300,"storage":"memory"}"#];
     with(&there, |setting| {
         let account = AccountJetStream { max_store: 1000, max_memory: 0, ..Default::default() };
-        let rooms = Rooms { file: Room { total: 5000, reserved: 4500 }, ..setting.rooms };
-        let setting = Setting { account: &account, rooms, ..*setting };
+        let capacities =
+            Capacities { file: Capacity { total: 5000, reserved: 4500 }, ..setting.capacities };
+        let setting = Setting { account: &account, capacities, ..*setting };
         let asked = |max_bytes, storage| StreamConfig {
             name: "c".to_owned(),
             max_bytes,
@@ -81,7 +82,7 @@ fn room_is_what_others_leave() {
             ..StreamConfig::default()
         };
         let new = |max_bytes, storage| {
-            limits::check_room(&asked(max_bytes, storage), None, &setting).is_ok()
+            limits::check_capacity(&asked(max_bytes, storage), None, &setting).is_ok()
         };
         assert!(new(400, StorageType::File) && !new(401, StorageType::File));
         assert!(new(-1, StorageType::File) && !new(-1, StorageType::Memory));
@@ -91,7 +92,8 @@ fn room_is_what_others_leave() {
         let setting = Setting { account: &account, ..setting };
         let old = asked(4000, StorageType::File);
         let update = |max_bytes| {
-            limits::check_room(&asked(max_bytes, StorageType::File), Some(&old), &setting).is_ok()
+            limits::check_capacity(&asked(max_bytes, StorageType::File), Some(&old), &setting)
+                .is_ok()
         };
         assert!(update(4500) && !update(4501) && update(0));
     });

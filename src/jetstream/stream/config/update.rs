@@ -1,6 +1,6 @@
 //! The fields of a stream's configuration that an update may change.
 
-use super::limits::{check_first_seq, check_room};
+use super::limits::{check_capacity, check_first_seq};
 use super::subjects::check_overlap;
 use super::{Setting, check, invalid};
 use crate::jetstream::errors::{self, ApiError};
@@ -55,7 +55,7 @@ pub fn check_update(
         seal(&mut new);
     }
     check_first_seq(&new)?;
-    check_room(&new, Some(old), setting)?;
+    check_capacity(&new, Some(old), setting)?;
     check_overlap(&new, setting.streams)?;
     Ok(new)
 }

@@ -1,7 +1,7 @@
 //! Measures how long publishers wait for their acks. Messages that arrived together share their
 //! times, so a turn reads the clock at most once more for this.
 
-use super::{Incoming, Intake, Turn};
+use super::{Incoming, IngestState, Turn};
 use crate::jetstream::Context;
 
 impl Turn<'_> {
@@ -10,7 +10,7 @@ impl Turn<'_> {
         if message.reply.is_empty() || self.rules.config.no_ack {
             return;
         }
-        let Intake { pipeline, written, .. } = &mut *self.intake;
+        let IngestState { pipeline, written, .. } = &mut *self.ingest;
         match pipeline.as_mut().map(|pipeline| &mut pipeline.leading) {
             Some(Some(leading)) => leading.unacked.begin(leading.last_seq, self.arrived),
             Some(None) => {}
@@ -19,7 +19,7 @@ impl Turn<'_> {
     }
 }
 
-impl Intake {
+impl IngestState {
     /// At the end of a turn, records the acks that leave now. Those that are `parked` until a sync
     /// are recorded after it.
     pub(super) fn time_acks(&mut self, ctx: &Context, parked: bool) {

@@ -8,7 +8,7 @@ use std::io::Write;
 
 /// Fields of an acknowledgement besides the sequence.
 #[derive(Clone, Copy, Debug)]
-pub enum More<'a> {
+pub enum AckFields<'a> {
     /// No extra fields.
     Nothing,
     /// The message is a duplicate.
@@ -40,19 +40,19 @@ impl Acks {
     }
 
     /// Replaces the contents of `out` with the acknowledgement of a sequence.
-    pub fn write(&self, seq: u64, more: More<'_>, out: &mut Vec<u8>) {
+    pub fn write(&self, seq: u64, more: AckFields<'_>, out: &mut Vec<u8>) {
         out.clear();
         out.extend_from_slice(&self.opening);
         out.extend_from_slice(itoa::Buffer::new().format(seq).as_bytes());
         let id = |id: &str| quote(id.as_bytes());
         let written = match more {
-            More::Nothing => out.write_all(b"}"),
-            More::Duplicate => out.write_all(b",\"duplicate\": true}"),
-            More::Value(value) => write!(out, ",\"val\":\"{value}\"}}"),
-            More::Batch(batch, count) => {
+            AckFields::Nothing => out.write_all(b"}"),
+            AckFields::Duplicate => out.write_all(b",\"duplicate\": true}"),
+            AckFields::Value(value) => write!(out, ",\"val\":\"{value}\"}}"),
+            AckFields::Batch(batch, count) => {
                 write!(out, ",\"batch\":{},\"count\":{count}}}", id(batch))
             }
-            More::DuplicateBatch(batch, count) => {
+            AckFields::DuplicateBatch(batch, count) => {
                 write!(out, ",\"duplicate\": true,\"batch\":{},\"count\":{count}}}", id(batch))
             }
         };
@@ -99,11 +99,14 @@ mod tests {
             acks.write(7, more, &mut out);
             String::from_utf8(out.clone()).unwrap()
         };
-        assert_eq!(text(&acks, More::Nothing), r#"{"stream":"S","seq":7}"#);
-        assert_eq!(text(&acks, More::Duplicate), r#"{"stream":"S","seq":7,"duplicate": true}"#);
-        assert_eq!(text(&acks, More::Value("-3")), r#"{"stream":"S","seq":7,"val":"-3"}"#);
+        assert_eq!(text(&acks, AckFields::Nothing), r#"{"stream":"S","seq":7}"#);
+        assert_eq!(
+            text(&acks, AckFields::Duplicate),
+            r#"{"stream":"S","seq":7,"duplicate": true}"#
+        );
+        assert_eq!(text(&acks, AckFields::Value("-3")), r#"{"stream":"S","seq":7,"val":"-3"}"#);
         let batch = r#"{"stream":"S","domain":"hub","seq":7,"batch":"a\"b","count":2}"#;
-        assert_eq!(text(&Acks::new("S", "hub"), More::Batch("a\"b", 2)), batch);
+        assert_eq!(text(&Acks::new("S", "hub"), AckFields::Batch("a\"b", 2)), batch);
         let refusal = acks.refusal(&errors::STREAM_SEALED);
         let expected = r#"{"error":{"code":400,"err_code":10109,"description":"invalid operation on sealed stream"},"stream":"S","seq":0}"#;
         assert_eq!(String::from_utf8(refusal).unwrap(), expected);

@@ -84,7 +84,7 @@ impl Turn<'_> {
         self.replace(checked, 0, 1)?;
         self.plan_for(checked);
         if let Some(target) = target
-            && self.speaks()
+            && self.sends_acks()
         {
             self.republish(checked, &target, seq, before);
         }
@@ -93,12 +93,12 @@ impl Turn<'_> {
 
     /// Notes the id of the last message, which may be empty.
     pub(super) fn remember(&mut self, id: &[u8], seq: u64, time_ns: i64) {
-        let intake = &mut *self.intake;
-        intake.last_id.clear();
+        let ingest = &mut *self.ingest;
+        ingest.last_id.clear();
         if !id.is_empty() {
-            intake.last_id.extend_from_slice(id);
+            ingest.last_id.extend_from_slice(id);
             let window_ns = self.rules.config.duplicate_window.0;
-            intake.ids.insert(id, seq, window_ns, time_ns);
+            ingest.ids.insert(id, seq, window_ns, time_ns);
             self.plan(Task::Ids, time_ns.saturating_add(window_ns));
         }
     }
@@ -139,14 +139,14 @@ impl Turn<'_> {
     }
 
     fn last_of(&mut self, subject: &[u8]) -> u64 {
-        let found = &mut self.intake.found;
+        let found = &mut self.ingest.found;
         self.store.load_last(Filter::Literal(subject), found).map_or(0, |()| found.seq)
     }
 
     /// The subject to republish the message on, if any.
     fn republished_to(&mut self, checked: &Checked<'_>) -> Option<Vec<u8>> {
         let transform = self.rules.republish.as_ref()?;
-        let target = transform.match_subject(&checked.subject, &mut self.intake.rng).ok()?;
+        let target = transform.match_subject(&checked.subject, &mut self.ingest.rng).ok()?;
         if target.is_empty() || !subject::is_valid_publish_subject(&target) {
             return None;
         }

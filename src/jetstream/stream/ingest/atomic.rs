@@ -4,10 +4,10 @@
 //! A batch stays in memory until its commit, since nothing is acked as stored before that. If the
 //! process dies before the commit is stored, the next start removes the batch's messages.
 
-use super::answers::More;
-use super::asks::{Asks, given};
+use super::answers::AckFields;
 use super::check::Refusal;
-use super::inbox::Letters;
+use super::directives::{Directives, given};
+use super::inbox::MessageBuffer;
 use super::open::Slot;
 use super::staged::Staged;
 use super::timers::Task;
@@ -30,7 +30,7 @@ pub struct Batches(pub(super) BTreeMap<Vec<u8>, Batch>);
 /// A batch that is under way.
 #[derive(Debug)]
 pub struct Batch {
-    messages: Letters,
+    messages: MessageBuffer,
     slot: Slot,
     /// When an idle batch is abandoned, in nanoseconds since the Unix epoch.
     pub(super) ends_ns: i64,
@@ -74,12 +74,12 @@ enum Commit {
 
 impl Turn<'_> {
     /// Takes a message of a batch.
-    pub(super) fn take_atomic(&mut self, message: &Incoming<'_>, asks: &Asks<'_>) {
-        let id = asks.batch_id.unwrap_or_default();
-        match self.stage_atomic(message, asks, id) {
+    pub(super) fn take_atomic(&mut self, message: &Incoming<'_>, directives: &Directives<'_>) {
+        let id = directives.batch_id.unwrap_or_default();
+        match self.stage_atomic(message, directives, id) {
             Ok(Commit::No) => self.answer(message.reply, b""),
             Ok(commit) => {
-                let Some(batch) = self.intake.atomic.0.remove(id) else { return };
+                let Some(batch) = self.ingest.atomic.0.remove(id) else { return };
                 let is_long = batch.messages.bytes() >= LONG_STEP_BYTES;
                 let store = || self.commit_atomic(&batch.messages, message.reply, commit);
                 if let Err(error) = long_step::run_if(is_long, store) {
@@ -94,7 +94,7 @@ impl Turn<'_> {
     fn stage_atomic(
         &mut self,
         message: &Incoming<'_>,
-        asks: &Asks<'_>,
+        directives: &Directives<'_>,
         id: &[u8],
     ) -> Result<Commit, ApiError> {
         let config = &self.rules.config;
@@ -110,9 +110,9 @@ impl Turn<'_> {
         if id.len() > ID_LEN_MAX {
             return Err(errors::ATOMIC_PUBLISH_INVALID_BATCH_ID);
         }
-        let seq = given(asks.batch_seq).and_then(text::parse_u64);
+        let seq = given(directives.batch_seq).and_then(text::parse_u64);
         let seq = seq.ok_or(errors::ATOMIC_PUBLISH_MISSING_SEQ)?;
-        let commit = match asks.batch_commit {
+        let commit = match directives.batch_commit {
             None => Some(Commit::No),
             Some(b"1") => Some(Commit::Here),
             Some(b"eob") => Some(Commit::Before),
@@ -121,7 +121,7 @@ impl Turn<'_> {
         let size = seq - u64::from(commit == Some(Commit::Before)).min(seq);
         let size_max = self.batch_limits().atomic_size;
         let too_large = || errors::atomic_publish_too_large_batch(size_max);
-        if !self.intake.atomic.0.contains_key(id) {
+        if !self.ingest.atomic.0.contains_key(id) {
             if seq != 1 {
                 let large = size > size_max;
                 return Err(if large {
@@ -133,11 +133,11 @@ impl Turn<'_> {
             self.open_atomic(id)?;
         }
         let Some(commit) = commit else {
-            self.intake.atomic.0.remove(id);
+            self.ingest.atomic.0.remove(id);
             return Err(errors::ATOMIC_PUBLISH_INVALID_BATCH_COMMIT);
         };
         let mut block = std::borrow::Cow::Borrowed(message.headers);
-        if asks.api_level.is_some() {
+        if directives.api_level.is_some() {
             if !metadata::is_level_enough(message.headers) {
                 self.abandon(id, Abandoned::Unsupported);
                 return Err(errors::REQUIRED_API_LEVEL);
@@ -145,7 +145,7 @@ impl Turn<'_> {
             headers::remove(block.to_mut(), b"Nats-Required-Api-Level");
         }
         let ends_ns = self.batch_ends_ns();
-        let Some(batch) = self.intake.atomic.0.get_mut(id) else {
+        let Some(batch) = self.ingest.atomic.0.get_mut(id) else {
             return Err(errors::ATOMIC_PUBLISH_INCOMPLETE_BATCH);
         };
         batch.ends_ns = ends_ns;
@@ -172,11 +172,11 @@ impl Turn<'_> {
 
     fn open_atomic(&mut self, id: &[u8]) -> Result<(), ApiError> {
         let (of_stream, of_server) = self.batch_limits().atomic;
-        let open = &mut self.intake.atomic.0;
+        let open = &mut self.ingest.atomic.0;
         let (account, server) = (&self.account.held.atomic, &self.stream.ctx.atomic);
         let slot = Slot::open(account, server, of_server).filter(|_| open.len() < of_stream);
         let slot = slot.ok_or(errors::ATOMIC_PUBLISH_TOO_MANY_INFLIGHT)?;
-        let batch = Batch { messages: Letters::default(), slot, ends_ns: self.now_ns };
+        let batch = Batch { messages: MessageBuffer::default(), slot, ends_ns: self.now_ns };
         open.insert(id.to_vec(), batch);
         Ok(())
     }
@@ -190,27 +190,27 @@ impl Turn<'_> {
 
     /// Abandons a batch and publishes the advisory.
     pub(super) fn abandon(&mut self, id: &[u8], why: Abandoned) {
-        self.intake.atomic.0.remove(id);
+        self.ingest.atomic.0.remove(id);
         self.advise_abandoned(id, why);
     }
 
     /// Checks all messages, then stores them.
     fn commit_atomic(
         &mut self,
-        messages: &Letters,
+        messages: &MessageBuffer,
         reply: &[u8],
         commit: Commit,
     ) -> Result<(), ApiError> {
         let mut staged = Staged::default();
         let mut all = Vec::with_capacity(messages.len());
         for message in messages.iter() {
-            let asks = Asks::read(message.headers);
-            long_step::count(if asks.may_be_slow() { UNITS_PER_LOOK } else { 1 });
-            if given(asks.expected_last_id).is_some() {
+            let directives = Directives::read(message.headers);
+            long_step::count(if directives.may_be_slow() { UNITS_PER_LOOK } else { 1 });
+            if given(directives.expected_last_id).is_some() {
                 let header = "Nats-Expected-Last-Msg-Id";
                 return Err(errors::atomic_publish_unsupported_header_batch(header));
             }
-            let checked = self.check_staged(&message, &asks, &mut staged);
+            let checked = self.check_staged(&message, &directives, &mut staged);
             all.push(checked.map_err(|refusal| match refusal {
                 Refusal::Duplicate(_) => errors::ATOMIC_PUBLISH_CONTAINS_DUPLICATE_MESSAGE,
                 Refusal::Error(error) => error,
@@ -232,7 +232,9 @@ impl Turn<'_> {
             return Ok(());
         }
         match self.apply_together(&mut all) {
-            Ok(last_seq) => self.acknowledge(reply, last_seq, More::Batch(&id, all.len() as u64)),
+            Ok(last_seq) => {
+                self.acknowledge(reply, last_seq, AckFields::Batch(&id, all.len() as u64))
+            }
             Err(e) => self.store_failed(e),
         }
         Ok(())

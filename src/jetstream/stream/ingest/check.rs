@@ -4,8 +4,8 @@
 //! As upstream, batch messages use a different order ([`super::staged`]).
 
 use super::Turn;
-use super::asks::{Asks, given, sequence};
 use super::counters::{Counter, Integer};
+use super::directives::{Directives, given, sequence};
 use crate::base::limits::{MAX_REPLICATED_BYTES, RESERVED_ID_BYTES};
 use crate::jetstream::bounds;
 use crate::jetstream::errors::{self, ApiError};
@@ -79,17 +79,17 @@ impl<'a> Checked<'a> {
         subject: Cow<'a, [u8]>,
         headers: &'a [u8],
         payload: &'a [u8],
-        asks: &Asks<'a>,
+        directives: &Directives<'a>,
     ) -> Self {
-        let ends = given(asks.schedule_next) == Some(b"purge");
+        let ends = given(directives.schedule_next) == Some(b"purge");
         Self {
             subject,
             headers: Cow::Borrowed(headers),
             payload: Cow::Borrowed(payload),
             ttl_s: 0,
-            id: asks.msg_id.unwrap_or_default(),
+            id: directives.msg_id.unwrap_or_default(),
             rollup: None,
-            ends: if ends { asks.scheduler.unwrap_or_default() } else { b"" },
+            ends: if ends { directives.scheduler.unwrap_or_default() } else { b"" },
             value: None,
             time_ns: None,
         }
@@ -107,50 +107,50 @@ impl Turn<'_> {
     pub fn check<'a>(
         &mut self,
         message: &super::Incoming<'a>,
-        asks: &Asks<'a>,
+        directives: &Directives<'a>,
         origin: Origin,
     ) -> Result<Checked<'a>, Refusal> {
         let config = &self.rules.config;
         let subject = match origin {
             // A marker has the subject of stored messages, which is transformed already.
             Origin::Marker => Cow::Borrowed(message.subject),
-            _ => self.rules.checked_subject(message.subject, &mut self.intake.rng)?,
+            _ => self.rules.checked_subject(message.subject, &mut self.ingest.rng)?,
         };
         if config.sealed {
             return Err(errors::STREAM_SEALED.into());
         }
-        let mut checked = Checked::new(subject, message.headers, message.payload, asks);
+        let mut checked = Checked::new(subject, message.headers, message.payload, directives);
         let mut incr = None;
         if !message.headers.is_empty() {
             if origin != Origin::Other {
-                incr = self.check_incr(asks, message.payload)?;
+                incr = self.check_incr(directives, message.payload)?;
             }
-            self.check_expected_stream(asks)?;
+            self.check_expected_stream(directives)?;
             // An invalid TTL is reported after all other errors.
-            if asked_ttl_s(asks).unwrap_or(0) != 0
+            if asked_ttl_s(directives).unwrap_or(0) != 0
                 && !config.allow_msg_ttl
                 && origin == Origin::Client
             {
                 return Err(errors::MESSAGE_TTL_DISABLED.into());
             }
-            self.check_last_of_subject(asks, &checked.subject)?;
+            self.check_last_of_subject(directives, &checked.subject)?;
             let last_seq = self.store.last_seq();
-            if sequence(asks.expected_last_seq).is_some_and(|expected| expected != last_seq) {
+            if sequence(directives.expected_last_seq).is_some_and(|expected| expected != last_seq) {
                 return Err(errors::stream_wrong_last_sequence(last_seq).into());
             }
-            let mut rollup = given(asks.rollup);
+            let mut rollup = given(directives.rollup);
             if origin == Origin::Client {
-                if self.check_schedule(asks, &mut checked, None)? {
+                if self.check_schedule(directives, &mut checked, None)? {
                     rollup = Some(b"sub");
                 }
-                if given(asks.source).is_some() {
+                if given(directives.source).is_some() {
                     return Err(errors::MESSAGE_SOURCE_HDR_NOT_ALLOWED.into());
                 }
             }
             if let Some(seq) = self.known_id(checked.id) {
                 return Err(Refusal::Duplicate(seq));
             }
-            self.check_last_id(asks)?;
+            self.check_last_id(directives)?;
             checked.rollup = self.check_rollup(rollup, origin)?;
         }
         if config.allow_msg_counter && origin == Origin::Other {
@@ -161,7 +161,7 @@ impl Turn<'_> {
             count(&mut checked, &counter, &incr);
         }
         self.check_size(&checked)?;
-        self.settle_ttl(asks, &mut checked)?;
+        self.settle_ttl(directives, &mut checked)?;
         self.check_seq_left(0)?;
         self.check_fits(&checked, 0)?;
         self.store.admit(&checked.new_message()).map_err(errors::stream_store_failed)?;
@@ -171,10 +171,10 @@ impl Turn<'_> {
     /// Validates and returns the counter increment.
     pub(super) fn check_incr(
         &self,
-        asks: &Asks<'_>,
+        directives: &Directives<'_>,
         payload: &[u8],
     ) -> Result<Option<Integer>, ApiError> {
-        let Some(text) = given(asks.incr) else { return Ok(None) };
+        let Some(text) = given(directives.incr) else { return Ok(None) };
         let incr = Integer::parse(text).ok_or(errors::MESSAGE_INCR_INVALID)?;
         if !self.rules.config.allow_msg_counter {
             return Err(errors::MESSAGE_INCR_DISABLED);
@@ -183,12 +183,12 @@ impl Turn<'_> {
             return Err(errors::MESSAGE_INCR_PAYLOAD);
         }
         let others = [
-            asks.rollup,
-            asks.expected_stream,
-            asks.expected_last_id,
-            asks.expected_subject,
-            asks.expected_last_seq,
-            asks.expected_subject_seq,
+            directives.rollup,
+            directives.expected_stream,
+            directives.expected_last_id,
+            directives.expected_subject,
+            directives.expected_last_seq,
+            directives.expected_subject_seq,
         ];
         match others.into_iter().any(|other| given(other).is_some()) {
             true => Err(errors::MESSAGE_INCR_INVALID),
@@ -196,8 +196,11 @@ impl Turn<'_> {
         }
     }
 
-    pub(super) fn check_expected_stream(&self, asks: &Asks<'_>) -> Result<(), ApiError> {
-        match given(asks.expected_stream) {
+    pub(super) fn check_expected_stream(
+        &self,
+        directives: &Directives<'_>,
+    ) -> Result<(), ApiError> {
+        match given(directives.expected_stream) {
             Some(name) if name != self.rules.config.name.as_bytes() => {
                 Err(errors::STREAM_NOT_MATCH)
             }
@@ -207,9 +210,13 @@ impl Turn<'_> {
 
     /// Checks `Nats-Expected-Last-Subject-Sequence`, for the message's subject or the one that it
     /// names.
-    fn check_last_of_subject(&mut self, asks: &Asks<'_>, subject: &[u8]) -> Result<(), ApiError> {
-        let named = given(asks.expected_subject);
-        match sequence(asks.expected_subject_seq) {
+    fn check_last_of_subject(
+        &mut self,
+        directives: &Directives<'_>,
+        subject: &[u8],
+    ) -> Result<(), ApiError> {
+        let named = given(directives.expected_subject);
+        match sequence(directives.expected_subject_seq) {
             Some(expected) => self.check_last(named.unwrap_or(subject), expected),
             None if named.is_some() => Err(errors::STREAM_EXPECTED_LAST_SEQ_PER_SUBJECT_INVALID),
             None => Ok(()),
@@ -220,8 +227,8 @@ impl Turn<'_> {
         if bounds::is_long_pattern(subject) {
             return Err(errors::stream_wrong_last_sequence(0));
         }
-        let found = match self.store.load_last(Filter::of(subject), &mut self.intake.found) {
-            Ok(()) => self.intake.found.seq,
+        let found = match self.store.load_last(Filter::of(subject), &mut self.ingest.found) {
+            Ok(()) => self.ingest.found.seq,
             Err(StoreError::NotFound) if expected == 0 => return Ok(()),
             Err(_) => return Err(errors::stream_wrong_last_sequence(0)),
         };
@@ -237,13 +244,13 @@ impl Turn<'_> {
         if id.is_empty() || config.mirror.is_some() {
             return None;
         }
-        self.intake.ids.get(id, config.duplicate_window.0, self.now_ns)
+        self.ingest.ids.get(id, config.duplicate_window.0, self.now_ns)
     }
 
-    pub(super) fn check_last_id(&self, asks: &Asks<'_>) -> Result<(), ApiError> {
-        match given(asks.expected_last_id) {
-            Some(expected) if expected != self.intake.last_id => {
-                let last = String::from_utf8_lossy(&self.intake.last_id);
+    pub(super) fn check_last_id(&self, directives: &Directives<'_>) -> Result<(), ApiError> {
+        match given(directives.expected_last_id) {
+            Some(expected) if expected != self.ingest.last_id => {
+                let last = String::from_utf8_lossy(&self.ingest.last_id);
                 Err(errors::stream_wrong_last_msg_id(last))
             }
             _ => Ok(()),
@@ -276,7 +283,7 @@ impl Turn<'_> {
         if let Some(counter) = self.counter_in_flight(subject) {
             return Ok(counter);
         }
-        let found = &mut self.intake.found;
+        let found = &mut self.ingest.found;
         match self.store.load_last(Filter::Literal(subject), found) {
             Ok(()) => Counter::read(found.headers(), found.payload())
                 .ok_or(errors::MESSAGE_COUNTER_BROKEN),
@@ -304,10 +311,10 @@ impl Turn<'_> {
     /// marker of its subject, unless it replaces that marker.
     pub(super) fn settle_ttl(
         &self,
-        asks: &Asks<'_>,
+        directives: &Directives<'_>,
         checked: &mut Checked<'_>,
     ) -> Result<(), ApiError> {
-        checked.ttl_s = asked_ttl_s(asks).ok_or(errors::MESSAGE_TTL_INVALID)?;
+        checked.ttl_s = asked_ttl_s(directives).ok_or(errors::MESSAGE_TTL_INVALID)?;
         let least = self.rules.marker_ttl_s();
         if (1..least).contains(&checked.ttl_s) && self.rules.config.max_msgs_per_subject != 1 {
             checked.ttl_s = least;
@@ -340,7 +347,7 @@ impl Turn<'_> {
         let too_large = match max {
             Some(max) if size > max => StoreError::MaxBytes,
             _ if is_long && kind == StorageType::File => StoreError::TooLarge,
-            _ => return self.check_room(staged, size).map(|()| size),
+            _ => return self.check_capacity(staged, size).map(|()| size),
         };
         Err(errors::stream_store_failed(too_large))
     }
@@ -361,7 +368,7 @@ impl Turn<'_> {
     }
 
     /// Checks that `size` bytes on top of `staged` fit within the account and server limits.
-    fn check_room(&self, staged: u64, size: u64) -> Result<(), ApiError> {
+    fn check_capacity(&self, staged: u64, size: u64) -> Result<(), ApiError> {
         let grown = self.store.bytes().saturating_sub(self.bytes_before) + staged;
         match grown.saturating_add(size) <= self.room {
             true => Ok(()),
@@ -371,8 +378,8 @@ impl Turn<'_> {
 }
 
 /// The header's TTL in seconds: -1 for `never`, 0 without the header, `None` if it is invalid.
-pub(super) fn asked_ttl_s(asks: &Asks<'_>) -> Option<i64> {
-    given(asks.ttl).map_or(Some(0), message::parse_ttl_s)
+pub(super) fn asked_ttl_s(directives: &Directives<'_>) -> Option<i64> {
+    given(directives.ttl).map_or(Some(0), message::parse_ttl_s)
 }
 
 /// Rewrites a message to hold the incremented counter, which is returned.

@@ -4,10 +4,10 @@
 //! The reply subject gives a message's batch and position: `<prefix>.<id>.<flow>.<gap
 //! mode>.<sequence>.<operation>.$FI`.
 
-use super::answers::{Flow, More};
-use super::asks::Asks;
+use super::answers::{AckFields, Flow};
 use super::atomic::ID_LEN_MAX;
 use super::check::Refusal;
+use super::directives::Directives;
 use super::open::Slot;
 use super::staged::Staged;
 use super::{Incoming, Turn};
@@ -76,7 +76,7 @@ enum Operation {
 
 /// A message's batch and its position there.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct BatchPosition {
     id: String,
     flow: u16,
     gaps: bool,
@@ -84,7 +84,7 @@ pub(super) struct Place {
     operation: Operation,
 }
 
-impl Place {
+impl BatchPosition {
     /// Parses a reply subject. The outer `None` means no fast batch, the inner one a malformed
     /// subject.
     pub(super) fn read(reply: &[u8]) -> Option<Option<Self>> {
@@ -125,43 +125,43 @@ impl Turn<'_> {
     pub(super) fn take_fast(
         &mut self,
         message: &Incoming<'_>,
-        asks: &Asks<'_>,
-        place: Option<Place>,
+        directives: &Directives<'_>,
+        position: Option<BatchPosition>,
     ) {
-        let place = match self.find_fast(message, place) {
-            Ok(place) => place,
+        let position = match self.find_fast(message, position) {
+            Ok(position) => position,
             Err(error) => return self.refuse(message.reply, &error),
         };
         let mut block = Cow::Borrowed(message.headers);
-        if asks.api_level.is_some() {
+        if directives.api_level.is_some() {
             if !metadata::is_level_enough(message.headers) {
-                self.intake.fast.0.remove(&place.id);
+                self.ingest.fast.0.remove(&position.id);
                 return self.refuse(message.reply, &errors::REQUIRED_API_LEVEL);
             }
             headers::remove(block.to_mut(), b"Nats-Required-Api-Level");
         }
         // Recovery would take the message for an atomic batch that was cut short.
-        if asks.batch_id.is_some() {
+        if directives.batch_id.is_some() {
             headers::remove_prefix(block.to_mut(), b"Nats-Batch-");
         }
         let ends_ns = self.batch_ends_ns();
         // Take the batch out of the table while working on it; it returns unless it ends.
-        let Some(mut batch) = self.intake.fast.0.remove(&place.id) else { return };
+        let Some(mut batch) = self.ingest.fast.0.remove(&position.id) else { return };
         batch.ends_ns = ends_ns;
         let message = Incoming { headers: &block, ..*message };
         let mark = self.posts.mark();
-        if self.step(&mut batch, &place, &message) {
-            self.intake.fast.0.insert(place.id, batch);
+        if self.step(&mut batch, &position, &message) {
+            self.ingest.fast.0.insert(position.id, batch);
         }
-        self.intake.park(mark, self.posts);
+        self.ingest.park(mark, self.posts);
     }
 
     /// Finds the batch, or opens it.
     fn find_fast(
         &mut self,
         message: &Incoming<'_>,
-        place: Option<Place>,
-    ) -> Result<Place, ApiError> {
+        position: Option<BatchPosition>,
+    ) -> Result<BatchPosition, ApiError> {
         let config = &self.rules.config;
         if config.sealed {
             return Err(errors::STREAM_SEALED);
@@ -172,102 +172,109 @@ impl Turn<'_> {
         if !config.allow_batched {
             return Err(errors::BATCH_PUBLISH_DISABLED);
         }
-        let place = place.ok_or(errors::BATCH_PUBLISH_INVALID_PATTERN)?;
-        if place.id.len() > ID_LEN_MAX {
+        let position = position.ok_or(errors::BATCH_PUBLISH_INVALID_PATTERN)?;
+        if position.id.len() > ID_LEN_MAX {
             return Err(errors::BATCH_PUBLISH_INVALID_BATCH_ID);
         }
-        if self.intake.fast.0.contains_key(&place.id) {
-            return Ok(place);
+        if self.ingest.fast.0.contains_key(&position.id) {
+            return Ok(position);
         }
-        if place.seq != 1 {
+        if position.seq != 1 {
             return Err(errors::BATCH_PUBLISH_UNKNOWN_BATCH_ID);
         }
-        self.open_fast(&place)?;
-        Ok(place)
+        self.open_fast(&position)?;
+        Ok(position)
     }
 
-    fn open_fast(&mut self, place: &Place) -> Result<&mut Batch, ApiError> {
+    fn open_fast(&mut self, position: &BatchPosition) -> Result<&mut Batch, ApiError> {
         let (of_stream, of_server) = self.batch_limits().fast;
-        let open = &mut self.intake.fast.0;
+        let open = &mut self.ingest.fast.0;
         let (account, server) = (&self.account.held.fast, &self.stream.ctx.fast);
         let slot = Slot::open(account, server, of_server).filter(|_| open.len() < of_stream);
         let slot = slot.ok_or(errors::BATCH_PUBLISH_TOO_MANY_INFLIGHT)?;
         // A lone batch gets the window that it asks for; further ones start small.
-        let every = if open.is_empty() { place.flow.min(FLOW_MAX) } else { 1 };
+        let every = if open.is_empty() { position.flow.min(FLOW_MAX) } else { 1 };
         let batch = Batch {
             _slot: slot,
             last: 0,
             stream_seq: 0,
             told: 0,
             every,
-            every_max: place.flow,
-            gaps: place.gaps,
+            every_max: position.flow,
+            gaps: position.gaps,
             ends_ns: self.now_ns,
         };
-        Ok(open.entry(place.id.clone()).or_insert(batch))
+        Ok(open.entry(position.id.clone()).or_insert(batch))
     }
 
     /// Notes a committed message if it belongs to a fast batch. Returns whether it does.
     pub(super) fn note_fast(&mut self, reply: &[u8], stream_seq: u64, time_ns: i64) -> bool {
-        let Some(place) = Place::read(reply).flatten() else { return false };
+        let Some(position) = BatchPosition::read(reply).flatten() else { return false };
         let ends_ns = time_ns.saturating_add(self.batch_limits().timeout_ns);
-        let Some(pipeline) = &mut self.intake.pipeline else { return true };
+        let Some(pipeline) = &mut self.ingest.pipeline else { return true };
         let open = &mut pipeline.fast.0;
         // A batch may end without a log entry, so drop expired ones before the table grows.
         if open.len() == open.capacity() {
             open.retain(|_, last| last.ends_ns > self.now_ns);
         }
-        match place.operation {
-            Operation::Commit => open.remove(&place.id),
-            _ => open.insert(place.id, LastMessage { reply: reply.to_vec(), stream_seq, ends_ns }),
+        match position.operation {
+            Operation::Commit => open.remove(&position.id),
+            _ => {
+                open.insert(position.id, LastMessage { reply: reply.to_vec(), stream_seq, ends_ns })
+            }
         };
         true
     }
 
     /// Resumes the previous leader's batches, and sends each publisher a flow ack.
     pub(super) fn resume_fast(&mut self) {
-        let Some(pipeline) = &self.intake.pipeline else { return };
+        let Some(pipeline) = &self.ingest.pipeline else { return };
         let open = pipeline.fast.0.values().filter(|last| last.ends_ns > self.now_ns);
         for last in open.cloned().collect::<Vec<_>>() {
-            let Some(place) = Place::read(&last.reply).flatten() else { continue };
+            let Some(position) = BatchPosition::read(&last.reply).flatten() else { continue };
             let ends_ns = self.batch_ends_ns();
-            if !self.intake.fast.0.contains_key(&place.id)
-                && let Ok(batch) = self.open_fast(&place)
+            if !self.ingest.fast.0.contains_key(&position.id)
+                && let Ok(batch) = self.open_fast(&position)
             {
-                (batch.last, batch.told) = (place.seq, place.seq);
+                (batch.last, batch.told) = (position.seq, position.seq);
                 (batch.stream_seq, batch.ends_ns) = (last.stream_seq, ends_ns);
                 let msgs = batch.every;
-                self.tell(&last.reply, &Flow::Ack { seq: place.seq, msgs });
+                self.send_reply(&last.reply, &Flow::Ack { seq: position.seq, msgs });
             }
         }
     }
 
     /// Applies one operation. Returns whether the batch stays open.
-    fn step(&mut self, batch: &mut Batch, place: &Place, message: &Incoming<'_>) -> bool {
+    fn step(
+        &mut self,
+        batch: &mut Batch,
+        position: &BatchPosition,
+        message: &Incoming<'_>,
+    ) -> bool {
         let reply = message.reply;
-        if place.operation == Operation::Ping {
-            return self.ping(batch, place, reply);
+        if position.operation == Operation::Ping {
+            return self.ping(batch, position, reply);
         }
         let next = batch.last + 1;
-        if place.seq != next {
-            self.tell(reply, &Flow::Gap { last_seq: next, seq: place.seq });
+        if position.seq != next {
+            self.send_reply(reply, &Flow::Gap { last_seq: next, seq: position.seq });
         }
-        if place.seq != next && !(batch.gaps && place.seq > next) {
-            return self.end(batch, &place.id, reply);
+        if position.seq != next && !(batch.gaps && position.seq > next) {
+            return self.end(batch, &position.id, reply);
         }
-        if place.operation == Operation::End {
-            batch.last = place.seq - 1;
-            return self.end(batch, &place.id, reply);
+        if position.operation == Operation::End {
+            batch.last = position.seq - 1;
+            return self.end(batch, &position.id, reply);
         }
-        batch.last = place.seq;
-        let commits = place.operation == Operation::Commit;
-        if place.seq == 1 && !commits {
-            self.tell(reply, &Flow::Ack { seq: 0, msgs: batch.every });
+        batch.last = position.seq;
+        let commits = position.operation == Operation::Commit;
+        if position.seq == 1 && !commits {
+            self.send_reply(reply, &Flow::Ack { seq: 0, msgs: batch.every });
         }
-        let asks = Asks::read(message.headers);
+        let directives = Directives::read(message.headers);
         // Replicas read the batch position from the reply subject, which an import has replaced.
         let proposed = if reply.ends_with(SUFFIX) { reply } else { b"" };
-        match self.check_staged(message, &asks, &mut Staged::default()) {
+        match self.check_staged(message, &directives, &mut Staged::default()) {
             Ok(checked) => match self.put(message, &checked, proposed) {
                 Ok(seq) => batch.stream_seq = seq,
                 Err(e) => {
@@ -277,56 +284,56 @@ impl Turn<'_> {
             },
             Err(Refusal::Duplicate(_)) if !commits => {}
             Err(Refusal::Duplicate(seq)) => {
-                self.tell_progress(batch, reply);
-                if !batch.gaps && place.seq == 1 {
-                    self.acknowledge(reply, seq, More::DuplicateBatch(&place.id, 1));
+                self.send_flow_ack(batch, reply);
+                if !batch.gaps && position.seq == 1 {
+                    self.acknowledge(reply, seq, AckFields::DuplicateBatch(&position.id, 1));
                     return false;
                 }
             }
             Err(Refusal::Error(error)) => {
-                if !batch.gaps && place.seq == 1 {
+                if !batch.gaps && position.seq == 1 {
                     self.refuse(reply, &error);
                     return false;
                 }
-                self.tell(reply, &Flow::Err { seq: place.seq, error: &error });
+                self.send_reply(reply, &Flow::Err { seq: position.seq, error: &error });
                 if !batch.gaps || commits {
-                    batch.last = place.seq - 1;
-                    return self.end(batch, &place.id, reply);
+                    batch.last = position.seq - 1;
+                    return self.end(batch, &position.id, reply);
                 }
                 return true;
             }
         }
         if commits {
-            return self.end(batch, &place.id, reply);
+            return self.end(batch, &position.id, reply);
         }
-        self.tell_progress(batch, reply);
+        self.send_flow_ack(batch, reply);
         true
     }
 
-    fn ping(&mut self, batch: &mut Batch, place: &Place, reply: &[u8]) -> bool {
-        if place.seq > batch.last {
-            self.tell(reply, &Flow::Gap { last_seq: batch.last + 1, seq: place.seq + 1 });
+    fn ping(&mut self, batch: &mut Batch, position: &BatchPosition, reply: &[u8]) -> bool {
+        if position.seq > batch.last {
+            self.send_reply(reply, &Flow::Gap { last_seq: batch.last + 1, seq: position.seq + 1 });
             if !batch.gaps {
-                return self.end(batch, &place.id, reply);
+                return self.end(batch, &position.id, reply);
             }
-            batch.last = place.seq;
-            if self.tell_progress(batch, reply) {
+            batch.last = position.seq;
+            if self.send_flow_ack(batch, reply) {
                 return true;
             }
         }
-        self.tell(reply, &Flow::Ack { seq: batch.told, msgs: batch.every });
+        self.send_reply(reply, &Flow::Ack { seq: batch.told, msgs: batch.every });
         true
     }
 
     /// Sends the final acknowledgement, which ends the batch.
     fn end(&mut self, batch: &Batch, id: &str, reply: &[u8]) -> bool {
-        self.acknowledge(reply, batch.stream_seq, More::Batch(id, batch.last));
+        self.acknowledge(reply, batch.stream_seq, AckFields::Batch(id, batch.last));
         false
     }
 
     /// Sends a flow acknowledgement if one is due, with the next window. The windows of concurrent
     /// batches converge on equal shares.
-    fn tell_progress(&mut self, batch: &mut Batch, reply: &[u8]) -> bool {
+    fn send_flow_ack(&mut self, batch: &mut Batch, reply: &[u8]) -> bool {
         let every = u64::from(batch.every);
         let steps = (batch.last - batch.told) / every;
         if steps == 0 {
@@ -334,17 +341,17 @@ impl Turn<'_> {
         }
         batch.told += steps * every;
         // The current batch is not in the table.
-        let open = u16::try_from(self.intake.fast.0.len() + 1).unwrap_or(u16::MAX);
+        let open = u16::try_from(self.ingest.fast.0.len() + 1).unwrap_or(u16::MAX);
         let share = (FLOW_MAX / open).clamp(1, batch.every_max);
         batch.every = match batch.every {
             every if every < share => every.saturating_mul(2).min(share),
             every => (every / 2).max(share),
         };
-        self.tell(reply, &Flow::Ack { seq: batch.told, msgs: batch.every });
+        self.send_reply(reply, &Flow::Ack { seq: batch.told, msgs: batch.every });
         true
     }
 
-    fn tell(&mut self, reply: &[u8], what: &Flow<'_>) {
+    fn send_reply(&mut self, reply: &[u8], what: &Flow<'_>) {
         self.answer(reply, &json::compact(what));
     }
 }
@@ -355,14 +362,15 @@ mod tests {
 
     #[test]
     fn places_in_reply_subjects() {
-        let read = |reply: &str| Place::read(reply.as_bytes());
+        let read = |reply: &str| BatchPosition::read(reply.as_bytes());
         for other in ["", "_INBOX.x", "$FI", ".$FI", "a.$FI.b"] {
             assert_eq!(read(other), None, "{other}");
         }
-        let place = |seq, operation| Place { id: "u".into(), flow: 5, gaps: true, seq, operation };
-        assert_eq!(read("_I.x.u.5.ok.1.0.$FI"), Some(Some(place(1, Operation::Add))));
-        assert_eq!(read("_I.x.u.5.ok.7.3.$FI"), Some(Some(place(7, Operation::End))));
-        let flow = |reply: &str| read(reply).flatten().map(|place| place.flow);
+        let position =
+            |seq, operation| BatchPosition { id: "u".into(), flow: 5, gaps: true, seq, operation };
+        assert_eq!(read("_I.x.u.5.ok.1.0.$FI"), Some(Some(position(1, Operation::Add))));
+        assert_eq!(read("_I.x.u.5.ok.7.3.$FI"), Some(Some(position(7, Operation::End))));
+        let flow = |reply: &str| read(reply).flatten().map(|position| position.flow);
         assert_eq!(flow("_I.u.0.fail.1.2.$FI"), Some(FLOW));
         assert_eq!(flow("_I.u.x.fail.1.2.$FI"), Some(FLOW));
         assert_eq!(flow("_I.u.70000.fail.1.2.$FI"), Some(u16::MAX));

@@ -2,7 +2,7 @@
 //! messages.
 
 use super::Turn;
-use super::asks::Asks;
+use super::directives::Directives;
 use super::ids::Ids;
 use super::timers::Task;
 use crate::jetstream::stream::Stream;
@@ -18,7 +18,7 @@ impl Stream {
     pub(in crate::jetstream::stream) fn encoded_state(&self) -> Option<Vec<u8>> {
         let encoded = {
             let state = self.lock();
-            let refused = state.intake.pipeline.as_ref()?.refused;
+            let refused = state.ingest.pipeline.as_ref()?.refused;
             state.store.get().encoded_stream_state(refused, true).ok()?
         };
         let wanted = self.ctx.features.snapshot_sources;
@@ -40,14 +40,14 @@ impl Stream {
     /// The last sequence according to the entries that were applied.
     pub(in crate::jetstream::stream) fn applied_seq(&self) -> u64 {
         let state = self.lock();
-        let position = state.intake.pipeline.as_ref().and_then(|pipeline| pipeline.position);
+        let position = state.ingest.pipeline.as_ref().and_then(|pipeline| pipeline.position);
         position.unwrap_or_else(|| state.store.get().last_seq())
     }
 
     /// Removes the messages that a snapshot does not have, and applies the log from there on.
     pub(in crate::jetstream::stream) fn follow_state(self: &Arc<Self>, state: &EncodedStreamState) {
         self.write(|turn| {
-            if let Some(pipeline) = &mut turn.intake.pipeline {
+            if let Some(pipeline) = &mut turn.ingest.pipeline {
                 (pipeline.refused, pipeline.position) = (state.failed, Some(state.last_seq));
                 pipeline.open = None;
             }
@@ -83,7 +83,7 @@ impl Stream {
     /// Changes the store of a replica. Returns whether that worked.
     fn write(self: &Arc<Self>, work: impl FnOnce(&mut Turn<'_>) -> Result<(), StoreError>) -> bool {
         let mut written = false;
-        self.turn_alone(|turn| {
+        self.turn_outside_delivery(|turn| {
             // The stream may have left its group meanwhile, and be the only copy.
             if turn.is_replicated() {
                 turn.is_changed = true;
@@ -104,9 +104,9 @@ impl Turn<'_> {
         if next > self.store.last_seq() + 1 {
             self.store.compact(next)?;
         }
-        self.intake.ids = Ids::new(&mut self.intake.rng);
-        self.intake.last_id.clear();
-        self.intake.recover(self.store, self.now_ns);
+        self.ingest.ids = Ids::new(&mut self.ingest.rng);
+        self.ingest.last_id.clear();
+        self.ingest.recover(self.store, self.now_ns);
         Ok(())
     }
 
@@ -142,7 +142,7 @@ impl Turn<'_> {
         let new = NewMessage { subject, headers, payload, ttl_s: message::ttl_s(headers) };
         self.store.store_raw(new, next, time_ns, false)?;
         // This replica has to recognize duplicates once it leads.
-        self.remember(Asks::read(headers).msg_id.unwrap_or_default(), next, time_ns);
+        self.remember(Directives::read(headers).msg_id.unwrap_or_default(), next, time_ns);
         Ok(true)
     }
 }

@@ -10,7 +10,7 @@ use crate::broker::Arrival;
 
 /// Copies of messages, one after the other in one buffer.
 #[derive(Clone, Debug, Default)]
-pub struct Letters {
+pub struct MessageBuffer {
     buffer: Vec<u8>,
     /// The end offsets of each message's subject, reply, headers and payload.
     ends: Vec<[usize; 4]>,
@@ -18,7 +18,7 @@ pub struct Letters {
     pub arrived: Mono,
 }
 
-impl Letters {
+impl MessageBuffer {
     /// Adds a copy.
     pub fn push(&mut self, message: &Incoming<'_>) {
         let parts = [message.subject, message.reply, message.headers, message.payload];
@@ -68,7 +68,7 @@ impl Letters {
 
 /// The result of offering messages to a stream.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Offered {
+pub enum OfferResult {
     /// The stream was idle; the caller is now the ingesting thread.
     Begin,
     /// The messages wait in the inbox.
@@ -83,7 +83,7 @@ pub struct Inbox(Mutex<Waiting>);
 
 #[derive(Debug, Default)]
 struct Waiting {
-    letters: Letters,
+    buffered: MessageBuffer,
     /// A thread is ingesting.
     is_busy: bool,
 }
@@ -102,36 +102,36 @@ impl Inbox {
         arrivals: &[Arrival<'_>],
         (max, max_bytes): (usize, usize),
         clock: &Clock,
-    ) -> Offered {
+    ) -> OfferResult {
         let mut waiting = self.0.lock();
         if !waiting.is_busy {
             waiting.is_busy = true;
-            return Offered::Begin;
+            return OfferResult::Begin;
         }
-        if waiting.letters.is_empty() {
-            waiting.letters.arrived = clock.now();
+        if waiting.buffered.is_empty() {
+            waiting.buffered.arrived = clock.now();
         }
         for (left, arrival) in arrivals.iter().enumerate() {
             let message = Incoming::new(arrival);
-            let letters = &mut waiting.letters;
-            if letters.len() >= max || letters.bytes() + message.len() > max_bytes {
-                return Offered::Full(left);
+            let buffered = &mut waiting.buffered;
+            if buffered.len() >= max || buffered.bytes() + message.len() > max_bytes {
+                return OfferResult::Full(left);
             }
-            letters.push(&message);
+            buffered.push(&message);
         }
-        Offered::Left
+        OfferResult::Left
     }
 
     /// Takes the queued messages. After `None` the caller is no longer the ingesting thread.
-    pub fn take(&self) -> Option<Letters> {
+    pub fn take(&self) -> Option<MessageBuffer> {
         let mut waiting = self.0.lock();
-        waiting.is_busy = !waiting.letters.is_empty();
-        waiting.is_busy.then(|| std::mem::take(&mut waiting.letters))
+        waiting.is_busy = !waiting.buffered.is_empty();
+        waiting.is_busy.then(|| std::mem::take(&mut waiting.buffered))
     }
 
     /// The number of queued messages.
     pub fn queued(&self) -> usize {
-        self.0.lock().letters.len()
+        self.0.lock().buffered.len()
     }
 
     /// Releases the stream after the ingesting thread has failed, even if messages are queued.
@@ -151,9 +151,9 @@ mod tests {
             Incoming { subject: b"a.b", reply: b"_INBOX", headers: b"NATS/1.0", payload: b"x" },
             Incoming { subject: b"c", reply: b"", headers: b"", payload: b"yz" },
         ];
-        let mut letters = Letters::default();
-        all.iter().for_each(|message| letters.push(message));
-        assert!(letters.iter().eq(all));
-        assert_eq!((letters.len(), letters.get(3)), (3, None));
+        let mut buffered = MessageBuffer::default();
+        all.iter().for_each(|message| buffered.push(message));
+        assert!(buffered.iter().eq(all));
+        assert_eq!((buffered.len(), buffered.get(3)), (3, None));
     }
 }

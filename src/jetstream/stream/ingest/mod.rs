@@ -4,14 +4,14 @@
 //! | --- | --- |
 //! | `mod.rs` | a turn: one hold of the stream's lock, from message to ack |
 //! | `inbox.rs` | messages that arrive while another thread is ingesting |
-//! | `at_work.rs` | the thread that ingests, and the messages that it leaves for later turns |
-//! | `asks.rs`, `answers.rs` | request headers; acks |
+//! | `drain_guard.rs` | the thread that ingests, and the messages that it leaves for later turns |
+//! | `directives.rs`, `answers.rs` | request headers; acks |
 //! | `check.rs`, `schedules.rs`, `counters.rs` | the first stage: may refuse, changes nothing |
 //! | `apply.rs` | the second stage: stores a checked message |
 //! | `atomic.rs`, `fast.rs`, `staged.rs`, `open.rs` | batches |
 //! | `sourced.rs` | messages of mirrors and sources |
 //! | `pipeline.rs` | the leader's proposals in a replicated stream |
-//! | `agreed.rs` | applying committed messages on every replica |
+//! | `committed.rs` | applying committed messages on every replica |
 //! | `fetched.rs` | snapshot state and catch-up messages from the leader |
 //! | `ids.rs` | duplicate detection |
 //! | `rules.rs` | the configuration, prepared for ingesting |
@@ -25,14 +25,14 @@
 
 mod ack_times;
 mod advisories;
-mod agreed;
 mod answers;
 mod apply;
-mod asks;
-mod at_work;
 mod atomic;
 mod check;
+mod committed;
 mod counters;
+mod directives;
+mod drain_guard;
 mod fast;
 mod fetched;
 mod ids;
@@ -48,8 +48,8 @@ mod timers;
 mod traced;
 mod upkeep;
 
-pub use agreed::Agreed;
-pub use inbox::{Inbox, Letters};
+pub use committed::Applied;
+pub use inbox::{Inbox, MessageBuffer};
 pub use sourced::Sourced;
 pub use syncing::Syncer;
 
@@ -64,12 +64,12 @@ use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::held::Held;
 use crate::model::StreamConfig;
 use crate::store::stream::{Effects, Filter, StoreError, StoredMessage, StreamStore};
-use answers::More;
-use asks::Asks;
-use at_work::AtWork;
+use answers::AckFields;
 use check::{Checked, Origin, Refusal};
+use directives::Directives;
+use drain_guard::DrainGuard;
 use ids::Ids;
-use inbox::Offered;
+use inbox::OfferResult;
 use pipeline::Pipeline;
 use rules::Rules;
 use smallvec::SmallVec;
@@ -77,7 +77,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use syncing::Written;
-use timers::{Agenda, Task};
+use timers::{Task, TaskDeadlines};
 
 /// The most messages ingested per hold of the stream's lock.
 const HOLD: usize = 256;
@@ -113,7 +113,7 @@ impl<'a> Incoming<'a> {
 
 /// A stream's state for ingesting, besides its stored messages.
 #[derive(Debug)]
-pub struct Intake {
+pub struct IngestState {
     rules: Arc<Rules>,
     rng: Rng,
     ids: Ids,
@@ -123,12 +123,12 @@ pub struct Intake {
     last_id: Vec<u8>,
     atomic: atomic::Batches,
     fast: fast::Batches,
-    agenda: Agenda,
+    task_deadlines: TaskDeadlines,
     written: Written,
     /// Set only for a replicated stream.
     pipeline: Option<Box<Pipeline>>,
     /// File maintenance is running.
-    is_kept_up: bool,
+    has_maintenance: bool,
     /// The stream no longer stores or acks messages.
     is_closed: bool,
     /// A reused buffer for loaded messages.
@@ -145,7 +145,7 @@ struct Turn<'a> {
     store: &'a mut dyn StreamStore,
     readers: &'a mut Readers,
     removals: &'a mut Removals,
-    intake: &'a mut Intake,
+    ingest: &'a mut IngestState,
     posts: &'a mut Posts,
     now_ns: i64,
     /// The account's free bytes and the stream's size at the start of the turn.
@@ -219,27 +219,27 @@ impl Stream {
             return self.refuse_full(arrivals, posts);
         }
         match self.inbox.offer(arrivals, self.waiting_max(), self.ctx.hub.env.clock()) {
-            Offered::Begin => {}
-            Offered::Left => return,
-            Offered::Full(left) => return self.refuse_full(&arrivals[left..], posts),
+            OfferResult::Begin => {}
+            OfferResult::Left => return,
+            OfferResult::Full(left) => return self.refuse_full(&arrivals[left..], posts),
         }
-        let at_work = AtWork::new(self);
+        let drain_guard = DrainGuard::new(self);
         let mut arrived = None;
         for (part, some) in arrivals.chunks(HOLD).enumerate() {
             let mut taken = some.len();
-            at_work.stream.turn(posts, |turn| {
+            drain_guard.stream.turn(posts, |turn| {
                 turn.arrived = *arrived.get_or_insert(turn.began);
                 taken = turn.take_arrivals(some);
             });
             if taken < some.len() {
-                let mut letters = Letters::default();
-                letters.arrived = arrived.unwrap_or_default();
+                let mut buffered = MessageBuffer::default();
+                buffered.arrived = arrived.unwrap_or_default();
                 let rest = &arrivals[part * HOLD + taken..];
-                rest.iter().for_each(|arrival| letters.push(&Incoming::new(arrival)));
-                return at_work.postpone(letters, 0, posts);
+                rest.iter().for_each(|arrival| buffered.push(&Incoming::new(arrival)));
+                return drain_guard.postpone(buffered, 0, posts);
             }
         }
-        at_work.go_on(posts);
+        drain_guard.drain(posts);
     }
 }
 
@@ -277,9 +277,9 @@ impl Stream {
     pub(super) fn begin(self: &Arc<Self>) {
         let (now, now_ns) = (self.ctx.hub.env.clock().now(), self.ctx.now_ns());
         let next = {
-            let intake = &mut self.lock().intake;
-            intake.rules(self);
-            intake.agenda.arm(now, now_ns)
+            let ingest = &mut self.lock().ingest;
+            ingest.rules(self);
+            ingest.task_deadlines.arm(now, now_ns)
         };
         next.into_iter().for_each(|at| self.arm(at));
     }
@@ -294,14 +294,14 @@ impl Stream {
         let mut parked = Posts::default();
         let (wants_sync, armed, failed) = {
             let mut state = self.lock();
-            let State { store, readers, removals, intake } = &mut *state;
-            if intake.is_closed {
+            let State { store, readers, removals, ingest } = &mut *state;
+            if ingest.is_closed {
                 return;
             }
             let is_file = matches!(store, Store::File(_));
             // A replicated stream syncs its Raft log instead.
-            let always = is_file && options.sync_always && intake.pipeline.is_none();
-            let rules = intake.rules(self);
+            let always = is_file && options.sync_always && ingest.pipeline.is_none();
+            let rules = ingest.rules(self);
             let (room, bytes_before) = (account.room(&self.config.load()), store.get().bytes());
             readers.begin(store.get(), removals);
             let mut turn = Turn {
@@ -311,7 +311,7 @@ impl Stream {
                 rules: &rules,
                 store: store.get_mut(),
                 removals,
-                intake,
+                ingest,
                 posts: if always { &mut parked } else { posts },
                 now_ns,
                 room,
@@ -327,12 +327,12 @@ impl Stream {
             work(&mut turn);
             let wants_sync = turn.finish();
             let Turn { is_changed, failed, .. } = turn;
-            intake.ids_held.set(intake.ids.bytes());
+            ingest.ids_held.set(ingest.ids.bytes());
             if failed.is_none() {
-                intake.propose_batches(self, posts);
-                intake.time_acks(&self.ctx, always);
+                ingest.propose_batches(self, posts);
+                ingest.time_acks(&self.ctx, always);
             }
-            let written = &mut intake.written;
+            let written = &mut ingest.written;
             written.count += u64::from(is_changed);
             let mut sync = wants_sync.then_some(written.count);
             if failed.is_some() {
@@ -346,14 +346,14 @@ impl Stream {
             }
             if is_file && is_changed && !always {
                 let interval = i64::try_from(options.sync_interval.as_nanos()).unwrap_or(i64::MAX);
-                intake.agenda.plan(Task::Sync, now_ns.saturating_add(interval));
+                ingest.task_deadlines.plan(Task::Sync, now_ns.saturating_add(interval));
             }
             if is_file && is_changed {
                 let soon = store.wants_maintenance();
                 let pause = if soon { upkeep::SOON_NS } else { upkeep::INTERVAL_NS };
-                intake.agenda.plan(Task::Upkeep, now_ns.saturating_add(pause));
+                ingest.task_deadlines.plan(Task::Upkeep, now_ns.saturating_add(pause));
             }
-            (sync, intake.agenda.arm(now, now_ns), failed)
+            (sync, ingest.task_deadlines.arm(now, now_ns), failed)
         };
         posts.append(parked);
         if let (Some(count), Some(syncs)) = (wants_sync, self.syncs.get()) {
@@ -364,16 +364,16 @@ impl Stream {
             None | Some(StoreError::Closed) => {}
             Some(StoreError::Io(error)) => self.write_failed(&error),
             Some(error) => {
-                let (whose, name) = (&account.account.name, &self.name);
+                let (account_name, name) = (&account.account.name, &self.name);
                 self.ctx.hub.log.error(format_args!(
-                    "JetStream failed to store a msg on stream '{whose} > {name}': {error}"
+                    "JetStream failed to store a msg on stream '{account_name} > {name}': {error}"
                 ));
             }
         }
     }
 }
 
-impl Intake {
+impl IngestState {
     /// Creates the state for `store`, and reads the ids within the duplicate window. Blocks.
     pub fn new(
         account: &JsAccount,
@@ -382,7 +382,7 @@ impl Intake {
     ) -> Self {
         let ctx = &account.ctx;
         let mut rng = ctx.hub.rng();
-        let mut intake = Self {
+        let mut ingest = Self {
             rules: Arc::new(Rules::new(ctx, config)),
             ids: Ids::new(&mut rng),
             ids_held: account.held.ids.hold(),
@@ -390,17 +390,17 @@ impl Intake {
             last_id: Vec::new(),
             atomic: atomic::Batches::default(),
             fast: fast::Batches::default(),
-            agenda: Agenda::default(),
+            task_deadlines: TaskDeadlines::default(),
             written: Written::default(),
             pipeline: None,
-            is_kept_up: false,
+            has_maintenance: false,
             is_closed: false,
             found: StoredMessage::default(),
             answer: Vec::new(),
             effects: Effects::default(),
         };
-        intake.recover(store, ctx.now_ns());
-        intake
+        ingest.recover(store, ctx.now_ns());
+        ingest
     }
 
     /// Stops ingesting and drops open batches.
@@ -432,7 +432,7 @@ impl Intake {
             if loaded.is_err() {
                 continue;
             }
-            let id = Asks::read(self.found.headers()).msg_id.unwrap_or_default();
+            let id = Directives::read(self.found.headers()).msg_id.unwrap_or_default();
             if !id.is_empty() {
                 self.ids.insert(id, seq, window_ns, self.found.time_ns);
             }
@@ -448,7 +448,7 @@ impl Intake {
             (Task::Ids, window_ns > 0),
         ] {
             if is_wanted {
-                self.agenda.plan(task, now_ns);
+                self.task_deadlines.plan(task, now_ns);
             }
         }
     }
@@ -461,7 +461,7 @@ impl Intake {
             self.fast.0.retain(|_, _| config.allow_batched);
             self.rules = Arc::new(Rules::new(&stream.ctx, config));
             // The new configuration may have other limits.
-            self.agenda.plan(Task::Expire, stream.ctx.now_ns());
+            self.task_deadlines.plan(Task::Expire, stream.ctx.now_ns());
         }
         self.rules.clone()
     }
@@ -485,14 +485,14 @@ impl Turn<'_> {
         taken
     }
 
-    /// Ingests these letters until the turn is spent. Returns the first one that is left.
-    fn take_letters(&mut self, letters: &Letters, some: Range<usize>) -> usize {
-        self.arrived = letters.arrived;
+    /// Ingests these messages until the turn is spent. Returns the first one that is left.
+    fn ingest_buffered(&mut self, buffered: &MessageBuffer, some: Range<usize>) -> usize {
+        self.arrived = buffered.arrived;
         for at in some.clone() {
             if self.is_spent {
                 return at;
             }
-            letters.get(at).iter().for_each(|message| self.take(message));
+            buffered.get(at).iter().for_each(|message| self.take(message));
         }
         some.end
     }
@@ -505,33 +505,40 @@ impl Turn<'_> {
         if let Some(error) = self.stream.write_error() {
             return self.refuse(message.reply, &errors::stream_store_failed(error));
         }
-        let relayed = asks::relayed_reply(message);
-        let headers = asks::stored(message.headers);
+        let relayed = directives::relayed_reply(message);
+        let headers = directives::stored(message.headers);
         let message = &Incoming { headers: &headers, ..*message };
-        let asks = Asks::read(message.headers);
+        let directives = Directives::read(message.headers);
         self.taken += 1;
-        if asks.may_be_slow() || self.taken.is_multiple_of(TIMED_EVERY) {
+        if directives.may_be_slow() || self.taken.is_multiple_of(TIMED_EVERY) {
             let now = self.stream.ctx.hub.env.clock().now();
             self.is_spent = now.since(self.began) >= SLOW_TURN;
         }
-        if let Some(place) = fast::Place::read(relayed.as_deref().unwrap_or(message.reply)) {
-            return self.take_fast(message, &asks, place);
+        if let Some(place) = fast::BatchPosition::read(relayed.as_deref().unwrap_or(message.reply))
+        {
+            return self.take_fast(message, &directives, place);
         }
-        if asks::given(asks.batch_id).is_some() {
-            return self.take_atomic(message, &asks);
+        if directives::given(directives.batch_id).is_some() {
+            return self.take_atomic(message, &directives);
         }
-        match self.check(message, &asks, Origin::Client) {
+        match self.check(message, &directives, Origin::Client) {
             Ok(checked) => match self.put(message, &checked, message.reply) {
                 // A replicated stream acks after the commit.
                 Ok(_) if self.is_replicated() => self.time_ack(message),
                 Ok(seq) => {
                     self.time_ack(message);
                     let value = checked.value.as_deref();
-                    self.acknowledge(message.reply, seq, value.map_or(More::Nothing, More::Value));
+                    self.acknowledge(
+                        message.reply,
+                        seq,
+                        value.map_or(AckFields::Nothing, AckFields::Value),
+                    );
                 }
                 Err(e) => self.store_failed(e),
             },
-            Err(Refusal::Duplicate(seq)) => self.acknowledge(message.reply, seq, More::Duplicate),
+            Err(Refusal::Duplicate(seq)) => {
+                self.acknowledge(message.reply, seq, AckFields::Duplicate)
+            }
             Err(Refusal::Error(error)) => self.refuse(message.reply, &error),
         }
     }
@@ -549,14 +556,14 @@ impl Turn<'_> {
         Ok(self.propose(message, checked, reply, None))
     }
 
-    fn acknowledge(&mut self, reply: &[u8], seq: u64, more: More<'_>) {
+    fn acknowledge(&mut self, reply: &[u8], seq: u64, more: AckFields<'_>) {
         if reply.is_empty() || self.rules.config.no_ack {
             return;
         }
-        let mut answer = std::mem::take(&mut self.intake.answer);
+        let mut answer = std::mem::take(&mut self.ingest.answer);
         self.rules.acks.write(seq, more, &mut answer);
         self.answer(reply, &answer);
-        self.intake.answer = answer;
+        self.ingest.answer = answer;
     }
 
     #[cold]
@@ -600,9 +607,9 @@ impl Turn<'_> {
         {
             self.store_failed(e);
         }
-        let mut effects = std::mem::take(&mut self.intake.effects);
+        let mut effects = std::mem::take(&mut self.ingest.effects);
         self.take_effects(&mut effects);
-        self.intake.effects = effects;
+        self.ingest.effects = effects;
         self.readers.end(self.store, self.removals, self.posts);
         self.wants_sync
     }

@@ -5,13 +5,13 @@
 //! expects a certain last sequence, for example. All later messages wait behind it, so that the
 //! order stays.
 
-use super::agreed::OpenBatch;
-use super::asks::{Asks, given};
 use super::check::Checked;
+use super::committed::OpenBatch;
 use super::counters::Counter;
-use super::inbox::Letters;
+use super::directives::{Directives, given};
+use super::inbox::MessageBuffer;
 use super::timers::Task;
-use super::{HOLD, Incoming, Intake, Turn};
+use super::{HOLD, Incoming, IngestState, Turn};
 use crate::base::Mono;
 use crate::base::histogram::Underway;
 use crate::base::limits::MAX_SKIPS_IN_FLIGHT;
@@ -65,7 +65,7 @@ pub struct Pipeline {
 /// Messages that wait for those in flight, or for the first election of a group.
 #[derive(Debug, Default)]
 struct Waiting {
-    chunks: VecDeque<Letters>,
+    chunks: VecDeque<MessageBuffer>,
     /// The number of messages already taken from the first chunk.
     taken: usize,
     /// When each message reached the stream.
@@ -206,7 +206,7 @@ impl Leading {
     }
 }
 
-impl Intake {
+impl IngestState {
     fn leading(&self) -> Option<&Leading> {
         self.pipeline.as_ref()?.leading.as_ref()
     }
@@ -262,7 +262,7 @@ impl Stream {
             return in_inbox;
         }
         let state = self.state.lock();
-        in_inbox + state.intake.pipeline.as_ref().map_or(0, |pipeline| pipeline.waiting.messages)
+        in_inbox + state.ingest.pipeline.as_ref().map_or(0, |pipeline| pipeline.waiting.messages)
     }
 
     /// Shows the owner what its followers get in the system account. The owner's own account counts
@@ -277,33 +277,33 @@ impl Stream {
     }
 
     /// Like [`Stream::turn`], for callers outside a delivery.
-    pub(super) fn turn_alone(self: &Arc<Self>, work: impl FnOnce(&mut Turn<'_>)) {
+    pub(super) fn turn_outside_delivery(self: &Arc<Self>, work: impl FnOnce(&mut Turn<'_>)) {
         service::publish(&self.ctx.hub, self.endpoint(), |posts| self.turn(posts, work));
     }
 
     /// Holds back what was posted since `mark` until the messages taken so far are committed.
     pub(in crate::jetstream::stream) fn park(&self, mark: Mark, posts: &mut Posts) {
-        let intake = &mut self.lock().intake;
-        match intake.written.parked.back_mut() {
+        let ingest = &mut self.lock().ingest;
+        match ingest.written.parked.back_mut() {
             // With `sync_interval: always`, the last messages wait for their sync.
             Some((_, parked)) => parked.append(posts.split_off(mark)),
-            None => intake.park(mark, posts),
+            None => ingest.park(mark, posts),
         }
     }
 
     /// Stores only committed messages from now on. Published ones wait for the first election.
     pub(in crate::jetstream::stream) fn begin_replication(&self) {
-        self.lock().intake.pipeline = Some(Box::default());
+        self.lock().ingest.pipeline = Some(Box::default());
     }
 
     /// Switches to storing messages directly. Applies the rest of the log first: another leader may
     /// have acked those messages, and local publishers are waiting for their acks.
     pub(in crate::jetstream::stream) fn end_replication(self: &Arc<Self>) {
-        self.turn_alone(|turn| {
-            turn.intake.propose_all(self, turn.posts);
+        self.turn_outside_delivery(|turn| {
+            turn.ingest.propose_all(self, turn.posts);
             let entries = self.group().map(|group| group.unapplied()).unwrap_or_default();
-            turn.apply_agreed(&entries, 0);
-            if let Some(mut pipeline) = turn.intake.pipeline.take() {
+            turn.apply_committed(&entries, 0);
+            if let Some(mut pipeline) = turn.ingest.pipeline.take() {
                 turn.take_ready(&mut pipeline.waiting);
             }
             turn.plan_as_leader();
@@ -312,9 +312,9 @@ impl Stream {
 
     /// Proposes published messages from now on, beginning with those that waited.
     pub(in crate::jetstream::stream) fn begin_leading(self: &Arc<Self>, term: u64) {
-        self.turn_alone(|turn| {
+        self.turn_outside_delivery(|turn| {
             let last_seq = turn.store.last_seq();
-            let Some(pipeline) = &mut turn.intake.pipeline else { return };
+            let Some(pipeline) = &mut turn.ingest.pipeline else { return };
             pipeline.position = Some(last_seq);
             let last_seq = last_seq + pipeline.refused;
             pipeline.leading = Some(Leading { term, last_seq, ..Leading::default() });
@@ -326,9 +326,9 @@ impl Stream {
 
     /// Drops all uncommitted messages; publishers retry with the next leader.
     pub(in crate::jetstream::stream) fn end_leading(&self) {
-        let intake = &mut self.lock().intake;
-        (intake.atomic, intake.fast) = Default::default();
-        if let Some(pipeline) = &mut intake.pipeline {
+        let ingest = &mut self.lock().ingest;
+        (ingest.atomic, ingest.fast) = Default::default();
+        if let Some(pipeline) = &mut ingest.pipeline {
             (pipeline.leading, pipeline.waiting) = Default::default();
         }
     }
@@ -337,8 +337,8 @@ impl Stream {
     /// call it from within a delivery.
     pub fn propose(self: &Arc<Self>, entry: &[u8]) -> bool {
         let mut leads = false;
-        self.turn_alone(|turn| {
-            leads = turn.speaks();
+        self.turn_outside_delivery(|turn| {
+            leads = turn.sends_acks();
             turn.propose_entry(entry);
         });
         leads
@@ -357,16 +357,16 @@ impl Stream {
 impl Turn<'_> {
     /// Whether other servers store the stream, too.
     pub(super) fn is_replicated(&self) -> bool {
-        self.intake.pipeline.is_some()
+        self.ingest.pipeline.is_some()
     }
 
     /// Whether this server sends the acks: it is the leader, or the stream is unreplicated.
-    pub(super) fn speaks(&self) -> bool {
-        self.intake.pipeline.as_ref().is_none_or(|pipeline| pipeline.leading.is_some())
+    pub(super) fn sends_acks(&self) -> bool {
+        self.ingest.pipeline.as_ref().is_none_or(|pipeline| pipeline.leading.is_some())
     }
 
     pub(super) fn leading(&mut self) -> Option<&mut Leading> {
-        self.intake.pipeline.as_mut()?.leading.as_mut()
+        self.ingest.pipeline.as_mut()?.leading.as_mut()
     }
 
     /// Schedules the expiry and message schedule tasks, which followers leave to the leader.
@@ -379,13 +379,13 @@ impl Turn<'_> {
     /// Queues a message that cannot be checked yet, or rejects it if the queue is full. Returns
     /// false if the caller can process it now.
     pub(super) fn waits(&mut self, message: &Incoming<'_>) -> bool {
-        let Some(pipeline) = &self.intake.pipeline else { return false };
+        let Some(pipeline) = &self.ingest.pipeline else { return false };
         let Waiting { messages, bytes, .. } = pipeline.waiting;
         if messages == 0 && self.is_ready_for(message) {
             return false;
         }
         let max = self.stream.waiting_max();
-        match &mut self.intake.pipeline {
+        match &mut self.ingest.pipeline {
             Some(pipeline) if messages < max.0 && bytes < max.1 => {
                 pipeline.waiting.push(message, self.arrived)
             }
@@ -396,10 +396,10 @@ impl Turn<'_> {
 
     /// Takes the waiting messages that can be checked now.
     pub(super) fn take_waiting(&mut self) {
-        let Some(pipeline) = &mut self.intake.pipeline else { return };
+        let Some(pipeline) = &mut self.ingest.pipeline else { return };
         let mut waiting = std::mem::take(&mut pipeline.waiting);
         self.take_ready(&mut waiting);
-        if let Some(pipeline) = &mut self.intake.pipeline {
+        if let Some(pipeline) = &mut self.ingest.pipeline {
             pipeline.waiting = waiting;
         }
     }
@@ -414,12 +414,12 @@ impl Turn<'_> {
 
     /// Whether so much is in flight that further messages have to wait.
     pub(super) fn is_congested(&self) -> bool {
-        self.intake.leading().is_some_and(|leading| leading.bytes >= IN_FLIGHT_BYTES)
+        self.ingest.leading().is_some_and(|leading| leading.bytes >= IN_FLIGHT_BYTES)
     }
 
     /// Whether the messages in flight cannot change the outcome of this one's checks.
     fn is_ready_for(&mut self, message: &Incoming<'_>) -> bool {
-        let Some(leading) = self.intake.leading() else { return !self.is_replicated() };
+        let Some(leading) = self.ingest.leading() else { return !self.is_replicated() };
         if leading.in_flight.is_empty() {
             return true;
         }
@@ -429,16 +429,16 @@ impl Turn<'_> {
         if message.headers.is_empty() {
             return true;
         }
-        let asks = Asks::read(message.headers);
-        let depends = given(asks.expected_last_seq).is_some()
-            || given(asks.expected_last_id).is_some()
-            || given(asks.expected_subject).is_some()
-            || asks.schedule_next.is_some()
-            || asks.batch_commit.is_some()
-            || self.is_in_flight(&asks)
-            || given(asks.expected_subject_seq).is_some() && {
-                let subject = self.rules.subject(message.subject, &mut self.intake.rng);
-                self.intake.leading().is_some_and(|leading| leading.of_subject(&subject) > 0)
+        let directives = Directives::read(message.headers);
+        let depends = given(directives.expected_last_seq).is_some()
+            || given(directives.expected_last_id).is_some()
+            || given(directives.expected_subject).is_some()
+            || directives.schedule_next.is_some()
+            || directives.batch_commit.is_some()
+            || self.is_in_flight(&directives)
+            || given(directives.expected_subject_seq).is_some() && {
+                let subject = self.rules.subject(message.subject, &mut self.ingest.rng);
+                self.ingest.leading().is_some_and(|leading| leading.of_subject(&subject) > 0)
             };
         !depends
     }
@@ -449,8 +449,8 @@ impl Turn<'_> {
         if config.discard != DiscardPolicy::New {
             return false;
         }
-        let subject = self.rules.subject(message.subject, &mut self.intake.rng);
-        let Some(leading) = self.intake.leading().filter(|it| !it.in_flight.is_empty()) else {
+        let subject = self.rules.subject(message.subject, &mut self.ingest.rng);
+        let Some(leading) = self.ingest.leading().filter(|it| !it.in_flight.is_empty()) else {
             return false;
         };
         let reaches =
@@ -468,14 +468,14 @@ impl Turn<'_> {
     }
 
     /// Whether a message of the same id is in flight.
-    pub(super) fn is_in_flight(&self, asks: &Asks<'_>) -> bool {
-        let both = self.intake.leading().zip(given(asks.msg_id));
+    pub(super) fn is_in_flight(&self, directives: &Directives<'_>) -> bool {
+        let both = self.ingest.leading().zip(given(directives.msg_id));
         both.is_some_and(|(leading, id)| leading.ids.contains(&leading.hasher.hash_one(id)))
     }
 
     /// The value that a counter will have, if it has messages in flight.
     pub(super) fn counter_in_flight(&self, subject: &[u8]) -> Option<Counter> {
-        let leading = self.intake.leading()?;
+        let leading = self.ingest.leading()?;
         leading.counters.get(&leading.hasher.hash_one(subject)).cloned()
     }
 
@@ -552,7 +552,7 @@ impl Turn<'_> {
 
     /// The last sequence, counting messages in flight.
     pub(super) fn last_seq(&self) -> u64 {
-        match self.intake.pipeline.as_deref() {
+        match self.ingest.pipeline.as_deref() {
             Some(Pipeline { leading: Some(leading), refused, .. }) => leading.last_seq - refused,
             _ => self.store.last_seq(),
         }

@@ -1,7 +1,7 @@
 //! Validates message schedules, and publishes their messages when they are due.
 
-use super::asks::{Asks, given};
 use super::check::{Checked, Origin};
+use super::directives::{Directives, given};
 use super::staged::Staged;
 use super::timers::Task;
 use super::{Incoming, Turn};
@@ -22,24 +22,24 @@ impl Turn<'_> {
     /// count too.
     pub(super) fn check_schedule(
         &mut self,
-        asks: &Asks<'_>,
+        directives: &Directives<'_>,
         checked: &mut Checked<'_>,
         staged: Option<&Staged>,
     ) -> Result<bool, ApiError> {
         let is_allowed = self.rules.config.allow_msg_schedules;
-        if !is_allowed && given(asks.schedule).is_some() {
+        if !is_allowed && given(directives.schedule).is_some() {
             return Err(errors::MESSAGE_SCHEDULES_DISABLED);
         }
-        let is_one = match self.is_schedule(asks) {
+        let is_one = match self.is_schedule(directives) {
             Ok(false) => false,
             _ if !is_allowed => return Err(errors::MESSAGE_SCHEDULES_DISABLED),
             Ok(true) => {
-                self.check_what_it_makes(asks, checked)?;
+                self.check_what_it_makes(directives, checked)?;
                 true
             }
             Err(error) => return Err(error),
         };
-        match (given(asks.schedule_next), given(asks.scheduler)) {
+        match (given(directives.schedule_next), given(directives.scheduler)) {
             (None, None) => {}
             (Some(b"purge"), Some(scheduler))
                 if scheduler != &*checked.subject
@@ -58,10 +58,10 @@ impl Turn<'_> {
         Ok(is_one)
     }
 
-    fn is_schedule(&self, asks: &Asks<'_>) -> Result<bool, ApiError> {
+    fn is_schedule(&self, directives: &Directives<'_>) -> Result<bool, ApiError> {
         let env = &self.stream.ctx.hub.env;
         let text = |bytes| std::str::from_utf8(bytes).ok();
-        let zone = match asks.schedule_zone {
+        let zone = match directives.schedule_zone {
             None => None,
             Some(name) => {
                 let zone = text(name).filter(|name| !name.is_empty());
@@ -69,7 +69,7 @@ impl Turn<'_> {
                 Some(zone.ok_or(errors::MESSAGE_SCHEDULES_TIME_ZONE_INVALID)?)
             }
         };
-        let Some(pattern) = given(asks.schedule) else { return Ok(false) };
+        let Some(pattern) = given(directives.schedule) else { return Ok(false) };
         let schedule = text(pattern).and_then(|pattern| Schedule::parse(pattern, zone));
         let next = schedule.and_then(|schedule| schedule.next(self.now_ns, self.now_ns));
         next.map(|_| true).ok_or(errors::MESSAGE_SCHEDULES_PATTERN_INVALID)
@@ -79,15 +79,15 @@ impl Turn<'_> {
     /// subject.
     fn check_what_it_makes(
         &self,
-        asks: &Asks<'_>,
+        directives: &Directives<'_>,
         checked: &mut Checked<'_>,
     ) -> Result<(), ApiError> {
         let config = &self.rules.config;
-        let ttl = given(asks.schedule_ttl);
+        let ttl = given(directives.schedule_ttl);
         if ttl.is_some_and(|ttl| crate::store::message::parse_ttl_s(ttl).is_none()) {
             return Err(errors::MESSAGE_SCHEDULES_TTL_INVALID);
         }
-        if given(asks.schedule_rollup).is_some_and(|rollup| rollup != b"sub") {
+        if given(directives.schedule_rollup).is_some_and(|rollup| rollup != b"sub") {
             return Err(errors::MESSAGE_SCHEDULES_ROLLUP_INVALID);
         }
         if ttl.is_some() && !config.allow_msg_ttl {
@@ -98,9 +98,9 @@ impl Turn<'_> {
         let is_here = |other: &[u8]| {
             config.subjects.iter().any(|subject| subject::matches(other, subject.as_bytes()))
         };
-        let target = given(asks.schedule_target).filter(|target| may_be(target));
+        let target = given(directives.schedule_target).filter(|target| may_be(target));
         let target = target.ok_or(errors::MESSAGE_SCHEDULES_TARGET_INVALID)?;
-        let source = given(asks.schedule_source);
+        let source = given(directives.schedule_source);
         if source.is_some_and(|source| source == target || !may_be(source)) {
             return Err(errors::MESSAGE_SCHEDULES_SOURCE_INVALID);
         }
@@ -110,7 +110,7 @@ impl Turn<'_> {
         if source.is_some_and(|source| !is_here(source)) {
             return Err(errors::MESSAGE_SCHEDULES_SOURCE_INVALID);
         }
-        match given(asks.rollup) {
+        match given(directives.rollup) {
             None => headers::append(checked.headers.to_mut(), b"Nats-Rollup", b"sub"),
             Some(rollup) if rollup.eq_ignore_ascii_case(b"sub") => {}
             Some(_) => return Err(errors::MESSAGE_SCHEDULES_ROLLUP_INVALID),
@@ -120,7 +120,7 @@ impl Turn<'_> {
 
     /// Whether a subject is empty or its last message is a schedule.
     fn may_be_schedule(&mut self, subject: &[u8]) -> bool {
-        let found = &mut self.intake.found;
+        let found = &mut self.ingest.found;
         self.store.load_last(Filter::Literal(subject), found).is_err()
             || given(headers::value(found.headers(), b"Nats-Schedule")).is_some()
     }
@@ -135,7 +135,7 @@ impl Turn<'_> {
         for made in scheduled::take_due(self.store, env, self.now_ns) {
             let Scheduled { subject, headers, payload, .. } = &made;
             let message = Incoming { subject, reply: b"", headers, payload };
-            let is_taken = self.take_own(&message, Origin::Schedule);
+            let is_taken = self.store_generated(&message, Origin::Schedule);
             is_refused |= !is_taken;
             // Otherwise the schedule would count as in flight forever.
             if !is_taken
@@ -147,7 +147,7 @@ impl Turn<'_> {
         }
         let now_ns = self.now_ns;
         if !is_refused && self.store.schedules().is_some_and(|all| !all.due(now_ns).is_empty()) {
-            self.intake.agenda.plan(Task::Schedules, now_ns.saturating_add(BREAK_NS));
+            self.ingest.task_deadlines.plan(Task::Schedules, now_ns.saturating_add(BREAK_NS));
         }
         self.plan_schedules();
     }

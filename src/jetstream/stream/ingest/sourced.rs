@@ -2,9 +2,9 @@
 
 use super::Incoming;
 use super::Turn;
-use super::asks::Asks;
 use super::check::{Checked, Origin, Refusal, count};
 use super::counters::{Counter, Integer};
+use super::directives::Directives;
 use crate::broker::Posts;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::stream::Stream;
@@ -40,7 +40,7 @@ impl Stream {
     ) -> Result<(), (usize, ApiError)> {
         let mut outcome = Err((0, errors::CLUSTER_NOT_LEADER));
         self.turn(posts, |turn| {
-            if turn.speaks() {
+            if turn.sends_acks() {
                 let mut numbered = messages.iter().enumerate();
                 outcome = numbered
                     .try_for_each(|(at, message)| turn.take_sourced(message).map_err(|e| (at, e)));
@@ -71,16 +71,16 @@ impl Turn<'_> {
         {
             return Ok(());
         }
-        let asks = Asks::read(headers);
+        let directives = Directives::read(headers);
         // Skip a duplicate of a message in flight. Mirrors never deduplicate.
-        if place.is_none() && self.is_in_flight(&asks) {
+        if place.is_none() && self.is_in_flight(&directives) {
             return Ok(());
         }
         let incoming = &Incoming { subject, reply: b"", headers, payload };
         if self.may_be_full_for(incoming) {
             return Err(errors::stream_store_failed("messages in flight fill the stream"));
         }
-        let checked = match self.check(incoming, &asks, Origin::Other) {
+        let checked = match self.check(incoming, &directives, Origin::Other) {
             Ok(checked) => Checked { time_ns: place.map(|(_, time_ns)| time_ns), ..checked },
             Err(Refusal::Duplicate(_)) => return Ok(()),
             // It would never fit, and would hold up all later messages.

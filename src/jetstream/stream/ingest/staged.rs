@@ -1,9 +1,9 @@
 //! Checks the messages of an atomic batch, each against the earlier ones that are not stored yet.
 //! Go: `server/batching.go` `checkMsgHeadersPreClusteredProposal`.
 
-use super::asks::{Asks, given, sequence};
 use super::check::{Checked, Origin, Refusal, Rollup, asked_ttl_s, count};
 use super::counters::Counter;
+use super::directives::{Directives, given, sequence};
 use super::{Incoming, Turn};
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::DiscardPolicy;
@@ -41,15 +41,15 @@ impl Turn<'_> {
     pub(super) fn check_staged<'a>(
         &mut self,
         message: &Incoming<'a>,
-        asks: &Asks<'a>,
+        directives: &Directives<'a>,
         staged: &mut Staged,
     ) -> Result<Checked<'a>, Refusal> {
         let config = &self.rules.config;
-        let subject = self.rules.checked_subject(message.subject, &mut self.intake.rng)?;
-        let mut checked = Checked::new(subject, message.headers, message.payload, asks);
-        let incr = self.check_incr(asks, message.payload)?;
-        self.check_expected_stream(asks)?;
-        match asked_ttl_s(asks) {
+        let subject = self.rules.checked_subject(message.subject, &mut self.ingest.rng)?;
+        let mut checked = Checked::new(subject, message.headers, message.payload, directives);
+        let incr = self.check_incr(directives, message.payload)?;
+        self.check_expected_stream(directives)?;
+        match asked_ttl_s(directives) {
             Some(0) => {}
             _ if !config.allow_msg_ttl => return Err(errors::MESSAGE_TTL_DISABLED.into()),
             None => return Err(errors::MESSAGE_TTL_INVALID.into()),
@@ -63,7 +63,7 @@ impl Turn<'_> {
                 return Err(Refusal::Duplicate(seq));
             }
         }
-        if given(asks.source).is_some() {
+        if given(directives.source).is_some() {
             return Err(errors::MESSAGE_SOURCE_HDR_NOT_ALLOWED.into());
         }
         if config.allow_msg_counter {
@@ -76,9 +76,9 @@ impl Turn<'_> {
             staged.counters.insert(checked.subject.to_vec(), counter);
         }
         self.check_size(&checked)?;
-        self.check_expected(asks, &checked.subject, staged)?;
-        let is_schedule = self.check_schedule(asks, &mut checked, Some(staged))?;
-        let rollup = if is_schedule { Some(&b"sub"[..]) } else { given(asks.rollup) };
+        self.check_expected(directives, &checked.subject, staged)?;
+        let is_schedule = self.check_schedule(directives, &mut checked, Some(staged))?;
+        let rollup = if is_schedule { Some(&b"sub"[..]) } else { given(directives.rollup) };
         checked.rollup = self.check_rollup(rollup, Origin::Client)?;
         let place = match checked.rollup {
             Some(Rollup::Subject) if staged.subjects.contains_key(&*checked.subject) => "sub",
@@ -89,8 +89,8 @@ impl Turn<'_> {
             let text = format_args!("batch rollup {place} invalid");
             return Err(errors::stream_rollup_failed(text).into());
         }
-        self.check_last_id(asks)?;
-        self.settle_ttl(asks, &mut checked)?;
+        self.check_last_id(directives)?;
+        self.settle_ttl(directives, &mut checked)?;
         self.stage(&checked, is_schedule, staged)?;
         Ok(checked)
     }
@@ -99,11 +99,11 @@ impl Turn<'_> {
     /// the batch has changed it.
     fn check_expected(
         &mut self,
-        asks: &Asks<'_>,
+        directives: &Directives<'_>,
         subject: &[u8],
         staged: &mut Staged,
     ) -> Result<(), ApiError> {
-        if let Some(expected) = sequence(asks.expected_last_seq) {
+        if let Some(expected) = sequence(directives.expected_last_seq) {
             let last_seq = self.store.last_seq() + staged.messages;
             if expected != last_seq {
                 return Err(errors::stream_wrong_last_sequence(last_seq));
@@ -112,8 +112,8 @@ impl Turn<'_> {
                 return Err(errors::STREAM_WRONG_LAST_SEQUENCE_CONSTANT);
             }
         }
-        let named = given(asks.expected_subject);
-        let Some(expected) = sequence(asks.expected_subject_seq) else {
+        let named = given(directives.expected_subject);
+        let Some(expected) = sequence(directives.expected_subject_seq) else {
             return match named {
                 Some(_) => Err(errors::STREAM_EXPECTED_LAST_SEQ_PER_SUBJECT_INVALID),
                 None => Ok(()),

@@ -35,7 +35,7 @@ impl Syncable for Syncer {
         let Some(stream) = self.0.upgrade() else { return Ok(0) };
         let (count, batch) = {
             let mut state = stream.lock();
-            let count = state.intake.written.count;
+            let count = state.ingest.written.count;
             let Store::File(store) = &mut state.store else { return Ok(count) };
             match store.begin_sync() {
                 Ok(batch) => (count, batch),
@@ -56,7 +56,7 @@ impl Syncable for Syncer {
             Err(e) => return stream.sync_failed(e.source()),
         };
         let released = {
-            let Written { parked, unacked, .. } = &mut stream.lock().intake.written;
+            let Written { parked, unacked, .. } = &mut stream.lock().ingest.written;
             unacked.end(durable, || stream.ctx.hub.env.clock().now(), &stream.ctx.latencies.ack);
             let end = parked.partition_point(|(count, _)| *count <= durable);
             parked.drain(..end).collect::<Vec<_>>()
@@ -126,7 +126,7 @@ impl Stream {
     fn sync_failed(&self, error: &io::Error) {
         {
             let mut state = self.lock();
-            state.intake.written.parked.clear();
+            state.ingest.written.parked.clear();
             if let Store::File(store) = &mut state.store {
                 store.fail(error);
             }

@@ -38,7 +38,7 @@ const STEP_NS: u64 = 1_000_000_000;
 
 /// The deadline of each task, in nanoseconds since the Unix epoch.
 #[derive(Debug, Default)]
-pub struct Agenda {
+pub struct TaskDeadlines {
     due: [Option<i64>; TASKS],
     /// When the timer fires, on the wall and monotonic clocks.
     armed: Option<(i64, Mono)>,
@@ -46,7 +46,7 @@ pub struct Agenda {
     offset_ns: Option<i64>,
 }
 
-impl Agenda {
+impl TaskDeadlines {
     /// Sets a task's deadline, unless it has an earlier one.
     pub fn plan(&mut self, task: Task, at_ns: i64) {
         let due = &mut self.due[task as usize];
@@ -94,7 +94,7 @@ impl Timed for Stream {
 
     fn due(self: Arc<Self>, now: Mono, posts: &mut Posts) {
         let mut wants_upkeep = false;
-        self.lock().intake.agenda.called(now);
+        self.lock().ingest.task_deadlines.called(now);
         self.turn(posts, |turn| wants_upkeep = turn.run_due());
         if wants_upkeep {
             upkeep::begin(&self);
@@ -113,12 +113,12 @@ impl Stream {
 impl Turn<'_> {
     /// Sets a task's deadline.
     pub(super) fn plan(&mut self, task: Task, at_ns: i64) {
-        self.intake.agenda.plan(task, at_ns.max(self.now_ns.saturating_add(PAUSE_NS)));
+        self.ingest.task_deadlines.plan(task, at_ns.max(self.now_ns.saturating_add(PAUSE_NS)));
     }
 
     /// Sets the deadline for the next schedule.
     pub(super) fn plan_schedules(&mut self) {
-        let armed = self.intake.agenda.due[Task::Schedules as usize];
+        let armed = self.ingest.task_deadlines.due[Task::Schedules as usize];
         let schedules = self.store.schedules();
         if let Some(at_ns) = schedules.and_then(|all| all.wake_up(self.now_ns, armed)) {
             self.plan(Task::Schedules, at_ns);
@@ -128,23 +128,23 @@ impl Turn<'_> {
     /// Runs due tasks. Returns whether upkeep is due, which needs a blocking thread.
     fn run_due(&mut self) -> bool {
         let now_ns = self.now_ns;
-        let mut due = |task| self.intake.agenda.take(task, now_ns);
+        let mut due = |task| self.ingest.task_deadlines.take(task, now_ns);
         let (expire, schedules, ids) = (due(Task::Expire), due(Task::Schedules), due(Task::Ids));
         let (batches, sync, upkeep) = (due(Task::Batches), due(Task::Sync), due(Task::Upkeep));
         if expire {
             self.expire();
         }
-        if schedules && self.speaks() {
+        if schedules && self.sends_acks() {
             self.run_schedules();
         }
         if ids {
             let window_ns = self.rules.config.duplicate_window.0;
-            if let Some(next) = self.intake.ids.forget(window_ns, now_ns) {
+            if let Some(next) = self.ingest.ids.forget(window_ns, now_ns) {
                 self.plan(Task::Ids, next);
             }
         }
         if batches {
-            self.give_up_batches();
+            self.abandon_expired_batches();
         }
         self.wants_sync |= sync;
         upkeep
@@ -161,10 +161,10 @@ impl Turn<'_> {
         let mut effects = Effects::default();
         self.take_effects(&mut effects);
         for expired in std::mem::take(&mut effects.expired) {
-            if !self.speaks() {
+            if !self.sends_acks() {
                 // The leader proposes the removal or the marker.
             } else if expired.marker {
-                self.mark_end(&expired.subject);
+                self.store_delete_marker(&expired.subject);
             } else if self.is_replicated() {
                 self.propose_removal(expired.seq);
             } else if let Err(e) = self.store.remove(expired.seq) {
@@ -174,33 +174,36 @@ impl Turn<'_> {
     }
 
     /// Replaces a subject's messages with a delete marker.
-    fn mark_end(&mut self, subject: &[u8]) {
+    fn store_delete_marker(&mut self, subject: &[u8]) {
         let seconds = u64::try_from(self.rules.marker_ttl_s()).unwrap_or(0);
         let ttl = go_duration(Duration::from_secs(seconds));
         let headers = format!(
             "NATS/1.0\r\nNats-Marker-Reason: MaxAge\r\nNats-TTL: {ttl}\r\nNats-Rollup: sub\r\n\r\n"
         );
         let headers = headers.as_bytes();
-        self.take_own(&Incoming { subject, reply: b"", headers, payload: b"" }, Origin::Marker);
+        self.store_generated(
+            &Incoming { subject, reply: b"", headers, payload: b"" },
+            Origin::Marker,
+        );
     }
 
     /// Stores a message that the stream itself produced. Returns whether it was accepted.
-    pub(super) fn take_own(&mut self, message: &Incoming<'_>, origin: Origin) -> bool {
-        let asks = super::Asks::read(message.headers);
-        let Ok(checked) = self.check(message, &asks, origin) else { return false };
+    pub(super) fn store_generated(&mut self, message: &Incoming<'_>, origin: Origin) -> bool {
+        let directives = super::Directives::read(message.headers);
+        let Ok(checked) = self.check(message, &directives, origin) else { return false };
         self.put(message, &checked, b"").map_err(|e| self.store_failed(e)).is_ok()
     }
 
-    fn give_up_batches(&mut self) {
+    fn abandon_expired_batches(&mut self) {
         let now_ns = self.now_ns;
-        let atomic = self.intake.atomic.0.iter();
+        let atomic = self.ingest.atomic.0.iter();
         let late = atomic.filter(|(_, batch)| batch.ends_ns <= now_ns);
         for id in late.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             self.abandon(&id, Abandoned::Timeout);
         }
-        self.intake.fast.0.retain(|_, batch| batch.ends_ns > now_ns);
-        let atomic = self.intake.atomic.0.values().map(|batch| batch.ends_ns);
-        let fast = self.intake.fast.0.values().map(|batch| batch.ends_ns);
+        self.ingest.fast.0.retain(|_, batch| batch.ends_ns > now_ns);
+        let atomic = self.ingest.atomic.0.values().map(|batch| batch.ends_ns);
+        let fast = self.ingest.fast.0.values().map(|batch| batch.ends_ns);
         if let Some(next) = atomic.chain(fast).min() {
             self.plan(Task::Batches, next);
         }
@@ -213,21 +216,21 @@ mod tests {
 
     #[test]
     fn the_earliest_is_what_it_is_called_for() {
-        let mut agenda = Agenda::default();
-        assert_eq!(agenda.arm(Mono(100), 0), None);
-        agenda.plan(Task::Sync, 9);
-        assert_eq!(agenda.arm(Mono(100), 0), Some(Mono(109)));
-        assert_eq!(agenda.arm(Mono(101), 2), None);
-        agenda.plan(Task::Expire, 12);
-        agenda.plan(Task::Expire, 15);
-        assert_eq!(agenda.arm(Mono(101), 2), None);
-        agenda.plan(Task::Ids, 3);
-        assert_eq!(agenda.arm(Mono(101), 2), Some(Mono(102)));
-        agenda.called(Mono(101));
-        assert_eq!(agenda.arm(Mono(101), 2), None);
-        agenda.called(Mono(102));
-        assert_eq!(agenda.arm(Mono(102), 2), Some(Mono(103)));
-        assert!(agenda.take(Task::Ids, 3) && !agenda.take(Task::Ids, 3));
-        assert!(!agenda.take(Task::Expire, 11) && agenda.take(Task::Expire, 12));
+        let mut task_deadlines = TaskDeadlines::default();
+        assert_eq!(task_deadlines.arm(Mono(100), 0), None);
+        task_deadlines.plan(Task::Sync, 9);
+        assert_eq!(task_deadlines.arm(Mono(100), 0), Some(Mono(109)));
+        assert_eq!(task_deadlines.arm(Mono(101), 2), None);
+        task_deadlines.plan(Task::Expire, 12);
+        task_deadlines.plan(Task::Expire, 15);
+        assert_eq!(task_deadlines.arm(Mono(101), 2), None);
+        task_deadlines.plan(Task::Ids, 3);
+        assert_eq!(task_deadlines.arm(Mono(101), 2), Some(Mono(102)));
+        task_deadlines.called(Mono(101));
+        assert_eq!(task_deadlines.arm(Mono(101), 2), None);
+        task_deadlines.called(Mono(102));
+        assert_eq!(task_deadlines.arm(Mono(102), 2), Some(Mono(103)));
+        assert!(task_deadlines.take(Task::Ids, 3) && !task_deadlines.take(Task::Ids, 3));
+        assert!(!task_deadlines.take(Task::Expire, 11) && task_deadlines.take(Task::Expire, 12));
     }
 }

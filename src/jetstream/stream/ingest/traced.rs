@@ -1,7 +1,7 @@
 //! The JetStream events of message tracing.
 
-use super::asks::{self, Asks, given, sequence};
 use super::check::{Origin, Refusal};
+use super::directives::{self, Directives, given, sequence};
 use super::{Incoming, Turn};
 use crate::base::text::quote;
 use crate::broker::trace::{Stored, Trace};
@@ -23,7 +23,7 @@ impl Stream {
         for arrival in arrivals {
             let endpoint = self.endpoint().clone();
             let message = Incoming::new(arrival);
-            self.turn(posts, |turn| trace.store(&endpoint, turn.foresee(&message)));
+            self.turn(posts, |turn| trace.store(&endpoint, turn.predict_outcome(&message)));
             if trace.only {
                 continue;
             }
@@ -37,12 +37,12 @@ impl Stream {
 
 impl Turn<'_> {
     /// Predicts whether the stream would store a message.
-    fn foresee(&mut self, message: &Incoming<'_>) -> Stored {
+    fn predict_outcome(&mut self, message: &Incoming<'_>) -> Stored {
         let stream = self.rules.config.name.clone();
-        let headers = asks::stored(message.headers);
+        let headers = directives::stored(message.headers);
         let message = Incoming { headers: &headers, ..*message };
-        let asks = Asks::read(message.headers);
-        let error = match self.check(&message, &asks, Origin::Client) {
+        let directives = Directives::read(message.headers);
+        let error = match self.check(&message, &directives, Origin::Client) {
             Ok(checked) => {
                 let no_interest =
                     !retention::is_wanted(self.stream, self.readers, &checked.subject);
@@ -50,34 +50,39 @@ impl Turn<'_> {
                 return Stored { stream, subject, no_interest, error: String::new() };
             }
             Err(Refusal::Duplicate(_)) => "msgid is duplicate".to_owned(),
-            Err(Refusal::Error(error)) => self.explain(&message, &asks, &error),
+            Err(Refusal::Error(error)) => self.explain(&message, &directives, &error),
         };
         Stored { stream, error, ..Stored::default() }
     }
 
     /// The error text for a trace, which is more detailed than the one in an ack.
-    fn explain(&mut self, message: &Incoming<'_>, asks: &Asks<'_>, error: &ApiError) -> String {
+    fn explain(
+        &mut self,
+        message: &Incoming<'_>,
+        directives: &Directives<'_>,
+        error: &ApiError,
+    ) -> String {
         let text = &error.description;
         // The error text ends with the actual value.
         let found = text.rsplit(' ').next().unwrap_or_default();
         let is = |other: &ApiError| error.err_code == other.err_code;
         if is(&errors::stream_wrong_last_sequence(0)) {
-            let subject = self.rules.subject(message.subject, &mut self.intake.rng);
-            let subject = given(asks.expected_subject).unwrap_or(&subject).to_vec();
-            let of_subject = sequence(asks.expected_subject_seq)
+            let subject = self.rules.subject(message.subject, &mut self.ingest.rng);
+            let subject = given(directives.expected_subject).unwrap_or(&subject).to_vec();
+            let of_subject = sequence(directives.expected_subject_seq)
                 .filter(|expected| self.check_last(&subject, *expected).is_err());
             return match of_subject {
                 Some(wanted) => {
                     format!("last sequence by subject mismatch: {wanted} vs {found}")
                 }
                 None => {
-                    let wanted = sequence(asks.expected_last_seq).unwrap_or_default();
+                    let wanted = sequence(directives.expected_last_seq).unwrap_or_default();
                     format!("last sequence mismatch: {wanted} vs {found}")
                 }
             };
         }
         if is(&errors::stream_wrong_last_msg_id("")) {
-            let wanted = quote(given(asks.expected_last_id).unwrap_or_default());
+            let wanted = quote(given(directives.expected_last_id).unwrap_or_default());
             return format!("last msgid mismatch: {wanted} vs {}", quote(found.as_bytes()));
         }
         if is(&errors::STREAM_MESSAGE_EXCEEDS_MAXIMUM) {

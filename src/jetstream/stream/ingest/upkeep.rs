@@ -15,21 +15,21 @@ pub const SOON_NS: i64 = 50_000_000;
 
 /// Begins a round, or puts it off while another one is under way.
 pub fn begin(stream: &Arc<Stream>) {
-    let put_off = {
-        let intake = &mut stream.lock().intake;
-        let put_off = std::mem::replace(&mut intake.is_kept_up, true);
-        if put_off {
-            intake.agenda.plan(Task::Upkeep, stream.ctx.now_ns().saturating_add(SOON_NS));
+    let backlog = {
+        let ingest = &mut stream.lock().ingest;
+        let backlog = std::mem::replace(&mut ingest.has_maintenance, true);
+        if backlog {
+            ingest.task_deadlines.plan(Task::Upkeep, stream.ctx.now_ns().saturating_add(SOON_NS));
         }
-        put_off
+        backlog
     };
-    if put_off {
+    if backlog {
         return stream.begin();
     }
     let stream = stream.clone();
     stream.clone().spawn_blocking(move || {
         let done = run(&stream);
-        stream.lock().intake.is_kept_up = false;
+        stream.lock().ingest.has_maintenance = false;
         if let Err(StoreError::Io(e)) = done {
             stream.write_failed(&e);
         }

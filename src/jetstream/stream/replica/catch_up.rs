@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// How often a waiting task checks for a leader change or a stopped stream.
 pub(super) const POLL: Duration = Duration::from_millis(50);
 /// How many catch-up messages are stored in one batch.
-const AT_ONCE: usize = 256;
+const BATCH_MAX: usize = 256;
 
 /// Asks the leader for messages.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -42,12 +42,12 @@ pub struct SyncRequest {
 impl Replica {
     pub(super) fn warn(&self, problem: &str) {
         if let Some(stream) = self.stream.upgrade() {
-            let (whose, name) = (self.assignment().account().to_owned(), &stream.name);
+            let (account_name, name) = (self.assignment().account().to_owned(), &stream.name);
             stream
                 .ctx
                 .hub
                 .log
-                .warn(format_args!("Catchup for stream '{whose} > {name}': {problem}"));
+                .warn(format_args!("Catchup for stream '{account_name} > {name}': {problem}"));
         }
     }
 
@@ -90,7 +90,7 @@ impl Replica {
     ) -> bool {
         let is_complete = || !self.is_damaged() && stream.state().last_seq >= last_seq;
         self.catching_up.store(true, Ordering::Release);
-        self.answer_direct();
+        self.update_direct_subscriptions();
         while !is_complete() && self.has(group) && !stream.ctx.tasks.is_cancelled() {
             // Only another server can supply the messages, so this one must not lead.
             group.step_down(None);
@@ -115,9 +115,9 @@ impl Replica {
             return false;
         }
         let (assignment, log) = (self.assignment(), &stream.ctx.hub.log);
-        let (whose, name) = (assignment.account(), &stream.name);
-        log.info(format_args!("Catchup for stream '{whose} > {name}' complete"));
-        self.answer_direct();
+        let (account_name, name) = (assignment.account(), &stream.name);
+        log.info(format_args!("Catchup for stream '{account_name} > {name}' complete"));
+        self.update_direct_subscriptions();
         true
     }
 
@@ -143,11 +143,11 @@ impl Replica {
                 continue;
             };
             let mut parts = vec![first];
-            parts.extend(received.arrived().take(AT_ONCE));
+            parts.extend(received.arrived().take(BATCH_MAX));
             let has_ended = parts.pop_if(|last| last.payload.is_empty()).is_some();
             let is_served = !parts.is_empty() || request.first_seq > request.last_seq;
             if is_served && self.is_damaged() && stream.rewind(0) {
-                self.forget_damage(stream);
+                self.clear_damage_mark(stream);
             }
             let is_stored = stream.store_fetched(parts.iter().map(|part| &part.payload[..]));
             let mut replies =

@@ -18,7 +18,7 @@ const BYTES_MAX: usize = 8 << 20;
 /// The default `max_outstanding_catchup`: the maximum unacked bytes of all catch-ups.
 const TOTAL_BYTES_MAX: usize = 64 << 20;
 /// The ack timeout.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The parts of a catch-up that are not acknowledged yet.
 struct Window<'a> {
@@ -115,7 +115,7 @@ impl Replica {
                 cluster.send(to, format!("{inbox}.{seq}").as_bytes(), &part);
                 next = seq + 1;
             }
-            let is_stalled = clock.now().since(heard_at) > PATIENCE;
+            let is_stalled = clock.now().since(heard_at) > TIMEOUT;
             // A stall after the last part counts as done: either only acks were lost, or the peer
             // asks again.
             let first = window.parts.front().filter(|_| !is_stalled || next <= last);

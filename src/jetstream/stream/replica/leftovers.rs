@@ -16,7 +16,7 @@ impl Replica {
     /// As a follower of an interest stream, soon looks for such messages.
     pub fn remove_leftovers_soon(self: &Arc<Self>) {
         if self.assignment.load().config.retention == RetentionPolicy::Interest {
-            self.soon(|replica| &replica.seeks_leftovers, Self::remove_leftovers);
+            self.soon(|replica| &replica.leftover_scan_scheduled, Self::remove_leftovers);
         }
     }
 

@@ -14,7 +14,7 @@
 //! | `questions.rs` | info and catch-up requests from other servers |
 //!
 //! Only the leader subscribes to the stream's subjects. It proposes messages in
-//! `ingest/pipeline.rs`, and all replicas apply them in `ingest/agreed.rs`. An R1 stream has no
+//! `ingest/pipeline.rs`, and all replicas apply them in `ingest/committed.rs`. An R1 stream has no
 //! Raft group and is always its own leader.
 
 mod archive;
@@ -66,23 +66,23 @@ pub struct Replica {
     /// Serializes leadership changes.
     leading: Mutex<()>,
     /// The stream predates its group, so the other replicas need its state.
-    brings_state: AtomicBool,
+    has_initial_state: AtomicBool,
     catching_up: AtomicBool,
     damaged: AtomicBool,
     opened: reopened::Opened,
     /// A scan for messages that no consumer needs is scheduled.
-    tidies: AtomicBool,
+    retention_scan_scheduled: AtomicBool,
     /// A follower's search for acknowledged messages is scheduled.
-    seeks_leftovers: AtomicBool,
+    leftover_scan_scheduled: AtomicBool,
     /// The first message, when that search last found that no consumer needs it.
     unneeded_seq: AtomicU64,
     /// A check whether this replica can serve direct gets is scheduled.
-    awaits_direct: AtomicBool,
+    direct_check_scheduled: AtomicBool,
     /// The catch-ups that it serves as the leader, by peer.
     feeds: Mutex<HashMap<String, feed::Feed>>,
     /// Requests to respond to if this server becomes the leader, each with whether it has created
     /// the stream.
-    owed: Mutex<Vec<(Arc<StreamAssignment>, bool)>>,
+    deferred_responses: Mutex<Vec<(Arc<StreamAssignment>, bool)>>,
     endpoint: OnceLock<Arc<Endpoint>>,
     /// The info and catch-up subscriptions, in the system account.
     subs: Mutex<Vec<Arc<Subscription>>>,
@@ -141,7 +141,7 @@ impl Stream {
         cluster: &Arc<Cluster>,
         assignment: &Arc<StreamAssignment>,
         is_new: bool,
-        brings_state: bool,
+        has_initial_state: bool,
     ) -> Result<(), LogError> {
         // A restore sends its own response and advisory.
         let is_asked = is_new && !assignment.subject.is_empty();
@@ -152,18 +152,18 @@ impl Stream {
             group: ArcSwapOption::empty(),
             leads: AtomicBool::new(false),
             leading: Mutex::new(Rank::Leading, ()),
-            brings_state: AtomicBool::new(brings_state),
-            owed: Mutex::new(
+            has_initial_state: AtomicBool::new(has_initial_state),
+            deferred_responses: Mutex::new(
                 Rank::Leaf,
                 is_asked.then(|| (assignment.clone(), true)).into_iter().collect(),
             ),
             catching_up: AtomicBool::new(false),
             damaged: AtomicBool::new(false),
             opened: reopened::Opened::now(self),
-            tidies: AtomicBool::new(false),
-            seeks_leftovers: AtomicBool::new(false),
+            retention_scan_scheduled: AtomicBool::new(false),
+            leftover_scan_scheduled: AtomicBool::new(false),
             unneeded_seq: AtomicU64::new(0),
-            awaits_direct: AtomicBool::new(false),
+            direct_check_scheduled: AtomicBool::new(false),
             feeds: Mutex::new(Rank::Leaf, HashMap::new()),
             endpoint: OnceLock::new(),
             subs: Mutex::new(Rank::Leaf, Vec::new()),
@@ -172,7 +172,7 @@ impl Stream {
         let service: Weak<dyn Service> = Arc::<Replica>::downgrade(&replica) as _;
         replica.endpoint.get_or_init(|| service::endpoint(&self.ctx.hub, service));
         self.replica.store(Some(replica.clone()));
-        replica.hear_questions();
+        replica.subscribe_requests();
         let _leading = replica.leading.lock();
         replica.begin(self, is_new)
     }
@@ -227,7 +227,7 @@ impl Replica {
         let assignment = self.assignment();
         let group = &assignment.group;
         if !group.is_replicated() {
-            self.look_for_damage(stream);
+            self.check_damage_mark(stream);
             self.lead(stream, 0);
             return Ok(());
         }
@@ -235,12 +235,12 @@ impl Replica {
         stream.track_sources();
         let labels =
             [("type", "stream"), ("account", assignment.account()), ("stream", &stream.name)];
-        let brings_state = self.brings_state.load(Ordering::Acquire);
-        let plan = group.plan(group.store, &labels, is_new, brings_state);
+        let has_initial_state = self.has_initial_state.load(Ordering::Acquire);
+        let plan = group.plan(group.store, &labels, is_new, has_initial_state);
         let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(self) as _;
         let group = Group::start(&stream.ctx, plan, owner)?;
         self.group.store(Some(group.clone()));
-        self.look_for_damage(stream);
+        self.check_damage_mark(stream);
         if !is_new {
             stream.scrub();
         }
@@ -251,12 +251,12 @@ impl Replica {
     /// Becomes a follower and stops ingesting from publishers and sources. Blocks.
     fn follow(self: &Arc<Self>, stream: &Arc<Stream>) {
         self.leads.store(false, Ordering::Release);
-        stream.retire();
+        stream.stop_ingest();
         stream.end_leading();
         self.feeds.lock().clear();
-        self.dismiss(stream);
+        self.delete_direct_consumers(stream);
         self.remove_leftovers_soon();
-        self.answer_direct();
+        self.update_direct_subscriptions();
     }
 
     /// Becomes the leader. Blocks.
@@ -265,53 +265,53 @@ impl Replica {
         stream.sourcing.suspend();
         let group = self.group.load_full();
         if let Some(group) = &group
-            && self.brings_state.swap(false, Ordering::AcqRel)
+            && self.has_initial_state.swap(false, Ordering::AcqRel)
         {
-            self.share_state(group, term);
+            self.propose_snapshot(group, term);
         }
         // Subscribe first: a client that learns of the leader may publish at once. Its messages
         // wait until the shared state is in the log before them.
         stream.subscribe(&stream.config().subjects);
         stream.begin_leading(term);
-        stream.speak();
+        stream.start_ingest();
         self.leads.store(true, Ordering::Release);
         if group.is_some() {
-            let (whose, log) = (&account.account.name, &stream.ctx.hub.log);
+            let (account_name, log) = (&account.account.name, &stream.ctx.hub.log);
             log.info(format_args!(
-                "JetStream cluster new stream leader for '{whose} > {}'",
+                "JetStream cluster new stream leader for '{account_name} > {}'",
                 stream.name
             ));
-            self.tell_elected(&account, stream);
+            self.publish_leader_elected(&account, stream);
         }
-        retention::tidy(stream);
-        self.answer_direct();
-        let owed = std::mem::take(&mut *self.owed.lock());
-        for (at, (assignment, is_new)) in owed.iter().enumerate() {
+        retention::enforce(stream);
+        self.update_direct_subscriptions();
+        let deferred_responses = std::mem::take(&mut *self.deferred_responses.lock());
+        for (at, (assignment, is_new)) in deferred_responses.iter().enumerate() {
             let action = assignment.answer(&account, stream, *is_new);
             if at == 0 {
-                account.tell_stream(&stream.name, action);
+                account.publish_stream_advisory(&stream.name, action);
             }
         }
     }
 
     /// Leaves the response to an assignment's request to the current or next leader. Returns false
     /// if this server leads, so the caller must respond. Blocks.
-    pub(in crate::jetstream) fn owe(&self, assignment: &Arc<StreamAssignment>) -> bool {
+    pub(in crate::jetstream) fn defer_response(&self, assignment: &Arc<StreamAssignment>) -> bool {
         let _leading = self.leading.lock();
         if !self.leads() && self.group().is_some_and(|group| group.awaits_leader()) {
-            self.owed.lock().push((assignment.clone(), false));
+            self.deferred_responses.lock().push((assignment.clone(), false));
         }
         !self.leads()
     }
 
     /// Proposes a snapshot of the stream's state, so that the other replicas catch up.
-    fn share_state(self: &Arc<Self>, group: &Arc<Group>, term: u64) {
+    fn propose_snapshot(self: &Arc<Self>, group: &Arc<Group>, term: u64) {
         let Some(state) = self.snapshot() else { return };
         let batch = Batch::of(EntryKind::Snapshot, &state);
         if let Some(stream) = self.stream.upgrade() {
             service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
                 if group.propose(term, batch, posts).is_err() {
-                    self.brings_state.store(true, Ordering::Release);
+                    self.has_initial_state.store(true, Ordering::Release);
                 }
             });
         }
@@ -319,21 +319,21 @@ impl Replica {
 
     /// Deletes the direct consumers if a follower cannot serve them: its messages are damaged, or the
     /// leader would remove messages without regard to them. Otherwise they go on without a pause.
-    fn dismiss(&self, stream: &Arc<Stream>) {
+    fn delete_direct_consumers(&self, stream: &Arc<Stream>) {
         if !self.is_damaged() && stream.config().retention == RetentionPolicy::Limits {
             return;
         }
         for consumer in stream.consumers().iter().filter(|consumer| consumer.is_direct()) {
-            consumer.send_source_away();
+            consumer.redirect_source();
             if let Err(e) = stream.delete_consumer(&consumer.name) {
                 self.warn(&e.to_string());
             }
         }
     }
 
-    fn tell_elected(&self, account: &JsAccount, stream: &Stream) {
+    fn publish_leader_elected(&self, account: &JsAccount, stream: &Stream) {
         let (Some(cluster), Some(group)) = (self.cluster.upgrade(), self.group()) else { return };
-        events::tell(
+        events::send(
             account,
             &events::StreamLeader {
                 stream: &stream.name,
@@ -359,10 +359,10 @@ impl Replica {
     }
 
     /// As the leader, soon removes the messages that no consumer needs.
-    pub fn tidy_soon(self: &Arc<Self>) {
+    pub fn enforce_retention_soon(self: &Arc<Self>) {
         self.soon(
-            |replica| &replica.tidies,
-            |replica| replica.stream.upgrade().iter().for_each(retention::tidy),
+            |replica| &replica.retention_scan_scheduled,
+            |replica| replica.stream.upgrade().iter().for_each(retention::enforce),
         );
     }
 
@@ -382,12 +382,12 @@ impl Replica {
     }
 
     /// Soon rechecks which direct gets this replica serves.
-    pub(super) fn answer_direct_soon(self: &Arc<Self>) {
-        self.soon(|replica| &replica.awaits_direct, Self::answer_direct);
+    pub(super) fn update_direct_subscriptions_soon(self: &Arc<Self>) {
+        self.soon(|replica| &replica.direct_check_scheduled, Self::update_direct_subscriptions);
     }
 
     /// Subscribes to direct gets, if the configuration allows them and this replica has caught up.
-    fn answer_direct(self: &Arc<Self>) {
+    fn update_direct_subscriptions(self: &Arc<Self>) {
         let stream = self.stream.upgrade().filter(|stream| stream.replica().is_some());
         let Some((account, stream)) = stream.and_then(|it| Some((it.account.upgrade()?, it)))
         else {
@@ -409,7 +409,7 @@ impl Replica {
         });
         if (config.allow_direct || origin.is_some()) && (lags || self.is_catching_up()) {
             names.clear();
-            self.answer_direct_soon();
+            self.update_direct_subscriptions_soon();
         } else if let Some(origin) = origin {
             // Only the leader knows a mirror's lag behind its origin. As upstream, a follower
             // answers once it is current with the leader.
@@ -450,9 +450,9 @@ impl Replica {
         if !other_group && has_group == assignment.group.is_replicated() {
             stream.track_sources();
             if !self.leads() {
-                self.dismiss(stream);
+                self.delete_direct_consumers(stream);
             }
-            self.answer_direct();
+            self.update_direct_subscriptions();
             return Ok(());
         }
         stream.sourcing.suspend();
@@ -466,7 +466,7 @@ impl Replica {
         if let Some(group) = self.group.swap(None) {
             group.delete();
         }
-        self.brings_state.store(!has_group, Ordering::Release);
+        self.has_initial_state.store(!has_group, Ordering::Release);
         self.begin(stream, true)
     }
 

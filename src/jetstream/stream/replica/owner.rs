@@ -3,8 +3,8 @@
 use super::Replica;
 use crate::broker::{Posts, service};
 use crate::jetstream::events;
-use crate::jetstream::group::{Event, Group, Owner, Told};
-use crate::jetstream::stream::ingest::Agreed;
+use crate::jetstream::group::{ApplyResult, Event, Group, Owner};
+use crate::jetstream::stream::ingest::Applied;
 use crate::jetstream::stream::{Store, Stream};
 use crate::raft::wire::{AppendEntry, PeerId};
 use crate::store::stream::StoreError;
@@ -19,29 +19,29 @@ impl Replica {
         stream: &Arc<Stream>,
         group: &Arc<Group>,
         event: Event,
-    ) -> Told {
+    ) -> ApplyResult {
         let mut is_done = true;
         match event {
             Event::Restore(snapshot) => match EncodedStreamState::decode(&snapshot.data) {
                 Ok(state) => is_done = self.restore(stream, group, &state, snapshot.index).await,
                 Err(e) => {
                     self.warn(&format!("snapshot: {e}"));
-                    return Told::Unreadable;
+                    return ApplyResult::Unreadable;
                 }
             },
             Event::Leader { leader, leading, term } => {
-                self.led_by(stream, group, leader, leading.then_some(term));
+                self.on_leader_change(stream, group, leader, leading.then_some(term));
                 is_done = !self.is_damaged() || self.repair(stream, group).await;
             }
-            Event::QuorumLost => self.tell_quorum_lost(),
+            Event::QuorumLost => self.report_quorum_lost(),
             // The meta group removes the stream.
             Event::Removed | Event::Committed(_) | Event::LeaderAt(_) => {}
         }
-        if is_done { Told::Done } else { Told::Stopped }
+        if is_done { ApplyResult::Done } else { ApplyResult::Stopped }
     }
 
     /// Handles a leader change. `term` is set if this server leads.
-    fn led_by(
+    fn on_leader_change(
         self: &Arc<Self>,
         stream: &Arc<Stream>,
         group: &Arc<Group>,
@@ -55,11 +55,11 @@ impl Replica {
         let is_elected = leader == Some(stream.ctx.peer_id());
         if leader.is_some() && !is_elected {
             // The new leader responds to these requests.
-            self.owed.lock().clear();
-            self.brings_state.store(false, std::sync::atomic::Ordering::Release);
+            self.deferred_responses.lock().clear();
+            self.has_initial_state.store(false, std::sync::atomic::Ordering::Release);
         }
         if leader.is_none() && self.leads() && !group.status().has_quorum {
-            self.tell_quorum_lost();
+            self.report_quorum_lost();
         }
         match term {
             _ if self.is_damaged() => self.follow(stream),
@@ -77,35 +77,35 @@ impl Replica {
         group: &Arc<Group>,
         (entries, done): (Vec<AppendEntry>, usize),
         posts: &mut Posts,
-    ) -> Told {
-        let (last_seq, index, done) = match stream.store_agreed(&entries, done, posts) {
-            Agreed::All => return Told::Done,
-            Agreed::UpTo(index) => return Told::UpTo(index),
-            Agreed::Missing { last_seq, index, done } => (last_seq, index, done),
-            Agreed::Unreadable => return Told::Unreadable,
-            Agreed::Failed => {
+    ) -> ApplyResult {
+        let (last_seq, index, done) = match stream.apply_committed(&entries, done, posts) {
+            Applied::All => return ApplyResult::Done,
+            Applied::UpTo(index) => return ApplyResult::UpTo(index),
+            Applied::Missing { last_seq, index, done } => (last_seq, index, done),
+            Applied::Unreadable => return ApplyResult::Unreadable,
+            Applied::Failed => {
                 let group = group.clone();
                 stream.ctx.tasks.spawn_blocking(move || {
                     group.step_down(None);
                 });
-                return Told::Stopped;
+                return ApplyResult::Stopped;
             }
         };
         let (ctx, group) = (stream.ctx.clone(), group.clone());
         ctx.tasks.clone().spawn_blocking_task(async move {
-            let mut told = Told::Stopped;
+            let mut told = ApplyResult::Stopped;
             if self.catch_up(&stream, &group, last_seq, index - 1).await {
                 service::publish(&ctx.hub, stream.endpoint(), |posts| {
                     told = self.apply(stream.clone(), &group, (entries, done), posts);
                 });
             }
-            group.go_on_after(told);
+            group.resume_with(told);
         });
-        Told::Later
+        ApplyResult::Later
     }
 
     /// Logs the lost quorum and publishes its advisory.
-    fn tell_quorum_lost(&self) {
+    fn report_quorum_lost(&self) {
         let Some(stream) = self.stream.upgrade() else { return };
         let Some(account) = stream.account.upgrade() else { return };
         stream.ctx.hub.log.warn(format_args!(
@@ -114,25 +114,30 @@ impl Replica {
         ));
         let info = stream.cluster_info();
         let replicas = info.as_ref().map(|info| &info.replicas[..]).unwrap_or_default();
-        events::tell(&account, &events::StreamQuorumLost { stream: &stream.name, replicas });
+        events::send(&account, &events::StreamQuorumLost { stream: &stream.name, replicas });
     }
 }
 
 impl Owner for Replica {
-    fn take(self: Arc<Self>, group: &Arc<Group>, event: Event, posts: &mut Posts) -> Told {
+    fn on_event(
+        self: Arc<Self>,
+        group: &Arc<Group>,
+        event: Event,
+        posts: &mut Posts,
+    ) -> ApplyResult {
         let Some(stream) = self.stream.upgrade().filter(|_| self.has(group)) else {
-            return Told::Stopped;
+            return ApplyResult::Stopped;
         };
         match event {
             Event::Committed(entries) => self.apply(stream, group, (entries, 0), posts),
             // The leader has proposed this state itself.
-            Event::Restore(_) if self.leads() => Told::Done,
+            Event::Restore(_) if self.leads() => ApplyResult::Done,
             event => {
                 let group = group.clone();
                 stream.ctx.tasks.clone().spawn_blocking_task(async move {
-                    group.go_on_after(self.handle(&stream, &group, event).await);
+                    group.resume_with(self.handle(&stream, &group, event).await);
                 });
-                Told::Later
+                ApplyResult::Later
             }
         }
     }

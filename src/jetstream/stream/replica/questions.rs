@@ -15,7 +15,7 @@ const DELAY: Duration = Duration::from_millis(500);
 
 impl Replica {
     /// Subscribes to info and catch-up requests.
-    pub(super) fn hear_questions(&self) {
+    pub(super) fn subscribe_requests(&self) {
         let Some(stream) = self.stream.upgrade() else { return };
         let (Some(system), Some(endpoint)) = (&stream.ctx.system, self.endpoint.get()) else {
             return;
@@ -32,7 +32,7 @@ impl Replica {
         }
     }
 
-    async fn tell_info(&self, to: &[u8], request: &[u8]) {
+    async fn answer_info_request(&self, to: &[u8], request: &[u8]) {
         let (Some(stream), Some(cluster)) = (self.stream.upgrade(), self.cluster.upgrade()) else {
             return;
         };
@@ -63,10 +63,9 @@ impl Service for Replica {
             let (replica, to) = (self.clone(), arrival.reply.to_vec());
             let request = arrival.payload.to_vec();
             match arrival.sub.sid() {
-                INFO => stream
-                    .ctx
-                    .tasks
-                    .spawn_blocking_task(async move { replica.tell_info(&to, &request).await }),
+                INFO => stream.ctx.tasks.spawn_blocking_task(async move {
+                    replica.answer_info_request(&to, &request).await
+                }),
                 SYNC if self.leads() => {
                     stream
                         .ctx

@@ -121,10 +121,10 @@ impl Replica {
     }
 
     /// Checks for the damage mark, before the log is replayed. Blocks.
-    pub(super) fn look_for_damage(&self, stream: &Arc<Stream>) {
+    pub(super) fn check_damage_mark(&self, stream: &Arc<Stream>) {
         let Some(first) = stream.dir().and_then(|dir| marked(&stream.ctx, &dir)) else { return };
         let Some(group) = self.group().filter(|_| self.has_peers()) else {
-            return self.forget_damage(stream);
+            return self.clear_damage_mark(stream);
         };
         // After a power cut every replica may have holes in what was not synced. Their logs fill
         // those.
@@ -135,7 +135,7 @@ impl Replica {
             _ => u64::MAX,
         };
         if first > covered && stream.rewind(first - 1) {
-            self.forget_damage(stream);
+            self.clear_damage_mark(stream);
         } else {
             self.damaged.store(true, Ordering::Release);
         }
@@ -151,7 +151,7 @@ impl Replica {
     }
 
     /// Removes the mark. Blocks.
-    pub(super) fn forget_damage(&self, stream: &Stream) {
+    pub(super) fn clear_damage_mark(&self, stream: &Stream) {
         if let Some(dir) = stream.dir() {
             // A mark that stays only causes another repair.
             let _ = stream.ctx.hub.env.fs().remove_file(&dir.join(MARK));

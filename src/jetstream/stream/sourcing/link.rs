@@ -6,7 +6,7 @@ use crate::base::Mono;
 use std::time::Duration;
 
 /// The interval between checks whether the origin's API has subscribers.
-pub const LOOK: Duration = Duration::from_secs(1);
+pub const POLL: Duration = Duration::from_secs(1);
 /// The timeout for a heartbeat or a response after a connection has returned.
 const SOON: Duration = Duration::from_millis(2500);
 /// The time that a restarted origin gets to become ready, as by an election.
@@ -50,7 +50,7 @@ impl Link {
     }
 
     /// The timeout of a request that was sent at `asked`.
-    pub fn patience(&self, asked: Mono, usual: Duration) -> Duration {
+    pub fn timeout(&self, asked: Mono, usual: Duration) -> Duration {
         if self.is_starting(asked) || self.is_electing(asked) { SOON } else { usual }
     }
 

@@ -29,7 +29,7 @@ use crate::base::limits::SOURCES_AT_ONCE;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::long_step;
 use crate::model::StreamConfig;
-use request::Asker;
+use request::Requester;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -69,14 +69,15 @@ impl Sourcing {
         let added = before.map(|before| past::added(before, &config)).unwrap_or_default();
         let Some(js) = stream.account.upgrade() else { return };
         let options = stream.ctx.options.load();
-        let asker = Asker { stream: &config, account: &js.account.name, domain: &options.domain };
+        let requester =
+            Requester { stream: &config, account: &js.account.name, domain: &options.domain };
         let mut fresh = Vec::new();
         let gone = {
             let mut origins = self.0.lock();
             let by_name = |origin: Arc<Origin>| (origin.source.index_name(), origin);
             let mut old: BTreeMap<_, _> = origins.drain(..).map(by_name).collect();
             let mut gone = Vec::new();
-            for (source, consumer) in asker.origins() {
+            for (source, consumer) in requester.origins() {
                 let mut known = old.remove(&source.index_name());
                 gone.extend(known.take_if(|it| it.source != *source || it.consumer != consumer));
                 origins.push(known.unwrap_or_else(|| {
@@ -98,7 +99,7 @@ impl Sourcing {
         }
         stream.track_sources();
         for origin in &fresh {
-            origin.choose_begin(stream, added.contains(&origin.source.index_name()));
+            origin.choose_start(stream, added.contains(&origin.source.index_name()));
         }
         let mut stopped = self.0.lock().clone();
         stopped.retain(|origin| origin.is_stopped());

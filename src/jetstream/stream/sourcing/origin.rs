@@ -4,7 +4,7 @@
 use super::link::{self, Link};
 use super::past;
 use super::progress::{Delivery, Next, Progress};
-use super::request::{Answer, Asker, Refusal, SILENCE, Start, Terms, reach, reply_tokens};
+use super::request::{Answer, Features, Refusal, Requester, SILENCE, Start, reach, reply_tokens};
 use crate::base::limits::{SOURCE_SPACING, SOURCES_AT_ONCE};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Mono, Rng, json};
@@ -15,7 +15,7 @@ use crate::broker::{
 use crate::jetstream::context::Context;
 use crate::jetstream::deadlines::{Lane, Timed};
 use crate::jetstream::errors::{self, ApiError};
-use crate::jetstream::stream::ingest::{Incoming, Letters, Sourced};
+use crate::jetstream::stream::ingest::{Incoming, MessageBuffer, Sourced};
 use crate::jetstream::stream::{STREAM_IDENTITY, Stream};
 use crate::model::{AckPolicy, ConsumerConfig, StreamSource};
 use crate::store::sources::SourceState;
@@ -80,9 +80,9 @@ pub(super) struct State {
     identity: String,
     /// Messages that arrived before the API response. Storing them needs the stream identity from
     /// that response.
-    early: Letters,
+    early: MessageBuffer,
     /// The features that the next request asks for.
-    terms: Terms,
+    features: Features,
     asked: Option<Mono>,
     fails: u32,
     link: Link,
@@ -133,8 +133,8 @@ impl Origin {
             error: None,
             is_mixed: false,
             identity: String::new(),
-            early: Letters::default(),
-            terms: Terms::first(stream.config().mirror.is_some()),
+            early: MessageBuffer::default(),
+            features: Features::first(stream.config().mirror.is_some()),
             asked: None,
             fails: 0,
             link: Link::default(),
@@ -166,7 +166,7 @@ impl Origin {
     }
 
     /// Chooses where a source begins if nothing of it is stored.
-    pub(super) fn choose_begin(&self, stream: &Stream, is_added: bool) {
+    pub(super) fn choose_start(&self, stream: &Stream, is_added: bool) {
         let begin = (!self.is_mirror).then(|| past::begin(stream, &self.source, is_added));
         let mut state = self.state.lock();
         state.is_unasked = is_added;
@@ -188,7 +188,7 @@ impl Origin {
             return;
         }
         state.progress = Progress { stream_seq: known.seq, ..Progress::default() };
-        (state.terms, state.fails) = (Terms::first(self.is_mirror), 0);
+        (state.features, state.fails) = (Features::first(self.is_mirror), 0);
         // A mirror's store does not keep the identity.
         if !self.is_mirror {
             state.identity = String::from_utf8_lossy(&known.ident).into_owned();
@@ -304,7 +304,7 @@ impl Origin {
     }
 
     /// Requests a consumer that starts after the last stored message.
-    fn ask(self: &Arc<Self>, state: &mut State, now: Mono, posts: &mut Posts) {
+    fn request_consumer(self: &Arc<Self>, state: &mut State, now: Mono, posts: &mut Posts) {
         let Some(stream) = self.stream.upgrade() else { return };
         let config = stream.config();
         let options = self.ctx.options.load();
@@ -313,21 +313,23 @@ impl Origin {
             last => Start::Seq(last.saturating_add(1)),
         };
         let (reply, token) = (self.reply_subject(&mut state.rng), state.rng.letters(16));
-        let asker = Asker { stream: &config, account: &self.account.name, domain: &options.domain };
-        let ask = asker.ask(&self.source, &self.consumer, start, state.terms, &token);
+        let requester =
+            Requester { stream: &config, account: &self.account.name, domain: &options.domain };
+        let ask =
+            requester.request_consumer(&self.source, &self.consumer, start, state.features, &token);
         self.listen(&[(&reply, ANSWER), (&ask.deliver_subject, MESSAGE)]);
         let mut headers = Vec::new();
-        if let Some(level) = state.terms.api_level() {
+        if let Some(level) = state.features.api_level() {
             headers::append(&mut headers, b"Nats-Required-Api-Level", level);
         }
         // An empty header asks for the identity without requiring one: mirrors follow any stream of
         // that name.
-        match state.terms {
-            Terms::Identity => {
+        match state.features {
+            Features::Identity => {
                 let identity = state.identity.as_bytes();
                 headers::append(&mut headers, STREAM_IDENTITY.as_bytes(), identity);
             }
-            Terms::Sourcing if self.is_mirror => {
+            Features::Sourcing if self.is_mirror => {
                 headers::append(&mut headers, STREAM_IDENTITY.as_bytes(), b"");
             }
             _ => {}
@@ -335,9 +337,9 @@ impl Origin {
         self.post(posts, ask.subject.as_bytes(), &reply, &headers, &ask.payload);
         state.is_unasked = false;
         state.progress.restart();
-        state.early = Letters::default();
+        state.early = MessageBuffer::default();
         (state.phase, state.asked) = (Phase::Asked, Some(now));
-        self.arm(state, now.after(self.patience(state, now)));
+        self.arm(state, now.after(self.timeout(state, now)));
     }
 
     /// Retries soon unless the consumer is delivering; a new connection may reach the origin.
@@ -369,14 +371,14 @@ impl Origin {
         if state.link.note(self.account.has_interest(self.delete_subject().as_bytes())) {
             self.hurry(state, now);
         }
-        let next = now.after(link::LOOK + self.spread(state));
+        let next = now.after(link::POLL + self.spread(state));
         self.arm(state, next);
     }
 
     /// The timeout of a request that was sent at `asked`.
-    fn patience(&self, state: &State, asked: Mono) -> Duration {
+    fn timeout(&self, state: &State, asked: Mono) -> Duration {
         let usual = if self.source.consumer.is_some() { RESET_WITHIN } else { ANSWERED_WITHIN };
-        state.link.patience(asked, usual)
+        state.link.timeout(asked, usual)
     }
 
     /// Notes that the consumer is lost. In a cluster, the same crash may have taken the leader that
@@ -402,7 +404,7 @@ impl Origin {
         }
         let at = state.asked.map_or(now, |asked| asked.after(PAUSE).max(now)).after(backoff);
         state.phase = Phase::Resting(at);
-        state.terms = Terms::first(self.is_mirror);
+        state.features = Features::first(self.is_mirror);
         self.listen(&[]);
         self.arm(state, at);
     }
@@ -430,7 +432,7 @@ impl Origin {
         if let Some(Refusal { code, err_code, description }) = answer.error {
             if err_code == errors::consumer_stream_identity_mismatch("").err_code {
                 // The origin was recreated, so read it from the start.
-                self.say_recreated();
+                self.report_recreated();
                 state.identity.clear();
                 state.progress = Progress::default();
                 state.begin = Start::configured(&self.source);
@@ -438,9 +440,9 @@ impl Origin {
             }
             let of_older = [errors::REQUIRED_API_LEVEL, errors::invalid_json("")];
             let is_older = of_older.iter().any(|error| error.err_code == err_code);
-            if let Some(terms) = state.terms.lower().filter(|_| is_older) {
-                state.terms = terms;
-                return self.ask(state, now, posts);
+            if let Some(features) = state.features.lower().filter(|_| is_older) {
+                state.features = features;
+                return self.request_consumer(state, now, posts);
             }
             let error = ApiError { code, err_code, description: description.into() };
             return self.refused(state, error, now);
@@ -453,7 +455,7 @@ impl Origin {
         if let Some(identity) = headers::value(arrival.headers, STREAM_IDENTITY.as_bytes()) {
             let identity = String::from_utf8_lossy(identity);
             if !state.identity.is_empty() && state.identity != identity {
-                self.say_recreated();
+                self.report_recreated();
                 state.is_mixed = self.is_mirror;
                 if !self.is_mirror {
                     // The requested start sequence belonged to the old stream.
@@ -521,7 +523,7 @@ impl Origin {
         self.again(state, now);
     }
 
-    fn say_recreated(&self) {
+    fn report_recreated(&self) {
         let (name, stream) = (&self.source.name, &self.stream_name);
         self.ctx.hub.log.warn(format_args!(
             "JetStream source stream {name:?} for stream '{stream}' was recreated"
@@ -732,11 +734,11 @@ impl Timed for Origin {
         state.armed = None;
         self.look(state, now);
         match state.phase {
-            Phase::Resting(at) if at <= now => self.ask(state, now, posts),
+            Phase::Resting(at) if at <= now => self.request_consumer(state, now, posts),
             Phase::Resting(at) => self.arm(state, at),
             Phase::Asked => {
                 let asked = state.asked.unwrap_or(now);
-                let late = asked.after(self.patience(state, asked));
+                let late = asked.after(self.timeout(state, asked));
                 if late <= now {
                     state.fails += u32::from(!state.link.is_electing(asked));
                     self.again(state, now);

@@ -34,7 +34,7 @@ pub(super) fn begin(stream: &Stream, source: &StreamSource, is_added: bool) -> S
 }
 
 /// Messages to scan before releasing the stream's lock.
-const AT_ONCE: usize = 1000;
+const BATCH_MAX: usize = 1000;
 
 /// The saved progress of each of these origins. For a source that was added again, its last stored
 /// message gives the progress.
@@ -78,7 +78,7 @@ impl Search {
         let mut seq = stream.state().last_seq;
         loop {
             let mut held = stream.lock();
-            for _ in 0..AT_ONCE {
+            for _ in 0..BATCH_MAX {
                 let store = held.store.get_mut();
                 if self.missing == 0
                     || seq == 0

@@ -20,7 +20,7 @@ const API: &str = "$JS.API";
 
 /// The stream that requests the consumer.
 #[derive(Clone, Debug)]
-pub struct Asker<'a> {
+pub struct Requester<'a> {
     /// The stream that stores the messages.
     pub stream: &'a StreamConfig,
     /// Its account.
@@ -53,7 +53,7 @@ impl Start {
 
 /// The features that a request needs. Older servers support fewer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Terms {
+pub enum Features {
     /// A resumable consumer, on the stream with the known identity.
     Identity,
     /// A resumable consumer.
@@ -62,7 +62,7 @@ pub enum Terms {
     Plain,
 }
 
-impl Terms {
+impl Features {
     /// The features of the first attempt.
     pub fn first(is_mirror: bool) -> Self {
         if is_mirror { Self::Sourcing } else { Self::Identity }
@@ -89,7 +89,7 @@ impl Terms {
 
 /// A request, ready to be sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ask {
+pub struct ConsumerRequest {
     /// The API subject.
     pub subject: String,
     /// Its payload.
@@ -123,7 +123,7 @@ pub(super) struct Refusal {
     pub description: String,
 }
 
-impl Asker<'_> {
+impl Requester<'_> {
     /// The stable part of this stream's consumer names.
     fn id(&self) -> String {
         let mut id = format!("{} {}", self.stream.name, self.account);
@@ -171,20 +171,20 @@ impl Asker<'_> {
 
     /// Builds the request for a source's messages from `start` on. `name` is its consumer's, and
     /// `token` is unique to this attempt.
-    pub fn ask(
+    pub fn request_consumer(
         &self,
         source: &StreamSource,
         name: &str,
         start: Start,
-        terms: Terms,
+        features: Features,
         token: &str,
-    ) -> Ask {
+    ) -> ConsumerRequest {
         if let Some(consumer) = &source.consumer {
             let seq = match start {
                 Start::Seq(seq) => format!("{{\"seq\":{seq}}}").into_bytes(),
                 Start::All | Start::Time(_) => Vec::new(),
             };
-            return Ask {
+            return ConsumerRequest {
                 subject: reach(source, &format!("RESET.{}.{}", source.name, consumer.name)),
                 payload: seq,
                 deliver_subject: consumer.deliver_subject.clone(),
@@ -196,7 +196,7 @@ impl Asker<'_> {
             "" => format!("$JS.{kind}.{token}"),
             prefix => format!("{prefix}.{kind}.{token}").replace("..", "."),
         };
-        let sourcing = terms != Terms::Plain;
+        let sourcing = features != Features::Plain;
         let mut config = ConsumerConfig {
             // Servers that know `sourcing` make the name unique themselves.
             name: if sourcing { name.to_owned() } else { format!("{name}_{token}") },
@@ -248,7 +248,7 @@ impl Asker<'_> {
             config: &config,
             action: "",
         });
-        Ask { subject: reach(source, &request), payload, deliver_subject }
+        ConsumerRequest { subject: reach(source, &request), payload, deliver_subject }
     }
 }
 
@@ -275,9 +275,19 @@ mod tests {
         StreamSource { name: name.to_owned(), ..StreamSource::default() }
     }
 
-    fn ask(stream: &StreamConfig, source: &StreamSource, start: Start) -> Ask {
-        let asker = Asker { stream, account: "$G", domain: "" };
-        asker.ask(source, &asker.consumer_name(source, false), start, Terms::Identity, "X")
+    fn request_consumer(
+        stream: &StreamConfig,
+        source: &StreamSource,
+        start: Start,
+    ) -> ConsumerRequest {
+        let requester = Requester { stream, account: "$G", domain: "" };
+        requester.request_consumer(
+            source,
+            &requester.consumer_name(source, false),
+            start,
+            Features::Identity,
+            "X",
+        )
     }
 
     #[test]
@@ -285,7 +295,7 @@ mod tests {
         let mut origin = source("O");
         origin.filter_subject = "a.*".to_owned();
         let stream = StreamConfig { mirror: Some(origin.clone()), ..StreamConfig::default() };
-        let asked = ask(&stream, &origin, Start::Seq(7));
+        let asked = request_consumer(&stream, &origin, Start::Seq(7));
         assert!(asked.subject.starts_with("$JS.API.CONSUMER.CREATE.O.JS_MIRROR_"));
         assert!(asked.subject.ends_with(".a.*"));
         assert_eq!(asked.deliver_subject, "$JS.M.X");
@@ -304,7 +314,7 @@ mod tests {
         origin.external =
             Some(ExternalStream { api: "$JS.hub.API".to_owned(), deliver: "from.hub.".to_owned() });
         let stream = StreamConfig { sources: vec![origin.clone()], ..StreamConfig::default() };
-        let asked = ask(&stream, &origin, Start::All);
+        let asked = request_consumer(&stream, &origin, Start::All);
         assert_eq!(asked.subject, "$JS.hub.API.CONSUMER.CREATE.O");
         assert_eq!(asked.deliver_subject, "from.hub.S.X");
         assert!(String::from_utf8(asked.payload).unwrap().contains("[\"a\",\"b\"]"));
@@ -316,8 +326,8 @@ mod tests {
         second.filter_subject = "b".to_owned();
         let sources = vec![source("O"), second.clone()];
         let stream = StreamConfig { sources, ..StreamConfig::default() };
-        let asker = Asker { stream: &stream, account: "$G", domain: "" };
-        let names: Vec<_> = asker.origins().map(|(_, name)| name).collect();
+        let requester = Requester { stream: &stream, account: "$G", domain: "" };
+        let names: Vec<_> = requester.origins().map(|(_, name)| name).collect();
         assert_ne!(names[0], names[1]);
     }
 }

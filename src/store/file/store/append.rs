@@ -216,12 +216,12 @@ impl FileStore {
     }
 
     /// Drops buffered records that will never be written. None of them was acknowledged.
-    pub(super) fn give_up_unwritten(&mut self) {
+    pub(super) fn discard_unwritten(&mut self) {
         let Some(at) = self.blocks.len().checked_sub(1) else { return };
         while let Some(block) = self.blocks.get_mut(at).filter(|block| block.pending() > 0) {
             let flushed = block.flushed;
             let Some(seq) = block.prev_held(u64::MAX).filter(|seq| *seq > flushed.0) else {
-                block.give_up_unwritten();
+                block.discard_unwritten();
                 (self.totals.last_seq, self.totals.last_ns) = flushed;
                 break;
             };
@@ -232,7 +232,7 @@ impl FileStore {
             }
             self.forget(gone);
         }
-        self.settle_first();
+        self.advance_first_seq();
     }
 
     /// Writes the buffered records, and returns the files to sync so that all of them become

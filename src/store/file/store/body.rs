@@ -63,7 +63,7 @@ impl Body {
     }
 
     /// Drops the buffered records.
-    pub fn give_up_unwritten(&mut self) {
+    pub fn discard_unwritten(&mut self) {
         self.tail.truncate((self.written - self.tail_at) as usize);
     }
 

@@ -54,7 +54,7 @@ impl FileStore {
         }
         for _ in 0..NEAR {
             let Some(seq) = next else { return Ok(None) };
-            if self.means(filter, seq)? {
+            if self.matches_filter(filter, seq)? {
                 return Ok(Some(seq));
             }
             next = self.next_held(seq + 1);
@@ -107,7 +107,7 @@ impl FileStore {
         }
         for _ in 0..NEAR {
             let Some(seq) = prev else { return Ok(None) };
-            if self.means(filter, seq)? {
+            if self.matches_filter(filter, seq)? {
                 return Ok(Some(seq));
             }
             prev = seq.checked_sub(1).and_then(|seq| self.prev_held(seq));
@@ -222,7 +222,7 @@ impl FileStore {
     }
 
     /// Whether a message matches the filter.
-    fn means(&mut self, filter: Filter<'_>, seq: u64) -> Result<bool, StoreError> {
+    fn matches_filter(&mut self, filter: Filter<'_>, seq: u64) -> Result<bool, StoreError> {
         let at = self.block_of(seq);
         self.touch(at);
         let Some(block) = self.blocks.get_mut(at) else { return Ok(false) };
@@ -275,7 +275,7 @@ impl FileStore {
     ) -> Result<Option<u64>, StoreError> {
         let mut next = self.blocks.get(at).and_then(|block| block.next_held(start));
         while let Some(seq) = next {
-            if self.means(filter, seq)? {
+            if self.matches_filter(filter, seq)? {
                 return Ok(Some(seq));
             }
             next = self.blocks.get(at).and_then(|block| block.next_held(seq + 1));
@@ -291,7 +291,7 @@ impl FileStore {
     ) -> Result<Option<u64>, StoreError> {
         let mut prev = self.blocks.get(at).and_then(|block| block.prev_held(start));
         while let Some(seq) = prev {
-            if self.means(filter, seq)? {
+            if self.matches_filter(filter, seq)? {
                 return Ok(Some(seq));
             }
             let before = seq.checked_sub(1);

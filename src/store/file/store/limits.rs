@@ -4,7 +4,7 @@ use super::super::record::message_len;
 use super::super::state::Totals;
 use super::super::subjects::Subjects;
 use super::FileStore;
-use super::remove::Why;
+use super::remove::RemovalReason;
 use crate::base::long_step;
 use crate::model::{DiscardPolicy, StreamConfig};
 use crate::store::message;
@@ -88,7 +88,7 @@ impl FileStore {
         let Some(id) = self.subjects.find(subject) else { return Ok(()) };
         while self.subjects.state(id).messages > max {
             let Some(first) = self.first_of(id)? else { break };
-            if !self.remove_one(first, Why::Replaced)? {
+            if !self.remove_one(first, RemovalReason::Replaced)? {
                 break;
             }
         }
@@ -116,7 +116,7 @@ impl FileStore {
         let max_msgs = limit(self.config.max_msgs).unwrap_or(u64::MAX);
         let max_bytes = limit(self.config.max_bytes).unwrap_or(u64::MAX);
         while self.totals.messages > max_msgs || self.totals.bytes > max_bytes {
-            if !self.remove_one(self.totals.first_seq, Why::Full)? {
+            if !self.remove_one(self.totals.first_seq, RemovalReason::Full)? {
                 break;
             }
         }
@@ -126,8 +126,8 @@ impl FileStore {
     /// Removes expired messages, or asks the owner to do so. Returns when the next ones expire, if
     /// ever.
     pub(super) fn expire_at(&mut self, now_ns: i64) -> Result<Option<i64>, StoreError> {
-        let marks = self.marks_ends();
-        let mut due = self.take_old(now_ns)?;
+        let marks = self.writes_delete_markers();
+        let mut due = self.take_expired(now_ns)?;
         self.expiries.expire(now_ns, |seq, _| {
             long_step::count(1);
             due.push(seq);
@@ -140,14 +140,14 @@ impl FileStore {
             if marks {
                 self.propose(seq, now_ns)?;
             } else {
-                self.remove_one(seq, Why::Age)?;
+                self.remove_one(seq, RemovalReason::Age)?;
             }
         }
         self.next_due()
     }
 
     /// Whether subject delete markers are on. If so, the store's owner removes expired messages.
-    pub(super) fn marks_ends(&self) -> bool {
+    pub(super) fn writes_delete_markers(&self) -> bool {
         self.config.subject_delete_marker_ttl.0 >= SECOND_NS
     }
 
@@ -157,7 +157,7 @@ impl FileStore {
     }
 
     /// The messages that have exceeded `max_age` since the last call.
-    fn take_old(&mut self, now_ns: i64) -> Result<Vec<u64>, StoreError> {
+    fn take_expired(&mut self, now_ns: i64) -> Result<Vec<u64>, StoreError> {
         let mut old = Vec::new();
         let Some(oldest_ns) = self.oldest_ns(now_ns) else { return Ok(old) };
         let mut next = self.next_held(self.aged_seq);
@@ -199,7 +199,7 @@ impl FileStore {
     pub(super) fn reconsider(&mut self, now_ns: i64) -> Result<(), StoreError> {
         // The new limit on age may differ, so check all messages again.
         self.aged_seq = 0;
-        let marks = self.marks_ends();
+        let marks = self.writes_delete_markers();
         let asked: Vec<u64> = self.proposals.iter().collect();
         for seq in asked {
             if marks && self.is_due(seq, now_ns)? {

@@ -211,8 +211,8 @@ impl MessageBlock {
     }
 
     /// Drops the buffered records. The caller has already removed their messages.
-    pub fn give_up_unwritten(&mut self) {
-        self.body.give_up_unwritten();
+    pub fn discard_unwritten(&mut self) {
+        self.body.discard_unwritten();
         self.end_at(self.flushed);
     }
 

@@ -173,7 +173,7 @@ impl FileStore {
     pub fn fail(&mut self, error: &io::Error) {
         if self.failed.is_none() {
             self.failed = Some((error.kind(), error.to_string()));
-            self.give_up_unwritten();
+            self.discard_unwritten();
         }
     }
 

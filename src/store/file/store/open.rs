@@ -238,7 +238,7 @@ impl FileStore {
         store.enforce_totals()?;
         store.enforce_subjects()?;
         // Subject delete markers need the running stream, so defer expiry if they are on.
-        if !store.marks_ends() {
+        if !store.writes_delete_markers() {
             store.expire_at(now_ns)?;
         }
         store.effects = Effects::default();
@@ -450,7 +450,7 @@ impl FileStore {
             // Messages excluded by the old limits may fit into the new ones, so they need a
             // tombstone.
             self.evicted |= self.aged;
-            self.bury_evicted()?;
+            self.persist_evictions()?;
             self.flush_last()?;
         }
         let before = std::mem::replace(&mut self.config, config.clone());

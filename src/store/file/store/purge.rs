@@ -118,7 +118,7 @@ impl FileStore {
             return Ok(0);
         }
         let before = self.totals.messages;
-        self.bury_evicted()?;
+        self.persist_evictions()?;
         self.drop_index()?;
         // Remove whole blocks before `seq`, but never the last one.
         while self.blocks.len() > 1 && self.blocks.front().is_some_and(|b| b.last.0 < seq) {
@@ -129,7 +129,7 @@ impl FileStore {
             self.drop_block(0)?;
         }
         self.compact_block_to(0, seq)?;
-        self.settle_first();
+        self.advance_first_seq();
         self.flush_last()?;
         Ok(before - self.totals.messages)
     }
@@ -156,7 +156,7 @@ impl FileStore {
                 store.disk.remove_block(block.index)?;
             }
             store.forget_messages(0, seq)?;
-            store.settle_first();
+            store.advance_first_seq();
             Ok(files)
         })
     }
@@ -169,7 +169,7 @@ impl FileStore {
         if large && block.messages > 0 {
             return self.rewrite_block(at);
         }
-        self.bury(block.index, gone)
+        self.persist_removal(block.index, gone)
     }
 
     /// Rewrites a block's file with its remaining content.
@@ -178,7 +178,7 @@ impl FileStore {
         self.drop_index()?;
         self.keep_sources(at)?;
         // The file may be the only place that holds the block's last sequences.
-        self.outlast(at)?;
+        self.secure_last_seq(at)?;
         let last_seq = self.totals.last_seq;
         let is_last = at + 1 == self.blocks.len();
         // One block holds the last message; other blocks, with only tombstones, may end with the
@@ -206,7 +206,7 @@ impl FileStore {
     }
 
     /// Removes matching messages; see [`crate::store::stream::StreamStore::purge_ex`].
-    pub(super) fn purge_meant(
+    pub(super) fn purge_matching(
         &mut self,
         filter: Filter<'_>,
         seq: u64,
@@ -216,7 +216,7 @@ impl FileStore {
         if state.messages <= keep {
             return Ok(0);
         }
-        self.bury_evicted()?;
+        self.persist_evictions()?;
         let most = state.messages - keep;
         let last = if seq == 0 { state.last_seq } else { (seq - 1).min(state.last_seq) };
         let (mut removed, mut next) = (0, state.first_seq);
@@ -229,7 +229,7 @@ impl FileStore {
         {
             next = found + 1;
             if self.blocks.get(self.block_of(found)).is_some_and(|block| block.index != index) {
-                self.bury(index, std::mem::take(&mut gone))?;
+                self.persist_removal(index, std::mem::take(&mut gone))?;
             }
             let at = self.block_of(found);
             let Some(block) = self.blocks.get_mut(at) else { break };
@@ -244,8 +244,8 @@ impl FileStore {
         if let Some(only) = only {
             self.effects.push_removed(only, &self.subject);
         }
-        self.bury(index, gone)?;
-        self.settle_first();
+        self.persist_removal(index, gone)?;
+        self.advance_first_seq();
         self.flush_last()?;
         Ok(removed)
     }
@@ -257,7 +257,7 @@ impl FileStore {
     /// of `seq`. A crash in between leaves some of the messages that were to be removed, and no
     /// other change.
     pub(super) fn truncate_to(&mut self, seq: u64) -> Result<(), StoreError> {
-        self.bury_evicted()?;
+        self.persist_evictions()?;
         self.drop_derived()?;
         self.drop_index()?;
         self.flush_last()?;
@@ -298,7 +298,7 @@ impl FileStore {
         self.aged_seq = self.aged_seq.min(seq);
         // Use a new counter: a sync in progress would report sequences that no longer exist.
         self.durable = Arc::new(AtomicU64::new(seq));
-        self.settle_first();
+        self.advance_first_seq();
         // `sources.db` must not claim to cover the sequences that will be used again.
         if self.sources_saved > seq + 1 {
             self.save_sources()?;

@@ -38,7 +38,7 @@ impl FileStore {
             return Ok(SimpleState { messages: self.count_all(seq), first_seq, last_seq });
         }
         let last_seq = self.find_prev(filter, u64::MAX)?.unwrap_or(first_seq);
-        let messages = self.count_meant(seq, filter)?;
+        let messages = self.count_matching(seq, filter)?;
         Ok(SimpleState { messages, first_seq, last_seq })
     }
 
@@ -61,7 +61,7 @@ impl FileStore {
 
     /// Counts the matching messages from `seq` on, using the state of their subjects. It only reads
     /// blocks for subjects with messages on both sides of `seq`, and only on the shorter side.
-    fn count_meant(&mut self, seq: u64, filter: Filter<'_>) -> Result<u64, StoreError> {
+    fn count_matching(&mut self, seq: u64, filter: Filter<'_>) -> Result<u64, StoreError> {
         let at = self.block_of(seq);
         let here = self.blocks.get(at).map_or(u32::MAX, |block| block.index);
         let mut messages = 0;

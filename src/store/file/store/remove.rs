@@ -16,7 +16,7 @@ const SPENT_LEN: u64 = 64 * 1024;
 
 /// Why a message is removed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Why {
+pub(super) enum RemovalReason {
     /// A client or the owner removed it, so it must not come back.
     Asked,
     /// The per-subject limit evicted it. Needs a tombstone, because the newer messages may be
@@ -64,7 +64,7 @@ impl Gone {
 
 impl FileStore {
     /// Removes a message and reports it in the effects; returns whether it existed.
-    pub(super) fn remove_one(&mut self, seq: u64, why: Why) -> Result<bool, StoreError> {
+    pub(super) fn remove_one(&mut self, seq: u64, why: RemovalReason) -> Result<bool, StoreError> {
         let at = self.block_of(seq);
         let Some(block) = self.blocks.get_mut(at) else { return Ok(false) };
         if !block.holds(seq) {
@@ -74,13 +74,13 @@ impl FileStore {
         let Some(block) = self.blocks.get_mut(at) else { return Ok(false) };
         let gone = Gone::read(block, &mut self.disk, seq, &mut self.subject)?;
         match why {
-            Why::Full => self.evicted = true,
-            Why::Age => {
-                self.bury_evicted()?;
+            RemovalReason::Full => self.evicted = true,
+            RemovalReason::Age => {
+                self.persist_evictions()?;
                 self.aged = true;
             }
-            Why::Asked | Why::Replaced => {
-                self.bury_evicted()?;
+            RemovalReason::Asked | RemovalReason::Replaced => {
+                self.persist_evictions()?;
                 self.add_tombstone((seq, gone.time_ns))?;
             }
         }
@@ -88,13 +88,13 @@ impl FileStore {
         block.remove(&mut self.disk, seq, gone.len)?;
         let is_empty = block.messages == 0;
         self.forget(gone);
-        if is_empty && self.leaves_spent && why != Why::Asked {
+        if is_empty && self.leaves_spent && why != RemovalReason::Asked {
             self.spent = true;
         } else if is_empty {
             self.remove_spent(at)?;
         }
         if seq == self.totals.first_seq {
-            self.settle_first();
+            self.advance_first_seq();
         }
         self.effects.push_removed(seq, &self.subject);
         Ok(true)
@@ -103,7 +103,7 @@ impl FileStore {
     /// Writes one tombstone for all messages evicted by `max_msgs` or `max_bytes`. Call it before
     /// any other removal: that frees room under the limits, and recovery would resurrect the
     /// evicted messages.
-    pub(super) fn bury_evicted(&mut self) -> Result<(), StoreError> {
+    pub(super) fn persist_evictions(&mut self) -> Result<(), StoreError> {
         let before = self.totals.first_seq.saturating_sub(1);
         if std::mem::take(&mut self.evicted) && before > 0 {
             self.add_tombstone((before, EVICTED_NS))?;
@@ -151,7 +151,7 @@ impl FileStore {
     }
 
     /// Sets the first sequence to that of the first remaining message.
-    pub(super) fn settle_first(&mut self) {
+    pub(super) fn advance_first_seq(&mut self) {
         let first = self.blocks.iter().find(|block| block.messages > 0).map(|block| block.first);
         let next = if self.totals.last_seq == 0 { 0 } else { self.totals.last_seq + 1 };
         (self.totals.first_seq, self.totals.first_ns) = first.unwrap_or((next, 0));
@@ -180,7 +180,11 @@ impl FileStore {
 
     /// Persists the removal of `gone` from a block: deletes the block if possible, and writes
     /// tombstones otherwise.
-    pub(super) fn bury(&mut self, index: u32, gone: Vec<Stamp>) -> Result<(), StoreError> {
+    pub(super) fn persist_removal(
+        &mut self,
+        index: u32,
+        gone: Vec<Stamp>,
+    ) -> Result<(), StoreError> {
         let spent = self.blocks.iter().position(|b| b.index == index && b.messages == 0);
         if let Some(at) = spent
             && self.remove_spent(at)?
@@ -227,7 +231,7 @@ impl FileStore {
     pub(super) fn drop_block(&mut self, at: usize) -> Result<(), StoreError> {
         self.drop_index()?;
         self.keep_sources(at)?;
-        self.outlast(at)?;
+        self.secure_last_seq(at)?;
         if let Some(block) = self.blocks.remove(at) {
             self.disk.remove_block(block.index)?;
             self.dir_unsynced = true;
@@ -237,7 +241,7 @@ impl FileStore {
 
     /// Makes a later sequence durable, so that no sequence of this block can be used again after
     /// the block is removed and a power loss follows.
-    pub(super) fn outlast(&mut self, at: usize) -> Result<(), StoreError> {
+    pub(super) fn secure_last_seq(&mut self, at: usize) -> Result<(), StoreError> {
         let Some(last_seq) = self.blocks.get(at).map(|block| block.last.0) else { return Ok(()) };
         if self.durable.load(Ordering::Relaxed) > last_seq {
             return Ok(());
@@ -296,7 +300,7 @@ impl FileStore {
             self.flush_last()?;
         }
         let index = self.blocks.get(at).map(|block| block.index);
-        let removed = self.remove_one(seq, Why::Asked)?;
+        let removed = self.remove_one(seq, RemovalReason::Asked)?;
         // The block is gone if this was its last message.
         let block = self.blocks.iter_mut().find(|block| Some(block.index) == index);
         if wipe && let Some(block) = block {

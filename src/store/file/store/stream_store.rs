@@ -2,7 +2,7 @@
 
 use super::super::record::message_len;
 use super::FileStore;
-use super::remove::Why;
+use super::remove::RemovalReason;
 use crate::model::{SimpleState, StorageType, StreamConfig, StreamState};
 use crate::store::schedules::Schedules;
 use crate::store::sources::{SourceState, Sources};
@@ -191,7 +191,7 @@ impl StreamStore for FileStore {
     }
 
     fn remove(&mut self, seq: u64) -> Result<bool, StoreError> {
-        self.writing(|store| store.remove_one(seq, Why::Asked))
+        self.writing(|store| store.remove_one(seq, RemovalReason::Asked))
     }
 
     fn erase(&mut self, seq: u64) -> Result<bool, StoreError> {
@@ -214,7 +214,7 @@ impl StreamStore for FileStore {
                 _ => return self.compact(seq),
             }
         }
-        self.writing(|store| store.purge_meant(filter, seq, keep))
+        self.writing(|store| store.purge_matching(filter, seq, keep))
     }
 
     fn compact(&mut self, seq: u64) -> Result<u64, StoreError> {
@@ -241,7 +241,8 @@ impl StreamStore for FileStore {
         self.writing(|store| {
             for block in deleted {
                 let Some((first, last)) = block.bounds() else { continue };
-                let remove = |store: &mut Self, seq| store.remove_one(seq, Why::Asked).map(drop);
+                let remove =
+                    |store: &mut Self, seq| store.remove_one(seq, RemovalReason::Asked).map(drop);
                 if !matches!(block, DeleteBlock::Run { .. }) {
                     block.iter().try_for_each(|seq| remove(store, seq))?;
                     continue;

@@ -16,7 +16,7 @@ const KEY_LEN_MAX: usize = 64;
 
 /// The raw value of the first occurrence of each header. Most messages have none.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Asks<'a> {
+pub struct Directives<'a> {
     pub msg_id: Option<&'a [u8]>,
     pub expected_stream: Option<&'a [u8]>,
     pub expected_last_seq: Option<&'a [u8]>,
@@ -42,23 +42,23 @@ pub struct Asks<'a> {
     pub request_info: Option<&'a [u8]>,
 }
 
-impl<'a> Asks<'a> {
+impl<'a> Directives<'a> {
     /// Parses a header block in one pass.
     pub fn read(block: &'a [u8]) -> Self {
-        let mut asks = Self::default();
+        let mut directives = Self::default();
         let mut rest = block;
         while let Some(at) = memmem::find(rest, b"\r\n") {
             rest = &rest[at + 2..];
             let Some(line) = rest.strip_prefix(b"Nats-") else { continue };
             let Some(colon) = memchr(b':', &line[..line.len().min(KEY_LEN_MAX)]) else { continue };
-            let Some(slot) = asks.slot(&line[..colon]) else { continue };
+            let Some(slot) = directives.slot(&line[..colon]) else { continue };
             if slot.is_none() {
                 let value = &line[colon + 1..];
                 let value = &value[value.iter().take_while(|byte| **byte == b' ').count()..];
                 *slot = Some(&value[..memmem::find(value, b"\r\n").unwrap_or(value.len())]);
             }
         }
-        asks
+        directives
     }
 
     /// Whether a small message with these headers may cause much work: a search of all subjects, a
@@ -148,16 +148,16 @@ mod tests {
     fn headers_are_found_as_others_find_them() {
         let block = b"NATS/1.0\r\nA: Nats-TTL: 3\r\nNats-TTL:  5m \r\nNats-Msg-Id:x\r\n\
             Nats-TTL: 7\r\nNats-Rollup:\r\nnats-incr: 1\r\nNats-Expected-Stream\r\n\r\n";
-        let asks = Asks::read(block);
-        assert_eq!(asks.ttl, Some(&b"5m "[..]));
-        assert_eq!(asks.ttl, headers::value(block, b"Nats-TTL"));
-        assert_eq!(asks.msg_id, Some(&b"x"[..]));
-        assert_eq!((asks.rollup, given(asks.rollup)), (Some(&b""[..]), None));
-        assert_eq!((asks.incr, asks.expected_stream), (None, None));
+        let directives = Directives::read(block);
+        assert_eq!(directives.ttl, Some(&b"5m "[..]));
+        assert_eq!(directives.ttl, headers::value(block, b"Nats-TTL"));
+        assert_eq!(directives.msg_id, Some(&b"x"[..]));
+        assert_eq!((directives.rollup, given(directives.rollup)), (Some(&b""[..]), None));
+        assert_eq!((directives.incr, directives.expected_stream), (None, None));
         assert_eq!(sequence(Some(b"12")), Some(12));
         assert_eq!(sequence(Some(b"a")), Some(u64::MAX));
         assert_eq!(sequence(Some(b"")), None);
-        assert!(Asks::read(b"").ttl.is_none());
+        assert!(Directives::read(b"").ttl.is_none());
     }
 
     #[test]

@@ -24,7 +24,7 @@ const PROGRESS: &[u8] = b"$NRG.CP.";
 
 /// Input for the core: a message, most with their reply subjects, or a timer.
 #[derive(Debug)]
-pub enum Mail {
+pub enum Input {
     Live(AppendEntry, Bytes),
     /// With the subscription of the inbox.
     CatchUp(AppendEntry, Bytes, Arc<Subscription>),
@@ -95,7 +95,7 @@ impl Service for Group {
     }
 
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], _: &Publisher<'_>, posts: &mut Posts) {
-        self.dispatch(arrivals.iter().filter_map(Mail::read), posts);
+        self.dispatch(arrivals.iter().filter_map(Input::read), posts);
     }
 }
 
@@ -128,7 +128,7 @@ impl Group {
     }
 }
 
-impl Mail {
+impl Input {
     /// Decodes a message; `None` if it is malformed. Those are ignored, as upstream does.
     fn read(arrival: &Arrival<'_>) -> Option<Self> {
         let (payload, reply) = (arrival.payload, Bytes::copy_from_slice(arrival.reply));
@@ -163,25 +163,25 @@ impl Mail {
 impl State {
     /// Whether this input is likely to change the term, the vote or the log's mark, which are
     /// synced at once.
-    pub(super) fn may_sync(&self, mail: &Mail) -> bool {
+    pub(super) fn may_sync(&self, input: &Input) -> bool {
         let core = &self.core;
         let marks = |entry: &AppendEntry| {
             !entry.is_empty() && self.log.as_ref().is_some_and(|log| !log.is_marked())
         };
-        match mail {
-            Mail::Live(entry, _) => {
+        match input {
+            Input::Live(entry, _) => {
                 entry.header.sender_term() > core.term() || core.is_doubtful() || marks(entry)
             }
-            Mail::CatchUp(entry, ..) => marks(entry),
-            Mail::VoteRequest(request, _) => {
+            Input::CatchUp(entry, ..) => marks(entry),
+            Input::VoteRequest(request, _) => {
                 request.candidate != core.id() && request.term >= core.term()
             }
-            Mail::Vote(vote) => {
+            Input::Vote(vote) => {
                 core.is_candidate() || core.is_doubtful() || vote.term > core.term()
             }
-            Mail::Answer { answer, .. } => answer.term > core.term(),
-            Mail::Due(now) => !core.is_leader() && *now >= core.deadline(),
-            Mail::Proposal(_) | Mail::Removal(_) => false,
+            Input::Answer { answer, .. } => answer.term > core.term(),
+            Input::Due(now) => !core.is_leader() && *now >= core.deadline(),
+            Input::Proposal(_) | Input::Removal(_) => false,
         }
     }
 }
@@ -189,13 +189,17 @@ impl State {
 impl Group {
     /// Handles input in order: on this thread up to the first that may sync, and the rest on a
     /// blocking one.
-    pub(super) fn dispatch(self: &Arc<Self>, mails: impl Iterator<Item = Mail>, posts: &mut Posts) {
+    pub(super) fn dispatch(
+        self: &Arc<Self>,
+        mails: impl Iterator<Item = Input>,
+        posts: &mut Posts,
+    ) {
         let mut mails = mails.peekable();
         if !self.mailbox.is_busy() {
             // All messages of one read are handled before anything is written or answered.
             self.drive(posts, |state, now| {
-                while let Some(mail) = mails.next_if(|mail| !state.may_sync(mail)) {
-                    self.receive(state, now, mail);
+                while let Some(input) = mails.next_if(|input| !state.may_sync(input)) {
+                    self.receive(state, now, input);
                 }
             });
         }
@@ -205,11 +209,11 @@ impl Group {
     }
 
     /// Passes input to the core.
-    pub(super) fn receive(&self, state: &mut State, now: Mono, mail: Mail) {
+    pub(super) fn receive(&self, state: &mut State, now: Mono, input: Input) {
         let core = &mut state.core;
-        match mail {
-            Mail::Live(entry, reply) => core.append_entry(now, Source::Live, entry, reply),
-            Mail::CatchUp(entry, reply, sub) => match &state.inbox {
+        match input {
+            Input::Live(entry, reply) => core.append_entry(now, Source::Live, entry, reply),
+            Input::CatchUp(entry, reply, sub) => match &state.inbox {
                 // The catch-up may have been replaced while this message waited.
                 Some((inbox, current)) if current.subject() == sub.subject() => {
                     match reply.starts_with(PROGRESS) {
@@ -219,17 +223,17 @@ impl Group {
                 }
                 _ => {}
             },
-            Mail::VoteRequest(request, reply) => core.vote_request(now, request, reply),
-            Mail::Answer { answer, inbox, round } => {
+            Input::VoteRequest(request, reply) => core.vote_request(now, request, reply),
+            Input::Answer { answer, inbox, round } => {
                 let round = round.and_then(|subject| reads::round_of(&subject, core.term()));
                 core.append_response(now, answer, inbox, round);
             }
-            Mail::Vote(vote) => core.vote_response(now, vote),
+            Input::Vote(vote) => core.vote_response(now, vote),
             // Followers receive forwarded proposals too, and ignore them.
-            Mail::Proposal(data) => drop(core.forwarded(now, &data)),
+            Input::Proposal(data) => drop(core.forwarded(now, &data)),
             // On failure, the requester retries.
-            Mail::Removal(peer) => _ = core.remove_peer(now, peer),
-            Mail::Due(due) => {
+            Input::Removal(peer) => _ = core.remove_peer(now, peer),
+            Input::Due(due) => {
                 state.timer.take_if(|at| *at <= due);
                 if state.sync_at.take_if(|at| *at <= due).is_some() {
                     self.request_sync(state);

@@ -5,10 +5,10 @@
 //! them. Applying an entry a second time must therefore change nothing.
 
 use super::Turn;
-use super::answers::More;
-use super::asks::{Asks, given};
+use super::answers::AckFields;
 use super::check::{Checked, Origin, asked_ttl_s};
 use super::counters::Counter;
+use super::directives::{Directives, given};
 use crate::base::Rng;
 use crate::base::long_step::{self, BYTES_PER_UNIT};
 use crate::broker::Posts;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 /// The result of applying committed entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Agreed {
+pub enum Applied {
     /// All entries are applied.
     All,
     /// All are processed, but a batch is open, so a restart must replay the entries after this
@@ -44,7 +44,7 @@ pub enum Agreed {
 }
 
 /// Why a replica cannot apply an entry.
-enum Obstacle {
+enum ApplyError {
     /// It first has to fetch the messages up to this sequence.
     Missing(u64),
     Unreadable,
@@ -62,15 +62,15 @@ pub struct OpenBatch {
 
 impl Stream {
     /// Applies committed entries, except for the first `done` of them.
-    pub(in crate::jetstream::stream) fn store_agreed(
+    pub(in crate::jetstream::stream) fn apply_committed(
         self: &Arc<Self>,
         entries: &[AppendEntry],
         done: usize,
         posts: &mut Posts,
-    ) -> Agreed {
-        let (mut agreed, mut refusal) = (Agreed::Failed, None);
+    ) -> Applied {
+        let (mut applied, mut refusal) = (Applied::Failed, None);
         self.turn(posts, |turn| {
-            agreed = turn.apply_agreed(entries, done);
+            applied = turn.apply_committed(entries, done);
             let is_other =
                 |error: &&StoreError| !matches!(error, StoreError::Closed | StoreError::Io(_));
             refusal = turn.failed.as_ref().filter(is_other).map(StoreError::to_string);
@@ -80,13 +80,13 @@ impl Stream {
         if let Some(refusal) = refusal {
             self.write_failed(&std::io::Error::other(refusal));
         }
-        agreed
+        applied
     }
 }
 
 impl Turn<'_> {
-    pub(super) fn apply_agreed(&mut self, entries: &[AppendEntry], done: usize) -> Agreed {
-        let Some(pipeline) = &mut self.intake.pipeline else { return Agreed::Failed };
+    pub(super) fn apply_committed(&mut self, entries: &[AppendEntry], done: usize) -> Applied {
+        let Some(pipeline) = &mut self.ingest.pipeline else { return Applied::Failed };
         // The next leader's entries may arrive before the leader change event, replacing this
         // leader's proposals.
         let term = entries.last().map_or(0, |last| last.header.term);
@@ -98,18 +98,18 @@ impl Turn<'_> {
                 self.reject_open();
             } else if let Err(obstacle) = self.apply_entry(index, item.data) {
                 return match obstacle {
-                    Obstacle::Missing(last_seq) => Agreed::Missing { last_seq, index, done },
-                    Obstacle::Unreadable => Agreed::Unreadable,
+                    ApplyError::Missing(last_seq) => Applied::Missing { last_seq, index, done },
+                    ApplyError::Unreadable => Applied::Unreadable,
                 };
             }
             if self.failed.is_some() {
-                return Agreed::Failed;
+                return Applied::Failed;
             }
         }
-        self.open_batch().map_or(Agreed::All, |open| Agreed::UpTo(open.since - 1))
+        self.open_batch().map_or(Applied::All, |open| Applied::UpTo(open.since - 1))
     }
 
-    fn apply_entry(&mut self, index: u64, data: &[u8]) -> Result<(), Obstacle> {
+    fn apply_entry(&mut self, index: u64, data: &[u8]) -> Result<(), ApplyError> {
         let entry = Entry::decode(data);
         if !matches!(entry, Some(Entry::Batched(..))) {
             self.reject_open();
@@ -138,8 +138,8 @@ impl Turn<'_> {
         Ok(())
     }
 
-    fn require(&self, seq: u64) -> Result<(), Obstacle> {
-        if seq > self.store.last_seq() { Err(Obstacle::Missing(seq)) } else { Ok(()) }
+    fn require(&self, seq: u64) -> Result<(), ApplyError> {
+        if seq > self.store.last_seq() { Err(ApplyError::Missing(seq)) } else { Ok(()) }
     }
 
     /// The sequence that a message follows.
@@ -149,33 +149,33 @@ impl Turn<'_> {
 
     /// The stream's sequence for one of the log, which also counts refused messages.
     fn without_refused(&self, seq: u64) -> u64 {
-        seq.saturating_sub(self.intake.pipeline.as_ref().map_or(0, |pipeline| pipeline.refused))
+        seq.saturating_sub(self.ingest.pipeline.as_ref().map_or(0, |pipeline| pipeline.refused))
     }
 
     /// The log's position as a stream sequence, if the store is ahead of it (during replay).
     fn replayed_seq(&self) -> Option<u64> {
-        self.intake.pipeline.as_ref()?.position.filter(|seq| *seq < self.store.last_seq())
+        self.ingest.pipeline.as_ref()?.position.filter(|seq| *seq < self.store.last_seq())
     }
 
     /// Advances the log's position to this stream sequence.
     fn reached(&mut self, seq: u64) {
-        if let Some(pipeline) = &mut self.intake.pipeline {
+        if let Some(pipeline) = &mut self.ingest.pipeline {
             pipeline.position = pipeline.position.max(Some(seq));
         }
     }
 
     #[cold]
-    fn unknown_entry(&self, data: &[u8]) -> Obstacle {
+    fn unknown_entry(&self, data: &[u8]) -> ApplyError {
         let (name, op) = (&self.stream.name, data.first().copied());
         self.stream.ctx.hub.log.error(format_args!(
             "JetStream cluster could not decode an entry of stream {name}: {op:?}"
         ));
-        Obstacle::Unreadable
+        ApplyError::Unreadable
     }
 
     /// Discards an unfinished batch; its messages consume no sequences.
     fn reject_open(&mut self) {
-        let Some(pipeline) = &mut self.intake.pipeline else { return };
+        let Some(pipeline) = &mut self.ingest.pipeline else { return };
         if let Some(open) = pipeline.open.take() {
             pipeline.refused += open.entries.len() as u64;
         }
@@ -188,7 +188,7 @@ impl Turn<'_> {
         data: &[u8],
         (id, seq): (&[u8], u64),
         body: Body<'_>,
-    ) -> Result<(), Obstacle> {
+    ) -> Result<(), ApplyError> {
         let before = body.message(&mut Vec::new()).map(|message| message.last_seq);
         let before = before.ok_or_else(|| self.unknown_entry(data))?;
         let is_next = |open: &&mut OpenBatch| open.id == id && open.entries.len() as u64 + 1 == seq;
@@ -199,7 +199,7 @@ impl Turn<'_> {
         self.reject_open();
         let before = self.without_refused(before);
         self.require(before)?;
-        let Some(pipeline) = &mut self.intake.pipeline else { return Ok(()) };
+        let Some(pipeline) = &mut self.ingest.pipeline else { return Ok(()) };
         if seq == 1 {
             let entries = vec![data.to_vec()];
             pipeline.open = Some(OpenBatch { id: id.to_vec(), entries, since: index });
@@ -211,7 +211,7 @@ impl Turn<'_> {
     }
 
     fn apply_batch(&mut self) {
-        let Some(open) = self.intake.pipeline.as_mut().and_then(|it| it.open.take()) else {
+        let Some(open) = self.ingest.pipeline.as_mut().and_then(|it| it.open.take()) else {
             return;
         };
         let (mut buffer, count) = (Vec::new(), open.entries.len() as u64);
@@ -221,17 +221,20 @@ impl Turn<'_> {
             if let Some(Entry::Batched(_, seq, _, body)) = Entry::decode(entry)
                 && let Some(message) = body.message(&mut buffer)
             {
-                self.apply_message(&message, (seq == count).then_some(More::Batch(&id, count)));
+                self.apply_message(
+                    &message,
+                    (seq == count).then_some(AckFields::Batch(&id, count)),
+                );
             }
         }
     }
 
     fn open_batch(&mut self) -> Option<&mut OpenBatch> {
-        self.intake.pipeline.as_mut()?.open.as_mut()
+        self.ingest.pipeline.as_mut()?.open.as_mut()
     }
 
     /// Stores a message unless the store has it. `batch` is set if the message ends a batch.
-    fn apply_message(&mut self, message: &Message<'_>, batch: Option<More<'_>>) {
+    fn apply_message(&mut self, message: &Message<'_>, batch: Option<AckFields<'_>>) {
         let seq = self.seq_before(message).saturating_add(1);
         let applied = self.drop_diverged(seq, message).and_then(|()| match seq {
             seq if seq <= self.store.last_seq() => Ok(()),
@@ -246,7 +249,7 @@ impl Turn<'_> {
             Err(e) => return self.store_failed(e),
         }
         self.reached(seq.min(self.store.last_seq()));
-        if let Some(leading) = self.intake.pipeline.as_mut().and_then(|it| it.leading.as_mut()) {
+        if let Some(leading) = self.ingest.pipeline.as_mut().and_then(|it| it.leading.as_mut()) {
             leading.stored(message.last_seq, self.posts);
         }
     }
@@ -258,17 +261,17 @@ impl Turn<'_> {
             return Ok(());
         }
         // If the log has passed this sequence, it was purged or the entry is a repeat.
-        let position = self.intake.pipeline.as_ref().and_then(|pipeline| pipeline.position);
-        let found = &mut self.intake.found;
+        let position = self.ingest.pipeline.as_ref().and_then(|pipeline| pipeline.position);
+        let found = &mut self.ingest.found;
         if position >= Some(seq)
             || self.store.load(seq, found).is_err()
             || found.time_ns == message.time_ns
         {
             return Ok(());
         }
-        let (whose, name) = (&self.account.account.name, &self.stream.name);
+        let (account_name, name) = (&self.account.account.name, &self.stream.name);
         self.stream.ctx.hub.log.warn(format_args!(
-            "Stream '{whose} > {name}' differs from its group's log from sequence {seq} on, and follows the log"
+            "Stream '{account_name} > {name}' differs from its group's log from sequence {seq} on, and follows the log"
         ));
         self.stream.note_reused_after(seq - 1);
         self.rewind(seq - 1)
@@ -277,19 +280,19 @@ impl Turn<'_> {
     fn apply_next(
         &mut self,
         message: &Message<'_>,
-        batch: Option<More<'_>>,
+        batch: Option<AckFields<'_>>,
     ) -> Result<(), StoreError> {
-        let asks = Asks::read(message.headers);
+        let directives = Directives::read(message.headers);
         let config = &self.rules.config;
-        if let Some(expected) = given(asks.expected_last_id)
-            && expected != self.intake.last_id
+        if let Some(expected) = given(directives.expected_last_id)
+            && expected != self.ingest.last_id
             && !message.checked
         {
-            if let Some(pipeline) = &mut self.intake.pipeline {
+            if let Some(pipeline) = &mut self.ingest.pipeline {
                 pipeline.refused += 1;
             }
-            let last = String::from_utf8_lossy(&self.intake.last_id).into_owned();
-            if self.speaks() {
+            let last = String::from_utf8_lossy(&self.ingest.last_id).into_owned();
+            if self.sends_acks() {
                 self.refuse(message.reply, &errors::stream_wrong_last_msg_id(last));
             }
             return Ok(());
@@ -297,15 +300,15 @@ impl Turn<'_> {
         // All replicas must draw the same number for a `random()` transform.
         let mut rng = Rng::from_seed(message.last_seq ^ message.time_ns as u64);
         let subject = self.rules.subject(message.subject, &mut rng);
-        let mut checked = Checked::new(subject, message.headers, message.payload, &asks);
+        let mut checked = Checked::new(subject, message.headers, message.payload, &directives);
         checked.time_ns = Some(message.time_ns);
-        checked.ttl_s = asked_ttl_s(&asks).unwrap_or(0);
-        checked.rollup = self.check_rollup(given(asks.rollup), Origin::Other).ok().flatten();
+        checked.ttl_s = asked_ttl_s(&directives).unwrap_or(0);
+        checked.rollup = self.check_rollup(given(directives.rollup), Origin::Other).ok().flatten();
         if config.allow_msg_counter {
             let counter = Counter::read(&checked.headers, &checked.payload);
             checked.value = counter.map(|counter| counter.total.to_string());
         }
-        if let Err(e) = self.settle_ttl(&asks, &mut checked) {
+        if let Err(e) = self.settle_ttl(&directives, &mut checked) {
             let name = &self.stream.name;
             self.stream.ctx.hub.log.debug(format_args!("Stream {name}: {e}"));
         }
@@ -315,12 +318,12 @@ impl Turn<'_> {
         };
         // A fast batch sends its own acks.
         let is_fast = self.note_fast(message.reply, seq, message.time_ns);
-        if self.speaks() {
-            let more = batch.or(checked.value.as_deref().map(More::Value));
+        if self.sends_acks() {
+            let more = batch.or(checked.value.as_deref().map(AckFields::Value));
             self.acknowledge(
                 if is_fast { b"" } else { message.reply },
                 seq,
-                more.unwrap_or(More::Nothing),
+                more.unwrap_or(AckFields::Nothing),
             );
             // The last interested consumer was deleted while the message was in flight.
             if message.wanted == Some(true)
@@ -332,7 +335,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    fn apply_gap(&mut self, gap: Gap) -> Result<(), Obstacle> {
+    fn apply_gap(&mut self, gap: Gap) -> Result<(), ApplyError> {
         let before = gap.first.saturating_sub(1);
         self.require(before)?;
         let last = before.saturating_add(gap.num);
@@ -346,7 +349,7 @@ impl Turn<'_> {
     fn apply_purge(&mut self, purge: &Purge) {
         self.is_changed = true;
         // A log that begins with a purge has told no position yet.
-        if let Some(pipeline) = &mut self.intake.pipeline {
+        if let Some(pipeline) = &mut self.ingest.pipeline {
             pipeline.position.get_or_insert(purge.last_seq);
         }
         let mut request = purge.request.clone().unwrap_or_default();
@@ -374,14 +377,14 @@ impl Turn<'_> {
         if let Some(leading) = self.leading() {
             leading.last_seq += skipped;
         }
-        if !self.speaks() || !is_inbox(&purge.reply) {
+        if !self.sends_acks() || !is_inbox(&purge.reply) {
             return;
         }
         let answer = match purged {
             Ok(purged) => Ok(format!("{{\"success\":true,\"purged\":{purged}}}").into_bytes()),
             Err(e) => Err(errors::stream_general_error(e)),
         };
-        let asked = api::Later::new(&purge.subject, &purge.reply, purge.client.as_ref());
+        let asked = api::DeferredResponse::new(&purge.subject, &purge.reply, purge.client.as_ref());
         asked.post(self.account, "stream_purge", answer, self.posts);
     }
 
@@ -398,7 +401,7 @@ impl Turn<'_> {
             _ if delete.no_erase => self.store.remove(seq),
             _ => self.store.erase(seq),
         };
-        if !self.speaks() || !is_inbox(&delete.reply) {
+        if !self.sends_acks() || !is_inbox(&delete.reply) {
             return;
         }
         let answer = match removed {
@@ -406,7 +409,8 @@ impl Turn<'_> {
             Ok(false) => Err(errors::sequence_not_found(seq)),
             Err(e) => Err(errors::stream_msg_delete_failed(e)),
         };
-        let asked = api::Later::new(&delete.subject, &delete.reply, delete.client.as_ref());
+        let asked =
+            api::DeferredResponse::new(&delete.subject, &delete.reply, delete.client.as_ref());
         asked.post(self.account, "stream_msg_delete", answer, self.posts);
     }
 }

@@ -1,0 +1,85 @@
+//! The right to ingest into a stream, which one thread or piece of work holds at a time.
+
+use super::{HOLD, MessageBuffer};
+use crate::base::lock::{Mutex, Rank};
+use crate::broker::{Posts, Work, service};
+use crate::jetstream::stream::Stream;
+use std::sync::Arc;
+
+/// How many messages of other connections a thread stores before a task takes over.
+const FOR_OTHERS: usize = 4 * HOLD;
+
+/// Held until the inbox is empty.
+#[derive(Debug)]
+pub(super) struct DrainGuard {
+    pub stream: Arc<Stream>,
+    is_done: bool,
+}
+
+impl DrainGuard {
+    /// For the thread that found the stream idle.
+    pub fn new(stream: Arc<Stream>) -> Self {
+        Self { stream, is_done: false }
+    }
+
+    /// Stores the messages that other threads left in the inbox. A task takes over if there are
+    /// many.
+    pub fn drain(mut self, posts: &mut Posts) {
+        let mut taken = 0;
+        while let Some(buffered) = self.stream.inbox.take() {
+            if let Some(next) = self.store(&buffered, 0, posts) {
+                return self.postpone(buffered, next, posts);
+            }
+            taken += buffered.len();
+            if taken >= FOR_OTHERS {
+                return self.stream.ctx.tasks.clone().spawn(async move {
+                    let stream = self.stream.clone();
+                    service::publish(&stream.ctx.hub, stream.endpoint(), |posts| self.drain(posts));
+                });
+            }
+        }
+        self.is_done = true;
+    }
+
+    /// Stores messages from `next` on. If a turn runs out of time, returns the first that is left.
+    fn store(&self, buffered: &MessageBuffer, mut next: usize, posts: &mut Posts) -> Option<usize> {
+        while next < buffered.len() {
+            let some = next..buffered.len().min(next + HOLD);
+            next = some.end;
+            self.stream.turn(posts, |turn| next = turn.ingest_buffered(buffered, some.clone()));
+            if next < some.end {
+                return Some(next);
+            }
+        }
+        None
+    }
+
+    /// Leaves the messages from `next` on until the acks so far are sent and others had their turn.
+    /// Later messages wait in the inbox meanwhile, so the order stays.
+    pub fn postpone(self, buffered: MessageBuffer, next: usize, posts: &mut Posts) {
+        posts.later(Arc::new(Postponed(Mutex::new(Rank::Leaf, Some((self, buffered, next))))));
+    }
+}
+
+impl Drop for DrainGuard {
+    /// After a panic, or if the work was dropped, the next publisher takes over.
+    fn drop(&mut self) {
+        if !self.is_done {
+            self.stream.inbox.give_up();
+        }
+    }
+}
+
+/// The arguments of [`DrainGuard::postpone`].
+#[derive(Debug)]
+struct Postponed(Mutex<Option<(DrainGuard, MessageBuffer, usize)>>);
+
+impl Work for Postponed {
+    fn run(self: Arc<Self>, posts: &mut Posts) {
+        let Some((drain_guard, buffered, next)) = self.0.lock().take() else { return };
+        match drain_guard.store(&buffered, next, posts) {
+            Some(next) => drain_guard.postpone(buffered, next, posts),
+            None => drain_guard.drain(posts),
+        }
+    }
+}
