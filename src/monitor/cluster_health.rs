@@ -5,7 +5,7 @@ use super::Monitor;
 use super::healthz::{Asked, Finding, Problem};
 use crate::jetstream::cluster::assignment::Assigned;
 use crate::jetstream::cluster::{Cluster, Lifecycle};
-use crate::jetstream::group::Group;
+use crate::jetstream::group::{Group, ReplicaState};
 use crate::jetstream::{JetStream, JsAccount};
 use std::sync::Arc;
 
@@ -100,6 +100,15 @@ pub fn find(
     (!problems.is_empty()).then(|| Finding::unavailable(problems))
 }
 
+/// What is wrong with a replica in this state, whatever its group says.
+fn state(state: ReplicaState) -> Option<&'static str> {
+    match state {
+        ReplicaState::CatchingUp | ReplicaState::Damaged => Some("stream catching up"),
+        ReplicaState::Failed => Some("replica has failed, see the log"),
+        _ => None,
+    }
+}
+
 fn not_current(account: &str, stream: &str, problem: &str) -> Problem {
     let error = format!("JetStream stream '{account} > {stream}' is not current: {problem}");
     Problem {
@@ -141,13 +150,11 @@ fn check(account: &JsAccount, one: &Assigned, only: &str, cluster: &Cluster) -> 
         // The stream starts when its archive has arrived.
         Err(_) if one.stream.restore.is_some() => None,
         Err(_) => Some("stream not found"),
-        Ok(stream) if stream.replica().is_some_and(|replica| replica.is_catching_up()) => {
-            Some("stream catching up")
-        }
         Ok(stream) => {
             let replica = stream.replica();
+            let state = replica.as_ref().and_then(|replica| state(replica.state()));
             let has_group = one.stream.group.is_replicated();
-            group(replica.and_then(|replica| replica.group()), has_group)
+            state.or_else(|| group(replica.and_then(|replica| replica.group()), has_group))
         }
     };
     let told = |problem: &str| not_current(whose, name, problem);
@@ -168,8 +175,10 @@ fn check(account: &JsAccount, one: &Assigned, only: &str, cluster: &Cluster) -> 
                 None => "consumer not found".to_owned(),
             },
             Ok(consumer) => {
-                let replica = consumer.replica().and_then(|replica| replica.group());
-                group(replica, assigned.group.is_replicated())?.to_owned()
+                let replica = consumer.replica();
+                let state = replica.as_ref().and_then(|replica| state(replica.state()));
+                let own = replica.and_then(|replica| replica.group());
+                state.or_else(|| group(own, assigned.group.is_replicated()))?.to_owned()
             }
         };
         let consumer = assigned.name.clone();

@@ -442,15 +442,11 @@ impl Cluster {
 
 impl Owner for Cluster {
     fn on_event(self: Arc<Self>, group: &Arc<Group>, event: Event, _: &mut Posts) -> ApplyResult {
-        let group = group.clone();
         // Handling an event may open streams, which can block for long.
-        self.ctx.tasks.clone().spawn_blocking_task(async move {
+        group.finish_in_task(async move {
             let handled = self.handle(event).await;
-            group.resume_with(
-                handled.map_or_else(|problem| self.fail(problem), |()| ApplyResult::Done),
-            );
-        });
-        ApplyResult::Later
+            handled.map_or_else(|problem| self.fail(problem), |()| ApplyResult::Done)
+        })
     }
 
     fn snapshot(&self) -> Option<Vec<u8>> {

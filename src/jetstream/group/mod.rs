@@ -10,6 +10,8 @@
 //! | `mailbox.rs` | input that waits for a blocking thread |
 //! | `control.rs` | operations for the meta layer |
 //! | `owner.rs` | delivering events to the owner, in order |
+//! | `lifecycle.rs` | the states of a stream's or consumer's replica |
+//! | `invariants.rs` | stopping the member after a failed assertion |
 //! | `reads.rs` | reads that a quorum confirms |
 //! | `snapshots.rs` | snapshots and log compaction |
 //! | `durability.rs` | syncing the log |
@@ -26,6 +28,8 @@ mod actions;
 mod control;
 mod durability;
 mod input;
+mod invariants;
+mod lifecycle;
 mod mailbox;
 mod open;
 mod owner;
@@ -35,6 +39,7 @@ mod running;
 mod snapshots;
 mod status;
 
+pub use lifecycle::{ReplicaLifecycle, ReplicaState, Transition};
 pub use owner::{ApplyResult, Event, Owner};
 pub use running::Groups;
 pub use status::Status;
@@ -271,8 +276,12 @@ impl Group {
         let now = self.ctx.hub.env.clock().now();
         let mut state = self.state.lock();
         state.log.as_ref()?;
-        let result = work(&mut state, now);
-        if let Err(error) = self.execute_actions(&mut state, now, posts) {
+        let driven = invariants::checked(|| {
+            (work(&mut state, now), self.execute_actions(&mut state, now, posts))
+        });
+        let (result, executed) =
+            driven.map_err(|problem| self.abort_locked(&mut state, &problem)).ok()?;
+        if let Err(error) = executed {
             self.fail(&mut state, &error);
         }
         if state.events.begin() {
@@ -299,8 +308,13 @@ impl Group {
     #[cold]
     fn fail(&self, state: &mut State, error: &LogError) {
         self.ctx.hub.log.error(format_args!("RAFT [{}] Critical write error: {error}", self.name));
-        // Name no successor, since nothing can be appended.
-        let _ = state.core.step_down(self.ctx.hub.env.clock().now(), None, |_| false);
+        self.shut_down(state);
+    }
+
+    fn shut_down(&self, state: &mut State) {
+        let now = self.ctx.hub.env.clock().now();
+        // Name no successor, since nothing can be appended. A broken core may fail here again.
+        let _ = invariants::checked(|| state.core.step_down(now, None, |_| false));
         self.close(state);
         self.report_failure(state.core.term());
     }

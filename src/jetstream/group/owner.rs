@@ -1,7 +1,9 @@
 //! Delivers a group's events to its owner: a stream, a consumer or the meta layer.
 
 use super::actions::Sender;
+use super::invariants::checked;
 use super::{Group, State};
+use crate::base::tasks;
 use crate::broker::{Posts, Work, service};
 use crate::raft::core::Snapshot;
 use crate::raft::log::LogError;
@@ -60,7 +62,7 @@ pub enum ApplyResult {
     Done,
     /// The event is processed, but a restart must replay the entries after this index.
     UpTo(u64),
-    /// The owner is still working, and will call [`Group::resume`].
+    /// The owner is still working; see [`Group::finish_in_task`].
     Later,
     /// The owner cannot read an entry or snapshot. Skipping it would make this member differ from
     /// the others, so the member stops.
@@ -205,6 +207,7 @@ impl State {
         let mut event = None;
         while next <= last && entries.len() < BATCH_MAX.0 && bytes < BATCH_MAX.1 {
             let entry = self.entry(next)?;
+            assert_eq!(entry.index(), next, "committed entries are applied in order");
             if entry.entries().any(|item| matches!(item.kind, EntryKind::Unknown(_))) {
                 if entries.is_empty() {
                     return Err(LogError::Unreadable);
@@ -275,14 +278,17 @@ impl Group {
             if state.log.is_none() {
                 return;
             }
-            match state.next_event() {
-                Ok(event) => event,
-                Err(error) => return self.fail(&mut state, &error),
+            match checked(|| state.next_event()) {
+                Ok(Ok(event)) => event,
+                Ok(Err(error)) => return self.fail(&mut state, &error),
+                Err(problem) => return self.abort_locked(&mut state, &problem),
             }
         };
         let (Some(event), Some(owner)) = (event, self.owner.upgrade()) else { return };
-        let result = owner.on_event(self, event, posts);
-        self.finish_event(result, posts);
+        match checked(|| owner.on_event(self, event, posts)) {
+            Ok(result) => self.finish_event(result, posts),
+            Err(problem) => self.abort(&problem),
+        }
     }
 
     /// The owner has finished an event.
@@ -318,14 +324,22 @@ impl Group {
         }
     }
 
-    /// Resumes event delivery after [`ApplyResult::Later`]. Do not call it from within a delivery.
-    pub fn resume(self: &Arc<Self>) {
-        self.resume_with(ApplyResult::Done);
-    }
-
-    /// As [`Group::resume`], with another outcome.
-    pub fn resume_with(self: &Arc<Self>, result: ApplyResult) {
-        service::publish(&self.ctx.hub, self.endpoint(), |posts| self.finish_event(result, posts));
+    /// Finishes the current event in a blocking task. The owner returns this function's result.
+    pub fn finish_in_task(
+        self: &Arc<Self>,
+        task: impl Future<Output = ApplyResult> + Send + 'static,
+    ) -> ApplyResult {
+        let group = self.clone();
+        self.ctx.tasks.spawn_blocking_task(async move {
+            let mut result = ApplyResult::Stopped;
+            if tasks::panics(async { result = task.await }).await {
+                return group.abort("its owner has panicked");
+            }
+            service::publish(&group.ctx.hub, group.endpoint(), |posts| {
+                group.finish_event(result, posts)
+            });
+        });
+        ApplyResult::Later
     }
 
     /// On a follower, repeats the leader event, so that the owner can act between two events.

@@ -46,6 +46,9 @@ use std::sync::Arc;
 /// Why a log cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
+    /// The replica has stopped because of a bug.
+    #[error("an invariant of the replica was violated, restart the server")]
+    Invariant,
     /// The entries cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),

@@ -31,14 +31,13 @@ use crate::jetstream::api;
 use crate::jetstream::cluster::assignment::ConsumerAssignment;
 use crate::jetstream::cluster::{Cluster, ClusterInfo};
 use crate::jetstream::events::{self, Action};
-use crate::jetstream::group::{Group, Owner};
+use crate::jetstream::group::{Group, Owner, ReplicaLifecycle, ReplicaState, Transition};
 use crate::jetstream::stream::STREAM_IDENTITY;
 use crate::model::{ConsumerState, StorageType};
 use crate::raft::log::LogError;
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwap;
 use owner::CommittedState;
 use recovered::Recovered;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -51,8 +50,7 @@ pub struct Replica {
     consumer: Weak<Consumer>,
     cluster: Weak<Cluster>,
     assignment: ArcSwap<ConsumerAssignment>,
-    group: ArcSwapOption<Group>,
-    leads: AtomicBool,
+    lifecycle: ReplicaLifecycle,
     /// Serializes leadership changes.
     leading: Mutex<()>,
     /// The committed state.
@@ -91,14 +89,14 @@ impl Consumer {
 
     /// Whether other servers have the consumer, too.
     pub fn is_replicated(&self) -> bool {
-        self.replica.load().as_ref().is_some_and(|replica| replica.group.load().is_some())
+        self.replica.load().as_ref().is_some_and(|replica| replica.lifecycle.is_replicated())
     }
 
     /// The `cluster` field of the consumer's info.
     pub fn cluster_info(&self) -> Option<ClusterInfo> {
         let replica = self.replica()?;
         let cluster = replica.cluster.upgrade()?;
-        let (group, assignment) = (replica.group.load_full(), replica.assignment.load());
+        let (group, assignment) = (replica.group(), replica.assignment.load());
         Some(cluster.info(&assignment.group, group.as_deref()))
     }
 
@@ -151,8 +149,15 @@ impl Consumer {
             consumer: Arc::downgrade(self),
             cluster: Arc::downgrade(cluster),
             assignment: ArcSwap::new(assignment.clone()),
-            group: ArcSwapOption::empty(),
-            leads: AtomicBool::new(false),
+            lifecycle: ReplicaLifecycle::new(
+                &self.ctx.hub,
+                format!(
+                    "consumer '{} > {} > {}'",
+                    assignment.account(),
+                    assignment.stream,
+                    self.name
+                ),
+            ),
             leading: Mutex::new(Rank::Leading, ()),
             committed: Mutex::new(Rank::Leaf, committed),
             deferred_responses: Mutex::new(
@@ -183,17 +188,17 @@ impl Consumer {
 impl Replica {
     /// Whether this server is the consumer's leader.
     pub fn leads(&self) -> bool {
-        self.leads.load(Ordering::Acquire)
+        self.lifecycle.leads()
     }
 
-    /// Whether `group` is the consumer's current group.
-    fn has(&self, group: &Arc<Group>) -> bool {
-        self.group().is_some_and(|own| Arc::ptr_eq(&own, group))
+    /// The state of this replica.
+    pub fn state(&self) -> ReplicaState {
+        self.lifecycle.state()
     }
 
     /// The Raft group, if the consumer is replicated.
     pub fn group(&self) -> Option<Arc<Group>> {
-        self.group.load_full()
+        self.lifecycle.group()
     }
 
     /// The consumer's current assignment.
@@ -229,7 +234,7 @@ impl Replica {
         let group = Group::start(&consumer.ctx, plan, owner)?;
         let log_end = group.status().last;
         self.committed.lock().recovered.set_log_end(log_end);
-        self.group.store(Some(group.clone()));
+        self.lifecycle.join(&group);
         group.begin();
         Ok(())
     }
@@ -274,9 +279,9 @@ impl Replica {
 
     /// Becomes a follower and stops serving clients.
     fn follow(&self, consumer: &Consumer) {
-        self.leads.store(false, Ordering::Release);
+        self.lifecycle.apply(Transition::Follow);
         self.unlisten(consumer);
-        consumer.rest();
+        consumer.stop_delivering();
     }
 
     /// Becomes the leader. Blocks.
@@ -297,12 +302,13 @@ impl Replica {
         if self.subs.lock().is_empty() {
             *self.subs.lock() = self.listen(&account, &stream.name, &consumer.name);
         }
-        self.leads.store(true, Ordering::Release);
+        let leads = self.lifecycle.lead(term);
         // End the old pull requests only after subscribing, because their clients retry at once.
         consumer.publish(|posts| posts.append(ended));
-        if consumer.replica().is_none() {
-            // The consumer was deleted meanwhile.
-            return self.follow(&consumer);
+        if !leads || consumer.replica().is_none() {
+            // The consumer has failed, or was deleted meanwhile.
+            self.unlisten(&consumer);
+            return consumer.stop_delivering();
         }
         let config = consumer.config();
         if self.group().is_some() || !config.durable_name.is_empty() {
@@ -368,13 +374,16 @@ impl Replica {
         assignment: &Arc<ConsumerAssignment>,
     ) -> Result<(), LogError> {
         let _leading = self.leading.lock();
+        if self.state() == ReplicaState::Failed {
+            return Err(LogError::Invariant);
+        }
         let before = self.assignment.swap(assignment.clone());
         let other_group = before.group.name != assignment.group.name;
-        if !other_group && self.group.load().is_some() == assignment.group.is_replicated() {
+        if !other_group && self.lifecycle.is_replicated() == assignment.group.is_replicated() {
             return Ok(());
         }
         // A leader keeps delivering, unreplicated until its new group elects it.
-        let old = self.group.swap(None);
+        let old = self.lifecycle.take_group();
         if let Some(old) = &old {
             consumer.publish(|posts| _ = self.apply(consumer, &old.unapplied(), posts));
             if self.leads() || !assignment.group.is_replicated() {
@@ -386,7 +395,7 @@ impl Replica {
         if !assignment.group.is_replicated() {
             return Ok(());
         }
-        let own = self.leads.swap(false, Ordering::AcqRel).then(|| consumer.snapshot());
+        let own = self.lifecycle.leave(Transition::Reopen).0.then(|| consumer.snapshot());
         let committed =
             CommittedState::new(&consumer.config(), own.or_else(|| assignment.state.clone()));
         *self.committed.lock() = committed;
@@ -395,7 +404,7 @@ impl Replica {
 
     /// Unsubscribes and leaves the group; `delete` also removes the group's log. Blocks.
     pub(in crate::jetstream) fn leave(&self, delete: bool) {
-        self.leads.store(false, Ordering::Release);
+        let (_, group) = self.lifecycle.leave(Transition::Stop);
         let consumer = self.consumer.upgrade();
         if let Some(consumer) = &consumer {
             let info_sub = self.info_sub.lock().take();
@@ -405,7 +414,7 @@ impl Replica {
             }
             self.unlisten(consumer);
         }
-        match self.group.swap(None) {
+        match group {
             Some(group) if delete => group.delete(),
             Some(group) => group.stop(),
             None => {}

@@ -244,7 +244,7 @@ impl Replica {
     fn handle(self: &Arc<Self>, consumer: &Consumer, group: &Arc<Group>, event: &Event) {
         let _leading = self.leading.lock();
         match *event {
-            _ if !self.has(group) => {}
+            _ if !self.lifecycle.has(group) => {}
             Event::Leader { leading: true, term, .. } => self.lead(term),
             // A consumer that predates its group keeps delivering while this server takes the lead.
             Event::Leader { leader, .. }
@@ -271,19 +271,18 @@ impl Owner for Replica {
         event: Event,
         posts: &mut Posts,
     ) -> ApplyResult {
-        let Some(consumer) = self.consumer.upgrade().filter(|_| self.has(group)) else {
+        let Some(consumer) = self.consumer.upgrade().filter(|_| self.lifecycle.has(group)) else {
             return ApplyResult::Stopped;
         };
         match event {
             Event::Committed(entries) => self.apply(&consumer, &entries, posts),
             Event::Restore(snapshot) => self.restore(&consumer, &snapshot),
             event => {
-                let group = group.clone();
-                consumer.ctx.tasks.clone().spawn_blocking(move || {
-                    self.handle(&consumer, &group, &event);
-                    group.resume();
-                });
-                ApplyResult::Later
+                let own = group.clone();
+                group.finish_in_task(async move {
+                    self.handle(&consumer, &own, &event);
+                    ApplyResult::Done
+                })
             }
         }
     }

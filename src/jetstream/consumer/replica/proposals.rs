@@ -92,7 +92,7 @@ impl Proposals {
                 && let Some(entry) = entries.next()
             {
                 let added = batch.push(EntryKind::Normal, &[entry]);
-                debug_assert!(added, "a batch takes more entries");
+                assert!(added, "a batch takes more entries");
             }
             index = Some(self.group.propose(self.term, batch, posts).unwrap_or(u64::MAX));
         }

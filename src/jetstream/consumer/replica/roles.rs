@@ -78,7 +78,7 @@ impl Replica {
 
 impl Consumer {
     /// Stops delivering. Drops the pull requests, which the next leader ends.
-    pub(super) fn rest(&self) {
+    pub(super) fn stop_delivering(&self) {
         let mut state = self.state.lock();
         (state.is_follower, state.proposals, state.listeners) = (true, None, None);
         state.requests.clear();

@@ -164,7 +164,7 @@ impl Leading {
         if !open.is_some_and(|batch| batch.push(EntryKind::Normal, parts)) {
             let mut batch = Batch::default();
             let added = batch.push(EntryKind::Normal, parts);
-            debug_assert!(added, "the first entry fits");
+            assert!(added, "the first entry fits");
             self.batches.push(batch);
         }
     }

@@ -3,12 +3,11 @@
 
 use super::Replica;
 use crate::base::json;
-use crate::jetstream::group::Group;
+use crate::jetstream::group::{Group, ReplicaState, Transition};
 use crate::jetstream::stream::Stream;
 use crate::store::stream_state::EncodedStreamState;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The timeout for the first message. A leader that is not ready ignores requests.
@@ -53,7 +52,7 @@ impl Replica {
 
     /// Whether this replica lacks messages that it has to fetch from the leader.
     pub fn is_catching_up(&self) -> bool {
-        self.catching_up.load(Ordering::Acquire) || self.is_damaged()
+        matches!(self.state(), ReplicaState::CatchingUp | ReplicaState::Damaged)
     }
 
     /// Applies the snapshot at `index`, catching up if needed. Returns whether it succeeded.
@@ -89,9 +88,9 @@ impl Replica {
         min_applied: u64,
     ) -> bool {
         let is_complete = || !self.is_damaged() && stream.state().last_seq >= last_seq;
-        self.catching_up.store(true, Ordering::Release);
+        self.lifecycle.apply_for(group, Transition::BeginCatchUp);
         self.update_direct_subscriptions();
-        while !is_complete() && self.has(group) && !stream.ctx.tasks.is_cancelled() {
+        while !is_complete() && self.lifecycle.has(group) && !stream.ctx.tasks.is_cancelled() {
             // Only another server can supply the messages, so this one must not lead.
             group.step_down(None);
             if group.leader().is_none() {
@@ -110,7 +109,7 @@ impl Replica {
                 stream.ctx.hub.env.clock().sleep(PAUSE).await;
             }
         }
-        self.catching_up.store(false, Ordering::Release);
+        self.lifecycle.apply_for(group, Transition::EndCatchUp);
         if !is_complete() {
             return false;
         }
@@ -135,7 +134,7 @@ impl Replica {
         let asked = leadership();
         cluster.send(self.assignment().sync.as_bytes(), &inbox, &json::compact(request));
         let mut deadline = clock.now().after(FIRST);
-        while self.has(group) {
+        while self.lifecycle.has(group) {
             let Some(first) = received.next(POLL).await else {
                 if clock.now() > deadline || leadership() != asked {
                     return Err("catchup stalled");
@@ -147,7 +146,8 @@ impl Replica {
             let has_ended = parts.pop_if(|last| last.payload.is_empty()).is_some();
             let is_served = !parts.is_empty() || request.first_seq > request.last_seq;
             if is_served && self.is_damaged() && stream.rewind(0) {
-                self.clear_damage_mark(stream);
+                stream.clear_damage_mark();
+                self.lifecycle.apply_for(group, Transition::BeginRepair);
             }
             let is_stored = stream.store_fetched(parts.iter().map(|part| &part.payload[..]));
             let mut replies =

@@ -37,12 +37,12 @@ use crate::jetstream::account::JsAccount;
 use crate::jetstream::cluster::assignment::StreamAssignment;
 use crate::jetstream::cluster::{Cluster, ClusterInfo};
 use crate::jetstream::events;
-use crate::jetstream::group::{Group, Owner};
+use crate::jetstream::group::{Group, Owner, ReplicaLifecycle, ReplicaState, Transition};
 use crate::model::RetentionPolicy;
 use crate::raft::log::LogError;
 use crate::raft::wire::{Batch, EntryKind, PeerId};
 use crate::store::stream::Filter;
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwap;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -60,15 +60,11 @@ pub struct Replica {
     stream: Weak<Stream>,
     cluster: Weak<Cluster>,
     assignment: ArcSwap<StreamAssignment>,
-    /// `None` if the stream is on this server alone.
-    group: ArcSwapOption<Group>,
-    leads: AtomicBool,
+    lifecycle: ReplicaLifecycle,
     /// Serializes leadership changes.
     leading: Mutex<()>,
     /// The stream predates its group, so the other replicas need its state.
     has_initial_state: AtomicBool,
-    catching_up: AtomicBool,
-    damaged: AtomicBool,
     opened: reopened::Opened,
     /// A scan for messages that no consumer needs is scheduled.
     retention_scan_scheduled: AtomicBool,
@@ -106,7 +102,7 @@ impl Stream {
 
     /// Whether other servers have the stream, too.
     pub fn is_replicated(&self) -> bool {
-        self.replica.load().as_ref().is_some_and(|replica| replica.group.load().is_some())
+        self.replica.load().as_ref().is_some_and(|replica| replica.lifecycle.is_replicated())
     }
 
     /// Starts the stream's replica. `is_new` means the assignment was just created and its client
@@ -149,16 +145,16 @@ impl Stream {
             stream: Arc::downgrade(self),
             cluster: Arc::downgrade(cluster),
             assignment: ArcSwap::new(assignment.clone()),
-            group: ArcSwapOption::empty(),
-            leads: AtomicBool::new(false),
+            lifecycle: ReplicaLifecycle::new(
+                &self.ctx.hub,
+                format!("stream '{} > {}'", assignment.account(), self.name),
+            ),
             leading: Mutex::new(Rank::Leading, ()),
             has_initial_state: AtomicBool::new(has_initial_state),
             deferred_responses: Mutex::new(
                 Rank::Leaf,
                 is_asked.then(|| (assignment.clone(), true)).into_iter().collect(),
             ),
-            catching_up: AtomicBool::new(false),
-            damaged: AtomicBool::new(false),
             opened: reopened::Opened::now(self),
             retention_scan_scheduled: AtomicBool::new(false),
             leftover_scan_scheduled: AtomicBool::new(false),
@@ -181,7 +177,7 @@ impl Stream {
     pub fn cluster_info(&self) -> Option<ClusterInfo> {
         let replica = self.replica()?;
         let cluster = replica.cluster.upgrade()?;
-        let (group, assignment) = (replica.group.load_full(), replica.assignment.load());
+        let (group, assignment) = (replica.group(), replica.assignment.load());
         let mut info = cluster.info(&assignment.group, group.as_deref());
         for peer in &mut info.replicas {
             let lag = PeerId::decode(peer.peer.as_bytes()).map(|id| replica.catch_up_lag(id));
@@ -196,17 +192,17 @@ impl Stream {
 impl Replica {
     /// Whether this server is the stream's leader.
     pub fn leads(&self) -> bool {
-        self.leads.load(Ordering::Acquire)
+        self.lifecycle.leads()
     }
 
-    /// Whether `group` is the stream's current group.
-    fn has(&self, group: &Arc<Group>) -> bool {
-        self.group().is_some_and(|own| Arc::ptr_eq(&own, group))
+    /// The state of this replica.
+    pub fn state(&self) -> ReplicaState {
+        self.lifecycle.state()
     }
 
     /// The Raft group, if the stream is replicated.
     pub fn group(&self) -> Option<Arc<Group>> {
-        self.group.load_full()
+        self.lifecycle.group()
     }
 
     /// How many consumers the stream has on all servers.
@@ -239,7 +235,7 @@ impl Replica {
         let plan = group.plan(group.store, &labels, is_new, has_initial_state);
         let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(self) as _;
         let group = Group::start(&stream.ctx, plan, owner)?;
-        self.group.store(Some(group.clone()));
+        self.lifecycle.join(&group);
         self.check_damage_mark(stream);
         if !is_new {
             stream.scrub();
@@ -250,7 +246,7 @@ impl Replica {
 
     /// Becomes a follower and stops ingesting from publishers and sources. Blocks.
     fn follow(self: &Arc<Self>, stream: &Arc<Stream>) {
-        self.leads.store(false, Ordering::Release);
+        self.lifecycle.apply(Transition::Follow);
         stream.stop_ingest();
         stream.end_leading();
         self.feeds.lock().clear();
@@ -263,7 +259,7 @@ impl Replica {
     fn lead(self: &Arc<Self>, stream: &Arc<Stream>, term: u64) {
         let Some(account) = stream.account.upgrade() else { return };
         stream.sourcing.suspend();
-        let group = self.group.load_full();
+        let group = self.lifecycle.group();
         if let Some(group) = &group
             && self.has_initial_state.swap(false, Ordering::AcqRel)
         {
@@ -274,7 +270,9 @@ impl Replica {
         stream.subscribe(&stream.config().subjects);
         stream.begin_leading(term);
         stream.start_ingest();
-        self.leads.store(true, Ordering::Release);
+        if !self.lifecycle.lead(term) {
+            return self.follow(stream);
+        }
         if group.is_some() {
             let (account_name, log) = (&account.account.name, &stream.ctx.hub.log);
             log.info(format_args!(
@@ -444,9 +442,12 @@ impl Replica {
         assignment: &Arc<StreamAssignment>,
     ) -> Result<(), LogError> {
         let _leading = self.leading.lock();
+        if self.state() == ReplicaState::Failed {
+            return Err(LogError::Invariant);
+        }
         let before = self.assignment.swap(assignment.clone());
         let other_group = before.group.name != assignment.group.name;
-        let has_group = self.group.load().is_some();
+        let has_group = self.lifecycle.is_replicated();
         if !other_group && has_group == assignment.group.is_replicated() {
             stream.track_sources();
             if !self.leads() {
@@ -456,14 +457,15 @@ impl Replica {
             return Ok(());
         }
         stream.sourcing.suspend();
-        if has_group && !assignment.group.is_replicated() {
+        let old = if has_group && !assignment.group.is_replicated() {
             stream.end_replication();
             // Sync the store before deleting the log, which may hold the only durable copy.
             self.save().map_err(crate::store::stream::StoreError::Io)?;
+            self.lifecycle.take_group()
         } else {
-            self.leads.store(false, Ordering::Release);
-        }
-        if let Some(group) = self.group.swap(None) {
+            self.lifecycle.leave(Transition::Reopen).1
+        };
+        if let Some(group) = old {
             group.delete();
         }
         self.has_initial_state.store(!has_group, Ordering::Release);
@@ -472,7 +474,7 @@ impl Replica {
 
     /// Unsubscribes and leaves the group; `delete` also removes the group's log. Blocks.
     pub(in crate::jetstream) fn leave(&self, delete: bool) {
-        self.leads.store(false, Ordering::Release);
+        let (_, group) = self.lifecycle.leave(Transition::Stop);
         let subs = std::mem::take(&mut *self.subs.lock());
         if let Some(stream) = self.stream.upgrade() {
             if let Some(system) = &stream.ctx.system {
@@ -486,7 +488,7 @@ impl Replica {
                 direct.iter().for_each(|sub| account.unlisten(sub));
             }
         }
-        match self.group.swap(None) {
+        match group {
             Some(group) if delete => group.delete(),
             Some(group) => group.stop(),
             None => {}

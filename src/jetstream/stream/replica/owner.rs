@@ -49,7 +49,7 @@ impl Replica {
         term: Option<u64>,
     ) {
         let _leading = self.leading.lock();
-        if !self.has(group) {
+        if !self.lifecycle.has(group) {
             return;
         }
         let is_elected = leader == Some(stream.ctx.peer_id());
@@ -91,17 +91,16 @@ impl Replica {
                 return ApplyResult::Stopped;
             }
         };
-        let (ctx, group) = (stream.ctx.clone(), group.clone());
-        ctx.tasks.clone().spawn_blocking_task(async move {
-            let mut told = ApplyResult::Stopped;
-            if self.catch_up(&stream, &group, last_seq, index - 1).await {
-                service::publish(&ctx.hub, stream.endpoint(), |posts| {
-                    told = self.apply(stream.clone(), &group, (entries, done), posts);
+        let own = group.clone();
+        group.finish_in_task(async move {
+            let mut result = ApplyResult::Stopped;
+            if self.catch_up(&stream, &own, last_seq, index - 1).await {
+                service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
+                    result = self.apply(stream.clone(), &own, (entries, done), posts);
                 });
             }
-            group.resume_with(told);
-        });
-        ApplyResult::Later
+            result
+        })
     }
 
     /// Logs the lost quorum and publishes its advisory.
@@ -125,7 +124,7 @@ impl Owner for Replica {
         event: Event,
         posts: &mut Posts,
     ) -> ApplyResult {
-        let Some(stream) = self.stream.upgrade().filter(|_| self.has(group)) else {
+        let Some(stream) = self.stream.upgrade().filter(|_| self.lifecycle.has(group)) else {
             return ApplyResult::Stopped;
         };
         match event {
@@ -133,11 +132,8 @@ impl Owner for Replica {
             // The leader has proposed this state itself.
             Event::Restore(_) if self.leads() => ApplyResult::Done,
             event => {
-                let group = group.clone();
-                stream.ctx.tasks.clone().spawn_blocking_task(async move {
-                    group.resume_with(self.handle(&stream, &group, event).await);
-                });
-                ApplyResult::Later
+                let own = group.clone();
+                group.finish_in_task(async move { self.handle(&stream, &own, event).await })
             }
         }
     }

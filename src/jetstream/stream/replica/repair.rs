@@ -7,7 +7,7 @@
 
 use super::Replica;
 use crate::jetstream::context::Context;
-use crate::jetstream::group::Group;
+use crate::jetstream::group::{Group, ReplicaState, Transition};
 use crate::jetstream::stream::Stream;
 use crate::store::file::recover::Remedy;
 use crate::store::file::repair::Fix;
@@ -16,7 +16,6 @@ use crate::store::stream_state::EncodedStreamState;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Marks a stream's folder as damaged over restarts. It holds the first sequence that may be lost.
@@ -71,7 +70,8 @@ impl Stream {
         let (Some(replica), Some(group), Some(dir)) = (replica, self.group(), self.dir()) else {
             return false;
         };
-        if !replica.damaged.swap(true, Ordering::AcqRel) {
+        let (before, after) = replica.lifecycle.apply(Transition::FindDamage);
+        if before != after {
             let ctx = self.ctx.clone();
             self.ctx.tasks.spawn_blocking(move || {
                 mark(&ctx, &dir, 0);
@@ -80,6 +80,14 @@ impl Stream {
             });
         }
         true
+    }
+
+    /// Removes the mark. Blocks.
+    pub(super) fn clear_damage_mark(&self) {
+        if let Some(dir) = self.dir() {
+            // A mark that stays only causes another repair.
+            let _ = self.ctx.hub.env.fs().remove_file(&dir.join(MARK));
+        }
     }
 
     /// Reads all messages once, slowly. A store with a sound index opens without reading any, and a
@@ -113,7 +121,7 @@ impl Stream {
 
 impl Replica {
     pub(super) fn is_damaged(&self) -> bool {
-        self.damaged.load(Ordering::Acquire)
+        self.state() == ReplicaState::Damaged
     }
 
     fn has_peers(&self) -> bool {
@@ -124,7 +132,9 @@ impl Replica {
     pub(super) fn check_damage_mark(&self, stream: &Arc<Stream>) {
         let Some(first) = stream.dir().and_then(|dir| marked(&stream.ctx, &dir)) else { return };
         let Some(group) = self.group().filter(|_| self.has_peers()) else {
-            return self.clear_damage_mark(stream);
+            stream.clear_damage_mark();
+            self.lifecycle.apply(Transition::DismissDamage);
+            return;
         };
         // After a power cut every replica may have holes in what was not synced. Their logs fill
         // those.
@@ -135,9 +145,10 @@ impl Replica {
             _ => u64::MAX,
         };
         if first > covered && stream.rewind(first - 1) {
-            self.clear_damage_mark(stream);
+            stream.clear_damage_mark();
+            self.lifecycle.apply(Transition::DismissDamage);
         } else {
-            self.damaged.store(true, Ordering::Release);
+            self.lifecycle.apply(Transition::FindDamage);
         }
     }
 
@@ -148,14 +159,5 @@ impl Replica {
              what is left instead, remove {MARK} from the stream's folder and restart"
         ));
         self.catch_up(stream, group, stream.applied_seq(), group.status().applied).await
-    }
-
-    /// Removes the mark. Blocks.
-    pub(super) fn clear_damage_mark(&self, stream: &Stream) {
-        if let Some(dir) = stream.dir() {
-            // A mark that stays only causes another repair.
-            let _ = stream.ctx.hub.env.fs().remove_file(&dir.join(MARK));
-        }
-        self.damaged.store(false, Ordering::Release);
     }
 }

@@ -1,0 +1,258 @@
+//! The lifecycle of a stream's or consumer's replica on this server.
+//!
+//! One lock guards the state and the change of the group, and [`ReplicaState::next`] lists all legal
+//! transitions. Any other one is a bug: it fails the replica, which then serves nobody.
+
+use super::Group;
+use crate::base::lock::{Mutex, Rank};
+use crate::broker::Hub;
+use arc_swap::ArcSwapOption;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The state of a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplicaState {
+    /// It has no group yet, or is between two.
+    Opening,
+    /// It is the only replica, and leads without a group.
+    Alone,
+    /// It has a group, which has not reported a leader yet.
+    Joining,
+    /// Another server leads, or none.
+    Following,
+    /// It fetches messages that the log no longer has.
+    CatchingUp,
+    /// It leads its group in this term.
+    Leading(u64),
+    /// Its files are damaged. It waits for a leader's messages.
+    Damaged,
+    /// An invariant does not hold. Only a restart opens it again.
+    Failed,
+    /// It was stopped or deleted.
+    Stopped,
+}
+
+/// What happens to a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transition {
+    /// Its assignment has no other peers.
+    RunAlone,
+    /// Its group has started.
+    Join,
+    /// It leaves its group, or stops running alone, for a new group.
+    Reopen,
+    /// The group has another leader, or none.
+    Follow,
+    /// The group has elected it in this term.
+    Lead(u64),
+    /// It lacks messages.
+    BeginCatchUp,
+    /// It has fetched them, or has given up.
+    EndCatchUp,
+    /// Its files turn out to be damaged.
+    FindDamage,
+    /// It has dropped the damaged messages, and its own log has them.
+    DismissDamage,
+    /// It has dropped all messages, and fetches the leader's.
+    BeginRepair,
+    /// It is stopped or deleted.
+    Stop,
+}
+
+impl ReplicaState {
+    /// Whether the replica serves clients.
+    pub fn leads(self) -> bool {
+        matches!(self, Self::Alone | Self::Leading(_))
+    }
+
+    /// The state after a transition; `None` if that is illegal.
+    fn next(self, transition: Transition) -> Option<Self> {
+        use ReplicaState::*;
+        use Transition::*;
+        Some(match (self, transition) {
+            (_, Stop) => Stopped,
+            // Work that had begun before may still report.
+            (Stopped | Failed, _) => self,
+            (_, RunAlone) => Alone,
+            // There is no other copy to repair it from.
+            (Alone, FindDamage) => Alone,
+            (_, FindDamage) => Damaged,
+            (Damaged, DismissDamage) => Joining,
+            (Damaged, BeginRepair) => CatchingUp,
+            (Damaged, _) | (_, DismissDamage | BeginRepair) => self,
+            (_, Reopen) => Opening,
+            (Opening, Join) => Joining,
+            (Opening | Alone, _) | (_, Join) => return None,
+            (_, BeginCatchUp) => CatchingUp,
+            (CatchingUp | Following, EndCatchUp) => Following,
+            (_, EndCatchUp) => return None,
+            // A group that fails says so in the middle of a catch-up.
+            (CatchingUp, Follow) => CatchingUp,
+            (_, Follow) => Following,
+            (CatchingUp, Lead(_)) => return None,
+            (Leading(own), Lead(term)) if term < own => return None,
+            (_, Lead(term)) => Leading(term),
+        })
+    }
+}
+
+/// A replica's state and group.
+#[derive(Debug)]
+pub struct ReplicaLifecycle {
+    hub: Arc<Hub>,
+    /// Names the stream or consumer in the log.
+    label: String,
+    state: Mutex<ReplicaState>,
+    /// A copy of [`ReplicaState::leads`], so that messages need no lock.
+    leads: AtomicBool,
+    /// `None` for a replica that runs alone.
+    group: ArcSwapOption<Group>,
+}
+
+impl ReplicaLifecycle {
+    /// The lifecycle of a replica that is being opened.
+    pub fn new(hub: &Arc<Hub>, label: String) -> Self {
+        Self {
+            hub: hub.clone(),
+            label,
+            state: Mutex::new(Rank::Leaf, ReplicaState::Opening),
+            leads: AtomicBool::new(false),
+            group: ArcSwapOption::empty(),
+        }
+    }
+
+    /// The current state.
+    pub fn state(&self) -> ReplicaState {
+        *self.state.lock()
+    }
+
+    /// See [`ReplicaState::leads`].
+    pub fn leads(&self) -> bool {
+        self.leads.load(Ordering::Acquire)
+    }
+
+    /// The Raft group, if there are other replicas.
+    pub fn group(&self) -> Option<Arc<Group>> {
+        self.group.load_full()
+    }
+
+    /// Whether there are other replicas.
+    pub fn is_replicated(&self) -> bool {
+        self.group.load().is_some()
+    }
+
+    /// Whether `group` is the current group.
+    pub fn has(&self, group: &Arc<Group>) -> bool {
+        self.group.load().as_ref().is_some_and(|own| Arc::ptr_eq(own, group))
+    }
+
+    /// Makes a transition. Returns the states before and after it.
+    pub fn apply(&self, transition: Transition) -> (ReplicaState, ReplicaState) {
+        self.change(None, transition)
+    }
+
+    /// Makes a transition for an event of `group`, unless the replica has left that meanwhile.
+    pub fn apply_for(&self, group: &Arc<Group>, transition: Transition) {
+        self.change(Some(group), transition);
+    }
+
+    /// Begins to lead: the group in `term`, or alone if there is none. Returns whether it does, and
+    /// was not damaged, failed or stopped meanwhile.
+    pub fn lead(&self, term: u64) -> bool {
+        let transition = match self.is_replicated() {
+            true => Transition::Lead(term),
+            false => Transition::RunAlone,
+        };
+        self.apply(transition).1.leads()
+    }
+
+    /// Enters a group that has just started.
+    pub fn join(&self, group: &Arc<Group>) {
+        self.group.store(Some(group.clone()));
+        self.apply(Transition::Join);
+    }
+
+    /// Leaves the group, for a replica that goes on alone.
+    pub fn take_group(&self) -> Option<Arc<Group>> {
+        let _state = self.state.lock();
+        self.group.swap(None)
+    }
+
+    /// Stops leading and leaves the group, in order to [`Transition::Reopen`] or to
+    /// [`Transition::Stop`]. Returns whether it led, and the group.
+    pub fn leave(&self, transition: Transition) -> (bool, Option<Arc<Group>>) {
+        assert!(matches!(transition, Transition::Reopen | Transition::Stop));
+        let mut state = self.state.lock();
+        let led = state.leads();
+        self.enter(&mut state, transition);
+        (led, self.group.swap(None))
+    }
+
+    fn change(
+        &self,
+        only_in: Option<&Arc<Group>>,
+        transition: Transition,
+    ) -> (ReplicaState, ReplicaState) {
+        let mut state = self.state.lock();
+        let before = *state;
+        if only_in.is_none_or(|group| self.has(group)) {
+            self.enter(&mut state, transition);
+        }
+        let after = *state;
+        drop(state);
+        if after == ReplicaState::Failed && before != after {
+            let problem = format!("{} cannot {transition:?} when {before:?}", self.label);
+            match self.group() {
+                Some(group) => group.abort(&problem),
+                None => self.hub.log.error(format_args!("Invariant violated: {problem}")),
+            }
+        }
+        (before, after)
+    }
+
+    fn enter(&self, state: &mut ReplicaState, transition: Transition) {
+        *state = state.next(transition).unwrap_or(ReplicaState::Failed);
+        self.leads.store(state.leads(), Ordering::Release);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ReplicaState::{self, *};
+    use super::Transition::{self, *};
+
+    fn after(transitions: &[Transition]) -> Option<ReplicaState> {
+        transitions.iter().try_fold(Opening, |state, transition| state.next(*transition))
+    }
+
+    #[test]
+    fn a_replica_scales_up_catches_up_and_scales_down() {
+        let up = [RunAlone, Reopen, Join, Lead(1), Follow, BeginCatchUp, EndCatchUp, Lead(3)];
+        assert_eq!(after(&up), Some(Leading(3)));
+        assert_eq!(after(&[Join, BeginCatchUp, RunAlone]), Some(Alone));
+    }
+
+    #[test]
+    fn a_damaged_replica_leads_only_after_its_repair() {
+        assert_eq!(after(&[Join, Lead(1), FindDamage, Lead(2), Reopen, Join]), Some(Damaged));
+        let repair = [Join, FindDamage, Follow, BeginCatchUp, BeginRepair, EndCatchUp, Lead(2)];
+        assert_eq!(after(&repair), Some(Leading(2)));
+    }
+
+    #[test]
+    fn nothing_revives_a_stopped_or_failed_replica() {
+        for transition in [RunAlone, Join, Reopen, Lead(1), BeginRepair, DismissDamage] {
+            assert_eq!(Stopped.next(transition), Some(Stopped));
+            assert_eq!(Failed.next(transition), Some(Failed));
+        }
+    }
+
+    #[test]
+    fn leading_needs_a_group_all_messages_and_a_term_that_grows() {
+        assert_eq!(after(&[Lead(1)]), None);
+        assert_eq!(after(&[RunAlone, Lead(1)]), None);
+        assert_eq!(after(&[Join, BeginCatchUp, Lead(1)]), None);
+        assert_eq!(after(&[Join, Lead(2), Lead(1)]), None);
+    }
+}
