@@ -745,6 +745,7 @@ impl Operator {
                 self.env().clock().sleep(left).await;
             };
             tokio::select! {
+                biased;
                 () = waiting => {}
                 () = self.changed.notified() => continue,
             }

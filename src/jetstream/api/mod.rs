@@ -1,7 +1,7 @@
 //! Requests to `$JS.API.`: how they are queued and answered.
 //!
 //! Frequent requests (pulls, direct gets) are answered on the connection's thread. All others may
-//! wait for the disk, so they are queued. One thread answers the changing requests in order,
+//! wait for the disk, so they are queued. One blocking task answers the changing requests in order,
 //! another one the read-only requests.
 
 pub(in crate::jetstream) mod account;
@@ -18,7 +18,7 @@ mod snapshot;
 mod spokes;
 pub(in crate::jetstream) mod streams;
 
-pub use others::Other;
+pub use others::DisabledAccount;
 pub(in crate::jetstream) use pacer::Pacer;
 use request::{Lane, Pushed};
 pub use request::{Queue, Request};
@@ -30,8 +30,8 @@ use super::consumer::{self, Hold};
 use super::errors::{self, ApiError};
 use super::events::{self, ApiAudit, Asker, LimitReached};
 use super::metadata;
-use crate::base::tasks::OwnThread;
-use crate::base::{Mono, json};
+use crate::base::blocking_task::BoxFuture;
+use crate::base::{Mono, json, tasks};
 use crate::broker::{Account, Post, Posts, service};
 use crate::model::ClientInfo;
 use crate::wire::json::Decoder;
@@ -40,7 +40,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use std::cell::{Cell, RefCell};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -53,18 +52,20 @@ pub struct Call<'a> {
     pub request: &'a Request,
     /// Header block of the answer.
     headers: RefCell<Vec<u8>>,
-    /// Work to run after the response is sent.
-    after: RefCell<Option<After>>,
+    /// What the handler waits for before it answers.
+    awaited: RefCell<Option<BoxFuture<Resume>>>,
+    /// A blocking task to start after the response is sent.
+    after: RefCell<Option<BoxFuture>>,
     /// Excludes an error response from the API error count.
-    is_forgiven: Cell<bool>,
+    skips_error_count: Cell<bool>,
     /// The response is deferred until a proposal commits.
     is_late: Cell<bool>,
     /// Keeps a consumer from delivering before the response is sent.
     hold: Cell<Option<Hold>>,
 }
 
-/// Slow work that runs after the response is sent, and its thread.
-type After = (OwnThread, Box<dyn FnOnce() + Send>);
+/// The rest of a handler that has waited.
+type Resume = Box<dyn FnOnce(&Call<'_>) -> Answer + Send>;
 
 /// The response's fields as a JSON object, or an error.
 pub type Answer = Result<Vec<u8>, ApiError>;
@@ -101,7 +102,7 @@ struct Route {
     /// The server that answers in a cluster.
     place: Place,
     /// The request needs a cluster.
-    of_clusters: bool,
+    needs_cluster: bool,
 }
 
 const fn route(
@@ -110,16 +111,16 @@ const fn route(
     handler: Handler,
     place: Place,
 ) -> Route {
-    Route { subject, kind, handler: Some(handler), place, of_clusters: false }
+    Route { subject, kind, handler: Some(handler), place, needs_cluster: false }
 }
 
-const fn of_clusters(
+const fn needs_cluster(
     subject: &'static [u8],
     kind: &'static str,
     handler: Option<Handler>,
     place: Place,
 ) -> Route {
-    Route { subject, kind, handler, place, of_clusters: true }
+    Route { subject, kind, handler, place, needs_cluster: true }
 }
 
 /// All requests that are queued.
@@ -171,28 +172,28 @@ const ROUTES: &[Route] = &[
         lists::consumer_list,
         Place::Meta(requests::list_consumers),
     ),
-    of_clusters(
+    needs_cluster(
         b"STREAM.LEADER.STEPDOWN.*",
         "stream_leader_stepdown",
         Some(requests::stream_step_down),
         Place::Stream(3),
     ),
-    of_clusters(
+    needs_cluster(
         b"CONSUMER.LEADER.STEPDOWN.*.*",
         "consumer_leader_stepdown",
         Some(requests::consumer_step_down),
         Place::Consumer(3),
     ),
-    of_clusters(b"STREAM.PEER.REMOVE.*", "stream_remove_peer", None, STREAM_PEER),
-    of_clusters(b"STREAM.PEER.EVACUATE.*", "stream_evacuate_peer", None, STREAM_PEER),
-    of_clusters(
+    needs_cluster(b"STREAM.PEER.REMOVE.*", "stream_remove_peer", None, STREAM_PEER),
+    needs_cluster(b"STREAM.PEER.EVACUATE.*", "stream_evacuate_peer", None, STREAM_PEER),
+    needs_cluster(
         b"STREAM.CANCEL_MOVE.*",
         "stream_cancel_move",
         None,
         Place::Meta(requests::cancel_move),
     ),
-    of_clusters(b"CONSUMER.PEER.REMOVE.*.*", "consumer_remove_peer", None, CONSUMER_PEER),
-    of_clusters(b"CONSUMER.PEER.EVACUATE.*.*", "consumer_evacuate_peer", None, CONSUMER_PEER),
+    needs_cluster(b"CONSUMER.PEER.REMOVE.*.*", "consumer_remove_peer", None, CONSUMER_PEER),
+    needs_cluster(b"CONSUMER.PEER.EVACUATE.*.*", "consumer_evacuate_peer", None, CONSUMER_PEER),
 ];
 
 const STREAM_PEER: Place = Place::Meta(requests::replace_stream_peer);
@@ -279,7 +280,7 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
         Pushed::Waits => {}
         Pushed::NeedsWorker => {
             let worker = account.clone();
-            account.ctx.tasks.spawn_blocking(move || work_off(&worker, lane));
+            account.ctx.tasks.spawn_blocking_task(async move { drain_lane(&worker, lane).await });
         }
         Pushed::Dropped(dropped) => {
             let (ctx, name) = (&account.ctx, lane.name());
@@ -294,10 +295,9 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
 }
 
 /// Handles a lane's requests until the lane is empty.
-fn work_off(account: &Arc<JsAccount>, lane: Lane) {
+async fn drain_lane(account: &Arc<JsAccount>, lane: Lane) {
     while let Some(request) = account.requests.pop(lane) {
-        let answered = catch_unwind(AssertUnwindSafe(|| respond(account, &request)));
-        if answered.is_err() {
+        if tasks::panics(respond(account, &request)).await {
             let subject = String::from_utf8_lossy(&request.subject);
             account.ctx.hub.log.error(format_args!("A JetStream request to {subject} panicked"));
         }
@@ -306,7 +306,7 @@ fn work_off(account: &Arc<JsAccount>, lane: Lane) {
 
 /// The parts of a request that its response and audit advisory need.
 #[derive(Clone, Copy, Debug)]
-pub struct Asked<'a> {
+pub struct RequestParts<'a> {
     subject: &'a [u8],
     reply: &'a [u8],
     payload: &'a [u8],
@@ -318,7 +318,7 @@ pub struct Asked<'a> {
 
 /// A request whose response is deferred until the cluster has applied the change.
 #[derive(Clone, Debug)]
-pub struct Later {
+pub struct DeferredResponse {
     subject: String,
     reply: String,
     client: Option<Asker>,
@@ -326,7 +326,7 @@ pub struct Later {
     headers: Vec<u8>,
 }
 
-impl Later {
+impl DeferredResponse {
     /// Rebuilds the request from the fields kept in an assignment or log entry.
     pub fn new(subject: &str, reply: &str, client: Option<&Requester>) -> Self {
         let client = client.map(|client| Asker::Elsewhere(client.for_advisory()));
@@ -345,7 +345,7 @@ impl Later {
     }
 
     fn add(&self, account: &Arc<JsAccount>, text: &[u8], posts: &mut Posts) {
-        let asked = Asked {
+        let asked = RequestParts {
             subject: self.subject.as_bytes(),
             reply: self.reply.as_bytes(),
             payload: b"",
@@ -375,12 +375,12 @@ impl Later {
 }
 
 /// Adds a response and its audit advisory to `posts`.
-fn post(account: &Arc<JsAccount>, asked: &Asked<'_>, text: &[u8], posts: &mut Posts) {
+fn post(account: &Arc<JsAccount>, asked: &RequestParts<'_>, text: &[u8], posts: &mut Posts) {
     answer(account, asked, text, posts);
     audit(account, asked, text, posts);
 }
 
-fn answer(account: &Arc<JsAccount>, asked: &Asked<'_>, text: &[u8], posts: &mut Posts) {
+fn answer(account: &Arc<JsAccount>, asked: &RequestParts<'_>, text: &[u8], posts: &mut Posts) {
     let system = account.ctx.system.as_ref().filter(|_| asked.relayed);
     if !asked.reply.is_empty() {
         posts.post(&Post {
@@ -395,23 +395,28 @@ fn answer(account: &Arc<JsAccount>, asked: &Asked<'_>, text: &[u8], posts: &mut 
 }
 
 /// Answers a request and publishes the audit advisory.
-fn respond(account: &Arc<JsAccount>, request: &Request) {
+async fn respond(account: &Arc<JsAccount>, request: &Request) {
     let subject = request.subject.strip_prefix(PREFIX).unwrap_or_default();
     // As upstream, other subjects get no answer.
     let route = ROUTES.iter().find(|route| subject::matches(subject, route.subject));
-    let Some(Route { kind, handler, place, of_clusters, .. }) = route else { return };
+    let Some(Route { kind, handler, place, needs_cluster, .. }) = route else { return };
     let call = Call::new(account, request);
-    let is_enough = metadata::is_level_enough(&request.headers);
-    let outcome = match (account.ctx.cluster(), handler) {
-        (Some(cluster), handler) => cluster.answer(&call, *place, *handler, is_enough),
-        (None, _) if *of_clusters => errors::CLUSTER_REQUIRED.into(),
-        (None, _) if !is_enough => errors::REQUIRED_API_LEVEL.into(),
+    let is_level_enough = metadata::is_level_enough(&request.headers);
+    let mut outcome = match (account.ctx.cluster(), handler) {
+        (Some(cluster), handler) => cluster.answer(&call, *place, *handler, is_level_enough),
+        (None, _) if *needs_cluster => errors::CLUSTER_REQUIRED.into(),
+        (None, _) if !is_level_enough => errors::REQUIRED_API_LEVEL.into(),
         (None, _) if account.ctx.is_disk_stalled() && Lane::of(subject) == Lane::Change => {
             errors::INSUFFICIENT_RESOURCES.into()
         }
         (None, Some(handler)) => Outcome::Answer(handler(&call)),
         (None, None) => Outcome::Silence,
     };
+    let awaited = call.awaited.take();
+    if let Some(awaited) = awaited {
+        let resume = awaited.await;
+        outcome = Outcome::Answer(resume(&call));
+    }
     match outcome {
         // The stream is another account's, whose answer would arrive second.
         Outcome::Answer(Err(error))
@@ -420,7 +425,7 @@ fn respond(account: &Arc<JsAccount>, request: &Request) {
         Outcome::Answer(answer) => deliver(&call, kind, answer),
         Outcome::Silence => {}
         Outcome::Late(error) => {
-            let Some(ticket) = account.requests.put_off.admit(request) else { return };
+            let Some(ticket) = account.requests.backlog.admit(request) else { return };
             let (account, request) = (account.clone(), request.clone());
             account.ctx.tasks.clone().spawn_abortable(async move {
                 account.ctx.hub.env.clock().sleep(LATE).await;
@@ -429,22 +434,25 @@ fn respond(account: &Arc<JsAccount>, request: &Request) {
             });
         }
         Outcome::Again if request.tries >= AGAIN.1 => {}
-        Outcome::Again => {
-            let Some(ticket) = account.requests.put_off.admit(request) else { return };
-            let (account, tries) = (account.clone(), request.tries + 1);
-            let request = Request { tries, ..request.clone() };
-            account.ctx.tasks.clone().spawn(async move {
-                account.ctx.hub.env.clock().sleep(AGAIN.0).await;
-                account.threads.clone().spawn(move || {
-                    drop(ticket);
-                    respond(&account, &request);
-                });
-            });
-        }
+        Outcome::Again => retry(account, request),
     }
-    if let Some((thread, work)) = call.after.take() {
-        thread.run(work);
+    if let Some(task) = call.after.take() {
+        account.ctx.tasks.spawn_blocking_task(task);
     }
+}
+
+/// Handles a request again after a short delay, outside of its lane.
+fn retry(account: &Arc<JsAccount>, request: &Request) {
+    let Some(ticket) = account.requests.backlog.admit(request) else { return };
+    let (account, tries) = (account.clone(), request.tries + 1);
+    let request = Request { tries, ..request.clone() };
+    account.ctx.tasks.clone().spawn(async move {
+        account.ctx.hub.env.clock().sleep(AGAIN.0).await;
+        account.threads.clone().spawn_task(async move {
+            drop(ticket);
+            respond(&account, &request).await;
+        });
+    });
 }
 
 /// Sends an answer.
@@ -454,10 +462,10 @@ fn deliver(call: &Call<'_>, kind: &str, answer: Answer) {
     let is_quiet = kind == MSG_GET && answer.is_ok() || kind == RESET;
     let headers = if answer.is_ok() || kind == MSG_GET { call.headers.take() } else { Vec::new() };
     if !is_quiet {
-        account.requests.count(answer.is_err() && !call.is_forgiven.get());
+        account.requests.count(answer.is_err() && !call.skips_error_count.get());
     }
     let (text, client) = (envelope(kind, answer), Some(call.client()));
-    let asked = Asked {
+    let asked = RequestParts {
         subject: &request.subject,
         reply: &request.reply,
         payload: &request.payload,
@@ -483,7 +491,7 @@ fn time_response(account: &JsAccount, subject: &[u8], queued: Option<Mono>) {
 }
 
 /// Publishes the audit advisory of a request and its response.
-fn audit(account: &Arc<JsAccount>, asked: &Asked<'_>, answer: &[u8], posts: &mut Posts) {
+fn audit(account: &Arc<JsAccount>, asked: &RequestParts<'_>, answer: &[u8], posts: &mut Posts) {
     let event = ApiAudit {
         server: &account.ctx.identity.name,
         client: asked.client,
@@ -547,8 +555,9 @@ impl<'a> Call<'a> {
             account,
             request,
             headers: RefCell::default(),
+            awaited: RefCell::default(),
             after: RefCell::default(),
-            is_forgiven: Cell::default(),
+            skips_error_count: Cell::default(),
             is_late: Cell::default(),
             hold: Cell::default(),
         }
@@ -609,9 +618,23 @@ impl Call<'_> {
         self.is_late.get()
     }
 
-    /// Schedules slow work for after the response.
-    pub fn afterwards(&self, thread: OwnThread, work: impl FnOnce() + Send + 'static) {
-        *self.after.borrow_mut() = Some((thread, Box::new(work)));
+    /// Answers with `then` once `awaited` has completed, which may block on the disk. The next
+    /// request of the lane waits for that. The handler returns this function's result.
+    pub fn answer_after<T: Send + 'static>(
+        &self,
+        awaited: impl Future<Output = T> + Send + 'static,
+        then: impl FnOnce(&Call<'_>, T) -> Answer + Send + 'static,
+    ) -> Answer {
+        *self.awaited.borrow_mut() = Some(Box::pin(async move {
+            let output = awaited.await;
+            Box::new(move |call: &Call<'_>| then(call, output)) as Resume
+        }));
+        Ok(b"{}".to_vec())
+    }
+
+    /// Schedules a blocking task for after the response.
+    pub fn afterwards(&self, task: impl Future<Output = ()> + Send + 'static) {
+        *self.after.borrow_mut() = Some(Box::pin(task));
     }
 
     /// The subject after `$JS.API.`, from token `index` on.
@@ -656,7 +679,7 @@ impl Call<'_> {
     /// # Errors
     /// If the payload is empty or malformed.
     pub fn required_body<T: DeserializeOwned + Default>(&self) -> Result<T, ApiError> {
-        self.says_something()?;
+        self.require_body()?;
         self.body()
     }
 
@@ -664,12 +687,12 @@ impl Call<'_> {
     ///
     /// # Errors
     /// If the payload is empty or `{}`.
-    pub fn says_something(&self) -> Result<(), ApiError> {
-        if self.says_nothing() { Err(errors::BAD_REQUEST) } else { Ok(()) }
+    pub fn require_body(&self) -> Result<(), ApiError> {
+        if self.is_body_empty() { Err(errors::BAD_REQUEST) } else { Ok(()) }
     }
 
     /// Whether the payload is empty, or an object without fields.
-    fn says_nothing(&self) -> bool {
+    fn is_body_empty(&self) -> bool {
         let payload = &self.request.payload;
         payload.is_empty()
             || json::parse(payload)
@@ -681,7 +704,7 @@ impl Call<'_> {
     /// # Errors
     /// If the payload is neither empty nor `{}`.
     pub fn no_body(&self) -> Result<(), ApiError> {
-        match self.says_nothing() {
+        match self.is_body_empty() {
             true => Ok(()),
             false => Err(errors::NOT_EMPTY_REQUEST),
         }

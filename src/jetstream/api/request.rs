@@ -4,7 +4,7 @@ use crate::base::Mono;
 use crate::base::limits::API_QUEUE_BYTES_MAX;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
-use crate::broker::{Arrival, Sender};
+use crate::broker::{Arrival, Post, Sender};
 use crate::jetstream::cluster::assignment::Requester;
 use crate::jetstream::consumer::Hold;
 use crate::model::ClientInfo;
@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 const UNAUDITED: [&[u8]; 2] = [b"$JS.API.CONSUMER.MSG.NEXT.", b"$JS.API.DIRECT.GET."];
 
 /// A message to `$JS.API.`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Request {
     /// Its subject.
     pub subject: Vec<u8>,
@@ -43,6 +43,17 @@ pub struct Request {
 }
 
 impl Request {
+    /// A request of no connection, as the server has posted it.
+    pub(crate) fn of_post(post: &Post<'_>) -> Self {
+        Self {
+            subject: post.to.to_vec(),
+            reply: post.reply.to_vec(),
+            headers: post.headers.to_vec(),
+            payload: post.payload.to_vec(),
+            ..Self::default()
+        }
+    }
+
     /// The request in a delivery from the broker.
     pub(crate) fn new(
         arrival: &Arrival<'_>,
@@ -129,7 +140,7 @@ pub struct Queue {
     change: Mutex<Waiting>,
     info: Mutex<Waiting>,
     /// Requests that were put off, until an election ends or a quorum answers.
-    pub put_off: Backlog,
+    pub backlog: Backlog,
     total: AtomicU64,
     errors: AtomicU64,
 }
@@ -173,7 +184,7 @@ impl Default for Queue {
         Self {
             change: lane(),
             info: lane(),
-            put_off: Backlog::default(),
+            backlog: Backlog::default(),
             total: AtomicU64::new(0),
             errors: AtomicU64::new(0),
         }
@@ -237,19 +248,7 @@ mod tests {
     use super::*;
 
     fn request(payload: usize) -> Request {
-        Request {
-            subject: Vec::new(),
-            reply: Vec::new(),
-            headers: Vec::new(),
-            payload: vec![0; payload],
-            from: None,
-            is_answer: false,
-            relayed: None,
-            was_absent: false,
-            tries: 0,
-            hold: None,
-            queued: None,
-        }
+        Request { payload: vec![0; payload], ..Request::default() }
     }
 
     #[test]
@@ -269,10 +268,10 @@ mod tests {
     fn headers_count_in_lanes_and_backlogs() {
         let large = Request { headers: vec![0; API_QUEUE_BYTES_MAX], ..request(1) };
         let queue = Queue::default();
-        let ticket = queue.put_off.admit(&large);
-        assert!(ticket.is_some() && queue.put_off.admit(&request(1)).is_none());
+        let ticket = queue.backlog.admit(&large);
+        assert!(ticket.is_some() && queue.backlog.admit(&request(1)).is_none());
         drop(ticket);
-        assert!(queue.put_off.admit(&request(1)).is_some());
+        assert!(queue.backlog.admit(&request(1)).is_some());
         assert_eq!(queue.push(Lane::Info, large, 3), Pushed::Dropped(1));
     }
 

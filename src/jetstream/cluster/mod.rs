@@ -13,7 +13,7 @@
 //! | `failures.rs` | assignments that this server could not carry out |
 //! | `peers.rs` | known servers, with their limits and usage |
 //! | `placement.rs` | which servers get a stream |
-//! | `ask.rs` | blocking requests to other servers |
+//! | `ask.rs` | requests to other servers |
 //! | `info.rs` | the `cluster` field of API responses |
 //! | `desired.rs` | the target of a move or scaling |
 //! | `reconcile.rs` | the meta leader's part in a move or scaling |
@@ -56,7 +56,7 @@ pub use info::{Alternate, ClusterInfo, PeerInfo};
 pub use lifecycle::Lifecycle;
 
 use super::context::Context;
-use super::group::{Group, Owner, Plan};
+use super::group::{Group, GroupSetup, Owner};
 use super::{JetStream, JsAccount};
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
@@ -65,7 +65,7 @@ use crate::model::StorageType;
 use crate::raft::log::LogError;
 use crate::raft::wire::{Extension, PeerId, PeerState};
 use crate::wire::subject;
-use ask::Questions;
+use ask::Inboxes;
 use failures::Failures;
 use meta::Meta;
 use migration::Migrations;
@@ -74,6 +74,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// The name of the meta group.
 pub const META: &str = "_meta_";
@@ -100,13 +101,16 @@ const ASK_STATSZ: &[u8] = b"$SYS.REQ.SERVER.PING.STATSZ";
 /// Time between two rounds of upkeep.
 const TICK: Duration = Duration::from_millis(250);
 
+/// How long JetStream waits for the resolver.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// The accounts of the server, with or without JetStream.
 pub trait Accounts: Send + Sync + std::fmt::Debug {
     /// An account that the server has loaded.
     fn get(&self, name: &str) -> Option<Arc<Account>>;
 
-    /// Loads an account through the resolver, if there is one. Blocks.
-    fn fetch(&self, name: &str);
+    /// Starts to load an account through the resolver, if there is one. The channel signals the end.
+    fn fetch(&self, name: &str) -> Option<oneshot::Receiver<()>>;
 }
 
 /// The cluster settings that this server starts with.
@@ -140,11 +144,11 @@ pub struct Cluster {
     group: OnceLock<Arc<Group>>,
     /// Names the history of the meta log; see `identity.rs`.
     history: OnceLock<String>,
-    questions: Questions,
+    inboxes: Inboxes,
     deferred: requests::Deferred,
     subs: Mutex<Vec<Arc<Subscription>>>,
     /// Held while streams and consumers are brought in line with the table.
-    settling: Mutex<()>,
+    reconciling: Mutex<()>,
     failures: Failures,
     migrations: Migrations,
     /// Accounts that carry the traffic of their own groups, by name.
@@ -152,7 +156,7 @@ pub struct Cluster {
     /// The store has to be compared with the table.
     needs_sweep: AtomicBool,
     /// Assets or options have changed since this server last published its statistics.
-    has_news: AtomicBool,
+    statsz_is_stale: AtomicBool,
 }
 
 impl Cluster {
@@ -175,15 +179,15 @@ impl Cluster {
             meta: Mutex::new(Rank::Cluster, Meta::default()),
             group: OnceLock::new(),
             history: OnceLock::new(),
-            questions: Questions::default(),
+            inboxes: Inboxes::default(),
             deferred: requests::Deferred::default(),
             subs: Mutex::new(Rank::Leaf, Vec::new()),
-            settling: Mutex::new(Rank::Assigned, ()),
+            reconciling: Mutex::new(Rank::Assigned, ()),
             failures: Failures::default(),
             migrations: Migrations::default(),
             own_traffic: Mutex::new(Rank::Leaf, BTreeMap::new()),
             needs_sweep: AtomicBool::new(false),
-            has_news: AtomicBool::new(false),
+            statsz_is_stale: AtomicBool::new(false),
             setting,
         });
         let service: Weak<dyn Service> = Arc::<Self>::downgrade(&cluster) as _;
@@ -194,14 +198,14 @@ impl Cluster {
         let known: Vec<_> = cluster.peers.all().into_iter().map(|(id, _)| id).collect();
         let expected = known.len().max(cluster.setting.expected).max(2);
         let size = u32::try_from(expected).unwrap_or(u32::MAX);
-        let plan = Plan {
+        let plan = GroupSetup {
             name: META.to_owned(),
             storage: StorageType::File,
             peers: PeerState { size, peers: known, extension: Extension::Undetermined },
             // Servers that lost their disks must not begin a new cluster without those that did
             // not.
             maybe_lost: true,
-            ..Plan::default()
+            ..GroupSetup::default()
         };
         let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(&cluster) as _;
         cluster.mark_for_adoption();
@@ -232,34 +236,34 @@ impl Cluster {
         if is_new {
             group.campaign();
         }
-        cluster.ask_statsz();
+        cluster.request_statsz();
         Ok(cluster)
     }
 
     /// Runs migrations and upkeep, forever.
     pub async fn run(self: Arc<Self>) {
-        tokio::join!(self.clone().run_migrations(), self.share_usage(), self.keep_up());
+        tokio::join!(self.clone().run_migrations(), self.share_usage(), self.run_upkeep());
     }
 
     /// Publishes this server's statistics at the next tick, ahead of their regular interval.
-    pub fn tell_statsz_soon(&self) {
-        self.has_news.store(true, Ordering::Relaxed);
+    pub fn publish_statsz_soon(&self) {
+        self.statsz_is_stale.store(true, Ordering::Relaxed);
     }
 
-    async fn keep_up(self: &Arc<Self>) {
+    async fn run_upkeep(self: &Arc<Self>) {
         let mut was_current = false;
         loop {
             self.ctx.hub.env.clock().sleep(TICK).await;
             self.peers.age(TICK);
-            if self.has_news.swap(false, Ordering::Relaxed) {
-                self.tell_statsz();
+            if self.statsz_is_stale.swap(false, Ordering::Relaxed) {
+                self.publish_statsz();
             }
             let is_due =
                 self.needs_sweep.load(Ordering::Relaxed) && self.is_live() && self.is_current();
             // Twice in a row, so that a pause in a catch-up is not taken for its end.
             if std::mem::replace(&mut was_current, is_due) && is_due {
                 let cluster = self.clone();
-                self.ctx.tasks.blocking(move || cluster.sweep()).await;
+                self.ctx.tasks.blocking_task(async move { cluster.sweep().await }).await;
             }
         }
     }
@@ -274,12 +278,13 @@ impl Cluster {
     }
 
     /// As [`Cluster::account`], also for an account that no client of this server has used yet.
-    /// Blocks.
-    fn fetch_account(&self, name: &str) -> Option<Arc<JsAccount>> {
-        self.account(name).or_else(|| {
-            self.setting.accounts.fetch(name);
-            self.account(name)
-        })
+    async fn fetch_account(&self, name: &str) -> Option<Arc<JsAccount>> {
+        if self.account(name).is_none()
+            && let Some(fetched) = self.setting.accounts.fetch(name)
+        {
+            self.ctx.hub.env.clock().timeout(FETCH_TIMEOUT, fetched).await;
+        }
+        self.account(name)
     }
 
     /// The account of this name, if it carries the traffic of its own groups.
@@ -349,7 +354,7 @@ impl Cluster {
     }
 
     /// Has this server's system account publish the statistics that meta leaders place streams by.
-    fn tell_statsz(&self) {
+    fn publish_statsz(&self) {
         let Some(account) = &self.ctx.system else { return };
         let id = &self.ctx.identity.id;
         let (request, event) =
@@ -359,7 +364,7 @@ impl Cluster {
         service::publish(&self.ctx.hub, self.endpoint(), |posts| posts.post_internal(&post));
     }
 
-    fn ask_statsz(&self) {
+    fn request_statsz(&self) {
         self.send(ASK_STATSZ, b"", b"");
     }
 
@@ -397,11 +402,11 @@ impl Service for Cluster {
                     let domain = &self.ctx.options.load().domain;
                     let has_old = || !self.peers.needing_system_traffic().is_empty();
                     let had_old = has_old();
-                    if self.peers.heard(arrival.payload, domain) {
+                    if self.peers.record_statsz(arrival.payload, domain) {
                         // The new server may not know this one yet.
                         self.post(posts, ASK_STATSZ, b"", b"");
                         let cluster = self.clone();
-                        self.ctx.tasks.spawn_blocking(move || cluster.met_server());
+                        self.ctx.tasks.spawn_blocking(move || cluster.on_server_online());
                     }
                     // Such a server may also have joined or left a group since its last statistics.
                     if (had_old || has_old()) && !self.own_traffic.lock().is_empty() {
@@ -424,7 +429,7 @@ impl Service for Cluster {
                     let (cluster, request) = (self.clone(), arrival.payload.to_vec());
                     self.ctx.tasks.spawn_blocking(move || cluster.unassign_consumer(&request));
                 }
-                ANSWER => self.questions.answered(arrival),
+                ANSWER => self.inboxes.deliver(arrival),
                 _ => {}
             }
         }

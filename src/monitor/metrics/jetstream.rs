@@ -21,12 +21,12 @@ pub fn write(assets: &Assets, text: &mut Text) {
 
 /// The server's storage limits and reservations.
 fn limits(ctx: &Context, text: &mut Text) {
-    let rooms = ctx.reservations.rooms(&ctx.options.load());
+    let capacities = ctx.reservations.capacities(&ctx.options.load());
     for (name, help, bytes) in [
-        ("max_memory", "Memory that JetStream may use.", rooms.memory.total),
-        ("max_storage", "Disk space that JetStream may use.", rooms.file.total),
-        ("reserved_memory", "Memory that streams have reserved.", rooms.memory.reserved),
-        ("reserved_storage", "Disk space that streams have reserved.", rooms.file.reserved),
+        ("max_memory", "Memory that JetStream may use.", capacities.memory.total),
+        ("max_storage", "Disk space that JetStream may use.", capacities.file.total),
+        ("reserved_memory", "Memory that streams have reserved.", capacities.memory.reserved),
+        ("reserved_storage", "Disk space that streams have reserved.", capacities.file.reserved),
     ] {
         text.gauge(&format!("nats_jetstream_{name}_bytes"), help, bytes.max(0));
     }
@@ -84,6 +84,9 @@ fn streams(rows: &Rows<&StreamFigures>, text: &mut Text) {
     t.gauge("nats_stream_last_sequence", "Sequence of its last message.", |s| s.state.last_seq);
     t.gauge("nats_stream_max_messages", "Its limit of messages.", |s| limit(s.config.max_msgs));
     t.gauge("nats_stream_max_bytes", "Its limit of bytes.", |s| limit(s.config.max_bytes));
+    t.gauge("nats_stream_write_failed", "1 if a write error has stopped it here.", |s| {
+        s.stream.write_error().is_some()
+    });
     t.gauge("nats_stream_discards_new", "1 if it refuses messages at a limit.", |s| {
         s.config.discard == DiscardPolicy::New
     });

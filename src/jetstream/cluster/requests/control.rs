@@ -114,12 +114,14 @@ impl Cluster {
             return;
         }
         let cluster = self.clone();
-        self.ctx.tasks.spawn_blocking(move || cluster.answer_control(&control, &request));
+        self.ctx
+            .tasks
+            .spawn_blocking_task(async move { cluster.answer_control(&control, &request).await });
     }
 
     /// Carries out an authorized request, and answers it. Blocks.
-    pub(super) fn answer_control(&self, control: &Control, request: &Request) {
-        let Some(answer) = self.control(control, request).transpose() else { return };
+    pub(super) async fn answer_control(&self, control: &Control, request: &Request) {
+        let Some(answer) = self.control(control, request).await.transpose() else { return };
         let refused = answer.is_err();
         let answer = api::response(control.kind(), answer);
         let mut text = answer.get().to_owned();
@@ -133,7 +135,7 @@ impl Cluster {
         if !request.reply.is_empty() {
             self.send(&request.reply, b"", text.as_bytes());
         }
-        self.tell_system(&ApiAudit {
+        self.publish_system_event(&ApiAudit {
             server: &self.ctx.identity.name,
             client: &Some(Asker::Elsewhere(self.operator_of(request).for_advisory())),
             subject: &String::from_utf8_lossy(&request.subject),
@@ -152,14 +154,12 @@ impl Cluster {
     }
 
     /// Proposes a changed assignment for a stream of any account. The stream's leader responds.
-    /// Blocks.
     fn reassign(
         &self,
         request: &Request,
         (account, stream): (&str, &str),
         change: impl FnOnce(&Table, &StreamAssignment) -> Result<StreamAssignment, ApiError>,
     ) -> Decision {
-        self.fetch_account(account);
         self.setting.accounts.get(account).ok_or(errors::NO_ACCOUNT)?;
         self.decide(|table| {
             let known = table.get(account, stream).ok_or(errors::STREAM_NOT_FOUND)?;
@@ -173,7 +173,7 @@ impl Cluster {
         Ok(None)
     }
 
-    fn control(&self, control: &Control, request: &Request) -> Decision {
+    async fn control(&self, control: &Control, request: &Request) -> Decision {
         let (group, payload) = (self.group().ok_or(errors::CLUSTER_NOT_ACTIVE)?, &*request.payload);
         if !metadata::is_level_enough(&request.headers) {
             return Err(errors::REQUIRED_API_LEVEL);
@@ -181,11 +181,13 @@ impl Cluster {
         let answer = match control {
             Control::Move(account, stream) => {
                 let wanted: MoveRequest = read(payload)?;
+                self.fetch_account(account).await;
                 return self.reassign(request, (account, stream), |table, stream| {
                     self.moved(table, stream, wanted)
                 });
             }
             Control::CancelMove(account, stream) => {
+                self.fetch_account(account).await;
                 return self
                     .reassign(request, (account, stream), |_, stream| self.cancelled(stream));
             }
@@ -204,7 +206,7 @@ impl Cluster {
             Control::RemoveServer => {
                 let peer = self.named_server(group, payload)?;
                 match group.remove_peer(peer) {
-                    Ok(()) => self.when_removed(group, peer),
+                    Ok(()) => self.when_removed(group, peer).await,
                     Err(MembershipError::InProgress) => {
                         Err(errors::CLUSTER_SERVER_MEMBER_CHANGE_INFLIGHT)
                     }
@@ -222,10 +224,10 @@ impl Cluster {
         answer.map(Some)
     }
 
-    /// Waits until the server's removal is committed. Blocks.
-    fn when_removed(&self, group: &Group, peer: PeerId) -> Answer {
+    /// Waits until the server's removal is committed.
+    async fn when_removed(&self, group: &Group, peer: PeerId) -> Answer {
         while group.status().changing == Some(peer) && !self.ctx.tasks.is_cancelled() {
-            self.ctx.hub.env.pause(POLL);
+            self.ctx.hub.env.clock().sleep(POLL).await;
         }
         match !group.peers().contains(&peer) && group.status().changing != Some(peer) {
             true => success(),
@@ -247,7 +249,13 @@ impl Cluster {
             "JetStream cluster quorum lowered from {prev_quorum} to {new_quorum}"
         ));
         let cluster = &self.ctx.cluster_name();
-        self.tell_system(&MetaRescue { server, server_id, prev_quorum, new_quorum, cluster });
+        self.publish_system_event(&MetaRescue {
+            server,
+            server_id,
+            prev_quorum,
+            new_quorum,
+            cluster,
+        });
         Ok(json::compact(&Rescued { server, server_id, prev_quorum, new_quorum }))
     }
 
@@ -275,9 +283,9 @@ impl Cluster {
             let mut changes = Vec::new();
             for assigned in table.of_account(account) {
                 for consumer in assigned.consumers.values() {
-                    changes.push(Change::ConsumerGone(Arc::new(consumer.unasked())));
+                    changes.push(Change::ConsumerGone(Arc::new(consumer.without_request())));
                 }
-                changes.push(Change::StreamGone(Arc::new(assigned.stream.unasked())));
+                changes.push(Change::StreamGone(Arc::new(assigned.stream.without_request())));
             }
             let (log, count) = (&self.ctx.hub.log, table.of_account(account).count());
             log.info(format_args!("Purge request for account {account} (streams: {count})"));

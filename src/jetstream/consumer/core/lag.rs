@@ -31,13 +31,29 @@ impl Lag {
 }
 
 impl Core {
-    /// Whether the count holds for this state of the stream. That of a consumer that `sleeps` does:
-    /// any change that concerns it would have woken it.
-    pub fn is_counted(&self, stream: &StreamState, sleeps: bool) -> bool {
+    /// The undelivered messages in this state of the stream, if they are known without its store. The
+    /// count of a consumer that `sleeps` holds: any change that concerns it would have woken it.
+    pub fn left_in(&self, stream: &StreamState, sleeps: bool) -> Option<u64> {
         let Lag { counted, gone, known, .. } = self.lag;
-        let is_same = gone == stream.last_seq.wrapping_sub(stream.messages)
-            && (counted >= stream.last_seq || self.next > stream.last_seq);
-        known && (sleeps || is_same)
+        let after = |seq: u64| stream.last_seq.saturating_sub(seq.max(self.next.saturating_sub(1)));
+        let none_removed = gone == stream.last_seq.wrapping_sub(stream.messages);
+        if !known {
+            return None;
+        }
+        if sleeps || none_removed && after(counted) == 0 {
+            return Some(self.left());
+        }
+        if !matches!(self.filters.get(), Filter::All) {
+            return None;
+        }
+        if none_removed {
+            return Some(self.left() + after(counted));
+        }
+        // Only the oldest messages were removed, and the consumer holds none that may be among them.
+        let holds_none =
+            self.first.is_empty() && self.pending.is_empty() && self.redelivered.is_empty();
+        let is_trimmed = stream.messages > 0 && stream.num_deleted == 0;
+        (holds_none && is_trimmed).then(|| after(stream.first_seq.saturating_sub(1)))
     }
 
     /// Updates the count for messages that were stored or removed since the last call.
@@ -55,7 +71,7 @@ impl Core {
             return self.recount(source, gone);
         }
         if gone != self.lag.gone {
-            let mut vanished = Vec::new();
+            let mut forget_removed = Vec::new();
             let removals = self.lag.read.and_then(|read| source.removals.since(read, gone));
             let Some(removals) = removals else { return self.recount(source, gone) };
             let filter = self.filters.get();
@@ -68,13 +84,13 @@ impl Core {
                     self.lag.left = self.lag.left.saturating_sub(1);
                 }
                 if self.pending.get(seq).is_some() || self.redelivered.contains_key(&seq) {
-                    vanished.push(seq);
+                    forget_removed.push(seq);
                 }
                 if let Ok(at) = self.first.binary_search(&seq) {
                     self.first.remove(at);
                 }
             }
-            vanished.into_iter().for_each(|seq| self.vanished(seq, out));
+            forget_removed.into_iter().for_each(|seq| self.forget_removed(seq, out));
             (self.lag.gone, self.lag.read) = (gone, Some(source.removals.end()));
         }
         let from = self.next.max(self.lag.counted + 1);
@@ -118,7 +134,7 @@ impl Core {
             }
             if left == 0 || self.next == state.first_seq {
                 self.delivered.stream_seq = self.delivered.stream_seq.max(self.next - 1);
-                self.tell_start();
+                self.replicate_start();
                 self.changed = true;
             }
         }
@@ -128,7 +144,7 @@ impl Core {
                 && let Some(entry) = self.take_pending(seq)
             {
                 self.changed = true;
-                self.tell_removed(entry.consumer_seq, seq);
+                self.replicate_removal(entry.consumer_seq, seq);
             }
         }
         let again = self.redelivered.len();
@@ -149,20 +165,20 @@ impl Core {
     }
 
     /// Replicates the removal of a pending message as an ack, unless that would cover earlier ones.
-    fn tell_removed(&mut self, consumer_seq: u64, seq: u64) {
+    fn replicate_removal(&mut self, consumer_seq: u64, seq: u64) {
         let was_first = self.pending.first().is_none_or(|first| first.seq > seq);
         if was_first || self.config.ack_policy == AckPolicy::Explicit {
-            self.tell(super::Update::Acked { consumer_seq, seq });
+            self.record_update(super::Update::Acked { consumer_seq, seq });
         }
     }
 
     /// Forgets a delivered message that the stream removed, which frees its place in
     /// `max_ack_pending`.
-    pub(super) fn vanished(&mut self, seq: u64, out: &mut dyn Outlet) {
+    pub(super) fn forget_removed(&mut self, seq: u64, out: &mut dyn Outlet) {
         let deliveries = self.redelivered.remove(&seq).unwrap_or(0).saturating_add(1);
         self.changed = true;
         if let Some(entry) = self.take_pending(seq) {
-            self.tell_removed(entry.consumer_seq, seq);
+            self.replicate_removal(entry.consumer_seq, seq);
             out.event(Event::Terminated {
                 seq,
                 consumer_seq: entry.consumer_seq,

@@ -31,14 +31,13 @@ use crate::jetstream::api;
 use crate::jetstream::cluster::assignment::ConsumerAssignment;
 use crate::jetstream::cluster::{Cluster, ClusterInfo};
 use crate::jetstream::events::{self, Action};
-use crate::jetstream::group::{Group, Owner};
+use crate::jetstream::group::{Group, Owner, ReplicaLifecycle, ReplicaState, Transition};
 use crate::jetstream::stream::STREAM_IDENTITY;
 use crate::model::{ConsumerState, StorageType};
 use crate::raft::log::LogError;
-use arc_swap::{ArcSwap, ArcSwapOption};
-use owner::Agreed;
+use arc_swap::ArcSwap;
+use owner::CommittedState;
 use recovered::Recovered;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -51,17 +50,16 @@ pub struct Replica {
     consumer: Weak<Consumer>,
     cluster: Weak<Cluster>,
     assignment: ArcSwap<ConsumerAssignment>,
-    group: ArcSwapOption<Group>,
-    leads: AtomicBool,
+    lifecycle: ReplicaLifecycle,
     /// Serializes leadership changes.
     leading: Mutex<()>,
     /// The committed state.
-    agreed: Mutex<Agreed>,
+    committed: Mutex<CommittedState>,
     /// Requests to respond to if this server becomes the leader.
-    owed: Mutex<Vec<Arc<ConsumerAssignment>>>,
+    deferred_responses: Mutex<Vec<Arc<ConsumerAssignment>>>,
     endpoint: OnceLock<Arc<Endpoint>>,
     /// The subscription for info requests from other servers.
-    question: Mutex<Option<Arc<Subscription>>>,
+    info_sub: Mutex<Option<Arc<Subscription>>>,
     /// The subscriptions for acks, flow control and pulls; only on the leader.
     subs: Mutex<Vec<Arc<Subscription>>>,
 }
@@ -71,7 +69,7 @@ impl Consumer {
     /// to propose acks for the purged messages that were pending.
     pub fn stream_purged(self: &Arc<Self>, first_seq: u64, posts: &mut Posts) {
         if let Some(replica) = self.replica() {
-            replica.agreed.lock().core.remove_redelivered_below(first_seq);
+            replica.committed.lock().core.remove_redelivered_below(first_seq);
         }
         posts.later(self.clone());
     }
@@ -91,14 +89,14 @@ impl Consumer {
 
     /// Whether other servers have the consumer, too.
     pub fn is_replicated(&self) -> bool {
-        self.replica.load().as_ref().is_some_and(|replica| replica.group.load().is_some())
+        self.replica.load().as_ref().is_some_and(|replica| replica.lifecycle.is_replicated())
     }
 
     /// The `cluster` field of the consumer's info.
     pub fn cluster_info(&self) -> Option<ClusterInfo> {
         let replica = self.replica()?;
         let cluster = replica.cluster.upgrade()?;
-        let (group, assignment) = (replica.group.load_full(), replica.assignment.load());
+        let (group, assignment) = (replica.group(), replica.assignment.load());
         Some(cluster.info(&assignment.group, group.as_deref()))
     }
 
@@ -110,12 +108,15 @@ impl Consumer {
         else {
             return;
         };
-        let mut request =
-            api::Later::new(&assignment.subject, &assignment.reply, assignment.client.as_ref());
+        let mut request = api::DeferredResponse::new(
+            &assignment.subject,
+            &assignment.reply,
+            assignment.client.as_ref(),
+        );
         if assignment.config.sourcing {
             request.answer_with(STREAM_IDENTITY, &stream.identity());
         }
-        let answer = self.restart_for_source().map(|()| api::consumers::described(self));
+        let answer = self.restart_for_source().map(|()| api::consumers::encode_info(self));
         request.send(&account, "consumer_create", answer);
     }
 
@@ -140,21 +141,31 @@ impl Consumer {
         let is_recovered = !is_new && (kept.is_some() || assignment.state.is_none());
         let states = assignment.state.clone().filter(|_| !is_latest).into_iter().chain(kept);
         let state = states.max_by_key(|state| state.delivered.consumer_seq);
-        let mut agreed = Agreed::new(&self.config(), state);
+        let mut committed = CommittedState::new(&self.config(), state);
         if is_recovered {
-            agreed.recovered = Recovered::new(agreed.core.state().delivered.stream_seq);
+            committed.recovered = Recovered::new(committed.core.state().delivered.stream_seq);
         }
         let replica = Arc::new(Replica {
             consumer: Arc::downgrade(self),
             cluster: Arc::downgrade(cluster),
             assignment: ArcSwap::new(assignment.clone()),
-            group: ArcSwapOption::empty(),
-            leads: AtomicBool::new(false),
+            lifecycle: ReplicaLifecycle::new(
+                &self.ctx.hub,
+                format!(
+                    "consumer '{} > {} > {}'",
+                    assignment.account(),
+                    assignment.stream,
+                    self.name
+                ),
+            ),
             leading: Mutex::new(Rank::Leading, ()),
-            agreed: Mutex::new(Rank::Leaf, agreed),
-            owed: Mutex::new(Rank::Leaf, is_new.then(|| assignment.clone()).into_iter().collect()),
+            committed: Mutex::new(Rank::Leaf, committed),
+            deferred_responses: Mutex::new(
+                Rank::Leaf,
+                is_new.then(|| assignment.clone()).into_iter().collect(),
+            ),
             endpoint: OnceLock::new(),
-            question: Mutex::new(Rank::Leaf, None),
+            info_sub: Mutex::new(Rank::Leaf, None),
             subs: Mutex::new(Rank::Leaf, Vec::new()),
         });
         let service: Weak<dyn Service> = Arc::<Replica>::downgrade(&replica) as _;
@@ -165,7 +176,7 @@ impl Consumer {
             let sub = Subscription::new(Arc::downgrade(endpoint), subject.as_bytes(), b"", b"info");
             let sub = Arc::new(sub);
             if system.sublist.insert(sub.clone()).is_ok() {
-                *replica.question.lock() = Some(sub);
+                *replica.info_sub.lock() = Some(sub);
             }
         }
         self.replica.store(Some(replica.clone()));
@@ -177,17 +188,17 @@ impl Consumer {
 impl Replica {
     /// Whether this server is the consumer's leader.
     pub fn leads(&self) -> bool {
-        self.leads.load(Ordering::Acquire)
+        self.lifecycle.leads()
     }
 
-    /// Whether `group` is the consumer's current group.
-    fn has(&self, group: &Arc<Group>) -> bool {
-        self.group().is_some_and(|own| Arc::ptr_eq(&own, group))
+    /// The state of this replica.
+    pub fn state(&self) -> ReplicaState {
+        self.lifecycle.state()
     }
 
     /// The Raft group, if the consumer is replicated.
     pub fn group(&self) -> Option<Arc<Group>> {
-        self.group.load_full()
+        self.lifecycle.group()
     }
 
     /// The consumer's current assignment.
@@ -217,41 +228,41 @@ impl Replica {
             true => StorageType::Memory,
             false => group.store,
         };
-        let brings_state = self.agreed.lock().has_begun;
-        let plan = group.plan(storage, &labels, is_new, brings_state);
+        let has_initial_state = self.committed.lock().has_begun;
+        let plan = group.plan(storage, &labels, is_new, has_initial_state);
         let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(self) as _;
         let group = Group::start(&consumer.ctx, plan, owner)?;
         let log_end = group.status().last;
-        self.agreed.lock().recovered.set_log_end(log_end);
-        self.group.store(Some(group.clone()));
+        self.committed.lock().recovered.set_log_end(log_end);
+        self.lifecycle.join(&group);
         group.begin();
         Ok(())
     }
 
     /// The committed state.
-    pub fn agreed(&self) -> ConsumerState {
-        self.agreed.lock().core.state().clone()
+    pub fn committed(&self) -> ConsumerState {
+        self.committed.lock().core.state().clone()
     }
 
     /// Looks at the committed state without copying it.
-    pub(super) fn read_agreed(&self, read: impl FnOnce(&ConsumerState)) {
-        read(self.agreed.lock().core.state());
+    pub(super) fn read_committed(&self, read: impl FnOnce(&ConsumerState)) {
+        read(self.committed.lock().core.state());
     }
 
     /// When this server applied the last delivery and the last acknowledgement.
     pub fn last_times(&self) -> (Option<i64>, Option<i64>) {
-        self.agreed.lock().last_times
+        self.committed.lock().last_times
     }
 
     /// The last stream sequence whose delivery is committed.
     pub fn delivered_seq(&self) -> u64 {
-        self.agreed.lock().core.state().delivered.stream_seq
+        self.committed.lock().core.state().delivered.stream_seq
     }
 
     /// Whether the consumer still needs a message, according to the committed state.
     pub fn needs(&self, seq: u64) -> bool {
-        let agreed = self.agreed.lock();
-        let state = agreed.core.state();
+        let committed = self.committed.lock();
+        let state = committed.core.state();
         // A message that reached `max_deliver` is retained, even below the ack floor.
         seq > state.delivered.stream_seq
             || state.pending.contains_key(&seq)
@@ -268,9 +279,9 @@ impl Replica {
 
     /// Becomes a follower and stops serving clients.
     fn follow(&self, consumer: &Consumer) {
-        self.leads.store(false, Ordering::Release);
+        self.lifecycle.apply(Transition::Follow);
         self.unlisten(consumer);
-        consumer.rest();
+        consumer.stop_delivering();
     }
 
     /// Becomes the leader. Blocks.
@@ -291,12 +302,13 @@ impl Replica {
         if self.subs.lock().is_empty() {
             *self.subs.lock() = self.listen(&account, &stream.name, &consumer.name);
         }
-        self.leads.store(true, Ordering::Release);
+        let leads = self.lifecycle.lead(term);
         // End the old pull requests only after subscribing, because their clients retry at once.
         consumer.publish(|posts| posts.append(ended));
-        if consumer.replica().is_none() {
-            // The consumer was deleted meanwhile.
-            return self.follow(&consumer);
+        if !leads || consumer.replica().is_none() {
+            // The consumer has failed, or was deleted meanwhile.
+            self.unlisten(&consumer);
+            return consumer.stop_delivering();
         }
         let config = consumer.config();
         if self.group().is_some() || !config.durable_name.is_empty() {
@@ -306,7 +318,7 @@ impl Replica {
             ));
         }
         if let (Some(cluster), Some(group)) = (self.cluster(), self.group()) {
-            events::tell(
+            events::send(
                 &account,
                 &events::ConsumerLeader {
                     stream: &stream.name,
@@ -316,22 +328,25 @@ impl Replica {
                 },
             );
         }
-        let owed = std::mem::take(&mut *self.owed.lock());
-        for (at, assignment) in owed.iter().enumerate() {
+        let deferred_responses = std::mem::take(&mut *self.deferred_responses.lock());
+        for (at, assignment) in deferred_responses.iter().enumerate() {
             consumer.respond_to(assignment);
             if at == 0 {
-                stream.tell_consumer(&consumer.name, Action::Create);
-                consumer.tell_initial_pause();
+                stream.publish_consumer_advisory(&consumer.name, Action::Create);
+                consumer.publish_initial_pause();
             }
         }
     }
 
     /// Leaves the response to an assignment's request to the current or next leader. Returns false
     /// if this server leads, so the caller must respond. Blocks.
-    pub(in crate::jetstream) fn owe(&self, assignment: &Arc<ConsumerAssignment>) -> bool {
+    pub(in crate::jetstream) fn defer_response(
+        &self,
+        assignment: &Arc<ConsumerAssignment>,
+    ) -> bool {
         let _leading = self.leading.lock();
         if !self.leads() && self.group().is_some_and(|group| group.awaits_leader()) {
-            self.owed.lock().push(assignment.clone());
+            self.deferred_responses.lock().push(assignment.clone());
         }
         !self.leads()
     }
@@ -359,13 +374,16 @@ impl Replica {
         assignment: &Arc<ConsumerAssignment>,
     ) -> Result<(), LogError> {
         let _leading = self.leading.lock();
+        if self.state() == ReplicaState::Failed {
+            return Err(LogError::Invariant);
+        }
         let before = self.assignment.swap(assignment.clone());
         let other_group = before.group.name != assignment.group.name;
-        if !other_group && self.group.load().is_some() == assignment.group.is_replicated() {
+        if !other_group && self.lifecycle.is_replicated() == assignment.group.is_replicated() {
             return Ok(());
         }
         // A leader keeps delivering, unreplicated until its new group elects it.
-        let old = self.group.swap(None);
+        let old = self.lifecycle.take_group();
         if let Some(old) = &old {
             consumer.publish(|posts| _ = self.apply(consumer, &old.unapplied(), posts));
             if self.leads() || !assignment.group.is_replicated() {
@@ -377,32 +395,33 @@ impl Replica {
         if !assignment.group.is_replicated() {
             return Ok(());
         }
-        let own = self.leads.swap(false, Ordering::AcqRel).then(|| consumer.snapshot());
-        let agreed = Agreed::new(&consumer.config(), own.or_else(|| assignment.state.clone()));
-        *self.agreed.lock() = agreed;
+        let own = self.lifecycle.leave(Transition::Reopen).0.then(|| consumer.snapshot());
+        let committed =
+            CommittedState::new(&consumer.config(), own.or_else(|| assignment.state.clone()));
+        *self.committed.lock() = committed;
         self.begin(consumer, true)
     }
 
     /// Unsubscribes and leaves the group; `delete` also removes the group's log. Blocks.
     pub(in crate::jetstream) fn leave(&self, delete: bool) {
-        self.leads.store(false, Ordering::Release);
+        let (_, group) = self.lifecycle.leave(Transition::Stop);
         let consumer = self.consumer.upgrade();
         if let Some(consumer) = &consumer {
-            let question = self.question.lock().take();
-            if let (Some(system), Some(sub)) = (&consumer.ctx.system, question) {
+            let info_sub = self.info_sub.lock().take();
+            if let (Some(system), Some(sub)) = (&consumer.ctx.system, info_sub) {
                 system.sublist.remove(&sub);
                 sub.close();
             }
             self.unlisten(consumer);
         }
-        match self.group.swap(None) {
+        match group {
             Some(group) if delete => group.delete(),
             Some(group) => group.stop(),
             None => {}
         }
     }
 
-    fn tell_info(&self, to: &[u8]) {
+    async fn answer_info_request(&self, to: &[u8]) {
         let (Some(consumer), Some(cluster)) = (self.consumer.upgrade(), self.cluster()) else {
             return;
         };
@@ -410,7 +429,7 @@ impl Replica {
             if self.group().is_some_and(|group| !group.is_leaderless()) {
                 return;
             }
-            consumer.ctx.hub.env.pause(DELAY);
+            consumer.ctx.hub.env.clock().sleep(DELAY).await;
         }
         cluster.send(to, b"", &json::compact(&consumer.info()));
     }
@@ -425,7 +444,10 @@ impl Service for Replica {
         let Some(consumer) = self.consumer.upgrade() else { return };
         for arrival in arrivals {
             let (replica, to) = (self.clone(), arrival.reply.to_vec());
-            consumer.ctx.tasks.spawn_blocking(move || replica.tell_info(&to));
+            consumer
+                .ctx
+                .tasks
+                .spawn_blocking_task(async move { replica.answer_info_request(&to).await });
         }
     }
 }
