@@ -36,7 +36,7 @@ fn streams_are_created_changed_and_deleted() {
     tab.confirm("Create");
     tab.see("h1", "S");
 
-    tab.prepare("Edit", &[("subjects", "s.> s.a")]);
+    tab.prepare("Edit", &[("subjects", "s.> s.a"), ("confirm", "S")]);
     tab.click("Edit");
     tab.see("dialog .notice", "10052");
     tab.fill("subjects", "s.> t");

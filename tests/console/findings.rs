@@ -168,3 +168,20 @@ fn findings_are_functions_of_documents() {
     assert_eq!(kinds("", &lagging(3)), json!([]));
     assert_eq!(kinds("", &lagging(5000)), json!(["meta-behind"]));
 }
+
+#[test]
+fn a_replica_that_a_new_leader_has_never_heard_is_found() {
+    let Some(mut tab) = Tab::start() else { return };
+    let server = Server::start(JETSTREAM);
+    tab.open(&server);
+    let mut kinds_after = |seconds: u32| {
+        tab.eval(&format!(
+            "import('./findings/groups.js').then(({{groupFindings}}) => groupFindings(\
+             {{source: 'leader', info: {{cluster: {{leader: 'n1', leader_since: '1970-01-01T00:00:00Z', \
+             replicas: [{{name: 'n2', current: false, active: 0, lag: 12}}]}}}}}}, \
+             'S', [], {seconds} * 1000).map(({{kind}}) => kind))"
+        ))
+    };
+    assert_eq!(kinds_after(1), json!([]));
+    assert_eq!(kinds_after(60), json!(["replica-behind"]));
+}

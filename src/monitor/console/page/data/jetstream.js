@@ -184,8 +184,9 @@ export async function consumer(session, account, stream, name) {
 
 /** @param {Session} session @param {string} account @param {Outgoing} request */
 async function askInfo(session, account, request) {
-  if (account !== session.account && account !== '-' && session.account !== '-') {
-    throw new Error(`This belongs to the account ${account}, and you are a user of ${session.account}.`);
+  if (account !== session.account && account !== '-') {
+    const own = session.account === '-' ? 'this user may not ask for its own' : `you are a user of ${session.account}`;
+    throw new Error(`This belongs to the account ${account}, and ${own}.`);
   }
   return ofInfo(account, await session.cache.get(request.subject, () => session.api(request)));
 }

@@ -6,9 +6,13 @@ import { finding, NEWS } from './finding.js';
 /** Under load, a healthy replica is always a few entries and moments behind. */
 const [LAG_MAX, QUIET_MAX] = [1000, 3000];
 
-/** How a replica is behind; empty if it is not. @param {Doc} peer */
-export function behind({ offline, current, lag = 0, active = 0 }) {
-  const quiet = Number(active) / 1e6;
+/**
+ * How a replica is behind; empty if it is not.
+ * @param {Doc} peer @param {number} [led] For how long its leader has led, in milliseconds.
+ */
+export function behind({ offline, current, lag = 0, active = 0 }, led = 0) {
+  // A leader reports no time for a replica that it has never heard.
+  const quiet = active || current ? Number(active) / 1e6 : led;
   if (offline) return 'is offline';
   if (lag > LAG_MAX || (lag && quiet > QUIET_MAX)) return `is ${count(lag, 'entry', 'entries')} behind`;
   return !current && quiet > QUIET_MAX ? `has not answered for ${duration(quiet)}` : '';
@@ -25,10 +29,10 @@ export function groupFindings({ info, source }, title, path, now) {
       'Bring its servers back. Until then it takes and delivers no messages.')];
   }
   if (source !== 'leader') return [];
-  const found = replicas.filter(behind).map((peer) =>
-    finding('replica-behind', 'warning', path, `${title} has a replica on ${peer.name} that ${behind(peer)}.`,
-      `Check ${peer.name} before you stop another server, or the group may lose its quorum.`));
   const elected = Date.parse(leader_since);
+  const found = replicas.filter((peer) => behind(peer, now - elected)).map((peer) =>
+    finding('replica-behind', 'warning', path, `${title} has a replica on ${peer.name} that ${behind(peer, now - elected)}.`,
+      `Check ${peer.name} before you stop another server, or the group may lose its quorum.`));
   if (replicas.length && now - elected < NEWS && elected - Date.parse(info.created) > 10_000) {
     found.push(finding('elected', 'info', path, `${title} elected ${leader} as its leader ${duration(now - elected)} ago.`,
       'Elections without a restart or a request point to a slow disk or network.'));

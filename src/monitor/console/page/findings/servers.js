@@ -23,7 +23,7 @@ export function serverFindings(servers, meta, now) {
 function silent({ name, varz }, now) {
   const since = varz ? `has been silent for ${duration(now - Date.parse(varz.now))}` : 'is silent';
   return finding('silent', 'critical', ['servers', name], `Server ${name} ${since}.`,
-    'Check that its process runs, and that the other servers can reach its route port.');
+    'Check that its process runs, and that the other servers can reach its route port. Streams and consumers that only it holds may be missing from the lists.');
 }
 
 /** @param {Doc} meta @param {Server[]} servers */

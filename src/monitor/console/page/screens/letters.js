@@ -4,6 +4,7 @@ import { js } from '../data/jetstream.js';
 import { ADVISORIES, KEPT_READ, keptLetters } from '../data/letters.js';
 import { stored } from '../data/messages.js';
 import { streamPath } from '../findings/finding.js';
+import { overlap } from '../nats/subjects.js';
 import { actionButton } from '../ui/dialog.js';
 import { h } from '../ui/dom.js';
 import { ago, number } from '../ui/format.js';
@@ -42,6 +43,10 @@ function sendAgain(view, stream, seq) {
     if (!message) throw new Error(`${stream} no longer has message ${seq}. A work queue drops a message that is terminated.`);
     const { streams } = await view.session.api(js('STREAM.NAMES', [], { subject: message.subject }));
     if (!streams?.includes(stream)) throw new Error(`${stream} takes no publishes on ${message.subject}. Send it again where it came from.`);
+    const { subject_transform: transform } = (await view.session.api(js('STREAM.INFO', [stream]))).config;
+    if (transform && overlap(transform.src || '>', message.subject)) {
+      throw new Error(`${stream} would transform ${message.subject} once more. Send it again where it came from.`);
+    }
     // The old message's id would make the copy a duplicate, and its rollup would purge the stream.
     const headers = message.headers.filter(([name]) => !/^nats-/i.test(name));
     return {

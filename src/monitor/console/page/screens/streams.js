@@ -15,7 +15,11 @@ import { blank, heading, link, meter, muted, replicas, twoLines } from '../ui/wi
 export const RETENTIONS = { limits: 'Limits', interest: 'Interest', workqueue: 'Work queue' };
 
 /** Says whose streams or consumers a list has. @param {Session} session */
-export const scopeOf = ({ mode, home }) => ({ monitor: ` on ${home.server_name}`, account: '', system: ' in all accounts' })[mode];
+export function scopeOf({ mode, home, servers }) {
+  if (mode !== 'system') return mode === 'monitor' ? ` on ${home.server_name}` : '';
+  const silent = [...servers.values()].filter(({ state }) => state === 'silent').map(({ name }) => name);
+  return ` in all accounts${silent.length ? `; those that are only on ${silent.join(' or ')} may be missing` : ''}`;
+}
 
 /** The column of accounts, for those who see several. @param {Session} session @param {Account[]} accounts @returns {Column<Asset>[]} */
 export function accountColumn(session, accounts) {
@@ -70,7 +74,7 @@ export const REPLICAS = choice('num_replicas', 'Replicas', { 1: '1', 2: '2', 3: 
 /** The settings that have a field, and how its text is read. @type {[Field, (text: string) => unknown, (value: any) => string][]} */
 const SETTINGS = [
   [{ name: 'subjects', label: 'Subjects', hint: 'Separated by spaces, such as orders.>' },
-    (text) => text.split(/\s+/).filter(Boolean).map((subject) => checked(subject.replace(/,$/, ''))), (all) => all.join(' ')],
+    (text) => text.split(/\s+/).filter(Boolean).map(checked), (all) => all.join(' ')],
   [{ name: 'description', label: 'Description' }, String, String],
   [REPLICAS, Number, String],
   [choice('discard', 'When full', { old: 'Drop the oldest', new: 'Refuse new messages' }), String, String],
@@ -115,6 +119,7 @@ export function edit(view, name) {
   return actionButton(view, 'Edit', ['account', `$JS.API.STREAM.UPDATE.${name}`], async () => ({
     title: `Edit ${name}`,
     about: 'A lower limit removes messages at once.',
+    confirm: name,
     // What the screen shows may be seconds old, and would undo somebody's change.
     fields: fieldsOf((await view.session.api(js('STREAM.INFO', [name]))).config),
     request: (values) => js('STREAM.UPDATE', [name], configOf(name, values)),

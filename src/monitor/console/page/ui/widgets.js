@@ -4,7 +4,7 @@ import { FULL, NEAR } from '../findings/finding.js';
 import { behind } from '../findings/groups.js';
 import { stringify } from '../nats/json.js';
 import { h } from './dom.js';
-import { NONE, number, percent } from './format.js';
+import { NONE, now, number, percent } from './format.js';
 import { href } from './view.js';
 
 /** Outlines in a square of 24. @type {Record<string, string>} */
@@ -115,7 +115,7 @@ export function replicas({ info: { cluster }, source }) {
   /** @type {Doc[]} */
   const peers = (cluster.replicas ?? []).filter((/** @type {Doc} */ peer) => peer.name !== cluster.leader);
   return h('span.badges', h('span.badge.info', { title: 'Leader' }, `★ ${cluster.leader}`), peers.map((peer) => {
-    const problem = source === 'leader' && behind(peer);
+    const problem = source === 'leader' && behind(peer, now() - Date.parse(cluster.leader_since));
     return problem ? h('span.badge.warning', { title: `${peer.name} ${problem}` }, `${peer.name} behind`) : badge('plain', peer.name);
   }));
 }
