@@ -8,7 +8,7 @@
 use super::subject_set::{QueueMatch, Star, SubjectSet};
 use super::users::{Permissions, ResponsePermission, SubjectPermission};
 use crate::base::text::quote;
-use crate::wire::mqtt::topic::{CARRIERS, Carried, carried};
+use crate::wire::mqtt::topic::{CARRIERS, Carried, carried, stored_will};
 use crate::wire::subject;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -158,6 +158,7 @@ impl Checker {
     /// This does not apply to servers, which store the messages of their own clients there.
     pub fn denies_publish_by_mqtt(&self, subject: &[u8]) -> bool {
         self.publish.denies_carried(subject)
+            || stored_will(subject).is_some_and(|own| !self.can_publish(own))
     }
 
     /// Whether a message on `subject` would show a client one to a denied subject; see

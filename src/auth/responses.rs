@@ -63,6 +63,11 @@ impl ReplyTracker {
         self.recent.answer(subject, permission, now) || self.older.answer(subject, permission, now)
     }
 
+    /// Whether [`Self::allow`] may permit a response to `subject`. This counts none.
+    pub fn awaits(&self, subject: &[u8]) -> bool {
+        [&self.recent, &self.older].iter().any(|replies| replies.by_subject.contains_key(subject))
+    }
+
     /// Frees the memory of expired subjects. Call it periodically for connections that receive no
     /// messages.
     pub fn forget_stale(&mut self, now: Mono) {

@@ -256,6 +256,24 @@ pub const MQTT_NAME_MAX: usize = 255;
 pub const MQTT_FILTERS_MAX: usize = 16 * 1024;
 /// Most bytes of all topic filters of an MQTT session. Each change writes them all again.
 pub const MQTT_SESSION_MAX: usize = 2 * 1024 * 1024;
+/// Most consumers of an MQTT session. Its record holds the configuration of each.
+pub const MQTT_CONSUMERS_MAX: usize = 16 * 1024;
+/// Most shared subscriptions of an MQTT session. Each ack looks at all of them.
+pub const MQTT_SHARED_MAX: usize = 1024;
+/// Most bytes of a consumer's deliveries that wait in memory for an MQTT client's window. Further
+/// ones are fetched again when their turn comes.
+pub const MQTT_QUEUE_MAX: usize = 4 * 1024 * 1024;
+/// Most bytes of unreleased messages with QoS 2 that an MQTT connection keeps in memory. Further
+/// ones are read from their stream.
+pub const MQTT_UNRELEASED_MAX: usize = 4 * 1024 * 1024;
+/// Most unreleased messages of a client of MQTT 5: the server's "receive maximum".
+pub const MQTT_RECEIVE_MAX: u16 = 1024;
+/// Most topic aliases of an MQTT connection, in each direction.
+pub const MQTT_ALIASES_MAX: u16 = 64;
+/// Most requests of an MQTT connection that NATS services can answer.
+pub const MQTT_REQUESTS_MAX: usize = 1024;
+/// Most bytes of the response topics and correlation data of those requests.
+pub const MQTT_REQUEST_BYTES_MAX: usize = 1024 * 1024;
 
 // File descriptors
 

@@ -598,6 +598,12 @@ impl Endpoint {
         }
     }
 
+    /// Whether [`Endpoint::reply_allowed`] may hold for `subject`. This counts no answer.
+    pub fn awaits_reply(&self, subject: &[u8]) -> bool {
+        let special = self.special.lock();
+        special.as_ref().and_then(|s| s.replies.as_ref()).is_some_and(|open| open.awaits(subject))
+    }
+
     /// Whether publishing to `subject` answers a delivered request. Counts the answer.
     pub fn reply_allowed(&self, subject: &[u8], now: Mono) -> bool {
         let mut special = self.special.lock();

@@ -312,7 +312,7 @@ fn websocket(old: &WebsocketOptions, new: &WebsocketOptions) -> Compared {
     }
 }
 
-/// Only certificates and the options for new streams and consumers may change. Upstream logs all of
+/// Only certificates and the options for new streams, consumers and connections may change. Upstream logs all of
 /// them if one has changed.
 fn mqtt(old: &MqttOptions, new: &MqttOptions) -> Compared {
     if old == new {
@@ -329,6 +329,9 @@ fn mqtt(old: &MqttOptions, new: &MqttOptions) -> Compared {
         stream_replicas: 0,
         consumer_memory_storage: false,
         consumer_inactive_threshold: Duration::ZERO,
+        max_keep_alive_s: 0,
+        max_session_expiry_s: 0,
+        server_reference: String::new(),
         ..block.clone()
     };
     let (was, is) = (rest(old), rest(new));

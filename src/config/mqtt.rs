@@ -44,6 +44,14 @@ pub struct MqttOptions {
     pub reject_qos2_pub: bool,
     /// Treat subscriptions with QoS 2 as QoS 1.
     pub downgrade_qos2_sub: bool,
+    /// The longest keep-alive of MQTT 5 clients, in seconds; 0 is no limit.
+    pub max_keep_alive_s: u16,
+    /// The longest time that a session of MQTT 5 outlives its connection, in seconds; 0 is no limit.
+    pub max_session_expiry_s: u32,
+    /// Where MQTT 5 clients are sent in lame duck mode.
+    pub server_reference: String,
+    /// `$share/` begins a shared subscription for clients of MQTT 3.1.1, too.
+    pub v3_shared_subscriptions: bool,
     /// Whether `ack_wait` was negative, which validation refuses.
     pub(super) negative_ack_wait: bool,
     /// Whether `js_api_timeout` was negative, which validation refuses.
@@ -109,7 +117,26 @@ fn field(entry: Item<'_>, mqtt: &mut MqttOptions, cx: &mut Cx<'_>) -> Result<(),
         }
         "reject_qos2_publish" => mqtt.reject_qos2_pub = entry.boolean()?,
         "downgrade_qos2_subscribe" => mqtt.downgrade_qos2_sub = entry.boolean()?,
+        "max_keep_alive" => mqtt.max_keep_alive_s = seconds("max_keep_alive", entry, cx, u16::MAX)?,
+        "max_session_expiry" => {
+            mqtt.max_session_expiry_s = seconds("max_session_expiry", entry, cx, u32::MAX)?;
+        }
+        "server_reference" => mqtt.server_reference = entry.text()?,
+        "v3_shared_subscriptions" => mqtt.v3_shared_subscriptions = entry.boolean()?,
         _ => cx.unknown(entry),
     }
     Ok(())
+}
+
+/// Reads a duration that MQTT sends as a number of seconds.
+fn seconds<T: TryFrom<i64> + std::fmt::Display>(
+    name: &'static str,
+    entry: Item<'_>,
+    cx: &mut Cx<'_>,
+    max: T,
+) -> Result<T, ConfigError> {
+    const SECOND: i64 = 1_000_000_000;
+    let ns = cx.duration(name, entry).0;
+    let whole = T::try_from(ns / SECOND).ok().filter(|_| ns % SECOND == 0);
+    whole.ok_or_else(|| entry.error(format!("{name} must be whole seconds between 0 and {max}")))
 }

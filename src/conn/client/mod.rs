@@ -109,8 +109,8 @@ struct Ctl {
     cookies: Option<Box<Cookies>>,
     /// The client address that an HTTP proxy forwarded. It can be forged, so it is only logged.
     forwarded_for: Option<IpAddr>,
-    /// An MQTT client's id and keep-alive timeout; zero means no timeout.
-    mqtt: Option<Box<(String, Duration)>>,
+    /// What an MQTT client's CONNECT said.
+    mqtt: Option<Box<mqtt::Said>>,
     ping_due: Option<Mono>,
     auth_due: Option<Mono>,
     expiry_due: Option<Mono>,

@@ -8,6 +8,7 @@ use crate::base::text::quote;
 use crate::broker::CloseReason;
 use crate::conn::context::Context;
 use crate::conn::timers::{Due, Kind};
+use crate::wire::mqtt::Version;
 use crate::wire::mqtt::answer::{code, connack};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,6 +17,15 @@ use std::time::Duration;
 
 /// Prefixes of the deliver subjects of MQTT consumers.
 const DELIVERIES: [&[u8]; 2] = [b"$MQTT.sub.", b"$MQTT.deliver.pubrel."];
+
+/// What an MQTT client's CONNECT said.
+#[derive(Debug)]
+pub(super) struct Said {
+    pub(super) id: String,
+    version: Version,
+    /// The keep-alive timeout; zero means none.
+    silence: Duration,
+}
 
 impl Client {
     pub(super) fn speaks_mqtt(&self) -> bool {
@@ -32,10 +42,10 @@ impl Client {
     }
 
     /// Sets the MQTT client id, which log lines show from now on.
-    pub(in crate::conn) fn name_mqtt(&self, id: &str) {
+    pub(in crate::conn) fn name_mqtt(&self, id: &str, version: Version) {
         let mut ctl = self.ctl();
         ctl.label_suffix = format!(" - {}", quote(id.as_bytes())).into_boxed_str();
-        ctl.mqtt = Some(Box::new((id.to_owned(), Duration::ZERO)));
+        ctl.mqtt = Some(Box::new(Said { id: id.to_owned(), version, silence: Duration::ZERO }));
     }
 
     /// Starts the keep-alive timer, which closes the client after `silence` without input.
@@ -45,7 +55,7 @@ impl Client {
             let mut ctl = self.ctl();
             ctl.last_ping_in = now;
             if let Some(mqtt) = &mut ctl.mqtt {
-                mqtt.1 = silence;
+                mqtt.silence = silence;
             }
         }
         self.await_mqtt(now.after(silence));
@@ -75,7 +85,7 @@ impl Client {
         let until = {
             let ctl = self.ctl();
             let Some(mqtt) = &ctl.mqtt else { return };
-            ctl.last_ping_in.after(mqtt.1)
+            ctl.last_ping_in.after(mqtt.silence)
         };
         if until <= now { self.close(CloseReason::ReadError) } else { self.await_mqtt(until) }
     }
@@ -84,6 +94,10 @@ impl Client {
     pub(super) fn send_refusal(&self) {
         if !self.speaks_mqtt() {
             return self.send_err("Authorization Violation");
+        }
+        // The reader tells a client of MQTT 5 why its connection ends.
+        if self.ctl().mqtt.as_ref().is_some_and(|mqtt| mqtt.version == Version::V5) {
+            return;
         }
         if self.traced() {
             self.trace_out("CONNACK", format!("sp=false rc={}", code::NOT_AUTHORIZED).as_bytes());

@@ -330,16 +330,22 @@ impl Caller {
 
     /// Subscribes a client of another protocol, unless `sid` is already in use. Returns whether the
     /// subscription now exists, and logs permission and limit violations.
-    pub(in crate::conn) fn subscribe_to(&self, state: &State, subject: &[u8], sid: &[u8]) -> bool {
+    pub(in crate::conn) fn subscribe_to(
+        &self,
+        state: &State,
+        subject: &[u8],
+        queue: &[u8],
+        sid: &[u8],
+    ) -> bool {
         if self.endpoint.sub(self.hub.seed, sid).is_some() {
             return true;
         }
-        if let Err(problem) = self.may_subscribe(state, subject, b"") {
-            let (_, log) = problem.texts(subject, b"", sid);
+        if let Err(problem) = self.may_subscribe(state, subject, queue) {
+            let (_, log) = problem.texts(subject, queue, sid);
             self.client.log_error(&log);
             return false;
         }
-        let sub = Arc::new(Subscription::new(Arc::downgrade(&self.endpoint), subject, b"", sid));
+        let sub = Arc::new(Subscription::new(Arc::downgrade(&self.endpoint), subject, queue, sid));
         if self.endpoint.add_sub(self.hub.seed, &sub).is_err() {
             return false;
         }

@@ -141,7 +141,7 @@ impl Client {
             subs: Vec::new(),
             proxy_key: ctl.proxy_key.clone(),
             profile: ctl.profile.clone(),
-            mqtt_client: ctl.mqtt.as_ref().map(|mqtt| mqtt.0.clone()).unwrap_or_default(),
+            mqtt_client: ctl.mqtt.as_ref().map(|mqtt| mqtt.id.clone()).unwrap_or_default(),
         }
     }
 

@@ -107,7 +107,8 @@ impl Inbound<'_> {
     /// Whether the peer may reach the subjects that a message to `subject` goes on to. As upstream,
     /// an `allow` list names the subjects before mappings.
     fn may_end_up(&self, user: &Checker, subject: &[u8], is_listed: bool) -> bool {
-        if let Some(topic) = MQTT_STORES.iter().find_map(|store| subject.strip_prefix(*store)) {
+        let stored = MQTT_STORES.iter().find_map(|store| subject.strip_prefix(*store));
+        if let Some(topic) = stored.or_else(|| crate::wire::mqtt::topic::stored_will(subject)) {
             // An `allow` list says what crosses to this side, not what the peer may keep here.
             return !user.denies_publish(topic);
         }

@@ -1,13 +1,14 @@
 //! The JetStream API client through which MQTT persists all its state.
 
-use super::names::is_name;
-use super::receiver::Receiver;
+use super::names::{MESSAGES, is_name};
+use super::receiver::{Kept, Receiver};
 use crate::base::json;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::text::{go_duration, parse_u64, quote};
 use crate::broker::{Account, Arrival, Endpoint, Hub, Post, Posts, service};
 use crate::wire::json::Decoder;
 use crate::wire::mqtt::topic::RESERVED;
+use crate::wire::mqtt::{Ack, Reason, Version, kind as packet};
 use data_encoding::BASE64;
 use hashbrown::HashMap;
 use serde::de::DeserializeOwned;
@@ -22,6 +23,9 @@ use tokio::sync::{Semaphore, oneshot};
 /// More requests at once would only wait in JetStream's queue, which is bounded.
 const REQUESTS_MAX: usize = 256;
 
+/// Begins the last token of reply subjects. Those of upstream's servers have no hyphen.
+pub(super) const OURS: &str = "rs-";
+
 /// The kinds of requests. Their names are a token of the reply subject, where other servers see
 /// them.
 #[allow(missing_docs)]
@@ -33,6 +37,8 @@ pub(super) mod kind {
     pub(in super::super) const STREAM_NAMES: &str = "SN";
     pub(in super::super) const CREATE_CONSUMER: &str = "CC";
     pub(in super::super) const DELETE_CONSUMER: &str = "CD";
+    pub(in super::super) const CONSUMER_INFO: &str = "CI";
+    pub(in super::super) const PING: &str = "PI";
     pub(in super::super) const STORE: &str = "MS";
     pub(in super::super) const GET: &str = "ML";
     pub(in super::super) const DELETE: &str = "MD";
@@ -64,6 +70,7 @@ impl ApiError {
     pub(super) const NO_SEQUENCE: u32 = 10043;
     pub(super) const STREAM_EXISTS: u32 = 10058;
     pub(super) const NO_STREAM: u32 = 10059;
+    pub(super) const WRONG_SEQUENCE: u32 = 10071;
     const STORE_FAILED: u32 = 10077;
 
     pub(super) fn is(&self, wanted: u32) -> bool {
@@ -123,8 +130,10 @@ pub(super) struct Stored {
 #[derive(Debug)]
 pub(super) enum Then {
     Nothing,
-    /// Send this packet to the client.
-    Answer([u8; 4]),
+    /// Send this PUBACK to the client.
+    Answer(Ack),
+    /// The message is an unreleased one with this identifier. Send its PUBREC.
+    Receive(u16),
     /// Publish an ack to this subject.
     Acknowledge(Box<[u8]>),
     /// The message is a retained one with this subject. A failure is only logged.
@@ -136,14 +145,15 @@ pub(super) enum Then {
 struct Settled {
     client: Option<Arc<Receiver>>,
     count: u32,
-    answers: Vec<[u8; 4]>,
+    answers: Vec<Ack>,
+    kept: Vec<(u16, Kept)>,
 }
 
 impl Settled {
     fn flush(&mut self) {
-        let Self { client, count, answers } = std::mem::take(self);
+        let Self { client, count, answers, kept } = std::mem::take(self);
         if let Some(client) = client {
-            client.paid(count, &answers);
+            client.paid(count, &answers, &kept);
         }
     }
 }
@@ -209,7 +219,7 @@ impl Api {
             server,
             prefix,
             timeout,
-            secret: hub.rng().letters(12),
+            secret: format!("{OURS}{}", hub.rng().letters(12)),
             next: AtomicU64::new(0),
             waiting: Mutex::new(Rank::Leaf, HashMap::new()),
             permits: Semaphore::new(REQUESTS_MAX),
@@ -270,6 +280,40 @@ impl Api {
         }
     }
 
+    /// Posts a NAK to `subject`, so that the consumer delivers that message again.
+    pub(super) fn reject(&self, posts: &mut Posts, subject: &[u8]) {
+        posts.post(&self.post(subject, b"", b"", b"-NAK"));
+    }
+
+    /// Posts a pull request for a consumer of messages.
+    pub(super) fn pull(&self, posts: &mut Posts, consumer: &str, inbox: &str, request: &str) {
+        if let Ok(to) = self.subject("CONSUMER.MSG.NEXT", &[MESSAGES.0, consumer]) {
+            posts.post(&self.post(to.as_bytes(), inbox.as_bytes(), b"", request.as_bytes()));
+        }
+    }
+
+    /// Publishes what was posted outside of a batch.
+    pub(super) fn send(&self, posts: Posts) {
+        if !posts.is_empty() {
+            service::publish(&self.hub, &self.endpoint, |all| all.append(posts));
+        }
+    }
+
+    /// Whether another server serves MQTT in this account. Upstream's servers do not answer.
+    pub(super) async fn ping(&self, server: &str) -> bool {
+        let subject = format!("{RESERVED}JSA.{server}.{}", kind::PING);
+        self.ask(kind::PING, "", &subject, b"", b"").await.is_ok()
+    }
+
+    /// Answers a [ping](Self::ping), but on no subject that a client may have chosen.
+    fn pong(&self, arrival: &Arrival<'_>, posts: &mut Posts) {
+        let is_ping = |subject| crate::wire::subject::token_at(subject, 4) == kind::PING.as_bytes();
+        if arrival.reply.starts_with(b"$MQTT.JSA.") && is_ping(arrival.reply) && is_ping(arrival.to)
+        {
+            posts.post_unmapped(&self.post(arrival.reply, b"", b"", b""));
+        }
+    }
+
     /// Posts a client's message to a stream. The client's reader waits for the stream's ack.
     pub(super) fn store(
         &self,
@@ -309,7 +353,7 @@ impl Api {
                 Some(Waiting::Stored(stored)) => {
                     self.stored(stored, arrival.payload, &mut settled, posts)
                 }
-                None => {}
+                None => self.pong(arrival, posts),
             }
         }
         settled.flush();
@@ -317,21 +361,42 @@ impl Api {
 
     fn stored(&self, stored: Stored, answer: &[u8], settled: &mut Settled, posts: &mut Posts) {
         let Stored { client, then } = stored;
-        let failure = check(answer).err().filter(|e| !e.is_repeated());
+        let outcome = sequence(answer);
+        let kept = match &outcome {
+            Ok(seq) => Kept::At(*seq),
+            Err(e) if e.is_repeated() => Kept::Before,
+            Err(_) => Kept::Not,
+        };
+        let failure = outcome.err().filter(|_| kept == Kept::Not);
         if failure.is_some()
             || settled.client.as_ref().is_some_and(|last| !Arc::ptr_eq(last, &client))
         {
             settled.flush();
         }
-        match (failure, then) {
-            (None, Then::Nothing | Then::Retained(_)) => {}
-            (None, Then::Answer(packet)) => settled.answers.push(packet),
-            (None, Then::Acknowledge(subject)) => self.acknowledge(posts, &subject),
+        let mut reason = Reason::SUCCESS;
+        match (&failure, &then) {
+            (None, _) => {}
             (Some(e), Then::Retained(subject)) => client.log_error(&format!(
                 "unable to store retained message for account {:?}, subject {subject:?}: {e}",
                 self.account.name
             )),
+            (Some(e), Then::Answer(_) | Then::Receive(_))
+                if client.peer().version == Version::V5 =>
+            {
+                client.log_error(&format!("unable to store message: {e}"));
+                reason = Reason::QUOTA;
+            }
             (Some(e), _) => client.fail(&e.to_string()),
+        }
+        match then {
+            _ if failure.is_some() && !reason.is_error() => {}
+            Then::Nothing | Then::Retained(_) => {}
+            Then::Answer(ack) => settled.answers.push(ack.because(reason)),
+            Then::Receive(identifier) => {
+                settled.kept.push((identifier, kept));
+                settled.answers.push(Ack::new(packet::PUBREC, identifier).because(reason));
+            }
+            Then::Acknowledge(subject) => self.acknowledge(posts, &subject),
         }
         settled.client = Some(client);
         settled.count += 1;
@@ -368,11 +433,18 @@ impl Api {
 
     /// Waits until the streams have acked all of the client's messages.
     pub(super) async fn settle(&self, client: &Arc<Receiver>) -> Result<(), ApiError> {
-        if self.hub.env.clock().timeout(self.timeout, client.settled()).await.is_some() {
+        if self
+            .hub
+            .env
+            .clock()
+            .timeout(self.timeout, client.until(|| client.is_settled()))
+            .await
+            .is_some()
+        {
             return Ok(());
         }
         self.forget(client);
-        Err(self.timed_out(kind::STORE, super::names::MESSAGES.1))
+        Err(self.timed_out(kind::STORE, MESSAGES.1))
     }
 
     /// The subject of a request: `$JS.API.`, the operation, and the names of a stream and a
@@ -421,13 +493,7 @@ impl Api {
         headers: &[u8],
         payload: &[u8],
     ) -> Result<u64, ApiError> {
-        #[derive(Default, Deserialize)]
-        #[serde(default)]
-        struct Put {
-            seq: u64,
-        }
-        let answer = self.ask(kind, about, subject, headers, payload).await?;
-        Ok(read::<Put>(&answer)?.seq)
+        sequence(&self.ask(kind, about, subject, headers, payload).await?)
     }
 
     /// Fetches the message that `which` selects from a stream.
@@ -449,6 +515,17 @@ impl Api {
         self.request::<Nothing>(kind::DELETE, "STREAM.MSG.DELETE", &[stream], &deletion)
             .await
             .map(drop)
+    }
+
+    /// Deletes the messages that match `filter`; with `below` above 0, only those before it.
+    pub(super) async fn purge(
+        &self,
+        stream: &str,
+        filter: &str,
+        below: u64,
+    ) -> Result<(), ApiError> {
+        let request = serde_json::json!({ "filter": filter, "seq": below });
+        self.request::<Nothing>(kind::DELETE, "STREAM.PURGE", &[stream], &request).await.map(drop)
     }
 
     /// Deletes a message without waiting for the answer.
@@ -494,13 +571,21 @@ impl Deletion {
 #[serde(default)]
 pub(super) struct Nothing {}
 
-/// Returns the error in a response. Skips decoding for a plain ack, the common case.
-fn check(answer: &[u8]) -> Result<(), ApiError> {
-    if answer.starts_with(br#"{"stream":"#) && memchr::memmem::find(answer, b"\"error\"").is_none()
-    {
-        return Ok(());
+/// The sequence in a stream's ack. Skips decoding for a plain ack, the common case.
+fn sequence(answer: &[u8]) -> Result<u64, ApiError> {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Put {
+        seq: u64,
     }
-    read::<Nothing>(answer).map(drop)
+    let plain = || {
+        let fields = answer.strip_prefix(br#"{"stream":"#)?.strip_suffix(b"}")?;
+        let (before, digits) = fields.split_at(memchr::memrchr(b':', fields)? + 1);
+        let is_plain =
+            before.ends_with(br#""seq":"#) && memchr::memmem::find(before, b"\"error\"").is_none();
+        parse_u64(digits).filter(|_| is_plain)
+    };
+    plain().map_or_else(|| read::<Put>(answer).map(|put| put.seq), Ok)
 }
 
 fn read<T: DeserializeOwned + Default>(answer: &[u8]) -> Result<T, ApiError> {

@@ -1,156 +1,243 @@
-//! Handles an MQTT client's CONNECT and the cleanup after its disconnect.
+//! Handles an MQTT client's CONNECT.
 
-use super::connection::{Connection, Ended, Link};
-use super::max_ack_pending;
-use super::session::{Session, Unusable};
+use super::connection::Connection;
+use super::ended::Ended;
+use super::receiver::Link;
+use super::requests::Requests;
+use super::session::{Live, NEVER, Session, Unusable};
 use super::sessions::Sessions;
-use super::subscribe::Asked;
+use super::{max_ack_pending, wall_ms, will};
 use crate::auth::claims::{User, decode};
+use crate::base::limits::{MQTT_ALIASES_MAX, MQTT_RECEIVE_MAX};
 use crate::broker::CloseReason;
-use crate::conn::context::Phase;
+use crate::config::mqtt::MqttOptions;
 use crate::wire::connect::Connect as Options;
-use crate::wire::mqtt::answer::{code, connack};
-use crate::wire::mqtt::{Connect, Refused};
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
+use crate::wire::mqtt::answer::{code, connack, connack5};
+use crate::wire::mqtt::{Connect, Property, Reason, Refused, Version};
+use std::sync::Arc;
 use std::time::Duration;
+
+/// How long a new connection waits for the one that it replaces to publish its will.
+const HANDOVER_MAX: Duration = Duration::from_secs(2);
+
+/// What the server grants, if that is not what the client asked for.
+#[derive(Default)]
+struct Granted {
+    has_assigned_id: bool,
+    keep_alive_s: Option<u16>,
+    session_expiry_s: Option<u32>,
+}
+
+impl Granted {
+    /// Changes a CONNECT to what the server grants.
+    fn apply(
+        connect: &mut Connect,
+        options: &MqttOptions,
+        new_id: impl FnOnce() -> String,
+    ) -> Self {
+        let mut granted = Self { has_assigned_id: connect.client_id.is_empty(), ..Self::default() };
+        if granted.has_assigned_id {
+            connect.client_id = new_id();
+        }
+        if connect.version == Version::V3 {
+            connect.session_expiry_s = if connect.clean { 0 } else { NEVER };
+            return granted;
+        }
+        let max = options.max_keep_alive_s;
+        if max > 0 && !(1..=max).contains(&connect.keep_alive_s) {
+            (connect.keep_alive_s, granted.keep_alive_s) = (max, Some(max));
+        }
+        let expiry_s = capped_expiry(connect.session_expiry_s, options);
+        if expiry_s != connect.session_expiry_s {
+            (connect.session_expiry_s, granted.session_expiry_s) = (expiry_s, Some(expiry_s));
+        }
+        granted
+    }
+}
+
+/// The session expiry that a client of MQTT 5 gets.
+pub(super) fn capped_expiry(seconds: u32, options: &MqttOptions) -> u32 {
+    if options.max_session_expiry_s == 0 {
+        seconds
+    } else {
+        seconds.min(options.max_session_expiry_s)
+    }
+}
+
+fn unable(problem: impl std::fmt::Display) -> Ended {
+    Ended::because(Reason::UNAVAILABLE, format!("unable to connect: {problem}"))
+}
 
 impl Connection {
     /// Handles a CONNECT: authenticates the client and gives it its session.
     pub(super) async fn connect(&mut self, body: &[u8]) -> Result<(), Ended> {
         let client = self.inner.who.client.clone();
-        let mut connect = Connect::read(body, self.refuses_qos2).map_err(|refused| {
-            let Refused { code, client_id, problem } = refused;
-            client.name_mqtt(&client_id);
-            if let Some(code) = code {
-                self.client.send(&connack(code, false));
-            }
-            Ended::from(problem)
-        })?;
-        if connect.client_id.is_empty() {
-            connect.client_id = client.ctx().hub.rng().letters(22);
+        let (ctx, mut connect) = (client.ctx(), self.read_connect(body)?);
+        let options = ctx.settings.load().options.clone();
+        let granted = Granted::apply(&mut connect, &options.mqtt, || ctx.hub.rng().letters(22));
+        client.name_mqtt(&connect.client_id, self.version);
+        self.trace_in("CONNECT", || describe(&connect));
+        let reads_jwts = ctx.operator.is_some() || self.inner.admits_strangers();
+        self.inner.identify_by(credentials(&connect, reads_jwts)).await?;
+        let sessions = ctx.mqtt.sessions(ctx, &client.account()).await.map_err(unable)?;
+        if self.version == Version::V5 {
+            sessions.listen_for_replies();
         }
-        client.name_mqtt(&connect.client_id);
-        self.trace_in("CONNECT", &describe(&connect));
-        let reads_jwts = client.ctx().operator.is_some() || self.inner.admits_strangers();
-        let identified = self.inner.identify_by(credentials(&connect, reads_jwts)).await;
-        identified.map_err(|reason| Ended(reason, None))?;
-        let account = client.account();
-        let unable = |problem: String| Ended::from(format!("unable to connect: {problem}"));
-        let opened = client.ctx().mqtt.sessions(client.ctx(), &account).await;
-        let sessions = opened.map_err(unable)?;
-        let reserved = sessions.reserve(&connect.client_id).await;
-        let _reserved = reserved.map_err(|(reason, problem)| {
-            Ended(reason, problem.map(|problem| format!("unable to connect: {problem}")))
-        })?;
-        let about = |problem: String| {
-            unable(format!(
-                "{problem} for account {:?}, session {:?}",
-                account.name, connect.client_id
-            ))
-        };
-        let found = match sessions.find(&connect.client_id).await {
-            Ok(found) => found,
-            Err(Unusable::Record(problem)) => return Err(about(problem)),
-            Err(Unusable::Collision) => {
-                self.client.send(&connack(code::CLIENT_ID, false));
-                return Err(about("stored session does not match client ID".to_owned()));
-            }
-        };
-        let (session, present) = self.take(&sessions, found, &connect).await.map_err(unable)?;
-        let max = max_ack_pending(&client.ctx().settings.load().options.mqtt);
-        self.client.max_inflight.store(max, Ordering::Relaxed);
-        self.client.enter(&session, &account);
-        self.link = Some(Link { sessions, session: session.clone() });
-        self.will = connect.will.take();
+        let _reserved = sessions.reserve(&connect.client_id).await?;
+        let session = self.find(&sessions, &connect.client_id).await?;
+        self.replace_holder(&sessions, &session).await;
+        let taken = self.take(&sessions, &session, &connect).await;
+        let present = taken.inspect_err(|_| sessions.abandon(&session))?;
+        self.stored_will = session.lock().will.as_ref().map(|will| will.seq);
+        let link = Link { sessions, session };
+        self.client.set_max_inflight(max_ack_pending(&options.mqtt));
+        self.client.enter(link.clone());
+        (self.link, self.will) = (Some(link.clone()), connect.will.take().map(Box::new));
         if connect.keep_alive_s > 0 {
             client.expect_every(Duration::from_millis(u64::from(connect.keep_alive_s) * 1500));
         }
-        self.client.send(&connack(code::ACCEPTED, present));
+        self.accept(&connect, &granted, &link.session, present)?;
         client.log_debug("Client connected");
-        let mut subs: Vec<Asked> = {
-            let state = session.lock();
-            state.subs.iter().map(|(subject, qos)| Asked::new(subject.clone(), *qos)).collect()
-        };
-        self.subscribe_to(&mut subs, false).await
+        match present {
+            true => Box::pin(self.resume(&link)).await,
+            false => Ok(()),
+        }
     }
 
-    /// Attaches the client to its session, disconnecting any previous holder. Also returns
-    /// CONNACK's "session present" flag.
-    async fn take(
-        &self,
-        sessions: &Arc<Sessions>,
-        found: Option<Arc<Session>>,
-        connect: &Connect,
-    ) -> Result<(Arc<Session>, bool), String> {
-        let (id, mut present) = (&connect.client_id, false);
-        let session = found.unwrap_or_else(|| Arc::new(Session::new(id)));
-        let (had_record, was_clean) = {
-            let state = session.lock();
-            (state.record > 0, state.clean)
-        };
-        if had_record {
-            present = !connect.clean && !was_clean;
-            if !present && let Err(problem) = session.clear(&sessions.api, true).await {
-                sessions.remove(&session);
-                return Err(problem);
+    fn read_connect(&mut self, body: &[u8]) -> Result<Connect, Ended> {
+        match Connect::read(body, self.refuses_qos2) {
+            Ok(connect) => {
+                self.version = connect.version;
+                self.client.meet(&connect);
+                Ok(connect)
+            }
+            Err(Refused { version, code, client_id, problem }) => {
+                self.version = version;
+                self.inner.who.client.name_mqtt(&client_id, version);
+                if let (Version::V3, Some(code)) = (version, code) {
+                    self.client.send(&connack(code, false));
+                }
+                Err(problem.into())
             }
         }
-        let before = {
-            let mut state = session.lock();
-            state.clean = connect.clean;
-            state.inflight.end_retained();
-            state.routes = Default::default();
-            std::mem::replace(&mut state.holder, Arc::downgrade(&self.client)).upgrade()
-        };
-        if let Some(before) = before {
+    }
+
+    /// The session of a client id, or a new one.
+    async fn find(&self, sessions: &Sessions, id: &str) -> Result<Arc<Session>, Ended> {
+        let account = &sessions.api.account.name;
+        let about =
+            |problem: &str| unable(format!("{problem} for account {account:?}, session {id:?}"));
+        match sessions.find(id).await {
+            Ok(found) => Ok(found.unwrap_or_else(|| Arc::new(Session::new(id)))),
+            Err(Unusable::Record(problem)) => Err(about(&problem)),
+            Err(Unusable::Collision) => {
+                if self.version == Version::V3 {
+                    self.client.send(&connack(code::CLIENT_ID, false));
+                }
+                let ended = about("stored session does not match client ID");
+                Err(Ended { reason: Some(Reason::BAD_CLIENT_ID), ..ended })
+            }
+        }
+    }
+
+    /// Closes the connection that has the session, and waits until it has left. Its will then
+    /// precedes all that the new one publishes.
+    async fn replace_holder(&self, sessions: &Sessions, session: &Session) {
+        let Some(before) = session.holder() else { return };
+        let (label, id) = (before.endpoint.label(), &session.id);
+        let was_open = before.endpoint.close(CloseReason::DuplicateClientId);
+        let clock = self.inner.who.hub.env.clock();
+        clock.timeout(HANDOVER_MAX, before.gone.notified()).await;
+        if was_open && !before.has_disconnected() {
             sessions.replaced(id);
-            let label = before.endpoint.label();
             self.inner.who.client.log_warn(&format!(
                 "Replacing old client {label:?} since both have the same client ID {id:?}"
             ));
-            before.endpoint.close(CloseReason::DuplicateClientId);
         }
-        sessions.add(&session);
-        // Save even if nothing changed, so that other servers see the takeover.
-        if let Err(problem) = session.save(&sessions.api, &sessions.domain).await {
-            sessions.remove(&session);
-            return Err(problem);
-        }
-        Ok((session, present))
     }
 
-    /// Releases the session after a disconnect, and publishes the will.
-    pub(super) async fn leave(&mut self) {
-        let Some(Link { sessions, session }) = self.link.clone() else { return };
-        // If another client took the session over, skip both the cleanup and the will.
-        let Ok(_reserved) = sessions.reserve_own(&session, &self.client) else { return };
-        sessions.api.forget(&self.client);
-        let clean = {
-            let mut state = session.lock();
-            state.holder = Weak::new();
-            state.inflight.end_retained();
-            state.routes = Default::default();
-            state.clean
+    /// Attaches the client to the session. Returns CONNACK's "session present" flag.
+    async fn take(
+        &self,
+        sessions: &Arc<Sessions>,
+        session: &Arc<Session>,
+        connect: &Connect,
+    ) -> Result<bool, Ended> {
+        let now_ms = wall_ms(&sessions.api.hub);
+        let (had_record, present, will_is_due) = {
+            let state = session.lock();
+            let has_passed = |at: Option<u64>| at.is_some_and(|at| at <= now_ms);
+            let present = state.record > 0
+                && !connect.clean
+                && state.expiry_s > 0
+                && !has_passed(state.ends_ms());
+            // A connection on another server publishes a will without a delay itself.
+            let has_delay = state.will_delay_s().is_some_and(|seconds| seconds > 0);
+            (state.record > 0, present, has_passed(state.will_due_ms()) || has_delay && !present)
         };
-        sessions.left(&session.id);
-        if self.inner.who.ctx().phase() == Phase::ShuttingDown {
-            // JetStream may have stopped already. The session is cleaned up when its client
-            // returns.
-            return;
+        will::end_stored(sessions, session, will_is_due).await.map_err(unable)?;
+        if had_record && !present {
+            session.clear(sessions, true).await.map_err(unable)?;
         }
-        // Before anything is awaited, since no reload reaches the connection any more.
-        if let Some(will) = self.will.take()
-            && let Err(Ended(_, Some(problem))) = self.publish_will(&will)
+        let will = match connect.will.as_ref().filter(|_| self.version == Version::V5) {
+            Some(will) => self.store_will(sessions, session, will).await.map_err(unable)?,
+            None => None,
+        };
         {
-            self.inner.who.client.log_error(&problem);
+            let mut state = session.lock();
+            (state.is_v5, state.expiry_s) = (self.version == Version::V5, connect.session_expiry_s);
+            (state.left_ms, state.is_unsaved, state.will) = (None, false, will);
+            state.holder = Arc::downgrade(&self.client);
+            state.outbox.rewind();
+            let requests = Requests::starting_at(sessions.api.hub.rng().below(1 << 48));
+            state.live = Live { requests, ..Live::default() };
         }
-        if clean {
-            sessions.remove(&session);
-            if let Err(problem) = session.clear(&sessions.api, false).await {
-                self.inner.who.client.log_error(&problem);
-            }
+        sessions.add(session);
+        // Save even if nothing changed, so that other servers see the takeover.
+        session.save(sessions).await.map_err(unable)?;
+        Ok(present)
+    }
+
+    /// Sends the CONNACK.
+    fn accept(
+        &self,
+        connect: &Connect,
+        granted: &Granted,
+        session: &Session,
+        present: bool,
+    ) -> Result<(), Ended> {
+        if self.version == Version::V3 {
+            self.client.send(&connack(code::ACCEPTED, present));
+            return Ok(());
         }
+        let inbox = format!("_INBOX/{}", session.hash);
+        let properties = [
+            Some(Property::ReceiveMaximum(MQTT_RECEIVE_MAX)),
+            Some(Property::TopicAliasMaximum(MQTT_ALIASES_MAX)),
+            self.max_payload()
+                .and_then(|max| u32::try_from(max.max(1)).ok())
+                .map(Property::MaximumPacketSize),
+            self.refuses_qos2.then_some(Property::MaximumQos(1)),
+            granted.has_assigned_id.then_some(Property::AssignedClientId(&connect.client_id)),
+            granted.keep_alive_s.map(Property::ServerKeepAlive),
+            granted.session_expiry_s.map(Property::SessionExpiry),
+            connect.wants_response_info.then_some(Property::ResponseInfo(&inbox)),
+        ];
+        let packet = connack5(
+            Reason::SUCCESS,
+            present,
+            &properties.into_iter().flatten().collect::<Vec<_>>(),
+        );
+        if packet.len() > self.client.peer().packet_max {
+            // No other packet may come first, so the client is told nothing.
+            let text = format!(
+                "the client's maximum packet size is below the CONNACK's {} bytes",
+                packet.len()
+            );
+            return Err(Ended { text: Some(text), ..CloseReason::ClientClosed.into() });
+        }
+        self.client.send(&packet);
+        Ok(())
     }
 }
 

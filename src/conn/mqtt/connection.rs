@@ -1,28 +1,25 @@
 //! Reads and processes what an MQTT client sends.
 //!
-//! PUBLISH packets and acks are handled inline, one batch per read. Packets that need a response
+//! PUBLISH packets, acks and most PUBRELs are handled inline, one batch per read. Packets that need a response
 //! from JetStream are handled one at a time, outside of the thread's batch.
 
 use super::Pace;
-use super::api::Stored;
-use super::names::{RELEASE, release};
-use super::publish::Cause;
-use super::receiver::Receiver;
-use super::session::Session;
-use super::sessions::Sessions;
+use super::ended::{Ended, too_large};
+use super::publish::Outlet;
+use super::receiver::{Link, Receiver};
+use super::unreleased::Unreleased;
 use crate::auth::users::ConnectionType;
-use crate::base::Mono;
 use crate::base::limits::{BATCHES_PER_TURN, INPUT_PER_FLUSH, MQTT_CONNECT_MAX, TURN_TIME};
 use crate::base::net::Stream;
 use crate::broker::endpoint::flag;
-use crate::broker::{Batch, CloseReason, Endpoint, Posts, Workspace, service};
+use crate::broker::{Batch, CloseReason, Endpoint, Posts, Workspace};
 use crate::conn::client::handshake::{self, Opened, Stay};
 use crate::conn::client::{Client, Identified};
 use crate::conn::context::Context;
 use crate::conn::input::until_closed;
 use crate::conn::websocket::{self, Upgraded};
-use crate::wire::mqtt::answer::{self, PINGRESP};
-use crate::wire::mqtt::{Malformed, Publish, Split, Will, identifier, kind, split, topic};
+use crate::wire::mqtt::answer::PINGRESP;
+use crate::wire::mqtt::{Ack, Malformed, Publish, Reason, Split, Version, Will, kind, split};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll, ready};
@@ -41,7 +38,18 @@ pub(super) struct Connection {
     pub(super) client: Arc<Receiver>,
     /// `None` before CONNECT.
     pub(super) link: Option<Link>,
-    pub(super) will: Option<Will>,
+    pub(super) version: Version,
+    pub(super) will: Option<Box<Will>>,
+    /// The sequence of the will's stored copy.
+    pub(super) stored_will: Option<u64>,
+    /// The topics of the client's aliases, from 1 on.
+    pub(super) aliases: Vec<Option<Arc<[u8]>>>,
+    /// `None` until the client uses QoS 2.
+    pub(super) unreleased: Option<Box<Unreleased>>,
+    /// The answer to a refused message. It waits for those to earlier messages.
+    pub(super) refusal: Option<Ack>,
+    /// Whether a subscription may have the option "no local".
+    pub(super) has_no_local: bool,
     /// `reject_qos2_publish`
     pub(super) refuses_qos2: bool,
     /// `downgrade_qos2_subscribe`
@@ -56,28 +64,8 @@ pub(super) struct Connection {
     resume: bool,
     /// Length of the packet at the front of `input`; 0 if unknown.
     need: usize,
-}
-
-/// The session of a connection.
-#[derive(Clone)]
-pub(super) struct Link {
-    pub(super) sessions: Arc<Sessions>,
-    pub(super) session: Arc<Session>,
-}
-
-/// Why a connection ends, with a line for the log.
-pub(super) struct Ended(pub(super) CloseReason, pub(super) Option<String>);
-
-impl From<Malformed> for Ended {
-    fn from(problem: Malformed) -> Self {
-        problem.to_string().into()
-    }
-}
-
-impl From<String> for Ended {
-    fn from(text: String) -> Self {
-        Self(CloseReason::ProtocolViolation, Some(text))
-    }
+    /// Whether the socket was read once more after a takeover.
+    is_drained: bool,
 }
 
 /// Why a turn ended.
@@ -137,7 +125,14 @@ async fn run(client: Arc<Client>, receiver: Arc<Receiver>) {
                 inner,
                 client: receiver,
                 link: None,
+                version: Version::V3,
                 will: None,
+                stored_will: None,
+                aliases: Vec::new(),
+                unreleased: None,
+                refusal: None,
+                has_no_local: false,
+                is_drained: false,
                 refuses_qos2: options.reject_qos2_pub,
                 downgrades_qos2: options.downgrade_qos2_sub,
                 posts: Posts::default(),
@@ -147,8 +142,8 @@ async fn run(client: Arc<Client>, receiver: Arc<Receiver>) {
                 need: 0,
             });
             drop(settings);
-            connection.run().await;
-            Box::pin(connection.leave()).await;
+            let ended = connection.run().await;
+            Box::pin(connection.leave(&ended)).await;
             Some(connection.inner.into_following())
         }
         Err(reason) => {
@@ -164,7 +159,7 @@ async fn run(client: Arc<Client>, receiver: Arc<Receiver>) {
 
 impl Connection {
     /// Reads until the connection ends.
-    async fn run(&mut self) {
+    async fn run(&mut self) -> Ended {
         let mut pace = Pace::new(self.inner.who.hub.env.clock());
         loop {
             let turn = std::future::poll_fn(|cx| self.poll_turn(cx)).await;
@@ -177,13 +172,11 @@ impl Connection {
                 Turn::Settle => Box::pin(self.settle()).await,
                 Turn::Reloaded => {
                     Box::pin(self.inner.take_over_settings()).await;
-                    self.follow_identity();
-                    Ok(())
+                    self.follow_identity()
                 }
                 Turn::Review => {
                     self.inner.review();
-                    self.follow_identity();
-                    Ok(())
+                    self.follow_identity()
                 }
                 Turn::Stall(target) => {
                     Box::pin(self.inner.who.wait_for(&target)).await;
@@ -191,29 +184,36 @@ impl Connection {
                 }
                 Turn::End(ended) => Err(ended),
             };
-            if let Err(Ended(reason, text)) = done {
-                if let Some(text) = text {
-                    self.inner.who.client.log_error(&text);
+            if let Err(ended) = done {
+                if let Some(text) = &ended.text {
+                    self.inner.who.client.log_error(text);
                 }
-                self.client.endpoint.close(reason);
-                return;
+                self.client.endpoint.close(ended.close);
+                return ended;
             }
             pace.keep().await;
         }
     }
 
     /// Follows what a new check of the client's credentials has decided.
-    fn follow_identity(&mut self) {
+    fn follow_identity(&mut self) -> Result<(), Ended> {
         let account = self.inner.who.client.account();
         // The session and its streams are in the account that the client connected to.
-        if self.link.as_ref().is_some_and(|link| link.sessions.api.account.id != account.id) {
-            self.client.endpoint.close(CloseReason::ClientClosed);
-        }
-        match self.client.endpoint.closing() {
-            None => self.suspend_forbidden(),
-            // The connection still has the permissions that its user may have lost.
-            Some(_) => (self.will, self.resume) = (None, false),
-        }
+        let has_moved =
+            self.link.as_ref().is_some_and(|link| link.sessions.api.account.id != account.id);
+        let ended = match self.client.endpoint.closing() {
+            Some(close) => close.into(),
+            None if has_moved => {
+                Ended { reason: Some(Reason::ADMINISTRATIVE), ..CloseReason::ClientClosed.into() }
+            }
+            None => {
+                self.suspend_forbidden();
+                return Ok(());
+            }
+        };
+        // The connection still has the permissions that its user may have lost.
+        self.will = None;
+        Err(ended)
     }
 
     fn poll_turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<Turn> {
@@ -229,16 +229,24 @@ impl Connection {
         let clock = hub.env.clock();
         let end = clock.now().after(TURN_TIME);
         for _ in 0..BATCHES_PER_TURN {
-            // A client may close right after its DISCONNECT. Packets that were read still count.
-            let ends = |reason: &_| !self.resume || *reason != CloseReason::WriteError;
-            if let Some(reason) = self.client.endpoint.closing().filter(ends) {
-                return Poll::Ready(Turn::End(Ended(reason, None)));
+            // A client may close right after its DISCONNECT. Packets that were read still count. So
+            // does a DISCONNECT that is not read yet when the client is back on another connection.
+            let closing = self.client.endpoint.closing();
+            let drains = closing == Some(CloseReason::DuplicateClientId) && !self.is_drained;
+            let ends = |reason: &_| !drains && (!self.resume || *reason != CloseReason::WriteError);
+            if let Some(reason) = closing.filter(ends) {
+                return Poll::Ready(Turn::End(reason.into()));
             }
-            if !self.resume && !self.client.is_settled() {
+            if !self.resume && !drains && !self.is_settled() {
                 return Poll::Ready(Turn::Settle);
             }
+            self.is_drained |= drains;
+            self.note_kept();
             let turn =
-                ready!(Workspace::with(&hub, |scratch, batch| self.poll_batch(cx, scratch, batch)));
+                match Workspace::with(&hub, |scratch, batch| self.poll_batch(cx, scratch, batch)) {
+                    Poll::Pending if drains => None,
+                    turn => ready!(turn),
+                };
             self.send_posts();
             match turn {
                 None if clock.now() < end => {}
@@ -252,8 +260,7 @@ impl Connection {
     /// Publishes what the last batch left for JetStream.
     pub(super) fn send_posts(&mut self) {
         if let Some(link) = self.link.as_ref().filter(|_| !self.posts.is_empty()) {
-            let (api, posts) = (&link.sessions.api, std::mem::take(&mut self.posts));
-            service::publish(&api.hub, &api.endpoint, |all| all.append(posts));
+            link.sessions.api.send(std::mem::take(&mut self.posts));
         }
     }
 
@@ -276,11 +283,11 @@ impl Connection {
         let from = if is_long { 0 } else { kept };
         let endpoint = &self.client.endpoint;
         let n = match ready!(endpoint.out.poll_read(cx, &mut scratch[from..])) {
-            Ok(0) => return Poll::Ready(Some(Turn::End(Ended(CloseReason::ClientClosed, None)))),
+            Ok(0) => return Poll::Ready(Some(Turn::End(CloseReason::ClientClosed.into()))),
             Ok(n) => n,
             Err(e) => {
                 let reason = crate::conn::client::read_error(&e);
-                return Poll::Ready(Some(Turn::End(Ended(reason, None))));
+                return Poll::Ready(Some(Turn::End(reason.into())));
             }
         };
         endpoint.out.flush_tls(endpoint);
@@ -311,9 +318,13 @@ impl Connection {
     /// Processes the packets in `data` and delivers their messages. Also returns the bytes used.
     fn process(&mut self, data: &[u8], batch: &mut Batch) -> (usize, Option<Turn>) {
         let now = self.inner.who.hub.env.clock().now();
-        let (mut used, mut messages) = (0, Vec::new());
-        let done = self.packets(data, &mut used, batch, &mut messages, now);
-        batch.flush(&self.inner.who.publisher(now), &messages);
+        let (mut used, mut outlet, mut acks) =
+            (0, Outlet { batch, messages: Vec::new(), now }, Vec::new());
+        let done = self.packets(data, &mut used, &mut outlet, &mut acks);
+        outlet.batch.flush(&self.inner.who.publisher(now), &outlet.messages);
+        if !acks.is_empty() {
+            self.client.confirmed(&acks, &mut self.posts);
+        }
         let behind = batch.take_behind().map(Turn::Stall);
         let turn = done.unwrap_or_else(|ended| Some(Turn::End(ended)));
         self.resume = turn.is_some() && used < data.len();
@@ -324,20 +335,19 @@ impl Connection {
     }
 
     /// Processes packets up to the end of `data`, or until one must be handled outside of the
-    /// batch. The batch's messages are in `messages`.
+    /// batch. The acks for the server's messages go to `acks`.
     fn packets(
         &mut self,
         data: &[u8],
         used: &mut usize,
-        batch: &mut Batch,
-        messages: &mut Vec<u8>,
-        now: Mono,
+        outlet: &mut Outlet<'_>,
+        acks: &mut Vec<Ack>,
     ) -> Result<Option<Turn>, Ended> {
         self.need = 0;
         let mut until_look = PACKETS_PER_LOOK;
         while let Some(first) = data.get(*used) {
             if until_look == 0 {
-                if self.inner.who.hub.env.clock().now() >= now.after(TURN_TIME) {
+                if self.inner.who.hub.env.clock().now() >= outlet.now.after(TURN_TIME) {
                     return Ok(Some(Turn::Yield));
                 }
                 until_look = PACKETS_PER_LOOK;
@@ -349,7 +359,7 @@ impl Connection {
                 let other = Malformed::NotConnect(first & 0xf0);
                 return Err(if websocket { Malformed::Websocket } else { other }.into());
             }
-            let (kind, flags, body, len) = match split(rest)? {
+            let (kind, flags, body, len) = match split(self.version, rest)? {
                 Split::Packet { kind, flags, body, len } => (kind, flags, body, len),
                 Split::Incomplete { need, .. } => {
                     self.check_size(need)?;
@@ -358,20 +368,39 @@ impl Connection {
                 }
             };
             self.check_size(len)?;
-            *used += len;
             match kind {
                 kind::PUBLISH => {
-                    self.published(batch, messages, now, flags, body)?;
-                    if batch.is_full() || messages.len() >= INPUT_PER_FLUSH {
-                        batch.flush(&self.inner.who.publisher(now), messages);
-                        messages.clear();
-                        until_look = 0;
+                    let packet = Publish::read(self.version, flags, body, self.refuses_qos2)?;
+                    if packet.qos == 2
+                        && self
+                            .unreleased
+                            .as_ref()
+                            .is_some_and(|all| all.releases(packet.identifier))
+                    {
+                        // The stream would take it for a copy of the message that is being released.
+                        return Ok(Some(Turn::Settle));
                     }
+                    self.published(outlet, &packet)?;
                 }
                 kind::PUBACK | kind::PUBREC | kind::PUBCOMP => {
-                    self.confirmed(kind, identifier(body)?)
+                    let ack = Ack::read(kind, body)?;
+                    self.trace_in(ack.name(), || format!("pi={}", ack.identifier));
+                    acks.push(ack);
                 }
-                kind => return Ok(Some(Turn::Packet(kind, body.to_vec()))),
+                kind::PUBREL if self.release(outlet, Ack::read(kind, body)?.identifier)? => {}
+                kind => {
+                    *used += len;
+                    return Ok(Some(Turn::Packet(kind, body.to_vec())));
+                }
+            }
+            *used += len;
+            if self.refusal.is_some() {
+                return Ok(Some(Turn::Settle));
+            }
+            if outlet.batch.is_full() || outlet.messages.len() >= INPUT_PER_FLUSH {
+                outlet.batch.flush(&self.inner.who.publisher(outlet.now), &outlet.messages);
+                outlet.messages.clear();
+                until_look = 0;
             }
         }
         Ok(None)
@@ -384,69 +413,9 @@ impl Connection {
             return Err(too_large(len, max.min(MQTT_CONNECT_MAX)));
         }
         let Some(max) = self.inner.state.limits.max_payload else { return Ok(()) };
-        let room = if self.link.is_none() { 0 } else { HEAD_MAX };
+        // The CONNACK of MQTT 5 announces `max_payload` as the limit of whole packets.
+        let room = if self.link.is_none() || self.version == Version::V5 { 0 } else { HEAD_MAX };
         if len > max.saturating_add(room) { Err(too_large(len, max)) } else { Ok(()) }
-    }
-
-    /// Handles a PUBLISH.
-    fn published(
-        &mut self,
-        batch: &mut Batch,
-        messages: &mut Vec<u8>,
-        now: Mono,
-        flags: u8,
-        body: &[u8],
-    ) -> Result<(), Ended> {
-        let message = Publish::read(flags, body, self.refuses_qos2)?;
-        if self.inner.who.traced() {
-            let client = &self.inner.who.client;
-            client.trace_in("PUBLISH", message.to_string().as_bytes());
-            client.trace_payload("<<-", &[message.payload, b"\r\n"].concat(), 0);
-        }
-        let subject = topic::to_subject(message.topic)?;
-        self.inner.who.client.active(now);
-        if message.qos == 2 {
-            return self.keep_unreleased(&message, &subject, now);
-        }
-        self.publish(batch, messages, now, &message, &subject, Cause::Packet)
-    }
-
-    /// Handles a PUBACK, PUBREC or PUBCOMP.
-    fn confirmed(&mut self, kind: u8, identifier: u16) {
-        if self.inner.who.traced() {
-            self.trace_in(answer::name(kind), &format!("pi={identifier}"));
-        }
-        let Some(Link { sessions, session }) = &self.link else { return };
-        let api = &sessions.api;
-        let ack = {
-            let mut state = session.lock();
-            if !state.is_held_by(&self.client) {
-                return;
-            }
-            if kind == kind::PUBCOMP {
-                state.inflight.completed(identifier)
-            } else if kind == kind::PUBREC && !state.inflight.awaits(identifier) {
-                // Nothing depends on this PUBREL, so it is not stored.
-                drop(state);
-                return self.client.send(&answer::about(kind::PUBREL, identifier));
-            } else {
-                if kind == kind::PUBREC
-                    && let Some(consumer) = state.releases.as_ref().map(|c| c.durable_name.as_str())
-                {
-                    let consumer = consumer.into();
-                    state.inflight.release(&consumer, identifier, None);
-                }
-                state.inflight.received(identifier)
-            }
-        };
-        if kind != kind::PUBREC {
-            return api.acknowledge(&mut self.posts, &ack);
-        }
-        // Ack the message to its consumer only once its PUBREL is stored.
-        let subject = format!("{RELEASE}{}", session.hash);
-        let then = super::api::Then::Acknowledge(ack);
-        let stored = Stored { client: self.client.clone(), then };
-        api.store(&mut self.posts, subject.as_bytes(), &release(identifier), b"", stored);
     }
 
     /// Handles a packet that may need answers from JetStream.
@@ -456,52 +425,49 @@ impl Connection {
         match kind {
             kind::CONNECT if self.link.is_some() => Err(Malformed::SecondConnect.into()),
             kind::CONNECT => self.connect(body).await,
-            kind::PUBREL => self.released(identifier(body)?).await,
+            kind::PUBREL => self.release_stored(Ack::read(kind, body)?.identifier).await,
             kind::SUBSCRIBE => self.subscribe(body).await,
             kind::UNSUBSCRIBE => self.unsubscribe(body).await,
             kind::PINGREQ => {
-                self.trace_in("PINGREQ", "");
+                self.trace_in("PINGREQ", String::new);
                 self.client.send(&PINGRESP);
                 Ok(())
             }
-            kind::DISCONNECT => {
-                self.trace_in("DISCONNECT", "");
-                self.will = None;
-                Err(Ended(CloseReason::ClientClosed, None))
-            }
+            kind::DISCONNECT => self.disconnect(body),
             other => Err(Malformed::Kind(other >> 4).into()),
         }
     }
 
-    /// Waits until the client's messages are stored.
+    /// Whether all messages of the client are stored and answered.
+    fn is_settled(&self) -> bool {
+        self.client.is_settled() && !self.unreleased.as_ref().is_some_and(|all| all.is_releasing())
+    }
+
+    /// Waits until the client's messages are stored, and sends the answers that wait for that.
     pub(super) async fn settle(&mut self) -> Result<(), Ended> {
-        match &self.link {
-            Some(link) if !self.client.is_settled() => {
-                link.sessions.api.settle(&self.client).await.map_err(|e| e.to_string().into())
-            }
-            _ => Ok(()),
+        let Some(link) = &self.link else { return Ok(()) };
+        if !self.client.is_settled() {
+            link.sessions.api.settle(&self.client).await?;
         }
+        let refusal = self.refusal.take();
+        match self.client.endpoint.closing() {
+            None => self.client.send_acks(refusal.as_slice()),
+            // A store may have failed, so no release is completed.
+            Some(_) => self.unreleased = None,
+        }
+        self.note_kept();
+        self.complete_releases().await
     }
 
-    pub(super) fn trace_in(&self, verb: &str, args: &str) {
+    #[inline]
+    pub(super) fn trace_in(&self, verb: &str, args: impl FnOnce() -> String) {
         if self.inner.who.traced() {
-            self.inner.who.client.trace_in(verb, args.as_bytes());
+            self.inner.who.client.trace_in(verb, args().as_bytes());
         }
-    }
-
-    /// The options of the `mqtt {}` block.
-    pub(super) fn options(&self) -> crate::config::mqtt::MqttOptions {
-        self.inner.who.ctx().settings.load().options.mqtt.clone()
     }
 
     /// The largest payload that the client may publish, with headers.
     pub(super) fn max_payload(&self) -> Option<usize> {
         self.inner.state.limits.max_payload
     }
-}
-
-/// The error for a message or packet over `max_payload`.
-pub(super) fn too_large(size: usize, max: usize) -> Ended {
-    let text = format!("maximum payload exceeded: {size} vs {max}");
-    Ended(CloseReason::MaxPayloadExceeded, Some(text))
 }

@@ -1,7 +1,10 @@
-//! The configurations of a session's consumers.
+//! The consumers of sessions: their configurations, and the requests that create and delete them.
 
+use super::api::{Api, ApiError, Nothing, kind, unless};
 use super::max_ack_pending;
 use super::names::{DELIVER, DELIVER_RELEASES, MESSAGES, RELEASE, is_name};
+use super::streams::NewConsumer;
+use super::subs::Filter;
 use crate::base::duration::GoDuration;
 use crate::config::mqtt::MqttOptions;
 use crate::model::{AckPolicy, ConsumerConfig, DeliverPolicy};
@@ -9,8 +12,10 @@ use std::time::Duration;
 
 /// The default of `ack_wait`.
 const ACK_WAIT: Duration = Duration::from_secs(30);
-/// Limit on the sum of a session's `max_ack_pending`: the number of packet identifiers.
-pub(super) const UNCONFIRMED_MAX: i64 = 0xffff;
+const CREATE: &str = "CONSUMER.DURABLE.CREATE";
+pub(super) const DELETE: &str = "CONSUMER.DELETE";
+/// The number of packet identifiers.
+const UNCONFIRMED_MAX: i64 = 0xffff;
 /// Ends the id of the subscription to `a` that belongs to the filter `a/#`.
 pub(super) const LEVEL_ABOVE: &str = " fwc";
 
@@ -59,6 +64,40 @@ pub(super) fn of_releases(hash: &str, like: &ConsumerConfig) -> ConsumerConfig {
         filter_subject: format!("{RELEASE}{hash}"),
         ..tuned(like)
     }
+}
+
+/// The consumer of a shared subscription. Its members limit what is pending, by their windows.
+pub(super) fn of_share(group: &str, filter: &Filter, like: &ConsumerConfig) -> ConsumerConfig {
+    let stored = |(subject, _): (&str, String)| format!("{}{subject}", MESSAGES.1);
+    ConsumerConfig {
+        durable_name: group.to_owned(),
+        filter_subjects: filter.parts().into_iter().map(stored).collect(),
+        max_ack_pending: -1,
+        max_waiting: UNCONFIRMED_MAX,
+        ..tuned(like)
+    }
+}
+
+pub(super) async fn create(
+    api: &Api,
+    stream: &str,
+    config: &ConsumerConfig,
+) -> Result<(), ApiError> {
+    let new = NewConsumer { stream_name: stream, config, action: "" };
+    let names = [stream, &config.durable_name];
+    api.request::<Nothing>(kind::CREATE_CONSUMER, CREATE, &names, &new).await.map(drop)
+}
+
+/// Creates a consumer without waiting for the answer.
+pub(super) fn create_only(api: &Api, stream: &str, config: &ConsumerConfig) {
+    let new = NewConsumer { stream_name: stream, config, action: "" };
+    api.request_only(CREATE, &[stream, &config.durable_name], &new);
+}
+
+/// Deletes a consumer if it is there.
+pub(super) async fn delete(api: &Api, stream: &str, name: &str) -> Result<(), ApiError> {
+    let deleted = api.request::<Nothing>(kind::DELETE_CONSUMER, DELETE, &[stream, name], &()).await;
+    unless(deleted, ApiError::NO_CONSUMER).map(drop)
 }
 
 /// Takes from `like` only what options can change.

@@ -3,12 +3,15 @@
 //! Each filter gets its own copy of a message. All copies are charged by the sizes in the index,
 //! before anything is loaded.
 
+use super::extras::Extras;
 use super::retained::{Entry, Retained};
 use super::sessions::Sessions;
+use super::subs::Terms;
+use super::writer::Outgoing;
 use super::{AT_ONCE, Pace, all};
 use crate::auth::permissions::Checker;
 use crate::conn::client::Client;
-use crate::wire::mqtt::{Publish, Qos, topic};
+use crate::wire::mqtt::{Qos, topic};
 use crate::wire::subject::has_wildcard;
 use hashbrown::HashMap;
 use std::collections::VecDeque;
@@ -16,15 +19,38 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 /// Bytes that a copy counts besides its subject and its payload.
-const FRAMING: usize = 16;
+const FRAMING: usize = 256;
 /// No further message is requested while this many bytes are being loaded.
 const LOADING_MAX: usize = 1024 * 1024;
 
 /// A retained message that is loaded.
 pub(super) struct Loaded {
-    pub(super) topic: Vec<u8>,
-    pub(super) qos: Qos,
-    pub(super) payload: Vec<u8>,
+    pub(super) subject: Arc<[u8]>,
+    pub(super) seq: u64,
+    topic: Vec<u8>,
+    qos: Qos,
+    payload: Vec<u8>,
+    extras: Extras,
+}
+
+impl Loaded {
+    /// The message for a subscription.
+    pub(super) fn outgoing(&self, terms: Terms) -> Outgoing<'_> {
+        let (topic, payload, extras) =
+            (self.topic[..].into(), self.payload[..].into(), self.extras.clone());
+        Outgoing {
+            topic,
+            payload,
+            extras,
+            qos: self.qos.min(terms.qos),
+            retain: true,
+            id: terms.id,
+        }
+    }
+
+    fn size(&self) -> usize {
+        self.payload.len() + self.extras.properties().bytes().len()
+    }
 }
 
 /// A subject that some filter matches.
@@ -69,10 +95,7 @@ impl Matches {
             return Ok(());
         }
         let flow = sessions.retained.find(pattern, |subject, entry| {
-            let denied = permissions.is_some_and(|user| {
-                user.denies_delivery(subject, None) || user.denies_delivery_by_mqtt(subject)
-            });
-            if denied
+            if is_denied(permissions, subject)
                 || topic::is_reserved(subject)
                 || topic::is_hidden(pattern.as_bytes(), subject)
             {
@@ -126,7 +149,7 @@ impl Matches {
         while from < self.found.len() && client.endpoint.closing().is_none() {
             let (mut loading, mut bytes) = (Vec::new(), 0);
             for found in self.found[from..].iter().take(AT_ONCE) {
-                loading.push(load(sessions, found, client));
+                loading.push(load(sessions, &found.subject, found.seq, client));
                 bytes += found.size;
                 // With a wildcard in the subject, the answer may be any other message.
                 if bytes >= LOADING_MAX || has_wildcard(&found.subject) {
@@ -136,7 +159,7 @@ impl Matches {
             for message in all(loading).await {
                 // The message may have been replaced by a larger one.
                 let Found { size, copies, .. } = self.found[from];
-                let more = message.as_ref().map_or(0, |one| one.payload.len().saturating_sub(size));
+                let more = message.as_ref().map_or(0, |one| one.size().saturating_sub(size));
                 self.charge(more.saturating_mul(copies))?;
                 self.found[from].message = message;
                 from += 1;
@@ -146,17 +169,34 @@ impl Matches {
         Ok(())
     }
 
-    /// The loaded messages of the next pattern, in the order of [`Self::find`].
-    pub(super) fn next_pattern(&mut self) -> Vec<&Loaded> {
-        let positions = self.lists.pop_front().into_iter().flatten();
-        positions.filter_map(|at| self.found[at].message.as_ref()).collect()
+    /// The positions of the next pattern's messages, in the order of [`Self::find`].
+    pub(super) fn next_pattern(&mut self) -> Vec<usize> {
+        self.lists.pop_front().unwrap_or_default()
+    }
+
+    /// The message at a position, if it was loaded.
+    pub(super) fn get(&self, at: usize) -> Option<&Loaded> {
+        self.found[at].message.as_ref()
     }
 }
 
-async fn load(sessions: &Sessions, found: &Found, client: &Client) -> Option<Loaded> {
-    let topic = topic::from_subject(&found.subject)?;
-    let subject = String::from_utf8_lossy(&found.subject);
-    let message = match sessions.retained.load(&sessions.api, &found.subject, found.seq).await {
+/// Whether permissions deny the retained message of `subject`.
+pub(super) fn is_denied(permissions: Option<&Checker>, subject: &[u8]) -> bool {
+    permissions.is_some_and(|user| {
+        user.denies_delivery(subject, None) || user.denies_delivery_by_mqtt(subject)
+    })
+}
+
+/// Loads the retained message of a subject, which had the sequence `seq`.
+pub(super) async fn load(
+    sessions: &Sessions,
+    of: &Arc<[u8]>,
+    seq: u64,
+    client: &Client,
+) -> Option<Loaded> {
+    let topic = topic::from_subject(of)?;
+    let subject = String::from_utf8_lossy(of);
+    let message = match sessions.retained.load(&sessions.api, of, seq).await {
         Ok(message) => message?,
         Err(e) => {
             client
@@ -168,6 +208,6 @@ async fn load(sessions: &Sessions, found: &Found, client: &Client) -> Option<Loa
         client.log_warn(&format!("failed to decode retained message for subject {subject:?}"));
         return None;
     };
-    let (qos, payload) = (retained.qos(), retained.payload.into_owned());
-    Publish::fits(&payload).then_some(Loaded { topic, qos, payload })
+    let (qos, payload, extras) = (retained.qos(), retained.payload.into_owned(), retained.extras);
+    Some(Loaded { subject: of.clone(), seq: message.seq, topic, qos, payload, extras })
 }

@@ -25,16 +25,31 @@ mod api;
 mod connect;
 mod connection;
 mod consumers;
-mod inflight;
+mod delivery;
+mod ended;
+mod expiry;
+mod extras;
+mod leave;
 mod matches;
 mod names;
+mod orphans;
+mod outbox;
 mod publish;
+mod recall;
 mod receiver;
+mod record;
+mod requests;
 mod retained;
+mod routes;
 mod session;
 mod sessions;
+mod shared;
 mod streams;
+mod subs;
 mod subscribe;
+mod unreleased;
+mod will;
+mod writer;
 
 pub use connection::{serve, serve_upgraded};
 
@@ -42,7 +57,7 @@ use super::context::Context;
 use crate::base::limits::TURN_TIME;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Clock, Mono};
-use crate::broker::Account;
+use crate::broker::{Account, Hub};
 use hashbrown::HashMap;
 use sessions::Sessions;
 use std::pin::pin;
@@ -109,6 +124,11 @@ impl Mqtt {
 
 fn max_ack_pending(options: &crate::config::mqtt::MqttOptions) -> u16 {
     if options.max_ack_pending == 0 { MAX_ACK_PENDING } else { options.max_ack_pending }
+}
+
+/// The time in milliseconds since 1970.
+fn wall_ms(hub: &Hub) -> u64 {
+    u64::try_from(hub.env.clock().wall_ns() / 1_000_000).unwrap_or(0)
 }
 
 /// Lets other tasks run during a long job. An `await` alone does not, if its answer is there.

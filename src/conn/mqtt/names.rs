@@ -76,10 +76,68 @@ pub(super) fn read_unreleased(block: &[u8]) -> Option<(u8, &[u8])> {
     (published.first() == Some(&b'2')).then_some((flags as u8, subject))
 }
 
-/// The header block under which a released message with QoS 2 is stored. Its id is the sequence
-/// that it had while unreleased, so the stream drops the copy that a repeated PUBREL would store.
-pub(super) fn published_once(unreleased_seq: u64) -> Vec<u8> {
-    format!("NATS/1.0\r\nNmqtt-Pub:2\r\nNats-Msg-Id:q2-{unreleased_seq}\r\n\r\n").into_bytes()
+/// Gives the stored copy of a released message an id: the sequence that it had while unreleased. The
+/// stream then drops the copy that a repeated PUBREL would store.
+pub(super) fn mark_once(block: &mut Vec<u8>, unreleased_seq: u64) {
+    headers::append(block, b"Nats-Msg-Id", format!("q2-{unreleased_seq}").as_bytes());
+}
+
+const RETAIN: &[u8] = b"Nmqtt-Ret";
+const ORIGIN: &[u8] = b"Nmqtt-Origin";
+
+/// Notes that a message was published with the retain flag.
+pub(super) fn mark_retained(block: &mut Vec<u8>) {
+    headers::append(block, RETAIN, b"1");
+}
+
+/// Whether a message has [that mark](mark_retained).
+pub(super) fn was_retained(block: &[u8]) -> bool {
+    headers::value(block, RETAIN) == Some(b"1")
+}
+
+/// Notes that the session with this hash has published a message.
+pub(super) fn mark_origin(block: &mut Vec<u8>, hash: &str) {
+    headers::append(block, ORIGIN, hash.as_bytes());
+}
+
+/// Whether a message has [that mark](mark_origin).
+pub(super) fn is_from(block: &[u8], hash: &str) -> bool {
+    headers::value(block, ORIGIN) == Some(hash.as_bytes())
+}
+
+/// Whether a block is empty or one of [`published`], as that of most messages is.
+#[inline]
+pub(super) fn has_only_qos(block: &[u8]) -> bool {
+    block.is_empty() || block.len() == published(0).len() && block.starts_with(HEADER)
+}
+
+/// The headers of a stored will, besides its properties.
+pub(super) struct WillHeaders<'a> {
+    pub(super) qos: Qos,
+    pub(super) retain: bool,
+    /// The configured user who left it; empty for other logins.
+    pub(super) user: &'a str,
+}
+
+impl<'a> WillHeaders<'a> {
+    const QOS: &'static [u8] = b"Nmqtt-Will";
+    const USER: &'static [u8] = b"Nmqtt-User";
+
+    pub(super) fn block(&self) -> Vec<u8> {
+        let mut block = Vec::new();
+        headers::append(&mut block, Self::QOS, &[b'0' + self.qos]);
+        headers::append(&mut block, Self::USER, self.user.as_bytes());
+        if self.retain {
+            mark_retained(&mut block);
+        }
+        block
+    }
+
+    pub(super) fn read(block: &'a [u8]) -> Option<Self> {
+        let [digit @ b'0'..=b'2'] = headers::value(block, Self::QOS)? else { return None };
+        let user = std::str::from_utf8(headers::value(block, Self::USER)?).ok()?;
+        Some(Self { qos: digit - b'0', retain: was_retained(block), user })
+    }
 }
 
 /// The header block of a PUBREL.

@@ -3,123 +3,261 @@
 //! NATS subscribers get each message with a header that holds its QoS. QoS 1 and 2 messages are
 //! also stored, for the consumers of QoS 1 and 2 subscriptions.
 
-use super::api::{ApiError, Get, Stored, Then, unless};
-use super::connection::{Connection, Ended, Link, too_large};
-use super::names::{
-    MESSAGES, RETAINED, UNRELEASED, published, published_once, read_unreleased, unreleased,
-};
+use super::api::{Stored, Then};
+use super::connection::Connection;
+use super::ended::{Ended, too_large};
+use super::extras::Extras;
+use super::names::{self, MESSAGES, RETAINED};
 use super::retained::Retained;
+use super::wall_ms;
 use crate::base::Mono;
+use crate::base::limits::MQTT_ALIASES_MAX;
 use crate::base::text::quote;
 use crate::broker::cache::Scope;
 use crate::broker::{Batch, Post, Publication, Workspace};
 use crate::wire::mqtt::sparkplug::{self, CERTIFICATES, Event};
-use crate::wire::mqtt::topic::{self, Subject};
-use crate::wire::mqtt::{Publish, Will, answer, kind};
+use crate::wire::mqtt::topic;
+use crate::wire::mqtt::{Ack, Malformed, Publish, Qos, Reason, Version, kind};
 use smallvec::SmallVec;
+use std::borrow::Cow;
+use std::sync::Arc;
+
+/// A message of a client.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Message<'a> {
+    /// The subject of its topic.
+    pub(super) subject: &'a [u8],
+    pub(super) qos: Qos,
+    pub(super) retain: bool,
+    pub(super) payload: &'a [u8],
+    pub(super) extras: &'a Extras,
+}
+
+impl Message<'_> {
+    /// The headers of the server, which all its copies have.
+    #[inline]
+    pub(super) fn headers(&self) -> Cow<'static, [u8]> {
+        let mut block = Cow::Borrowed(names::published(self.qos));
+        if self.retain {
+            names::mark_retained(block.to_mut());
+        }
+        if !self.extras.is_empty() {
+            self.extras.write(block.to_mut());
+        }
+        block
+    }
+
+    /// The headers of the live copy. It has plain ones too, if they fit into `max_payload`.
+    #[inline]
+    pub(super) fn live_headers<'a>(
+        &self,
+        headers: &'a [u8],
+        max_payload: Option<usize>,
+    ) -> Cow<'a, [u8]> {
+        let fits =
+            |block: &[u8]| max_payload.is_none_or(|max| block.len() + self.payload.len() <= max);
+        if self.extras.is_empty() {
+            // The mark of a retained message does not make it too large.
+            return if fits(headers) { headers } else { names::published(self.qos) }.into();
+        }
+        let mut block = headers.to_vec();
+        self.extras.write_plain(&mut block);
+        if fits(&block) { block.into() } else { headers.into() }
+    }
+}
 
 /// What makes the server publish a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// A PUBLISH with QoS 0 or 1.
-    Packet,
+    /// A PUBLISH with QoS 0 or 1, and this packet identifier.
+    Packet(u16),
     /// The PUBREL of the unreleased message with this sequence.
     Release(u64),
     /// The end of a connection that has a will.
     Will,
 }
 
+/// The messages of one read, until they are delivered.
+pub(super) struct Outlet<'a> {
+    pub(super) batch: &'a mut Batch,
+    /// Their subjects, headers and payloads.
+    pub(super) messages: Vec<u8>,
+    pub(super) now: Mono,
+}
+
 impl Connection {
-    /// Publishes a message to `subject`.
+    /// Handles a PUBLISH.
+    pub(super) fn published(
+        &mut self,
+        outlet: &mut Outlet<'_>,
+        packet: &Publish<'_>,
+    ) -> Result<(), Ended> {
+        if self.inner.who.traced() {
+            let client = &self.inner.who.client;
+            client.trace_in("PUBLISH", packet.to_string().as_bytes());
+            client.trace_payload("<<-", &[packet.payload, b"\r\n"].concat(), 0);
+        }
+        let aliased = packet.alias().map(|alias| self.aliased(alias, packet.topic)).transpose()?;
+        let Publish { identifier, qos, retain, payload, .. } = *packet;
+        let subject = match topic::to_subject(aliased.as_deref().unwrap_or(packet.topic)) {
+            Err(problem @ (Malformed::TopicCharacter | Malformed::LongTopic(_)))
+                if self.version == Version::V5 && qos > 0 =>
+            {
+                self.refuse(&problem.to_string(), qos, identifier, problem.reason());
+                return Ok(());
+            }
+            subject => subject?,
+        };
+        self.inner.who.client.active(outlet.now);
+        let hub = &self.inner.who.hub;
+        let extras = Extras::of_packet(packet.properties.unwrap_or_default(), || wall_ms(hub));
+        let message = Message { subject: &subject, qos, retain, payload, extras: &extras };
+        match qos {
+            2 => self.keep_unreleased(&message, packet, outlet.now),
+            _ => self.publish(outlet, &message, Cause::Packet(identifier)),
+        }
+    }
+
+    /// The topic of an alias. A `topic` that is not empty becomes that.
+    fn aliased(&mut self, alias: u16, topic: &[u8]) -> Result<Arc<[u8]>, Malformed> {
+        if !(1..=MQTT_ALIASES_MAX).contains(&alias) {
+            return Err(Malformed::AliasRange(alias));
+        }
+        let at = usize::from(alias - 1);
+        if !topic.is_empty() {
+            self.aliases.resize(self.aliases.len().max(at + 1), None);
+            self.aliases[at] = Some(topic.into());
+        }
+        self.aliases.get(at).cloned().flatten().ok_or(Malformed::UnknownAlias(alias))
+    }
+
+    /// Publishes a message.
     pub(super) fn publish(
         &mut self,
-        batch: &mut Batch,
-        messages: &mut Vec<u8>,
-        now: Mono,
-        message: &Publish<'_>,
-        subject: &Subject<'_>,
+        outlet: &mut Outlet<'_>,
+        message: &Message<'_>,
         cause: Cause,
     ) -> Result<(), Ended> {
-        let subject: &[u8] = subject;
-        let answer = (cause == Cause::Packet && message.qos == 1)
-            .then(|| answer::about(kind::PUBACK, message.identifier));
-        let headers = published(message.qos);
-        let size = headers.len() + message.payload.len();
-        if let Some(max) = self.max_payload().filter(|max| size > *max) {
+        let Message { subject, qos, payload, .. } = *message;
+        let (Outlet { batch, messages, now }, max) = (outlet, self.max_payload());
+        let headers = message.headers();
+        let live = message.live_headers(&headers, max);
+        let size = live.len() + payload.len();
+        if let Some(max) = max.filter(|max| size > *max) {
             return Err(too_large(size, max));
         }
-        let (mut header_digits, mut digits) = (itoa::Buffer::new(), itoa::Buffer::new());
-        let (header_size, size) = (header_digits.format(headers.len()), digits.format(size));
-        let at = messages.len();
-        messages.reserve(subject.len() + headers.len() + message.payload.len() + 32);
-        let line = [subject, b" ", header_size.as_bytes(), b" ", size.as_bytes(), b"\r\n"];
-        line.iter().for_each(|part| messages.extend_from_slice(part));
-        let payload_at = messages.len();
-        messages.extend_from_slice(headers);
-        messages.extend_from_slice(message.payload);
-        let payload_end = messages.len();
-        messages.extend_from_slice(b"\r\n");
-        let publication = Publication {
-            subject,
-            reply: b"",
-            header_size: header_size.as_bytes(),
-            size: size.as_bytes(),
-            payload: &messages[payload_at..payload_end],
-            at,
-            canonical: true,
+        let reply = if message.extras.is_empty() || cause == Cause::Will {
+            None
+        } else {
+            self.reply_subject(message, *now)
         };
-        let result = match batch.admit(&self.inner.who.publisher(now), &publication) {
+        let reply = reply.as_ref().map_or(&b""[..], |reply| reply.as_bytes());
+        let (mut header_digits, mut digits) = (itoa::Buffer::new(), itoa::Buffer::new());
+        let (header_size, size) =
+            (header_digits.format(live.len()).as_bytes(), digits.format(size).as_bytes());
+        let at = messages.len();
+        messages.reserve(subject.len() + live.len() + payload.len() + 32);
+        let gap: &[u8] = if reply.is_empty() { b"" } else { b" " };
+        let line = [subject, gap, reply, b" ", header_size, b" ", size, b"\r\n"];
+        line.iter().for_each(|part| messages.extend_from_slice(part));
+        let start = messages.len();
+        [&live, payload, b"\r\n"].iter().for_each(|part| messages.extend_from_slice(part));
+        let payload = &messages[start..messages.len() - 2];
+        let publication =
+            Publication { subject, reply, header_size, size, payload, at, canonical: true };
+        let result = match batch.admit(&self.inner.who.publisher(*now), &publication) {
             Ok(result) if !topic::is_reserved(result.delivered_as(subject)) => result,
             Ok(result) | Err(result) => {
-                self.refuse(result.delivered_as(subject), answer);
+                let (qos, identifier) =
+                    if let Cause::Packet(identifier) = cause { (qos, identifier) } else { (0, 0) };
+                self.deny(result.delivered_as(subject), qos, identifier);
                 return Ok(());
             }
         };
-        let seen = result.delivered_as(subject);
-        self.retain(message, seen, now);
-        if message.qos > 0
-            && let Some(link) = &self.link
-        {
-            let mut to = SmallVec::<[u8; 128]>::from_slice(MESSAGES.1.as_bytes());
-            to.extend_from_slice(seen);
-            let then = answer.map_or(Then::Nothing, Then::Answer);
-            let stored = Stored { client: self.client.clone(), then };
-            let api = &link.sessions.api;
-            let headers = match cause {
-                Cause::Release(seq) => &published_once(seq)[..],
-                Cause::Packet | Cause::Will => headers,
-            };
-            api.store(&mut self.posts, &to, headers, message.payload, stored);
+        let mapped = Message { subject: result.delivered_as(subject), ..*message };
+        self.retain(&mapped, *now);
+        if qos > 0 {
+            self.store(&mapped, headers, cause);
         }
-        batch.deliver(&self.inner.who.publisher(now), &publication, result);
+        batch.deliver(&self.inner.who.publisher(*now), &publication, result);
         Ok(())
     }
 
-    /// Drops a message that the client may not publish. MQTT 3.1.1 has no packet to say so, and the
-    /// client would repeat a message that gets no `answer`.
+    /// The subject on which NATS services answer a message with a response topic.
+    fn reply_subject(&self, message: &Message<'_>, now: Mono) -> Option<String> {
+        let link = self.link.as_ref()?;
+        let mut state = link.session.lock();
+        let number = state
+            .is_held_by(&self.client)
+            .then(|| state.live.requests.add(message.extras, now))??;
+        Some(format!("{}{}.{number}", link.sessions.replies, link.session.hash))
+    }
+
+    /// Stores a message for the consumers of subscriptions.
+    fn store(&mut self, message: &Message<'_>, mut headers: Cow<'_, [u8]>, cause: Cause) {
+        let Some(link) = &self.link else { return };
+        if self.has_no_local {
+            names::mark_origin(headers.to_mut(), &link.session.hash);
+        }
+        let then = match cause {
+            Cause::Packet(identifier) => Then::Answer(Ack::new(kind::PUBACK, identifier)),
+            Cause::Release(seq) => {
+                names::mark_once(headers.to_mut(), seq);
+                Then::Nothing
+            }
+            Cause::Will => Then::Nothing,
+        };
+        let mut to = SmallVec::<[u8; 128]>::from_slice(MESSAGES.1.as_bytes());
+        to.extend_from_slice(message.subject);
+        let stored = Stored { client: self.client.clone(), then };
+        link.sessions.api.store(&mut self.posts, &to, &headers, message.payload, stored);
+    }
+
+    /// Drops a message that the client may not publish.
     #[cold]
-    fn refuse(&self, subject: &[u8], answer: Option<[u8; 4]>) {
-        let subject = quote(subject);
-        self.inner.who.client.log_error(&format!("Publish Violation - Subject {subject}"));
-        if let Some(answer) = answer {
-            self.client.send(&answer);
+    pub(super) fn deny(&mut self, subject: &[u8], qos: Qos, identifier: u16) {
+        let problem = format!("Publish Violation - Subject {}", quote(subject));
+        self.refuse(&problem, qos, identifier, Reason::NOT_AUTHORIZED);
+    }
+
+    /// Drops a message. MQTT 3.1.1 has no packet to say so, and its client gets a plain ack, or it
+    /// would repeat the message.
+    #[cold]
+    fn refuse(&mut self, problem: &str, qos: Qos, identifier: u16, reason: Reason) {
+        self.inner.who.client.log_error(problem);
+        if qos > 0 {
+            let kind = if qos == 1 { kind::PUBACK } else { kind::PUBREC };
+            self.refusal = Some(Ack::new(kind, identifier).because(reason));
         }
     }
 
     /// Whether `allows` accepts any subject that the account's mappings may turn `subject` into.
-    fn any_destination(scope: &Scope<'_>, subject: &[u8], allows: impl Fn(&[u8]) -> bool) -> bool {
+    pub(super) fn any_destination(
+        scope: &Scope<'_>,
+        subject: &[u8],
+        allows: impl Fn(&[u8]) -> bool,
+    ) -> bool {
         match scope.account.mappings().and_then(|mappings| mappings.destinations(subject)) {
             Some(destinations) => destinations.iter().any(|to| allows(to)),
             None => allows(subject),
         }
     }
 
-    /// Stores a retained message or a Sparkplug birth certificate. `subject` is the mapped one.
-    fn retain(&mut self, message: &Publish<'_>, subject: &[u8], now: Mono) {
-        if !message.retain && !subject.starts_with(b"spB") {
+    /// Whether the client may publish to the mapped subject `to`.
+    pub(super) fn may_publish(scope: &Scope<'_>, to: &[u8]) -> bool {
+        !topic::is_reserved(to)
+            && scope
+                .permissions
+                .is_none_or(|user| user.can_publish(to) && !user.denies_publish_by_mqtt(to))
+    }
+
+    /// Stores a retained message or a Sparkplug birth certificate.
+    fn retain(&mut self, message: &Message<'_>, now: Mono) {
+        if !message.retain && !message.subject.starts_with(b"spB") {
             return;
         }
-        let (Some(link), Some(mut topic)) = (&self.link, topic::from_subject(subject)) else {
+        let (Some(link), Some(mut topic)) = (&self.link, topic::from_subject(message.subject))
+        else {
             return;
         };
         let birth = sparkplug::event(&topic) == Some(Event::Birth { certificate: false });
@@ -146,119 +284,21 @@ impl Connection {
                 self.posts.post(&Post { account, to, subject: to, reply, headers, payload });
             }
         }
-        let retained = Retained {
-            flags: Publish { retain: true, ..*message }.flags(),
-            origin: (&*api.server).into(),
-            source: self.inner.user().into(),
-            payload: message.payload.into(),
-        };
-        let headers = retained.headers(&topic);
+        let headers = Retained::of(message, &api.server, &self.inner.user()).headers(&topic);
         let to = [RETAINED.1.as_bytes(), to].concat();
         let then = Then::Retained(String::from_utf8_lossy(&subject).into_owned());
         let stored = Stored { client: self.client.clone(), then };
         api.store(&mut self.posts, &to, &headers, message.payload, stored);
     }
 
-    /// Stores a QoS 2 message until its PUBREL. The stream rejects a duplicate, and the client gets
-    /// a PUBREC either way.
-    pub(super) fn keep_unreleased(
-        &mut self,
-        message: &Publish<'_>,
-        subject: &Subject<'_>,
-        now: Mono,
-    ) -> Result<(), Ended> {
-        let headers = unreleased(message.flags(), subject);
-        let size = headers.len() + message.payload.len();
-        if let Some(max) = self.max_payload().filter(|max| size > *max) {
-            return Err(too_large(size, max));
-        }
-        let received = answer::about(kind::PUBREC, message.identifier);
-        // The PUBREL decides. A message that it is certain to refuse gets no room in the stream.
-        let scope = self.inner.who.publisher(now).scope;
-        let allows = |to: &[u8]| {
-            !topic::is_reserved(to) && scope.permissions.is_none_or(|user| user.can_publish(to))
-        };
-        if !Self::any_destination(&scope, subject, allows) {
-            self.refuse(subject, Some(received));
-            return Ok(());
-        }
-        let Some(Link { sessions, session }) = &self.link else { return Ok(()) };
-        let to = format!("{}{}.{}", UNRELEASED.1, session.id, message.identifier);
-        session.lock().unreleased += 1;
-        let stored = Stored { client: self.client.clone(), then: Then::Answer(received) };
-        let (api, posts) = (&sessions.api, &mut self.posts);
-        api.store(posts, to.as_bytes(), &headers, message.payload, stored);
-        Ok(())
-    }
-
-    /// Handles a PUBREL: publishes the message that was kept for it.
-    pub(super) async fn released(&mut self, identifier: u16) -> Result<(), Ended> {
-        self.trace_in("PUBREL", &format!("pi={identifier}"));
-        let Some(Link { sessions, session }) = self.link.clone() else { return Ok(()) };
-        let answer = answer::about(kind::PUBCOMP, identifier);
-        let subject = format!("{}{}.{identifier}", UNRELEASED.1, session.id);
-        let last = Get { last_by_subj: &subject, ..Get::default() };
-        let kept = unless(sessions.api.get(UNRELEASED.0, last).await, ApiError::NO_MESSAGE);
-        let Some(kept) = kept.map_err(|e| e.to_string())? else {
-            // An earlier PUBREL has published the message.
-            self.client.send(&answer);
-            return Ok(());
-        };
-        // Any client with the permission may have written the record.
-        let (flags, stored) = read_unreleased(&kept.hdrs).unwrap_or_default();
-        let topic = topic::from_subject(stored).unwrap_or_default();
-        let Ok(subject) = topic::to_subject(&topic) else {
-            sessions.api.delete_only(UNRELEASED.0, kept.seq);
-            self.client.send(&answer);
-            return Err("invalid message in QoS2 PUBREL stream".to_owned().into());
-        };
-        let message = Publish {
-            topic: &topic,
-            identifier,
-            qos: 2,
-            dup: false,
-            retain: flags & 1 != 0,
-            payload: &kept.data,
-        };
-        self.publish_now(&message, &subject, Cause::Release(kept.seq))?;
-        // Keep the unreleased message until its copy is stored: after a failure, the client repeats
-        // the PUBREL.
-        self.settle().await?;
-        if self.client.endpoint.closing().is_none() {
-            let deleted = sessions.api.delete(UNRELEASED.0, kept.seq).await;
-            unless(deleted, ApiError::NO_SEQUENCE).map_err(|e| e.to_string())?;
-            session.lock().released();
-            self.client.send(&answer);
-        }
-        Ok(())
-    }
-
-    /// Publishes the will.
-    pub(super) fn publish_will(&mut self, will: &Will) -> Result<(), Ended> {
-        let subject = topic::to_subject(&will.topic)?;
-        let message = Publish {
-            topic: &will.topic,
-            qos: will.qos,
-            retain: will.retain,
-            payload: &will.payload,
-            ..Publish::default()
-        };
-        self.publish_now(&message, &subject, Cause::Will)
-    }
-
     /// Publishes a message outside of a batch.
-    fn publish_now(
-        &mut self,
-        message: &Publish<'_>,
-        subject: &Subject<'_>,
-        cause: Cause,
-    ) -> Result<(), Ended> {
+    pub(super) fn publish_now(&mut self, message: &Message<'_>, cause: Cause) -> Result<(), Ended> {
         let hub = self.inner.who.hub.clone();
         let now = hub.env.clock().now();
         let published = Workspace::with(&hub, |_, batch| {
-            let mut messages = Vec::new();
-            let published = self.publish(batch, &mut messages, now, message, subject, cause);
-            batch.flush(&self.inner.who.publisher(now), &messages);
+            let mut outlet = Outlet { batch, messages: Vec::new(), now };
+            let published = self.publish(&mut outlet, message, cause);
+            outlet.batch.flush(&self.inner.who.publisher(now), &outlet.messages);
             published
         });
         self.send_posts();

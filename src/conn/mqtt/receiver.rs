@@ -1,72 +1,140 @@
-//! Delivers messages to an MQTT client.
-//!
-//! Each MQTT subscription is a NATS subscription whose messages become PUBLISH packets here, on the
-//! publisher's thread. With QoS 1 or 2, a second subscription receives the deliveries of a
-//! consumer. A message takes one of the two paths: the consumer if both publisher and subscriber
-//! use QoS 1 or 2, otherwise the direct one.
+//! The output of an MQTT client: the endpoint that its subscriptions deliver to.
 
-use super::names::{Delivered, MESSAGES, RELEASES, published_qos, released};
-use super::session::{Route, Session, State, Way};
-use crate::base::limits::INPUT_PER_FLUSH;
+use super::api::{Stored, Then};
+use super::delivery::Delivery;
+use super::names::{RELEASE, release};
+use super::session::{Live, Session, State};
+use super::sessions::Sessions;
+use super::writer::{Peer, Writer};
+use crate::base::lock::{Mutex, Rank};
 use crate::base::net::Stream;
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
-use crate::broker::{
-    Account, Arrival, CloseReason, Endpoint, Hears, Hub, Post, Posts, Service, Subscription,
-};
-use crate::wire::mqtt::sparkplug::{self, Event};
-use crate::wire::mqtt::{Publish, Qos, answer, kind, topic};
-use crate::wire::subject;
-use std::borrow::Cow;
-use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
+use crate::broker::{Arrival, CloseReason, Endpoint, Hears, Hub, Posts, Service};
+use crate::wire::mqtt::{Ack, Connect, Reason, answer, kind};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
+use tokio::sync::Notify;
 
 /// The output of an MQTT client.
 #[derive(Debug)]
-pub(in crate::conn) struct Receiver {
-    pub(in crate::conn) endpoint: Arc<Endpoint>,
+pub(super) struct Receiver {
+    pub(super) endpoint: Arc<Endpoint>,
     hub: Arc<Hub>,
-    /// Set when the client has connected.
-    session: OnceLock<(Arc<Session>, Arc<Account>)>,
+    /// Set by the CONNECT.
+    peer: OnceLock<Peer>,
+    /// Set when the client has its session.
+    link: OnceLock<Link>,
     /// Limit on unacked messages (`max_ack_pending`).
-    pub(super) max_inflight: AtomicU16,
+    max_inflight: AtomicU16,
     /// Messages of the client that are not stored yet.
     owed: AtomicU32,
+    /// What became of its messages with QoS 2, until the reader takes it.
+    kept: Mutex<Vec<(u16, Kept)>>,
+    /// Whether the client has sent a DISCONNECT.
+    has_disconnected: AtomicBool,
+    /// Notified when the connection has let go of its session, and its will is published.
+    pub(super) gone: Notify,
+}
+
+/// The session of a connection.
+#[derive(Clone, Debug)]
+pub(super) struct Link {
+    pub(super) sessions: Arc<Sessions>,
+    pub(super) session: Arc<Session>,
+}
+
+/// The outcome of storing a message until its PUBREL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kept {
+    /// It has this sequence.
+    At(u64),
+    /// The stream has an earlier message with its identifier.
+    Before,
+    /// The stream has refused it.
+    Not,
 }
 
 impl Receiver {
     /// The output of a connection over `stream`.
-    pub(in crate::conn) fn new(cid: u64, stream: Stream, hub: &Arc<Hub>) -> Arc<Self> {
+    pub(super) fn new(cid: u64, stream: Stream, hub: &Arc<Hub>) -> Arc<Self> {
         Arc::new_cyclic(|me: &Weak<Self>| {
             let service: Weak<dyn Service> = me.clone();
             Self {
                 endpoint: Arc::new(Endpoint::serving(cid, stream, hub.clone(), service)),
                 hub: hub.clone(),
-                session: OnceLock::new(),
+                peer: OnceLock::new(),
+                link: OnceLock::new(),
                 max_inflight: AtomicU16::new(0),
                 owed: AtomicU32::new(0),
+                kept: Mutex::new(Rank::Leaf, Vec::new()),
+                has_disconnected: AtomicBool::new(false),
+                gone: Notify::new(),
             }
         })
     }
 
-    /// Attaches the client's session, which belongs to `account`.
-    pub(super) fn enter(&self, session: &Arc<Session>, account: &Arc<Account>) {
+    /// Notes what the client takes.
+    pub(super) fn meet(&self, connect: &Connect) {
         // A connection has one CONNECT.
-        let _ = self.session.set((session.clone(), account.clone()));
+        let _ = self.peer.set(Peer::of(connect));
     }
 
-    /// Sends a packet.
+    /// What the client takes; before its CONNECT, as in MQTT 3.1.1.
+    #[inline]
+    pub(super) fn peer(&self) -> Peer {
+        self.peer.get().copied().unwrap_or_else(|| Peer::of(&Connect::default()))
+    }
+
+    /// Attaches the client's session.
+    pub(super) fn enter(&self, link: Link) {
+        let _ = self.link.set(link);
+    }
+
+    pub(super) fn note_disconnect(&self) {
+        self.has_disconnected.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_disconnected(&self) -> bool {
+        self.has_disconnected.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn max_inflight(&self) -> u16 {
+        self.max_inflight.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_max_inflight(&self, max: u16) {
+        self.max_inflight.store(max, Ordering::Relaxed);
+    }
+
+    /// Sends one of the packets that only a server sends, unless it is too large for the client.
     pub(super) fn send(&self, packet: &[u8]) {
-        self.endpoint.out.send_bytes(&self.endpoint, packet);
-        if self.endpoint.flags() & flag::TRACE != 0 {
-            self.trace(&answer::describe(packet));
+        if packet.len() <= self.peer().packet_max {
+            self.endpoint.out.send_bytes(&self.endpoint, packet);
+            self.trace(|| answer::describe(packet));
         }
     }
 
-    fn trace(&self, line: &str) {
-        if let Some(owner) = self.endpoint.owner() {
-            owner.trace_delivery(line.as_bytes(), b"", 0);
+    /// Sends acks in one write.
+    pub(super) fn send_acks(&self, acks: &[Ack]) {
+        let (version, mut out) = (self.peer().version, Vec::with_capacity(4 * acks.len()));
+        for ack in acks {
+            ack.write(version, &mut out);
+            self.trace(|| format!("{} pi={}", ack.name(), ack.identifier));
+        }
+        if !out.is_empty() {
+            self.endpoint.out.send_bytes(&self.endpoint, &out);
+        }
+    }
+
+    /// Logs a packet that is sent, if the connection is traced.
+    #[inline]
+    pub(super) fn trace(&self, line: impl FnOnce() -> String) {
+        if self.endpoint.flags() & flag::TRACE != 0
+            && let Some(owner) = self.endpoint.owner()
+        {
+            owner.trace_delivery(line().as_bytes(), b"", 0);
         }
     }
 
@@ -88,15 +156,19 @@ impl Receiver {
 
     /// Completes `count` stores, successful or not: sends their acks, and wakes the reader if none
     /// is left.
-    pub(super) fn paid(&self, count: u32, answers: &[[u8; 4]]) {
-        if self.endpoint.flags() & flag::TRACE != 0 {
-            answers.iter().for_each(|answer| self.send(answer));
-        } else if !answers.is_empty() {
-            self.endpoint.out.send_bytes(&self.endpoint, answers.as_flattened());
+    pub(super) fn paid(&self, count: u32, answers: &[Ack], kept: &[(u16, Kept)]) {
+        if !kept.is_empty() {
+            self.kept.lock().extend_from_slice(kept);
         }
+        self.send_acks(answers);
         if self.owed.fetch_sub(count, Ordering::SeqCst) == count {
             self.endpoint.wake();
         }
+    }
+
+    /// What became of the client's messages with QoS 2 since the last call.
+    pub(super) fn take_kept(&self) -> Vec<(u16, Kept)> {
+        std::mem::take(&mut self.kept.lock())
     }
 
     /// Whether all messages of the client are stored.
@@ -104,17 +176,77 @@ impl Receiver {
         self.owed.load(Ordering::SeqCst) == 0
     }
 
-    /// Waits until all of the client's messages are stored or it closes. Only its reader may call
-    /// this.
-    pub(super) async fn settled(&self) {
+    /// Waits until `is_done` or the client closes. Only its reader may call this.
+    pub(super) async fn until(&self, is_done: impl Fn() -> bool) {
         std::future::poll_fn(|cx| {
             self.endpoint.set_reader(cx.waker());
-            match self.is_settled() || self.endpoint.closing().is_some() {
+            match is_done() || self.endpoint.closing().is_some() {
                 true => Poll::Ready(()),
                 false => Poll::Pending,
             }
         })
         .await;
+    }
+
+    /// Lets `work` change what is on its way to the client, and then sends all that may leave.
+    /// `None` if the client does not have its session.
+    pub(super) fn deliver<T>(
+        self: &Arc<Self>,
+        posts: &mut Posts,
+        work: impl FnOnce(&mut Delivery<'_>) -> T,
+    ) -> Option<T> {
+        let Link { sessions, session } = self.link.get()?;
+        let mut state = session.lock();
+        if !state.is_held_by(self) {
+            return None;
+        }
+        let State { outbox, live: Live { routes, aliases, pulls, requests }, .. } = &mut *state;
+        let was_expecting = outbox.is_expecting();
+        let writer = Writer::new(self, &sessions.api, posts, aliases);
+        let mut delivery = Delivery { sessions, session, outbox, routes, pulls, requests, writer };
+        let result = work(&mut delivery);
+        let Delivery { outbox, pulls, mut writer, .. } = delivery;
+        outbox.pump(&mut writer);
+        writer.flush();
+        pulls.ask(outbox, &mut writer);
+        if was_expecting && !outbox.is_expecting() {
+            self.endpoint.wake();
+        }
+        Some(result)
+    }
+
+    /// Like [`Self::deliver`], outside of a batch.
+    pub(super) fn deliver_now<T>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&mut Delivery<'_>) -> T,
+    ) -> Option<T> {
+        let mut posts = Posts::default();
+        let result = self.deliver(&mut posts, work);
+        self.link.get()?.sessions.api.send(posts);
+        result
+    }
+
+    /// Handles the client's PUBACKs, PUBRECs and PUBCOMPs.
+    pub(super) fn confirmed(self: &Arc<Self>, acks: &[Ack], posts: &mut Posts) {
+        self.deliver(posts, |Delivery { session, outbox, writer, .. }| {
+            for &Ack { kind, identifier, reason } in acks {
+                if kind == kind::PUBCOMP {
+                    outbox.completed(identifier, writer);
+                } else if kind == kind::PUBACK || reason.is_error() {
+                    outbox.acked(identifier, writer);
+                } else if let Some(ack) = outbox.received(identifier) {
+                    // Ack the message to its consumer only once its PUBREL is stored.
+                    let stored = Stored { client: self.clone(), then: Then::Acknowledge(ack) };
+                    let (to, headers) = (format!("{RELEASE}{}", session.hash), release(identifier));
+                    writer.api.store(writer.posts, to.as_bytes(), &headers, b"", stored);
+                } else {
+                    // Nothing depends on this PUBREL, so it is not stored.
+                    let known = outbox.is_releasing(identifier);
+                    let reason = if known { Reason::SUCCESS } else { Reason::UNKNOWN_IDENTIFIER };
+                    writer.write_ack(Ack::new(kind::PUBREL, identifier).because(reason));
+                }
+            }
+        });
     }
 }
 
@@ -124,180 +256,7 @@ impl Service for Receiver {
     }
 
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
-        let Some((session, account)) = self.session.get() else { return };
-        let mut delivery = Delivery {
-            client: &self,
-            account,
-            by,
-            posts,
-            flags: self.endpoint.flags(),
-            max_inflight: usize::from(self.max_inflight.load(Ordering::Relaxed)),
-            out: Vec::new(),
-            topic: Vec::new(),
-            subject: None,
-            traced: Vec::new(),
-        };
-        let mut state = session.lock();
-        if !state.is_held_by(&self) {
-            return arrivals.iter().for_each(|_| delivery.posts.reached_nobody());
-        }
-        let State { routes, inflight, .. } = &mut *state;
-        'all: for arrivals in arrivals.chunk_by(|one, next| Arc::ptr_eq(one.sub, next.sub)) {
-            let Some(route) = routes.get_mut(arrivals[0].sub.sid()) else { continue };
-            for arrival in arrivals {
-                let before = delivery.out.len();
-                let sent = match &route.way {
-                    Way::Direct => delivery.direct(route, arrival),
-                    Way::Consumer { name, pattern } => {
-                        delivery.consumed(route, name, pattern, inflight, arrival)
-                    }
-                    Way::Releases(name) => delivery.release(name, inflight, arrival),
-                };
-                if sent.is_none() {
-                    delivery.posts.reached_nobody();
-                } else if !route.retained.is_empty() {
-                    // Retained messages are older, so they go first.
-                    delivery.out.splice(before..before, std::mem::take(&mut route.retained));
-                }
-                // Each matching subscription makes a copy, and `max_pending` counts only what is sent.
-                if delivery.out.len() >= 2 * INPUT_PER_FLUSH {
-                    self.endpoint.out.send_bytes(&self.endpoint, &delivery.out);
-                    delivery.out.clear();
-                    if self.endpoint.closing().is_some() {
-                        break 'all;
-                    }
-                }
-            }
-        }
-        drop(state);
-        if !delivery.out.is_empty() {
-            self.endpoint.out.send_bytes(&self.endpoint, &delivery.out);
-        }
-        delivery.traced.iter().for_each(|line| self.trace(line));
-    }
-}
-
-/// The deliveries of one batch.
-struct Delivery<'a, 'b> {
-    client: &'a Arc<Receiver>,
-    /// The client's account. The publisher's differs if the messages are imported.
-    account: &'a Arc<Account>,
-    by: &'a Publisher<'a>,
-    posts: &'a mut Posts,
-    flags: u32,
-    max_inflight: usize,
-    out: Vec<u8>,
-    /// The topic for `subject`, cached because the next message usually has the same one.
-    topic: Vec<u8>,
-    subject: Option<&'b [u8]>,
-    traced: Vec<String>,
-}
-
-/// `None` if the client does not get the message.
-type Sent = Option<()>;
-
-impl<'b> Delivery<'_, 'b> {
-    fn direct(&mut self, route: &Route, arrival: &Arrival<'b>) -> Sent {
-        // Skip deliveries of JetStream consumers, which an MQTT client cannot acknowledge.
-        let consumed =
-            arrival.reply.starts_with(b"$JS.ACK.") && self.by.endpoint.service().is_some();
-        let by_consumer =
-            route.qos > 0 && published_qos(arrival.headers).is_some_and(|qos| qos > 0);
-        let skips = self.client.endpoint.skips_messages();
-        if consumed || by_consumer || skips || !self.may_see(route, arrival.sub, arrival.subject) {
-            return None;
-        }
-        self.address(arrival.subject, arrival.payload)?;
-        self.message(arrival.payload, 0, 0, false);
-        Some(())
-    }
-
-    fn consumed(
-        &mut self,
-        route: &Route,
-        consumer: &Arc<str>,
-        pattern: &[u8],
-        inflight: &mut super::inflight::Inflight,
-        arrival: &Arrival<'b>,
-    ) -> Sent {
-        let subject = arrival.subject.strip_prefix(MESSAGES.1.as_bytes())?;
-        let qos = published_qos(arrival.headers).unwrap_or(0).min(route.qos);
-        let delivered = Delivered::read(arrival.reply, MESSAGES.0, consumer)?;
-        // The client's permissions were checked for the pattern, and the consumer may be another's.
-        if qos == 0 || !subject::matches(subject, pattern) {
-            return None;
-        }
-        if !self.may_see(route, arrival.sub, subject)
-            || self.address(subject, arrival.payload).is_none()
-        {
-            self.acknowledge(arrival.reply);
-            return None;
-        }
-        let identifier = inflight.message(consumer, delivered, arrival.reply, self.max_inflight)?;
-        self.message(arrival.payload, qos, identifier, delivered.times > 1);
-        Some(())
-    }
-
-    fn release(
-        &mut self,
-        consumer: &Arc<str>,
-        inflight: &mut super::inflight::Inflight,
-        arrival: &Arrival<'b>,
-    ) -> Sent {
-        let identifier = released(arrival.headers)?;
-        let delivered = Delivered::read(arrival.reply, RELEASES.0, consumer)?;
-        inflight.release(consumer, identifier, Some((delivered, arrival.reply)));
-        let packet = answer::about(kind::PUBREL, identifier);
-        self.out.extend_from_slice(&packet);
-        if self.flags & flag::TRACE != 0 {
-            self.traced.push(answer::describe(&packet));
-        }
-        Some(())
-    }
-
-    fn acknowledge(&mut self, subject: &[u8]) {
-        let account = self.account;
-        let (to, nothing) = (subject, &b""[..]);
-        let (reply, headers, payload) = (nothing, nothing, nothing);
-        self.posts.post(&Post { account, to, subject, reply, headers, payload });
-    }
-
-    /// Whether the client may get `subject`: permissions allow it, and it is neither reserved nor
-    /// a `$` topic matched by a leading wildcard.
-    fn may_see(&self, route: &Route, sub: &Subscription, subject: &[u8]) -> bool {
-        let hidden = subject.first() == Some(&b'$') && (route.hides || topic::is_reserved(subject));
-        let denied = self.flags & flag::DENY_FILTER != 0
-            && self.client.endpoint.delivery_denied(subject, sub.queue());
-        !hidden && !denied
-    }
-
-    /// Finds the topic for the next message. `None` if no packet can carry the message.
-    fn address(&mut self, subject: &'b [u8], payload: &[u8]) -> Sent {
-        if self.subject != Some(subject) {
-            self.subject = None;
-            topic::write(subject, &mut self.topic)?;
-            self.subject = Some(subject);
-        }
-        Publish::fits(payload).then_some(())
-    }
-
-    /// Writes a message to the topic that [`Self::address`] found.
-    fn message(&mut self, payload: &[u8], qos: Qos, identifier: u16, dup: bool) {
-        let (mut payload, mut retain) = (Cow::Borrowed(payload), false);
-        match sparkplug::event(&self.topic) {
-            Some(Event::Birth { certificate }) if qos == 0 => retain = certificate,
-            Some(Event::Death { certificate: false }) => {
-                let now_ms = self.by.hub.env.clock().wall_ns() / 1_000_000;
-                let now_ms = u64::try_from(now_ms).unwrap_or(0);
-                payload = Cow::Owned(sparkplug::with_time(&payload, now_ms));
-            }
-            _ => {}
-        }
-        let topic = &self.topic;
-        let message = Publish { topic, identifier, qos, dup, retain, payload: &payload };
-        message.write(&mut self.out);
-        if self.flags & flag::TRACE != 0 {
-            self.traced.push(format!("PUBLISH {message}"));
-        }
+        let taken = self.deliver(posts, |delivery| delivery.take(arrivals, by)).unwrap_or(0);
+        (taken..arrivals.len()).for_each(|_| posts.reached_nobody());
     }
 }

@@ -4,10 +4,13 @@
 //! subjects; the messages are loaded when a client subscribes.
 //!
 //! A message without a payload is a delete marker. The server that stored it removes it a little
-//! later.
+//! later. Expired messages are removed in the same way.
 
 use super::api::{Api, ApiError, Get, Message};
+use super::extras::Extras;
 use super::names::{Delivered, RETAINED};
+use super::publish::Message as Published;
+use super::wall_ms;
 use crate::base::Mono;
 use crate::base::limits::MQTT_NAME_MAX;
 use crate::base::lock::{Mutex, Rank};
@@ -45,9 +48,21 @@ pub(super) struct Retained<'a> {
     /// The user who published it.
     pub(super) source: Cow<'a, str>,
     pub(super) payload: Cow<'a, [u8]>,
+    pub(super) extras: Extras,
 }
 
 impl<'a> Retained<'a> {
+    /// A message that the server `origin` has received from the user `source`.
+    pub(super) fn of(message: &Published<'a>, origin: &'a str, source: &'a str) -> Self {
+        Self {
+            flags: message.qos << 1 | 1,
+            origin: origin.into(),
+            source: source.into(),
+            payload: message.payload.into(),
+            extras: message.extras.clone(),
+        }
+    }
+
     pub(super) fn qos(&self) -> Qos {
         self.flags >> 1 & 3
     }
@@ -66,6 +81,7 @@ impl<'a> Retained<'a> {
             }
         }
         block.extend_from_slice(b"\r\n");
+        self.extras.write(&mut block);
         block
     }
 
@@ -85,6 +101,7 @@ impl<'a> Retained<'a> {
                     origin: text(ORIGIN),
                     source: text(SOURCE),
                     payload: Cow::Borrowed(payload),
+                    extras: Extras::stored(block),
                 }
             }
         };
@@ -103,7 +120,13 @@ impl<'a> Retained<'a> {
         json::members(text)?;
         let Old { origin, msg, flags, source } = Decoder::default().decode(text).ok()?;
         let payload = BASE64.decode(msg.as_bytes()).ok()?.into();
-        Some(Self { flags, origin: origin.into(), source: source.into(), payload })
+        Some(Self {
+            flags,
+            origin: origin.into(),
+            source: source.into(),
+            payload,
+            extras: Extras::default(),
+        })
     }
 }
 
@@ -111,7 +134,7 @@ impl<'a> Retained<'a> {
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) seq: u64,
-    /// Bytes of its stored payload.
+    /// Bytes of its stored payload and properties.
     pub(super) size: usize,
     /// The user who published it on this server.
     source: Option<Arc<str>>,
@@ -125,7 +148,7 @@ pub(super) struct Index {
     subjects: Mutex<SubjectTree<Entry>>,
     /// Whether the consumer has delivered all messages that existed at its start.
     complete: watch::Sender<bool>,
-    /// This server's delete markers by subject: the sequence, and when to remove it.
+    /// This server's delete markers, and messages that expire, by subject: the sequence, and when to remove it.
     markers: Mutex<BTreeMap<Vec<u8>, (u64, Mono)>>,
     marker_added: Notify,
 }
@@ -161,15 +184,25 @@ impl Index {
                 if arrival.payload.is_empty() {
                     self.subjects.lock().remove(subject);
                     if message.origin == api.server {
-                        let due = api.hub.env.clock().now().after(MARKER_LIFE);
-                        self.markers.lock().insert(subject.to_vec(), (delivered.seq, due));
-                        self.marker_added.notify_one();
+                        self.remove_after(api, subject, delivered.seq, MARKER_LIFE);
                     }
                 } else {
                     let is_ours = message.origin == api.server && is_storable(&message.source);
                     let source = is_ours.then(|| Arc::from(&*message.source));
-                    let entry = Entry { seq: delivered.seq, size: arrival.payload.len(), source };
-                    self.subjects.lock().insert(subject, entry);
+                    let size = arrival.payload.len() + message.extras.properties().bytes().len();
+                    self.subjects
+                        .lock()
+                        .insert(subject, Entry { seq: delivered.seq, size, source });
+                    if let Some(at) = message.extras.expires_ms {
+                        let left_ms =
+                            at.saturating_sub(wall_ms(&api.hub)).min(u64::from(u32::MAX) * 1000);
+                        self.remove_after(
+                            api,
+                            subject,
+                            delivered.seq,
+                            Duration::from_millis(left_ms),
+                        );
+                    }
                 }
             }
             if delivered.pending == 0 {
@@ -178,7 +211,12 @@ impl Index {
         }
     }
 
-    /// Removes delete markers from the stream as they come due. Never returns.
+    fn remove_after(&self, api: &Api, subject: &[u8], seq: u64, wait: Duration) {
+        self.markers.lock().insert(subject.to_vec(), (seq, api.hub.env.clock().now().after(wait)));
+        self.marker_added.notify_one();
+    }
+
+    /// Removes delete markers and expired messages from the stream as they come due. Never returns.
     pub(super) async fn sweep_markers(&self, api: &Api) {
         let clock = api.hub.env.clock();
         loop {
@@ -187,14 +225,15 @@ impl Index {
             }
             clock.sleep(SWEEP_INTERVAL).await;
             let (now, mut deletions) = (clock.now(), Vec::new());
-            self.markers.lock().retain(|_, (seq, due)| {
+            self.markers.lock().retain(|subject, (seq, due)| {
                 if *due <= now {
-                    deletions.push(*seq);
+                    deletions.push((subject.clone(), *seq));
                 }
                 *due > now
             });
+            deletions.iter().for_each(|(subject, seq)| self.remove(subject, *seq));
             // A marker that cannot be deleted does no harm, and the next start finds it again.
-            super::all(deletions.into_iter().map(|seq| api.delete(RETAINED.0, seq))).await;
+            super::all(deletions.into_iter().map(|(_, seq)| api.delete(RETAINED.0, seq))).await;
         }
     }
 
@@ -283,6 +322,7 @@ mod tests {
             origin: "server".into(),
             source: "user".into(),
             payload: payload.into(),
+            extras: Extras::default(),
         };
         let full = message(b"on");
         let headers = full.headers(b"home/lamp");

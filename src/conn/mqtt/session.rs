@@ -1,26 +1,33 @@
-//! A client's session: its subscriptions, their consumers, and the stored record of both.
+//! A client's session: its subscriptions, their consumers, and what is on its way to the client.
 
-use super::api::{Api, ApiError, Nothing, kind, unless};
+use super::api::{Api, ApiError, kind, unless};
 use super::consumers;
-use super::inflight::Inflight;
+use super::delivery::Routes;
 use super::names::{MESSAGES, RELEASES, SESSIONS, UNRELEASED};
+use super::outbox::Outbox;
 use super::receiver::Receiver;
-use crate::base::json::{self, is_zero};
-use crate::base::limits::MQTT_SESSION_MAX;
+use super::record::Record;
+use super::requests::Requests;
+use super::sessions::Sessions;
+use super::shared::{self, Pulls};
+use super::subs::Subs;
+use super::will::StoredWill;
+use super::writer::Aliases;
+use crate::base::json;
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::long_step;
 use crate::model::{ConsumerConfig, short_hash};
 use crate::wire::json::Decoder;
-use crate::wire::mqtt::Qos;
-use crate::wire::mqtt::topic::Pattern;
-use hashbrown::HashMap;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use thiserror::Error;
 
-const DELETE_CONSUMER: &str = "CONSUMER.DELETE";
+/// The expiry of a session that does not expire.
+pub(super) const NEVER: u32 = u32::MAX;
 /// Reading or writing a record of this many bytes is a long step.
 const LONG_RECORD: usize = 128 * 1024;
+/// About the bytes of a consumer in a record.
+const CONSUMER_SIZE: usize = 256;
 
 /// The session of a client id.
 #[derive(Debug)]
@@ -37,105 +44,61 @@ pub(super) struct Session {
 pub(super) struct State {
     /// The connection that has the session.
     pub(super) holder: Weak<Receiver>,
-    /// The session ends with the connection.
-    pub(super) clean: bool,
+    /// Whether its last client spoke MQTT 5.
+    pub(super) is_v5: bool,
+    /// How long the session outlives its connection.
+    pub(super) expiry_s: u32,
+    /// When its client left, in milliseconds since 1970. `None` while some server has the client.
+    pub(super) left_ms: Option<u64>,
+    pub(super) will: Option<Box<StoredWill>>,
     /// Sequence of its record; 0 if there is none.
     pub(super) record: u64,
+    /// The record lacks that the client has left.
+    pub(super) is_unsaved: bool,
     pub(super) subs: Subs,
     /// The consumers of subscriptions with QoS 1 and 2, by subscription id.
     pub(super) consumers: BTreeMap<String, Box<ConsumerConfig>>,
     /// The consumer of PUBRELs.
     pub(super) releases: Option<Box<ConsumerConfig>>,
-    /// Packets that the client has not acked.
-    pub(super) inflight: Inflight,
+    pub(super) outbox: Outbox,
     /// Above 0 if QoS 2 messages of the client may wait for their PUBREL.
     pub(super) unreleased: usize,
-    /// How messages for each subscription of the connection reach the client, by subscription id.
-    pub(super) routes: HashMap<Box<[u8]>, Route>,
+    pub(super) live: Live,
 }
 
-/// The QoS of each subscription, by subject.
+/// What ends with the connection.
 #[derive(Debug, Default)]
-pub(super) struct Subs {
-    all: BTreeMap<Pattern, Qos>,
-    /// Their size in a record.
-    bytes: usize,
+pub(super) struct Live {
+    pub(super) routes: Routes,
+    pub(super) aliases: Aliases,
+    pub(super) pulls: Pulls,
+    pub(super) requests: Requests,
 }
 
-impl Subs {
-    fn size(subject: &Pattern) -> usize {
-        subject.len() + r#""":0,"#.len()
-    }
-
-    pub(super) fn contains(&self, subject: &Pattern) -> bool {
-        self.all.contains_key(subject)
-    }
-
-    pub(super) fn has_room_for(&self, subject: &Pattern) -> bool {
-        self.bytes + Self::size(subject) <= MQTT_SESSION_MAX || self.contains(subject)
-    }
-
-    /// Returns whether anything changed.
-    pub(super) fn insert(&mut self, subject: &Pattern, qos: Qos) -> bool {
-        let before = self.all.insert(subject.clone(), qos);
-        if before.is_none() {
-            self.bytes += Self::size(subject);
-        }
-        before != Some(qos)
-    }
-
-    /// Returns whether anything changed.
-    pub(super) fn remove(&mut self, subject: &Pattern) -> bool {
-        let removed = self.all.remove(subject).is_some();
-        if removed {
-            self.bytes -= Self::size(subject);
-        }
-        removed
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Pattern, &Qos)> {
-        self.all.iter()
-    }
-}
-
-/// How messages for a subscription reach the client.
+/// Why a stored session is not used.
 #[derive(Debug)]
-pub(super) struct Route {
-    /// The granted QoS, which caps that of each message.
-    pub(super) qos: Qos,
-    /// The filter begins with a wildcard, so it does not match `$` topics.
-    pub(super) hides: bool,
-    pub(super) way: Way,
-    /// Encoded retained messages, to be sent before any live message.
-    pub(super) retained: Vec<u8>,
+pub(super) enum Unusable {
+    /// Its record cannot be read.
+    Record(String),
+    /// The record belongs to another client id.
+    Collision,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Way {
-    /// Directly from the publisher, with QoS 0.
-    Direct,
-    /// Through the consumer of this name, if their subject matches the pattern.
-    Consumer { name: Arc<str>, pattern: Box<[u8]> },
-    /// PUBRELs, through the consumer of this name.
-    Releases(Arc<str>),
-}
-
-/// The stored form of a session, compatible with upstream.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-struct Record {
-    #[serde(skip_serializing_if = "is_zero")]
-    origin: String,
-    #[serde(skip_serializing_if = "is_zero")]
+/// A record that was not written.
+#[derive(Debug, Error)]
+#[error("unable to persist session {id:?} (seq={seq}): {cause}")]
+pub(super) struct Unsaved {
     id: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    clean: bool,
-    #[serde(skip_serializing_if = "is_zero")]
-    subs: BTreeMap<String, Qos>,
-    #[serde(skip_serializing_if = "is_zero")]
-    cons: BTreeMap<String, Option<Box<ConsumerConfig>>>,
-    #[serde(skip_serializing_if = "is_zero")]
-    pubrel: Option<Box<ConsumerConfig>>,
+    seq: u64,
+    pub(super) cause: ApiError,
+}
+
+/// Decodes the record with this sequence.
+pub(super) fn read_record(seq: u64, record: &[u8]) -> Result<Record, Unusable> {
+    let read = long_step::run_if(record.len() >= LONG_RECORD, || Decoder::default().decode(record));
+    read.map_err(|e| {
+        Unusable::Record(format!("unmarshal of session record at sequence {seq}: {e}"))
+    })
 }
 
 impl Session {
@@ -144,41 +107,11 @@ impl Session {
         Self { id: id.to_owned(), hash: short_hash(id), state }
     }
 
-    /// The session in a record with this sequence, without whatever no server would have written.
-    ///
-    /// # Errors
-    /// If the record is unreadable, or belongs to another client id with the same hash.
-    pub(super) fn restore(id: &str, seq: u64, record: &[u8]) -> Result<Self, Unusable> {
-        long_step::run_if(record.len() >= LONG_RECORD, || Self::decode(id, seq, record))
-    }
-
-    fn decode(id: &str, seq: u64, record: &[u8]) -> Result<Self, Unusable> {
-        let record: Record = Decoder::default().decode(record).map_err(|e| {
-            Unusable::Record(format!("unmarshal of session record at sequence {seq}: {e}"))
-        })?;
-        if record.id != id {
-            return Err(Unusable::Collision);
-        }
-        let session = Self::new(id);
-        {
-            let mut state = session.lock();
-            (state.record, state.clean) = (seq, record.clean);
-            for (subject, qos) in record.subs {
-                if let (Ok(subject), 0..=2) = (Pattern::checked(subject), qos) {
-                    state.subs.insert(&subject, qos);
-                }
-            }
-            // The record does not say how many there are.
-            state.unreleased = u16::MAX.into();
-            for (sid, stored) in record.cons {
-                if let Some(config) = stored.and_then(|stored| consumers::restored(&sid, &stored)) {
-                    state.consumers.insert(sid, Box::new(config));
-                }
-            }
-            let releases = record.pubrel.map(|like| consumers::of_releases(&session.hash, &like));
-            state.releases = releases.map(Box::new);
-        }
-        Ok(session)
+    /// The session in a record with this sequence.
+    pub(super) fn restore(seq: u64, record: Record) -> Self {
+        let session = Self::new(&record.id);
+        *session.lock() = State { record: seq, ..record.into_state(&session.hash) };
+        session
     }
 
     pub(super) fn lock(&self) -> Guard<'_, State> {
@@ -190,67 +123,66 @@ impl Session {
         self.lock().is_held_by(client)
     }
 
-    /// Writes the record.
-    pub(super) async fn save(&self, api: &Api, domain: &str) -> Result<(), String> {
-        let is_long = self.lock().subs.bytes >= LONG_RECORD;
+    /// The connection that has the session.
+    pub(super) fn holder(&self) -> Option<Arc<Receiver>> {
+        self.lock().holder.upgrade()
+    }
+
+    /// Writes the record, unless another server has written it since this one did or read it.
+    pub(super) async fn save(&self, sessions: &Sessions) -> Result<(), Unsaved> {
+        let (api, is_long) = (&sessions.api, self.lock().record_size() >= LONG_RECORD);
         let (record, seq) = long_step::run_if(is_long, || {
             let state = self.lock();
-            let consumers = state.consumers.iter();
-            let record = Record {
-                origin: api.server.clone(),
-                id: self.id.clone(),
-                clean: state.clean,
-                subs: state.subs.iter().map(|(subject, qos)| (subject.to_string(), *qos)).collect(),
-                cons: consumers.map(|(sid, config)| (sid.clone(), Some(config.clone()))).collect(),
-                pubrel: state.releases.clone(),
-            };
-            (json::compact(&record), state.record)
+            (json::compact(&Record::of(&api.server, &self.id, &state)), state.record)
         });
         let headers = match seq {
             0 => String::new(),
             seq => format!("NATS/1.0\r\nNats-Expected-Last-Subject-Sequence:{seq}\r\n\r\n"),
         };
-        let subject = format!("{}{domain}{}", SESSIONS.1, self.hash);
-        let about = (kind::STORE_SESSION, self.hash.as_str());
+        let (about, subject) =
+            ((kind::STORE_SESSION, self.hash.as_str()), sessions.subject(&self.hash));
         let stored = api.put(about, &subject, headers.as_bytes(), &record).await;
-        let stored = stored
-            .map_err(|e| format!("unable to persist session {:?} (seq={seq}): {e}", self.id))?;
-        self.lock().record = stored;
+        self.lock().record = stored.map_err(|cause| Unsaved { id: self.id.clone(), seq, cause })?;
         Ok(())
     }
 
     /// Removes QoS 2 messages that got no PUBREL. The next session reuses their packet identifiers,
     /// and its messages would count as duplicates.
     async fn purge_unreleased(&self, api: &Api) {
-        if std::mem::take(&mut self.lock().unreleased) == 0 {
-            return;
+        if std::mem::take(&mut self.lock().unreleased) > 0 {
+            // A failure must not keep the client out.
+            let _ = api.purge(UNRELEASED.0, &self.unreleased_subject("*"), 0).await;
         }
-        let (stream, prefix) = UNRELEASED;
-        let request = serde_json::json!({ "filter": format!("{prefix}{}.*", self.id) });
-        // A failure must not keep the client out.
-        let _ = api.request::<Nothing>(kind::DELETE, "STREAM.PURGE", &[stream], &request).await;
+    }
+
+    /// The subject under which the client's message with this identifier awaits its PUBREL.
+    pub(super) fn unreleased_subject(&self, identifier: impl std::fmt::Display) -> String {
+        format!("{}{}.{identifier}", UNRELEASED.1, self.id)
     }
 
     /// Deletes the session's consumers and record; awaits JetStream's responses only if `waits`.
-    pub(super) async fn clear(&self, api: &Api, waits: bool) -> Result<(), String> {
+    pub(super) async fn clear(&self, sessions: &Sessions, waits: bool) -> Result<(), String> {
+        let api = &sessions.api;
         self.purge_unreleased(api).await;
-        let (consumers, releases, record) = {
-            let mut state = self.lock();
-            state.inflight.clear();
-            state.subs = Subs::default();
-            let consumers = std::mem::take(&mut state.consumers);
-            (consumers, state.releases.take(), std::mem::take(&mut state.record))
+        let (subs, consumers, releases, record) = {
+            let state = &mut *self.lock();
+            state.outbox = Outbox::default();
+            let (subs, consumers) =
+                (std::mem::take(&mut state.subs), std::mem::take(&mut state.consumers));
+            (subs, consumers, state.releases.take(), std::mem::take(&mut state.record))
         };
+        for group in subs.iter().filter_map(|(filter, _)| filter.group()).collect::<Vec<_>>() {
+            shared::leave(sessions, &group, &self.hash).await;
+        }
         let consumers = consumers.into_values().map(|config| (MESSAGES.0, config));
-        let releases = releases.into_iter().map(|config| (RELEASES.0, config));
-        for (stream, config) in consumers.chain(releases) {
+        let all: Vec<_> = consumers.chain(releases.map(|config| (RELEASES.0, config))).collect();
+        for (stream, config) in all {
             let name = &config.durable_name;
             if !waits {
-                api.request_only(DELETE_CONSUMER, &[stream, name], &());
+                api.request_only(consumers::DELETE, &[stream, name], &());
                 continue;
             }
-            let deleted = delete_consumer(api, stream, name).await;
-            deleted.map_err(|e| {
+            consumers::delete(api, stream, name).await.map_err(|e| {
                 format!("unable to delete consumer {name:?} for session {:?}: {e}", self.id)
             })?;
         }
@@ -269,33 +201,32 @@ impl Session {
     }
 }
 
-/// Why a stored session is not used.
-#[derive(Debug)]
-pub(super) enum Unusable {
-    /// Its record cannot be read.
-    Record(String),
-    /// The record belongs to another client id.
-    Collision,
-}
-
 impl State {
-    pub(super) fn released(&mut self) {
-        self.unreleased = self.unreleased.saturating_sub(1);
-    }
-
     pub(super) fn is_held_by(&self, client: &Arc<Receiver>) -> bool {
         std::ptr::eq(self.holder.as_ptr(), Arc::as_ptr(client))
     }
 
-    /// The sum of `max_ack_pending` over the session's consumers.
-    pub(super) fn max_ack_pending(&self) -> i64 {
-        self.consumers.values().chain(&self.releases).map(|config| config.max_ack_pending).sum()
+    fn record_size(&self) -> usize {
+        self.subs.bytes() + self.consumers.len() * CONSUMER_SIZE
     }
-}
 
-/// Deletes a consumer if it is there.
-pub(super) async fn delete_consumer(api: &Api, stream: &str, name: &str) -> Result<(), ApiError> {
-    let deleted =
-        api.request::<Nothing>(kind::DELETE_CONSUMER, DELETE_CONSUMER, &[stream, name], &()).await;
-    unless(deleted, ApiError::NO_CONSUMER).map(drop)
+    fn after_leaving(&self, seconds: u32) -> Option<u64> {
+        let left_ms = self.left_ms.filter(|_| seconds != NEVER)?;
+        Some(left_ms.saturating_add(u64::from(seconds) * 1000))
+    }
+
+    /// When the session ends; `None` if it does not, or its client has not left.
+    pub(super) fn ends_ms(&self) -> Option<u64> {
+        self.after_leaving(self.expiry_s)
+    }
+
+    /// How long the stored will waits: for its delay, or for the end of the session.
+    pub(super) fn will_delay_s(&self) -> Option<u32> {
+        Some(self.will.as_ref()?.delay.min(self.expiry_s))
+    }
+
+    /// When the stored will is due.
+    pub(super) fn will_due_ms(&self) -> Option<u64> {
+        self.after_leaving(self.will_delay_s()?)
+    }
 }

@@ -1,15 +1,21 @@
 //! The sessions of an account, and their takeover by new connections.
 
-use super::Pace;
-use super::api::{Api, ApiError, Get, unless};
-use super::names::{DELIVER, MESSAGES, RETAINED, SESSIONS, published, published_qos};
+use super::api::{Api, ApiError, Get, OURS, unless};
+use super::ended::Ended;
+use super::expiry::Deadlines;
+use super::extras::Extras;
+use super::names::{DELIVER, MESSAGES, RETAINED, SESSIONS, published_qos, was_retained};
+use super::orphans::Watch;
+use super::publish::Message;
 use super::receiver::Receiver;
 use super::retained::{Index, Retained};
-use super::session::{Session, Unusable};
+use super::session::{Session, Unusable, read_record};
 use super::streams::{self, Wanted};
+use super::{Pace, wall_ms};
 use crate::auth::authenticator::Authenticator;
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::text::parse_u64;
 use crate::broker::batch::Publisher;
 use crate::broker::{
     Account, Arrival, CloseReason, Hears, Keeper, Posts, Service, Subscription, service,
@@ -17,18 +23,18 @@ use crate::broker::{
 use crate::conn::context::Context;
 use crate::model::short_hash;
 use crate::wire::json::Decoder;
-use crate::wire::mqtt::Publish;
+use crate::wire::mqtt::Reason;
 use crate::wire::mqtt::topic::{self, RESERVED};
 use crate::wire::subject;
 use hashbrown::{HashMap, HashSet};
 use serde::Deserialize;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
 /// How long a client id is refused after a takeover, to slow down flapping.
 const JAIL: Duration = Duration::from_secs(1);
 /// Number of attempts to reserve a busy session, and the pause between them.
-const ATTEMPTS: (usize, Duration) = (10, Duration::from_millis(100));
+const ATTEMPTS: (usize, Duration) = (100, Duration::from_millis(10));
 const DEFAULT_API_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The MQTT state of one account.
@@ -39,6 +45,11 @@ pub(super) struct Sessions {
     pub(super) retained: Index,
     /// The token of the domain in subjects of sessions, with its dot.
     pub(super) domain: String,
+    /// The prefix of the reply subjects of clients' requests.
+    pub(super) replies: String,
+    listens: Once,
+    pub(super) deadlines: Deadlines,
+    pub(super) watch: Watch,
     table: Mutex<Table>,
 }
 
@@ -56,6 +67,7 @@ struct Table {
 const ANSWERS: &[u8] = b"1";
 const STORED_SESSIONS: &[u8] = b"2";
 const RETAINED_MESSAGES: &[u8] = b"3";
+const REPLIES: &[u8] = b"4";
 
 impl Sessions {
     /// Opens MQTT in an account, whose streams are created if necessary.
@@ -97,6 +109,10 @@ impl Sessions {
             Self {
                 ctx: ctx.clone(),
                 retained: Index::new(&api.unique()),
+                replies: format!("_INBOX.{}.", api.unique()),
+                listens: Once::new(),
+                deadlines: Deadlines::new(),
+                watch: Watch::new(),
                 api,
                 domain: token,
                 table: Mutex::new(Rank::Leaf, Table::default()),
@@ -110,6 +126,9 @@ impl Sessions {
         let sweeper = new.clone();
         ctx.tasks
             .spawn_abortable(async move { sweeper.retained.sweep_markers(&sweeper.api).await });
+        let (keeper, watcher) = (new.clone(), new.clone());
+        ctx.tasks.spawn_abortable(async move { keeper.keep_deadlines().await });
+        ctx.tasks.spawn_abortable(async move { watcher.watch_servers().await });
         Ok(new)
     }
 
@@ -118,16 +137,12 @@ impl Sessions {
         let inbox = format!("{DELIVER}{}", api.unique());
         let answers = format!("{}>", api.inbox());
         let sessions = format!("{RESERVED}JSA.*.SP.*.*");
-        for (subject, id) in
-            [(&answers, ANSWERS), (&sessions, STORED_SESSIONS), (&inbox, RETAINED_MESSAGES)]
-        {
-            let endpoint = Arc::downgrade(&api.endpoint);
-            let sub = Arc::new(Subscription::new(endpoint, subject.as_bytes(), b"", id));
-            // Cannot fail: the endpoint is new and the subjects are valid.
-            let _ = api.endpoint.add_sub(api.hub.seed, &sub);
-            let _ = api.account.sublist.insert(sub);
+        self.listen(&answers, ANSWERS);
+        self.listen(&sessions, STORED_SESSIONS);
+        self.listen(&inbox, RETAINED_MESSAGES);
+        if streams::open(api, wanted).await? {
+            self.watch.search_again();
         }
-        streams::open(api, wanted).await?;
         let count = streams::read_retained(api, &self.retained.consumer, &inbox).await;
         let count = count.map_err(|e| {
             let account = &api.account.name;
@@ -142,18 +157,33 @@ impl Sessions {
         Ok(())
     }
 
+    fn listen(&self, subject: &str, id: &[u8]) {
+        let api = &self.api;
+        let sub =
+            Arc::new(Subscription::new(Arc::downgrade(&api.endpoint), subject.as_bytes(), b"", id));
+        // Cannot fail: the ids differ and the subjects are valid.
+        let _ = api.endpoint.add_sub(api.hub.seed, &sub);
+        let _ = api.account.sublist.insert(sub);
+    }
+
+    /// Subscribes to the answers for clients of MQTT 5, if that is not done yet.
+    pub(super) fn listen_for_replies(&self) {
+        self.listens.call_once(|| self.listen(&format!("{}*.*", self.replies), REPLIES));
+    }
+
+    /// A subject in the stream of sessions.
+    pub(super) fn subject(&self, rest: &str) -> String {
+        format!("{}{}{rest}", SESSIONS.1, self.domain)
+    }
+
     fn stop(&self) {
         let subs = self.api.endpoint.take_subs(true);
         subs.iter().for_each(|sub| sub.close());
         self.api.account.sublist.remove_batch(&subs);
     }
 
-    /// Reserves a client id for a new connection, waiting briefly if its session is busy. The error
-    /// holds the close reason and a log line.
-    pub(super) async fn reserve(
-        self: &Arc<Self>,
-        id: &str,
-    ) -> Result<Reserved, (CloseReason, Option<String>)> {
+    /// Reserves a client id for a new connection, waiting briefly if its session is busy.
+    pub(super) async fn reserve(self: &Arc<Self>, id: &str) -> Result<Reserved, Ended> {
         let clock = self.ctx.hub.env.clock();
         for _ in 0..ATTEMPTS.0 {
             let flaps = {
@@ -170,13 +200,20 @@ impl Sessions {
             if flaps {
                 // Two clients share this id. Delay, or they would evict each other in a tight loop.
                 clock.sleep(JAIL).await;
-                return Err((CloseReason::DuplicateClientId, None));
+                return Err(CloseReason::DuplicateClientId.into());
             }
             clock.sleep(ATTEMPTS.1).await;
         }
-        let problem =
-            format!("other session with client ID {id:?} is in the process of connecting");
-        Err((CloseReason::ProtocolViolation, Some(problem)))
+        let problem = format!(
+            "unable to connect: other session with client ID {id:?} is in the process of connecting"
+        );
+        Err(Ended::because(Reason::BUSY, problem))
+    }
+
+    /// Reserves a client id, unless its session is busy.
+    pub(super) fn try_reserve(self: &Arc<Self>, id: &str) -> Option<Reserved> {
+        let is_free = self.table.lock().busy.insert(id.to_owned());
+        is_free.then(|| Reserved { sessions: self.clone(), id: id.to_owned() })
     }
 
     /// Reserves the session of a connected client.
@@ -187,29 +224,44 @@ impl Sessions {
         self: &Arc<Self>,
         session: &Session,
         client: &Arc<Receiver>,
-    ) -> Result<Reserved, String> {
-        let id = session.id.clone();
-        let taken = || format!("another session is in use with client ID {:?}", session.id);
-        if !self.table.lock().busy.insert(id.clone()) {
-            return Err(taken());
-        }
-        let reserved = Reserved { sessions: self.clone(), id };
-        if session.is_held_by(client) { Ok(reserved) } else { Err(taken()) }
+    ) -> Result<Reserved, Ended> {
+        self.try_reserve(&session.id).filter(|_| session.is_held_by(client)).ok_or_else(|| {
+            let text = format!("another session is in use with client ID {:?}", session.id);
+            Ended::because(Reason::TAKEN_OVER, text)
+        })
     }
 
     /// The session of a client id: the one in memory or the one in the stream.
     pub(super) async fn find(&self, id: &str) -> Result<Option<Arc<Session>>, Unusable> {
         let hash = short_hash(id);
-        let known = self.table.lock().by_hash.get(&hash).cloned();
-        if let Some(known) = known {
+        if let Some(known) = self.by_hash(&hash) {
             return if known.id == id { Ok(Some(known)) } else { Err(Unusable::Collision) };
         }
-        let subject = format!("{}{}{hash}", SESSIONS.1, self.domain);
+        let subject = self.subject(&hash);
         let last = Get { last_by_subj: &subject, ..Get::default() };
-        let record = unless(self.api.get(SESSIONS.0, last).await, ApiError::NO_MESSAGE)
+        let stored = unless(self.api.get(SESSIONS.0, last).await, ApiError::NO_MESSAGE)
             .map_err(|e| Unusable::Record(format!("loading session record: {e}")))?;
-        let Some(record) = record else { return Ok(None) };
-        Session::restore(id, record.seq, &record.data).map(|session| Some(Arc::new(session)))
+        let Some(stored) = stored else { return Ok(None) };
+        let record = read_record(stored.seq, &stored.data)?;
+        if record.id != id {
+            return Err(Unusable::Collision);
+        }
+        let is_own = record.origin == self.api.server;
+        let session = Session::restore(stored.seq, record);
+        if is_own {
+            // Its connection ended with this server's last run.
+            session.lock().left_ms.get_or_insert_with(|| wall_ms(&self.api.hub));
+        }
+        Ok(Some(Arc::new(session)))
+    }
+
+    pub(super) fn by_hash(&self, hash: &str) -> Option<Arc<Session>> {
+        self.table.lock().by_hash.get(hash).cloned()
+    }
+
+    /// Whether this server holds the session.
+    pub(super) fn has(&self, session: &Arc<Session>) -> bool {
+        self.by_hash(&session.hash).is_some_and(|known| Arc::ptr_eq(&known, session))
     }
 
     pub(super) fn add(&self, session: &Arc<Session>) {
@@ -218,6 +270,13 @@ impl Sessions {
 
     pub(super) fn remove(&self, session: &Session) {
         self.table.lock().by_hash.remove(&session.hash);
+        self.deadlines.clear(&session.hash);
+    }
+
+    /// Forgets a session whose record may differ from the memory, and may still be this server's.
+    pub(super) fn abandon(&self, session: &Session) {
+        self.remove(session);
+        self.watch.search_again();
     }
 
     /// Notes that a client lost its session to another one.
@@ -231,6 +290,28 @@ impl Sessions {
     /// Clears the takeover record of a client id after a disconnect.
     pub(super) fn left(&self, id: &str) {
         self.table.lock().replaced.remove(id);
+    }
+
+    /// Tells other servers again that this one has written a record at `seq` or later.
+    pub(super) fn announce(&self, hash: &str, seq: u64) {
+        let subject = format!("{}SP.{hash}.{OURS}", self.api.inbox());
+        let domain = self.domain.trim_end_matches('.');
+        let ack = serde_json::json!({ "stream": SESSIONS.0, "seq": seq, "domain": domain });
+        self.api.publish(&subject, b"", ack.to_string().as_bytes());
+    }
+
+    /// Hands a NATS service's answer to the client that has asked. Its subject ends with the hash
+    /// of the session and the number of the request.
+    fn replied(&self, arrival: &Arrival<'_>, posts: &mut Posts) -> Option<()> {
+        // Neither a status, such as "no responders", nor a consumer's delivery is an answer.
+        if arrival.headers.starts_with(b"NATS/1.0 ") && arrival.payload.is_empty()
+            || arrival.reply.starts_with(b"$JS.ACK.")
+        {
+            return None;
+        }
+        let hash = std::str::from_utf8(subject::token_at(arrival.to, 3)).ok()?;
+        let number = parse_u64(subject::token_at(arrival.to, 4))?;
+        self.by_hash(hash)?.holder()?.deliver(posts, |delivery| delivery.answer(number, arrival))?
     }
 
     /// Closes the local client of a session that another server has just stored.
@@ -251,8 +332,10 @@ impl Sessions {
         if stored.stream != SESSIONS.0 || stored.domain != self.domain.trim_end_matches('.') {
             return;
         }
-        let session = self.table.lock().by_hash.get(&*String::from_utf8_lossy(hash)).cloned();
-        let Some(session) = session else { return };
+        if subject::token_at(arrival.to, 6).starts_with(OURS.as_bytes()) {
+            self.watch.add(&String::from_utf8_lossy(server));
+        }
+        let Some(session) = self.by_hash(&String::from_utf8_lossy(hash)) else { return };
         let holder = {
             let mut state = session.lock();
             if stored.seq < state.record {
@@ -279,9 +362,10 @@ impl Sessions {
             if !users.may_publish(&source, &subject)
                 && let Some(topic) = topic::from_subject(&subject)
             {
-                let (origin, source) = ((&*self.api.server).into(), (&*source).into());
-                let flags = Publish { retain: true, ..Publish::default() }.flags();
-                let marker = Retained { flags, origin, source, payload: b"".into() };
+                let extras = &Extras::default();
+                let message =
+                    Message { subject: &subject, qos: 0, retain: true, payload: b"", extras };
+                let marker = Retained::of(&message, &self.api.server, &source);
                 let to = format!("{}{}", RETAINED.1, String::from_utf8_lossy(&subject));
                 self.api.publish(&to, &marker.headers(&topic), b"");
             }
@@ -292,8 +376,8 @@ impl Sessions {
     /// Applies `max_ack_pending` to all clients.
     pub(super) fn set_max_inflight(&self, max: u16) {
         let sessions: Vec<Arc<Session>> = self.table.lock().by_hash.values().cloned().collect();
-        for client in sessions.iter().filter_map(|session| session.lock().holder.upgrade()) {
-            client.max_inflight.store(max, std::sync::atomic::Ordering::Relaxed);
+        for client in sessions.iter().filter_map(|session| session.holder()) {
+            client.set_max_inflight(max);
         }
     }
 }
@@ -312,6 +396,11 @@ impl Service for Sessions {
                 STORED_SESSIONS => {
                     arrivals.iter().for_each(|arrival| self.taken_elsewhere(arrival))
                 }
+                REPLIES => {
+                    for arrival in arrivals {
+                        self.replied(arrival, posts);
+                    }
+                }
                 _ => self.retained.update(arrivals, &self.api),
             }
         }
@@ -322,9 +411,11 @@ impl Service for Sessions {
 impl Keeper for Sessions {
     fn keep(&self, subject: &[u8], headers: &[u8], payload: &[u8], posts: &mut Posts) {
         if let Some(qos @ 1..) = published_qos(headers) {
+            let (retain, extras) = (was_retained(headers), &Extras::stored(headers));
+            let headers = Message { subject, qos, retain, payload, extras }.headers();
             let subject = [MESSAGES.1.as_bytes(), subject].concat();
             // The stream would obey the other account's headers, such as `Nats-Msg-Id`.
-            self.api.post_message(posts, &subject, published(qos), payload);
+            self.api.post_message(posts, &subject, &headers, payload);
         }
     }
 }

@@ -57,11 +57,11 @@ pub(super) async fn replicas(net: &Net, options: &Options) -> i64 {
     servers.clamp(1, DEFAULT_MAX) as i64
 }
 
-/// Creates the streams that the account does not have.
+/// Creates the streams that the account does not have. Returns whether there may be sessions.
 ///
 /// # Errors
 /// If JetStream refuses, or does not answer.
-pub(super) async fn open(api: &Api, wanted: &Wanted<'_>) -> Result<(), String> {
+pub(super) async fn open(api: &Api, wanted: &Wanted<'_>) -> Result<bool, String> {
     let subject = |prefix: &str| vec![format!("{prefix}>")];
     let stream = |(name, prefix): (&str, &str)| StreamConfig {
         name: name.to_owned(),
@@ -74,7 +74,8 @@ pub(super) async fn open(api: &Api, wanted: &Wanted<'_>) -> Result<(), String> {
         max_msgs_per_subject: 1,
         ..stream(SESSIONS)
     };
-    if ensure(api, wanted, "sessions", &sessions).await?.1 {
+    let (_, is_new) = ensure(api, wanted, "sessions", &sessions).await?;
+    if is_new {
         move_sessions(api, wanted.domain).await;
     }
     let retention = RetentionPolicy::Interest;
@@ -91,7 +92,7 @@ pub(super) async fn open(api: &Api, wanted: &Wanted<'_>) -> Result<(), String> {
     ensure(api, wanted, "QoS2 outgoing PUBREL", &releases).await?;
     let retained = StreamConfig { max_msgs_per_subject: 1, ..stream(RETAINED) };
     let (found, _) = ensure(api, wanted, "retained messages", &retained).await?;
-    update_retained(api, found, &retained).await
+    update_retained(api, found, &retained).await.map(|()| !is_new)
 }
 
 /// Creates a stream if it is missing. Returns its configuration and whether it was created.

@@ -1,9 +1,10 @@
-//! The MQTT acks and PINGRESP that a server sends.
+//! The packets that only a server sends.
 
-use super::packet::{RESERVED, write_length};
-use super::{Qos, kind};
+use super::packet::frame;
+use super::properties::write_all;
+use super::{Property, Qos, Reason, Version, kind};
 
-/// CONNACK return codes.
+/// CONNACK return codes of MQTT 3.1.1.
 #[allow(missing_docs)]
 pub mod code {
     pub const ACCEPTED: u8 = 0;
@@ -15,64 +16,63 @@ pub mod code {
     pub const WILL_QOS2: u8 = 0x10;
 }
 
-/// The SUBACK code of a refused subscription.
-pub const SUBACK_FAILURE: Qos = 0x80;
-
 /// The encoded reply to a PINGREQ.
 pub const PINGRESP: [u8; 2] = [kind::PINGRESP, 0];
 
-/// Encodes a CONNACK; `present` is the session-present flag.
+/// Encodes a CONNACK of MQTT 3.1.1; `present` is the session-present flag.
 pub fn connack(code: u8, present: bool) -> [u8; 4] {
     [kind::CONNACK, 2, u8::from(present && code == code::ACCEPTED), code]
 }
 
-/// Encodes a packet that holds only a packet identifier, such as PUBACK or PUBREL.
-pub fn about(kind: u8, identifier: u16) -> [u8; 4] {
-    let [high, low] = identifier.to_be_bytes();
-    let flags = if kind == kind::PUBREL { RESERVED } else { 0 };
-    [kind | flags, 2, high, low]
+/// Encodes a CONNACK of MQTT 5.
+pub fn connack5(reason: Reason, present: bool, properties: &[Property<'_>]) -> Vec<u8> {
+    let mut body = vec![u8::from(present && !reason.is_error()), reason.0];
+    write_all(&mut body, properties.iter().copied());
+    frame(kind::CONNACK, &body)
 }
 
-/// Encodes a SUBACK with each subscription's granted QoS, or [`SUBACK_FAILURE`].
-pub fn suback(identifier: u16, granted: &[Qos]) -> Vec<u8> {
-    let mut packet = vec![kind::SUBACK];
-    write_length(&mut packet, 2 + granted.len());
-    packet.extend_from_slice(&identifier.to_be_bytes());
-    packet.extend_from_slice(granted);
-    packet
+/// Encodes a DISCONNECT, which only MQTT 5 has in this direction.
+pub fn disconnect(reason: Reason, properties: &[Property<'_>]) -> Vec<u8> {
+    let mut body = vec![reason.0];
+    write_all(&mut body, properties.iter().copied());
+    frame(kind::DISCONNECT, &body)
+}
+
+/// Encodes a SUBACK with the granted QoS of each subscription, or why it has failed.
+pub fn suback(version: Version, identifier: u16, outcomes: &[Result<Qos, Reason>]) -> Vec<u8> {
+    let mut body = identifier.to_be_bytes().to_vec();
+    if version == Version::V5 {
+        write_all(&mut body, []);
+    }
+    body.extend(outcomes.iter().map(|outcome| match (outcome, version) {
+        (Ok(qos), _) => *qos,
+        (Err(_), Version::V3) => Reason::UNSPECIFIED.0,
+        (Err(reason), Version::V5) => reason.0,
+    }));
+    frame(kind::SUBACK, &body)
 }
 
 /// Encodes an UNSUBACK.
-pub fn unsuback(identifier: u16) -> [u8; 4] {
-    about(kind::UNSUBACK, identifier)
-}
-
-/// The name of a packet type in the trace log.
-pub fn name(kind: u8) -> &'static str {
-    match kind {
-        kind::PUBACK => "PUBACK",
-        kind::PUBREC => "PUBREC",
-        kind::PUBREL => "PUBREL",
-        kind::PUBCOMP => "PUBCOMP",
-        kind::SUBACK => "SUBACK",
-        kind::UNSUBACK => "UNSUBACK",
-        _ => "(???)",
+pub fn unsuback(version: Version, identifier: u16, reasons: &[Reason]) -> Vec<u8> {
+    let mut body = identifier.to_be_bytes().to_vec();
+    if version == Version::V5 {
+        write_all(&mut body, []);
+        body.extend(reasons.iter().map(|reason| reason.0));
     }
+    frame(kind::UNSUBACK, &body)
 }
 
 /// Describes one of this module's packets for the trace log.
 pub fn describe(packet: &[u8]) -> String {
-    let (first, identifier) = match *packet {
-        [first, _, high, low, ..] => (first & 0xf0, u16::from_be_bytes([high, low])),
-        [first, ..] => (first & 0xf0, 0),
-        [] => return String::new(),
-    };
-    match first {
-        kind::CONNACK => {
-            let [present, code] = identifier.to_be_bytes();
-            format!("CONNACK sp={} rc={code}", present == 1)
-        }
-        kind::PINGRESP => "PINGRESP".to_owned(),
-        kind => format!("{} pi={identifier}", name(kind)),
+    let Some((first, rest)) = packet.split_first() else { return String::new() };
+    let mut body = rest.iter().skip_while(|byte| **byte & 0x80 != 0).skip(1).copied();
+    let [one, two] = [body.next().unwrap_or(0), body.next().unwrap_or(0)];
+    let identifier = u16::from_be_bytes([one, two]);
+    match first & 0xf0 {
+        kind::CONNACK => format!("CONNACK sp={} rc={two}", one == 1),
+        kind::SUBACK => format!("SUBACK pi={identifier}"),
+        kind::UNSUBACK => format!("UNSUBACK pi={identifier}"),
+        kind::DISCONNECT => format!("DISCONNECT rc={one}"),
+        _ => "PINGRESP".to_owned(),
     }
 }

@@ -1,17 +1,21 @@
 //! Decodes and encodes the MQTT CONNECT packet.
 
 use super::answer::code;
-use super::fields::text;
-use super::{Fields, Malformed, Qos};
+use super::fields::{text, write_bytes};
+use super::packet::frame;
+use super::properties::{encode, write_all};
+use super::{Fields, Malformed, Place, Properties, Property, Qos, Version, kind};
 use crate::base::limits::MQTT_CLIENT_ID_MAX;
 use crate::base::secret::Secret;
 
 /// A CONNECT packet.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Connect {
+    /// The protocol of the connection.
+    pub version: Version,
     /// Empty if the server is to assign the id.
     pub client_id: String,
-    /// The session ends with the connection.
+    /// An existing session is discarded. In MQTT 3.1.1 the new one also ends with the connection.
     pub clean: bool,
     /// Keep-alive interval in seconds; 0 disables it.
     pub keep_alive_s: u16,
@@ -21,6 +25,16 @@ pub struct Connect {
     pub user: Option<String>,
     /// Password.
     pub password: Option<Secret>,
+    /// How long the session outlives the connection.
+    pub session_expiry_s: u32,
+    /// Most messages with QoS 1 and 2 that the client takes at once.
+    pub receive_max: Option<u16>,
+    /// The largest packet that the client takes.
+    pub packet_max: Option<u32>,
+    /// The highest topic alias that the client takes.
+    pub alias_max: u16,
+    /// The client asks for a prefix for its response topics.
+    pub wants_response_info: bool,
 }
 
 /// The message that the server publishes if the client leaves without DISCONNECT.
@@ -31,12 +45,17 @@ pub struct Will {
     pub payload: Vec<u8>,
     pub qos: Qos,
     pub retain: bool,
+    pub delay_s: u32,
+    /// The encoded properties of the message, so without the delay.
+    pub properties: Vec<u8>,
 }
 
 /// A CONNECT that is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
-    /// The code for the CONNACK; `None` if the client gets none.
+    /// The version, if parsing got that far.
+    pub version: Version,
+    /// The code for a CONNACK of MQTT 3.1.1; `None` if such a client gets none.
     pub code: Option<u8>,
     /// The client id; empty if parsing failed before it.
     pub client_id: String,
@@ -56,109 +75,156 @@ impl Connect {
     /// # Errors
     /// If the packet is malformed, or has a will with QoS 2 while the server `refuses_qos2`.
     pub fn read(body: &[u8], refuses_qos2: bool) -> Result<Self, Refused> {
-        let (mut client_id, mut code) = (String::new(), None);
-        let read = Self::read_fields(body, refuses_qos2, &mut client_id, &mut code);
-        read.map_err(|problem| Refused { code, client_id, problem })
+        let (mut connect, mut code) = (Self::default(), None);
+        match connect.read_fields(Fields::new(body), refuses_qos2, &mut code) {
+            Ok(()) => Ok(connect),
+            Err(problem) => {
+                let Self { version, client_id, .. } = connect;
+                Err(Refused { version, code, client_id, problem })
+            }
+        }
     }
 
     /// On failure, sets `code` if the client should get a CONNACK.
     fn read_fields(
-        body: &[u8],
+        &mut self,
+        mut fields: Fields<'_>,
         refuses_qos2: bool,
-        client_id: &mut String,
         code: &mut Option<u8>,
-    ) -> Result<Self, Malformed> {
+    ) -> Result<(), Malformed> {
         let mut refuse = |with: u8, problem: Malformed| {
             *code = Some(with);
-            Err(problem)
+            problem
         };
-        let mut fields = Fields::new(body);
         match fields.bytes("protocol name")? {
             b"MQTT" => {}
             b"MQIsdp" => return Err(Malformed::OldProtocol),
             other => return Err(Malformed::Protocol(other.to_vec())),
         }
-        match fields.byte("protocol level")? {
-            4 => {}
-            other => return refuse(code::VERSION, Malformed::Version(other)),
-        }
-        let flags = fields.byte("flags")?;
+        self.version = match fields.byte("protocol level")? {
+            4 => Version::V3,
+            5 => Version::V5,
+            other => return Err(refuse(code::VERSION, Malformed::Version(other))),
+        };
+        let (flags, is_v3) = (fields.byte("flags")?, self.version == Version::V3);
         let (qos, retain) = will_options(flags)?;
         if refuses_qos2 && qos == 2 {
-            return refuse(code::WILL_QOS2, Malformed::WillQos2);
+            return Err(refuse(code::WILL_QOS2, Malformed::WillQos2));
         }
-        if flags & (USER | PASSWORD) == PASSWORD {
+        if is_v3 && flags & (USER | PASSWORD) == PASSWORD {
             return Err(Malformed::PasswordWithoutUser);
         }
-        let clean = flags & CLEAN != 0;
-        let keep_alive_s = fields.number("keep alive")?;
-        let id = fields.bytes("client ID")?;
-        if id.len() > MQTT_CLIENT_ID_MAX {
-            return refuse(code::CLIENT_ID, Malformed::LongClientId(id.len()));
+        self.clean = flags & CLEAN != 0;
+        self.keep_alive_s = fields.number("keep alive")?;
+        self.apply(fields.properties(self.version, Place::Connect)?.unwrap_or_default())?;
+        self.set_client_id(fields.bytes("client ID")?).map_err(|e| refuse(code::CLIENT_ID, e))?;
+        if flags & WILL != 0 {
+            self.will = Some(Will::read(self.version, &mut fields, qos, retain)?);
         }
-        *client_id = String::from_utf8_lossy(id).into_owned();
-        if id.is_empty() && !clean {
-            return refuse(code::CLIENT_ID, Malformed::NoClientId);
-        }
-        if let Err(problem) = check_client_id(id) {
-            return refuse(code::CLIENT_ID, problem);
-        }
-        let will = match flags & WILL {
-            0 => None,
-            _ => {
-                let topic = fields.bytes("Will topic")?.to_vec();
-                if topic.is_empty() {
-                    return Err(Malformed::NoWillTopic);
-                }
-                text(&topic, "Will topic")?;
-                super::topic::to_subject(&topic)?;
-                let payload = fields.bytes("Will message")?.to_vec();
-                Some(Will { topic, payload, qos, retain })
-            }
-        };
-        let mut user = None;
         if flags & USER != 0 {
-            let name = fields.bytes("user name")?;
-            if name.is_empty() {
-                return refuse(code::CREDENTIALS, Malformed::NoUser);
-            }
-            match text(name, "user name") {
-                Ok(name) => user = Some(name.to_owned()),
-                Err(problem) => return refuse(code::CREDENTIALS, problem),
-            }
+            let name = match fields.bytes("user name")? {
+                b"" if is_v3 => Err(Malformed::NoUser),
+                name => text(name, "user name"),
+            };
+            self.user = Some(name.map_err(|e| refuse(code::CREDENTIALS, e))?.to_owned());
         }
-        let password = match flags & PASSWORD {
-            0 => None,
-            _ => Some(String::from_utf8_lossy(fields.bytes("password")?).into_owned().into()),
-        };
-        let client_id = client_id.clone();
-        Ok(Self { client_id, clean, keep_alive_s, will, user, password })
+        if flags & PASSWORD != 0 {
+            let password = String::from_utf8_lossy(fields.bytes("password")?);
+            self.password = Some(password.into_owned().into());
+        }
+        if is_v3 { Ok(()) } else { fields.end() }
     }
 
-    /// Appends the packet.
-    pub fn write(&self, out: &mut Vec<u8>) {
+    fn apply(&mut self, properties: Properties<'_>) -> Result<(), Malformed> {
+        let mut has_auth_data = false;
+        for property in properties.iter() {
+            match property {
+                Property::SessionExpiry(seconds) => self.session_expiry_s = seconds,
+                Property::ReceiveMaximum(max) => self.receive_max = Some(max),
+                Property::MaximumPacketSize(max) => self.packet_max = Some(max),
+                Property::TopicAliasMaximum(max) => self.alias_max = max,
+                Property::WantsResponseInfo(wants) => self.wants_response_info = wants,
+                Property::AuthMethod(_) => return Err(Malformed::AuthMethod),
+                Property::AuthData(_) => has_auth_data = true,
+                _ => {}
+            }
+        }
+        if has_auth_data { Err(Malformed::PropertyValue("authentication data")) } else { Ok(()) }
+    }
+
+    fn set_client_id(&mut self, id: &[u8]) -> Result<(), Malformed> {
+        if id.len() > MQTT_CLIENT_ID_MAX {
+            return Err(Malformed::LongClientId(id.len()));
+        }
+        self.client_id = String::from_utf8_lossy(id).into_owned();
+        if id.is_empty() && !self.clean && self.version == Version::V3 {
+            return Err(Malformed::NoClientId);
+        }
+        check_client_id(id)
+    }
+
+    /// Encodes the packet.
+    pub fn encode(&self) -> Vec<u8> {
         let mut flags = if self.clean { CLEAN } else { 0 };
-        let mut payload = Vec::new();
-        super::fields::write_bytes(&mut payload, self.client_id.as_bytes());
+        let (mut rest, is_v5) =
+            (self.keep_alive_s.to_be_bytes().to_vec(), self.version == Version::V5);
+        if is_v5 {
+            let always = [
+                Property::SessionExpiry(self.session_expiry_s),
+                Property::TopicAliasMaximum(self.alias_max),
+                Property::WantsResponseInfo(self.wants_response_info),
+            ];
+            let receive_max = self.receive_max.map(Property::ReceiveMaximum);
+            let packet_max = self.packet_max.map(Property::MaximumPacketSize);
+            write_all(&mut rest, always.into_iter().chain(receive_max).chain(packet_max));
+        }
+        write_bytes(&mut rest, self.client_id.as_bytes());
         if let Some(will) = &self.will {
             flags |= WILL | will.qos << 3 | if will.retain { WILL_RETAIN } else { 0 };
-            super::fields::write_bytes(&mut payload, &will.topic);
-            super::fields::write_bytes(&mut payload, &will.payload);
+            if is_v5 {
+                let others = Properties::written(&will.properties).iter();
+                write_all(&mut rest, others.chain([Property::WillDelay(will.delay_s)]));
+            }
+            write_bytes(&mut rest, &will.topic);
+            write_bytes(&mut rest, &will.payload);
         }
         if let Some(user) = &self.user {
             flags |= USER;
-            super::fields::write_bytes(&mut payload, user.as_bytes());
+            write_bytes(&mut rest, user.as_bytes());
         }
         if let Some(password) = &self.password {
             flags |= PASSWORD;
-            super::fields::write_bytes(&mut payload, password.as_bytes());
+            write_bytes(&mut rest, password.as_bytes());
         }
-        out.push(super::kind::CONNECT);
-        super::packet::write_length(out, 10 + payload.len());
-        out.extend_from_slice(b"\0\x04MQTT\x04");
-        out.push(flags);
-        out.extend_from_slice(&self.keep_alive_s.to_be_bytes());
-        out.extend_from_slice(&payload);
+        let level = if is_v5 { 5 } else { 4 };
+        frame(kind::CONNECT, &[&b"\0\x04MQTT"[..], &[level, flags], &rest].concat())
+    }
+}
+
+impl Will {
+    fn read(
+        version: Version,
+        fields: &mut Fields<'_>,
+        qos: Qos,
+        retain: bool,
+    ) -> Result<Self, Malformed> {
+        let all = fields.properties(version, Place::Will)?.unwrap_or_default();
+        let mut delay_s = 0;
+        let properties = encode(all.iter().filter(|property| match property {
+            Property::WillDelay(seconds) => {
+                delay_s = *seconds;
+                false
+            }
+            _ => true,
+        }));
+        let topic = fields.bytes("Will topic")?.to_vec();
+        if topic.is_empty() {
+            return Err(Malformed::NoWillTopic);
+        }
+        text(&topic, "Will topic")?;
+        super::topic::to_subject(&topic)?;
+        let payload = fields.bytes("Will message")?.to_vec();
+        Ok(Self { topic, payload, qos, retain, delay_s, properties })
     }
 }
 
@@ -177,11 +243,16 @@ fn will_options(flags: u8) -> Result<(Qos, bool), Malformed> {
     }
 }
 
+/// Whether a client can have this id.
+pub fn is_client_id(id: &str) -> bool {
+    (1..=MQTT_CLIENT_ID_MAX).contains(&id.len()) && check_client_id(id.as_bytes()).is_ok()
+}
+
 /// Checks that the client id is a valid subject token, since it is used in subjects.
 fn check_client_id(id: &[u8]) -> Result<(), Malformed> {
     let field = "client ID";
     text(id, field)?;
-    let forbidden = |b: &u8| super::topic::is_unsupported(*b) || matches!(b, b'.' | b'*' | b'>');
+    let forbidden = |b: &u8| b.is_ascii_control() || b" .*>".contains(b);
     match id.iter().any(forbidden) {
         true => Err(Malformed::Character { field, text: id.to_vec() }),
         false => Ok(()),

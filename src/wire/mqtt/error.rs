@@ -1,7 +1,9 @@
 //! Why a packet is refused.
 
-use super::Qos;
-use crate::base::limits::{MQTT_CLIENT_ID_MAX, MQTT_FILTERS_MAX, MQTT_SUBJECT_MAX};
+use super::{Qos, Reason};
+use crate::base::limits::{
+    MQTT_ALIASES_MAX, MQTT_CLIENT_ID_MAX, MQTT_FILTERS_MAX, MQTT_RECEIVE_MAX, MQTT_SUBJECT_MAX,
+};
 use crate::base::text::quote;
 use thiserror::Error;
 
@@ -89,4 +91,67 @@ pub enum Malformed {
         "{0}subscribe protocol has more than {MQTT_FILTERS_MAX} topic filters: send them in several packets"
     )]
     ManyFilters(&'static str),
+    #[error("a wildcard must be a whole level of the topic filter, and # the last one")]
+    PartialWildcard,
+    #[error(
+        "a shared subscription needs the form $share/<name>/<filter>, without wildcards in the name"
+    )]
+    Share,
+    #[error("a shared subscription cannot have the option \"no local\"")]
+    SharedNoLocal,
+    #[error("invalid subscription options {0:#x}")]
+    SubscribeOptions(u8),
+    #[error("unknown property {0:#x}")]
+    UnknownProperty(u8),
+    #[error("property {0:?} is not allowed in this packet")]
+    MisplacedProperty(&'static str),
+    #[error("property {0:?} is repeated")]
+    RepeatedProperty(&'static str),
+    #[error("invalid value of property {0:?}")]
+    PropertyValue(&'static str),
+    #[error("invalid reason code {0:#x}")]
+    ReasonCode(u8),
+    #[error("{0} bytes follow the last field of the packet")]
+    Trailing(usize),
+    #[error("enhanced authentication is not supported: log in with a password, a token or a JWT")]
+    AuthMethod,
+    #[error("topic alias {0} is not between 1 and {MQTT_ALIASES_MAX}")]
+    AliasRange(u16),
+    #[error("topic alias {0} has no topic on this connection")]
+    UnknownAlias(u16),
+    #[error("more than {MQTT_RECEIVE_MAX} messages await their PUBREL")]
+    ReceiveMaximum,
+    #[error("DISCONNECT cannot set a session expiry if that of the CONNECT was 0")]
+    LateExpiry,
+}
+
+impl Malformed {
+    /// What a client of MQTT 5 is told.
+    pub fn reason(&self) -> Reason {
+        use Malformed::*;
+        match self {
+            Character { .. } | LongClientId(_) => Reason::BAD_CLIENT_ID,
+            AuthMethod => Reason::BAD_AUTH_METHOD,
+            WillQos2 | Qos2 => Reason::QOS_UNSUPPORTED,
+            NoWillTopic | TopicCharacter | LongTopic(_) | Wildcard(_) => Reason::BAD_TOPIC,
+            AliasRange(_) => Reason::BAD_ALIAS,
+            ReceiveMaximum => Reason::RECEIVE_MAXIMUM,
+            ManyFilters(_) => Reason::QUOTA,
+            Kind(1..)
+            | SecondConnect
+            | NoTopic
+            | Identifier
+            | PublishIdentifier(_)
+            | NoFilters(_)
+            | SubscribeQos(_)
+            | SubscribeOptions(..0x40)
+            | SharedNoLocal
+            | RepeatedProperty(_)
+            | PropertyValue(_)
+            | ReasonCode(_)
+            | UnknownAlias(_)
+            | LateExpiry => Reason::PROTOCOL_ERROR,
+            _ => Reason::MALFORMED,
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! The fields that packets consist of.
 
-use super::Malformed;
+use super::packet::{length, length_size};
+use super::{Malformed, Place, Properties, Reason, Version};
 
 /// The fields of a packet that are not read yet. Errors name the field.
 pub(super) struct Fields<'a>(&'a [u8]);
@@ -25,18 +26,69 @@ impl<'a> Fields<'a> {
         Ok(*byte)
     }
 
-    pub(super) fn number(&mut self, field: &'static str) -> Result<u16, Malformed> {
-        let (number, rest) = self.0.split_first_chunk().ok_or(Malformed::Cut(field))?;
+    pub(super) fn array<const N: usize>(
+        &mut self,
+        field: &'static str,
+    ) -> Result<[u8; N], Malformed> {
+        let (array, rest) = self.0.split_first_chunk().ok_or(Malformed::Cut(field))?;
         self.0 = rest;
-        Ok(u16::from_be_bytes(*number))
+        Ok(*array)
+    }
+
+    pub(super) fn number(&mut self, field: &'static str) -> Result<u16, Malformed> {
+        self.array(field).map(u16::from_be_bytes)
+    }
+
+    /// Reads a variable byte integer, which must have its shortest form.
+    pub(super) fn varint(&mut self, field: &'static str) -> Result<u32, Malformed> {
+        let (value, size) = length(self.0)?.ok_or(Malformed::Cut(field))?;
+        self.0 = &self.0[size..];
+        if size == length_size(value) { Ok(value as u32) } else { Err(Malformed::Length) }
+    }
+
+    pub(super) fn take(&mut self, len: usize, field: &'static str) -> Result<&'a [u8], Malformed> {
+        let (bytes, rest) = self.0.split_at_checked(len).ok_or(Malformed::Cut(field))?;
+        self.0 = rest;
+        Ok(bytes)
     }
 
     /// Reads a length-prefixed string or binary field.
     pub(super) fn bytes(&mut self, field: &'static str) -> Result<&'a [u8], Malformed> {
-        let len = usize::from(self.number(field)?);
-        let (bytes, rest) = self.0.split_at_checked(len).ok_or(Malformed::Cut(field))?;
-        self.0 = rest;
-        Ok(bytes)
+        let len = self.number(field)?;
+        self.take(len.into(), field)
+    }
+
+    /// Reads the properties, if the version has them.
+    #[inline]
+    pub(super) fn properties(
+        &mut self,
+        version: Version,
+        place: Place,
+    ) -> Result<Option<Properties<'a>>, Malformed> {
+        (version == Version::V5).then(|| Properties::read(self, place)).transpose()
+    }
+
+    /// Reads the reason code and the properties that end a packet. Both may be left out.
+    #[inline]
+    pub(super) fn outcome(
+        mut self,
+        known: &[u8],
+        place: Place,
+    ) -> Result<(Reason, Properties<'a>), Malformed> {
+        let code = if self.is_empty() { 0 } else { self.byte("reason code")? };
+        if !known.contains(&code) {
+            return Err(Malformed::ReasonCode(code));
+        }
+        let properties = match self.is_empty() {
+            true => Properties::default(),
+            false => Properties::read(&mut self, place)?,
+        };
+        self.end().map(|()| (Reason(code), properties))
+    }
+
+    /// Checks that nothing is left.
+    pub(super) fn end(self) -> Result<(), Malformed> {
+        if self.is_empty() { Ok(()) } else { Err(Malformed::Trailing(self.0.len())) }
     }
 
     /// Reads a packet identifier, which must not be 0.

@@ -1,45 +1,59 @@
-//! The packets of MQTT 3.1.1.
+//! The packets of MQTT 3.1.1 and MQTT 5.
 //!
 //! ```text
-//! packet.rs      splits the first packet off the input; validates the fixed header
-//! fields.rs      the fields that packets consist of
-//! connect.rs     CONNECT
-//! publish.rs     PUBLISH, in both directions
-//! subscribe.rs   SUBSCRIBE and UNSUBSCRIBE
-//! answer.rs      the acks and PINGRESP that a server sends
-//! topic.rs       conversion between topics and subjects
-//! sparkplug.rs   Sparkplug B birth and death messages
+//! packet.rs       splits the first packet off the input; validates the fixed header
+//! fields.rs       the fields that packets consist of
+//! properties.rs   the properties of MQTT 5, and where each may stand
+//! reason.rs       the reason codes of MQTT 5
+//! connect.rs      CONNECT
+//! publish.rs      PUBLISH, in both directions
+//! ack.rs          PUBACK, PUBREC, PUBREL and PUBCOMP, in both directions
+//! subscribe.rs    SUBSCRIBE and UNSUBSCRIBE
+//! disconnect.rs   a client's DISCONNECT
+//! answer.rs       the packets that only a server sends
+//! topic.rs        conversion between topics and subjects
+//! sparkplug.rs    Sparkplug B birth and death messages
 //! ```
 //!
 //! Error messages are for the log and match upstream's.
 
+mod ack;
 pub mod answer;
 pub mod connect;
+mod disconnect;
 mod error;
 mod fields;
 pub mod packet;
+pub mod properties;
 pub mod publish;
+mod reason;
 pub mod sparkplug;
 pub mod subscribe;
 #[cfg(test)]
 mod tests;
 pub mod topic;
 
+pub use ack::Ack;
 pub use connect::{Connect, Refused, Will};
+pub use disconnect::Disconnect;
 pub use error::Malformed;
 pub use packet::{Split, kind, split};
+pub use properties::{Place, Properties, Property};
 pub use publish::Publish;
-pub use subscribe::Filter;
+pub use reason::Reason;
+pub use subscribe::{Filter, Subscribe, Unsubscribe};
 
 use fields::Fields;
 
 /// Quality of service: at most once (0), at least once (1), or exactly once (2).
 pub type Qos = u8;
 
-/// The packet identifier of a PUBACK, PUBREC, PUBREL or PUBCOMP.
-///
-/// # Errors
-/// If the identifier is missing or 0.
-pub fn identifier(body: &[u8]) -> Result<u16, Malformed> {
-    Fields::new(body).identifier()
+/// The protocol of a connection, which its CONNECT names.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Version {
+    /// MQTT 3.1.1.
+    #[default]
+    V3,
+    /// MQTT 5.0.
+    V5,
 }

@@ -1,6 +1,6 @@
 //! Splits packets off the input.
 
-use super::Malformed;
+use super::{Malformed, Version};
 
 /// Packet types: the high nibble of the first byte.
 #[allow(missing_docs)]
@@ -51,7 +51,7 @@ pub enum Split<'a> {
 ///
 /// # Errors
 /// If the fixed header's flags or remaining length are invalid.
-pub fn split(input: &[u8]) -> Result<Split<'_>, Malformed> {
+pub fn split(version: Version, input: &[u8]) -> Result<Split<'_>, Malformed> {
     let Some((first, rest)) = input.split_first() else {
         return Ok(Split::Incomplete { kind: None, need: 0 });
     };
@@ -60,10 +60,13 @@ pub fn split(input: &[u8]) -> Result<Split<'_>, Malformed> {
     let Some((remaining, digits)) = length(rest)? else {
         return Ok(Split::Incomplete { kind: Some(kind), need: 0 });
     };
+    if version == Version::V5 && digits != length_size(remaining) {
+        return Err(Malformed::Length);
+    }
     let len = 1 + digits + remaining;
     match input.get(1 + digits..len) {
         Some(body) => {
-            check_length(kind, remaining)?;
+            check_length(version, kind, remaining)?;
             Ok(Split::Packet { kind, flags, body, len })
         }
         None => Ok(Split::Incomplete { kind: Some(kind), need: len }),
@@ -71,7 +74,7 @@ pub fn split(input: &[u8]) -> Result<Split<'_>, Malformed> {
 }
 
 /// The remaining length, and how many bytes it takes; `None` if it is cut off.
-fn length(input: &[u8]) -> Result<Option<(usize, usize)>, Malformed> {
+pub(super) fn length(input: &[u8]) -> Result<Option<(usize, usize)>, Malformed> {
     /// Maximum size of the length field; each byte carries seven bits.
     const BYTES_MAX: usize = 4;
     let mut value = 0;
@@ -94,14 +97,33 @@ fn check_flags(kind: u8, flags: u8) -> Result<(), Malformed> {
     if flags == expected { Ok(()) } else { Err(Malformed::Flags { flags, kind }) }
 }
 
-fn check_length(kind: u8, len: usize) -> Result<(), Malformed> {
+fn check_length(version: Version, kind: u8, len: usize) -> Result<(), Malformed> {
     use kind::*;
     let expected = match kind {
+        PINGREQ => 0,
+        _ if version == Version::V5 => return Ok(()),
         PUBACK | PUBREC | PUBREL | PUBCOMP => 2,
-        PINGREQ | DISCONNECT => 0,
+        DISCONNECT => 0,
         _ => return Ok(()),
     };
     if len == expected { Ok(()) } else { Err(Malformed::RemainingLength { len, kind }) }
+}
+
+/// The greatest length that a packet can declare.
+pub const LENGTH_MAX: usize = (1 << 28) - 1;
+
+/// How many bytes a length takes.
+#[inline]
+pub(super) fn length_size(len: usize) -> usize {
+    (len | 1).ilog2() as usize / 7 + 1
+}
+
+/// A packet with this first byte and body.
+pub(super) fn frame(first: u8, body: &[u8]) -> Vec<u8> {
+    let mut packet = vec![first];
+    write_length(&mut packet, body.len());
+    packet.extend_from_slice(body);
+    packet
 }
 
 /// Appends a packet's length.

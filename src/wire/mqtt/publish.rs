@@ -1,8 +1,8 @@
 //! Decodes and encodes the MQTT PUBLISH packet.
 
 use super::fields::{text, write_bytes};
-use super::packet::write_length;
-use super::{Fields, Malformed, Qos, kind};
+use super::packet::{length_size, write_length};
+use super::{Fields, Malformed, Place, Properties, Property, Qos, Version, kind};
 
 const RETAIN: u8 = 1;
 const DUP: u8 = 8;
@@ -10,7 +10,7 @@ const DUP: u8 = 8;
 /// A PUBLISH packet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Publish<'a> {
-    /// Its topic.
+    /// Its topic; empty if an alias stands for it.
     pub topic: &'a [u8],
     /// The packet identifier; 0 with QoS 0.
     pub identifier: u16,
@@ -20,6 +20,8 @@ pub struct Publish<'a> {
     pub dup: bool,
     /// Inbound: retain the message for later subscribers. Outbound: this is a retained message.
     pub retain: bool,
+    /// `None` in MQTT 3.1.1.
+    pub properties: Option<Properties<'a>>,
     /// Its payload.
     pub payload: &'a [u8],
 }
@@ -30,7 +32,13 @@ impl<'a> Publish<'a> {
     /// # Errors
     /// If the packet is malformed, or has QoS 2 while the server `refuses_qos2`.
     /// [`super::topic::to_subject`] checks the topic.
-    pub fn read(flags: u8, body: &'a [u8], refuses_qos2: bool) -> Result<Self, Malformed> {
+    #[inline]
+    pub fn read(
+        version: Version,
+        flags: u8,
+        body: &'a [u8],
+        refuses_qos2: bool,
+    ) -> Result<Self, Malformed> {
         let qos = flags >> 1 & 3;
         if qos > 2 {
             return Err(Malformed::Qos(qos));
@@ -40,7 +48,7 @@ impl<'a> Publish<'a> {
         }
         let mut fields = Fields::new(body);
         let topic = fields.bytes("topic")?;
-        if topic.is_empty() {
+        if topic.is_empty() && version == Version::V3 {
             return Err(Malformed::NoTopic);
         }
         text(topic, "topic")?;
@@ -52,7 +60,25 @@ impl<'a> Publish<'a> {
             },
         };
         let (dup, retain) = (flags & DUP != 0, flags & RETAIN != 0);
-        Ok(Self { topic, identifier, qos, dup, retain, payload: fields.rest() })
+        if dup && qos == 0 && version == Version::V5 {
+            return Err(Malformed::Flags { flags, kind: kind::PUBLISH });
+        }
+        let properties = fields.properties(version, Place::Publish)?;
+        let message =
+            Self { topic, identifier, qos, dup, retain, properties, payload: fields.rest() };
+        if topic.is_empty() && message.alias().is_none() {
+            return Err(Malformed::NoTopic);
+        }
+        Ok(message)
+    }
+
+    /// The topic alias.
+    #[inline]
+    pub fn alias(&self) -> Option<u16> {
+        self.properties?.iter().find_map(|property| match property {
+            Property::TopicAlias(alias) => Some(alias),
+            _ => None,
+        })
     }
 
     /// The fixed header's flags: DUP, QoS and RETAIN.
@@ -60,23 +86,35 @@ impl<'a> Publish<'a> {
         self.qos << 1 | if self.dup { DUP } else { 0 } | if self.retain { RETAIN } else { 0 }
     }
 
-    /// Whether a packet has room for this payload beside any topic: its length has 28 bits.
     #[inline]
-    pub fn fits(payload: &[u8]) -> bool {
-        payload.len() < (1 << 28) - (1 << 17)
+    fn remaining_length(&self) -> usize {
+        let identifier = if self.qos > 0 { 2 } else { 0 };
+        let properties = self.properties.map(|properties| properties.bytes().len());
+        let properties = properties.map_or(0, |len| length_size(len) + len);
+        2 + self.topic.len() + identifier + properties + self.payload.len()
     }
 
-    /// Appends the packet, whose payload [fits](Self::fits).
+    /// Bytes of the whole packet.
+    #[inline]
+    pub fn size(&self) -> usize {
+        let len = self.remaining_length();
+        1 + length_size(len) + len
+    }
+
+    /// Appends the packet. Its topic must fit a string, and its [size](Self::size)
+    /// [`LENGTH_MAX`](super::packet::LENGTH_MAX).
     #[inline]
     pub fn write(&self, out: &mut Vec<u8>) {
-        let identifier = if self.qos > 0 { 2 } else { 0 };
-        let topic = &self.topic[..self.topic.len().min(usize::from(u16::MAX))];
-        out.reserve(self.payload.len() + topic.len() + 9);
+        let len = self.remaining_length();
+        out.reserve(len + 5);
         out.push(kind::PUBLISH | self.flags());
-        write_length(out, 2 + topic.len() + identifier + self.payload.len());
-        write_bytes(out, topic);
+        write_length(out, len);
+        write_bytes(out, self.topic);
         if self.qos > 0 {
             out.extend_from_slice(&self.identifier.to_be_bytes());
+        }
+        if let Some(properties) = self.properties {
+            properties.write(out);
         }
         out.extend_from_slice(self.payload);
     }
@@ -85,7 +123,7 @@ impl<'a> Publish<'a> {
 /// The trace log format, without the payload.
 impl std::fmt::Display for Publish<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { topic, identifier, qos, dup, retain, payload } = self;
+        let Self { topic, identifier, qos, dup, retain, payload, .. } = self;
         let (topic, size) = (String::from_utf8_lossy(topic), payload.len());
         write!(f, "{topic} dup={dup} QoS={qos} retain={retain} size={size}")?;
         if *identifier > 0 { write!(f, " pi={identifier}") } else { Ok(()) }

@@ -1,5 +1,7 @@
+use super::Version::{V3, V5};
 use super::answer::{self, code};
-use super::subscribe::{self, write_subscribe, write_unsubscribe};
+use super::properties::encode;
+use super::subscribe::SendRetained;
 use super::topic::{from_subject, level_above, to_pattern, to_subject};
 use super::*;
 use crate::wire::subject;
@@ -7,7 +9,7 @@ use proptest::prelude::*;
 
 /// The whole of `bytes` as one packet.
 fn packet(bytes: &[u8]) -> (u8, u8, &[u8]) {
-    match split(bytes) {
+    match split(V3, bytes) {
         Ok(Split::Packet { kind, flags, body, len }) if len == bytes.len() => (kind, flags, body),
         other => panic!("{other:?}"),
     }
@@ -15,7 +17,10 @@ fn packet(bytes: &[u8]) -> (u8, u8, &[u8]) {
 
 #[test]
 fn topics_become_subjects_and_come_back() {
-    let cases: [(&str, &str); 14] = [
+    let cases: [(&str, &str); 17] = [
+        ("Living Room/ ", "Living/20Room./20"),
+        ("*/>/a*", "/2A./3E.a*"),
+        (".20", "//20"),
         ("foo", "foo"),
         ("/", "/./"),
         ("//", "/././"),
@@ -37,12 +42,12 @@ fn topics_become_subjects_and_come_back() {
     }
     let patterns = [("+", "*"), ("#", ">"), ("foo/+/#", "foo.*.>"), ("/+", "/.*"), ("+/", "*./")];
     for (filter, pattern) in patterns {
-        assert_eq!(&*to_pattern(filter.as_bytes()).unwrap(), pattern, "{filter}");
+        assert_eq!(&*to_pattern(filter).unwrap(), pattern, "{filter}");
         assert!(matches!(to_subject(filter.as_bytes()), Err(Malformed::Wildcard(_))), "{filter}");
     }
-    for topic in ["foo bar", "foo\t", "\r", "foo/\n", "\x0c", "\x0b", "\x1b", "\x7f/foo"] {
+    for topic in ["foo\t", "\r", "foo/\n", "\x0c", "\x0b", "\x1b", "\x7f/foo"] {
         assert_eq!(to_subject(topic.as_bytes()), Err(Malformed::TopicCharacter), "{topic:?}");
-        assert_eq!(to_pattern(topic.as_bytes()), Err(Malformed::TopicCharacter), "{topic:?}");
+        assert_eq!(to_pattern(topic), Err(Malformed::TopicCharacter), "{topic:?}");
     }
     assert_eq!(level_above(b"foo.>"), Some(&b"foo"[..]));
     assert_eq!((level_above(b">"), level_above(b".>"), level_above(b"foo")), (None, None, None));
@@ -68,16 +73,16 @@ fn a_death_gets_another_time() {
 #[test]
 fn what_the_first_byte_and_the_length_may_say() {
     for kind in [0x10, 0x40, 0x50, 0x70, 0xc0, 0xe0] {
-        assert_eq!(split(&[kind | 1]), Err(Malformed::Flags { flags: 1, kind }));
+        assert_eq!(split(V3, &[kind | 1]), Err(Malformed::Flags { flags: 1, kind }));
     }
     for kind in [0x60, 0x80, 0xa0] {
-        assert_eq!(split(&[kind]), Err(Malformed::Flags { flags: 0, kind }));
+        assert_eq!(split(V3, &[kind]), Err(Malformed::Flags { flags: 0, kind }));
     }
-    assert_eq!(split(b"\x40\x01\0"), Err(Malformed::RemainingLength { len: 1, kind: 0x40 }));
-    assert_eq!(split(b"\xe0\x01\0"), Err(Malformed::RemainingLength { len: 1, kind: 0xe0 }));
-    assert_eq!(split(b"\x30\xff\xff\xff\xff"), Err(Malformed::Length));
+    assert_eq!(split(V3, b"\x40\x01\0"), Err(Malformed::RemainingLength { len: 1, kind: 0x40 }));
+    assert_eq!(split(V3, b"\xe0\x01\0"), Err(Malformed::RemainingLength { len: 1, kind: 0xe0 }));
+    assert_eq!(split(V3, b"\x30\xff\xff\xff\xff"), Err(Malformed::Length));
     let longest = Split::Incomplete { kind: Some(kind::PUBLISH), need: (1 << 28) + 4 };
-    assert_eq!(split(b"\x30\xff\xff\xff\x7f"), Ok(longest));
+    assert_eq!(split(V3, b"\x30\xff\xff\xff\x7f"), Ok(longest));
 }
 
 #[test]
@@ -91,7 +96,7 @@ fn a_connect_is_refused_for_what_is_wrong_with_it() {
     check(b"\0\x06MQIsdp\x03", None, "older protocol \"MQIsdp\" not supported");
     check(b"\0\x01A", None, "expected connect packet with protocol name \"MQTT\", got \"A\"");
     check(b"\0\x04MQTT", None, "error reading protocol level: EOF");
-    check(b"\0\x04MQTT\x05", Some(code::VERSION), "unacceptable protocol version of 5");
+    check(b"\0\x04MQTT\x06", Some(code::VERSION), "unacceptable protocol version of 6");
     check(b"\0\x04MQTT\x04", None, "error reading flags: EOF");
     let flags = |flags: u8, rest: &[u8]| [b"\0\x04MQTT\x04", &[flags][..], b"\0\0", rest].concat();
     let check = |sent: u8, rest: &[u8], code, text| check(&flags(sent, rest), code, text);
@@ -115,31 +120,56 @@ fn a_connect_is_refused_for_what_is_wrong_with_it() {
 
 #[test]
 fn what_other_packets_may_not_have() {
-    let publish = |flags, body| Publish::read(flags, body, true).unwrap_err().to_string();
+    let publish = |flags, body| Publish::read(V3, flags, body, true).unwrap_err().to_string();
     assert_eq!(publish(6, b""), "QoS=3 is invalid in MQTT");
     assert_eq!(publish(4, b""), "QoS=2 is disabled for PUBLISH messages");
     assert_eq!(publish(0, b"\0\0"), "topic cannot be empty");
     assert_eq!(publish(0, b"\0\x05ab"), "error reading topic: unexpected EOF");
     assert_eq!(publish(2, b"\0\x01a"), "error reading packet identifier: unexpected EOF");
     assert_eq!(publish(2, b"\0\x01a\0\0"), "with QoS=1, packet identifier cannot be 0");
-    let subscribe = |body| subscribe::subscribe(body).unwrap_err().to_string();
+    let subscribe = |body| Subscribe::read(V3, body).unwrap_err().to_string();
     assert_eq!(subscribe(b"\0"), "error reading packet identifier: unexpected EOF");
     assert_eq!(subscribe(b"\0\0"), "packet identifier cannot be 0");
     assert_eq!(subscribe(b"\0\x01"), "subscribe protocol must contain at least 1 topic filter");
     assert_eq!(subscribe(b"\0\x01\0\0"), "topic filter cannot be empty");
     assert_eq!(subscribe(b"\0\x01\0\x01a"), "error reading QoS: EOF");
     assert_eq!(subscribe(b"\0\x01\0\x01a\x03"), "subscribe QoS value must be 0, 1 or 2, got 3");
-    let unsubscribe = |body| subscribe::unsubscribe(body).unwrap_err().to_string();
+    let unsubscribe = |body| Unsubscribe::read(V3, body).unwrap_err().to_string();
     assert_eq!(unsubscribe(b"\0\x01"), "unsubscribe protocol must contain at least 1 topic filter");
-    assert_eq!(identifier(b"\0\0"), Err(Malformed::Identifier));
+    assert_eq!(Ack::read(kind::PUBACK, b"\0\0"), Err(Malformed::Identifier));
 }
 
 #[test]
 fn answers() {
     assert_eq!(answer::connack(code::ACCEPTED, true), *b"\x20\x02\x01\x00");
     assert_eq!(answer::connack(code::NOT_AUTHORIZED, true), *b"\x20\x02\x00\x05");
-    assert_eq!(answer::about(kind::PUBREL, 258), *b"\x62\x02\x01\x02");
-    assert_eq!(answer::suback(1, &[0, 2, answer::SUBACK_FAILURE]), b"\x90\x05\0\x01\0\x02\x80");
+    let outcomes = [Ok(0), Ok(2), Err(Reason::QUOTA)];
+    assert_eq!(answer::suback(V3, 1, &outcomes), b"\x90\x05\0\x01\0\x02\x80");
+    assert_eq!(answer::suback(V5, 1, &outcomes), b"\x90\x06\0\x01\0\0\x02\x97");
+    let mut acks = Vec::new();
+    let release = Ack::new(kind::PUBREL, 258).because(Reason::UNKNOWN_IDENTIFIER);
+    [V3, V5].into_iter().for_each(|version| release.write(version, &mut acks));
+    assert_eq!(acks, b"\x62\x02\x01\x02\x62\x03\x01\x02\x92");
+}
+
+#[test]
+fn what_properties_may_not_be() {
+    let publish = |rest: &[u8]| Publish::read(V5, 0, &[b"\0\x01a", rest].concat(), false).err();
+    assert_eq!(publish(b"\0"), None);
+    assert_eq!(publish(b""), Some(Malformed::Cut("property length")));
+    assert_eq!(publish(b"\x80\0"), Some(Malformed::Length), "not the shortest form");
+    assert_eq!(publish(b"\x03\x01\0"), Some(Malformed::Cut("properties")));
+    assert_eq!(
+        publish(b"\x02\x01\x02"),
+        Some(Malformed::PropertyValue("payload format indicator"))
+    );
+    assert_eq!(publish(b"\x02\x24\0"), Some(Malformed::MisplacedProperty("maximum QoS")));
+    assert_eq!(Ack::read(kind::PUBACK, b"\0\x01\x92"), Err(Malformed::ReasonCode(0x92)));
+    assert_eq!(Disconnect::read(b"\0\0\0"), Err(Malformed::Trailing(1)));
+}
+
+fn version() -> impl Strategy<Value = Version> {
+    prop::sample::select(&[V3, V5][..])
 }
 
 fn name() -> impl Strategy<Value = String> {
@@ -148,75 +178,81 @@ fn name() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn no_two_subjects_have_one_topic(subject in "[ab./+# \\x00é]{0,6}") {
+    fn no_two_subjects_have_one_topic(subject in "([ab./+# \\x00é]|/20|/2A|/3E|2){0,6}") {
         if let Some(topic) = from_subject(subject.as_bytes()) {
             prop_assert_eq!(&*to_subject(&topic).unwrap(), subject.as_bytes());
         }
     }
 
     #[test]
-    fn any_topic_survives(topic in "[a-z./$>*é]{1,12}") {
+    fn any_topic_survives(topic in "[a2A0 ./$>*é]{1,12}") {
         let subject = to_subject(topic.as_bytes()).unwrap();
         prop_assert_eq!(from_subject(&subject).unwrap(), topic.as_bytes());
-        prop_assert!(!subject::has_empty_token(&subject));
+        prop_assert!(!subject::has_empty_token(&subject) && !subject::has_wildcard(&subject));
     }
 
     #[test]
     fn a_connect_is_read_as_it_was_written(
-        client_id in name(),
+        (version, client_id) in (version(), name()),
+        (seconds, receive_max) in (any::<u32>(), prop::option::of(1..=u16::MAX)),
         (clean, keep_alive_s) in any::<(bool, u16)>(),
         will in prop::option::of((name(), any::<Vec<u8>>(), 0..3_u8, any::<bool>())),
         user in prop::option::of((name(), prop::option::of(name()))),
     ) {
+        let (seconds, receive_max) = if version == V5 { (seconds, receive_max) } else { (0, None) };
         let will = will.map(|(topic, payload, qos, retain)| {
-            Will { topic: topic.into(), payload, qos, retain }
+            let properties = encode((seconds > 0).then_some(Property::ContentType(&topic)));
+            Will { topic: topic.into(), payload, qos, retain, delay_s: seconds, properties }
         });
         let (user, password) = user.unzip();
         let password = password.flatten().map(Into::into);
-        let connect = Connect { client_id, clean, keep_alive_s, will, user, password };
-        let mut bytes = Vec::new();
-        connect.write(&mut bytes);
+        let limits = Connect { session_expiry_s: seconds, receive_max, ..Connect::default() };
+        let connect = Connect { version, client_id, clean, keep_alive_s, will, user, password, ..limits };
+        let bytes = connect.encode();
         prop_assert_eq!(Connect::read(packet(&bytes).2, false), Ok(connect));
     }
 
     #[test]
     fn a_message_is_read_as_it_was_written(
-        topic in name(),
+        (version, topic) in (version(), name()),
         (identifier, dup, retain) in any::<(u16, bool, bool)>(),
         qos in 0..3_u8,
         payload in prop::collection::vec(any::<u8>(), 0..300),
     ) {
         let identifier = if qos == 0 { 0 } else { identifier.max(1) };
-        let topic = topic.as_bytes();
-        let message = Publish { topic, identifier, qos, dup, retain, payload: &payload };
+        let properties = encode([Property::User((&topic, "")), Property::CorrelationData(&payload)]);
+        let properties = (version == V5).then(|| Properties::written(&properties));
+        let (topic, dup) = (topic.as_bytes(), dup && qos > 0);
+        let message = Publish { topic, identifier, qos, dup, retain, properties, payload: &payload };
         let mut bytes = Vec::new();
         message.write(&mut bytes);
         let (kind, flags, body) = packet(&bytes);
         prop_assert_eq!(kind, super::kind::PUBLISH);
-        prop_assert_eq!(Publish::read(flags, body, false), Ok(message));
+        prop_assert_eq!(bytes.len(), message.size());
+        prop_assert_eq!(Publish::read(version, flags, body, false), Ok(message));
         for end in 0..bytes.len() {
-            let cut = split(&bytes[..end]);
+            let cut = split(V3, &bytes[..end]);
             prop_assert!(matches!(cut, Ok(Split::Incomplete { .. })), "{:?}", cut);
         }
     }
 
     #[test]
     fn subscriptions_are_read_as_they_were_written(
-        identifier in 1..=u16::MAX,
-        topics in prop::collection::vec((name(), 0..3_u8), 1..5),
+        (identifier, id) in (1..=u16::MAX, 0..1_u32 << 28),
+        entries in prop::collection::vec((name(), 0..3_u8, any::<bool>()), 1..5),
     ) {
-        let filter = |(topic, qos): &(String, u8)| (topic.as_bytes().to_vec(), *qos);
-        let topics: Vec<(Vec<u8>, u8)> = topics.iter().map(filter).collect();
-        let filters: Vec<Filter<'_>> =
-            topics.iter().map(|(topic, qos)| Filter { topic, qos: *qos }).collect();
-        let mut bytes = Vec::new();
-        write_subscribe(&mut bytes, identifier, &filters);
-        prop_assert_eq!(subscribe::subscribe(packet(&bytes).2), Ok((identifier, filters.clone())));
-        bytes.clear();
-        let names: Vec<&[u8]> = filters.iter().map(|filter| filter.topic).collect();
-        write_unsubscribe(&mut bytes, identifier, &names);
-        let (read, ended) = subscribe::unsubscribe(packet(&bytes).2).unwrap();
-        prop_assert_eq!(read, identifier);
-        prop_assert!(ended.iter().map(|filter| filter.topic).eq(names));
+        let filters = entries.iter().map(|&(ref topic, qos, flag)| {
+            let retained = if flag { SendRetained::IfNew } else { SendRetained::Never };
+            Filter { topic, qos, no_local: flag, retain_as_published: !flag, retained }
+        });
+        let subscribe = Subscribe { identifier, id, filters: filters.collect() };
+        let bytes = subscribe.encode(V5);
+        prop_assert_eq!(Subscribe::read(V5, packet(&bytes).2), Ok(subscribe));
+        let topics = entries.iter().map(|entry| entry.0.as_str()).collect();
+        let unsubscribe = Unsubscribe { identifier, topics };
+        for version in [V3, V5] {
+            let bytes = unsubscribe.encode(version);
+            prop_assert_eq!(Unsubscribe::read(version, packet(&bytes).2), Ok(unsubscribe.clone()));
+        }
     }
 }

@@ -1,13 +1,15 @@
 //! Converts between MQTT topics and NATS subjects.
 //!
 //! Each topic level becomes a subject token. A level never contains `/`, so it serves as the escape
-//! character: `/` alone is an empty level, and `//` is a dot.
+//! character: `/` alone is an empty level, and `//` is a dot. A blank, and a level that is `*` or
+//! `>`, become `/` and their code.
 //!
 //! | topic | subject |
 //! | --- | --- |
 //! | `home/room` | `home.room` |
 //! | `/home//room/` | `/.home./.room./` |
 //! | `v1.2/data` | `v1//2.data` |
+//! | `Living Room/*` | `Living/20Room./2A` |
 //! | `home/+/#` | `home.*.>` |
 
 use super::Malformed;
@@ -18,6 +20,11 @@ use std::ops::Deref;
 
 /// The prefix of the subjects under which servers keep the state of MQTT.
 pub const RESERVED: &str = "$MQTT.";
+
+/// The prefix of shared subscriptions.
+pub const SHARE: &str = "$share/";
+/// The token in the subjects of stored wills that precedes the session's hash.
+pub const WILL: &str = "$will";
 
 /// The subject of a topic. It is safe in a protocol line: no blank, no control character, no empty
 /// token, and at most [`MQTT_SUBJECT_MAX`] bytes.
@@ -83,9 +90,19 @@ pub fn carried(subject: &[u8]) -> Option<Carried<'_>> {
         return None;
     }
     let copy = COPIES.iter().find_map(|prefix| subject.strip_prefix(*prefix)).map(Carried::Of);
-    copy.or_else(|| {
+    copy.or_else(|| stored_will(subject).map(Carried::Of)).or_else(|| {
         RECORDS.iter().any(|prefix| subject.starts_with(prefix)).then_some(Carried::Any)
     })
+}
+
+/// The subject of the will that is stored under `$MQTT.sess.[<domain>.]$will.<hash>.<subject>`. A
+/// server publishes it with its own rights, so permissions must hold for whoever stores it.
+#[inline]
+pub fn stored_will(subject: &[u8]) -> Option<&[u8]> {
+    let mut tokens = subject::tokens(subject.strip_prefix(b"$MQTT.sess.")?);
+    tokens.find(|token| *token == WILL.as_bytes())?;
+    tokens.next()?;
+    tokens.rest()
 }
 
 /// The subject of a topic to publish to.
@@ -95,7 +112,7 @@ pub fn carried(subject: &[u8]) -> Option<Carried<'_>> {
 pub fn to_subject(topic: &[u8]) -> Result<Subject<'_>, Malformed> {
     if topic.iter().any(|b| matches!(b, b'+' | b'#')) {
         // Report the first invalid character.
-        let first = topic.iter().find(|b| is_unsupported(**b) || matches!(b, b'+' | b'#'));
+        let first = topic.iter().find(|b| b.is_ascii_control() || matches!(b, b'+' | b'#'));
         return match first {
             Some(b'+' | b'#') => Err(Malformed::Wildcard(topic.to_vec())),
             _ => Err(Malformed::TopicCharacter),
@@ -109,14 +126,37 @@ pub fn to_subject(topic: &[u8]) -> Result<Subject<'_>, Malformed> {
 /// The subject of a topic filter.
 ///
 /// # Errors
-/// If the filter has characters that subjects cannot have, is too long, or is reserved.
-pub fn to_pattern(filter: &[u8]) -> Result<Pattern, Malformed> {
-    Pattern::checked(String::from_utf8_lossy(&convert(filter)).into_owned())
+/// If the filter has misplaced wildcards or control characters, is too long, or is reserved.
+pub fn to_pattern(filter: &str) -> Result<Pattern, Malformed> {
+    let is_partial = |level: &str| level.len() > 1 && level.contains(['+', '#']);
+    if filter.split('/').any(is_partial) || filter.contains("#/") {
+        return Err(Malformed::PartialWildcard);
+    }
+    Pattern::checked(String::from_utf8_lossy(&convert(filter.as_bytes())).into_owned())
+}
+
+/// Splits `$share/<name>/<filter>`; any other filter has no name.
+///
+/// # Errors
+/// If it begins like a shared subscription, but is none.
+pub fn split_share(filter: &str) -> Result<(Option<&str>, &str), Malformed> {
+    let Some(rest) = filter.strip_prefix(SHARE) else { return Ok((None, filter)) };
+    match rest.split_once('/') {
+        Some((name, filter)) if is_share_name(name) && !filter.is_empty() => {
+            Ok((Some(name), filter))
+        }
+        _ => Err(Malformed::Share),
+    }
+}
+
+/// Whether a shared subscription can have this name.
+pub fn is_share_name(name: &str) -> bool {
+    (1..=MQTT_SUBJECT_MAX).contains(&name.len()) && !name.contains(['/', '+', '#'])
 }
 
 /// White space would end a subject, the index of retained messages reserves DEL, and MQTT lets a
 /// receiver close the connection at any control character.
-pub(super) fn is_unsupported(b: u8) -> bool {
+fn is_unsupported(b: u8) -> bool {
     b == b' ' || b.is_ascii_control()
 }
 
@@ -130,7 +170,7 @@ fn check(subject: &[u8]) -> Result<(), Malformed> {
 }
 
 fn convert(topic: &[u8]) -> Cow<'_, [u8]> {
-    if !topic.iter().any(|b| matches!(b, b'/' | b'.' | b'+' | b'#')) {
+    if !topic.iter().any(|b| matches!(b, b'/' | b'.' | b'+' | b'#' | b' ' | b'*' | b'>')) {
         return Cow::Borrowed(topic);
     }
     let mut subject = Vec::with_capacity(topic.len() + 8);
@@ -144,6 +184,9 @@ fn convert(topic: &[u8]) -> Cow<'_, [u8]> {
         for byte in level {
             match byte {
                 b'.' => subject.extend_from_slice(b"//"),
+                b' ' => subject.extend_from_slice(b"/20"),
+                b'*' if level.len() == 1 => subject.extend_from_slice(b"/2A"),
+                b'>' if level.len() == 1 => subject.extend_from_slice(b"/3E"),
                 b'+' => subject.push(b'*'),
                 b'#' => subject.push(b'>'),
                 byte => subject.push(*byte),
@@ -164,12 +207,18 @@ pub fn write(subject: &[u8], topic: &mut Vec<u8>) -> Option<()> {
         let mut bytes = match token {
             b"" => return None,
             b"/" => continue,
+            b"/2A" => b"*".iter(),
+            b"/3E" => b">".iter(),
             token => token.iter(),
         };
         while let Some(byte) = bytes.next() {
             topic.push(match *byte {
-                b'/' if bytes.next() == Some(&b'/') => b'.',
-                b'/' | b'+' | b'#' => return None,
+                b'/' => match bytes.next()? {
+                    b'/' => b'.',
+                    b'2' if bytes.next() == Some(&b'0') => b' ',
+                    _ => return None,
+                },
+                b'+' | b'#' => return None,
                 byte if is_unsupported(byte) => return None,
                 byte => byte,
             });

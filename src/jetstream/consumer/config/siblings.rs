@@ -100,6 +100,8 @@ pub fn is_limited(stream: &StreamConfig, account: &AccountJetStream) -> bool {
 /// The stream's limit of consumers, if it has one.
 fn max(setting: &Setting<'_>) -> Option<usize> {
     let of_server = match setting.server.default_max_consumers {
+        // MQTT needs a consumer for each subscription, and the default is meant for applications.
+        _ if matches!(&*setting.stream.name, "$MQTT_msgs" | "$MQTT_out") => -1,
         0 => DEFAULT_MAX,
         max => max,
     };

@@ -1,0 +1,294 @@
+//! Decides which messages a client gets, and in what form.
+//!
+//! Each MQTT subscription is a NATS subscription whose messages become PUBLISH packets on the
+//! publisher's thread. With QoS 1 or 2, a second subscription receives the deliveries of a
+//! consumer. A message takes one of the two paths: the consumer if both publisher and subscriber
+//! use QoS 1 or 2, otherwise the direct one.
+
+use super::extras::Extras;
+use super::names::{
+    Delivered, MESSAGES, RELEASES, has_only_qos, is_from, published_qos, released, was_retained,
+};
+use super::outbox::{Outbox, Sink, Source};
+use super::requests::Requests;
+use super::session::Session;
+use super::sessions::Sessions;
+use super::shared::Pulls;
+use super::subs::Terms;
+use super::wall_ms;
+use super::writer::{Outgoing, Writer};
+use crate::broker::batch::Publisher;
+use crate::broker::endpoint::flag;
+use crate::broker::{Arrival, CloseReason};
+use crate::wire::mqtt::sparkplug::{self, Event};
+use crate::wire::mqtt::{Property, Qos, Version, topic};
+use crate::wire::subject;
+use hashbrown::HashMap;
+use std::borrow::Cow;
+use std::sync::Arc;
+
+/// The routes of a connection, by subscription id.
+pub(super) type Routes = HashMap<Box<[u8]>, Route>;
+
+/// How messages for a subscription reach the client.
+#[derive(Debug)]
+pub(super) struct Route {
+    pub(super) terms: Terms,
+    /// The subject that the client's permissions were checked for.
+    pub(super) pattern: Box<[u8]>,
+    pub(super) way: Way,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Way {
+    /// Directly from the publisher, with QoS 0.
+    Direct,
+    /// The same, as a member of a queue group.
+    Group,
+    /// Through the session's consumer of this name.
+    Consumer(Arc<str>),
+    /// Through the consumer of a shared subscription, which also has the level above a `#`.
+    Shared(Arc<str>),
+    /// PUBRELs, through the consumer of this name.
+    Releases(Arc<str>),
+}
+
+/// A session's way to its client, under the session's lock.
+pub(super) struct Delivery<'a> {
+    pub(super) sessions: &'a Sessions,
+    pub(super) session: &'a Session,
+    pub(super) outbox: &'a mut Outbox,
+    pub(super) routes: &'a mut Routes,
+    pub(super) pulls: &'a mut Pulls,
+    pub(super) requests: &'a mut Requests,
+    pub(super) writer: Writer<'a>,
+}
+
+/// The topic of a subject, kept because the next message usually has the same one.
+#[derive(Default)]
+struct Topics<'a> {
+    subject: Option<&'a [u8]>,
+    topic: Vec<u8>,
+}
+
+impl<'a> Topics<'a> {
+    #[inline]
+    fn of(&mut self, subject: &'a [u8]) -> Option<&[u8]> {
+        if self.subject != Some(subject) {
+            self.subject = None;
+            topic::write(subject, &mut self.topic)?;
+            self.subject = Some(subject);
+        }
+        Some(&self.topic)
+    }
+}
+
+/// `None` if the client does not get the message.
+type Sent = Option<()>;
+
+impl Delivery<'_> {
+    /// Delivers the messages of one batch. Returns how many of them the client gets.
+    pub(super) fn take(&mut self, arrivals: &[Arrival<'_>], by: &Publisher<'_>) -> usize {
+        let (routes, mut topics, mut taken) = (std::mem::take(self.routes), Topics::default(), 0);
+        for arrivals in arrivals.chunk_by(|one, next| Arc::ptr_eq(one.sub, next.sub)) {
+            let Some(route) = routes.get(arrivals[0].sub.sid()) else { continue };
+            for arrival in arrivals {
+                if self.writer.client.endpoint.closing().is_some_and(CloseReason::skips_flush) {
+                    break;
+                }
+                let sent = match &route.way {
+                    Way::Direct | Way::Group => self.direct(route, arrival, by, &mut topics),
+                    Way::Consumer(name) | Way::Shared(name) => {
+                        self.consumed(route, name, arrival, &mut topics)
+                    }
+                    Way::Releases(name) => self.release(name, arrival),
+                };
+                taken += usize::from(sent.is_some());
+            }
+        }
+        *self.routes = routes;
+        taken
+    }
+
+    #[inline]
+    fn direct<'b>(
+        &mut self,
+        route: &Route,
+        arrival: &Arrival<'b>,
+        by: &Publisher<'_>,
+        topics: &mut Topics<'b>,
+    ) -> Sent {
+        let endpoint = &self.writer.client.endpoint;
+        // Skip deliveries of JetStream consumers, which an MQTT client cannot acknowledge.
+        let is_delivery = arrival.reply.starts_with(b"$JS.ACK.");
+        let consumed = is_delivery && by.endpoint.service().is_some();
+        let by_consumer = (route.terms.qos > 0 || route.way == Way::Group)
+            && published_qos(arrival.headers).is_some_and(|qos| qos > 0);
+        let is_own =
+            route.terms.no_local && by.connection().is_some_and(|from| from.id == endpoint.id);
+        if consumed || by_consumer || is_own || is_hidden(route, arrival.subject) {
+            return None;
+        }
+        if endpoint.skips_messages() || self.is_denied(arrival.subject, arrival.sub.queue()) {
+            return None;
+        }
+        let topic = topics.of(arrival.subject)?;
+        let mut message = self.outgoing(route, topic, arrival, 0, Extras::live);
+        if !arrival.reply.is_empty() && !is_delivery && self.writer.peer.version == Version::V5 {
+            self.add_response_topic(&mut message.extras, arrival.reply, by);
+        }
+        self.send_live(message)
+    }
+
+    /// Lets the client answer a request of a NATS client.
+    fn add_response_topic(&self, extras: &mut Extras, reply: &[u8], by: &Publisher<'_>) {
+        let topic = topic::from_subject(reply).and_then(|topic| String::from_utf8(topic).ok());
+        if let Some(topic) = topic.filter(|_| extras.response_topic().is_none()) {
+            extras.add(Property::ResponseTopic(&topic));
+            let endpoint = &self.writer.client.endpoint;
+            if endpoint.flags() & flag::TRACK_REPLIES != 0 {
+                endpoint.track_reply(reply, by.now);
+            }
+        }
+    }
+
+    /// Sends a message with QoS 0.
+    #[inline]
+    fn send_live(&mut self, message: Outgoing<'_>) -> Sent {
+        if !self.outbox.holds_back() {
+            return self.writer.publish(&message, 0, false).then_some(());
+        }
+        let max = self.sessions.ctx.settings.load().options.max_pending;
+        if i64::try_from(self.outbox.bytes()).is_ok_and(|bytes| bytes <= max) {
+            self.outbox.queue(Source::Nowhere, message);
+            return Some(());
+        }
+        let client = self.writer.client;
+        if client.endpoint.close(CloseReason::SlowConsumerPendingBytes) {
+            client.log_error(&format!(
+                "Slow Consumer Detected: messages behind unacknowledged ones exceed max_pending of {max} bytes"
+            ));
+        }
+        None
+    }
+
+    fn consumed<'b>(
+        &mut self,
+        route: &Route,
+        consumer: &Arc<str>,
+        arrival: &Arrival<'b>,
+        topics: &mut Topics<'b>,
+    ) -> Sent {
+        let is_shared = matches!(route.way, Way::Shared(_));
+        let delivered = Delivered::read(arrival.reply, MESSAGES.0, consumer);
+        if is_shared {
+            self.pulls.answered(consumer, delivered.is_some(), arrival.headers);
+        }
+        let (delivered, subject) =
+            (delivered?, arrival.subject.strip_prefix(MESSAGES.1.as_bytes())?);
+        let published = published_qos(arrival.headers).filter(|qos| *qos > 0)?;
+        // The client's permissions were checked for the pattern, and the consumer may be another's.
+        let is_above = is_shared && topic::level_above(&route.pattern) == Some(subject);
+        if !is_above && !subject::matches(subject, &route.pattern) {
+            return None;
+        }
+        let is_denied = self.is_denied(subject, if is_shared { consumer.as_bytes() } else { b"" });
+        if is_denied && is_shared {
+            // Without an ack, the message goes to another member after `ack_wait`.
+            return None;
+        }
+        let is_own = route.terms.no_local && is_from(arrival.headers, &self.session.hash);
+        let topic =
+            topics.of(subject).filter(|_| !is_denied && !is_own && !is_hidden(route, subject));
+        let Some(topic) = topic else {
+            self.writer.ack(arrival.reply);
+            return None;
+        };
+        let qos = published.min(route.terms.qos);
+        let message = self.outgoing(route, topic, arrival, qos, Extras::stored);
+        let (key, again) = ((consumer.clone(), delivered.seq), delivered.times > 1);
+        self.outbox.delivered(key, arrival.reply, again, message, &mut self.writer);
+        Some(())
+    }
+
+    fn release(&mut self, consumer: &str, arrival: &Arrival<'_>) -> Sent {
+        let identifier = released(arrival.headers)?;
+        let delivered = Delivered::read(arrival.reply, RELEASES.0, consumer)?;
+        self.outbox.release(identifier, arrival.reply, delivered.times > 1, &mut self.writer);
+        Some(())
+    }
+
+    /// Delivers the answer of a NATS service to the client's request with this number. Only this
+    /// client gets it, and only by a subscription to the response topic.
+    pub(super) fn answer(&mut self, number: u64, arrival: &Arrival<'_>) -> Sent {
+        let request = self.requests.get(number, self.writer.now())?;
+        let subject = topic::to_subject(request.topic.as_bytes()).ok()?;
+        if self.is_denied(&subject, b"") {
+            return None;
+        }
+        // A service may have copied the request's headers, so those of MQTT mean nothing here.
+        let mut extras = Extras::of_plain_headers(arrival.headers);
+        if let Some(data) = &request.correlation {
+            extras.add(Property::CorrelationData(data));
+        }
+        let matches = |route: &&Route| {
+            route.way == Way::Direct
+                && subject::matches(&subject, &route.pattern)
+                && !is_hidden(route, &subject)
+        };
+        let ids: Vec<u32> =
+            self.routes.values().filter(matches).map(|route| route.terms.id).collect();
+        let topic = request.topic.clone();
+        for id in ids {
+            let (topic, payload) = (topic.as_bytes().into(), arrival.payload.into());
+            self.send_live(Outgoing {
+                topic,
+                payload,
+                extras: extras.clone(),
+                id,
+                ..Outgoing::default()
+            })?;
+        }
+        Some(())
+    }
+
+    #[inline]
+    fn is_denied(&self, subject: &[u8], queue: &[u8]) -> bool {
+        let endpoint = &self.writer.client.endpoint;
+        endpoint.flags() & flag::DENY_FILTER != 0 && endpoint.delivery_denied(subject, queue)
+    }
+
+    /// The message for one subscription. `extras` reads its properties from its headers.
+    #[inline]
+    fn outgoing<'b>(
+        &self,
+        route: &Route,
+        topic: &'b [u8],
+        arrival: &Arrival<'b>,
+        qos: Qos,
+        extras: fn(&[u8]) -> Extras,
+    ) -> Outgoing<'b> {
+        let Arrival { headers, payload, .. } = *arrival;
+        let extras = match self.writer.peer.version {
+            _ if has_only_qos(headers) => Extras::default(),
+            Version::V3 => Extras::expiry_only(headers),
+            Version::V5 => extras(headers),
+        };
+        let mut payload = Cow::Borrowed(payload);
+        let mut retain = route.terms.retain_as_published && was_retained(headers);
+        match sparkplug::event(topic) {
+            Some(Event::Birth { certificate }) if qos == 0 => retain |= certificate,
+            Some(Event::Death { certificate: false }) => {
+                payload = sparkplug::with_time(&payload, wall_ms(&self.writer.api.hub)).into();
+            }
+            _ => {}
+        }
+        Outgoing { topic: topic.into(), payload, extras, qos, retain, id: route.terms.id }
+    }
+}
+
+/// Whether `subject` is reserved, or a `$` topic that a leading wildcard has matched.
+#[inline]
+fn is_hidden(route: &Route, subject: &[u8]) -> bool {
+    topic::is_hidden(&route.pattern, subject) || topic::is_reserved(subject)
+}

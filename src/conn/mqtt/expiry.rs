@@ -1,0 +1,167 @@
+//! What happens to sessions while their clients are away: wills come due, and sessions end.
+//!
+//! The server that wrote a session's record last keeps its deadlines. Before it acts, it writes the
+//! record again, which fails if another server has taken the session.
+
+use super::api::ApiError;
+use super::names::MESSAGES;
+use super::session::Session;
+use super::sessions::Sessions;
+use super::{AT_ONCE, all, consumers, shared, wall_ms, will};
+use crate::base::Mono;
+use crate::base::lock::{Mutex, Rank};
+use hashbrown::HashMap;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// Time until the next attempt, if a connection is changing the session.
+const BUSY: Duration = Duration::from_millis(100);
+/// The same, if JetStream has failed.
+const FAILED: Duration = Duration::from_secs(5);
+
+/// When to [tend](Sessions::tend) which session, by its hash.
+#[derive(Debug)]
+pub(super) struct Deadlines {
+    queue: Mutex<Queue>,
+    changed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    by_time: BTreeSet<(Mono, String)>,
+    by_hash: HashMap<String, Mono>,
+}
+
+impl Deadlines {
+    pub(super) fn new() -> Self {
+        Self { queue: Mutex::new(Rank::Leaf, Queue::default()), changed: Notify::new() }
+    }
+
+    fn set(&self, hash: &str, at: Mono) {
+        self.clear(hash);
+        let mut queue = self.queue.lock();
+        queue.by_hash.insert(hash.to_owned(), at);
+        queue.by_time.insert((at, hash.to_owned()));
+        if queue.by_time.first().is_some_and(|(first, _)| *first == at) {
+            self.changed.notify_one();
+        }
+    }
+
+    pub(super) fn clear(&self, hash: &str) {
+        let mut queue = self.queue.lock();
+        if let Some((hash, at)) = queue.by_hash.remove_entry(hash) {
+            queue.by_time.remove(&(at, hash));
+        }
+    }
+
+    /// Takes out some that are due, and tells when the next one is.
+    fn take_due(&self, now: Mono) -> (Vec<String>, Option<Mono>) {
+        let (mut queue, mut due) = (self.queue.lock(), Vec::new());
+        while due.len() < AT_ONCE
+            && queue.by_time.first().is_some_and(|(at, _)| *at <= now)
+            && let Some((_, hash)) = queue.by_time.pop_first()
+        {
+            queue.by_hash.remove(&hash);
+            due.push(hash);
+        }
+        (due, queue.by_time.first().map(|(at, _)| *at))
+    }
+}
+
+impl Sessions {
+    /// Tends sessions as they come due. Never returns.
+    pub(super) async fn keep_deadlines(self: &Arc<Self>) {
+        let clock = self.api.hub.env.clock();
+        loop {
+            let (due, next) = self.deadlines.take_due(clock.now());
+            let due: Vec<Arc<Session>> = due.iter().filter_map(|hash| self.by_hash(hash)).collect();
+            all(due.iter().map(|session| self.tend(session)).collect::<Vec<_>>()).await;
+            let changed = self.deadlines.changed.notified();
+            match next {
+                Some(at) => drop(clock.timeout(at.since(clock.now()), changed).await),
+                None => changed.await,
+            }
+        }
+    }
+
+    pub(super) fn tend_after(&self, session: &Session, wait: Duration) {
+        self.deadlines.set(&session.hash, self.api.hub.env.clock().now().after(wait));
+    }
+
+    /// Does what is due for a session, and notes when more will be.
+    pub(super) async fn tend(self: &Arc<Self>, session: &Arc<Session>) {
+        if session.holder().is_some() {
+            return self.renew_pulls(session);
+        }
+        let Some(_reserved) = self.try_reserve(&session.id) else {
+            return self.tend_after(session, BUSY);
+        };
+        if !self.has(session) || session.holder().is_some() {
+            return;
+        }
+        match self.advance(session).await {
+            Ok(Some(wait)) => self.tend_after(session, wait),
+            Ok(None) => {}
+            Err(problem) if problem.is(ApiError::WRONG_SEQUENCE) => self.abandon(session),
+            Err(problem) => {
+                let (id, account) = (&session.id, &self.api.account.name);
+                self.api.hub.log.warn(format_args!(
+                    "Unable to update MQTT session {id:?} of account {account:?}, trying again: {problem}"
+                ));
+                self.tend_after(session, FAILED);
+            }
+        }
+    }
+
+    /// Publishes the will and ends the session, if they are due. Returns the time until either is.
+    async fn advance(&self, session: &Session) -> Result<Option<Duration>, ApiError> {
+        let now_ms = wall_ms(&self.api.hub);
+        let is_due = |at: Option<u64>| at.is_some_and(|at| at <= now_ms);
+        let (is_over, will_is_due, claims) = {
+            let state = session.lock();
+            let (is_over, will_is_due) = (is_due(state.ends_ms()), is_due(state.will_due_ms()));
+            // A session that ends with its connection was this server's a moment ago.
+            (is_over, will_is_due, state.is_unsaved || will_is_due || is_over && state.expiry_s > 0)
+        };
+        if claims {
+            self.claim(session).await?;
+        }
+        if will_is_due {
+            will::end_stored(self, session, true).await?;
+            session.lock().is_unsaved = true;
+        }
+        if is_over {
+            self.remove(session);
+            if let Err(problem) = session.clear(self, false).await {
+                self.api.hub.log.error(format_args!("{problem}"));
+            }
+            return Ok(None);
+        }
+        if will_is_due {
+            self.claim(session).await?;
+        }
+        let state = session.lock();
+        let next = state.will_due_ms().or(state.ends_ms());
+        Ok(next.map(|at| Duration::from_millis(at.saturating_sub(now_ms).min(u32::MAX.into()))))
+    }
+
+    async fn claim(&self, session: &Session) -> Result<(), ApiError> {
+        session.save(self).await.map_err(|unsaved| unsaved.cause)?;
+        session.lock().is_unsaved = false;
+        Ok(())
+    }
+
+    /// Repeats the lost pull requests of a connected session.
+    fn renew_pulls(&self, session: &Session) {
+        let Some(client) = session.holder() else { return };
+        let now = self.api.hub.env.clock().now();
+        let found = client
+            .deliver_now(|delivery| (delivery.pulls.take_lost(now), delivery.pulls.is_empty()));
+        let Some((lost, false)) = found else { return };
+        // The last other member may have deleted the consumer just as this one joined.
+        lost.iter().for_each(|config| consumers::create_only(&self.api, MESSAGES.0, config));
+        self.tend_after(session, shared::CHECK_INTERVAL);
+    }
+}

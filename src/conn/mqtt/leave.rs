@@ -1,0 +1,108 @@
+//! Handles a DISCONNECT, and lets go of the session when a connection ends.
+
+use super::connect::capped_expiry;
+use super::connection::Connection;
+use super::ended::Ended;
+use super::names::SESSIONS;
+use super::receiver::Link;
+use super::wall_ms;
+use crate::broker::{CloseReason, Posts};
+use crate::conn::context::Phase;
+use crate::wire::mqtt::{Disconnect, Malformed, Reason};
+use std::sync::Weak;
+
+impl Connection {
+    /// Handles a DISCONNECT.
+    pub(super) fn disconnect(&mut self, body: &[u8]) -> Result<(), Ended> {
+        self.trace_in("DISCONNECT", String::new);
+        let Disconnect { reason, session_expiry_s } = Disconnect::read(body)?;
+        if let (Some(seconds), Some(link)) = (session_expiry_s, &self.link) {
+            let seconds =
+                capped_expiry(seconds, &self.inner.who.ctx().settings.load().options.mqtt);
+            let mut state = link.session.lock();
+            if state.is_held_by(&self.client) {
+                if state.expiry_s == 0 && seconds > 0 {
+                    return Err(Malformed::LateExpiry.into());
+                }
+                state.expiry_s = seconds;
+            }
+        }
+        if reason == Reason::SUCCESS {
+            self.will = None;
+        }
+        self.client.note_disconnect();
+        Err(CloseReason::ClientClosed.into())
+    }
+
+    /// Lets go of the session, tells the client why, and publishes the will.
+    pub(super) async fn leave(&mut self, ended: &Ended) {
+        let Some(link) = self.link.clone() else { return self.say_why(ended) };
+        let Link { sessions, session } = &link;
+        sessions.api.forget(&self.client);
+        let has_detached = self.detach(&link);
+        self.say_why(ended);
+        if self.inner.who.ctx().phase() == Phase::ShuttingDown {
+            // JetStream may have stopped already. The next server to open the session goes on.
+            return self.client.gone.notify_one();
+        }
+        // Before anything is awaited, since no reload reaches the connection any more.
+        self.leave_will(&link, has_detached);
+        if has_detached {
+            sessions.left(&session.id);
+        }
+        self.client.gone.notify_one();
+        if has_detached {
+            sessions.tend(session).await;
+        }
+    }
+
+    /// Ends the deliveries. Returns false if another connection of this server has the session.
+    fn detach(&self, Link { sessions, session }: &Link) -> bool {
+        let (api, mut posts) = (&sessions.api, Posts::default());
+        {
+            let state = &mut *session.lock();
+            if !state.is_held_by(&self.client) && state.holder.strong_count() > 0 {
+                return false;
+            }
+            (state.holder, state.left_ms) = (Weak::new(), Some(wall_ms(&api.hub)));
+            let live = std::mem::take(&mut state.live);
+            for ack in state.outbox.give_back(|consumer| live.pulls.has(consumer), true) {
+                api.reject(&mut posts, &ack);
+            }
+            state.outbox.rewind();
+            state.is_unsaved =
+                state.expiry_s > 0 && (state.is_v5 || state.outbox.identified().next().is_some());
+        }
+        // Without the subscriptions, the consumers give the rejected messages to other members.
+        let subs = if posts.is_empty() { Vec::new() } else { self.client.endpoint.subs() };
+        subs.iter().for_each(|sub| self.inner.who.unsubscribe_from(sub.sid()));
+        api.send(posts);
+        true
+    }
+
+    /// Publishes the will, unless the stored one is to wait for its delay.
+    fn leave_will(&mut self, Link { sessions, session }: &Link, has_detached: bool) {
+        let will = self.will.take();
+        let delay_s = if has_detached {
+            session.lock().will_delay_s()
+        } else {
+            will.as_ref().map(|will| will.delay_s)
+        };
+        if delay_s.is_some_and(|seconds| seconds > 0)
+            && will.as_ref().is_some_and(|will| self.may_leave(will))
+        {
+            return;
+        }
+        if let Some(will) = will
+            && let Err(Ended { text: Some(problem), .. }) = self.publish_will(&will)
+        {
+            self.inner.who.client.log_error(&problem);
+        }
+        if has_detached {
+            session.lock().will = None;
+        }
+        if let Some(seq) = self.stored_will {
+            sessions.api.delete_only(SESSIONS.0, seq);
+        }
+    }
+}

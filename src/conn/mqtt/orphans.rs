@@ -1,0 +1,158 @@
+//! Takes over the deadlines of sessions that no server keeps: after a restart those of this server,
+//! and those of other servers that have stopped answering.
+
+use super::api::{ApiError, Get, unless};
+use super::names::{SESSIONS, is_name};
+use super::session::{Session, read_record};
+use super::sessions::Sessions;
+use super::{Pace, all, wall_ms};
+use crate::base::lock::{Mutex, Rank};
+use crate::wire::mqtt::connect::is_client_id;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// Time until the first round. Clients that return before it keep their sessions.
+const FIRST_ROUND: Duration = Duration::from_secs(3);
+const INTERVAL: Duration = Duration::from_secs(5);
+/// A server is gone if it has not answered in this many rounds.
+const MISSED_MAX: u8 = 3;
+/// Most servers to watch. Clients can forge their names.
+const SERVERS_MAX: usize = 1024;
+
+/// The other servers that hold sessions with deadlines.
+#[derive(Debug)]
+pub(super) struct Watch {
+    servers: Mutex<BTreeMap<String, Watched>>,
+    /// The stream may have sessions of this server that are not in memory.
+    needs_search: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Watched {
+    missed: u8,
+    /// Hash and sequence of the records taken from it. It may only have been cut off, and must then
+    /// close their clients.
+    taken: Vec<(String, u64)>,
+}
+
+impl Watch {
+    pub(super) fn new() -> Self {
+        Self {
+            servers: Mutex::new(Rank::Leaf, BTreeMap::new()),
+            needs_search: AtomicBool::new(false),
+        }
+    }
+
+    /// Has the next round search the stream.
+    pub(super) fn search_again(&self) {
+        self.needs_search.store(true, Ordering::Relaxed);
+    }
+
+    /// Starts watching a server, which must be one that answers pings.
+    pub(super) fn add(&self, server: &str) {
+        let mut servers = self.servers.lock();
+        if !servers.contains_key(server) && servers.len() < SERVERS_MAX && is_name(server) {
+            servers.insert(server.to_owned(), Watched::default());
+        }
+    }
+
+    fn is_gone(&self, server: &str) -> bool {
+        self.servers.lock().get(server).is_some_and(|watched| watched.missed >= MISSED_MAX)
+    }
+}
+
+impl Sessions {
+    /// Looks for orphans now and then. Never returns.
+    pub(super) async fn watch_servers(self: &Arc<Self>) {
+        let clock = self.api.hub.env.clock();
+        clock.sleep(FIRST_ROUND).await;
+        loop {
+            let servers: Vec<String> = self.watch.servers.lock().keys().cloned().collect();
+            all(servers.iter().map(|server| self.check(server)).collect::<Vec<_>>()).await;
+            if self.watch.needs_search.swap(false, Ordering::Relaxed) {
+                match self.search().await {
+                    Ok(()) => self
+                        .watch
+                        .servers
+                        .lock()
+                        .retain(|_, one| one.missed < MISSED_MAX || !one.taken.is_empty()),
+                    Err(_) => self.watch.search_again(),
+                }
+            }
+            clock.sleep(INTERVAL).await;
+        }
+    }
+
+    async fn check(&self, server: &str) {
+        let answers = self.api.ping(server).await;
+        let taken = {
+            let mut servers = self.watch.servers.lock();
+            let Some(watched) = servers.get_mut(server) else { return };
+            watched.missed = if answers { 0 } else { watched.missed.saturating_add(1) };
+            if watched.missed == MISSED_MAX {
+                self.watch.search_again();
+            }
+            if answers { std::mem::take(&mut watched.taken) } else { Vec::new() }
+        };
+        taken.iter().for_each(|(hash, seq)| self.announce(hash, *seq));
+    }
+
+    /// Reads all records, and adopts the orphans.
+    async fn search(self: &Arc<Self>) -> Result<(), ApiError> {
+        let (all, mut seq, mut pace) = (self.subject("*"), 0, Pace::new(self.api.hub.env.clock()));
+        loop {
+            let next = Get { seq: seq + 1, next_by_subj: &all, ..Get::default() };
+            let Some(stored) = unless(self.api.get(SESSIONS.0, next).await, ApiError::NO_MESSAGE)?
+            else {
+                return Ok(());
+            };
+            seq = stored.seq;
+            pace.keep().await;
+            let Some(record) = read_record(seq, &stored.data).ok().filter(|one| one.has_deadline())
+            else {
+                continue;
+            };
+            let (origin, is_own) = (record.origin.clone(), record.origin == self.api.server);
+            if !is_own && record.is_extended() {
+                self.watch.add(&origin);
+            }
+            if is_own || record.is_extended() && self.watch.is_gone(&origin) {
+                let session = Arc::new(Session::restore(seq, record));
+                if self.subject(&session.hash) == stored.subject && is_client_id(&session.id) {
+                    self.adopt(&session, &origin).await;
+                }
+            }
+        }
+    }
+
+    async fn adopt(self: &Arc<Self>, session: &Arc<Session>, origin: &str) {
+        let Some(reserved) = self.try_reserve(&session.id) else { return };
+        if self.by_hash(&session.hash).is_some() {
+            return;
+        }
+        let (seq, was_connected) = {
+            let mut state = session.lock();
+            let was_connected = state.left_ms.is_none();
+            state.left_ms.get_or_insert_with(|| wall_ms(&self.api.hub));
+            (state.record, was_connected)
+        };
+        let is_own = origin == self.api.server;
+        // The write fails if the session has changed since it was read.
+        if (was_connected || !is_own)
+            && let Err(unsaved) = session.save(self).await
+        {
+            if !unsaved.cause.is(ApiError::WRONG_SEQUENCE) {
+                self.watch.search_again();
+            }
+            return;
+        }
+        if let Some(watched) = self.watch.servers.lock().get_mut(origin) {
+            watched.taken.push((session.hash.clone(), seq));
+        }
+        self.add(session);
+        drop(reserved);
+        self.tend_after(session, Duration::ZERO);
+    }
+}

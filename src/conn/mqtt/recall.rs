@@ -1,0 +1,165 @@
+//! Gives a returning client what it has not acked: at once, in order, and before newer messages.
+//!
+//! The consumers would repeat those deliveries only after `ack_wait`. So the outbox is paused, each
+//! of them gets a NAK, and the outbox starts again when they have come.
+
+use super::all;
+use super::api::{Api, Get, kind};
+use super::connection::Connection;
+use super::ended::Ended;
+use super::matches;
+use super::names::{MESSAGES, RELEASES};
+use super::outbox::{Progress, Source};
+use super::receiver::Link;
+use super::subscribe::Asked;
+use crate::broker::Posts;
+use crate::model::ConsumerConfig;
+use serde::Deserialize;
+use std::time::Duration;
+
+/// How long a returning client waits for the repeated deliveries.
+const GATHERING_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Info {
+    delivered: Position,
+    ack_floor: Position,
+    num_ack_pending: usize,
+}
+
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(default)]
+struct Position {
+    consumer_seq: u64,
+    stream_seq: u64,
+}
+
+/// A consumer, and the state of its deliveries.
+struct Pending {
+    stream: &'static str,
+    config: Box<ConsumerConfig>,
+    info: Info,
+}
+
+impl Connection {
+    /// Restores the subscriptions of a session that was present.
+    pub(super) async fn resume(&mut self, link: &Link) -> Result<(), Ended> {
+        let mut subs: Vec<Asked> = {
+            let mut state = link.session.lock();
+            state.outbox.pause();
+            state
+                .subs
+                .iter()
+                .map(|(filter, terms)| Asked::restored(filter.clone(), *terms))
+                .collect()
+        };
+        self.subscribe_to(link, &mut subs, false).await?;
+        self.reload_retained(link).await;
+        if self.recall(link).await {
+            let has_all = self.client.until(|| !link.session.lock().outbox.is_expecting());
+            self.inner.who.hub.env.clock().timeout(GATHERING_MAX, has_all).await;
+        }
+        self.client.deliver_now(|delivery| delivery.outbox.restart(&mut delivery.writer));
+        Ok(())
+    }
+
+    /// Loads the retained messages that the client has not acked, unless they were replaced.
+    async fn reload_retained(&self, Link { sessions, session }: &Link) {
+        let (client, absent) = (&self.inner.who.client, session.lock().outbox.absent_retained());
+        for (number, source) in absent {
+            let Source::Retained { sid, subject, seq } = source else { continue };
+            // The session may have gone to a user with other permissions.
+            let terms = session.lock().live.routes.get(sid.as_bytes()).map(|route| route.terms);
+            let Some(terms) =
+                terms.filter(|_| !matches::is_denied(client.permissions().as_deref(), &subject))
+            else {
+                continue;
+            };
+            let loaded = matches::load(sessions, &subject, seq, client).await;
+            if let Some(loaded) = loaded.filter(|loaded| loaded.seq == seq) {
+                let mut state = session.lock();
+                if state.is_held_by(&self.client) {
+                    state.outbox.supply(number, loaded.outgoing(terms));
+                }
+            }
+        }
+    }
+
+    /// Has the consumers repeat what is pending. Returns whether anything is.
+    async fn recall(&self, Link { sessions, session }: &Link) -> bool {
+        let api = &sessions.api;
+        let consumers: Vec<_> = {
+            let state = session.lock();
+            let messages = state.consumers.values().map(|config| (MESSAGES.0, config));
+            let all = messages.chain(state.releases.iter().map(|config| (RELEASES.0, config)));
+            let is_heard = |config: &ConsumerConfig| {
+                state.live.routes.contains_key(config.deliver_subject.as_bytes())
+            };
+            all.filter(|(_, config)| is_heard(config))
+                .map(|(stream, config)| pending(api, stream, config.clone()))
+                .collect()
+        };
+        let consumers: Vec<Pending> = all(consumers).await.into_iter().flatten().collect();
+        if consumers.is_empty() {
+            return false;
+        }
+        let (mut progress, mut posts, mut expected) =
+            (session.lock().outbox.progress(), Posts::default(), 0);
+        for consumer in &consumers {
+            let Pending { stream, config, info } = consumer;
+            let progress = progress.remove(config.durable_name.as_str()).unwrap_or_default();
+            let missing = info.num_ack_pending.saturating_sub(progress.present.len());
+            let seqs = consumer.candidates(api, progress, missing).await;
+            expected += missing.min(seqs.len());
+            let (name, last) = (&config.durable_name, info.delivered.consumer_seq);
+            for seq in seqs {
+                api.reject(
+                    &mut posts,
+                    format!("$JS.ACK.{stream}.{name}.1.{seq}.{last}.0.0").as_bytes(),
+                );
+            }
+        }
+        self.client.deliver_now(|delivery| delivery.outbox.expect(expected));
+        api.send(posts);
+        expected > 0
+    }
+}
+
+/// The state of a consumer, if it has deliveries without an ack.
+async fn pending(api: &Api, stream: &'static str, config: Box<ConsumerConfig>) -> Option<Pending> {
+    let names = [stream, &config.durable_name];
+    let info: Info = api.request(kind::CONSUMER_INFO, "CONSUMER.INFO", &names, &()).await.ok()?;
+    (info.num_ack_pending > 0).then_some(Pending { stream, config, info })
+}
+
+impl Pending {
+    /// Sequences among which the `missing` deliveries are. A consumer ignores a NAK for others.
+    async fn candidates(&self, api: &Api, progress: Progress, missing: usize) -> Vec<u64> {
+        let Progress { mut present, absent } = progress;
+        if missing == 0 || absent.len() == missing {
+            return if missing == 0 { Vec::new() } else { absent };
+        }
+        // Another server has sent them, or they came between two connections. The API does not list
+        // them, but they are among the consumer's messages behind its ack floor.
+        present.sort_unstable();
+        let (mut seqs, mut seq) = (absent, self.info.ack_floor.stream_seq);
+        for _ in 0..self.config.max_ack_pending.saturating_mul(2) {
+            let next = Get {
+                seq: seq.saturating_add(1),
+                next_by_subj: &self.config.filter_subject,
+                ..Get::default()
+            };
+            match api.get(self.stream, next).await {
+                Ok(next) if next.seq <= self.info.delivered.stream_seq => seq = next.seq,
+                _ => break,
+            }
+            if present.binary_search(&seq).is_err() {
+                seqs.push(seq);
+            }
+        }
+        seqs.sort_unstable();
+        seqs.dedup();
+        seqs
+    }
+}

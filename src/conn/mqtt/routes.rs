@@ -1,0 +1,274 @@
+//! Sets up and takes down the NATS subscriptions and consumers behind an MQTT subscription.
+//!
+//! A topic filter with QoS 0 is one subscription. With QoS 1 or 2 it also has a consumer, and a
+//! second subscription for the consumer's deliveries. `a/#` also matches `a`, so it becomes two
+//! such filters, `a.>` and `a`.
+
+use super::api::{Api, ApiError};
+use super::connection::Connection;
+use super::delivery::{Route, Way};
+use super::names::{DELIVER, MESSAGES, RELEASES};
+use super::outbox::Source;
+use super::receiver::Link;
+use super::subs::{Filter, Terms};
+use super::{consumers, shared};
+use crate::base::limits::MQTT_CONSUMERS_MAX;
+use crate::broker::Posts;
+use crate::model::ConsumerConfig;
+use crate::wire::mqtt::{Reason, Version};
+
+impl Connection {
+    /// Subscribes to live messages, as a member of `group` if there is one.
+    pub(super) fn listen(
+        &self,
+        link: &Link,
+        subject: &str,
+        group: Option<&str>,
+        sid: &str,
+        terms: Terms,
+    ) -> Result<(), Reason> {
+        let way = if group.is_some() { Way::Group } else { Way::Direct };
+        let route = Route { terms, pattern: subject.as_bytes().into(), way };
+        self.add_route(link, subject, group, sid, route)
+    }
+
+    fn add_route(
+        &self,
+        link: &Link,
+        subject: &str,
+        group: Option<&str>,
+        sid: &str,
+        route: Route,
+    ) -> Result<(), Reason> {
+        let (who, subject, group) = (&self.inner.who, subject.as_bytes(), group.map(str::as_bytes));
+        {
+            // Subscribe under the lock, so that no delivery runs before its route exists.
+            let mut state = link.session.lock();
+            if state.is_held_by(&self.client)
+                && who.subscribe_to(
+                    &self.inner.state,
+                    subject,
+                    group.unwrap_or_default(),
+                    sid.as_bytes(),
+                )
+            {
+                state.live.routes.insert(sid.as_bytes().into(), route);
+                return Ok(());
+            }
+        }
+        let is_denied =
+            who.client.permissions().is_some_and(|user| !user.can_subscribe(subject, group));
+        Err(if is_denied { Reason::NOT_AUTHORIZED } else { Reason::QUOTA })
+    }
+
+    fn remove_route(&self, link: &Link, sid: &str) {
+        self.inner.who.unsubscribe_from(sid.as_bytes());
+        let mut state = link.session.lock();
+        if state.is_held_by(&self.client) {
+            state.live.routes.remove(sid.as_bytes());
+        }
+    }
+
+    /// Subscribes to what a consumer delivers for `pattern`.
+    fn receive(
+        &self,
+        link: &Link,
+        inbox: &str,
+        pattern: &str,
+        terms: Terms,
+        way: Way,
+    ) -> Result<(), Reason> {
+        self.add_route(
+            link,
+            inbox,
+            None,
+            inbox,
+            Route { terms, pattern: pattern.as_bytes().into(), way },
+        )
+    }
+
+    /// What the options say about new consumers.
+    fn configured(&self) -> ConsumerConfig {
+        consumers::configured(&self.inner.who.ctx().settings.load().options.mqtt)
+    }
+
+    fn lacks_consumer(&self, purpose: &str, problem: &ApiError) -> Reason {
+        self.inner
+            .who
+            .client
+            .log_error(&format!("Unable to add JetStream consumer for {purpose}: err={problem}"));
+        if matches!(problem, ApiError::Refused { .. }) {
+            Reason::QUOTA
+        } else {
+            Reason::UNSPECIFIED
+        }
+    }
+
+    /// Creates or reuses the consumer of a subscription with QoS 1 or 2.
+    pub(super) async fn consume(
+        &self,
+        link: &Link,
+        subject: &str,
+        sid: &str,
+        terms: Terms,
+    ) -> Result<(), Reason> {
+        let (api, session) = (&link.sessions.api, &link.session);
+        let (known, count) = {
+            let state = session.lock();
+            (state.consumers.get(sid).cloned(), state.consumers.len())
+        };
+        let config = match known {
+            Some(config) => {
+                self.revive(api, MESSAGES.0, &config).await;
+                config
+            }
+            None if count >= MQTT_CONSUMERS_MAX => {
+                self.inner.who.client.log_error(&format!(
+                    "Unable to subscribe to {subject:?}: the session has {MQTT_CONSUMERS_MAX} consumers; use QoS 0, or wildcards"
+                ));
+                return Err(Reason::QUOTA);
+            }
+            None => {
+                let name = format!("{}_{}", session.hash, api.unique());
+                let config =
+                    Box::new(consumers::of_messages(sid, &name, &api.unique(), &self.configured()));
+                let created = consumers::create(api, MESSAGES.0, &config).await;
+                created.map_err(|e| {
+                    self.lacks_consumer(&format!("subscription on {subject:?}"), &e)
+                })?;
+                session.lock().consumers.insert(sid.to_owned(), config.clone());
+                config
+            }
+        };
+        let way = Way::Consumer(config.durable_name.as_str().into());
+        self.receive(link, &config.deliver_subject, subject, terms, way)
+    }
+
+    /// Creates a session's consumer again, if a restart or inactivity may have ended it.
+    async fn revive(&self, api: &Api, stream: &str, config: &ConsumerConfig) {
+        if (config.mem_storage || config.inactive_threshold.0 > 0)
+            && let Err(problem) = consumers::create(api, stream, config).await
+        {
+            let name = &config.durable_name;
+            self.inner
+                .who
+                .client
+                .log_warn(&format!("Unable to restore consumer {name:?}: {problem}"));
+        }
+    }
+
+    /// Sets up the consumer that delivers PUBRELs, which QoS 2 needs.
+    pub(super) async fn receive_releases(&self, link: &Link) -> Result<(), Reason> {
+        let (api, session) = (&link.sessions.api, &link.session);
+        let config = consumers::of_releases(&session.hash, &self.configured());
+        let way = Way::Releases(config.durable_name.as_str().into());
+        self.receive(link, &config.deliver_subject, "", Terms::default(), way)?;
+        let known = session.lock().releases.clone();
+        if let Some(config) = known {
+            self.revive(api, RELEASES.0, &config).await;
+            return Ok(());
+        }
+        let created = consumers::create(api, RELEASES.0, &config).await;
+        created
+            .map_err(|e| self.lacks_consumer(&format!("PUBREL for client {:?}", session.id), &e))?;
+        session.lock().releases = Some(Box::new(config));
+        Ok(())
+    }
+
+    /// Makes the client pull from the consumer of a shared subscription.
+    pub(super) async fn join(
+        &self,
+        link: &Link,
+        filter: &Filter,
+        group: &str,
+        terms: Terms,
+    ) -> Result<(), Reason> {
+        let Link { sessions, session } = link;
+        let config = consumers::of_share(group, filter, &self.configured());
+        let joined = shared::join(sessions, &config, &session.hash).await;
+        joined.map_err(|e| {
+            self.lacks_consumer(&format!("shared subscription on {:?}", &*filter.pattern), &e)
+        })?;
+        let known = session.lock().live.pulls.inbox(group).map(str::to_owned);
+        let inbox = known.clone().unwrap_or_else(|| format!("{DELIVER}{}", sessions.api.unique()));
+        self.receive(link, &inbox, &filter.pattern, terms, Way::Shared(group.into()))?;
+        if known.is_none() {
+            self.client.deliver_now(|delivery| delivery.pulls.start(config, inbox));
+            sessions.tend_after(session, shared::CHECK_INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// Stops the deliveries of a subscription. Its consumers and their messages stay with the
+    /// session if it `keeps` it.
+    pub(super) async fn take_down(&self, link: &Link, filter: &Filter, keeps: bool) {
+        self.suspend(link, filter);
+        match filter.group() {
+            _ if keeps => {}
+            Some(group) => shared::leave(&link.sessions, &group, &link.session.hash).await,
+            None => {
+                for (_, sid) in filter.parts() {
+                    self.end_consumer(link, &sid).await;
+                }
+            }
+        }
+    }
+
+    /// Stops the deliveries of a subscription, also those that wait.
+    fn suspend(&self, link: &Link, filter: &Filter) {
+        for (_, sid) in filter.parts() {
+            let consumer = link.session.lock().consumers.get(&sid).cloned();
+            self.remove_route(link, &sid);
+            consumer.iter().for_each(|config| self.remove_route(link, &config.deliver_subject));
+            self.forget(link, &sid, consumer.as_ref().map_or("", |config| &config.durable_name));
+        }
+        let Some(group) = filter.group() else { return };
+        let Some(Some(inbox)) = self.client.deliver_now(|delivery| delivery.pulls.stop(&group))
+        else {
+            return;
+        };
+        self.remove_route(link, &inbox);
+        let (api, mut posts) = (&link.sessions.api, Posts::default());
+        for ack in link.session.lock().outbox.give_back(|consumer| consumer == group, false) {
+            api.reject(&mut posts, &ack);
+        }
+        api.send(posts);
+    }
+
+    /// Forgets the messages of the subscription `sid` and of its `consumer`.
+    fn forget(&self, link: &Link, sid: &str, consumer: &str) {
+        let is_its = |source: &Source| match source {
+            Source::Retained { sid: of, .. } => **of == *sid,
+            Source::Consumer { key, .. } => *key.0 == *consumer,
+            Source::Nowhere => false,
+        };
+        // In MQTT 5, the client counts what it has not acked against its receive maximum.
+        link.session.lock().outbox.end(is_its, self.version == Version::V5);
+    }
+
+    /// Stops the deliveries of subscriptions that new permissions have removed.
+    pub(super) fn suspend_forbidden(&self) {
+        let Some(link) = self.link.as_ref().filter(|link| link.session.is_held_by(&self.client))
+        else {
+            return;
+        };
+        let filters: Vec<Filter> =
+            link.session.lock().subs.iter().map(|(filter, _)| filter.clone()).collect();
+        let (endpoint, seed) = (&self.client.endpoint, self.inner.who.hub.seed);
+        for filter in &filters {
+            if filter.parts().iter().any(|(_, sid)| endpoint.sub(seed, sid.as_bytes()).is_none()) {
+                self.suspend(link, filter);
+            }
+        }
+    }
+
+    /// Deletes the consumer of a subscription, if it has one.
+    pub(super) async fn end_consumer(&self, link: &Link, sid: &str) {
+        let Some(config) = link.session.lock().consumers.remove(sid) else { return };
+        self.remove_route(link, &config.deliver_subject);
+        self.forget(link, sid, &config.durable_name);
+        // Await the deletion, so that a shutdown right after the UNSUBACK leaks no consumer. The
+        // client is unsubscribed even if the deletion fails.
+        let _ = consumers::delete(&link.sessions.api, MESSAGES.0, &config.durable_name).await;
+    }
+}

@@ -1,0 +1,246 @@
+//! A client's messages with QoS 2, from their PUBLISH to their PUBCOMP.
+//!
+//! A stream keeps each until its PUBREL, which may come on another connection. The connection also
+//! keeps them in memory, so that it handles the PUBRELs of one read together: it publishes their
+//! messages, waits until those are stored, removes the unreleased copies, and sends the PUBCOMPs.
+
+use super::all;
+use super::api::{ApiError, Get, Stored, Then, unless};
+use super::connection::Connection;
+use super::ended::{Ended, too_large};
+use super::extras::Extras;
+use super::names::{UNRELEASED, read_unreleased, unreleased};
+use super::publish::{Cause, Message, Outlet};
+use super::receiver::{Kept, Link};
+use crate::base::Mono;
+use crate::base::limits::{MQTT_RECEIVE_MAX, MQTT_UNRELEASED_MAX};
+use crate::wire::mqtt::{Ack, Malformed, Publish, Reason, Version, kind, topic};
+use hashbrown::HashMap;
+
+/// The unreleased messages that came on this connection.
+#[derive(Debug, Default)]
+pub(super) struct Unreleased {
+    by_identifier: HashMap<u16, Entry>,
+    /// The size of the copies.
+    bytes: usize,
+    /// Identifier and sequence of those that are published, and still in the stream.
+    released: Vec<(u16, u64)>,
+    /// The stream is known to have none from earlier connections.
+    are_all: bool,
+}
+
+#[derive(Debug)]
+struct Entry {
+    /// 0 until it is stored, and if the stream has an earlier message instead.
+    seq: u64,
+    /// `None` if there was no room, or it is not the stored message.
+    copy: Option<Held>,
+    is_released: bool,
+}
+
+#[derive(Debug)]
+struct Held {
+    subject: Box<[u8]>,
+    payload: Box<[u8]>,
+    retain: bool,
+    extras: Extras,
+}
+
+impl Held {
+    fn message(&self) -> Message<'_> {
+        let Self { subject, payload, retain, extras } = self;
+        Message { subject, qos: 2, retain: *retain, payload, extras }
+    }
+}
+
+fn size(message: &Message<'_>) -> usize {
+    message.subject.len() + message.payload.len() + message.extras.properties().bytes().len()
+}
+
+impl Unreleased {
+    /// Whether PUBRELs wait for their PUBCOMP.
+    pub(super) fn is_releasing(&self) -> bool {
+        !self.released.is_empty()
+    }
+
+    /// Whether the PUBREL with this identifier waits for its PUBCOMP.
+    pub(super) fn releases(&self, identifier: u16) -> bool {
+        self.by_identifier.get(&identifier).is_some_and(|entry| entry.is_released)
+    }
+
+    fn take_copy(&mut self, identifier: u16) -> Option<Held> {
+        let copy = self.by_identifier.get_mut(&identifier)?.copy.take()?;
+        self.bytes -= size(&copy.message());
+        Some(copy)
+    }
+
+    fn forget(&mut self, identifier: u16) {
+        self.take_copy(identifier);
+        self.by_identifier.remove(&identifier);
+    }
+
+    fn note(&mut self, identifier: u16, kept: Kept) {
+        let Some(entry) = self.by_identifier.get_mut(&identifier).filter(|one| one.seq == 0) else {
+            return;
+        };
+        match kept {
+            Kept::At(seq) => entry.seq = seq,
+            Kept::Before => {
+                self.take_copy(identifier);
+                self.are_all = false;
+            }
+            Kept::Not => self.forget(identifier),
+        }
+    }
+}
+
+impl Connection {
+    /// Stores a QoS 2 message until its PUBREL. The stream rejects a duplicate, and the client gets
+    /// a PUBREC either way.
+    pub(super) fn keep_unreleased(
+        &mut self,
+        message: &Message<'_>,
+        packet: &Publish<'_>,
+        now: Mono,
+    ) -> Result<(), Ended> {
+        let (identifier, mut headers) =
+            (packet.identifier, unreleased(packet.flags(), message.subject));
+        message.extras.write(&mut headers);
+        let stored_size = headers.len() + message.payload.len();
+        if let Some(max) = self.max_payload().filter(|max| stored_size > *max) {
+            return Err(too_large(stored_size, max));
+        }
+        // The PUBREL decides. A message that it is certain to refuse gets no room in the stream.
+        let scope = self.inner.who.publisher(now).scope;
+        let allows =
+            |to: &[u8]| Self::may_publish(&scope, to) || self.client.endpoint.awaits_reply(to);
+        if !Self::any_destination(&scope, message.subject, allows) {
+            self.deny(message.subject, 2, identifier);
+            return Ok(());
+        }
+        let Some(Link { sessions, session }) = &self.link else { return Ok(()) };
+        let all = self.unreleased.get_or_insert_default();
+        if !all.by_identifier.contains_key(&identifier) {
+            let open = all.by_identifier.len() - all.released.len();
+            if self.version == Version::V5 && open >= MQTT_RECEIVE_MAX.into() {
+                return Err(Malformed::ReceiveMaximum.into());
+            }
+            let copy = (all.bytes + size(message) <= MQTT_UNRELEASED_MAX).then(|| {
+                all.bytes += size(message);
+                let (subject, payload) = (message.subject.into(), message.payload.into());
+                Held { subject, payload, retain: message.retain, extras: message.extras.clone() }
+            });
+            all.by_identifier.insert(identifier, Entry { seq: 0, copy, is_released: false });
+            let mut state = session.lock();
+            all.are_all |= state.unreleased == 0;
+            state.unreleased += 1;
+        }
+        let stored = Stored { client: self.client.clone(), then: Then::Receive(identifier) };
+        let to = session.unreleased_subject(identifier);
+        sessions.api.store(&mut self.posts, to.as_bytes(), &headers, message.payload, stored);
+        Ok(())
+    }
+
+    /// Takes over what the stream has answered.
+    pub(super) fn note_kept(&mut self) {
+        if let Some(all) = &mut self.unreleased {
+            self.client
+                .take_kept()
+                .into_iter()
+                .for_each(|(identifier, kept)| all.note(identifier, kept));
+        }
+    }
+
+    /// Handles a PUBREL in the batch, if its message is stored and in memory. Returns whether it is.
+    pub(super) fn release(
+        &mut self,
+        outlet: &mut Outlet<'_>,
+        identifier: u16,
+    ) -> Result<bool, Ended> {
+        let Some(all) = &mut self.unreleased else { return Ok(false) };
+        let entry = all.by_identifier.get_mut(&identifier);
+        let Some(entry) = entry.filter(|entry| entry.seq > 0 && entry.copy.is_some()) else {
+            return Ok(false);
+        };
+        entry.is_released = true;
+        let seq = entry.seq;
+        all.released.push((identifier, seq));
+        let Some(copy) = all.take_copy(identifier) else { return Ok(false) };
+        self.trace_in("PUBREL", || format!("pi={identifier}"));
+        self.publish(outlet, &copy.message(), Cause::Release(seq)).map(|()| true)
+    }
+
+    /// Handles any other PUBREL, by the message in the stream.
+    pub(super) async fn release_stored(&mut self, identifier: u16) -> Result<(), Ended> {
+        self.trace_in("PUBREL", || format!("pi={identifier}"));
+        let Some(Link { sessions, session }) = self.link.clone() else { return Ok(()) };
+        let answer = Ack::new(kind::PUBCOMP, identifier);
+        let subject = session.unreleased_subject(identifier);
+        let last = Get { last_by_subj: &subject, ..Get::default() };
+        let kept = unless(sessions.api.get(UNRELEASED.0, last).await, ApiError::NO_MESSAGE)?;
+        let all = self.unreleased.get_or_insert_default();
+        all.forget(identifier);
+        let Some(kept) = kept else {
+            // An earlier PUBREL has published the message.
+            self.client.send_acks(&[answer.because(Reason::UNKNOWN_IDENTIFIER)]);
+            return Ok(());
+        };
+        // Any client with the permission may have written the record.
+        let (flags, stored) = read_unreleased(&kept.hdrs).unwrap_or_default();
+        let topic = topic::from_subject(stored).unwrap_or_default();
+        let Ok(subject) = topic::to_subject(&topic) else {
+            sessions.api.delete_only(UNRELEASED.0, kept.seq);
+            self.client.send_acks(&[answer]);
+            return Err("invalid message in QoS2 PUBREL stream".to_owned().into());
+        };
+        all.by_identifier
+            .insert(identifier, Entry { seq: kept.seq, copy: None, is_released: true });
+        all.released.push((identifier, kept.seq));
+        let (retain, extras) = (flags & 1 != 0, &Extras::stored(&kept.hdrs));
+        let message = Message { subject: &subject, qos: 2, retain, payload: &kept.data, extras };
+        self.publish_now(&message, Cause::Release(kept.seq))?;
+        self.settle().await
+    }
+
+    /// Removes the released messages from their stream, and sends their PUBCOMPs. Their published
+    /// copies must be stored by now: after a failure, the client repeats the PUBREL.
+    pub(super) async fn complete_releases(&mut self) -> Result<(), Ended> {
+        let (Some(link), Some(unreleased)) = (&self.link, &mut self.unreleased) else {
+            return Ok(());
+        };
+        let released = std::mem::take(&mut unreleased.released);
+        if released.is_empty() {
+            return Ok(());
+        }
+        released.iter().for_each(|(identifier, _)| unreleased.forget(*identifier));
+        remove(link, unreleased, released.iter().map(|(_, seq)| *seq).collect()).await?;
+        {
+            let mut state = link.session.lock();
+            let least = unreleased.by_identifier.len() + usize::from(!unreleased.are_all);
+            state.unreleased = state.unreleased.saturating_sub(released.len()).max(least);
+        }
+        let answer = |(identifier, _): &(u16, u64)| Ack::new(kind::PUBCOMP, *identifier);
+        self.client.send_acks(&released.iter().map(answer).collect::<Vec<_>>());
+        Ok(())
+    }
+}
+
+/// Removes messages from the stream: with one purge if they are the session's oldest.
+async fn remove(link: &Link, rest: &mut Unreleased, seqs: Vec<u64>) -> Result<(), ApiError> {
+    let (api, filter) = (&link.sessions.api, link.session.unreleased_subject("*"));
+    let (first, last) =
+        (seqs.iter().copied().min().unwrap_or(0), seqs.iter().copied().max().unwrap_or(0));
+    if seqs.len() > 1 && rest.by_identifier.values().all(|entry| entry.seq > last) {
+        if !rest.are_all {
+            let oldest =
+                api.get(UNRELEASED.0, Get { next_by_subj: &filter, ..Get::default() }).await;
+            rest.are_all = oldest.is_ok_and(|oldest| oldest.seq >= first);
+        }
+        if rest.are_all {
+            return api.purge(UNRELEASED.0, &filter, last + 1).await;
+        }
+    }
+    let deleted =
+        all(seqs.into_iter().map(|seq| api.delete(UNRELEASED.0, seq)).collect::<Vec<_>>()).await;
+    deleted.into_iter().try_for_each(|deleted| unless(deleted, ApiError::NO_SEQUENCE).map(drop))
+}

@@ -1,0 +1,134 @@
+//! Wills.
+//!
+//! A connection publishes its own will, with its own permissions, when it ends. The will of an MQTT
+//! 5 client is also stored, for whichever server finds it due after a delay or a crash. Its subject
+//! is then part of the stored subject, where permissions hold for anybody who writes there.
+
+use super::api::{ApiError, Get, kind, unless};
+use super::connection::Connection;
+use super::ended::Ended;
+use super::extras::{Extras, read_properties, write_properties};
+use super::names::{MESSAGES, RETAINED, SESSIONS, WillHeaders};
+use super::publish::{Cause, Message};
+use super::retained::Retained;
+use super::session::Session;
+use super::sessions::Sessions;
+use super::wall_ms;
+use crate::auth::authenticator::Who;
+use crate::broker::{Post, Posts};
+use crate::wire::mqtt::topic::{self, WILL};
+use crate::wire::mqtt::{Place, Properties, Will};
+use serde::{Deserialize, Serialize};
+
+/// A will in the stream of sessions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct StoredWill {
+    pub(super) seq: u64,
+    /// In seconds.
+    pub(super) delay: u32,
+}
+
+impl Connection {
+    /// Publishes the will.
+    pub(super) fn publish_will(&mut self, will: &Will) -> Result<(), Ended> {
+        let subject = topic::to_subject(&will.topic)?;
+        let hub = &self.inner.who.hub;
+        let extras = Extras::of_packet(Properties::written(&will.properties), || wall_ms(hub));
+        let Will { qos, retain, ref payload, .. } = *will;
+        self.publish_now(
+            &Message { subject: &subject, qos, retain, payload, extras: &extras },
+            Cause::Will,
+        )
+    }
+
+    /// Whether the client may publish its will, wherever mappings lead it.
+    pub(super) fn may_leave(&self, will: &Will) -> bool {
+        let Ok(subject) = topic::to_subject(&will.topic) else { return false };
+        let scope = self.inner.who.publisher(self.inner.who.hub.env.clock().now()).scope;
+        !Self::any_destination(&scope, &subject, |to| !Self::may_publish(&scope, to))
+    }
+
+    /// Stores the will, if the client may publish it.
+    pub(super) async fn store_will(
+        &self,
+        sessions: &Sessions,
+        session: &Session,
+        will: &Will,
+    ) -> Result<Option<Box<StoredWill>>, ApiError> {
+        let api = &sessions.api;
+        let Some(subject) = topic::to_subject(&will.topic).ok().filter(|_| self.may_leave(will))
+        else {
+            return Ok(None);
+        };
+        let mapped =
+            api.account.mappings().and_then(|all| all.select(&subject, &mut api.hub.rng()));
+        let subject = String::from_utf8_lossy(mapped.as_deref().unwrap_or(&subject));
+        let user = match self.inner.who.client.who() {
+            Who::User(name) => name,
+            _ => String::new(),
+        };
+        let mut headers = WillHeaders { qos: will.qos, retain: will.retain, user: &user }.block();
+        write_properties(&mut headers, &will.properties);
+        let to = format!("{}{subject}", prefix(sessions, session));
+        let seq = api.put((kind::STORE, ""), &to, &headers, &will.payload).await?;
+        Ok(Some(Box::new(StoredWill { seq, delay: will.delay_s })))
+    }
+}
+
+fn prefix(sessions: &Sessions, session: &Session) -> String {
+    sessions.subject(&format!("{WILL}.{}.", session.hash))
+}
+
+/// Removes the session's stored will, and publishes it first if it `is_due`.
+pub(super) async fn end_stored(
+    sessions: &Sessions,
+    session: &Session,
+    is_due: bool,
+) -> Result<(), ApiError> {
+    let Some(seq) = session.lock().will.as_ref().map(|will| will.seq) else { return Ok(()) };
+    let api = &sessions.api;
+    let stored =
+        unless(api.get(SESSIONS.0, Get { seq, ..Get::default() }).await, ApiError::NO_MESSAGE)?;
+    // A client may have written the record, and named any message.
+    let own = stored.as_ref().and_then(|stored| {
+        Some((stored.subject.strip_prefix(&prefix(sessions, session))?, stored))
+    });
+    if let Some((subject, stored)) = own {
+        if is_due {
+            publish_stored(sessions, subject.as_bytes(), &stored.hdrs, &stored.data);
+        }
+        api.delete_only(SESSIONS.0, seq);
+    }
+    session.lock().will = None;
+    Ok(())
+}
+
+fn publish_stored(sessions: &Sessions, subject: &[u8], block: &[u8], payload: &[u8]) -> Option<()> {
+    let api = &sessions.api;
+    let topic = topic::from_subject(subject).filter(|_| !topic::is_reserved(subject))?;
+    let WillHeaders { qos, retain, user } = WillHeaders::read(block)?;
+    let settings = sessions.ctx.settings.load();
+    if *topic::to_subject(&topic).ok()? != *subject
+        || !user.is_empty() && !settings.mqtt.authenticator.may_publish(user, subject)
+    {
+        return None;
+    }
+    let properties = read_properties(block, Place::Will).unwrap_or_default();
+    let extras = Extras::of_packet(Properties::written(&properties), || wall_ms(&api.hub));
+    let message = Message { subject, qos, retain, payload, extras: &extras };
+    let (headers, mut posts) = (message.headers(), Posts::default());
+    let mut post = |prefix: &str, headers: &[u8]| {
+        let (account, to) = (&api.account, &[prefix.as_bytes(), subject].concat()[..]);
+        posts.post_unmapped(&Post { account, to, subject: to, reply: b"", headers, payload });
+    };
+    post("", &message.live_headers(&headers, usize::try_from(settings.options.max_payload).ok()));
+    if retain {
+        post(RETAINED.1, &Retained::of(&message, &api.server, user).headers(&topic));
+    }
+    if qos > 0 {
+        post(MESSAGES.1, &headers);
+    }
+    api.send(posts);
+    Some(())
+}

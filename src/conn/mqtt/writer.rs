@@ -1,0 +1,181 @@
+//! Encodes the packets for one client, within the limits of its CONNECT.
+
+use super::api::Api;
+use super::extras::Extras;
+use super::outbox::Sink;
+use super::receiver::Receiver;
+use super::wall_ms;
+use crate::base::Mono;
+use crate::base::limits::{INPUT_PER_FLUSH, MQTT_ALIASES_MAX};
+use crate::broker::Posts;
+use crate::wire::mqtt::packet::LENGTH_MAX;
+use crate::wire::mqtt::properties::Varint;
+use crate::wire::mqtt::{Ack, Connect, Properties, Property, Publish, Qos, Version, kind};
+use hashbrown::HashMap;
+use std::borrow::Cow;
+
+/// What a client's CONNECT says about the packets that it takes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Peer {
+    pub(super) version: Version,
+    pub(super) packet_max: usize,
+    pub(super) receive_max: u16,
+    alias_max: u16,
+}
+
+impl Peer {
+    pub(super) fn of(connect: &Connect) -> Self {
+        Self {
+            version: connect.version,
+            packet_max: connect.packet_max.map_or(LENGTH_MAX, |max| LENGTH_MAX.min(max as usize)),
+            receive_max: connect.receive_max.unwrap_or(u16::MAX),
+            alias_max: connect.alias_max.min(MQTT_ALIASES_MAX),
+        }
+    }
+}
+
+/// A message as one subscription gets it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Outgoing<'a> {
+    pub(super) topic: Cow<'a, [u8]>,
+    pub(super) payload: Cow<'a, [u8]>,
+    pub(super) extras: Extras,
+    pub(super) qos: Qos,
+    pub(super) retain: bool,
+    /// The subscription identifier; 0 if there is none.
+    pub(super) id: u32,
+}
+
+impl Outgoing<'_> {
+    pub(super) fn size(&self) -> usize {
+        self.topic.len() + self.payload.len() + self.extras.properties().bytes().len()
+    }
+
+    pub(super) fn into_owned(self) -> Outgoing<'static> {
+        let Self { topic, payload, extras, qos, retain, id } = self;
+        let (topic, payload) = (topic.into_owned().into(), payload.into_owned().into());
+        Outgoing { topic, payload, extras, qos, retain, id }
+    }
+}
+
+/// The topic aliases that the server has given out on a connection. The first topics get them.
+pub(super) type Aliases = HashMap<Box<[u8]>, u16>;
+
+/// The output of one step. It exists under the session's lock, so packets leave in their order.
+pub(super) struct Writer<'a> {
+    pub(super) client: &'a Receiver,
+    pub(super) api: &'a Api,
+    pub(super) posts: &'a mut Posts,
+    pub(super) peer: Peer,
+    aliases: &'a mut Aliases,
+    out: Vec<u8>,
+    /// Room for the properties of one packet.
+    properties: Vec<u8>,
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn new(
+        client: &'a Receiver,
+        api: &'a Api,
+        posts: &'a mut Posts,
+        aliases: &'a mut Aliases,
+    ) -> Self {
+        let (out, properties) = (Vec::new(), Vec::new());
+        Self { client, api, posts, peer: client.peer(), aliases, out, properties }
+    }
+
+    pub(super) fn write_ack(&mut self, ack: Ack) {
+        ack.write(self.peer.version, &mut self.out);
+        self.client.trace(|| format!("{} pi={}", ack.name(), ack.identifier));
+    }
+
+    /// Sends what was written.
+    pub(super) fn flush(&mut self) {
+        if !self.out.is_empty() {
+            self.client.endpoint.out.send_bytes(&self.client.endpoint, &self.out);
+            self.out.clear();
+        }
+    }
+}
+
+impl Sink for Writer<'_> {
+    fn window(&self) -> usize {
+        self.client.max_inflight().min(self.peer.receive_max).into()
+    }
+
+    fn now(&self) -> Mono {
+        self.api.hub.env.clock().now()
+    }
+
+    fn repeats(&self) -> bool {
+        self.peer.version == Version::V3
+    }
+
+    #[inline]
+    fn publish(&mut self, message: &Outgoing<'_>, identifier: u16, dup: bool) -> bool {
+        let Outgoing { topic, payload, extras, qos, retain, id } = message;
+        let left_ms = extras.expires_ms.map(|at| at.saturating_sub(wall_ms(&self.api.hub)));
+        // A delivery that has begun is completed, also if the message has expired since.
+        if left_ms == Some(0) && !(dup && *qos == 2) {
+            return false;
+        }
+        let (qos, retain) = (*qos, *retain);
+        let mut packet = Publish { topic, identifier, qos, dup, retain, properties: None, payload };
+        let mut new_alias = None;
+        if self.peer.version == Version::V5 {
+            let all = &mut self.properties;
+            all.clear();
+            all.extend_from_slice(extras.properties().bytes());
+            if let Some(ms) = left_ms {
+                Property::MessageExpiry(u32::try_from(ms.div_ceil(1000)).unwrap_or(u32::MAX))
+                    .write(all);
+            }
+            if *id > 0 {
+                Property::SubscriptionId(Varint(*id)).write(all);
+            }
+            // An alias must not make the packet too large.
+            const ALIAS_SIZE: usize = 5;
+            if self.peer.alias_max > 0 {
+                let size = Publish { properties: Some(Properties::written(all)), ..packet }.size();
+                if let Some(alias) = self.aliases.get(&**topic).filter(|_| topic.len() > ALIAS_SIZE)
+                {
+                    Property::TopicAlias(*alias).write(all);
+                    packet.topic = b"";
+                } else if topic.len() > ALIAS_SIZE
+                    && self.aliases.len() < self.peer.alias_max.into()
+                    && size + ALIAS_SIZE <= self.peer.packet_max
+                {
+                    let alias = self.aliases.len() as u16 + 1;
+                    Property::TopicAlias(alias).write(all);
+                    new_alias = Some(alias);
+                }
+            }
+            packet.properties = Some(Properties::written(all));
+        }
+        if packet.size() > self.peer.packet_max {
+            return false;
+        }
+        if let Some(alias) = new_alias {
+            self.aliases.insert((**topic).into(), alias);
+        }
+        packet.write(&mut self.out);
+        self.client.trace(|| format!("PUBLISH {packet}"));
+        // Each matching subscription makes a copy, and `max_pending` counts only what is sent.
+        if self.out.len() >= 2 * INPUT_PER_FLUSH {
+            self.flush();
+        }
+        true
+    }
+
+    fn release(&mut self, identifier: u16) {
+        self.write_ack(Ack::new(kind::PUBREL, identifier));
+    }
+
+    fn ack(&mut self, subject: &[u8]) {
+        self.api.acknowledge(self.posts, subject);
+    }
+
+    fn nak(&mut self, subject: &[u8]) {
+        self.api.reject(self.posts, subject);
+    }
+}

@@ -1,0 +1,62 @@
+//! Sessions, wills and shared subscriptions across the servers of a cluster.
+
+use crate::client::Hello;
+use crate::kit::{JETSTREAM, cluster, eventually};
+use crate::packets::*;
+use crate::{Broker, USERS};
+use rustix::process::Signal;
+
+fn brokers() -> Vec<Broker> {
+    let servers = cluster(
+        3,
+        &format!("{JETSTREAM}mqtt {{ listen: '127.0.0.1:-1', ack_wait: '1h' }}\n{USERS}"),
+    );
+    let broker = |server: crate::kit::Server| {
+        let mqtt = server.get("/varz")["mqtt"]["port"].as_u64().unwrap().try_into().unwrap();
+        let broker = Broker { server, mqtt };
+        eventually("the streams are there", || {
+            (Hello::new("").answer(&broker).code == 0).then_some(())
+        });
+        broker
+    };
+    servers.into_iter().map(broker).collect()
+}
+
+#[test]
+fn a_session_and_a_group_span_the_servers() {
+    let brokers = brokers();
+    let hello = Hello::new("mover").keep(600);
+    let (mut mover, mut writer) = (hello.connect(&brokers[0]), brokers[2].device("writer"));
+    mover.subscribe_with("a", 1, &[SUBSCRIPTION_ID, 7]);
+    writer.publish("a", "unacked", 1);
+    mover.message();
+    let mut moved = hello.connect(&brokers[1]);
+    assert_eq!(mover.dismissal(), 0x8e);
+    writer.publish("a", "newer", 1);
+    let again = moved.take();
+    assert_eq!(
+        (&*again.payload, again.dup, again.properties),
+        ("unacked", true, vec![vec![SUBSCRIPTION_ID, 7]])
+    );
+    assert_eq!(moved.take().payload, "newer");
+
+    let one_at_a_time = Hello::new("").with(short(RECEIVE_MAX, 1));
+    let mut members = [0, 1].map(|at| one_at_a_time.connect(&brokers[at]));
+    members.iter_mut().for_each(|member| assert_eq!(member.subscribe("$share/g/jobs", 1), 1));
+    ["1", "2"].into_iter().for_each(|job| writer.publish("jobs", job, 1));
+    let mut jobs = members.each_mut().map(|member| member.message().payload);
+    jobs.sort();
+    assert_eq!(jobs, ["1", "2"]);
+}
+
+#[test]
+fn another_server_publishes_the_wills_of_a_crashed_one() {
+    let brokers = brokers();
+    let mut watcher = brokers[1].device("watcher");
+    watcher.subscribe("status", 0);
+    let _device =
+        Hello::new("device").will(Message::new("status", "offline", 0)).connect(&brokers[0]);
+    brokers[0].signal(Signal::KILL);
+    let will = eventually("the will has come", || watcher.drain().pop());
+    assert_eq!(will.payload, "offline");
+}

@@ -1,0 +1,117 @@
+//! CONNECT, CONNACK, and the reasons why a connection ends.
+
+use crate::client::Hello;
+use crate::packets::*;
+use crate::{Broker, USERS};
+use rustix::process::Signal;
+
+#[test]
+fn the_connack_tells_what_the_server_grants() {
+    let broker =
+        Broker::with("max_keep_alive: '1m', max_session_expiry: '1h'", "max_payload: 5000");
+    let granted = Hello::new("").keep(9999).with(vec![0x19, 1]).connect(&broker).granted;
+    for property in [
+        short(RECEIVE_MAX, 1024),
+        short(ALIAS_MAX, 64),
+        long(PACKET_MAX, 5000),
+        short(0x13, 60),
+        long(SESSION_EXPIRY, 3600),
+    ] {
+        assert!(granted.contains(&property), "{property:?} in {granted:?}");
+    }
+    let value = |id: u8| {
+        String::from_utf8(granted.iter().find(|one| one[0] == id).unwrap()[3..].to_vec()).unwrap()
+    };
+    assert!(value(0x1a).starts_with("_INBOX/"));
+    let again = Hello::new(&value(0x12)).keep(10).keep_alive(60).connect(&broker);
+    assert!(again.present, "the assigned id names the session");
+    assert_eq!(again.granted.len(), 3, "the limits alone");
+}
+
+#[test]
+fn a_refused_client_learns_why() {
+    let accounts = "accounts {
+        A { jetstream: on, users: [{user: all, password: all}] }
+        B { users: [{user: b, password: b}] }
+        C { jetstream: on, limits: {max_connections: 1}, users: [{user: c, password: c}] }
+    }";
+    let broker = Broker::with("reject_qos2_publish: true", accounts);
+    let _only = Hello::new("c1").user("c", "c").connect(&broker);
+    for (hello, code) in [
+        (Hello::new("a").user("all", "wrong"), 0x86),
+        (Hello::new("a.b"), 0x85),
+        (Hello::new("a").user("b", "b"), 0x88),
+        (Hello::new("c2").user("c", "c"), 0x97),
+        (Hello::new("a").with(string(0x15, "SCRAM-SHA-1")), 0x8c),
+        (Hello::new("a").with(short(RECEIVE_MAX, 0)), 0x82),
+        (Hello::new("a").with(short(ALIAS, 1)), 0x81),
+        (Hello::new("a").will(Message::new("a", "", 2)), 0x9b),
+        (Hello::new("a").will(Message::new("a/#", "", 0)), 0x90),
+    ] {
+        let mut client = hello.answer(&broker);
+        assert_eq!((client.code, client.read()), (code, None));
+    }
+}
+
+#[test]
+fn a_bad_packet_is_answered_with_its_reason() {
+    let broker = Broker::with("", "max_payload: 1000");
+    let with = |property: Property| Message::new("a", "", 0).with(&[property]).encode(true);
+    for (bytes, code) in [
+        (with(vec![0x7f, 0]), 0x81),
+        (with(vec![SUBSCRIPTION_ID, 1]), 0x81),
+        (with([long(MESSAGE_EXPIRY, 1), long(MESSAGE_EXPIRY, 1)].concat()), 0x82),
+        (with(string(RESPONSE_TOPIC, "a/+")), 0x82),
+        (with(short(ALIAS, 0)), 0x94),
+        (with(short(ALIAS, 65)), 0x94),
+        (Message::new("", "", 0).with(&[short(ALIAS, 1)]).encode(true), 0x82),
+        (Message::new("a/+", "", 0).encode(true), 0x90),
+        (Message::new("a", &"x".repeat(1000), 0).encode(true), 0x95),
+        (packet(0x82, &[vec![0, 1, 0], text("$share/g/a"), vec![4]].concat()), 0x82),
+        (packet(0xe0, &[vec![0], sized(&long(SESSION_EXPIRY, 1))].concat()), 0x82),
+        (packet(0xf0, b""), 0x82),
+    ] {
+        let mut client = broker.device("");
+        client.send(&bytes);
+        assert_eq!(client.dismissal(), code, "{bytes:?}");
+    }
+}
+
+#[test]
+fn the_server_says_why_it_closes() {
+    let broker = Broker::start();
+    let first = broker.device("twice");
+    let second = broker.device("twice");
+    assert_eq!(first.dismissal(), 0x8e);
+    assert_eq!(Hello::new("silent").keep_alive(1).connect(&broker).dismissal(), 0x8d);
+    broker.signal(Signal::INT);
+    assert_eq!(second.dismissal(), 0x8b);
+}
+
+#[test]
+fn a_removed_user_is_disconnected_without_its_will() {
+    let broker = Broker::start();
+    let will = Message::new("gone", "removed", 0).with(&[long(WILL_DELAY, 60)]);
+    let removed = Hello::new("a").user("some", "some").keep(60).will(will).connect(&broker);
+    let mut reader = broker.device("reader");
+    reader.subscribe("gone", 0);
+    let config = std::fs::read_to_string(broker.path("server.conf")).unwrap();
+    let only_all = "authorization { users: [{user: all, password: all}] }";
+    std::fs::write(broker.path("server.conf"), config.replace(USERS, only_all)).unwrap();
+    broker.signal(Signal::HUP);
+    assert_eq!(removed.dismissal(), 0x87);
+    // A clean start ends the session, which would publish its will.
+    broker.device("a");
+    reader.is_quiet();
+}
+
+#[test]
+fn lame_duck_mode_names_another_server() {
+    let times = "lame_duck_grace_period: '10ms', lame_duck_duration: '30s'";
+    let broker = Broker::with("server_reference: 'other:1883'", times);
+    let mut client = broker.device("a");
+    broker.signal(Signal::USR2);
+    let body = client.expect(0xe0);
+    assert_eq!(body[0], 0x9c);
+    assert!(take_properties(&mut &body[1..]).contains(&string(0x1c, "other:1883")));
+}

@@ -1,0 +1,98 @@
+//! Many messages of one publisher in flight.
+
+use crate::Broker;
+use crate::client::Hello;
+use crate::packets::*;
+use serde_json::json;
+
+fn numbered(id: u16, qos: u8) -> Vec<u8> {
+    Message::new("a", &id.to_string(), qos).numbered(id).encode(true)
+}
+
+#[test]
+fn releases_are_handled_together_and_answered_in_order() {
+    let broker = Broker::start();
+    let (mut reader, mut writer) = (broker.device("reader"), broker.device("writer"));
+    reader.subscribe("a", 1);
+    let mut nats = broker.client("all");
+    let requests = nats.subscribe("$JS.API.STREAM.*.*.$MQTT_qos2in");
+    nats.flush();
+    for _ in 0..2 {
+        writer.send(&(1..=200).flat_map(|id| numbered(id, 2)).collect::<Vec<u8>>());
+        (1..=200).for_each(|id| assert_eq!(writer.outcome(PUBREC), (id, 0)));
+        writer.send(&(1..=200).flat_map(|id| ack(PUBREL, id)).collect::<Vec<u8>>());
+        (1..=200).for_each(|id| assert_eq!(writer.outcome(PUBCOMP), (id, 0)));
+        (1..=200).for_each(|id| assert_eq!(reader.take().payload, id.to_string()));
+    }
+    reader.is_quiet();
+    assert_eq!(broker.state("$MQTT_qos2in")["messages"], 0);
+    assert!(nats.drain(requests).len() < 20, "no read and no deletion for each message");
+}
+
+#[test]
+fn a_release_removes_no_other_message() {
+    let broker = Broker::start();
+    let hello = Hello::new("writer").keep(600);
+    let (mut reader, mut writer) = (broker.device("reader"), hello.connect(&broker));
+    reader.subscribe("a", 0);
+    writer.send(&numbered(1, 2));
+    writer.outcome(PUBREC);
+    writer.leave();
+    let mut writer = hello.connect(&broker);
+    for (published, released) in [(&[2, 3][..], &[2, 3][..]), (&[4, 5, 6], &[5, 6]), (&[], &[4, 1])]
+    {
+        published.iter().for_each(|id| writer.send(&numbered(*id, 2)));
+        published.iter().for_each(|id| assert_eq!(writer.outcome(PUBREC), (*id, 0)));
+        writer.send(&released.iter().flat_map(|id| ack(PUBREL, *id)).collect::<Vec<u8>>());
+        for id in released {
+            assert_eq!(writer.outcome(PUBCOMP), (*id, 0));
+            assert_eq!(reader.message().payload, id.to_string());
+        }
+    }
+    writer.send(&ack(PUBREL, 1));
+    assert_eq!(writer.outcome(PUBCOMP), (1, 0x92));
+}
+
+#[test]
+fn messages_beyond_the_memory_of_a_connection_are_released_too() {
+    let broker = Broker::start();
+    let (mut reader, mut writer) = (broker.device("reader"), broker.device("writer"));
+    reader.subscribe("a", 0);
+    let message = |id: u16| {
+        Message::new("a", &"x".repeat(900_000), 2).numbered(id).with(&[user("n", &id.to_string())])
+    };
+    (1..=7).for_each(|id| writer.send(&message(id).encode(true)));
+    (1..=7).for_each(|id| assert_eq!(writer.outcome(PUBREC), (id, 0)));
+    writer.send(&(1..=7).flat_map(|id| ack(PUBREL, id)).collect::<Vec<u8>>());
+    (1..=7).for_each(|id| assert_eq!(reader.message().properties, message(id).properties));
+    (1..=7).for_each(|id| assert_eq!(writer.outcome(PUBCOMP), (id, 0)));
+}
+
+#[test]
+fn acks_keep_their_order_among_refusals() {
+    let broker = Broker::start();
+    let mut nats = broker.client("all");
+    let mut writer = Hello::new("writer").user("some", "some").connect(&broker);
+    let mut config = nats.api_ok("STREAM.INFO.$MQTT_msgs", &json!(null))["config"].take();
+    config["max_msg_size"] = 100.into();
+    nats.api_ok("STREAM.UPDATE.$MQTT_msgs", &config);
+    let large = "x".repeat(100);
+    let kinds = [("a", "", 0), ("secret/a", "", 0x87), ("a", &large, 0x97), ("a\tb", "", 0x90)];
+    let message = |id: u16| {
+        let (topic, payload, _) = kinds[usize::from(id % 4)];
+        Message::new(topic, payload, 1).numbered(id).encode(true)
+    };
+    writer.send(&(1..100).flat_map(message).collect::<Vec<u8>>());
+    (1..100).for_each(|id| assert_eq!(writer.outcome(PUBACK), (id, kinds[usize::from(id % 4)].2)));
+    assert_eq!(writer.post(&Message::new("secret/a", "", 2)), 0x87);
+}
+
+#[test]
+fn the_servers_receive_maximum_holds() {
+    let broker = Broker::start();
+    let mut writer = broker.device("writer");
+    writer.send(&(1..=1024).flat_map(|id| numbered(id, 2)).collect::<Vec<u8>>());
+    (1..=1024).for_each(|id| assert_eq!(writer.outcome(PUBREC), (id, 0)));
+    writer.send(&numbered(1025, 2));
+    assert_eq!(writer.dismissal(), 0x93);
+}

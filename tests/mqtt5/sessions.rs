@@ -1,0 +1,111 @@
+//! The expiry of sessions, and wills.
+
+use crate::Broker;
+use crate::client::{Hello, Mqtt};
+use crate::packets::*;
+
+fn will(delay: u32) -> Message {
+    Message::new("status", "offline", 1).retained().with(&[long(WILL_DELAY, delay), user("a", "b")])
+}
+
+fn watcher(broker: &Broker) -> Mqtt {
+    let mut watcher = broker.device("watcher");
+    watcher.subscribe("status", 0);
+    watcher
+}
+
+#[test]
+fn a_session_ends_at_its_expiry_also_across_a_restart() {
+    let mut broker = Broker::start();
+    for restarts in [false, true] {
+        let mut client = Hello::new("client").keep(if restarts { 4 } else { 1 }).connect(&broker);
+        client.subscribe("a", 1);
+        client.leave();
+        if restarts {
+            broker.restart();
+            broker.device("other").leave();
+        }
+        broker.await_state("$MQTT_msgs", "consumer_count", 0);
+        broker.await_state("$MQTT_sess", "messages", 0);
+    }
+}
+
+#[test]
+fn clean_start_and_expiry_are_two_things() {
+    let broker = Broker::start();
+    Hello::new("a").with(long(SESSION_EXPIRY, 600)).connect(&broker).leave();
+    let last = Hello::new("a").keep(0).connect(&broker);
+    assert!(last.present);
+    last.leave();
+    let kept = Hello::new("a").keep(600).connect(&broker);
+    assert!(!kept.present);
+    kept.leave_with(&[vec![0], sized(&long(SESSION_EXPIRY, 0))].concat());
+    assert!(!Hello::new("a").keep(600).connect(&broker).present);
+}
+
+#[test]
+fn a_session_moves_between_the_versions() {
+    let broker = Broker::start();
+    let mut client = Hello::new("a").keep(600).connect(&broker);
+    client.subscribe_with("t", 1, &[SUBSCRIPTION_ID, 7]);
+    for is_v5 in [false, true] {
+        client.leave();
+        broker.device("writer").publish("t", "away", 1);
+        client = Hello::new("a").v5(is_v5).keep(600).connect(&broker);
+        assert_eq!(client.take().properties.len(), usize::from(is_v5));
+    }
+}
+
+#[test]
+fn only_a_normal_disconnect_cancels_the_will() {
+    let broker = Broker::start();
+    let mut watcher = watcher(&broker);
+    Hello::new("a").will(will(0)).connect(&broker).leave();
+    watcher.is_quiet();
+    Hello::new("a").will(will(0)).connect(&broker).leave_with(&[4]);
+    assert_eq!(watcher.message().properties, [user("a", "b")]);
+    broker.await_state("$MQTT_sess", "messages", 1);
+}
+
+#[test]
+fn the_will_of_a_replaced_connection_precedes_the_birth_of_the_new_one() {
+    let broker = Broker::start();
+    let mut watcher = watcher(&broker);
+    for is_v5 in [false, true] {
+        let hello = Hello::new(&is_v5.to_string()).v5(is_v5).keep(600).will(will(0));
+        let _old = hello.connect(&broker);
+        let mut new = hello.connect(&broker);
+        new.publish("status", "online", 1);
+        assert_eq!([watcher.message().payload, watcher.message().payload], ["offline", "online"]);
+        new.leave();
+    }
+}
+
+#[test]
+fn a_will_waits_for_its_delay_or_the_end_of_the_session() {
+    let broker = Broker::start();
+    let mut watcher = watcher(&broker);
+    for (id, delay, expiry) in [("a", 1, 600), ("b", 600, 1), ("c", 600, 0)] {
+        drop(Hello::new(id).keep(expiry).will(will(delay)).connect(&broker));
+        assert_eq!(watcher.message().properties, [user("a", "b")], "{id}");
+    }
+    let hello = Hello::new("d").keep(600).will(will(600));
+    hello.connect(&broker).leave_with(&[4]);
+    hello.connect(&broker).leave_with(&[4]);
+    watcher.is_quiet();
+    broker.device("d");
+    assert_eq!(
+        watcher.drain().len(),
+        1,
+        "a return cancels one will, and a clean start publishes the other"
+    );
+    broker.await_retained("status", true);
+}
+
+#[test]
+fn a_will_outlives_its_server() {
+    let mut broker = Broker::start();
+    let _device = Hello::new("a").will(will(0)).connect(&broker);
+    broker.restart();
+    assert_eq!(watcher(&broker).message().payload, "offline");
+}

@@ -1,0 +1,139 @@
+//! The queue and the window of a session, in both versions.
+
+use crate::client::{Hello, Mqtt};
+use crate::packets::*;
+use crate::{Broker, USERS};
+
+fn seen(message: Message) -> (String, u16, bool) {
+    (message.payload, message.id, message.dup)
+}
+
+/// A client that leaves the messages 0 to 3 of two subscriptions unacked, with the identifiers 1 to 4.
+fn leave_four(broker: &Broker, hello: &Hello) -> Mqtt {
+    let (mut reader, mut writer) = (hello.connect(broker), broker.device("writer"));
+    reader.subscribe("a", 1);
+    reader.subscribe("b", 2);
+    for (n, topic) in ["b", "a", "a", "b"].into_iter().enumerate() {
+        writer.publish(topic, &n.to_string(), 2);
+        reader.message();
+    }
+    reader
+}
+
+#[track_caller]
+fn expect_four_and_a_new_one(broker: &Broker, hello: &Hello) {
+    broker.device("writer").publish("a", "new", 1);
+    let mut reader = hello.connect(broker);
+    for n in 0..4 {
+        assert_eq!(seen(reader.message()), (n.to_string(), n + 1, true));
+    }
+    assert_eq!(seen(reader.message()), ("new".into(), 5, false));
+    reader.is_quiet();
+}
+
+#[test]
+fn unacked_messages_come_first_at_a_return() {
+    let mut broker = Broker::with("ack_wait: '1h'", USERS);
+    for (is_v5, restarts) in [(false, false), (true, false), (false, true), (true, true)] {
+        let hello = Hello::new(&format!("reader{is_v5}{restarts}")).v5(is_v5).keep(600);
+        leave_four(&broker, &hello).leave();
+        if restarts {
+            broker.restart();
+        }
+        expect_four_and_a_new_one(&broker, &hello);
+    }
+}
+
+#[test]
+fn unacked_messages_come_first_after_the_server_has_closed_the_client() {
+    let mut broker = Broker::with("ack_wait: '1h'", USERS);
+    let hello = Hello::new("reader").keep(600);
+    let _reader = leave_four(&broker, &hello);
+    broker.restart();
+    expect_four_and_a_new_one(&broker, &hello);
+}
+
+#[test]
+fn a_full_window_queues_in_order() {
+    let broker = Broker::with("ack_wait: '1h'", USERS);
+    let mut reader = Hello::new("reader").with(short(RECEIVE_MAX, 2)).connect(&broker);
+    reader.subscribe("a", 1);
+    reader.subscribe("b", 1);
+    let mut writer = broker.device("writer");
+    // More than the queue keeps in memory.
+    let payload = |n: usize| n.to_string() + &"x".repeat(200_000);
+    (0..60).for_each(|n| writer.publish(["a", "b"][n % 2], &payload(n), 1));
+    let [first, second] = [reader.message(), reader.message()];
+    reader.is_quiet();
+    reader.send(&[ack(PUBACK, first.id), ack(PUBACK, second.id)].concat());
+    for n in 2..60 {
+        let message = reader.take();
+        assert!(message.payload == payload(n) && !message.dup, "{n}: {:.9}", message.payload);
+    }
+    broker.await_state("$MQTT_msgs", "messages", 0);
+}
+
+#[test]
+fn retained_messages_wait_for_the_window_and_live_ones_for_them() {
+    let broker = Broker::start();
+    let mut writer = broker.device("writer");
+    for topic in ["r/1", "r/2"] {
+        writer.post(&Message::new(topic, "old", 1).retained());
+    }
+    broker.await_retained("r/2", true);
+    let mut reader = Hello::new("reader").with(short(RECEIVE_MAX, 1)).connect(&broker);
+    reader.subscribe("r/+", 1);
+    let first = reader.message();
+    writer.publish("r/2", "new", 0);
+    writer.is_quiet();
+    reader.is_quiet();
+    reader.send(&ack(PUBACK, first.id));
+    assert_eq!([reader.take().payload, reader.take().payload], ["old", "new"]);
+}
+
+#[test]
+fn only_the_old_version_repeats_on_a_live_connection() {
+    let broker = Broker::with("ack_wait: '50ms'", USERS);
+    let (mut new, mut old) = (broker.device("new"), Hello::new("old").v5(false).connect(&broker));
+    new.subscribe("a", 1);
+    old.subscribe("a", 1);
+    broker.device("writer").publish("a", "once", 1);
+    assert_eq!([(); 4].map(|()| old.message().dup), [false, true, true, true]);
+    assert_eq!(new.drain().len(), 1);
+}
+
+#[test]
+fn a_message_with_qos_2_keeps_its_place_until_its_pubcomp() {
+    let broker = Broker::with("ack_wait: '1h'", USERS);
+    let hello = Hello::new("reader").keep(600).with(short(RECEIVE_MAX, 1));
+    let (mut reader, mut writer) = (hello.connect(&broker), broker.device("writer"));
+    reader.subscribe("a", 2);
+    for payload in ["released", "refused", "last"] {
+        writer.publish("a", payload, 2);
+    }
+    let id = reader.message().id;
+    reader.send(&ack(PUBREC, id));
+    assert_eq!(reader.outcome(PUBREL), (id, 0));
+    reader.is_quiet();
+    reader.leave();
+    let mut reader = hello.connect(&broker);
+    assert_eq!(reader.outcome(PUBREL), (id, 0));
+    reader.send(&ack(PUBCOMP, id));
+    let [high, low] = reader.message().id.to_be_bytes();
+    reader.send(&packet(PUBREC, &[high, low, 0x80]));
+    assert_eq!(reader.take().payload, "last");
+    broker.await_state("$MQTT_msgs", "messages", 0);
+    broker.await_state("$MQTT_out", "messages", 0);
+}
+
+#[test]
+fn a_session_and_an_account_have_many_subscriptions_with_qos_1() {
+    let broker = Broker::with("consumer_memory_storage: true", USERS);
+    let mut reader = Hello::new("reader").v5(false).connect(&broker);
+    let filters: Vec<u8> =
+        (0..1100).flat_map(|n| [text(&format!("t/{n}")), vec![1]].concat()).collect();
+    reader.send(&packet(0x82, &[vec![0, 1], filters].concat()));
+    assert_eq!(reader.expect(0x90)[2..], [1; 1100]);
+    broker.device("writer").publish("t/1099", "last", 1);
+    assert_eq!(reader.message().qos, 1);
+}
