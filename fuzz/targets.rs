@@ -795,9 +795,9 @@ fn mqtt_packet(version: packets::Version, kind: u8, flags: u8, body: &[u8]) -> O
                     topic::split_share(filter.topic).and_then(|(_, rest)| topic::to_pattern(rest));
                 assert!(
                     pattern.is_err()
-                        || pattern.is_ok_and(|pattern| nats_server::wire::subject::is_valid(
-                            pattern.as_bytes()
-                        ))
+                        || pattern.is_ok_and(|pattern| {
+                            nats_server::wire::subject::is_valid_subject(pattern.as_bytes())
+                        })
                 );
             }
         }

@@ -19,6 +19,7 @@ mod retained_old;
 mod returns;
 mod sessions;
 mod sparkplug;
+mod standard;
 mod topics;
 mod websocket;
 mod wills;
@@ -43,6 +44,7 @@ crate::collect! {
     retained_old,
     sessions,
     sparkplug,
+    standard,
     topics,
     websocket,
     wills,
