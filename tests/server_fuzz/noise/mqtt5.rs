@@ -130,8 +130,8 @@ pub fn packets(noise: &mut Noise) {
 
 /// Writes properties, a will and a session behind the server's back, and then continues the session.
 pub fn records(noise: &mut Noise) {
-    let (id, hash) =
-        noise.pick(&["five-d", "five-e"].map(|id| (id, short_hash(id))).each_ref()).clone();
+    let id = noise.word("five-d five-e");
+    let hash = short_hash(id);
     let properties = BASE64.encode(&noise.properties(&[0x02, 0x03, 0x08, 0x09, 0x26]));
     let all = [
         ("Nmqtt-Pub", "1"),
