@@ -1,7 +1,9 @@
 //! Handles an MQTT client's CONNECT.
 
+use super::api::ApiError;
 use super::connection::Connection;
 use super::ended::Ended;
+use super::names::SESSIONS;
 use super::receiver::Link;
 use super::requests::Requests;
 use super::session::{Live, NEVER, Session, Unusable};
@@ -19,6 +21,9 @@ use std::time::Duration;
 
 /// How long a new connection waits for the one that it replaces to publish its will.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
+
+/// How often a new connection tries to write the record of its session.
+const ATTEMPTS: usize = 3;
 
 /// What the server grants, if that is not what the client asked for.
 #[derive(Default)]
@@ -84,10 +89,7 @@ impl Connection {
             sessions.listen_for_replies();
         }
         let _reserved = sessions.reserve(&connect.client_id).await?;
-        let session = self.find(&sessions, &connect.client_id).await?;
-        self.replace_holder(&sessions, &session).await;
-        let taken = self.take(&sessions, &session, &connect).await;
-        let present = taken.inspect_err(|_| sessions.abandon(&session))?;
+        let (session, present) = self.claim(&sessions, &connect).await?;
         self.stored_will = session.lock().will.as_ref().map(|will| will.seq);
         let link = Link { sessions, session };
         self.client.set_max_inflight(max_ack_pending(&options.mqtt));
@@ -119,6 +121,33 @@ impl Connection {
                 }
                 Err(problem.into())
             }
+        }
+    }
+
+    /// Gives the client its session. Also returns CONNACK's "session present" flag.
+    async fn claim(
+        &self,
+        sessions: &Sessions,
+        connect: &Connect,
+    ) -> Result<(Arc<Session>, bool), Ended> {
+        let mut attempts = 1..ATTEMPTS;
+        loop {
+            let session = self.find(sessions, &connect.client_id).await?;
+            self.replace_holder(sessions, &session).await;
+            let present = self
+                .take(sessions, &session, connect)
+                .await
+                .inspect_err(|_| sessions.abandon(&session))?;
+            // Save even if nothing changed, so that other servers see the takeover.
+            let Err(unsaved) = session.save(sessions).await else { return Ok((session, present)) };
+            let will = session.lock().will.take();
+            will.iter().for_each(|will| sessions.api.delete_only(SESSIONS.0, will.seq));
+            // The server that the client comes from may just have noted that it has left.
+            if !unsaved.cause.is(ApiError::WRONG_SEQUENCE) || attempts.next().is_none() {
+                sessions.abandon(&session);
+                return Err(unable(unsaved));
+            }
+            sessions.remove(&session);
         }
     }
 
@@ -159,7 +188,7 @@ impl Connection {
     /// Attaches the client to the session. Returns CONNACK's "session present" flag.
     async fn take(
         &self,
-        sessions: &Arc<Sessions>,
+        sessions: &Sessions,
         session: &Arc<Session>,
         connect: &Connect,
     ) -> Result<bool, Ended> {
@@ -189,12 +218,13 @@ impl Connection {
             (state.left_ms, state.is_unsaved, state.will) = (None, false, will);
             state.holder = Arc::downgrade(&self.client);
             state.outbox.rewind();
+            if present {
+                state.outbox.pause();
+            }
             let requests = Requests::starting_at(sessions.api.hub.rng().below(1 << 48));
             state.live = Live { requests, ..Live::default() };
         }
         sessions.add(session);
-        // Save even if nothing changed, so that other servers see the takeover.
-        session.save(sessions).await.map_err(unable)?;
         Ok(present)
     }
 

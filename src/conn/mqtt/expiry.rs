@@ -104,6 +104,7 @@ impl Sessions {
         match self.advance(session).await {
             Ok(Some(wait)) => self.tend_after(session, wait),
             Ok(None) => {}
+            Err(_) if !self.has(session) => {}
             Err(problem) if problem.is(ApiError::WRONG_SEQUENCE) => self.abandon(session),
             Err(problem) => {
                 let (id, account) = (&session.id, &self.api.account.name);
@@ -148,7 +149,7 @@ impl Sessions {
     }
 
     async fn claim(&self, session: &Session) -> Result<(), ApiError> {
-        session.save(self).await.map_err(|unsaved| unsaved.cause)?;
+        session.save_quietly(self).await.map_err(|unsaved| unsaved.cause)?;
         session.lock().is_unsaved = false;
         Ok(())
     }

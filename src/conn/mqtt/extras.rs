@@ -11,6 +11,8 @@ const PROPERTIES: &[u8] = b"Nmqtt-Props";
 /// When the message expires, in milliseconds since 1970.
 const EXPIRES: &[u8] = b"Nmqtt-Expires";
 const CONTENT_TYPE: &str = "Content-Type";
+/// An expiry of 0 leaves the time to reach connected subscribers. It still rounds to 0 seconds.
+const SHORTEST_LIFE_MS: u64 = 499;
 
 /// What MQTT 5 adds to a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,7 +30,8 @@ impl Extras {
         for property in properties.iter() {
             match property {
                 Property::MessageExpiry(seconds) => {
-                    extras.expires_ms = Some(now_ms().saturating_add(u64::from(seconds) * 1000));
+                    let life_ms = (u64::from(seconds) * 1000).max(SHORTEST_LIFE_MS);
+                    extras.expires_ms = Some(now_ms().saturating_add(life_ms));
                 }
                 _ if property.belongs_to(Place::Forwarded) => extras.add(property),
                 _ => {}

@@ -59,7 +59,7 @@ impl Connection {
     /// Ends the deliveries. Returns false if another connection of this server has the session.
     fn detach(&self, Link { sessions, session }: &Link) -> bool {
         let (api, mut posts) = (&sessions.api, Posts::default());
-        {
+        let is_member = {
             let state = &mut *session.lock();
             if !state.is_held_by(&self.client) && state.holder.strong_count() > 0 {
                 return false;
@@ -72,9 +72,10 @@ impl Connection {
             state.outbox.rewind();
             state.is_unsaved =
                 state.expiry_s > 0 && (state.is_v5 || state.outbox.identified().next().is_some());
-        }
-        // Without the subscriptions, the consumers give the rejected messages to other members.
-        let subs = if posts.is_empty() { Vec::new() } else { self.client.endpoint.subs() };
+            !live.pulls.is_empty()
+        };
+        // Without the subscriptions, shared messages go to other members from now on.
+        let subs = if is_member { self.client.endpoint.subs() } else { Vec::new() };
         subs.iter().for_each(|sub| self.inner.who.unsubscribe_from(sub.sid()));
         api.send(posts);
         true

@@ -128,10 +128,10 @@ impl Sessions {
     }
 
     async fn adopt(self: &Arc<Self>, session: &Arc<Session>, origin: &str) {
-        let Some(reserved) = self.try_reserve(&session.id) else { return };
-        if self.by_hash(&session.hash).is_some() {
-            return;
-        }
+        // A connected client that finds its session reserved takes that for a takeover.
+        let is_unknown = || self.by_hash(&session.hash).is_none();
+        let reserved = is_unknown().then(|| self.try_reserve(&session.id)).flatten();
+        let Some(reserved) = reserved.filter(|_| is_unknown()) else { return };
         let (seq, was_connected) = {
             let mut state = session.lock();
             let was_connected = state.left_ms.is_none();

@@ -449,6 +449,7 @@ impl Tables {
     fn hold(&mut self, number: u64, message: Outgoing<'_>) {
         if let Some(entry) = self.entries.get_mut(&number) {
             debug_assert!(!matches!(entry.body, Body::Held(_) | Body::Sent));
+            entry.qos = message.qos;
             entry.body = Body::Held(Box::new(message.into_owned()));
             self.bytes += entry.size;
         }

@@ -43,11 +43,10 @@ struct Pending {
 }
 
 impl Connection {
-    /// Restores the subscriptions of a session that was present.
+    /// Restores the subscriptions of a session that was present, and whose outbox is paused.
     pub(super) async fn resume(&mut self, link: &Link) -> Result<(), Ended> {
         let mut subs: Vec<Asked> = {
-            let mut state = link.session.lock();
-            state.outbox.pause();
+            let state = link.session.lock();
             state
                 .subs
                 .iter()

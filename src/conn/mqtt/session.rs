@@ -130,6 +130,15 @@ impl Session {
 
     /// Writes the record, unless another server has written it since this one did or read it.
     pub(super) async fn save(&self, sessions: &Sessions) -> Result<(), Unsaved> {
+        self.write(sessions, (kind::STORE_SESSION, &self.hash)).await
+    }
+
+    /// Like [`Self::save`], but other servers do not take it for a new connection.
+    pub(super) async fn save_quietly(&self, sessions: &Sessions) -> Result<(), Unsaved> {
+        self.write(sessions, (kind::STORE, "")).await
+    }
+
+    async fn write(&self, sessions: &Sessions, about: (&'static str, &str)) -> Result<(), Unsaved> {
         let (api, is_long) = (&sessions.api, self.lock().record_size() >= LONG_RECORD);
         let (record, seq) = long_step::run_if(is_long, || {
             let state = self.lock();
@@ -139,8 +148,7 @@ impl Session {
             0 => String::new(),
             seq => format!("NATS/1.0\r\nNats-Expected-Last-Subject-Sequence:{seq}\r\n\r\n"),
         };
-        let (about, subject) =
-            ((kind::STORE_SESSION, self.hash.as_str()), sessions.subject(&self.hash));
+        let subject = sessions.subject(&self.hash);
         let stored = api.put(about, &subject, headers.as_bytes(), &record).await;
         self.lock().record = stored.map_err(|cause| Unsaved { id: self.id.clone(), seq, cause })?;
         Ok(())

@@ -32,6 +32,24 @@ impl Peer {
             alias_max: connect.alias_max.min(MQTT_ALIASES_MAX),
         }
     }
+
+    /// The alias for a packet's topic, and whether the client knows it already.
+    #[inline]
+    fn alias(&self, aliases: &mut Aliases, packet: &Publish<'_>) -> Option<(u16, bool)> {
+        /// Most bytes that an alias adds to a packet.
+        const SIZE: usize = 5;
+        if self.alias_max == 0 || packet.topic.len() <= SIZE {
+            return None;
+        }
+        if let Some(alias) = aliases.get(packet.topic) {
+            return Some((*alias, true));
+        }
+        let alias = aliases.len() as u16 + 1;
+        (alias <= self.alias_max && packet.size() + SIZE <= self.packet_max).then(|| {
+            aliases.insert(packet.topic.into(), alias);
+            (alias, false)
+        })
+    }
 }
 
 /// A message as one subscription gets it.
@@ -121,42 +139,28 @@ impl Sink for Writer<'_> {
         }
         let (qos, retain) = (*qos, *retain);
         let mut packet = Publish { topic, identifier, qos, dup, retain, properties: None, payload };
-        let mut new_alias = None;
         if self.peer.version == Version::V5 {
             let all = &mut self.properties;
             all.clear();
             all.extend_from_slice(extras.properties().bytes());
             if let Some(ms) = left_ms {
-                Property::MessageExpiry(u32::try_from(ms.div_ceil(1000)).unwrap_or(u32::MAX))
-                    .write(all);
+                let seconds = ms.saturating_add(500) / 1000;
+                Property::MessageExpiry(u32::try_from(seconds).unwrap_or(u32::MAX)).write(all);
             }
             if *id > 0 {
                 Property::SubscriptionId(Varint(*id)).write(all);
             }
-            // An alias must not make the packet too large.
-            const ALIAS_SIZE: usize = 5;
-            if self.peer.alias_max > 0 {
-                let size = Publish { properties: Some(Properties::written(all)), ..packet }.size();
-                if let Some(alias) = self.aliases.get(&**topic).filter(|_| topic.len() > ALIAS_SIZE)
-                {
-                    Property::TopicAlias(*alias).write(all);
+            let plain = Publish { properties: Some(Properties::written(all)), ..packet };
+            if let Some((alias, is_known)) = self.peer.alias(self.aliases, &plain) {
+                Property::TopicAlias(alias).write(all);
+                if is_known {
                     packet.topic = b"";
-                } else if topic.len() > ALIAS_SIZE
-                    && self.aliases.len() < self.peer.alias_max.into()
-                    && size + ALIAS_SIZE <= self.peer.packet_max
-                {
-                    let alias = self.aliases.len() as u16 + 1;
-                    Property::TopicAlias(alias).write(all);
-                    new_alias = Some(alias);
                 }
             }
             packet.properties = Some(Properties::written(all));
         }
         if packet.size() > self.peer.packet_max {
             return false;
-        }
-        if let Some(alias) = new_alias {
-            self.aliases.insert((**topic).into(), alias);
         }
         packet.write(&mut self.out);
         self.client.trace(|| format!("PUBLISH {packet}"));
