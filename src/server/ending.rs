@@ -109,6 +109,7 @@ impl Server {
         }
         let (log, options) = (&self.0.log, self.options());
         log.info(format_args!("Entering lame duck mode, stop accepting new clients"));
+        self.0.ctx.mqtt.redirect();
         self.0.monitor.set_accepting(false);
         self.stop_accepting().await;
         if let Some(system) = self.0.system.get() {

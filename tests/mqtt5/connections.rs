@@ -99,7 +99,7 @@ fn a_removed_user_is_disconnected_without_its_will() {
     let only_all = "authorization { users: [{user: all, password: all}] }";
     std::fs::write(broker.path("server.conf"), config.replace(USERS, only_all)).unwrap();
     broker.signal(Signal::HUP);
-    assert_eq!(removed.dismissal(), 0x87);
+    assert_eq!(removed.dismissal(), 0x98);
     // A clean start ends the session, which would publish its will.
     broker.device("a");
     reader.is_quiet();

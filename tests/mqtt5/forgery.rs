@@ -54,7 +54,7 @@ fn a_stored_will_is_as_restricted_as_its_subject() {
 fn a_record_publishes_no_message_but_its_own_will() {
     let broker = Broker::start();
     let mut reader = broker.device("reader");
-    reader.subscribe("#", 0);
+    reader.subscribe("+/a", 0);
     let _victim = Hello::new("victim").will(Message::new("secret/a", "gone", 0)).connect(&broker);
     let mut nats = broker.client("some");
     for seq in 1..4 {

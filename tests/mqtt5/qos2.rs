@@ -59,13 +59,13 @@ fn messages_beyond_the_memory_of_a_connection_are_released_too() {
     let (mut reader, mut writer) = (broker.device("reader"), broker.device("writer"));
     reader.subscribe("a", 0);
     let message = |id: u16| {
-        Message::new("a", &"x".repeat(900_000), 2).numbered(id).with(&[user("n", &id.to_string())])
+        Message::new("a", &"x".repeat(100_000), 2).numbered(id).with(&[user("n", &id.to_string())])
     };
-    (1..=7).for_each(|id| writer.send(&message(id).encode(true)));
-    (1..=7).for_each(|id| assert_eq!(writer.outcome(PUBREC), (id, 0)));
-    writer.send(&(1..=7).flat_map(|id| ack(PUBREL, id)).collect::<Vec<u8>>());
-    (1..=7).for_each(|id| assert_eq!(reader.message().properties, message(id).properties));
-    (1..=7).for_each(|id| assert_eq!(writer.outcome(PUBCOMP), (id, 0)));
+    (1..=44).for_each(|id| writer.send(&message(id).encode(true)));
+    (1..=44).for_each(|id| assert_eq!(writer.outcome(PUBREC), (id, 0)));
+    writer.send(&(1..=44).flat_map(|id| ack(PUBREL, id)).collect::<Vec<u8>>());
+    (1..=44).for_each(|id| assert_eq!(reader.message().properties, message(id).properties));
+    (1..=44).for_each(|id| assert_eq!(writer.outcome(PUBCOMP), (id, 0)));
 }
 
 #[test]

@@ -128,12 +128,13 @@ fn a_message_with_qos_2_keeps_its_place_until_its_pubcomp() {
 
 #[test]
 fn a_session_and_an_account_have_many_subscriptions_with_qos_1() {
-    let broker = Broker::with("consumer_memory_storage: true", USERS);
+    let limit = "jetstream { store_dir: '<store>', limits { default_max_consumers: 10 } }";
+    let broker = Broker::with("consumer_memory_storage: true", limit);
     let mut reader = Hello::new("reader").v5(false).connect(&broker);
     let filters: Vec<u8> =
-        (0..1100).flat_map(|n| [text(&format!("t/{n}")), vec![1]].concat()).collect();
+        (0..100).flat_map(|n| [text(&format!("t/{n}")), vec![1]].concat()).collect();
     reader.send(&packet(0x82, &[vec![0, 1], filters].concat()));
-    assert_eq!(reader.expect(0x90)[2..], [1; 1100]);
-    broker.device("writer").publish("t/1099", "last", 1);
+    assert_eq!(reader.expect(0x90)[2..], [1; 100]);
+    broker.device("writer").publish("t/99", "last", 1);
     assert_eq!(reader.message().qos, 1);
 }

@@ -201,19 +201,15 @@ impl Connection {
         // The session and its streams are in the account that the client connected to.
         let has_moved =
             self.link.as_ref().is_some_and(|link| link.sessions.api.account.id != account.id);
-        let ended = match self.client.endpoint.closing() {
-            Some(close) => close.into(),
-            None if has_moved => {
-                Ended { reason: Some(Reason::ADMINISTRATIVE), ..CloseReason::ClientClosed.into() }
-            }
-            None => {
-                self.suspend_forbidden();
-                return Ok(());
-            }
+        let moved = has_moved.then_some(CloseReason::ClientClosed);
+        let Some(close) = self.client.endpoint.closing().or(moved) else {
+            self.suspend_forbidden();
+            return Ok(());
         };
         // The connection still has the permissions that its user may have lost.
         self.will = None;
-        Err(ended)
+        let reason = (close == CloseReason::ClientClosed).then_some(Reason::ADMINISTRATIVE);
+        Err(Ended { reason, ..close.into() })
     }
 
     fn poll_turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<Turn> {

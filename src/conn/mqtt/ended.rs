@@ -4,7 +4,6 @@ use super::api::ApiError;
 use super::connection::Connection;
 use super::session::Unsaved;
 use crate::broker::CloseReason;
-use crate::conn::context::Phase;
 use crate::wire::mqtt::{Malformed, Property, Reason, Version, answer};
 
 /// Most characters of a reason string.
@@ -64,10 +63,10 @@ pub(super) fn too_large(size: usize, max: usize) -> Ended {
 }
 
 /// The reason code of a DISCONNECT.
-fn disconnects(close: CloseReason, phase: Phase) -> Reason {
+fn disconnects(close: CloseReason, redirects: bool) -> Reason {
     use CloseReason::*;
     match close {
-        ServerShutdown if phase == Phase::LameDuck => Reason::USE_ANOTHER_SERVER,
+        ServerShutdown if redirects => Reason::USE_ANOTHER_SERVER,
         ServerShutdown => Reason::SHUTTING_DOWN,
         DuplicateClientId => Reason::TAKEN_OVER,
         // After any other read error, the client reads nothing either.
@@ -88,8 +87,8 @@ fn disconnects(close: CloseReason, phase: Phase) -> Reason {
 }
 
 /// The reason code of a CONNACK, which has fewer of them.
-fn refuses(close: CloseReason, phase: Phase) -> Reason {
-    match disconnects(close, phase) {
+fn refuses(close: CloseReason, redirects: bool) -> Reason {
+    match disconnects(close, redirects) {
         _ if close == CloseReason::AuthenticationViolation => Reason::BAD_CREDENTIALS,
         Reason::SHUTTING_DOWN => Reason::UNAVAILABLE,
         Reason::TAKEN_OVER => Reason::CONNECTION_RATE,
@@ -109,7 +108,7 @@ impl Connection {
         }
         let (ctx, is_connected) = (self.inner.who.ctx(), self.link.is_some());
         let table = if is_connected { disconnects } else { refuses };
-        let reason = ended.reason.unwrap_or_else(|| table(ended.close, ctx.phase()));
+        let reason = ended.reason.unwrap_or_else(|| table(ended.close, ctx.mqtt.redirects()));
         let text = ended.text.as_deref().unwrap_or(ended.close.as_str());
         let text: String = text.chars().filter(|c| !c.is_control()).take(TEXT_MAX).collect();
         let (settings, mut properties) = (ctx.settings.load(), Vec::new());

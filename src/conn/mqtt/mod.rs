@@ -61,6 +61,7 @@ use crate::broker::{Account, Hub};
 use hashbrown::HashMap;
 use sessions::Sessions;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use tokio::sync::OnceCell;
@@ -75,12 +76,18 @@ const AT_ONCE: usize = 64;
 pub struct Mqtt {
     /// The listener's port, once it is open.
     port: OnceLock<u16>,
+    /// The server is in lame duck mode, or shuts down at its end.
+    is_lame_duck: AtomicBool,
     accounts: Mutex<HashMap<String, Arc<OnceCell<Arc<Sessions>>>>>,
 }
 
 impl Default for Mqtt {
     fn default() -> Self {
-        Self { port: OnceLock::new(), accounts: Mutex::new(Rank::Leaf, HashMap::new()) }
+        Self {
+            port: OnceLock::new(),
+            is_lame_duck: AtomicBool::new(false),
+            accounts: Mutex::new(Rank::Leaf, HashMap::new()),
+        }
     }
 }
 
@@ -94,6 +101,15 @@ impl Mqtt {
     pub fn opened_at(&self, port: u16) {
         // The listener opens only once.
         let _ = self.port.set(port);
+    }
+
+    /// From now on, clients that the server's end closes are told to use another one.
+    pub fn redirect(&self) {
+        self.is_lame_duck.store(true, Ordering::Relaxed);
+    }
+
+    fn redirects(&self) -> bool {
+        self.is_lame_duck.load(Ordering::Relaxed)
     }
 
     /// The account's MQTT state, which its first client initializes.
