@@ -39,7 +39,7 @@ fn a_refused_client_learns_why() {
     let _only = Hello::new("c1").user("c", "c").connect(&broker);
     for (hello, code) in [
         (Hello::new("a").user("all", "wrong"), 0x86),
-        (Hello::new("a.b"), 0x85),
+        (Hello::new("a\nb"), 0x85),
         (Hello::new("a").user("b", "b"), 0x88),
         (Hello::new("c2").user("c", "c"), 0x97),
         (Hello::new("a").with(string(0x15, "SCRAM-SHA-1")), 0x8c),

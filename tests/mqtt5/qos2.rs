@@ -32,7 +32,7 @@ fn releases_are_handled_together_and_answered_in_order() {
 #[test]
 fn a_release_removes_no_other_message() {
     let broker = Broker::start();
-    let hello = Hello::new("writer").keep(600);
+    let hello = Hello::new("any id.*").keep(600);
     let (mut reader, mut writer) = (broker.device("reader"), hello.connect(&broker));
     reader.subscribe("a", 0);
     writer.send(&numbered(1, 2));

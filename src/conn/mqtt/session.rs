@@ -18,6 +18,7 @@ use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::long_step;
 use crate::model::{ConsumerConfig, short_hash};
 use crate::wire::json::Decoder;
+use crate::wire::mqtt::connect::is_token;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use thiserror::Error;
@@ -165,7 +166,11 @@ impl Session {
 
     /// The subject under which the client's message with this identifier awaits its PUBREL.
     pub(super) fn unreleased_subject(&self, identifier: impl std::fmt::Display) -> String {
-        format!("{}{}.{identifier}", UNRELEASED.1, self.id)
+        match is_token(self.id.as_bytes()) {
+            true => format!("{}{}.{identifier}", UNRELEASED.1, self.id),
+            // The further token sets it apart from a client whose id is that hash.
+            false => format!("{}{}.hash.{identifier}", UNRELEASED.1, self.hash),
+        }
     }
 
     /// Deletes the session's consumers and record; awaits JetStream's responses only if `waits`.

@@ -160,7 +160,7 @@ impl Connect {
         if id.is_empty() && !self.clean && self.version == Version::V3 {
             return Err(Malformed::NoClientId);
         }
-        check_client_id(id)
+        check_client_id(id, self.version)
     }
 
     /// Encodes the packet.
@@ -245,15 +245,20 @@ fn will_options(flags: u8) -> Result<(Qos, bool), Malformed> {
 
 /// Whether a client can have this id.
 pub fn is_client_id(id: &str) -> bool {
-    (1..=MQTT_CLIENT_ID_MAX).contains(&id.len()) && check_client_id(id.as_bytes()).is_ok()
+    (1..=MQTT_CLIENT_ID_MAX).contains(&id.len())
+        && check_client_id(id.as_bytes(), Version::V5).is_ok()
 }
 
-/// Checks that the client id is a valid subject token, since it is used in subjects.
-fn check_client_id(id: &[u8]) -> Result<(), Malformed> {
+/// Whether a client id can be one token of a subject.
+pub fn is_token(id: &[u8]) -> bool {
+    !id.iter().any(|byte| b" .*>".contains(byte))
+}
+
+/// In MQTT 3.1.1 the id must be [a token](is_token), as upstream's servers need it to be.
+fn check_client_id(id: &[u8], version: Version) -> Result<(), Malformed> {
     let field = "client ID";
     text(id, field)?;
-    let forbidden = |b: &u8| b.is_ascii_control() || b" .*>".contains(b);
-    match id.iter().any(forbidden) {
+    match id.iter().any(u8::is_ascii_control) || version == Version::V3 && !is_token(id) {
         true => Err(Malformed::Character { field, text: id.to_vec() }),
         false => Ok(()),
     }

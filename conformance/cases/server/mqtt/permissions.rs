@@ -38,11 +38,10 @@ async fn topics_are_checked(cx: Cx) {
     let filters = [
         ("foo/+", 1),
         ("foo/baz", 0x80),
-        ("foo/*", 1),
-        ("foo/*/*", 0x80),
-        ("foo/>", 0x80),
-        ("foo/*/>", 0x80),
-        ("foo/>/*", 0x80),
+        ("foo/+/+", 0x80),
+        ("foo/#", 0x80),
+        ("foo/+/#", 0x80),
+        ("foo/#/+", 0x80),
         ("$MQTT/msgs/#", 0x80),
         ("$MQTT/deliver/pubrel/+", 0x80),
     ];
