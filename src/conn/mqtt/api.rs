@@ -5,7 +5,7 @@ use super::receiver::{Kept, Receiver};
 use crate::base::json;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::text::{go_duration, parse_u64, quote};
-use crate::broker::{Account, Arrival, Endpoint, Hub, Post, Posts, service};
+use crate::broker::{Account, Arrival, CloseReason, Endpoint, Hub, Post, Posts, service};
 use crate::wire::json::Decoder;
 use crate::wire::mqtt::topic::RESERVED;
 use crate::wire::mqtt::{Ack, Reason, Version, kind as packet};
@@ -67,7 +67,8 @@ pub(super) enum ApiError {
 impl ApiError {
     pub(super) const NO_CONSUMER: u32 = 10014;
     pub(super) const NO_MESSAGE: u32 = 10037;
-    pub(super) const NO_SEQUENCE: u32 = 10043;
+    const NO_SEQUENCE: u32 = 10043;
+    const DELETE_FAILED: u32 = 10057;
     pub(super) const STREAM_EXISTS: u32 = 10058;
     pub(super) const NO_STREAM: u32 = 10059;
     pub(super) const WRONG_SEQUENCE: u32 = 10071;
@@ -75,6 +76,13 @@ impl ApiError {
 
     pub(super) fn is(&self, wanted: u32) -> bool {
         matches!(self, Self::Refused { code, .. } if *code == wanted)
+    }
+
+    /// Whether a message to be deleted is gone already.
+    fn is_deleted(&self) -> bool {
+        self.is(Self::NO_SEQUENCE)
+            || matches!(self, Self::Refused { code: Self::DELETE_FAILED, description }
+                if description == "no message found")
     }
 
     /// Whether the stream has a message of that subject already, and keeps only one.
@@ -388,7 +396,10 @@ impl Api {
             }
             (Some(e), _) => client.fail(&e.to_string()),
         }
+        // After a failure that closes the client, an ack would overtake the missing one.
+        let is_open = client.endpoint.closing() != Some(CloseReason::ProtocolViolation);
         match then {
+            Then::Answer(_) | Then::Receive(_) if !is_open => {}
             _ if failure.is_some() && !reason.is_error() => {}
             Then::Nothing | Then::Retained(_) => {}
             Then::Answer(ack) => settled.answers.push(ack.because(reason)),
@@ -509,12 +520,14 @@ impl Api {
             .ok_or_else(|| ApiError::Refused { code: ApiError::NO_MESSAGE, description: none() })
     }
 
-    /// Deletes a message.
+    /// Deletes a message if it is there.
     pub(super) async fn delete(&self, stream: &str, seq: u64) -> Result<(), ApiError> {
         let deletion = Deletion::of(seq);
-        self.request::<Nothing>(kind::DELETE, "STREAM.MSG.DELETE", &[stream], &deletion)
-            .await
-            .map(drop)
+        match self.request::<Nothing>(kind::DELETE, "STREAM.MSG.DELETE", &[stream], &deletion).await
+        {
+            Err(e) if !e.is_deleted() => Err(e),
+            _ => Ok(()),
+        }
     }
 
     /// Deletes the messages that match `filter`; with `below` above 0, only those before it.

@@ -1,6 +1,6 @@
 //! A client's session: its subscriptions, their consumers, and what is on its way to the client.
 
-use super::api::{Api, ApiError, kind, unless};
+use super::api::{Api, ApiError, kind};
 use super::consumers;
 use super::delivery::Routes;
 use super::names::{MESSAGES, RELEASES, SESSIONS, UNRELEASED};
@@ -203,8 +203,7 @@ impl Session {
             0 => return Ok(()),
             seq if !waits => api.delete_only(SESSIONS.0, seq),
             seq => {
-                let deleted = api.delete(SESSIONS.0, seq).await;
-                unless(deleted, ApiError::NO_SEQUENCE).map_err(|e| {
+                api.delete(SESSIONS.0, seq).await.map_err(|e| {
                     let id = &self.id;
                     format!("unable to delete session {id:?} record at sequence {seq}: {e}")
                 })?;

@@ -242,5 +242,5 @@ async fn remove(link: &Link, rest: &mut Unreleased, seqs: Vec<u64>) -> Result<()
     }
     let deleted =
         all(seqs.into_iter().map(|seq| api.delete(UNRELEASED.0, seq)).collect::<Vec<_>>()).await;
-    deleted.into_iter().try_for_each(|deleted| unless(deleted, ApiError::NO_SEQUENCE).map(drop))
+    deleted.into_iter().collect()
 }

@@ -13,6 +13,7 @@ mod monitoring;
 mod packets;
 mod pending;
 mod permissions;
+mod pipelines;
 mod qos2;
 mod retained;
 mod retained_old;
@@ -38,6 +39,7 @@ crate::collect! {
     packets,
     pending,
     permissions,
+    pipelines,
     qos2,
     returns,
     retained,
