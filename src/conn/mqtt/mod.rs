@@ -1,17 +1,35 @@
-//! MQTT clients.
+//! MQTT clients of both versions.
 //!
 //! ```text
 //! connection.rs   the reader: what a client sends, packet by packet
-//! connect.rs      CONNECT, and cleanup after a disconnect
+//! connect.rs      CONNECT
+//! recall.rs       what a returning client has not acked
 //! publish.rs      PUBLISH from a client
+//! unreleased.rs   its messages with QoS 2, until their PUBREL
 //! subscribe.rs    SUBSCRIBE and UNSUBSCRIBE
-//! receiver.rs     PUBLISH to a client
-//! inflight.rs     messages that the client has not acked
+//! routes.rs       the NATS subscriptions and consumers behind them
+//! matches.rs      the retained messages that a SUBSCRIBE gets
+//! leave.rs        DISCONNECT, and the end of a connection
+//! ended.rs        why it ends
+//!
+//! receiver.rs     the endpoint that a client's subscriptions deliver to
+//! delivery.rs     which messages the client gets
+//! outbox.rs       their queue and window
+//! writer.rs       their packets
+//! requests.rs     the client's requests that NATS services may answer
+//!
 //! session.rs      a client's persistent session
-//! consumers.rs    the configurations of its consumers
+//! subs.rs         its subscriptions
+//! record.rs       its stored form
 //! sessions.rs     the sessions of an account
+//! expiry.rs       their deadlines
+//! orphans.rs      those whose server is gone
+//!
+//! extras.rs       the properties of messages, as headers
+//! will.rs         wills
+//! shared.rs       shared subscriptions
 //! retained.rs     retained messages
-//! matches.rs      those that a SUBSCRIBE gets
+//! consumers.rs    the consumers of sessions
 //! streams.rs      the streams that hold all this
 //! api.rs          requests to JetStream
 //! names.rs        stream, subject and header names shared with upstream
