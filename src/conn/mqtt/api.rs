@@ -1,7 +1,7 @@
 //! The JetStream API client through which MQTT persists all its state.
 
+use super::delivery::receiver::{Kept, Receiver};
 use super::names::{MESSAGES, is_name};
-use super::receiver::{Kept, Receiver};
 use crate::base::json;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::text::{go_duration, parse_u64, quote};

@@ -3,8 +3,8 @@
 use super::api::{Api, ApiError, Nothing, kind, unless};
 use super::max_ack_pending;
 use super::names::{DELIVER, DELIVER_RELEASES, MESSAGES, RELEASE, is_name};
+use super::session::subs::Filter;
 use super::streams::NewConsumer;
-use super::subs::Filter;
 use crate::base::duration::GoDuration;
 use crate::config::mqtt::MqttOptions;
 use crate::model::{AckPolicy, ConsumerConfig, DeliverPolicy};

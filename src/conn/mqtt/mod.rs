@@ -1,30 +1,9 @@
 //! MQTT clients of both versions.
 //!
 //! ```text
-//! connection.rs   the reader: what a client sends, packet by packet
-//! connect.rs      CONNECT
-//! recall.rs       what a returning client has not acked
-//! publish.rs      PUBLISH from a client
-//! unreleased.rs   its messages with QoS 2, until their PUBREL
-//! subscribe.rs    SUBSCRIBE and UNSUBSCRIBE
-//! routes.rs       the NATS subscriptions and consumers behind them
-//! matches.rs      the retained messages that a SUBSCRIBE gets
-//! leave.rs        DISCONNECT, and the end of a connection
-//! ended.rs        why it ends
-//!
-//! receiver.rs     the endpoint that a client's subscriptions deliver to
-//! delivery.rs     which messages the client gets
-//! outbox.rs       their queue and window
-//! writer.rs       their packets
-//! requests.rs     the client's requests that NATS services may answer
-//!
-//! session.rs      a client's persistent session
-//! subs.rs         its subscriptions
-//! record.rs       its stored form
-//! sessions.rs     the sessions of an account
-//! expiry.rs       their deadlines
-//! orphans.rs      those whose server is gone
-//!
+//! connection/     the reader: what a client sends, packet by packet
+//! delivery/       what a client gets
+//! session/        sessions, and the state of an account
 //! extras.rs       the properties of messages, as headers
 //! will.rs         wills
 //! shared.rs       shared subscriptions
@@ -40,34 +19,16 @@
 //! with QoS 1 and 2 are in streams, which this part of the server uses like a client of JetStream.
 
 mod api;
-mod connect;
 mod connection;
 mod consumers;
 mod delivery;
-mod ended;
-mod expiry;
 mod extras;
-mod leave;
-mod matches;
 mod names;
-mod orphans;
-mod outbox;
-mod publish;
-mod recall;
-mod receiver;
-mod record;
-mod requests;
 mod retained;
-mod routes;
 mod session;
-mod sessions;
 mod shared;
 mod streams;
-mod subs;
-mod subscribe;
-mod unreleased;
 mod will;
-mod writer;
 
 pub use connection::{serve, serve_upgraded};
 
@@ -77,7 +38,7 @@ use crate::base::lock::{Mutex, Rank};
 use crate::base::{Clock, Mono};
 use crate::broker::{Account, Hub};
 use hashbrown::HashMap;
-use sessions::Sessions;
+use session::table::Sessions;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};

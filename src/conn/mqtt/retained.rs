@@ -7,9 +7,9 @@
 //! later. Expired messages are removed in the same way.
 
 use super::api::{Api, ApiError, Get, Message};
+use super::connection::publish::Message as Published;
 use super::extras::Extras;
 use super::names::{Delivered, RETAINED};
-use super::publish::Message as Published;
 use super::wall_ms;
 use crate::base::Mono;
 use crate::base::limits::MQTT_NAME_MAX;

@@ -6,10 +6,10 @@
 
 use super::api::{ApiError, Get, kind};
 use super::consumers;
+use super::delivery::outbox::{Outbox, Sink};
+use super::delivery::writer::Writer;
 use super::names::{MESSAGES, SESSIONS};
-use super::outbox::{Outbox, Sink};
-use super::sessions::Sessions;
-use super::writer::Writer;
+use super::session::table::Sessions;
 use crate::base::Mono;
 use crate::model::ConsumerConfig;
 use std::collections::BTreeMap;

@@ -6,13 +6,13 @@
 
 use super::api::{ApiError, Get, kind, unless};
 use super::connection::Connection;
-use super::ended::Ended;
+use super::connection::ended::Ended;
+use super::connection::publish::{Cause, Message};
 use super::extras::{Extras, read_properties, write_properties};
 use super::names::{MESSAGES, RETAINED, SESSIONS, WillHeaders};
-use super::publish::{Cause, Message};
 use super::retained::Retained;
 use super::session::Session;
-use super::sessions::Sessions;
+use super::session::table::Sessions;
 use super::wall_ms;
 use crate::auth::authenticator::Who;
 use crate::broker::{Post, Posts};

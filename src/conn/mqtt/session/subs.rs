@@ -1,8 +1,8 @@
 //! The subscriptions of a session.
 
-use super::consumers::LEVEL_ABOVE;
 use crate::base::json::is_zero;
 use crate::base::limits::{MQTT_SESSION_MAX, MQTT_SHARED_MAX};
+use crate::conn::mqtt::consumers::LEVEL_ABOVE;
 use crate::wire::mqtt::topic::{self, Pattern};
 use crate::wire::mqtt::{Malformed, Qos};
 use data_encoding::HEXLOWER;
@@ -12,29 +12,29 @@ use std::collections::BTreeMap;
 
 /// What a client subscribes to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Filter {
-    pub(super) pattern: Pattern,
+pub(crate) struct Filter {
+    pub(crate) pattern: Pattern,
     /// The name of a shared subscription.
-    pub(super) share: Option<Box<str>>,
+    pub(crate) share: Option<Box<str>>,
 }
 
 impl Filter {
     /// Reads a topic filter. Unless the client `shares`, `$share` is a level like any other.
-    pub(super) fn read(text: &str, shares: bool) -> Result<Self, Malformed> {
+    pub(crate) fn read(text: &str, shares: bool) -> Result<Self, Malformed> {
         let (share, text) = if shares { topic::split_share(text)? } else { (None, text) };
         Ok(Self { pattern: topic::to_pattern(text)?, share: share.map(Into::into) })
     }
 
     /// The name of a shared subscription's queue group and consumer. It depends on the filter too:
     /// NATS merges groups of one name across subjects, and MQTT does not.
-    pub(super) fn group(&self) -> Option<String> {
+    pub(crate) fn group(&self) -> Option<String> {
         let hash = Sha256::digest(format!("{}/{}", self.share.as_ref()?, &*self.pattern));
         Some(format!("$MQTT_share_{}", HEXLOWER.encode(&hash[..16])))
     }
 
     /// Subject and id of each NATS subscription that the filter needs: `a/#` also matches `a`.
     /// Without a share, the ids are upstream's.
-    pub(super) fn parts(&self) -> Vec<(&str, String)> {
+    pub(crate) fn parts(&self) -> Vec<(&str, String)> {
         let subject = &*self.pattern;
         let group = self.group().map(|group| format!(" {group}")).unwrap_or_default();
         let mut parts = vec![(subject, format!("{subject}{group}"))];
@@ -54,28 +54,28 @@ impl Filter {
 /// The options of a subscription.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Terms {
+pub(crate) struct Terms {
     /// The granted QoS, which caps that of each message.
-    pub(super) qos: Qos,
+    pub(crate) qos: Qos,
     #[serde(skip_serializing_if = "is_zero")]
-    pub(super) no_local: bool,
+    pub(crate) no_local: bool,
     #[serde(skip_serializing_if = "is_zero")]
-    pub(super) retain_as_published: bool,
+    pub(crate) retain_as_published: bool,
     /// The subscription identifier; 0 if there is none.
     #[serde(skip_serializing_if = "is_zero")]
-    pub(super) id: u32,
+    pub(crate) id: u32,
 }
 
 impl Terms {
     /// Those that MQTT 3.1.1 can express.
-    pub(super) fn plain(qos: Qos) -> Self {
+    pub(crate) fn plain(qos: Qos) -> Self {
         Self { qos, ..Self::default() }
     }
 }
 
 /// The subscriptions of a session.
 #[derive(Debug, Default)]
-pub(super) struct Subs {
+pub(crate) struct Subs {
     all: BTreeMap<Filter, Terms>,
     /// Their size in a record.
     bytes: usize,
@@ -83,18 +83,18 @@ pub(super) struct Subs {
 }
 
 impl Subs {
-    pub(super) fn contains(&self, filter: &Filter) -> bool {
+    pub(crate) fn contains(&self, filter: &Filter) -> bool {
         self.all.contains_key(filter)
     }
 
-    pub(super) fn has_room_for(&self, filter: &Filter) -> bool {
+    pub(crate) fn has_room_for(&self, filter: &Filter) -> bool {
         self.contains(filter)
             || self.bytes + filter.size() <= MQTT_SESSION_MAX
                 && (filter.share.is_none() || self.shared < MQTT_SHARED_MAX)
     }
 
     /// Returns whether anything changed.
-    pub(super) fn insert(&mut self, filter: &Filter, terms: Terms) -> bool {
+    pub(crate) fn insert(&mut self, filter: &Filter, terms: Terms) -> bool {
         let before = self.all.insert(filter.clone(), terms);
         if before.is_none() {
             self.bytes += filter.size();
@@ -104,7 +104,7 @@ impl Subs {
     }
 
     /// Returns whether anything changed.
-    pub(super) fn remove(&mut self, filter: &Filter) -> bool {
+    pub(crate) fn remove(&mut self, filter: &Filter) -> bool {
         let removed = self.all.remove(filter).is_some();
         if removed {
             self.bytes -= filter.size();
@@ -113,11 +113,11 @@ impl Subs {
         removed
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Filter, &Terms)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Filter, &Terms)> {
         self.all.iter()
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 }

@@ -4,9 +4,9 @@
 //! gives the message a reply subject of its own. It never publishes an answer to the response
 //! topic, where the client could aim it at an API.
 
-use super::extras::Extras;
 use crate::base::Mono;
 use crate::base::limits::{MQTT_REQUEST_BYTES_MAX, MQTT_REQUESTS_MAX};
+use crate::conn::mqtt::extras::Extras;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -15,9 +15,9 @@ const LIFE: Duration = Duration::from_secs(2 * 60);
 
 /// A request that may get any number of answers.
 #[derive(Debug)]
-pub(super) struct Request {
-    pub(super) topic: Box<str>,
-    pub(super) correlation: Option<Box<[u8]>>,
+pub(crate) struct Request {
+    pub(crate) topic: Box<str>,
+    pub(crate) correlation: Option<Box<[u8]>>,
     until: Mono,
 }
 
@@ -29,7 +29,7 @@ impl Request {
 
 /// The latest requests of a connection.
 #[derive(Debug, Default)]
-pub(super) struct Requests {
+pub(crate) struct Requests {
     open: VecDeque<Request>,
     /// The number of the oldest one.
     first: u64,
@@ -38,12 +38,12 @@ pub(super) struct Requests {
 
 impl Requests {
     /// Numbers begin at `first`, so that a late answer meets no request of the next connection.
-    pub(super) fn starting_at(first: u64) -> Self {
+    pub(crate) fn starting_at(first: u64) -> Self {
         Self { first, ..Self::default() }
     }
 
     /// Remembers a message if it has a response topic, and returns its number.
-    pub(super) fn add(&mut self, extras: &Extras, now: Mono) -> Option<u64> {
+    pub(crate) fn add(&mut self, extras: &Extras, now: Mono) -> Option<u64> {
         let topic = extras.response_topic()?.into();
         let correlation = extras.correlation_data().map(Into::into);
         let request = Request { topic, correlation, until: now.after(LIFE) };
@@ -61,7 +61,7 @@ impl Requests {
         Some(self.first + self.open.len() as u64 - 1)
     }
 
-    pub(super) fn get(&self, number: u64, now: Mono) -> Option<&Request> {
+    pub(crate) fn get(&self, number: u64, now: Mono) -> Option<&Request> {
         let at = usize::try_from(number.checked_sub(self.first)?).ok()?;
         self.open.get(at).filter(|request| request.until > now)
     }

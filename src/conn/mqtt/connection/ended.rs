@@ -1,9 +1,9 @@
 //! Why a connection ends, and what a client of MQTT 5 is told about it.
 
-use super::api::ApiError;
-use super::connection::Connection;
-use super::session::Unsaved;
+use super::Connection;
 use crate::broker::CloseReason;
+use crate::conn::mqtt::api::ApiError;
+use crate::conn::mqtt::session::Unsaved;
 use crate::wire::mqtt::{Malformed, Property, Reason, Version, answer};
 
 /// Most characters of a reason string.
@@ -11,17 +11,17 @@ const TEXT_MAX: usize = 256;
 
 /// Why a connection ends.
 #[derive(Debug)]
-pub(super) struct Ended {
-    pub(super) close: CloseReason,
+pub(crate) struct Ended {
+    pub(crate) close: CloseReason,
     /// The reason code, if `close` does not tell it.
-    pub(super) reason: Option<Reason>,
+    pub(crate) reason: Option<Reason>,
     /// A line for the log.
-    pub(super) text: Option<String>,
+    pub(crate) text: Option<String>,
 }
 
 impl Ended {
     /// The server refuses to go on.
-    pub(super) fn because(reason: Reason, text: String) -> Self {
+    pub(crate) fn because(reason: Reason, text: String) -> Self {
         Self { close: CloseReason::ProtocolViolation, reason: Some(reason), text: Some(text) }
     }
 }
@@ -57,7 +57,7 @@ impl From<Unsaved> for Ended {
 }
 
 /// The error for a message or packet over `max_payload`.
-pub(super) fn too_large(size: usize, max: usize) -> Ended {
+pub(crate) fn too_large(size: usize, max: usize) -> Ended {
     let text = format!("maximum payload exceeded: {size} vs {max}");
     Ended { text: Some(text), ..CloseReason::MaxPayloadExceeded.into() }
 }
@@ -100,7 +100,7 @@ fn refuses(close: CloseReason, redirects: bool) -> Reason {
 
 impl Connection {
     /// Tells a client of MQTT 5 why the server closes its connection.
-    pub(super) fn say_why(&self, ended: &Ended) {
+    pub(crate) fn say_why(&self, ended: &Ended) {
         if self.version == Version::V3
             || ended.close == CloseReason::ClientClosed && ended.reason.is_none()
         {

@@ -3,13 +3,13 @@
 //! The server that wrote a session's record last keeps its deadlines. Before it acts, it writes the
 //! record again, which fails if another server has taken the session.
 
-use super::api::ApiError;
-use super::names::MESSAGES;
-use super::session::Session;
-use super::sessions::Sessions;
-use super::{AT_ONCE, all, consumers, shared, wall_ms, will};
+use super::Session;
+use super::table::Sessions;
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
+use crate::conn::mqtt::api::ApiError;
+use crate::conn::mqtt::names::MESSAGES;
+use crate::conn::mqtt::{AT_ONCE, all, consumers, shared, wall_ms, will};
 use hashbrown::HashMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ const FAILED: Duration = Duration::from_secs(5);
 
 /// When to [tend](Sessions::tend) which session, by its hash.
 #[derive(Debug)]
-pub(super) struct Deadlines {
+pub(crate) struct Deadlines {
     queue: Mutex<Queue>,
     changed: Notify,
 }
@@ -35,7 +35,7 @@ struct Queue {
 }
 
 impl Deadlines {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { queue: Mutex::new(Rank::Leaf, Queue::default()), changed: Notify::new() }
     }
 
@@ -49,7 +49,7 @@ impl Deadlines {
         }
     }
 
-    pub(super) fn clear(&self, hash: &str) {
+    pub(crate) fn clear(&self, hash: &str) {
         let mut queue = self.queue.lock();
         if let Some((hash, at)) = queue.by_hash.remove_entry(hash) {
             queue.by_time.remove(&(at, hash));
@@ -72,7 +72,7 @@ impl Deadlines {
 
 impl Sessions {
     /// Tends sessions as they come due. Never returns.
-    pub(super) async fn keep_deadlines(self: &Arc<Self>) {
+    pub(crate) async fn keep_deadlines(self: &Arc<Self>) {
         let clock = self.api.hub.env.clock();
         loop {
             let (due, next) = self.deadlines.take_due(clock.now());
@@ -86,12 +86,12 @@ impl Sessions {
         }
     }
 
-    pub(super) fn tend_after(&self, session: &Session, wait: Duration) {
+    pub(crate) fn tend_after(&self, session: &Session, wait: Duration) {
         self.deadlines.set(&session.hash, self.api.hub.env.clock().now().after(wait));
     }
 
     /// Does what is due for a session, and notes when more will be.
-    pub(super) async fn tend(self: &Arc<Self>, session: &Arc<Session>) {
+    pub(crate) async fn tend(self: &Arc<Self>, session: &Arc<Session>) {
         if session.holder().is_some() {
             return self.renew_pulls(session);
         }

@@ -3,11 +3,11 @@
 //! Upstream's servers read all but the field `v5`, and drop it when they take a session over.
 //! Clients can write records, so reading one leaves out whatever no server would have written.
 
-use super::consumers;
-use super::session::{NEVER, State};
 use super::subs::{Filter, Terms};
-use super::will::StoredWill;
+use super::{NEVER, State};
 use crate::base::json::is_zero;
+use crate::conn::mqtt::consumers;
+use crate::conn::mqtt::will::StoredWill;
 use crate::model::ConsumerConfig;
 use crate::wire::mqtt::Qos;
 use crate::wire::mqtt::packet::LENGTH_MAX;
@@ -19,12 +19,12 @@ use std::sync::Arc;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Record {
+pub(crate) struct Record {
     /// The server that wrote it.
     #[serde(skip_serializing_if = "is_zero")]
-    pub(super) origin: String,
+    pub(crate) origin: String,
     #[serde(skip_serializing_if = "is_zero")]
-    pub(super) id: String,
+    pub(crate) id: String,
     #[serde(skip_serializing_if = "is_zero")]
     clean: bool,
     #[serde(skip_serializing_if = "is_zero")]
@@ -75,7 +75,7 @@ struct Sent {
 }
 
 impl Record {
-    pub(super) fn of(origin: &str, id: &str, state: &State) -> Self {
+    pub(crate) fn of(origin: &str, id: &str, state: &State) -> Self {
         let will = state.will.as_deref().cloned();
         let mut v5 = V5 { expiry: state.expiry_s, left: state.left_ms, will, ..V5::default() };
         let mut subs = BTreeMap::new();
@@ -111,17 +111,17 @@ impl Record {
     }
 
     /// Whether a server must act at some time: end the session, or publish its will.
-    pub(super) fn has_deadline(&self) -> bool {
+    pub(crate) fn has_deadline(&self) -> bool {
         self.v5.as_ref().map_or(self.clean, |v5| v5.expiry != NEVER || v5.will.is_some())
     }
 
     /// Whether it has the field that upstream's servers do not write.
-    pub(super) fn is_extended(&self) -> bool {
+    pub(crate) fn is_extended(&self) -> bool {
         self.v5.is_some()
     }
 
     /// The state of the session with this hash.
-    pub(super) fn into_state(self, hash: &str) -> State {
+    pub(crate) fn into_state(self, hash: &str) -> State {
         let is_v5 = self.v5.is_some();
         let plain = V5 { expiry: if self.clean { 0 } else { NEVER }, ..V5::default() };
         let V5 { expiry, left, will, options, shared, sent } = self.v5.unwrap_or(plain);

@@ -2,12 +2,31 @@
 //!
 //! PUBLISH packets, acks and most PUBRELs are handled inline, one batch per read. Packets that need a response
 //! from JetStream are handled one at a time, outside of the thread's batch.
+//!
+//! ```text
+//! connect.rs      CONNECT
+//! recall.rs       what a returning client has not acked
+//! publish.rs      PUBLISH
+//! unreleased.rs   messages with QoS 2, until their PUBREL
+//! subscribe.rs    SUBSCRIBE and UNSUBSCRIBE
+//! routes.rs       the NATS subscriptions and consumers behind them
+//! matches.rs      the retained messages that a SUBSCRIBE gets
+//! leave.rs        DISCONNECT, and the end of a connection
+//! ended.rs        why it ends
+//! ```
+
+mod connect;
+pub(super) mod ended;
+mod leave;
+mod matches;
+pub(super) mod publish;
+mod recall;
+mod routes;
+mod subscribe;
+mod unreleased;
 
 use super::Pace;
-use super::ended::{Ended, too_large};
-use super::publish::Outlet;
-use super::receiver::{Link, Receiver};
-use super::unreleased::Unreleased;
+use super::delivery::receiver::{Link, Receiver};
 use crate::auth::users::ConnectionType;
 use crate::base::limits::{BATCHES_PER_TURN, INPUT_PER_FLUSH, MQTT_CONNECT_MAX, TURN_TIME};
 use crate::base::net::Stream;
@@ -20,9 +39,12 @@ use crate::conn::input::until_closed;
 use crate::conn::websocket::{self, Upgraded};
 use crate::wire::mqtt::answer::PINGRESP;
 use crate::wire::mqtt::{Ack, Malformed, Publish, Reason, Split, Version, Will, kind, split};
+use ended::{Ended, too_large};
+use publish::Outlet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll, ready};
+use unreleased::Unreleased;
 
 /// Upper bound on the bytes of a PUBLISH besides its payload: the longest topic plus framing.
 const HEAD_MAX: usize = 65_535 + 16;
@@ -38,18 +60,18 @@ pub(super) struct Connection {
     pub(super) client: Arc<Receiver>,
     /// `None` before CONNECT.
     pub(super) link: Option<Link>,
-    pub(super) version: Version,
-    pub(super) will: Option<Box<Will>>,
+    version: Version,
+    will: Option<Box<Will>>,
     /// The sequence of the will's stored copy.
     pub(super) stored_will: Option<u64>,
     /// The topics of the client's aliases, from 1 on.
-    pub(super) aliases: Vec<Option<Arc<[u8]>>>,
+    aliases: Vec<Option<Arc<[u8]>>>,
     /// `None` until the client uses QoS 2.
-    pub(super) unreleased: Option<Box<Unreleased>>,
+    unreleased: Option<Box<Unreleased>>,
     /// The answer to a refused message. It waits for those to earlier messages.
-    pub(super) refusal: Option<Ack>,
+    refusal: Option<Ack>,
     /// Whether a subscription may have the option "no local".
-    pub(super) has_no_local: bool,
+    has_no_local: bool,
     /// `reject_qos2_publish`
     pub(super) refuses_qos2: bool,
     /// `downgrade_qos2_subscribe`

@@ -1,26 +1,40 @@
 //! A client's session: its subscriptions, their consumers, and what is on its way to the client.
+//!
+//! ```text
+//! subs.rs      its subscriptions
+//! record.rs    its stored form
+//! table.rs     the sessions of an account
+//! expiry.rs    their deadlines
+//! orphans.rs   those whose server is gone
+//! ```
+
+mod expiry;
+mod orphans;
+mod record;
+pub(super) mod subs;
+pub(super) mod table;
 
 use super::api::{Api, ApiError, kind};
 use super::consumers;
 use super::delivery::Routes;
+use super::delivery::outbox::Outbox;
+use super::delivery::receiver::Receiver;
+use super::delivery::requests::Requests;
+use super::delivery::writer::Aliases;
 use super::names::{MESSAGES, RELEASES, SESSIONS, UNRELEASED};
-use super::outbox::Outbox;
-use super::receiver::Receiver;
-use super::record::Record;
-use super::requests::Requests;
-use super::sessions::Sessions;
 use super::shared::{self, Pulls};
-use super::subs::Subs;
 use super::will::StoredWill;
-use super::writer::Aliases;
 use crate::base::json;
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::long_step;
 use crate::model::{ConsumerConfig, short_hash};
 use crate::wire::json::Decoder;
 use crate::wire::mqtt::connect::is_token;
+use record::Record;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use subs::Subs;
+use table::Sessions;
 use thiserror::Error;
 
 /// The expiry of a session that does not expire.

@@ -1,15 +1,15 @@
 //! SUBSCRIBE and UNSUBSCRIBE.
 
-use super::Pace;
-use super::connection::Connection;
+use super::Connection;
 use super::ended::Ended;
 use super::matches::{Matches, TooMuch};
-use super::outbox::Source;
-use super::receiver::Link;
-use super::subs::{Filter, Terms};
 use crate::base::limits::{MQTT_SESSION_MAX, MQTT_SHARED_MAX};
 use crate::base::text::{go_duration, quote};
 use crate::broker::CloseReason;
+use crate::conn::mqtt::Pace;
+use crate::conn::mqtt::delivery::outbox::Source;
+use crate::conn::mqtt::delivery::receiver::Link;
+use crate::conn::mqtt::session::subs::{Filter, Terms};
 use crate::wire::mqtt::answer::{suback, unsuback};
 use crate::wire::mqtt::subscribe::SendRetained;
 use crate::wire::mqtt::{self, Qos, Reason, Subscribe, Unsubscribe, Version};

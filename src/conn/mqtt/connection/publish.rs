@@ -3,18 +3,18 @@
 //! NATS subscribers get each message with a header that holds its QoS. QoS 1 and 2 messages are
 //! also stored, for the consumers of QoS 1 and 2 subscriptions.
 
-use super::api::{Stored, Then};
-use super::connection::Connection;
+use super::Connection;
 use super::ended::{Ended, too_large};
-use super::extras::Extras;
-use super::names::{self, MESSAGES, RETAINED};
-use super::retained::Retained;
-use super::wall_ms;
 use crate::base::Mono;
 use crate::base::limits::MQTT_ALIASES_MAX;
 use crate::base::text::quote;
 use crate::broker::cache::Scope;
 use crate::broker::{Batch, Post, Publication, Workspace};
+use crate::conn::mqtt::api::{Stored, Then};
+use crate::conn::mqtt::extras::Extras;
+use crate::conn::mqtt::names::{self, MESSAGES, RETAINED};
+use crate::conn::mqtt::retained::Retained;
+use crate::conn::mqtt::wall_ms;
 use crate::wire::mqtt::sparkplug::{self, CERTIFICATES, Event};
 use crate::wire::mqtt::topic;
 use crate::wire::mqtt::{Ack, Malformed, Publish, Qos, Reason, Version, kind};
@@ -24,19 +24,19 @@ use std::sync::Arc;
 
 /// A message of a client.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Message<'a> {
+pub(crate) struct Message<'a> {
     /// The subject of its topic.
-    pub(super) subject: &'a [u8],
-    pub(super) qos: Qos,
-    pub(super) retain: bool,
-    pub(super) payload: &'a [u8],
-    pub(super) extras: &'a Extras,
+    pub(crate) subject: &'a [u8],
+    pub(crate) qos: Qos,
+    pub(crate) retain: bool,
+    pub(crate) payload: &'a [u8],
+    pub(crate) extras: &'a Extras,
 }
 
 impl Message<'_> {
     /// The headers of the server, which all its copies have.
     #[inline]
-    pub(super) fn headers(&self) -> Cow<'static, [u8]> {
+    pub(crate) fn headers(&self) -> Cow<'static, [u8]> {
         let mut block = Cow::Borrowed(names::published(self.qos));
         if self.retain {
             names::mark_retained(block.to_mut());
@@ -49,7 +49,7 @@ impl Message<'_> {
 
     /// The headers of the live copy. It has plain ones too, if they fit into `max_payload`.
     #[inline]
-    pub(super) fn live_headers<'a>(
+    pub(crate) fn live_headers<'a>(
         &self,
         headers: &'a [u8],
         max_payload: Option<usize>,
@@ -68,7 +68,7 @@ impl Message<'_> {
 
 /// What makes the server publish a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Cause {
+pub(crate) enum Cause {
     /// A PUBLISH with QoS 0 or 1, and this packet identifier.
     Packet(u16),
     /// The PUBREL of the unreleased message with this sequence.
@@ -78,16 +78,16 @@ pub(super) enum Cause {
 }
 
 /// The messages of one read, until they are delivered.
-pub(super) struct Outlet<'a> {
-    pub(super) batch: &'a mut Batch,
+pub(crate) struct Outlet<'a> {
+    pub(crate) batch: &'a mut Batch,
     /// Their subjects, headers and payloads.
-    pub(super) messages: Vec<u8>,
-    pub(super) now: Mono,
+    pub(crate) messages: Vec<u8>,
+    pub(crate) now: Mono,
 }
 
 impl Connection {
     /// Handles a PUBLISH.
-    pub(super) fn published(
+    pub(crate) fn published(
         &mut self,
         outlet: &mut Outlet<'_>,
         packet: &Publish<'_>,
@@ -132,7 +132,7 @@ impl Connection {
     }
 
     /// Publishes a message.
-    pub(super) fn publish(
+    pub(crate) fn publish(
         &mut self,
         outlet: &mut Outlet<'_>,
         message: &Message<'_>,
@@ -215,7 +215,7 @@ impl Connection {
 
     /// Drops a message that the client may not publish.
     #[cold]
-    pub(super) fn deny(&mut self, subject: &[u8], qos: Qos, identifier: u16) {
+    pub(crate) fn deny(&mut self, subject: &[u8], qos: Qos, identifier: u16) {
         let problem = format!("Publish Violation - Subject {}", quote(subject));
         self.refuse(&problem, qos, identifier, Reason::NOT_AUTHORIZED);
     }
@@ -232,7 +232,7 @@ impl Connection {
     }
 
     /// Whether `allows` accepts any subject that the account's mappings may turn `subject` into.
-    pub(super) fn any_destination(
+    pub(crate) fn any_destination(
         scope: &Scope<'_>,
         subject: &[u8],
         allows: impl Fn(&[u8]) -> bool,
@@ -244,7 +244,7 @@ impl Connection {
     }
 
     /// Whether the client may publish to the mapped subject `to`.
-    pub(super) fn may_publish(scope: &Scope<'_>, to: &[u8]) -> bool {
+    pub(crate) fn may_publish(scope: &Scope<'_>, to: &[u8]) -> bool {
         !topic::is_reserved(to)
             && scope
                 .permissions
@@ -292,7 +292,7 @@ impl Connection {
     }
 
     /// Publishes a message outside of a batch.
-    pub(super) fn publish_now(&mut self, message: &Message<'_>, cause: Cause) -> Result<(), Ended> {
+    pub(crate) fn publish_now(&mut self, message: &Message<'_>, cause: Cause) -> Result<(), Ended> {
         let hub = self.inner.who.hub.clone();
         let now = hub.env.clock().now();
         let published = Workspace::with(&hub, |_, batch| {

@@ -1,18 +1,18 @@
 //! Handles an MQTT client's CONNECT.
 
-use super::api::ApiError;
-use super::connection::Connection;
+use super::Connection;
 use super::ended::Ended;
-use super::names::SESSIONS;
-use super::receiver::Link;
-use super::requests::Requests;
-use super::session::{Live, NEVER, Session, Unusable};
-use super::sessions::Sessions;
-use super::{max_ack_pending, wall_ms, will};
 use crate::auth::claims::{User, decode};
 use crate::base::limits::{MQTT_ALIASES_MAX, MQTT_RECEIVE_MAX};
 use crate::broker::CloseReason;
 use crate::config::mqtt::MqttOptions;
+use crate::conn::mqtt::api::ApiError;
+use crate::conn::mqtt::delivery::receiver::Link;
+use crate::conn::mqtt::delivery::requests::Requests;
+use crate::conn::mqtt::names::SESSIONS;
+use crate::conn::mqtt::session::table::Sessions;
+use crate::conn::mqtt::session::{Live, NEVER, Session, Unusable};
+use crate::conn::mqtt::{max_ack_pending, wall_ms, will};
 use crate::wire::connect::Connect as Options;
 use crate::wire::mqtt::answer::{code, connack, connack5};
 use crate::wire::mqtt::{Connect, Property, Reason, Refused, Version};

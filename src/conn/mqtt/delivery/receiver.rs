@@ -1,16 +1,16 @@
 //! The output of an MQTT client: the endpoint that its subscriptions deliver to.
 
-use super::api::{Stored, Then};
-use super::delivery::Delivery;
-use super::names::{RELEASE, release};
-use super::session::{Live, Session, State};
-use super::sessions::Sessions;
+use super::Delivery;
 use super::writer::{Peer, Writer};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::net::Stream;
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::{Arrival, CloseReason, Endpoint, Hears, Hub, Posts, Service};
+use crate::conn::mqtt::api::{Stored, Then};
+use crate::conn::mqtt::names::{RELEASE, release};
+use crate::conn::mqtt::session::table::Sessions;
+use crate::conn::mqtt::session::{Live, Session, State};
 use crate::wire::mqtt::{Ack, Connect, Reason, answer, kind};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -19,8 +19,8 @@ use tokio::sync::Notify;
 
 /// The output of an MQTT client.
 #[derive(Debug)]
-pub(super) struct Receiver {
-    pub(super) endpoint: Arc<Endpoint>,
+pub(crate) struct Receiver {
+    pub(crate) endpoint: Arc<Endpoint>,
     hub: Arc<Hub>,
     /// Set by the CONNECT.
     peer: OnceLock<Peer>,
@@ -35,19 +35,19 @@ pub(super) struct Receiver {
     /// Whether the client has sent a DISCONNECT.
     has_disconnected: AtomicBool,
     /// Notified when the connection has let go of its session, and its will is published.
-    pub(super) gone: Notify,
+    pub(crate) gone: Notify,
 }
 
 /// The session of a connection.
 #[derive(Clone, Debug)]
-pub(super) struct Link {
-    pub(super) sessions: Arc<Sessions>,
-    pub(super) session: Arc<Session>,
+pub(crate) struct Link {
+    pub(crate) sessions: Arc<Sessions>,
+    pub(crate) session: Arc<Session>,
 }
 
 /// The outcome of storing a message until its PUBREL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kept {
+pub(crate) enum Kept {
     /// It has this sequence.
     At(u64),
     /// The stream has an earlier message with its identifier.
@@ -58,7 +58,7 @@ pub(super) enum Kept {
 
 impl Receiver {
     /// The output of a connection over `stream`.
-    pub(super) fn new(cid: u64, stream: Stream, hub: &Arc<Hub>) -> Arc<Self> {
+    pub(crate) fn new(cid: u64, stream: Stream, hub: &Arc<Hub>) -> Arc<Self> {
         Arc::new_cyclic(|me: &Weak<Self>| {
             let service: Weak<dyn Service> = me.clone();
             Self {
@@ -76,40 +76,40 @@ impl Receiver {
     }
 
     /// Notes what the client takes.
-    pub(super) fn meet(&self, connect: &Connect) {
+    pub(crate) fn meet(&self, connect: &Connect) {
         // A connection has one CONNECT.
         let _ = self.peer.set(Peer::of(connect));
     }
 
     /// What the client takes; before its CONNECT, as in MQTT 3.1.1.
     #[inline]
-    pub(super) fn peer(&self) -> Peer {
+    pub(crate) fn peer(&self) -> Peer {
         self.peer.get().copied().unwrap_or_else(|| Peer::of(&Connect::default()))
     }
 
     /// Attaches the client's session.
-    pub(super) fn enter(&self, link: Link) {
+    pub(crate) fn enter(&self, link: Link) {
         let _ = self.link.set(link);
     }
 
-    pub(super) fn note_disconnect(&self) {
+    pub(crate) fn note_disconnect(&self) {
         self.has_disconnected.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn has_disconnected(&self) -> bool {
+    pub(crate) fn has_disconnected(&self) -> bool {
         self.has_disconnected.load(Ordering::Relaxed)
     }
 
-    pub(super) fn max_inflight(&self) -> u16 {
+    pub(crate) fn max_inflight(&self) -> u16 {
         self.max_inflight.load(Ordering::Relaxed)
     }
 
-    pub(super) fn set_max_inflight(&self, max: u16) {
+    pub(crate) fn set_max_inflight(&self, max: u16) {
         self.max_inflight.store(max, Ordering::Relaxed);
     }
 
     /// Sends one of the packets that only a server sends, unless it is too large for the client.
-    pub(super) fn send(&self, packet: &[u8]) {
+    pub(crate) fn send(&self, packet: &[u8]) {
         if packet.len() <= self.peer().packet_max {
             self.endpoint.out.send_bytes(&self.endpoint, packet);
             self.trace(|| answer::describe(packet));
@@ -117,7 +117,7 @@ impl Receiver {
     }
 
     /// Sends acks in one write.
-    pub(super) fn send_acks(&self, acks: &[Ack]) {
+    pub(crate) fn send_acks(&self, acks: &[Ack]) {
         let (version, mut out) = (self.peer().version, Vec::with_capacity(4 * acks.len()));
         for ack in acks {
             ack.write(version, &mut out);
@@ -130,7 +130,7 @@ impl Receiver {
 
     /// Logs a packet that is sent, if the connection is traced.
     #[inline]
-    pub(super) fn trace(&self, line: impl FnOnce() -> String) {
+    pub(crate) fn trace(&self, line: impl FnOnce() -> String) {
         if self.endpoint.flags() & flag::TRACE != 0
             && let Some(owner) = self.endpoint.owner()
         {
@@ -138,25 +138,25 @@ impl Receiver {
         }
     }
 
-    pub(super) fn log_error(&self, text: &str) {
+    pub(crate) fn log_error(&self, text: &str) {
         self.hub.log.error(format_args!("{} - {text}", self.endpoint.label()));
     }
 
     /// Logs the error and closes the connection.
-    pub(super) fn fail(&self, text: &str) {
+    pub(crate) fn fail(&self, text: &str) {
         if self.endpoint.close(CloseReason::ProtocolViolation) {
             self.log_error(text);
         }
     }
 
     /// Counts a message of the client that awaits its stream's ack.
-    pub(super) fn owe(&self) {
+    pub(crate) fn owe(&self) {
         self.owed.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Completes `count` stores, successful or not: sends their acks, and wakes the reader if none
     /// is left.
-    pub(super) fn paid(&self, count: u32, answers: &[Ack], kept: &[(u16, Kept)]) {
+    pub(crate) fn paid(&self, count: u32, answers: &[Ack], kept: &[(u16, Kept)]) {
         if !kept.is_empty() {
             self.kept.lock().extend_from_slice(kept);
         }
@@ -167,17 +167,17 @@ impl Receiver {
     }
 
     /// What became of the client's messages with QoS 2 since the last call.
-    pub(super) fn take_kept(&self) -> Vec<(u16, Kept)> {
+    pub(crate) fn take_kept(&self) -> Vec<(u16, Kept)> {
         std::mem::take(&mut self.kept.lock())
     }
 
     /// Whether all messages of the client are stored.
-    pub(super) fn is_settled(&self) -> bool {
+    pub(crate) fn is_settled(&self) -> bool {
         self.owed.load(Ordering::SeqCst) == 0
     }
 
     /// Waits until `is_done` or the client closes. Only its reader may call this.
-    pub(super) async fn until(&self, is_done: impl Fn() -> bool) {
+    pub(crate) async fn until(&self, is_done: impl Fn() -> bool) {
         std::future::poll_fn(|cx| {
             self.endpoint.set_reader(cx.waker());
             match is_done() || self.endpoint.closing().is_some() {
@@ -190,7 +190,7 @@ impl Receiver {
 
     /// Lets `work` change what is on its way to the client, and then sends all that may leave.
     /// `None` if the client does not have its session.
-    pub(super) fn deliver<T>(
+    pub(crate) fn deliver<T>(
         self: &Arc<Self>,
         posts: &mut Posts,
         work: impl FnOnce(&mut Delivery<'_>) -> T,
@@ -216,7 +216,7 @@ impl Receiver {
     }
 
     /// Like [`Self::deliver`], outside of a batch.
-    pub(super) fn deliver_now<T>(
+    pub(crate) fn deliver_now<T>(
         self: &Arc<Self>,
         work: impl FnOnce(&mut Delivery<'_>) -> T,
     ) -> Option<T> {
@@ -227,7 +227,7 @@ impl Receiver {
     }
 
     /// Handles the client's PUBACKs, PUBRECs and PUBCOMPs.
-    pub(super) fn confirmed(self: &Arc<Self>, acks: &[Ack], posts: &mut Posts) {
+    pub(crate) fn confirmed(self: &Arc<Self>, acks: &[Ack], posts: &mut Posts) {
         self.deliver(posts, |Delivery { session, outbox, writer, .. }| {
             for &Ack { kind, identifier, reason } in acks {
                 if kind == kind::PUBCOMP {

@@ -3,14 +3,14 @@
 //! Each filter gets its own copy of a message. All copies are charged by the sizes in the index,
 //! before anything is loaded.
 
-use super::extras::Extras;
-use super::retained::{Entry, Retained};
-use super::sessions::Sessions;
-use super::subs::Terms;
-use super::writer::Outgoing;
-use super::{AT_ONCE, Pace, all};
 use crate::auth::permissions::Checker;
 use crate::conn::client::Client;
+use crate::conn::mqtt::delivery::writer::Outgoing;
+use crate::conn::mqtt::extras::Extras;
+use crate::conn::mqtt::retained::{Entry, Retained};
+use crate::conn::mqtt::session::subs::Terms;
+use crate::conn::mqtt::session::table::Sessions;
+use crate::conn::mqtt::{AT_ONCE, Pace, all};
 use crate::wire::mqtt::{Qos, topic};
 use crate::wire::subject::has_wildcard;
 use hashbrown::HashMap;

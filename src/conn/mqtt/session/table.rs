@@ -1,17 +1,8 @@
 //! The sessions of an account, and their takeover by new connections.
 
-use super::api::{Api, ApiError, Get, OURS, unless};
-use super::ended::Ended;
 use super::expiry::Deadlines;
-use super::extras::Extras;
-use super::names::{DELIVER, MESSAGES, RETAINED, SESSIONS, published_qos, was_retained};
 use super::orphans::Watch;
-use super::publish::Message;
-use super::receiver::Receiver;
-use super::retained::{Index, Retained};
-use super::session::{Session, Unusable, read_record};
-use super::streams::{self, Wanted};
-use super::{Pace, wall_ms};
+use super::{Session, Unusable, read_record};
 use crate::auth::authenticator::Authenticator;
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
@@ -21,6 +12,17 @@ use crate::broker::{
     Account, Arrival, CloseReason, Hears, Keeper, Posts, Service, Subscription, service,
 };
 use crate::conn::context::Context;
+use crate::conn::mqtt::api::{Api, ApiError, Get, OURS, unless};
+use crate::conn::mqtt::connection::ended::Ended;
+use crate::conn::mqtt::connection::publish::Message;
+use crate::conn::mqtt::delivery::receiver::Receiver;
+use crate::conn::mqtt::extras::Extras;
+use crate::conn::mqtt::names::{
+    DELIVER, MESSAGES, RETAINED, SESSIONS, published_qos, was_retained,
+};
+use crate::conn::mqtt::retained::{Index, Retained};
+use crate::conn::mqtt::streams::{self, Wanted};
+use crate::conn::mqtt::{Pace, wall_ms};
 use crate::model::short_hash;
 use crate::wire::json::Decoder;
 use crate::wire::mqtt::Reason;
@@ -39,17 +41,17 @@ const DEFAULT_API_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The MQTT state of one account.
 #[derive(Debug)]
-pub(super) struct Sessions {
-    pub(super) ctx: Arc<Context>,
-    pub(super) api: Api,
-    pub(super) retained: Index,
+pub(crate) struct Sessions {
+    pub(crate) ctx: Arc<Context>,
+    pub(crate) api: Api,
+    pub(crate) retained: Index,
     /// The token of the domain in subjects of sessions, with its dot.
-    pub(super) domain: String,
+    pub(crate) domain: String,
     /// The prefix of the reply subjects of clients' requests.
-    pub(super) replies: String,
+    pub(crate) replies: String,
     listens: Once,
-    pub(super) deadlines: Deadlines,
-    pub(super) watch: Watch,
+    pub(crate) deadlines: Deadlines,
+    pub(crate) watch: Watch,
     table: Mutex<Table>,
 }
 
@@ -74,7 +76,7 @@ impl Sessions {
     ///
     /// # Errors
     /// If JetStream refuses, or does not answer.
-    pub(super) async fn open(
+    pub(crate) async fn open(
         ctx: &Arc<Context>,
         account: &Arc<Account>,
     ) -> Result<Arc<Self>, String> {
@@ -167,12 +169,12 @@ impl Sessions {
     }
 
     /// Subscribes to the answers for clients of MQTT 5, if that is not done yet.
-    pub(super) fn listen_for_replies(&self) {
+    pub(crate) fn listen_for_replies(&self) {
         self.listens.call_once(|| self.listen(&format!("{}*.*", self.replies), REPLIES));
     }
 
     /// A subject in the stream of sessions.
-    pub(super) fn subject(&self, rest: &str) -> String {
+    pub(crate) fn subject(&self, rest: &str) -> String {
         format!("{}{}{rest}", SESSIONS.1, self.domain)
     }
 
@@ -183,7 +185,7 @@ impl Sessions {
     }
 
     /// Reserves a client id for a new connection, waiting briefly if its session is busy.
-    pub(super) async fn reserve(self: &Arc<Self>, id: &str) -> Result<Reserved, Ended> {
+    pub(crate) async fn reserve(self: &Arc<Self>, id: &str) -> Result<Reserved, Ended> {
         let clock = self.ctx.hub.env.clock();
         for _ in 0..ATTEMPTS.0 {
             let flaps = {
@@ -211,7 +213,7 @@ impl Sessions {
     }
 
     /// Reserves a client id, unless its session is busy.
-    pub(super) fn try_reserve(self: &Arc<Self>, id: &str) -> Option<Reserved> {
+    pub(crate) fn try_reserve(self: &Arc<Self>, id: &str) -> Option<Reserved> {
         let is_free = self.table.lock().busy.insert(id.to_owned());
         is_free.then(|| Reserved { sessions: self.clone(), id: id.to_owned() })
     }
@@ -220,7 +222,7 @@ impl Sessions {
     ///
     /// # Errors
     /// If another client is taking it over or has done so.
-    pub(super) fn reserve_own(
+    pub(crate) fn reserve_own(
         self: &Arc<Self>,
         session: &Session,
         client: &Arc<Receiver>,
@@ -232,7 +234,7 @@ impl Sessions {
     }
 
     /// The session of a client id: the one in memory or the one in the stream.
-    pub(super) async fn find(&self, id: &str) -> Result<Option<Arc<Session>>, Unusable> {
+    pub(crate) async fn find(&self, id: &str) -> Result<Option<Arc<Session>>, Unusable> {
         let hash = short_hash(id);
         if let Some(known) = self.by_hash(&hash) {
             return if known.id == id { Ok(Some(known)) } else { Err(Unusable::Collision) };
@@ -255,32 +257,32 @@ impl Sessions {
         Ok(Some(Arc::new(session)))
     }
 
-    pub(super) fn by_hash(&self, hash: &str) -> Option<Arc<Session>> {
+    pub(crate) fn by_hash(&self, hash: &str) -> Option<Arc<Session>> {
         self.table.lock().by_hash.get(hash).cloned()
     }
 
     /// Whether this server holds the session.
-    pub(super) fn has(&self, session: &Arc<Session>) -> bool {
+    pub(crate) fn has(&self, session: &Arc<Session>) -> bool {
         self.by_hash(&session.hash).is_some_and(|known| Arc::ptr_eq(&known, session))
     }
 
-    pub(super) fn add(&self, session: &Arc<Session>) {
+    pub(crate) fn add(&self, session: &Arc<Session>) {
         self.table.lock().by_hash.insert(session.hash.clone(), session.clone());
     }
 
-    pub(super) fn remove(&self, session: &Session) {
+    pub(crate) fn remove(&self, session: &Session) {
         self.table.lock().by_hash.remove(&session.hash);
         self.deadlines.clear(&session.hash);
     }
 
     /// Forgets a session whose record may differ from the memory, and may still be this server's.
-    pub(super) fn abandon(&self, session: &Session) {
+    pub(crate) fn abandon(&self, session: &Session) {
         self.remove(session);
         self.watch.search_again();
     }
 
     /// Notes that a client lost its session to another one.
-    pub(super) fn replaced(&self, id: &str) {
+    pub(crate) fn replaced(&self, id: &str) {
         let now = self.ctx.hub.env.clock().now();
         let mut table = self.table.lock();
         table.replaced.retain(|_, at| now.since(*at) <= JAIL);
@@ -288,12 +290,12 @@ impl Sessions {
     }
 
     /// Clears the takeover record of a client id after a disconnect.
-    pub(super) fn left(&self, id: &str) {
+    pub(crate) fn left(&self, id: &str) {
         self.table.lock().replaced.remove(id);
     }
 
     /// Tells other servers again that this one has written a record at `seq` or later.
-    pub(super) fn announce(&self, hash: &str, seq: u64) {
+    pub(crate) fn announce(&self, hash: &str, seq: u64) {
         let subject = format!("{}SP.{hash}.{OURS}", self.api.inbox());
         let domain = self.domain.trim_end_matches('.');
         let ack = serde_json::json!({ "stream": SESSIONS.0, "seq": seq, "domain": domain });
@@ -356,7 +358,7 @@ impl Sessions {
     }
 
     /// Removes retained messages whose publisher may not publish them any more.
-    pub(super) async fn review_retained(&self, users: &Authenticator) {
+    pub(crate) async fn review_retained(&self, users: &Authenticator) {
         let mut pace = Pace::new(self.api.hub.env.clock());
         for (subject, source) in self.retained.sources() {
             if !users.may_publish(&source, &subject)
@@ -374,7 +376,7 @@ impl Sessions {
     }
 
     /// Applies `max_ack_pending` to all clients.
-    pub(super) fn set_max_inflight(&self, max: u16) {
+    pub(crate) fn set_max_inflight(&self, max: u16) {
         let sessions: Vec<Arc<Session>> = self.table.lock().by_hash.values().cloned().collect();
         for client in sessions.iter().filter_map(|session| session.holder()) {
             client.set_max_inflight(max);
@@ -421,7 +423,7 @@ impl Keeper for Sessions {
 }
 
 /// A guard that grants exclusive access to a session.
-pub(super) struct Reserved {
+pub(crate) struct Reserved {
     sessions: Arc<Sessions>,
     id: String,
 }

@@ -1,13 +1,13 @@
 //! Handles a DISCONNECT, and lets go of the session when a connection ends.
 
+use super::Connection;
 use super::connect::capped_expiry;
-use super::connection::Connection;
 use super::ended::Ended;
-use super::names::SESSIONS;
-use super::receiver::Link;
-use super::wall_ms;
 use crate::broker::{CloseReason, Posts};
 use crate::conn::context::Phase;
+use crate::conn::mqtt::delivery::receiver::Link;
+use crate::conn::mqtt::names::SESSIONS;
+use crate::conn::mqtt::wall_ms;
 use crate::wire::mqtt::{Disconnect, Malformed, Reason};
 use std::sync::Weak;
 

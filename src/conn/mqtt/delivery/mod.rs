@@ -4,19 +4,28 @@
 //! publisher's thread. With QoS 1 or 2, a second subscription receives the deliveries of a
 //! consumer. A message takes one of the two paths: the consumer if both publisher and subscriber
 //! use QoS 1 or 2, otherwise the direct one.
+//!
+//! ```text
+//! receiver.rs   the endpoint that a client's subscriptions deliver to
+//! outbox/       the queue and the window
+//! writer.rs     the packets
+//! requests.rs   the client's requests that NATS services may answer
+//! ```
+
+pub(super) mod outbox;
+pub(super) mod receiver;
+pub(super) mod requests;
+pub(super) mod writer;
 
 use super::extras::Extras;
 use super::names::{
     Delivered, MESSAGES, RELEASES, has_only_qos, is_from, published_qos, released, was_retained,
 };
-use super::outbox::{Outbox, Sink, Source};
-use super::requests::Requests;
 use super::session::Session;
-use super::sessions::Sessions;
+use super::session::subs::Terms;
+use super::session::table::Sessions;
 use super::shared::Pulls;
-use super::subs::Terms;
 use super::wall_ms;
-use super::writer::{Outgoing, Writer};
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::{Arrival, CloseReason};
@@ -24,8 +33,11 @@ use crate::wire::mqtt::sparkplug::{self, Event};
 use crate::wire::mqtt::{Property, Qos, Version, topic};
 use crate::wire::subject;
 use hashbrown::HashMap;
+use outbox::{Outbox, Sink, Source};
+use requests::Requests;
 use std::borrow::Cow;
 use std::sync::Arc;
+use writer::{Outgoing, Writer};
 
 /// The routes of a connection, by subscription id.
 pub(super) type Routes = HashMap<Box<[u8]>, Route>;

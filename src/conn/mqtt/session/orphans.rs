@@ -1,12 +1,12 @@
 //! Takes over the deadlines of sessions that no server keeps: after a restart those of this server,
 //! and those of other servers that have stopped answering.
 
-use super::api::{ApiError, Get, unless};
-use super::names::{SESSIONS, is_name};
-use super::session::{Session, read_record};
-use super::sessions::Sessions;
-use super::{Pace, all, wall_ms};
+use super::table::Sessions;
+use super::{Session, read_record};
 use crate::base::lock::{Mutex, Rank};
+use crate::conn::mqtt::api::{ApiError, Get, unless};
+use crate::conn::mqtt::names::{SESSIONS, is_name};
+use crate::conn::mqtt::{Pace, all, wall_ms};
 use crate::wire::mqtt::connect::is_client_id;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ const SERVERS_MAX: usize = 1024;
 
 /// The other servers that hold sessions with deadlines.
 #[derive(Debug)]
-pub(super) struct Watch {
+pub(crate) struct Watch {
     servers: Mutex<BTreeMap<String, Watched>>,
     /// The stream may have sessions of this server that are not in memory.
     needs_search: AtomicBool,
@@ -38,7 +38,7 @@ struct Watched {
 }
 
 impl Watch {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             servers: Mutex::new(Rank::Leaf, BTreeMap::new()),
             needs_search: AtomicBool::new(false),
@@ -46,12 +46,12 @@ impl Watch {
     }
 
     /// Has the next round search the stream.
-    pub(super) fn search_again(&self) {
+    pub(crate) fn search_again(&self) {
         self.needs_search.store(true, Ordering::Relaxed);
     }
 
     /// Starts watching a server, which must be one that answers pings.
-    pub(super) fn add(&self, server: &str) {
+    pub(crate) fn add(&self, server: &str) {
         let mut servers = self.servers.lock();
         if !servers.contains_key(server) && servers.len() < SERVERS_MAX && is_name(server) {
             servers.insert(server.to_owned(), Watched::default());
@@ -65,7 +65,7 @@ impl Watch {
 
 impl Sessions {
     /// Looks for orphans now and then. Never returns.
-    pub(super) async fn watch_servers(self: &Arc<Self>) {
+    pub(crate) async fn watch_servers(self: &Arc<Self>) {
         let clock = self.api.hub.env.clock();
         clock.sleep(FIRST_ROUND).await;
         loop {

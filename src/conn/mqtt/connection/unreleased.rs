@@ -4,16 +4,16 @@
 //! keeps them in memory, so that it handles the PUBRELs of one read together: it publishes their
 //! messages, waits until those are stored, removes the unreleased copies, and sends the PUBCOMPs.
 
-use super::all;
-use super::api::{ApiError, Get, Stored, Then, unless};
-use super::connection::Connection;
+use super::Connection;
 use super::ended::{Ended, too_large};
-use super::extras::Extras;
-use super::names::{UNRELEASED, read_unreleased, unreleased};
 use super::publish::{Cause, Message, Outlet};
-use super::receiver::{Kept, Link};
 use crate::base::Mono;
 use crate::base::limits::{MQTT_RECEIVE_MAX, MQTT_UNRELEASED_MAX};
+use crate::conn::mqtt::all;
+use crate::conn::mqtt::api::{ApiError, Get, Stored, Then, unless};
+use crate::conn::mqtt::delivery::receiver::{Kept, Link};
+use crate::conn::mqtt::extras::Extras;
+use crate::conn::mqtt::names::{UNRELEASED, read_unreleased, unreleased};
 use crate::wire::mqtt::{Ack, Malformed, Publish, Reason, Version, kind, topic};
 use hashbrown::HashMap;
 

@@ -3,16 +3,16 @@
 //! The consumers would repeat those deliveries only after `ack_wait`. So the outbox is paused, each
 //! of them gets a NAK, and the outbox starts again when they have come.
 
-use super::all;
-use super::api::{Api, Get, kind};
-use super::connection::Connection;
+use super::Connection;
 use super::ended::Ended;
 use super::matches;
-use super::names::{MESSAGES, RELEASES};
-use super::outbox::{Progress, Source};
-use super::receiver::Link;
 use super::subscribe::Asked;
 use crate::broker::Posts;
+use crate::conn::mqtt::all;
+use crate::conn::mqtt::api::{Api, Get, kind};
+use crate::conn::mqtt::delivery::outbox::{Progress, Source};
+use crate::conn::mqtt::delivery::receiver::Link;
+use crate::conn::mqtt::names::{MESSAGES, RELEASES};
 use crate::model::ConsumerConfig;
 use serde::Deserialize;
 use std::time::Duration;

@@ -1,13 +1,13 @@
 //! Encodes the packets for one client, within the limits of its CONNECT.
 
-use super::api::Api;
-use super::extras::Extras;
 use super::outbox::Sink;
 use super::receiver::Receiver;
-use super::wall_ms;
 use crate::base::Mono;
 use crate::base::limits::{INPUT_PER_FLUSH, MQTT_ALIASES_MAX};
 use crate::broker::Posts;
+use crate::conn::mqtt::api::Api;
+use crate::conn::mqtt::extras::Extras;
+use crate::conn::mqtt::wall_ms;
 use crate::wire::mqtt::packet::LENGTH_MAX;
 use crate::wire::mqtt::properties::Varint;
 use crate::wire::mqtt::{Ack, Connect, Properties, Property, Publish, Qos, Version, kind};
@@ -16,15 +16,15 @@ use std::borrow::Cow;
 
 /// What a client's CONNECT says about the packets that it takes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Peer {
-    pub(super) version: Version,
-    pub(super) packet_max: usize,
-    pub(super) receive_max: u16,
+pub(crate) struct Peer {
+    pub(crate) version: Version,
+    pub(crate) packet_max: usize,
+    pub(crate) receive_max: u16,
     alias_max: u16,
 }
 
 impl Peer {
-    pub(super) fn of(connect: &Connect) -> Self {
+    pub(crate) fn of(connect: &Connect) -> Self {
         Self {
             version: connect.version,
             packet_max: connect.packet_max.map_or(LENGTH_MAX, |max| LENGTH_MAX.min(max as usize)),
@@ -54,22 +54,22 @@ impl Peer {
 
 /// A message as one subscription gets it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Outgoing<'a> {
-    pub(super) topic: Cow<'a, [u8]>,
-    pub(super) payload: Cow<'a, [u8]>,
-    pub(super) extras: Extras,
-    pub(super) qos: Qos,
-    pub(super) retain: bool,
+pub(crate) struct Outgoing<'a> {
+    pub(crate) topic: Cow<'a, [u8]>,
+    pub(crate) payload: Cow<'a, [u8]>,
+    pub(crate) extras: Extras,
+    pub(crate) qos: Qos,
+    pub(crate) retain: bool,
     /// The subscription identifier; 0 if there is none.
-    pub(super) id: u32,
+    pub(crate) id: u32,
 }
 
 impl Outgoing<'_> {
-    pub(super) fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.topic.len() + self.payload.len() + self.extras.properties().bytes().len()
     }
 
-    pub(super) fn into_owned(self) -> Outgoing<'static> {
+    pub(crate) fn into_owned(self) -> Outgoing<'static> {
         let Self { topic, payload, extras, qos, retain, id } = self;
         let (topic, payload) = (topic.into_owned().into(), payload.into_owned().into());
         Outgoing { topic, payload, extras, qos, retain, id }
@@ -77,14 +77,14 @@ impl Outgoing<'_> {
 }
 
 /// The topic aliases that the server has given out on a connection. The first topics get them.
-pub(super) type Aliases = HashMap<Box<[u8]>, u16>;
+pub(crate) type Aliases = HashMap<Box<[u8]>, u16>;
 
 /// The output of one step. It exists under the session's lock, so packets leave in their order.
-pub(super) struct Writer<'a> {
-    pub(super) client: &'a Receiver,
-    pub(super) api: &'a Api,
-    pub(super) posts: &'a mut Posts,
-    pub(super) peer: Peer,
+pub(crate) struct Writer<'a> {
+    pub(crate) client: &'a Receiver,
+    pub(crate) api: &'a Api,
+    pub(crate) posts: &'a mut Posts,
+    pub(crate) peer: Peer,
     aliases: &'a mut Aliases,
     out: Vec<u8>,
     /// Room for the properties of one packet.
@@ -92,7 +92,7 @@ pub(super) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         client: &'a Receiver,
         api: &'a Api,
         posts: &'a mut Posts,
@@ -102,13 +102,13 @@ impl<'a> Writer<'a> {
         Self { client, api, posts, peer: client.peer(), aliases, out, properties }
     }
 
-    pub(super) fn write_ack(&mut self, ack: Ack) {
+    pub(crate) fn write_ack(&mut self, ack: Ack) {
         ack.write(self.peer.version, &mut self.out);
         self.client.trace(|| format!("{} pi={}", ack.name(), ack.identifier));
     }
 
     /// Sends what was written.
-    pub(super) fn flush(&mut self) {
+    pub(crate) fn flush(&mut self) {
         if !self.out.is_empty() {
             self.client.endpoint.out.send_bytes(&self.client.endpoint, &self.out);
             self.out.clear();

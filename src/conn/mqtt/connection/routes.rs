@@ -4,16 +4,16 @@
 //! second subscription for the consumer's deliveries. `a/#` also matches `a`, so it becomes two
 //! such filters, `a.>` and `a`.
 
-use super::api::{Api, ApiError};
-use super::connection::Connection;
-use super::delivery::{Route, Way};
-use super::names::{DELIVER, MESSAGES, RELEASES};
-use super::outbox::Source;
-use super::receiver::Link;
-use super::subs::{Filter, Terms};
-use super::{consumers, shared};
+use super::Connection;
 use crate::base::limits::MQTT_CONSUMERS_MAX;
 use crate::broker::Posts;
+use crate::conn::mqtt::api::{Api, ApiError};
+use crate::conn::mqtt::delivery::outbox::Source;
+use crate::conn::mqtt::delivery::receiver::Link;
+use crate::conn::mqtt::delivery::{Route, Way};
+use crate::conn::mqtt::names::{DELIVER, MESSAGES, RELEASES};
+use crate::conn::mqtt::session::subs::{Filter, Terms};
+use crate::conn::mqtt::{consumers, shared};
 use crate::model::ConsumerConfig;
 use crate::wire::mqtt::{Reason, Version};
 

@@ -1,0 +1,312 @@
+//! The messages on their way to a client: a queue in front of a window of unacked packets.
+//!
+//! Messages leave in the order in which they came, and keep their packet identifier until the
+//! client acks them, also on a later connection. The streams have every message with QoS 1 or 2, so
+//! the outbox holds one only while it waits for the window, and only up to a limit. For any other
+//! it keeps the place in the queue, and has the consumer deliver it again.
+
+mod returning;
+mod tables;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use returning::Progress;
+
+use super::writer::Outgoing;
+use crate::base::Mono;
+use crate::base::limits::MQTT_QUEUE_MAX;
+use crate::wire::mqtt::Qos;
+use hashbrown::HashMap;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Bytes that an entry counts besides its message.
+const ENTRY_SIZE: usize = 256;
+
+/// The connection, as the outbox sees it.
+pub(crate) trait Sink {
+    /// Most packets that the client may leave unacked.
+    fn window(&self) -> usize;
+    fn now(&self) -> Mono;
+    /// Whether packets are sent again on the same connection. MQTT 5 forbids that.
+    fn repeats(&self) -> bool;
+    /// Sends a PUBLISH. Returns false if the client cannot get this message.
+    fn publish(&mut self, message: &Outgoing<'_>, identifier: u16, dup: bool) -> bool;
+    /// Sends a PUBREL.
+    fn release(&mut self, identifier: u16);
+    /// Tells a consumer that its delivery with this ack subject is done.
+    fn ack(&mut self, subject: &[u8]);
+    /// Has a consumer repeat its delivery with this ack subject.
+    fn nak(&mut self, subject: &[u8]);
+}
+
+/// A consumer's name, and the sequence of one of its messages.
+pub(crate) type Key = (Arc<str>, u64);
+
+/// Where a message is stored.
+#[derive(Clone, Debug)]
+pub(crate) enum Source {
+    /// Nowhere, so it is not sent on a later connection.
+    Nowhere,
+    /// It is the retained message of `subject`, for the subscription `sid`.
+    Retained { sid: Arc<str>, subject: Arc<[u8]>, seq: u64 },
+    /// A consumer has delivered it, with this ack subject.
+    Consumer { key: Key, ack: Box<[u8]> },
+}
+
+#[derive(Debug)]
+enum Body {
+    /// It came on an earlier connection, and not yet on this one.
+    Absent,
+    /// There was no room for it.
+    Dropped,
+    /// Its consumer was asked for it at this time.
+    Asked(Mono),
+    Held(Box<Outgoing<'static>>),
+    /// It was sent on this connection.
+    Sent,
+}
+
+#[derive(Debug)]
+struct Entry {
+    source: Source,
+    body: Body,
+    qos: Qos,
+    /// 0 until it is sent.
+    identifier: u16,
+    /// The client may have got it before.
+    dup: bool,
+    size: usize,
+}
+
+/// A PUBREL that awaits its PUBCOMP.
+#[derive(Debug, Default)]
+struct Release {
+    /// The ack subject of its stored copy; empty until that is delivered.
+    ack: Box<[u8]>,
+    /// The released message, which its consumer may deliver once more.
+    message: Option<Key>,
+    /// Whether it was sent on this connection.
+    is_sent: bool,
+}
+
+/// The messages and PUBRELs that a session's client has not acked.
+#[derive(Debug, Default)]
+pub(crate) struct Outbox {
+    /// `None` while all is acked, to keep idle clients small.
+    tables: Option<Box<Tables>>,
+    /// The last identifier assigned. Counting on from it avoids reusing a freed one at once.
+    last: u16,
+    /// No message leaves until [`Self::resume`].
+    is_paused: bool,
+    /// Repeated deliveries that a returning client still waits for.
+    expected: u32,
+}
+
+#[derive(Debug, Default)]
+struct Tables {
+    /// By their number, which is their place in the queue.
+    entries: BTreeMap<u64, Entry>,
+    next: u64,
+    /// Entries below this number were sent on this connection.
+    cursor: u64,
+    /// Live messages with QoS 0 wait until the cursor is here, behind older retained ones.
+    barrier: u64,
+    by_identifier: HashMap<u16, u64>,
+    /// A number without an entry is that of a released message.
+    by_key: HashMap<Key, u64>,
+    releases: HashMap<u16, Release>,
+    /// Entries that are [`Body::Sent`].
+    unacked: usize,
+    /// The size of those that are [`Body::Held`].
+    bytes: usize,
+}
+
+impl Outbox {
+    /// Queues or sends a consumer's delivery. `again` tells that it is not the first one.
+    pub(crate) fn delivered(
+        &mut self,
+        key: Key,
+        ack: &[u8],
+        again: bool,
+        message: Outgoing<'_>,
+        sink: &mut impl Sink,
+    ) {
+        let tables = self.tables.get_or_insert_default();
+        let has_room = tables.bytes < MQTT_QUEUE_MAX;
+        let Some(&number) = tables.by_key.get(&key) else {
+            self.expected = self.expected.saturating_sub(again.into());
+            let goes_now =
+                !self.is_paused && tables.cursor == tables.next && tables.has_window(sink);
+            let number = tables.push(Source::Consumer { key, ack: ack.into() }, &message, again);
+            if goes_now {
+                tables.send(number, &message, &mut self.last, sink);
+            } else if has_room {
+                tables.hold(number, message);
+            }
+            return;
+        };
+        let Some(entry) = tables.entries.get_mut(&number) else { return };
+        if let Source::Consumer { ack: known, .. } = &mut entry.source {
+            *known = ack.into();
+        }
+        if matches!(entry.body, Body::Absent) {
+            self.expected = self.expected.saturating_sub(1);
+            (entry.body, entry.qos) = (Body::Dropped, message.qos);
+            entry.size = ENTRY_SIZE + message.size();
+        }
+        match entry.body {
+            Body::Sent if sink.repeats() => {
+                sink.publish(&message, entry.identifier, true);
+            }
+            Body::Asked(_) => tables.hold(number, message),
+            Body::Dropped if has_room => tables.hold(number, message),
+            _ => {}
+        }
+    }
+
+    /// Queues a retained message, or a live one with QoS 0. The caller bounds [`Self::bytes`].
+    pub(crate) fn queue(&mut self, source: Source, message: Outgoing<'_>) {
+        let tables = self.tables.get_or_insert_default();
+        let number = tables.push(source, &message, false);
+        tables.hold(number, message);
+        tables.barrier = tables.next;
+    }
+
+    /// Whether live messages with QoS 0 must be [queued](Self::queue) to keep their order.
+    #[inline]
+    pub(crate) fn holds_back(&self) -> bool {
+        self.is_paused || self.tables.as_ref().is_some_and(|tables| tables.cursor < tables.barrier)
+    }
+
+    /// The size of the messages in memory.
+    pub(crate) fn bytes(&self) -> usize {
+        self.tables.as_ref().map_or(0, |tables| tables.bytes)
+    }
+
+    /// How many more messages could leave at once.
+    pub(crate) fn room(&self, window: usize) -> usize {
+        let taken = self.tables.as_ref().map_or(0, |all| all.entries.len() + all.releases.len());
+        if self.is_paused { 0 } else { window.saturating_sub(taken) }
+    }
+
+    /// Sends what the window allows.
+    #[inline]
+    pub(crate) fn pump(&mut self, sink: &mut impl Sink) {
+        let Some(tables) = self.tables.as_mut().filter(|_| !self.is_paused) else { return };
+        while tables.step(&mut self.last, sink) {}
+        if tables.entries.is_empty() && tables.releases.is_empty() {
+            self.tables = None;
+        }
+    }
+
+    /// Handles a PUBACK, or a PUBREC that refuses the message.
+    pub(crate) fn acked(&mut self, identifier: u16, sink: &mut impl Sink) {
+        let Some(tables) = &mut self.tables else { return };
+        if let Some(&number) = tables.by_identifier.get(&identifier) {
+            tables.finish(number, sink);
+        }
+    }
+
+    /// Handles a PUBREC. Returns the message's ack subject, which is empty if it has none; `None`
+    /// if no message with QoS 2 has this identifier.
+    pub(crate) fn received(&mut self, identifier: u16) -> Option<Box<[u8]>> {
+        let tables = self.tables.as_mut()?;
+        let number = *tables.by_identifier.get(&identifier)?;
+        tables.entries.get(&number).filter(|entry| entry.qos == 2)?;
+        let (message, ack) = match tables.remove(number)?.source {
+            Source::Consumer { key, ack } => {
+                tables.by_key.insert(key.clone(), number);
+                (Some(key), ack)
+            }
+            _ => Default::default(),
+        };
+        tables.forget_release(identifier);
+        tables.releases.insert(identifier, Release { message, ..Release::default() });
+        Some(ack)
+    }
+
+    /// Whether a PUBREL with this identifier awaits its PUBCOMP.
+    pub(crate) fn is_releasing(&self, identifier: u16) -> bool {
+        self.tables.as_ref().is_some_and(|tables| tables.releases.contains_key(&identifier))
+    }
+
+    /// Sends a PUBREL that its consumer has delivered.
+    pub(crate) fn release(
+        &mut self,
+        identifier: u16,
+        ack: &[u8],
+        again: bool,
+        sink: &mut impl Sink,
+    ) {
+        let release = self.tables.get_or_insert_default().releases.entry(identifier).or_default();
+        release.ack = ack.into();
+        let is_first = !std::mem::replace(&mut release.is_sent, true);
+        self.expected = self.expected.saturating_sub((is_first && again).into());
+        if is_first || sink.repeats() {
+            sink.release(identifier);
+        }
+    }
+
+    /// Handles a PUBCOMP.
+    pub(crate) fn completed(&mut self, identifier: u16, sink: &mut impl Sink) {
+        if let Some(release) = self.tables.as_mut().and_then(|all| all.forget_release(identifier)) {
+            sink.ack(&release.ack);
+        }
+    }
+
+    /// Forgets the messages of a subscription that has ended. With `completes`, those that were
+    /// sent keep their place in the window until the client acks them.
+    pub(crate) fn end(&mut self, is_its: impl Fn(&Source) -> bool, completes: bool) {
+        let Some(tables) = &mut self.tables else { return };
+        for number in tables.numbers(|entry| is_its(&entry.source)) {
+            match tables.entries.get_mut(&number) {
+                Some(entry) if completes && matches!(entry.body, Body::Sent) => {
+                    let source = std::mem::replace(&mut entry.source, Source::Nowhere);
+                    if let Source::Consumer { key, .. } = source {
+                        tables.by_key.remove(&key);
+                    }
+                }
+                _ => drop(tables.remove(number)),
+            }
+        }
+    }
+
+    /// Forgets the messages of consumers that other clients share, and returns their ack subjects.
+    /// Those that were sent stay, unless the client `has_left`.
+    pub(crate) fn give_back(
+        &mut self,
+        is_shared: impl Fn(&str) -> bool,
+        has_left: bool,
+    ) -> Vec<Box<[u8]>> {
+        let Some(tables) = &mut self.tables else { return Vec::new() };
+        let numbers = tables.numbers(|entry| {
+            (has_left || !matches!(entry.body, Body::Sent))
+                && entry.key().is_some_and(|key| is_shared(&key.0))
+        });
+        let ack = |entry: Entry| match entry.source {
+            Source::Consumer { ack, .. } => Some(ack),
+            _ => None,
+        };
+        numbers.into_iter().filter_map(|number| ack(tables.remove(number)?)).collect()
+    }
+
+    /// Stops sending messages.
+    pub(crate) fn pause(&mut self) {
+        self.is_paused = true;
+    }
+
+    /// Goes on after [`Self::pause`].
+    pub(crate) fn resume(&mut self) {
+        self.is_paused = false;
+    }
+}
+
+impl Entry {
+    fn key(&self) -> Option<&Key> {
+        match &self.source {
+            Source::Consumer { key, .. } => Some(key),
+            _ => None,
+        }
+    }
+}

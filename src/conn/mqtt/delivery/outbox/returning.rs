@@ -1,0 +1,116 @@
+//! An outbox from one connection to the next.
+
+use super::{Body, Entry, Key, Outbox, Outgoing, Sink, Source};
+use hashbrown::HashMap;
+use std::sync::Arc;
+
+impl Outbox {
+    /// Frees the messages at the end of a connection. Their places and identifiers stay.
+    pub(crate) fn rewind(&mut self) {
+        (self.is_paused, self.expected) = (false, 0);
+        let Some(tables) = &mut self.tables else { return };
+        let is_fleeting = |entry: &Entry| entry.qos == 0 || matches!(entry.source, Source::Nowhere);
+        for number in tables.numbers(is_fleeting) {
+            tables.remove(number);
+        }
+        tables.entries.values_mut().for_each(|entry| entry.body = Body::Absent);
+        tables.releases.values_mut().for_each(|release| release.is_sent = false);
+        (tables.cursor, tables.barrier, tables.unacked, tables.bytes) = (0, 0, 0, 0);
+    }
+
+    /// The consumers' messages that have a packet identifier, in their order.
+    pub(crate) fn identified(&self) -> impl Iterator<Item = (&Key, u16)> {
+        let entries = self.tables.iter().flat_map(|tables| tables.entries.values());
+        entries.filter_map(|entry| Some((entry.key()?, entry.identifier))).filter(|(_, id)| *id > 0)
+    }
+
+    /// Restores one of [`Self::identified`] from a record, unless it collides with another.
+    pub(crate) fn restore(&mut self, key: Key, identifier: u16) {
+        let tables = self.tables.get_or_insert_default();
+        if identifier == 0
+            || tables.by_identifier.contains_key(&identifier)
+            || tables.by_key.contains_key(&key)
+        {
+            return;
+        }
+        let source = Source::Consumer { key, ack: Box::default() };
+        tables.insert(Entry { source, body: Body::Absent, qos: 1, identifier, dup: true, size: 0 });
+        self.last = identifier;
+    }
+
+    /// What has come of each consumer's messages on this connection.
+    pub(crate) fn progress(&self) -> HashMap<Arc<str>, Progress> {
+        let mut all = HashMap::<Arc<str>, Progress>::new();
+        for entry in self.tables.iter().flat_map(|tables| tables.entries.values()) {
+            let Some((name, seq)) = entry.key() else { continue };
+            let progress = all.entry(name.clone()).or_default();
+            match entry.body {
+                Body::Absent => progress.absent.push(*seq),
+                _ => progress.present.push(*seq),
+            }
+        }
+        all
+    }
+
+    /// Sets how many repeated deliveries a returning client waits for.
+    pub(crate) fn expect(&mut self, count: usize) {
+        self.expected = u32::try_from(count).unwrap_or(u32::MAX);
+    }
+
+    /// Whether some of those have not come.
+    pub(crate) fn is_expecting(&self) -> bool {
+        self.expected > 0
+    }
+
+    /// The retained messages of an earlier connection, with their numbers.
+    pub(crate) fn absent_retained(&self) -> Vec<(u64, Source)> {
+        let entries = self.tables.iter().flat_map(|tables| &tables.entries);
+        let absent = entries
+            .filter(|(_, entry)| entry.key().is_none() && matches!(entry.body, Body::Absent));
+        absent.map(|(number, entry)| (*number, entry.source.clone())).collect()
+    }
+
+    /// Supplies one of [`Self::absent_retained`].
+    pub(crate) fn supply(&mut self, number: u64, message: Outgoing<'_>) {
+        if let Some(tables) = &mut self.tables {
+            tables.hold(number, message);
+        }
+    }
+
+    /// Ends the pause of a returning client. What was sent before goes first, then the rest in the
+    /// order of the stream. What has not come is no longer in its stream.
+    pub(crate) fn restart(&mut self, sink: &mut impl Sink) {
+        (self.is_paused, self.expected) = (false, 0);
+        let Some(tables) = &mut self.tables else { return };
+        for (identifier, release) in tables.releases.iter_mut().filter(|(_, one)| !one.is_sent) {
+            release.is_sent = true;
+            sink.release(*identifier);
+        }
+        for number in tables.numbers(|entry| matches!(entry.body, Body::Absent)) {
+            tables.remove(number);
+        }
+        let mut entries: Vec<Entry> = std::mem::take(&mut tables.entries).into_values().collect();
+        entries.sort_by_key(|entry| match &entry.source {
+            _ if entry.identifier > 0 => (0, 0),
+            Source::Retained { .. } => (1, 0),
+            Source::Consumer { key, .. } => (2, key.1),
+            Source::Nowhere => (3, 0),
+        });
+        for entry in entries {
+            let is_barrier = entry.key().is_none();
+            tables.insert(entry);
+            if is_barrier {
+                tables.barrier = tables.next;
+            }
+        }
+    }
+}
+
+/// The sequences of a consumer's messages in an outbox.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    /// Those that came on this connection.
+    pub(crate) present: Vec<u64>,
+    /// Those that came only on an earlier one.
+    pub(crate) absent: Vec<u64>,
+}

@@ -1,0 +1,148 @@
+//! The entries of an outbox: how they are added, sent and removed.
+
+use super::{Body, ENTRY_SIZE, Entry, Outgoing, Release, Sink, Source, Tables};
+use crate::base::limits::MQTT_QUEUE_MAX;
+use std::time::Duration;
+
+/// A message that does not come this long after it was asked for has left its stream.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+impl Tables {
+    pub(super) fn has_window(&self, sink: &impl Sink) -> bool {
+        self.unacked + self.releases.len() < sink.window()
+    }
+
+    pub(super) fn numbers(&self, wanted: impl Fn(&Entry) -> bool) -> Vec<u64> {
+        self.entries.iter().filter(|(_, entry)| wanted(entry)).map(|(number, _)| *number).collect()
+    }
+
+    pub(super) fn push(&mut self, source: Source, message: &Outgoing<'_>, dup: bool) -> u64 {
+        let (qos, size) = (message.qos, ENTRY_SIZE + message.size());
+        self.insert(Entry { source, body: Body::Dropped, qos, identifier: 0, dup, size })
+    }
+
+    pub(super) fn insert(&mut self, entry: Entry) -> u64 {
+        let number = self.next;
+        self.next += 1;
+        if let Some(key) = entry.key() {
+            self.by_key.insert(key.clone(), number);
+        }
+        if entry.identifier > 0 {
+            self.by_identifier.insert(entry.identifier, number);
+        }
+        self.entries.insert(number, entry);
+        number
+    }
+
+    pub(super) fn hold(&mut self, number: u64, message: Outgoing<'_>) {
+        if let Some(entry) = self.entries.get_mut(&number) {
+            debug_assert!(!matches!(entry.body, Body::Held(_) | Body::Sent));
+            entry.qos = message.qos;
+            entry.body = Body::Held(Box::new(message.into_owned()));
+            self.bytes += entry.size;
+        }
+    }
+
+    pub(super) fn remove(&mut self, number: u64) -> Option<Entry> {
+        let entry = self.entries.remove(&number)?;
+        match entry.body {
+            Body::Held(_) => self.bytes -= entry.size,
+            Body::Sent => self.unacked -= 1,
+            _ => {}
+        }
+        self.by_identifier.remove(&entry.identifier);
+        if let Some(key) = entry.key() {
+            self.by_key.remove(key);
+        }
+        Some(entry)
+    }
+
+    /// Removes an entry, and acks it to its consumer.
+    pub(super) fn finish(&mut self, number: u64, sink: &mut impl Sink) {
+        if let Some(Entry { source: Source::Consumer { ack, .. }, .. }) = self.remove(number) {
+            sink.ack(&ack);
+        }
+    }
+
+    pub(super) fn forget_release(&mut self, identifier: u16) -> Option<Release> {
+        let release = self.releases.remove(&identifier)?;
+        if let Some(key) = &release.message {
+            self.by_key.remove(key);
+        }
+        Some(release)
+    }
+
+    /// Handles the first entry that waits. Returns whether the next one may follow.
+    pub(super) fn step(&mut self, last: &mut u16, sink: &mut impl Sink) -> bool {
+        let has_window = self.has_window(sink);
+        let Some((&number, entry)) = self.entries.range_mut(self.cursor..).next() else {
+            self.cursor = self.next;
+            return false;
+        };
+        if entry.qos > 0 && !has_window {
+            return false;
+        }
+        match std::mem::replace(&mut entry.body, Body::Dropped) {
+            Body::Held(message) => {
+                self.bytes -= entry.size;
+                self.send(number, &message, last, sink);
+            }
+            Body::Asked(at) if sink.now().since(at) < PATIENCE => {
+                entry.body = Body::Asked(at);
+                return false;
+            }
+            Body::Dropped => {
+                self.ask(sink);
+                return false;
+            }
+            _ => drop(self.remove(number)),
+        }
+        true
+    }
+
+    /// Asks for the dropped messages at the front of the queue.
+    fn ask(&mut self, sink: &mut impl Sink) {
+        let mut bytes = 0;
+        for (_, entry) in self.entries.range_mut(self.cursor..) {
+            let (Body::Dropped, Source::Consumer { ack, .. }) = (&entry.body, &entry.source) else {
+                return;
+            };
+            sink.nak(ack);
+            entry.body = Body::Asked(sink.now());
+            bytes += entry.size;
+            if bytes >= MQTT_QUEUE_MAX / 2 {
+                return;
+            }
+        }
+    }
+
+    /// Sends the first entry that waits.
+    pub(super) fn send(
+        &mut self,
+        number: u64,
+        message: &Outgoing<'_>,
+        last: &mut u16,
+        sink: &mut impl Sink,
+    ) {
+        self.cursor = number + 1;
+        let Some(entry) = self.entries.get_mut(&number) else { return };
+        let dup = entry.dup || entry.identifier > 0;
+        if entry.qos > 0 && entry.identifier == 0 {
+            // Entries with an identifier are sent first, so the window leaves a free one.
+            let is_free =
+                |id: &u16| !self.by_identifier.contains_key(id) && !self.releases.contains_key(id);
+            let Some(free) = (*last..u16::MAX).chain(0..*last).map(|id| id + 1).find(is_free)
+            else {
+                return drop(self.remove(number));
+            };
+            (entry.identifier, *last) = (free, free);
+            self.by_identifier.insert(free, number);
+        }
+        if sink.publish(message, entry.identifier, dup && entry.qos > 0) && entry.qos > 0 {
+            entry.body = Body::Sent;
+            self.unacked += 1;
+        } else {
+            self.finish(number, sink);
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Drives an outbox between a model of a consumer and a model of a client.
+
+use super::*;
+use proptest::prelude::*;
+use std::collections::VecDeque;
+
+/// Each message counts a quarter of the queue's memory.
+const SIZE: usize = MQTT_QUEUE_MAX / 4;
+
+#[derive(Default)]
+struct Model {
+    window: usize,
+    /// Sequence and identifier of what the client has not acked on this connection.
+    unacked: VecDeque<(u64, u16)>,
+    identifiers: HashMap<u64, u16>,
+    acked: Vec<u64>,
+    /// What the consumer is to deliver again.
+    again: VecDeque<u64>,
+}
+
+fn seq(bytes: &[u8]) -> u64 {
+    crate::base::text::parse_u64(bytes).unwrap()
+}
+
+impl Sink for Model {
+    fn window(&self) -> usize {
+        self.window
+    }
+
+    fn now(&self) -> Mono {
+        Mono(0)
+    }
+
+    fn repeats(&self) -> bool {
+        false
+    }
+
+    fn publish(&mut self, message: &Outgoing<'_>, identifier: u16, dup: bool) -> bool {
+        let seq = seq(&message.topic);
+        assert_eq!(seq as usize, self.acked.len() + self.unacked.len(), "in order, and once");
+        assert_eq!(self.identifiers.insert(seq, identifier), dup.then_some(identifier));
+        self.unacked.push_back((seq, identifier));
+        assert!(self.unacked.len() <= self.window);
+        true
+    }
+
+    fn release(&mut self, _: u16) {
+        panic!("no message has QoS 2");
+    }
+
+    fn ack(&mut self, subject: &[u8]) {
+        self.acked.push(seq(subject));
+    }
+
+    fn nak(&mut self, subject: &[u8]) {
+        self.again.push_back(seq(subject));
+    }
+}
+
+fn deliver(outbox: &mut Outbox, model: &mut Model, seq: u64, again: bool) {
+    let name = seq.to_string().into_bytes();
+    let (topic, payload) = (name[..].into(), vec![0; SIZE].into());
+    let message = Outgoing { topic, payload, qos: 1, ..Outgoing::default() };
+    outbox.delivered(("consumer".into(), seq), &name, again, message, model);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn every_message_comes_in_order_and_within_the_window(
+        window in 1..4_usize,
+        steps in prop::collection::vec(0..8_u8, 1..60),
+    ) {
+        let (mut outbox, mut model, mut count) = (Outbox::default(), Model { window, ..Model::default() }, 0);
+        for step in steps.into_iter().chain([4, 6].repeat(120)) {
+            match step {
+                0..4 => {
+                    deliver(&mut outbox, &mut model, count, false);
+                    count += 1;
+                }
+                4 | 5 => if let Some((_, identifier)) = model.unacked.pop_front() {
+                    outbox.acked(identifier, &mut model);
+                },
+                6 => if let Some(seq) = model.again.pop_front() {
+                    deliver(&mut outbox, &mut model, seq, true);
+                },
+                _ => {
+                    (model.unacked, model.again) = Default::default();
+                    outbox.rewind();
+                    outbox.pause();
+                    for seq in (model.acked.len() as u64..count).rev() {
+                        deliver(&mut outbox, &mut model, seq, true);
+                    }
+                    outbox.restart(&mut model);
+                }
+            }
+            outbox.pump(&mut model);
+            prop_assert!(outbox.bytes() <= 2 * MQTT_QUEUE_MAX);
+        }
+        prop_assert!(model.acked.into_iter().eq(0..count));
+        prop_assert!(outbox.tables.is_none());
+    }
+}
