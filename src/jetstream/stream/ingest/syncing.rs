@@ -13,8 +13,8 @@ use crate::store::commit::{CommitError, Syncable};
 use crate::store::stream::{StoreError, StreamStore};
 use std::collections::VecDeque;
 use std::io;
-use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Weak};
+use tokio::sync::mpsc;
 
 /// Unsynced writes, and the output that waits for their sync.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ impl Syncable for Syncer {
         let Some(stream) = self.0.upgrade() else { return Ok(0) };
         let (count, batch) = {
             let mut state = stream.lock();
-            let count = state.intake.written.count;
+            let count = state.ingest.written.count;
             let Store::File(store) = &mut state.store else { return Ok(count) };
             match store.begin_sync() {
                 Ok(batch) => (count, batch),
@@ -56,7 +56,7 @@ impl Syncable for Syncer {
             Err(e) => return stream.sync_failed(e.source()),
         };
         let released = {
-            let Written { parked, unacked, .. } = &mut stream.lock().intake.written;
+            let Written { parked, unacked, .. } = &mut stream.lock().ingest.written;
             unacked.end(durable, || stream.ctx.hub.env.clock().now(), &stream.ctx.latencies.ack);
             let end = parked.partition_point(|(count, _)| *count <= durable);
             parked.drain(..end).collect::<Vec<_>>()
@@ -69,13 +69,13 @@ impl Syncable for Syncer {
     }
 }
 
-/// Wakes a thread that waits for a sync.
+/// Wakes a task that waits for a sync.
 #[derive(Debug)]
-struct Waker(SyncSender<()>);
+struct Waker(mpsc::Sender<()>);
 
 impl Work for Waker {
     fn run(self: Arc<Self>, _: &mut Posts) {
-        // This fails only if the thread has stopped waiting.
+        // This fails only if the task has stopped waiting.
         let _ = self.0.try_send(());
     }
 }
@@ -86,12 +86,12 @@ impl Stream {
     ///
     /// # Errors
     /// If the change or the disk fails.
-    pub(in crate::jetstream::stream) fn change<R>(
+    pub(in crate::jetstream::stream) async fn change<R>(
         self: &Arc<Self>,
         change: impl FnOnce(&mut dyn StreamStore) -> Result<R, StoreError>,
     ) -> Result<R, StoreError> {
         let mut changed = Err(StoreError::Closed);
-        let (waker, written) = sync_channel(1);
+        let (waker, mut written) = mpsc::channel(1);
         service::publish(&self.ctx.hub, self.endpoint(), |posts| {
             self.turn(posts, |turn| {
                 changed = change(turn.store);
@@ -99,7 +99,7 @@ impl Stream {
                 turn.posts.later(Arc::new(Waker(waker)));
             });
         });
-        if changed.is_ok() && written.recv().is_err() {
+        if changed.is_ok() && written.recv().await.is_none() {
             return Err(StoreError::Closed);
         }
         changed
@@ -126,7 +126,7 @@ impl Stream {
     fn sync_failed(&self, error: &io::Error) {
         {
             let mut state = self.lock();
-            state.intake.written.parked.clear();
+            state.ingest.written.parked.clear();
             if let Store::File(store) = &mut state.store {
                 store.fail(error);
             }

@@ -3,12 +3,11 @@
 
 use super::Replica;
 use crate::base::json;
-use crate::jetstream::group::Group;
+use crate::jetstream::group::{Group, ReplicaState, Transition};
 use crate::jetstream::stream::Stream;
 use crate::store::stream_state::EncodedStreamState;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The timeout for the first message. A leader that is not ready ignores requests.
@@ -17,10 +16,10 @@ const FIRST: Duration = Duration::from_secs(2);
 const NEXT: Duration = Duration::from_secs(10);
 /// Time between two attempts.
 const PAUSE: Duration = Duration::from_millis(250);
-/// How often a waiting thread checks for a leader change or a stopped stream.
+/// How often a waiting task checks for a leader change or a stopped stream.
 pub(super) const POLL: Duration = Duration::from_millis(50);
 /// How many catch-up messages are stored in one batch.
-const AT_ONCE: usize = 256;
+const BATCH_MAX: usize = 256;
 
 /// Asks the leader for messages.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -42,23 +41,23 @@ pub struct SyncRequest {
 impl Replica {
     pub(super) fn warn(&self, problem: &str) {
         if let Some(stream) = self.stream.upgrade() {
-            let (whose, name) = (self.assignment().account().to_owned(), &stream.name);
+            let (account_name, name) = (self.assignment().account().to_owned(), &stream.name);
             stream
                 .ctx
                 .hub
                 .log
-                .warn(format_args!("Catchup for stream '{whose} > {name}': {problem}"));
+                .warn(format_args!("Catchup for stream '{account_name} > {name}': {problem}"));
         }
     }
 
     /// Whether this replica lacks messages that it has to fetch from the leader.
     pub fn is_catching_up(&self) -> bool {
-        self.catching_up.load(Ordering::Acquire) || self.is_damaged()
+        matches!(self.state(), ReplicaState::CatchingUp | ReplicaState::Damaged)
     }
 
     /// Applies the snapshot at `index`, catching up if needed. Returns whether it succeeded.
     /// Blocks.
-    pub(super) fn restore(
+    pub(super) async fn restore(
         self: &Arc<Self>,
         stream: &Arc<Stream>,
         group: &Arc<Group>,
@@ -67,7 +66,7 @@ impl Replica {
     ) -> bool {
         stream.follow_state(state);
         if stream.state().last_seq < state.last_seq
-            && !self.catch_up(stream, group, state.last_seq, index)
+            && !self.catch_up(stream, group, state.last_seq, index).await
         {
             return false;
         }
@@ -80,8 +79,8 @@ impl Replica {
     }
 
     /// Fetches the messages up to `last_seq`, from a leader that has applied index `min_applied`.
-    /// Blocks until they are here, and returns `false` if the stream leaves its group before.
-    pub(super) fn catch_up(
+    /// Blocks. Waits until they are here, and returns `false` if the stream leaves its group before.
+    pub(super) async fn catch_up(
         self: &Arc<Self>,
         stream: &Arc<Stream>,
         group: &Arc<Group>,
@@ -89,13 +88,13 @@ impl Replica {
         min_applied: u64,
     ) -> bool {
         let is_complete = || !self.is_damaged() && stream.state().last_seq >= last_seq;
-        self.catching_up.store(true, Ordering::Release);
-        self.answer_direct();
-        while !is_complete() && self.has(group) && !stream.ctx.tasks.is_cancelled() {
+        self.lifecycle.apply_for(group, Transition::BeginCatchUp);
+        self.update_direct_subscriptions();
+        while !is_complete() && self.lifecycle.has(group) && !stream.ctx.tasks.is_cancelled() {
             // Only another server can supply the messages, so this one must not lead.
             group.step_down(None);
             if group.leader().is_none() {
-                stream.ctx.hub.env.pause(POLL);
+                stream.ctx.hub.env.clock().sleep(POLL).await;
                 continue;
             }
             let first_seq = match self.is_damaged() {
@@ -105,23 +104,23 @@ impl Replica {
             let peer = stream.ctx.peer_id().to_string();
             let request =
                 SyncRequest { peer, first_seq, last_seq, delete_ranges: true, min_applied };
-            if let Err(problem) = self.fetch(stream, group, &request) {
+            if let Err(problem) = self.fetch(stream, group, &request).await {
                 self.warn(&format!("will retry: {problem}"));
-                stream.ctx.hub.env.pause(PAUSE);
+                stream.ctx.hub.env.clock().sleep(PAUSE).await;
             }
         }
-        self.catching_up.store(false, Ordering::Release);
+        self.lifecycle.apply_for(group, Transition::EndCatchUp);
         if !is_complete() {
             return false;
         }
         let (assignment, log) = (self.assignment(), &stream.ctx.hub.log);
-        let (whose, name) = (assignment.account(), &stream.name);
-        log.info(format_args!("Catchup for stream '{whose} > {name}' complete"));
-        self.answer_direct();
+        let (account_name, name) = (assignment.account(), &stream.name);
+        log.info(format_args!("Catchup for stream '{account_name} > {name}' complete"));
+        self.update_direct_subscriptions();
         true
     }
 
-    fn fetch(
+    async fn fetch(
         &self,
         stream: &Arc<Stream>,
         group: &Arc<Group>,
@@ -129,25 +128,26 @@ impl Replica {
     ) -> Result<(), &'static str> {
         let cluster = self.cluster.upgrade().ok_or("JetStream has stopped")?;
         let (inbox, clock) = (cluster.inbox("R").into_bytes(), stream.ctx.hub.env.clock());
-        let ears = cluster.listen(&inbox);
+        let mut received = cluster.subscribe_replies(&inbox);
         // The term counts, too: in a move, a server before 2.15 leads for half a second at a time.
         let leadership = || (group.leader(), group.status().term);
         let asked = leadership();
         cluster.send(self.assignment().sync.as_bytes(), &inbox, &json::compact(request));
         let mut deadline = clock.now().after(FIRST);
-        while self.has(group) {
-            let Ok(first) = ears.heard.recv_timeout(POLL) else {
+        while self.lifecycle.has(group) {
+            let Some(first) = received.next(POLL).await else {
                 if clock.now() > deadline || leadership() != asked {
                     return Err("catchup stalled");
                 }
                 continue;
             };
             let mut parts = vec![first];
-            parts.extend(ears.heard.try_iter().take(AT_ONCE));
+            parts.extend(received.arrived().take(BATCH_MAX));
             let has_ended = parts.pop_if(|last| last.payload.is_empty()).is_some();
             let is_served = !parts.is_empty() || request.first_seq > request.last_seq;
             if is_served && self.is_damaged() && stream.rewind(0) {
-                self.forget_damage(stream);
+                stream.clear_damage_mark();
+                self.lifecycle.apply_for(group, Transition::BeginRepair);
             }
             let is_stored = stream.store_fetched(parts.iter().map(|part| &part.payload[..]));
             let mut replies =
