@@ -5,7 +5,11 @@ use crate::broker::CloseReason;
 use crate::conn::mqtt::api::ApiError;
 use crate::conn::mqtt::session::Unsaved;
 use crate::wire::mqtt::{Malformed, Property, Reason, Version, answer};
+use std::task::{Poll, ready};
+use std::time::Duration;
 
+/// How long a client that is still sending has to read its DISCONNECT.
+const LINGER: Duration = Duration::from_secs(2);
 /// Most characters of a reason string.
 const TEXT_MAX: usize = 256;
 
@@ -99,6 +103,25 @@ fn refuses(close: CloseReason, redirects: bool) -> Reason {
 }
 
 impl Connection {
+    /// Discards input for a while if a client of MQTT 5 was cut off amid sending. Its next write
+    /// would fail otherwise, and it would not read the DISCONNECT.
+    pub(crate) async fn linger(&self, ended: &Ended) {
+        let is_sending = ended.reason == Some(Reason::RECEIVE_MAXIMUM)
+            || ended.close == CloseReason::MaxPayloadExceeded;
+        if self.version == Version::V3 || !is_sending {
+            return;
+        }
+        let mut unread = vec![0; 16 * 1024];
+        let until_closed = std::future::poll_fn(|cx| {
+            if let Ok(1..) = ready!(self.client.endpoint.out.poll_read(cx, &mut unread)) {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            Poll::Ready(())
+        });
+        self.inner.who.hub.env.clock().timeout(LINGER, until_closed).await;
+    }
+
     /// Tells a client of MQTT 5 why the server closes its connection.
     pub(crate) fn say_why(&self, ended: &Ended) {
         if self.version == Version::V3

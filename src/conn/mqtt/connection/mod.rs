@@ -166,6 +166,7 @@ async fn run(client: Arc<Client>, receiver: Arc<Receiver>) {
             drop(settings);
             let ended = connection.run().await;
             Box::pin(connection.leave(&ended)).await;
+            Box::pin(connection.linger(&ended)).await;
             Some(connection.inner.into_following())
         }
         Err(reason) => {
