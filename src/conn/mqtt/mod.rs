@@ -1,17 +1,14 @@
-//! MQTT clients.
+//! MQTT clients of both versions.
 //!
 //! ```text
-//! connection.rs   the reader: what a client sends, packet by packet
-//! connect.rs      CONNECT, and cleanup after a disconnect
-//! publish.rs      PUBLISH from a client
-//! subscribe.rs    SUBSCRIBE and UNSUBSCRIBE
-//! receiver.rs     PUBLISH to a client
-//! inflight.rs     messages that the client has not acked
-//! session.rs      a client's persistent session
-//! consumers.rs    the configurations of its consumers
-//! sessions.rs     the sessions of an account
+//! connection/     the reader: what a client sends, packet by packet
+//! delivery/       what a client gets
+//! session/        sessions, and the state of an account
+//! extras.rs       the properties of messages, as headers
+//! will.rs         wills
+//! shared.rs       shared subscriptions
 //! retained.rs     retained messages
-//! matches.rs      those that a SUBSCRIBE gets
+//! consumers.rs    the consumers of sessions
 //! streams.rs      the streams that hold all this
 //! api.rs          requests to JetStream
 //! names.rs        stream, subject and header names shared with upstream
@@ -22,19 +19,16 @@
 //! with QoS 1 and 2 are in streams, which this part of the server uses like a client of JetStream.
 
 mod api;
-mod connect;
 mod connection;
 mod consumers;
-mod inflight;
-mod matches;
+mod delivery;
+mod extras;
 mod names;
-mod publish;
-mod receiver;
 mod retained;
 mod session;
-mod sessions;
+mod shared;
 mod streams;
-mod subscribe;
+mod will;
 
 pub use connection::{serve, serve_upgraded};
 
@@ -42,10 +36,11 @@ use super::context::Context;
 use crate::base::limits::TURN_TIME;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Clock, Mono};
-use crate::broker::Account;
+use crate::broker::{Account, Hub};
 use hashbrown::HashMap;
-use sessions::Sessions;
+use session::table::Sessions;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use tokio::sync::OnceCell;
@@ -60,12 +55,18 @@ const AT_ONCE: usize = 64;
 pub struct Mqtt {
     /// The listener's port, once it is open.
     port: OnceLock<u16>,
+    /// The server is in lame duck mode, or shuts down at its end.
+    is_lame_duck: AtomicBool,
     accounts: Mutex<HashMap<String, Arc<OnceCell<Arc<Sessions>>>>>,
 }
 
 impl Default for Mqtt {
     fn default() -> Self {
-        Self { port: OnceLock::new(), accounts: Mutex::new(Rank::Leaf, HashMap::new()) }
+        Self {
+            port: OnceLock::new(),
+            is_lame_duck: AtomicBool::new(false),
+            accounts: Mutex::new(Rank::Leaf, HashMap::new()),
+        }
     }
 }
 
@@ -79,6 +80,15 @@ impl Mqtt {
     pub fn opened_at(&self, port: u16) {
         // The listener opens only once.
         let _ = self.port.set(port);
+    }
+
+    /// From now on, clients that the server's end closes are told to use another one.
+    pub fn redirect(&self) {
+        self.is_lame_duck.store(true, Ordering::Relaxed);
+    }
+
+    fn redirects(&self) -> bool {
+        self.is_lame_duck.load(Ordering::Relaxed)
     }
 
     /// The account's MQTT state, which its first client initializes.
@@ -109,6 +119,11 @@ impl Mqtt {
 
 fn max_ack_pending(options: &crate::config::mqtt::MqttOptions) -> u16 {
     if options.max_ack_pending == 0 { MAX_ACK_PENDING } else { options.max_ack_pending }
+}
+
+/// The time in milliseconds since 1970.
+fn wall_ms(hub: &Hub) -> u64 {
+    u64::try_from(hub.env.clock().wall_ns() / 1_000_000).unwrap_or(0)
 }
 
 /// Lets other tasks run during a long job. An `await` alone does not, if its answer is there.

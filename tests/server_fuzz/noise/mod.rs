@@ -12,6 +12,7 @@ mod jetstream;
 mod json;
 mod leaf;
 mod mqtt;
+mod mqtt5;
 mod strangers;
 mod sweeps;
 mod text;
@@ -59,6 +60,8 @@ const SCENES: &[(&str, usize, Scene)] = &[
     ("mqtt", 6, mqtt::packets),
     ("mqtt retained", 1, mqtt::retained),
     ("mqtt records", 3, mqtt::records),
+    ("mqtt 5", 6, mqtt5::packets),
+    ("mqtt 5 records", 2, mqtt5::records),
     ("strangers", 8, strangers::visits),
     ("wait", 2, |noise| noise.wait(3)),
 ];

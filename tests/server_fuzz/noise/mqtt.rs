@@ -24,13 +24,13 @@ impl Noise {
         Who { port: Port::Mqtt, ..self.client() }
     }
 
-    fn topic(&mut self) -> String {
+    pub(super) fn topic(&mut self) -> String {
         let subject = if self.one_in(3) { self.subject() } else { self.plain_subject() };
         self.maybe_spoil(3, &subject, LONGEST).replace('.', "/").replace('*', "+").replace('>', "#")
     }
 
     /// The QoS and the retain flag of a PUBLISH.
-    fn publish_flags(&mut self) -> u8 {
+    pub(super) fn publish_flags(&mut self) -> u8 {
         self.pick(&[0, 1, 2, 2, 3, 4, 5])
     }
 

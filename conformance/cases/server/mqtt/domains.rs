@@ -129,8 +129,8 @@ async fn topics_that_leaf_nodes_cannot_carry(cx: Cx) {
     let mut sub = hub.raw_connected().await;
     sub.send("SUB * 1\r\nSUB a.> 2\r\n").await;
     told(&leaf, "a.>", true).await;
-    let refused: [&[u8]; 9] =
-        [b"a b", b"a\tb", b"a\rb", b"a\nb", b"a\r\nb", b"a\0b", b"\xff", b"a/+", b"a/#"];
+    let refused: [&[u8]; 8] =
+        [b"a\tb", b"a\rb", b"a\nb", b"a\r\nb", b"a\0b", b"\xff", b"a/+", b"a/#"];
     for topic in refused {
         let mut client = anonymous(&leaf).await;
         client.send(&packet(0x30, &text(topic))).await;

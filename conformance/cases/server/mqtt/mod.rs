@@ -13,12 +13,14 @@ mod monitoring;
 mod packets;
 mod pending;
 mod permissions;
+mod pipelines;
 mod qos2;
 mod retained;
 mod retained_old;
 mod returns;
 mod sessions;
 mod sparkplug;
+mod standard;
 mod topics;
 mod websocket;
 mod wills;
@@ -37,12 +39,14 @@ crate::collect! {
     packets,
     pending,
     permissions,
+    pipelines,
     qos2,
     returns,
     retained,
     retained_old,
     sessions,
     sparkplug,
+    standard,
     topics,
     websocket,
     wills,

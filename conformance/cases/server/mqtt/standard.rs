@@ -1,0 +1,96 @@
+//! Where this server follows the standard of MQTT 3.1.1, and upstream does not.
+
+use crate::Cx;
+use crate::cases::mqtt::{Client, Hello, broker, broker_with, publish};
+
+crate::cases! {
+    "server/mqtt_test.go",
+    better unacked_messages_come_first_at_a_return => "mqtt-resend",
+    better a_full_window_queues => "mqtt-window",
+    better a_takeover_publishes_the_will => "mqtt-takeover-will",
+    better blanks_and_stars_are_ordinary => "mqtt-topic-characters",
+    better wildcards_are_whole_levels => "mqtt-partial-wildcards",
+    better version_5_is_accepted => "mqtt-5",
+}
+
+async fn unacked_messages_come_first_at_a_return(cx: Cx) {
+    let server = broker(&cx, "").await;
+    let (mut sub, _) = Hello::new("sub").keep().connect(&server).await;
+    sub.subscribe(&[("t", 1)]).await;
+    let mut publisher = Client::connect(&server, "pub").await;
+    publisher.publish(1, "t", "old").await;
+    sub.message("t", "old").await;
+    sub.disconnect().await;
+    let (mut sub, _) = Hello::new("sub").keep().connect(&server).await;
+    publisher.publish(1, "t", "new").await;
+    if !cx.on_upstream() {
+        assert!(sub.message("t", "old").await.dup);
+    }
+    sub.message("t", "new").await;
+}
+
+async fn a_full_window_queues(cx: Cx) {
+    let server = broker_with(&cx, "max_ack_pending: 1, ack_wait: '2s'", "").await;
+    let mut sub = Client::connect(&server, "sub").await;
+    sub.subscribe(&[("a", 1), ("b", 1)]).await;
+    let mut publisher = Client::connect(&server, "pub").await;
+    publisher.publish(1, "a", "first").await;
+    let first = sub.message("a", "first").await;
+    publisher.publish(1, "b", "second").await;
+    sub.expect_nothing(std::time::Duration::from_millis(200)).await;
+    sub.ack(first.id).await;
+    // Upstream has dropped the first attempt.
+    assert_eq!(sub.message("b", "second").await.dup, cx.on_upstream());
+}
+
+async fn a_takeover_publishes_the_will(cx: Cx) {
+    let server = broker(&cx, "").await;
+    let mut sub = Client::connect(&server, "sub").await;
+    sub.subscribe(&[("status", 0)]).await;
+    let (mut old, _) =
+        Hello::new("twice").will("status", "offline", 0, false).connect(&server).await;
+    let mut new = Client::connect(&server, "twice").await;
+    old.expect_closed().await;
+    new.publish(0, "status", "online").await;
+    if !cx.on_upstream() {
+        sub.message("status", "offline").await;
+    }
+    sub.message("status", "online").await;
+}
+
+async fn blanks_and_stars_are_ordinary(cx: Cx) {
+    let server = broker(&cx, "").await;
+    server.allow_errors("mid:");
+    let mut client = Client::connect(&server, "me").await;
+    let granted = client.subscribe(&[("s/*", 0), ("Living Room", 0)]).await;
+    client.publish(0, "s/x", "matched").await;
+    if cx.on_upstream() {
+        assert_eq!(granted, [0, 0x80]);
+        client.message("s/x", "matched").await;
+        client.send(&publish(0, "Living Room", 0, "on")).await;
+        return client.expect_closed().await;
+    }
+    for topic in ["s/*", "Living Room"] {
+        client.publish(0, topic, "on").await;
+        client.message(topic, "on").await;
+    }
+    let mut nats = server.raw_connected().await;
+    nats.send("PUB Living/20Room 3\r\noff\r\n").await;
+    client.message("Living Room", "off").await;
+}
+
+async fn wildcards_are_whole_levels(cx: Cx) {
+    let server = broker(&cx, "").await;
+    server.allow_errors("invalid topic");
+    let mut client = Client::connect(&server, "me").await;
+    let code = if cx.on_upstream() { 0 } else { 0x80 };
+    assert_eq!(client.subscribe(&[("sport+", 0), ("sport/ten#", 0)]).await, [code; 2]);
+}
+
+async fn version_5_is_accepted(cx: Cx) {
+    let server = broker(&cx, "").await;
+    server.allow_errors("unacceptable protocol version of 5");
+    let mut client = Client::tcp(crate::cases::mqtt::address(&server).await).await;
+    client.send(b"\x10\x0e\0\x04MQTT\x05\x02\0\0\0\0\x01a").await;
+    assert_eq!(client.expect(0x20).await[1], u8::from(cx.on_upstream()));
+}

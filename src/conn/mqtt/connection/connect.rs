@@ -1,0 +1,312 @@
+//! Handles an MQTT client's CONNECT.
+
+use super::Connection;
+use super::ended::Ended;
+use crate::auth::claims::{User, decode};
+use crate::base::limits::{MQTT_ALIASES_MAX, MQTT_RECEIVE_MAX};
+use crate::broker::CloseReason;
+use crate::config::mqtt::MqttOptions;
+use crate::conn::mqtt::api::ApiError;
+use crate::conn::mqtt::delivery::receiver::Link;
+use crate::conn::mqtt::delivery::requests::Requests;
+use crate::conn::mqtt::names::SESSIONS;
+use crate::conn::mqtt::session::table::Sessions;
+use crate::conn::mqtt::session::{Live, NEVER, Session, Unusable};
+use crate::conn::mqtt::{max_ack_pending, wall_ms, will};
+use crate::wire::connect::Connect as Options;
+use crate::wire::mqtt::answer::{code, connack, connack5};
+use crate::wire::mqtt::{Connect, Property, Reason, Refused, Version};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a new connection waits for the one that it replaces to publish its will.
+const HANDOVER_MAX: Duration = Duration::from_secs(2);
+
+/// How often a new connection tries to write the record of its session.
+const ATTEMPTS: usize = 3;
+
+/// What the server grants, if that is not what the client asked for.
+#[derive(Default)]
+struct Granted {
+    has_assigned_id: bool,
+    keep_alive_s: Option<u16>,
+    session_expiry_s: Option<u32>,
+}
+
+impl Granted {
+    /// Changes a CONNECT to what the server grants.
+    fn apply(
+        connect: &mut Connect,
+        options: &MqttOptions,
+        new_id: impl FnOnce() -> String,
+    ) -> Self {
+        let mut granted = Self { has_assigned_id: connect.client_id.is_empty(), ..Self::default() };
+        if granted.has_assigned_id {
+            connect.client_id = new_id();
+        }
+        if connect.version == Version::V3 {
+            connect.session_expiry_s = if connect.clean { 0 } else { NEVER };
+            return granted;
+        }
+        let max = options.max_keep_alive_s;
+        if max > 0 && !(1..=max).contains(&connect.keep_alive_s) {
+            (connect.keep_alive_s, granted.keep_alive_s) = (max, Some(max));
+        }
+        let expiry_s = capped_expiry(connect.session_expiry_s, options);
+        if expiry_s != connect.session_expiry_s {
+            (connect.session_expiry_s, granted.session_expiry_s) = (expiry_s, Some(expiry_s));
+        }
+        granted
+    }
+}
+
+/// The session expiry that a client of MQTT 5 gets.
+pub(super) fn capped_expiry(seconds: u32, options: &MqttOptions) -> u32 {
+    if options.max_session_expiry_s == 0 {
+        seconds
+    } else {
+        seconds.min(options.max_session_expiry_s)
+    }
+}
+
+fn unable(problem: impl std::fmt::Display) -> Ended {
+    Ended::because(Reason::UNAVAILABLE, format!("unable to connect: {problem}"))
+}
+
+impl Connection {
+    /// Handles a CONNECT: authenticates the client and gives it its session.
+    pub(super) async fn connect(&mut self, body: &[u8]) -> Result<(), Ended> {
+        let client = self.inner.who.client.clone();
+        let (ctx, mut connect) = (client.ctx(), self.read_connect(body)?);
+        let options = ctx.settings.load().options.clone();
+        let granted = Granted::apply(&mut connect, &options.mqtt, || ctx.hub.rng().letters(22));
+        client.name_mqtt(&connect.client_id, self.version);
+        self.trace_in("CONNECT", || describe(&connect));
+        let reads_jwts = ctx.operator.is_some() || self.inner.admits_strangers();
+        self.inner.identify_by(credentials(&connect, reads_jwts)).await?;
+        let sessions = ctx.mqtt.sessions(ctx, &client.account()).await.map_err(unable)?;
+        if self.version == Version::V5 {
+            sessions.listen_for_replies();
+        }
+        let _reserved = sessions.reserve(&connect.client_id).await?;
+        let (session, present) = self.claim(&sessions, &connect).await?;
+        self.stored_will = session.lock().will.as_ref().map(|will| will.seq);
+        let link = Link { sessions, session };
+        self.client.set_max_inflight(max_ack_pending(&options.mqtt));
+        self.client.enter(link.clone());
+        (self.link, self.will) = (Some(link.clone()), connect.will.take().map(Box::new));
+        if connect.keep_alive_s > 0 {
+            client.expect_every(Duration::from_millis(u64::from(connect.keep_alive_s) * 1500));
+        }
+        self.accept(&connect, &granted, &link.session, present)?;
+        client.log_debug("Client connected");
+        match present {
+            true => Box::pin(self.resume(&link)).await,
+            false => Ok(()),
+        }
+    }
+
+    fn read_connect(&mut self, body: &[u8]) -> Result<Connect, Ended> {
+        match Connect::read(body, self.refuses_qos2) {
+            Ok(connect) => {
+                self.version = connect.version;
+                self.client.meet(&connect);
+                Ok(connect)
+            }
+            Err(Refused { version, code, client_id, problem }) => {
+                self.version = version;
+                self.inner.who.client.name_mqtt(&client_id, version);
+                if let (Version::V3, Some(code)) = (version, code) {
+                    self.client.send(&connack(code, false));
+                }
+                Err(problem.into())
+            }
+        }
+    }
+
+    /// Gives the client its session. Also returns CONNACK's "session present" flag.
+    async fn claim(
+        &self,
+        sessions: &Sessions,
+        connect: &Connect,
+    ) -> Result<(Arc<Session>, bool), Ended> {
+        let mut attempts = 1..ATTEMPTS;
+        loop {
+            let session = self.find(sessions, &connect.client_id).await?;
+            self.replace_holder(sessions, &session).await;
+            let present = self
+                .take(sessions, &session, connect)
+                .await
+                .inspect_err(|_| sessions.abandon(&session))?;
+            // Save even if nothing changed, so that other servers see the takeover.
+            let Err(unsaved) = session.save(sessions).await else { return Ok((session, present)) };
+            let will = session.lock().will.take();
+            will.iter().for_each(|will| sessions.api.delete_only(SESSIONS.0, will.seq));
+            // The server that the client comes from may just have noted that it has left.
+            if !unsaved.cause.is(ApiError::WRONG_SEQUENCE) || attempts.next().is_none() {
+                sessions.abandon(&session);
+                return Err(unable(unsaved));
+            }
+            sessions.remove(&session);
+        }
+    }
+
+    /// The session of a client id, or a new one.
+    async fn find(&self, sessions: &Sessions, id: &str) -> Result<Arc<Session>, Ended> {
+        let account = &sessions.api.account.name;
+        let about =
+            |problem: &str| unable(format!("{problem} for account {account:?}, session {id:?}"));
+        match sessions.find(id).await {
+            Ok(found) => Ok(found.unwrap_or_else(|| Arc::new(Session::new(id)))),
+            Err(Unusable::Record(problem)) => Err(about(&problem)),
+            Err(Unusable::Collision) => {
+                if self.version == Version::V3 {
+                    self.client.send(&connack(code::CLIENT_ID, false));
+                }
+                let ended = about("stored session does not match client ID");
+                Err(Ended { reason: Some(Reason::BAD_CLIENT_ID), ..ended })
+            }
+        }
+    }
+
+    /// Closes the connection that has the session, and waits until it has left. Its will then
+    /// precedes all that the new one publishes.
+    async fn replace_holder(&self, sessions: &Sessions, session: &Session) {
+        let Some(before) = session.holder() else { return };
+        let (label, id) = (before.endpoint.label(), &session.id);
+        let was_open = before.endpoint.close(CloseReason::DuplicateClientId);
+        let clock = self.inner.who.hub.env.clock();
+        clock.timeout(HANDOVER_MAX, before.gone.notified()).await;
+        if was_open && !before.has_disconnected() {
+            sessions.replaced(id);
+            self.inner.who.client.log_warn(&format!(
+                "Replacing old client {label:?} since both have the same client ID {id:?}"
+            ));
+        }
+    }
+
+    /// Attaches the client to the session. Returns CONNACK's "session present" flag.
+    async fn take(
+        &self,
+        sessions: &Sessions,
+        session: &Arc<Session>,
+        connect: &Connect,
+    ) -> Result<bool, Ended> {
+        let now_ms = wall_ms(&sessions.api.hub);
+        let (had_record, present, will_is_due) = {
+            let state = session.lock();
+            let has_passed = |at: Option<u64>| at.is_some_and(|at| at <= now_ms);
+            let present = state.record > 0
+                && !connect.clean
+                && state.expiry_s > 0
+                && !has_passed(state.ends_ms());
+            // A connection on another server publishes a will without a delay itself.
+            let has_delay = state.will_delay_s().is_some_and(|seconds| seconds > 0);
+            (state.record > 0, present, has_passed(state.will_due_ms()) || has_delay && !present)
+        };
+        will::end_stored(sessions, session, will_is_due).await.map_err(unable)?;
+        if had_record && !present {
+            session.clear(sessions, true).await.map_err(unable)?;
+        }
+        let will = match connect.will.as_ref().filter(|_| self.version == Version::V5) {
+            Some(will) => self.store_will(sessions, session, will).await.map_err(unable)?,
+            None => None,
+        };
+        {
+            let mut state = session.lock();
+            (state.is_v5, state.expiry_s) = (self.version == Version::V5, connect.session_expiry_s);
+            (state.left_ms, state.is_unsaved, state.will) = (None, false, will);
+            state.holder = Arc::downgrade(&self.client);
+            state.outbox.rewind();
+            if present {
+                state.outbox.pause();
+            }
+            let requests = Requests::starting_at(sessions.api.hub.rng().below(1 << 48));
+            state.live = Live { requests, ..Live::default() };
+        }
+        sessions.add(session);
+        Ok(present)
+    }
+
+    /// Sends the CONNACK.
+    fn accept(
+        &self,
+        connect: &Connect,
+        granted: &Granted,
+        session: &Session,
+        present: bool,
+    ) -> Result<(), Ended> {
+        if self.version == Version::V3 {
+            self.client.send(&connack(code::ACCEPTED, present));
+            return Ok(());
+        }
+        let inbox = format!("_INBOX/{}", session.hash);
+        let properties = [
+            Some(Property::ReceiveMaximum(MQTT_RECEIVE_MAX)),
+            Some(Property::TopicAliasMaximum(MQTT_ALIASES_MAX)),
+            self.max_payload()
+                .and_then(|max| u32::try_from(max.max(1)).ok())
+                .map(Property::MaximumPacketSize),
+            self.refuses_qos2.then_some(Property::MaximumQos(1)),
+            granted.has_assigned_id.then_some(Property::AssignedClientId(&connect.client_id)),
+            granted.keep_alive_s.map(Property::ServerKeepAlive),
+            granted.session_expiry_s.map(Property::SessionExpiry),
+            connect.wants_response_info.then_some(Property::ResponseInfo(&inbox)),
+        ];
+        let packet = connack5(
+            Reason::SUCCESS,
+            present,
+            &properties.into_iter().flatten().collect::<Vec<_>>(),
+        );
+        if packet.len() > self.client.peer().packet_max {
+            // No other packet may come first, so the client is told nothing.
+            let text = format!(
+                "the client's maximum packet size is below the CONNACK's {} bytes",
+                packet.len()
+            );
+            return Err(Ended { text: Some(text), ..CloseReason::ClientClosed.into() });
+        }
+        self.client.send(&packet);
+        Ok(())
+    }
+}
+
+/// The credentials in a CONNECT. The password may also be a token or, if the server `reads_jwts`,
+/// a JWT.
+fn credentials(connect: &Connect, reads_jwts: bool) -> Options {
+    let password = connect.password.clone().unwrap_or_default();
+    let is_jwt = reads_jwts && decode::<User>(&password).is_ok();
+    let jwt = if is_jwt { password.clone() } else { Default::default() };
+    Options {
+        user: connect.user.clone().unwrap_or_default(),
+        auth_token: password.clone(),
+        pass: password,
+        jwt,
+        verbose: false,
+        pedantic: false,
+        headers: true,
+        ..Options::default()
+    }
+}
+
+fn describe(connect: &Connect) -> String {
+    let mut text = format!("clientID={}", connect.client_id);
+    if connect.keep_alive_s > 0 {
+        let longest = Duration::from_secs(u64::from(connect.keep_alive_s) * 3 / 2);
+        text.push_str(&format!(" keepAlive={}", crate::base::text::go_duration(longest)));
+    }
+    if let Some(will) = &connect.will {
+        let (topic, qos, retain) = (String::from_utf8_lossy(&will.topic), will.qos, will.retain);
+        text.push_str(&format!(" will=(topic={topic} QoS={qos} retain={retain})"));
+    }
+    if connect.clean {
+        text.push_str(" clean");
+    }
+    if let Some(user) = &connect.user {
+        text.push_str(&format!(" username={user}"));
+    }
+    if connect.password.is_some() {
+        text.push_str(" password=****");
+    }
+    text
+}

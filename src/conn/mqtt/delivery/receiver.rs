@@ -1,0 +1,262 @@
+//! The output of an MQTT client: the endpoint that its subscriptions deliver to.
+
+use super::Delivery;
+use super::writer::{Peer, Writer};
+use crate::base::lock::{Mutex, Rank};
+use crate::base::net::Stream;
+use crate::broker::batch::Publisher;
+use crate::broker::endpoint::flag;
+use crate::broker::{Arrival, CloseReason, Endpoint, Hears, Hub, Posts, Service};
+use crate::conn::mqtt::api::{Stored, Then};
+use crate::conn::mqtt::names::{RELEASE, release};
+use crate::conn::mqtt::session::table::Sessions;
+use crate::conn::mqtt::session::{Live, Session, State};
+use crate::wire::mqtt::{Ack, Connect, Reason, answer, kind};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::task::Poll;
+use tokio::sync::Notify;
+
+/// The output of an MQTT client.
+#[derive(Debug)]
+pub(crate) struct Receiver {
+    pub(crate) endpoint: Arc<Endpoint>,
+    hub: Arc<Hub>,
+    /// Set by the CONNECT.
+    peer: OnceLock<Peer>,
+    /// Set when the client has its session.
+    link: OnceLock<Link>,
+    /// Limit on unacked messages (`max_ack_pending`).
+    max_inflight: AtomicU16,
+    /// Messages of the client that are not stored yet.
+    owed: AtomicU32,
+    /// What became of its messages with QoS 2, until the reader takes it.
+    kept: Mutex<Vec<(u16, Kept)>>,
+    /// Whether the client has sent a DISCONNECT.
+    has_disconnected: AtomicBool,
+    /// Notified when the connection has let go of its session, and its will is published.
+    pub(crate) gone: Notify,
+}
+
+/// The session of a connection.
+#[derive(Clone, Debug)]
+pub(crate) struct Link {
+    pub(crate) sessions: Arc<Sessions>,
+    pub(crate) session: Arc<Session>,
+}
+
+/// The outcome of storing a message until its PUBREL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kept {
+    /// It has this sequence.
+    At(u64),
+    /// The stream has an earlier message with its identifier.
+    Before,
+    /// The stream has refused it.
+    Not,
+}
+
+impl Receiver {
+    /// The output of a connection over `stream`.
+    pub(crate) fn new(cid: u64, stream: Stream, hub: &Arc<Hub>) -> Arc<Self> {
+        Arc::new_cyclic(|me: &Weak<Self>| {
+            let service: Weak<dyn Service> = me.clone();
+            Self {
+                endpoint: Arc::new(Endpoint::serving(cid, stream, hub.clone(), service)),
+                hub: hub.clone(),
+                peer: OnceLock::new(),
+                link: OnceLock::new(),
+                max_inflight: AtomicU16::new(0),
+                owed: AtomicU32::new(0),
+                kept: Mutex::new(Rank::Leaf, Vec::new()),
+                has_disconnected: AtomicBool::new(false),
+                gone: Notify::new(),
+            }
+        })
+    }
+
+    /// Notes what the client takes.
+    pub(crate) fn meet(&self, connect: &Connect) {
+        // A connection has one CONNECT.
+        let _ = self.peer.set(Peer::of(connect));
+    }
+
+    /// What the client takes; before its CONNECT, as in MQTT 3.1.1.
+    #[inline]
+    pub(crate) fn peer(&self) -> Peer {
+        self.peer.get().copied().unwrap_or_else(|| Peer::of(&Connect::default()))
+    }
+
+    /// Attaches the client's session.
+    pub(crate) fn enter(&self, link: Link) {
+        let _ = self.link.set(link);
+    }
+
+    pub(crate) fn note_disconnect(&self) {
+        self.has_disconnected.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_disconnected(&self) -> bool {
+        self.has_disconnected.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn max_inflight(&self) -> u16 {
+        self.max_inflight.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_max_inflight(&self, max: u16) {
+        self.max_inflight.store(max, Ordering::Relaxed);
+    }
+
+    /// Sends one of the packets that only a server sends, unless it is too large for the client.
+    pub(crate) fn send(&self, packet: &[u8]) {
+        if packet.len() <= self.peer().packet_max {
+            self.endpoint.out.send_bytes(&self.endpoint, packet);
+            self.trace(|| answer::describe(packet));
+        }
+    }
+
+    /// Sends acks in one write.
+    pub(crate) fn send_acks(&self, acks: &[Ack]) {
+        let (version, mut out) = (self.peer().version, Vec::with_capacity(4 * acks.len()));
+        for ack in acks {
+            ack.write(version, &mut out);
+            self.trace(|| format!("{} pi={}", ack.name(), ack.identifier));
+        }
+        if !out.is_empty() {
+            self.endpoint.out.send_bytes(&self.endpoint, &out);
+        }
+    }
+
+    /// Logs a packet that is sent, if the connection is traced.
+    #[inline]
+    pub(crate) fn trace(&self, line: impl FnOnce() -> String) {
+        if self.endpoint.flags() & flag::TRACE != 0
+            && let Some(owner) = self.endpoint.owner()
+        {
+            owner.trace_delivery(line().as_bytes(), b"", 0);
+        }
+    }
+
+    pub(crate) fn log_error(&self, text: &str) {
+        self.hub.log.error(format_args!("{} - {text}", self.endpoint.label()));
+    }
+
+    /// Logs the error and closes the connection.
+    pub(crate) fn fail(&self, text: &str) {
+        if self.endpoint.close(CloseReason::ProtocolViolation) {
+            self.log_error(text);
+        }
+    }
+
+    /// Counts a message of the client that awaits its stream's ack.
+    pub(crate) fn owe(&self) {
+        self.owed.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Completes `count` stores, successful or not: sends their acks, and wakes the reader if none
+    /// is left.
+    pub(crate) fn paid(&self, count: u32, answers: &[Ack], kept: &[(u16, Kept)]) {
+        if !kept.is_empty() {
+            self.kept.lock().extend_from_slice(kept);
+        }
+        self.send_acks(answers);
+        if self.owed.fetch_sub(count, Ordering::SeqCst) == count {
+            self.endpoint.wake();
+        }
+    }
+
+    /// What became of the client's messages with QoS 2 since the last call.
+    pub(crate) fn take_kept(&self) -> Vec<(u16, Kept)> {
+        std::mem::take(&mut self.kept.lock())
+    }
+
+    /// Whether all messages of the client are stored.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.owed.load(Ordering::SeqCst) == 0
+    }
+
+    /// Waits until `is_done` or the client closes. Only its reader may call this.
+    pub(crate) async fn until(&self, is_done: impl Fn() -> bool) {
+        std::future::poll_fn(|cx| {
+            self.endpoint.set_reader(cx.waker());
+            match is_done() || self.endpoint.closing().is_some() {
+                true => Poll::Ready(()),
+                false => Poll::Pending,
+            }
+        })
+        .await;
+    }
+
+    /// Lets `work` change what is on its way to the client, and then sends all that may leave.
+    /// `None` if the client does not have its session.
+    pub(crate) fn deliver<T>(
+        self: &Arc<Self>,
+        posts: &mut Posts,
+        work: impl FnOnce(&mut Delivery<'_>) -> T,
+    ) -> Option<T> {
+        let Link { sessions, session } = self.link.get()?;
+        let mut state = session.lock();
+        if !state.is_held_by(self) {
+            return None;
+        }
+        let State { outbox, live: Live { routes, aliases, pulls, requests }, .. } = &mut *state;
+        let was_expecting = outbox.is_expecting();
+        let writer = Writer::new(self, &sessions.api, posts, aliases);
+        let mut delivery = Delivery { sessions, session, outbox, routes, pulls, requests, writer };
+        let result = work(&mut delivery);
+        let Delivery { outbox, pulls, mut writer, .. } = delivery;
+        outbox.pump(&mut writer);
+        writer.flush();
+        pulls.ask(outbox, &mut writer);
+        if was_expecting && !outbox.is_expecting() {
+            self.endpoint.wake();
+        }
+        Some(result)
+    }
+
+    /// Like [`Self::deliver`], outside of a batch.
+    pub(crate) fn deliver_now<T>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&mut Delivery<'_>) -> T,
+    ) -> Option<T> {
+        let mut posts = Posts::default();
+        let result = self.deliver(&mut posts, work);
+        self.link.get()?.sessions.api.send(posts);
+        result
+    }
+
+    /// Handles the client's PUBACKs, PUBRECs and PUBCOMPs.
+    pub(crate) fn confirmed(self: &Arc<Self>, acks: &[Ack], posts: &mut Posts) {
+        self.deliver(posts, |Delivery { session, outbox, writer, .. }| {
+            for &Ack { kind, identifier, reason } in acks {
+                if kind == kind::PUBCOMP {
+                    outbox.completed(identifier, writer);
+                } else if kind == kind::PUBACK || reason.is_error() {
+                    outbox.acked(identifier, writer);
+                } else if let Some(ack) = outbox.received(identifier) {
+                    // Ack the message to its consumer only once its PUBREL is stored.
+                    let stored = Stored { client: self.clone(), then: Then::Acknowledge(ack) };
+                    let (to, headers) = (format!("{RELEASE}{}", session.hash), release(identifier));
+                    writer.api.store(writer.posts, to.as_bytes(), &headers, b"", stored);
+                } else {
+                    // Nothing depends on this PUBREL, so it is not stored.
+                    let known = outbox.is_releasing(identifier);
+                    let reason = if known { Reason::SUCCESS } else { Reason::UNKNOWN_IDENTIFIER };
+                    writer.write_ack(Ack::new(kind::PUBREL, identifier).because(reason));
+                }
+            }
+        });
+    }
+}
+
+impl Service for Receiver {
+    fn hears(&self) -> Hears {
+        Hears::Deliveries
+    }
+
+    fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
+        let taken = self.deliver(posts, |delivery| delivery.take(arrivals, by)).unwrap_or(0);
+        (taken..arrivals.len()).for_each(|_| posts.reached_nobody());
+    }
+}

@@ -1,0 +1,258 @@
+//! A client's session: its subscriptions, their consumers, and what is on its way to the client.
+//!
+//! ```text
+//! subs.rs      its subscriptions
+//! record.rs    its stored form
+//! table.rs     the sessions of an account
+//! expiry.rs    their deadlines
+//! orphans.rs   those whose server is gone
+//! ```
+
+mod expiry;
+mod orphans;
+mod record;
+pub(super) mod subs;
+pub(super) mod table;
+
+use super::api::{Api, ApiError, kind};
+use super::consumers;
+use super::delivery::Routes;
+use super::delivery::outbox::Outbox;
+use super::delivery::receiver::Receiver;
+use super::delivery::requests::Requests;
+use super::delivery::writer::Aliases;
+use super::names::{MESSAGES, RELEASES, SESSIONS, UNRELEASED};
+use super::shared::{self, Pulls};
+use super::will::StoredWill;
+use crate::base::json;
+use crate::base::lock::{Guard, Mutex, Rank};
+use crate::base::long_step;
+use crate::model::{ConsumerConfig, short_hash};
+use crate::wire::json::Decoder;
+use crate::wire::mqtt::connect::is_token;
+use record::Record;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use subs::Subs;
+use table::Sessions;
+use thiserror::Error;
+
+/// The expiry of a session that does not expire.
+pub(super) const NEVER: u32 = u32::MAX;
+/// Reading or writing a record of this many bytes is a long step.
+const LONG_RECORD: usize = 128 * 1024;
+/// About the bytes of a consumer in a record.
+const CONSUMER_SIZE: usize = 256;
+
+/// The session of a client id.
+#[derive(Debug)]
+pub(super) struct Session {
+    /// The client's id.
+    pub(super) id: String,
+    /// The hash of the id, used in subjects.
+    pub(super) hash: String,
+    state: Mutex<State>,
+}
+
+/// The part of a session that deliveries use and change.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    /// The connection that has the session.
+    pub(super) holder: Weak<Receiver>,
+    /// Whether its last client spoke MQTT 5.
+    pub(super) is_v5: bool,
+    /// How long the session outlives its connection.
+    pub(super) expiry_s: u32,
+    /// When its client left, in milliseconds since 1970. `None` while some server has the client.
+    pub(super) left_ms: Option<u64>,
+    pub(super) will: Option<Box<StoredWill>>,
+    /// Sequence of its record; 0 if there is none.
+    pub(super) record: u64,
+    /// The record lacks that the client has left.
+    pub(super) is_unsaved: bool,
+    pub(super) subs: Subs,
+    /// The consumers of subscriptions with QoS 1 and 2, by subscription id.
+    pub(super) consumers: BTreeMap<String, Box<ConsumerConfig>>,
+    /// The consumer of PUBRELs.
+    pub(super) releases: Option<Box<ConsumerConfig>>,
+    pub(super) outbox: Outbox,
+    /// Above 0 if QoS 2 messages of the client may wait for their PUBREL.
+    pub(super) unreleased: usize,
+    pub(super) live: Live,
+}
+
+/// What ends with the connection.
+#[derive(Debug, Default)]
+pub(super) struct Live {
+    pub(super) routes: Routes,
+    pub(super) aliases: Aliases,
+    pub(super) pulls: Pulls,
+    pub(super) requests: Requests,
+}
+
+/// Why a stored session is not used.
+#[derive(Debug)]
+pub(super) enum Unusable {
+    /// Its record cannot be read.
+    Record(String),
+    /// The record belongs to another client id.
+    Collision,
+}
+
+/// A record that was not written.
+#[derive(Debug, Error)]
+#[error("unable to persist session {id:?} (seq={seq}): {cause}")]
+pub(super) struct Unsaved {
+    id: String,
+    seq: u64,
+    pub(super) cause: ApiError,
+}
+
+/// Decodes the record with this sequence.
+pub(super) fn read_record(seq: u64, record: &[u8]) -> Result<Record, Unusable> {
+    let read = long_step::run_if(record.len() >= LONG_RECORD, || Decoder::default().decode(record));
+    read.map_err(|e| {
+        Unusable::Record(format!("unmarshal of session record at sequence {seq}: {e}"))
+    })
+}
+
+impl Session {
+    pub(super) fn new(id: &str) -> Self {
+        let state = Mutex::new(Rank::Session, State::default());
+        Self { id: id.to_owned(), hash: short_hash(id), state }
+    }
+
+    /// The session in a record with this sequence.
+    pub(super) fn restore(seq: u64, record: Record) -> Self {
+        let session = Self::new(&record.id);
+        *session.lock() = State { record: seq, ..record.into_state(&session.hash) };
+        session
+    }
+
+    pub(super) fn lock(&self) -> Guard<'_, State> {
+        self.state.lock()
+    }
+
+    /// Whether this connection has the session.
+    pub(super) fn is_held_by(&self, client: &Arc<Receiver>) -> bool {
+        self.lock().is_held_by(client)
+    }
+
+    /// The connection that has the session.
+    pub(super) fn holder(&self) -> Option<Arc<Receiver>> {
+        self.lock().holder.upgrade()
+    }
+
+    /// Writes the record, unless another server has written it since this one did or read it.
+    pub(super) async fn save(&self, sessions: &Sessions) -> Result<(), Unsaved> {
+        self.write(sessions, (kind::STORE_SESSION, &self.hash)).await
+    }
+
+    /// Like [`Self::save`], but other servers do not take it for a new connection.
+    pub(super) async fn save_quietly(&self, sessions: &Sessions) -> Result<(), Unsaved> {
+        self.write(sessions, (kind::STORE, "")).await
+    }
+
+    async fn write(&self, sessions: &Sessions, about: (&'static str, &str)) -> Result<(), Unsaved> {
+        let (api, is_long) = (&sessions.api, self.lock().record_size() >= LONG_RECORD);
+        let (record, seq) = long_step::run_if(is_long, || {
+            let state = self.lock();
+            (json::compact(&Record::of(&api.server, &self.id, &state)), state.record)
+        });
+        let headers = match seq {
+            0 => String::new(),
+            seq => format!("NATS/1.0\r\nNats-Expected-Last-Subject-Sequence:{seq}\r\n\r\n"),
+        };
+        let subject = sessions.subject(&self.hash);
+        let stored = api.put(about, &subject, headers.as_bytes(), &record).await;
+        self.lock().record = stored.map_err(|cause| Unsaved { id: self.id.clone(), seq, cause })?;
+        Ok(())
+    }
+
+    /// Removes QoS 2 messages that got no PUBREL. The next session reuses their packet identifiers,
+    /// and its messages would count as duplicates.
+    async fn purge_unreleased(&self, api: &Api) {
+        if std::mem::take(&mut self.lock().unreleased) > 0 {
+            // A failure must not keep the client out.
+            let _ = api.purge(UNRELEASED.0, &self.unreleased_subject("*"), 0).await;
+        }
+    }
+
+    /// The subject under which the client's message with this identifier awaits its PUBREL.
+    pub(super) fn unreleased_subject(&self, identifier: impl std::fmt::Display) -> String {
+        match is_token(self.id.as_bytes()) {
+            true => format!("{}{}.{identifier}", UNRELEASED.1, self.id),
+            // The further token sets it apart from a client whose id is that hash.
+            false => format!("{}{}.hash.{identifier}", UNRELEASED.1, self.hash),
+        }
+    }
+
+    /// Deletes the session's consumers and record; awaits JetStream's responses only if `waits`.
+    pub(super) async fn clear(&self, sessions: &Sessions, waits: bool) -> Result<(), String> {
+        let api = &sessions.api;
+        self.purge_unreleased(api).await;
+        let (subs, consumers, releases, record) = {
+            let state = &mut *self.lock();
+            state.outbox = Outbox::default();
+            let (subs, consumers) =
+                (std::mem::take(&mut state.subs), std::mem::take(&mut state.consumers));
+            (subs, consumers, state.releases.take(), std::mem::take(&mut state.record))
+        };
+        for group in subs.iter().filter_map(|(filter, _)| filter.group()).collect::<Vec<_>>() {
+            shared::leave(sessions, &group, &self.hash).await;
+        }
+        let consumers = consumers.into_values().map(|config| (MESSAGES.0, config));
+        let all: Vec<_> = consumers.chain(releases.map(|config| (RELEASES.0, config))).collect();
+        for (stream, config) in all {
+            let name = &config.durable_name;
+            if !waits {
+                api.request_only(consumers::DELETE, &[stream, name], &());
+                continue;
+            }
+            consumers::delete(api, stream, name).await.map_err(|e| {
+                format!("unable to delete consumer {name:?} for session {:?}: {e}", self.id)
+            })?;
+        }
+        match record {
+            0 => return Ok(()),
+            seq if !waits => api.delete_only(SESSIONS.0, seq),
+            seq => {
+                api.delete(SESSIONS.0, seq).await.map_err(|e| {
+                    let id = &self.id;
+                    format!("unable to delete session {id:?} record at sequence {seq}: {e}")
+                })?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl State {
+    pub(super) fn is_held_by(&self, client: &Arc<Receiver>) -> bool {
+        std::ptr::eq(self.holder.as_ptr(), Arc::as_ptr(client))
+    }
+
+    fn record_size(&self) -> usize {
+        self.subs.bytes() + self.consumers.len() * CONSUMER_SIZE
+    }
+
+    fn after_leaving(&self, seconds: u32) -> Option<u64> {
+        let left_ms = self.left_ms.filter(|_| seconds != NEVER)?;
+        Some(left_ms.saturating_add(u64::from(seconds) * 1000))
+    }
+
+    /// When the session ends; `None` if it does not, or its client has not left.
+    pub(super) fn ends_ms(&self) -> Option<u64> {
+        self.after_leaving(self.expiry_s)
+    }
+
+    /// How long the stored will waits: for its delay, or for the end of the session.
+    pub(super) fn will_delay_s(&self) -> Option<u32> {
+        Some(self.will.as_ref()?.delay.min(self.expiry_s))
+    }
+
+    /// When the stored will is due.
+    pub(super) fn will_due_ms(&self) -> Option<u64> {
+        self.after_leaving(self.will_delay_s()?)
+    }
+}
