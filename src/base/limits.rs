@@ -278,6 +278,8 @@ pub const MQTT_SHARED_MAX: usize = 1024;
 /// Most bytes of a consumer's deliveries that wait in memory for an MQTT client's window. Further
 /// ones are fetched again when their turn comes.
 pub const MQTT_QUEUE_MAX: usize = 4 * 1024 * 1024;
+/// Most deliveries whose place an MQTT session keeps in its queue.
+pub const MQTT_QUEUED_MAX: usize = 64 * 1024;
 /// Most bytes of unreleased messages with QoS 2 that an MQTT connection keeps in memory. Further
 /// ones are read from their stream.
 pub const MQTT_UNRELEASED_MAX: usize = 4 * 1024 * 1024;

@@ -115,3 +115,13 @@ fn lame_duck_mode_names_another_server() {
     assert_eq!(body[0], 0x9c);
     assert!(take_properties(&mut &body[1..]).contains(&string(0x1c, "other:1883")));
 }
+
+#[test]
+fn a_delayed_will_needs_no_known_user_without_authentication() {
+    let broker = Broker::with("", "");
+    let mut reader = broker.device("reader");
+    reader.subscribe("gone", 0);
+    let will = Message::new("gone", "late", 0).with(&[long(WILL_DELAY, 1)]);
+    drop(Hello::new("a").user("anybody", "any").keep(60).will(will).connect(&broker));
+    assert_eq!(reader.take().payload, "late");
+}

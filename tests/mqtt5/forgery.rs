@@ -107,3 +107,26 @@ fn accounts_share_no_group_and_no_answer() {
     a.is_quiet();
     b.is_quiet();
 }
+
+#[test]
+fn an_importer_chooses_neither_the_asker_nor_the_response_topic() {
+    let accounts = "accounts {
+        A { jetstream: on, users: [{user: a, password: a}], exports: [{service: s}] }
+        B { jetstream: on, users: [{user: b, password: b}], imports: [{service: {account: A, subject: s}}] }
+    }";
+    let broker = Broker::with("", accounts);
+    let mut responder = Hello::new("responder").user("a", "a").connect(&broker);
+    responder.subscribe("s", 1);
+    let mut importer = Hello::new("importer").user("b", "b").connect(&broker);
+    let forged = [
+        user("nats-request-info", "{\"acc\":\"forged\"}"),
+        string(RESPONSE_TOPIC, "forged/topic"),
+        user("plain", "kept"),
+    ];
+    for qos in [0, 1] {
+        importer.post(&Message::new("s", "", qos).with(&forged));
+        let properties = String::from_utf8_lossy(&responder.take().properties.concat()).into_owned();
+        assert!(properties.contains("kept") && !properties.contains("forged"), "{properties}");
+        assert_eq!(properties.contains("\"acc\":\"B\"") && properties.contains("_R_/"), qos == 0);
+    }
+}

@@ -11,6 +11,8 @@ const PROPERTIES: &[u8] = b"Nmqtt-Props";
 /// When the message expires, in milliseconds since 1970.
 const EXPIRES: &[u8] = b"Nmqtt-Expires";
 const CONTENT_TYPE: &str = "Content-Type";
+/// The header that a service import writes.
+const ASKER: &str = "Nats-Request-Info";
 /// An expiry of 0 leaves the time to reach connected subscribers. It still rounds to 0 seconds.
 const SHORTEST_LIFE_MS: u64 = 499;
 
@@ -44,7 +46,26 @@ impl Extras {
     /// headers, so invalid ones count as missing.
     pub(super) fn stored(block: &[u8]) -> Self {
         let properties = read_properties(block, Place::Forwarded).unwrap_or_default();
-        Self { properties, ..Self::expiry_only(block) }
+        let mut extras = Self { properties, ..Self::expiry_only(block) };
+        // Only the header of that name tells who asks, since only that is checked by imports.
+        extras.remove(|property| {
+            matches!(property, Property::User((name, _)) if name.trim().eq_ignore_ascii_case(ASKER))
+        });
+        extras
+    }
+
+    /// Those of a request from another account. The responder would publish to the response topic
+    /// with its own rights, so the importer may not choose it.
+    pub(super) fn imported(block: &[u8]) -> Self {
+        let mut extras = Self::stored(block);
+        extras.remove(|property| matches!(property, Property::ResponseTopic(_)));
+        extras
+    }
+
+    fn remove(&mut self, is_unwanted: impl Fn(&Property<'_>) -> bool) {
+        if self.properties().iter().any(|property| is_unwanted(&property)) {
+            self.properties = encode(self.properties().iter().filter(|one| !is_unwanted(one)));
+        }
     }
 
     /// What a client of MQTT 3.1.1 needs of [`Self::stored`].
@@ -55,21 +76,19 @@ impl Extras {
 
     /// Those of a live message, which may come from a NATS client.
     pub(super) fn live(block: &[u8]) -> Self {
-        match Self::stored(block) {
-            stored if stored.properties.is_empty() => {
-                Self { expires_ms: stored.expires_ms, ..Self::of_plain_headers(block) }
-            }
-            stored => stored,
+        let asker = headers::value(block, ASKER.as_bytes());
+        let mut extras = if asker.is_some() { Self::imported(block) } else { Self::stored(block) };
+        if extras.properties.is_empty() {
+            extras.properties = Self::of_plain_headers(block).properties;
+        } else if let Some(asker) = asker.and_then(text) {
+            extras.add(Property::User((ASKER, asker)));
         }
+        extras
     }
 
     /// The headers of a NATS client as user properties. Clients may close their connection at
     /// control characters, so headers with those are left out.
     pub(super) fn of_plain_headers(block: &[u8]) -> Self {
-        fn text(bytes: &[u8]) -> Option<&str> {
-            let text = std::str::from_utf8(bytes).ok()?;
-            (text.len() <= u16::MAX.into() && !text.contains(char::is_control)).then_some(text)
-        }
         let mut has_type = false;
         let property = |(name, value)| match (text(name)?, text(value)?) {
             (name, _) if has_prefix(name, "Nmqtt-") => None,
@@ -151,4 +170,10 @@ pub(super) fn read_properties(block: &[u8], place: Place) -> Option<Vec<u8>> {
 
 fn has_prefix(name: &str, prefix: &str) -> bool {
     name.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
+}
+
+/// A header's name or value, if a property can hold it.
+fn text(bytes: &[u8]) -> Option<&str> {
+    let text = std::str::from_utf8(bytes).ok()?;
+    (text.len() <= u16::MAX.into() && !text.contains(char::is_control)).then_some(text)
 }

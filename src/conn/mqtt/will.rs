@@ -109,8 +109,10 @@ fn publish_stored(sessions: &Sessions, subject: &[u8], block: &[u8], payload: &[
     let topic = topic::from_subject(subject).filter(|_| !topic::is_reserved(subject))?;
     let WillHeaders { qos, retain, user } = WillHeaders::read(block)?;
     let settings = sessions.ctx.settings.load();
+    // Without authentication a client may name any user.
+    let users = Some(&settings.mqtt.authenticator).filter(|users| users.required());
     if *topic::to_subject(&topic).ok()? != *subject
-        || !user.is_empty() && !settings.mqtt.authenticator.may_publish(user, subject)
+        || !user.is_empty() && users.is_some_and(|users| !users.may_publish(user, subject))
     {
         return None;
     }

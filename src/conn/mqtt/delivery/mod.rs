@@ -26,6 +26,7 @@ use super::session::subs::Terms;
 use super::session::table::Sessions;
 use super::shared::Pulls;
 use super::wall_ms;
+use crate::base::long_step;
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::{Arrival, CloseReason};
@@ -281,6 +282,8 @@ impl Delivery<'_> {
         extras: fn(&[u8]) -> Extras,
     ) -> Outgoing<'b> {
         let Arrival { headers, payload, .. } = *arrival;
+        // Each matching subscription decodes the headers, also if the packet is then too large to send.
+        long_step::count(headers.len() / 64);
         let extras = match self.writer.peer.version {
             _ if has_only_qos(headers) => Extras::default(),
             Version::V3 => Extras::expiry_only(headers),

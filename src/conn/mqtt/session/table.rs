@@ -413,7 +413,7 @@ impl Service for Sessions {
 impl Keeper for Sessions {
     fn keep(&self, subject: &[u8], headers: &[u8], payload: &[u8], posts: &mut Posts) {
         if let Some(qos @ 1..) = published_qos(headers) {
-            let (retain, extras) = (was_retained(headers), &Extras::stored(headers));
+            let (retain, extras) = (was_retained(headers), &Extras::imported(headers));
             let headers = Message { subject, qos, retain, payload, extras }.headers();
             let subject = [MESSAGES.1.as_bytes(), subject].concat();
             // The stream would obey the other account's headers, such as `Nats-Msg-Id`.

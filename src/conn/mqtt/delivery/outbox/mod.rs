@@ -14,7 +14,7 @@ pub(crate) use returning::Progress;
 
 use super::writer::Outgoing;
 use crate::base::Mono;
-use crate::base::limits::MQTT_QUEUE_MAX;
+use crate::base::limits::{MQTT_QUEUE_MAX, MQTT_QUEUED_MAX};
 use crate::wire::mqtt::Qos;
 use hashbrown::HashMap;
 use std::collections::BTreeMap;
@@ -136,6 +136,10 @@ impl Outbox {
         let has_room = tables.bytes < MQTT_QUEUE_MAX;
         let Some(&number) = tables.by_key.get(&key) else {
             self.expected = self.expected.saturating_sub(again.into());
+            if tables.entries.len() >= MQTT_QUEUED_MAX {
+                // Without an ack, its consumer delivers it again.
+                return;
+            }
             let goes_now =
                 !self.is_paused && tables.cursor == tables.next && tables.has_window(sink);
             let number = tables.push(Source::Consumer { key, ack: ack.into() }, &message, again);
