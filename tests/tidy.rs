@@ -37,6 +37,9 @@ const GRANTED: &[(&str, &str)] = &[
     ("system", "monitor"),
 ];
 
+/// The rooms of `src/jetstream`; a room imports only from those before it.
+const ROOMS: &[&str] = &["common", "plan", "group", "stream", "consumer", "assets", "meta", "api"];
+
 /// Where, from the broker up, the kind of a connection may decide: the folders of the roles, and
 /// the fan-out, which frames a message for each.
 const ROLE_ROOMS: &[&str] = &[
@@ -89,6 +92,63 @@ fn every_module_has_a_floor() {
         .map(|module| format!("{module} is on no floor: give it one in tests/tidy.rs"))
         .collect();
     report(&problems);
+}
+
+#[test]
+fn rooms_of_jetstream_import_only_from_earlier_ones() {
+    let files = sources(&["src/jetstream"]);
+    // The root passes some modules of `common` on under their own names.
+    let is_common = |name: &str| {
+        files.iter().any(|file| file.name == format!("src/jetstream/common/{name}.rs"))
+    };
+    let mut problems = Vec::new();
+    for file in files.iter().filter(|file| file.name != "src/jetstream/mod.rs") {
+        let Some(own) = file.room() else {
+            problems.push(format!("{} is in no room", file.name));
+            continue;
+        };
+        for (line, target) in file.jetstream_paths() {
+            let is_earlier = ROOMS[..=own].contains(&&*target) || is_common(&target);
+            if !is_earlier && !file.name.ends_with("tests.rs") {
+                problems.push(format!("{}:{line}: {} imports {target}", file.name, ROOMS[own]));
+            }
+        }
+    }
+    report(&problems);
+}
+
+/// Calling a method needs no import, so an earlier room could reach a later one that way.
+#[test]
+fn rooms_of_jetstream_add_no_methods_to_the_types_of_others() {
+    let files = sources(&["src/jetstream"]);
+    let mut problems = Vec::new();
+    for file in &files {
+        let inherent = |line: &&str| line.starts_with("impl") && !line.contains(" for ");
+        for line in file.text.lines().filter(inherent) {
+            let name = line.rsplit(' ').nth(1).map(ident).unwrap_or_default();
+            let defines = |other: &Source| {
+                let heads = ["struct", "enum"].map(|kind| format!("{kind} {name}"));
+                other.room() == file.room()
+                    && heads.iter().any(|head| {
+                        other
+                            .text
+                            .match_indices(head)
+                            .any(|(at, _)| ident(&other.text[at + head.len()..]).is_empty())
+                    })
+            };
+            if !files.iter().any(defines) {
+                problems.push(format!("{}: {line}", file.name));
+            }
+        }
+    }
+    report(&problems);
+}
+
+#[test]
+fn plans_need_no_lock_clock_or_disk() {
+    let words =
+        ["base::lock", "sync::atomic", "Context", "Clock", "Env", "base::fs", "broker::", "async "];
+    no_line_has(&["src/jetstream/plan"], &words, |_| true);
 }
 
 #[test]
@@ -199,28 +259,41 @@ impl Source {
         (!matches!(first, "lib" | "main" | "bin" | "internals")).then(|| first.to_owned())
     }
 
+    /// Its position in [`ROOMS`].
+    fn room(&self) -> Option<usize> {
+        ROOMS.iter().position(|room| self.name.starts_with(&format!("src/jetstream/{room}/")))
+    }
+
     /// The line and the top module of every path that begins at the crate.
     fn crate_paths(&self) -> Vec<(usize, String)> {
+        self.paths_from("crate::", "src/")
+    }
+
+    /// The same for the paths that begin at `jetstream`.
+    fn jetstream_paths(&self) -> Vec<(usize, String)> {
+        self.paths_from("crate::jetstream::", "src/jetstream/")
+    }
+
+    /// The line and the next segment of every path through the module `root`, which is in `folder`.
+    fn paths_from(&self, root: &str, folder: &str) -> Vec<(usize, String)> {
         let code = without_comments(&self.text);
         let mut found = Vec::new();
-        let mut from = 0;
-        while let Some(at) = code[from..].find("crate::").map(|at| from + at) {
-            let rest = &code[at + "crate::".len()..];
+        for (at, _) in code.match_indices(root) {
+            let rest = &code[at + root.len()..];
             let line = 1 + code[..at].matches('\n').count();
-            from = at + "crate::".len();
             if let Some(group) = rest.strip_prefix('{') {
                 found.extend(group_heads(group).into_iter().map(|head| (line, head)));
             } else {
                 found.push((line, ident(rest)));
             }
         }
-        found.extend(self.paths_above(&code));
+        found.extend(self.paths_above(&code, folder));
         found
     }
 
-    /// The paths that reach the crate's root by `super::` alone.
-    fn paths_above(&self, code: &str) -> Vec<(usize, String)> {
-        let below = self.name.trim_start_matches("src/").trim_end_matches(".rs");
+    /// The paths that reach the module in `folder` by `super::` alone.
+    fn paths_above(&self, code: &str, folder: &str) -> Vec<(usize, String)> {
+        let below = self.name.trim_start_matches(folder).trim_end_matches(".rs");
         let depth = below.split('/').filter(|&part| part != "mod").count();
         let mut found = Vec::new();
         let mut inline = 0;

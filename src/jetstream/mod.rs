@@ -1,21 +1,18 @@
 //! JetStream: streams that store what is published, and consumers that deliver it.
 //!
+//! A room imports only from those above it in this table, and adds no methods to their types.
+//! `tests/tidy.rs` checks both.
+//!
 //! | room | owns |
 //! | --- | --- |
-//! | [`account`] | JetStream of one account: its streams, and what clients send to `$JS.` |
-//! | [`api`] | requests to `$JS.API.`, a table of handlers |
-//! | [`stream`] | a stream: what is published to it, its store, its configuration |
+//! | [`common`] | what all rooms share: errors, events, timers, usage, requests and responses |
+//! | [`plan`] | decisions without lock, clock or I/O: configurations, the table, placement, migration |
+//! | [`group`] | Raft groups, and this server as a node of its cluster |
+//! | [`stream`] | the streams of an account: what is published to them, and their stores |
 //! | [`consumer`] | deliveries and acknowledgements |
-//! | [`cluster`] | which server has which streams and consumers |
-//! | [`group`] | servers that agree on the content of a stream, a consumer, or the cluster |
-//! | [`context`] | what all of them share |
-//! | [`deadlines`] | their timers |
-//! | [`errors`] | the errors of the API |
-//! | [`events`] | advisories under `$JS.EVENT.` |
-//! | [`metadata`] | what servers write into the metadata of streams and consumers |
-//! | [`reservations`] | bytes that streams have reserved |
-//! | [`transfers`] | restores and snapshots that are under way |
-//! | [`usage`] | bytes that streams use |
+//! | [`assets`] | opening, changing and removing streams and consumers |
+//! | [`meta`] | the meta group, which assigns streams and consumers to servers |
+//! | [`api`] | requests to `$JS.API.`, a table of handlers |
 //!
 //! A [`stream::Stream`] receives a message like any subscriber, on the publisher's thread
 //! ([`crate::broker::Service`]), and stores and acks it there. Waiting consumers deliver it after
@@ -24,27 +21,20 @@
 // A simulation repeats a run only if no hash order decides what happens first.
 #![deny(clippy::iter_over_hash_type)]
 
-pub mod account;
 pub mod api;
-mod bounds;
-pub mod cluster;
-mod configure;
+pub mod assets;
+pub mod common;
 pub mod consumer;
-pub mod context;
-pub mod deadlines;
-pub mod errors;
-pub mod events;
 pub mod group;
-mod held;
-pub mod latencies;
-pub mod metadata;
-pub mod reservations;
+pub mod meta;
+pub mod plan;
 pub mod stream;
-pub mod transfers;
-pub mod usage;
 
-pub use account::JsAccount;
+pub use common::{
+    context, deadlines, errors, events, held, latencies, metadata, reservations, usage,
+};
 pub use context::{Context, Identity};
+pub use stream::JsAccount;
 
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::Account;
@@ -52,27 +42,30 @@ use crate::config::accounts::AccountJetStream;
 use crate::raft::log::LogError;
 use crate::store::file::layout;
 use api::DisabledAccount;
-use cluster::Cluster;
+use api::cluster::ClusterApi;
+use assets::accounts::EnabledAccounts;
+use common::account::AccountContext;
+use consumer::StreamExt;
 use errors::ApiError;
+use meta::Cluster;
+use reservations::Capacity;
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use std::sync::Arc;
-use stream::config::Capacity;
 
 /// JetStream of a server.
 #[derive(Debug)]
 pub struct JetStream {
     ctx: Arc<Context>,
-    accounts: Mutex<BTreeMap<String, Arc<JsAccount>>>,
+    accounts: Arc<EnabledAccounts>,
     /// Accounts without JetStream.
     disabled: Mutex<BTreeMap<String, Arc<DisabledAccount>>>,
-    cluster: Mutex<Option<Arc<Cluster>>>,
+    cluster: Mutex<Option<Arc<ClusterApi>>>,
 }
 
 impl JetStream {
     /// JetStream without accounts.
     pub fn new(ctx: Arc<Context>) -> Self {
-        let accounts = Mutex::new(Rank::JetStream, BTreeMap::new());
+        let accounts = EnabledAccounts::new(&ctx);
         let disabled = Mutex::new(Rank::JetStream, BTreeMap::new());
         Self { ctx, accounts, disabled, cluster: Mutex::new(Rank::Leaf, None) }
     }
@@ -82,20 +75,28 @@ impl JetStream {
         &self.ctx
     }
 
+    /// This server's member of the meta group, if it is in a cluster.
+    pub fn cluster(&self) -> Option<Arc<Cluster>> {
+        ClusterApi::of(&self.ctx).map(|api| api.meta.clone())
+    }
+
     /// Enables JetStream for an account, and opens its streams from disk. Blocks.
     pub fn enable(&self, account: &Arc<Account>, limits: AccountJetStream) -> Arc<JsAccount> {
-        let enabled = JsAccount::new(&self.ctx, account, limits);
+        let cluster = self.cluster();
+        let shared = AccountContext::new(&self.ctx, account, limits);
+        let enabled = JsAccount::new(shared, cluster.as_ref().map(|cluster| &cluster.node));
+        api::serve(&enabled);
         enabled.remove_leftovers();
-        self.accounts.lock().insert(account.name.clone(), enabled.clone());
+        self.accounts.insert(&enabled);
         drop(self.disabled.lock().remove(&account.name));
-        match self.ctx.cluster() {
+        match cluster {
             // The cluster decides which streams run here.
             Some(cluster) => {
-                cluster.route_traffic(&enabled);
-                cluster.reconcile_account(&account.name);
+                cluster.node.route_traffic(&enabled);
+                cluster.assets.reconcile_account(&account.name);
             }
             None => {
-                enabled.recover();
+                assets::open::recover_streams(&enabled);
                 enabled.subscribe();
             }
         }
@@ -145,66 +146,31 @@ impl JetStream {
 
     /// Closes the streams of an account, and stops answering its requests. Blocks.
     pub fn forget(&self, account: &Account) {
-        self.disable(account);
+        self.accounts.stop(&account.name);
         let other = self.disabled.lock().remove(&account.name);
         drop(other);
     }
 
-    fn disable(&self, account: &Account) {
-        let running = self.accounts.lock().remove(&account.name);
-        if let Some(running) = running {
-            running.stop();
-        }
-    }
-
     /// Closes the streams of an account, and answers its requests with "not enabled". Blocks.
-    pub fn refuse(self: &Arc<Self>, account: &Arc<Account>) {
-        self.disable(account);
+    pub fn refuse(&self, account: &Arc<Account>) {
+        self.accounts.stop(&account.name);
         // In a cluster, one server answers for all.
-        if self.ctx.cluster().is_some() || self.disabled.lock().contains_key(&account.name) {
+        if self.cluster().is_some() || self.disabled.lock().contains_key(&account.name) {
             return;
         }
-        let other = DisabledAccount::new(self, account);
+        let other = DisabledAccount::new(&self.accounts, account);
         let before = self.disabled.lock().insert(account.name.clone(), other);
         drop(before);
     }
 
-    /// Deletes an account's streams, or its leftover files if it no longer has JetStream. Blocks.
-    pub(crate) fn purge_account(&self, name: &str) {
-        let log = &self.ctx.hub.log;
-        if !layout::is_account_name(name) {
-            return log.warn(format_args!("Purge request for the invalid account name {name:?}"));
-        }
-        let Some(account) = self.account(name) else {
-            log.info(format_args!("Purge request for account {name} (hasAccount: false)"));
-            let removed = self.ctx.hub.env.fs().remove_dir_all(&self.ctx.dir.join(name));
-            if let Err(e) = removed
-                && e.kind() != ErrorKind::NotFound
-            {
-                log.warn(format_args!("Purge of account {name} failed: {e}"));
-            }
-            return;
-        };
-        let streams = account.streams();
-        let count = streams.len();
-        log.info(format_args!(
-            "Purge request for account {name} (streams: {count}, hasAccount: true)"
-        ));
-        for stream in streams {
-            if let Err(e) = account.delete_stream(&stream.name) {
-                log.warn(format_args!("Purge of stream {name} > {} failed: {e}", stream.name));
-            }
-        }
-    }
-
     /// The named account's JetStream state, if JetStream is enabled for it.
     pub fn account(&self, name: &str) -> Option<Arc<JsAccount>> {
-        self.accounts.lock().get(name).cloned()
+        self.accounts.get(name)
     }
 
     /// All JetStream-enabled accounts, sorted by name.
     pub fn accounts(&self) -> Vec<Arc<JsAccount>> {
-        self.accounts.lock().values().cloned().collect()
+        self.accounts.all()
     }
 
     /// Runs the timers of streams and consumers. Never returns.
@@ -214,7 +180,7 @@ impl JetStream {
 
     /// Ends waiting pull requests at shutdown. Their connections must still be open.
     pub fn end_pull_requests(&self) {
-        let accounts: Vec<_> = self.accounts.lock().values().cloned().collect();
+        let accounts = self.accounts();
         for stream in accounts.iter().flat_map(|account| account.streams()) {
             stream.consumers().iter().for_each(|consumer| consumer.end_with_server());
         }
@@ -224,8 +190,8 @@ impl JetStream {
     ///
     /// # Errors
     /// If the meta group's log cannot be opened.
-    pub fn join(self: &Arc<Self>, setting: cluster::Setting) -> Result<(), LogError> {
-        let cluster = Cluster::start(&self.ctx, self, setting)?;
+    pub fn join(&self, setting: meta::Setting) -> Result<(), LogError> {
+        let cluster = ClusterApi::start(Cluster::new(&self.accounts, setting))?;
         *self.cluster.lock() = Some(cluster);
         Ok(())
     }
@@ -234,11 +200,10 @@ impl JetStream {
     pub fn stop(&self) {
         let cluster = self.cluster.lock().take();
         if let Some(cluster) = &cluster {
-            cluster.stop();
+            cluster.meta.stop();
         }
         let disabled = std::mem::take(&mut *self.disabled.lock());
         drop(disabled);
-        let accounts = std::mem::take(&mut *self.accounts.lock());
-        accounts.into_values().for_each(|account| account.stop());
+        self.accounts.stop_all();
     }
 }

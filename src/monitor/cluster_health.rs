@@ -3,9 +3,11 @@
 
 use super::Monitor;
 use super::healthz::{Asked, Finding, Problem};
-use crate::jetstream::cluster::assignment::Assigned;
-use crate::jetstream::cluster::{Cluster, Lifecycle};
+use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::group::{Group, ReplicaState};
+use crate::jetstream::meta::Cluster;
+use crate::jetstream::plan::assignment::Assigned;
+use crate::jetstream::plan::lifecycle::Lifecycle;
 use crate::jetstream::{JetStream, JsAccount};
 use std::sync::Arc;
 
@@ -14,10 +16,10 @@ const STARTING_NS: u64 = 5_000_000_000;
 
 /// Why the meta group is unhealthy, if it is.
 fn meta(cluster: &Cluster) -> Option<&'static str> {
-    let Some(status) = cluster.group().map(|group| group.status()) else {
+    let Some(status) = cluster.node.meta_group().map(|group| group.status()) else {
         return Some("JetStream meta layer is not running");
     };
-    let is_recovering = match cluster.lifecycle() {
+    let is_recovering = match cluster.node.lifecycle() {
         Lifecycle::Replaying { .. } => true,
         Lifecycle::CatchingUp { .. } => status.leader.is_some(),
         _ => false,
@@ -63,8 +65,8 @@ pub fn find(
     if only_meta {
         return None;
     }
-    let table = cluster.table();
-    let is_here = |one: &&Assigned| one.stream.group.has(cluster.id);
+    let table = cluster.node.table();
+    let is_here = |one: &&Assigned| one.stream.group.has(cluster.node.id);
     let assigned: Vec<_> = match asked.account {
         "" => table.all().filter(is_here).collect(),
         account => table.of_account(account).filter(is_here).collect(),
@@ -83,7 +85,7 @@ pub fn find(
         is_consumer_there |= one
             .consumers
             .get(asked.consumer)
-            .is_some_and(|consumer| consumer.group.has(cluster.id));
+            .is_some_and(|consumer| consumer.group.has(cluster.node.id));
         match jetstream.account(one.stream.account()) {
             Some(account) => problems.extend(check(&account, one, asked.consumer, cluster)),
             None => problems.extend(without_jetstream(monitor, one.stream.account(), name)),
@@ -142,7 +144,8 @@ fn check(account: &JsAccount, one: &Assigned, only: &str, cluster: &Cluster) -> 
         return Vec::new();
     }
     let running = account.stream(name);
-    let failure = cluster.failure(whose, name, "").map(|e| format!("stream assignment error: {e}"));
+    let failure =
+        cluster.assets.failure(whose, name, "").map(|e| format!("stream assignment error: {e}"));
     let write_error = running.as_ref().ok().and_then(|stream| stream.write_error());
     let failure = failure.or_else(|| write_error.map(|e| format!("stream write error: {e}")));
     let problem = match &running {
@@ -164,12 +167,12 @@ fn check(account: &JsAccount, one: &Assigned, only: &str, cluster: &Cluster) -> 
     if let Some(problem) = problem {
         return vec![told(problem)];
     }
-    let here = one.consumers.values().filter(|consumer| consumer.group.has(cluster.id));
+    let here = one.consumers.values().filter(|consumer| consumer.group.has(cluster.node.id));
     let asked = here.filter(|consumer| only.is_empty() || consumer.name == only);
     let broken = asked.filter_map(|assigned| {
         let age_ns = account.ctx.now_ns().abs_diff(assigned.created.unix_ns());
         let problem = match stream.consumer(&assigned.name) {
-            Err(_) => match cluster.failure(whose, name, &assigned.name) {
+            Err(_) => match cluster.assets.failure(whose, name, &assigned.name) {
                 Some(e) => format!("consumer assignment error: {e}"),
                 None if age_ns < STARTING_NS => return None,
                 None => "consumer not found".to_owned(),

@@ -4,6 +4,7 @@ use super::query::Query;
 use super::reply::{Refusal, Reply};
 use super::{Monitor, cluster_health};
 use crate::base::json::is_zero;
+use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::{JetStream, JsAccount, errors};
 use crate::store::file::layout;
 use hyper::StatusCode;
@@ -157,7 +158,7 @@ fn find(monitor: &Monitor, query: &Query, depth: Depth) -> Option<Finding> {
         stream: query.text("stream"),
         consumer: query.text("consumer"),
     };
-    match jetstream.context().cluster() {
+    match jetstream.cluster() {
         Some(cluster) => {
             cluster_health::find(monitor, &asked, &jetstream, &cluster, depth == Depth::Meta)
         }

@@ -54,8 +54,8 @@ fn of_jetstream(jetstream: &JetStream) -> BTreeMap<String, QueueLength> {
     }
     add("JetStream API queue".to_owned(), changes);
     add("JetStream API info queue".to_owned(), infos);
-    if let Some(cluster) = jetstream.context().cluster() {
-        for group in cluster.groups() {
+    if let Some(cluster) = jetstream.cluster() {
+        for group in cluster.node.groups.all() {
             let name = format!("[ACC:{}] RAFT '{}' committedEntry", group.account, group.name);
             add(name, group.queued_entries());
         }

@@ -129,7 +129,7 @@ impl Stats {
             reserved_memory: reserved(capacities.memory.reserved),
             reserved_storage: reserved(capacities.file.reserved),
             accounts: accounts.len(),
-            ha_assets: ctx.groups.count() as u64,
+            ha_assets: jetstream.cluster().map_or(0, |cluster| cluster.node.groups.count() as u64),
             api: Api { level: API_LEVEL, ..Api::default() },
             ..Self::default()
         };

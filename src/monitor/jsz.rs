@@ -7,8 +7,8 @@ use super::meta_cluster::MetaCluster;
 use super::query::Query;
 use super::reply::{Refusal, Reply};
 use crate::base::json::is_zero;
-use crate::jetstream::cluster::ClusterInfo;
-use crate::jetstream::consumer::ConsumerInfo;
+use crate::jetstream::consumer::{ConsumerInfo, StreamExt};
+use crate::jetstream::group::info::ClusterInfo;
 use crate::jetstream::stream::sourcing::SourceInfo;
 use crate::jetstream::stream::{Stream, StreamInfo};
 use crate::jetstream::{JetStream, JsAccount};
@@ -141,7 +141,7 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     let wanted = Wanted::of(query)?;
     let head = Jsz { server_id: monitor.server_id(), now: monitor.now(), ..Jsz::default() };
     let leads = |jetstream: &JetStream| {
-        jetstream.context().cluster().is_none_or(|cluster| cluster.is_leader())
+        jetstream.cluster().is_none_or(|cluster| cluster.node.is_meta_leader())
     };
     match monitor.jetstream() {
         Some(jetstream) if wanted.leader_only && !leads(&jetstream) => {

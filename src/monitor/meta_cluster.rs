@@ -2,7 +2,8 @@
 
 use crate::base::json::is_zero;
 use crate::jetstream::JetStream;
-use crate::jetstream::cluster::{META, PeerInfo};
+use crate::jetstream::common::subjects::META;
+use crate::jetstream::events::PeerInfo;
 use crate::model::Time;
 use serde::Serialize;
 
@@ -41,7 +42,7 @@ impl MetaCluster {
     /// cluster does not send each list to each server; the others give the group's name.
     pub fn for_statsz(jetstream: &JetStream) -> Option<Self> {
         let whole = Self::of(jetstream)?;
-        if jetstream.context().cluster()?.is_leader() {
+        if jetstream.cluster()?.node.is_meta_leader() {
             return Some(whole);
         }
         Some(Self { name: META.to_owned(), replicas: Vec::new(), ..whole })
@@ -49,19 +50,21 @@ impl MetaCluster {
 
     /// The group, if JetStream is in a cluster.
     pub fn of(jetstream: &JetStream) -> Option<Self> {
-        let cluster = jetstream.context().cluster()?;
-        let status = cluster.group()?.status();
+        let cluster = jetstream.cluster()?;
+        let status = cluster.node.meta_group()?.status();
         // As upstream, a server lists itself only while there is no leader.
-        let listed =
-            status.peers.iter().filter(|peer| peer.id != cluster.id || status.leader.is_none());
+        let listed = status
+            .peers
+            .iter()
+            .filter(|peer| peer.id != cluster.node.id || status.leader.is_none());
         let mut replicas: Vec<PeerInfo> =
-            listed.map(|peer| cluster.peer_info(peer.id, &status)).collect();
+            listed.map(|peer| cluster.node.peer_info(peer.id, &status)).collect();
         replicas.sort_by(|a, b| a.name.cmp(&b.name));
         let waiting = jetstream.accounts().into_iter().map(|account| account.requests.waiting());
         let (requests, infos) = waiting.fold((0, 0), |all, one| (all.0 + one.0, all.1 + one.1));
         Some(Self {
             name: jetstream.context().cluster_name(),
-            leader: cluster.leader_name(&status),
+            leader: cluster.node.leader_name(&status),
             peer: status.leader.map(|peer| peer.to_string()).unwrap_or_default(),
             replicas,
             cluster_size: status.size,

@@ -5,8 +5,8 @@ use super::query::Query;
 use super::reply::{Refusal, Reply};
 use crate::base::json::is_zero;
 use crate::base::text::go_duration;
-use crate::jetstream::cluster::Cluster;
 use crate::jetstream::group::Group;
+use crate::jetstream::meta::Cluster;
 use crate::model::{StreamState, Time};
 use hyper::StatusCode;
 use serde::Serialize;
@@ -65,14 +65,14 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
         true => Ok(Reply::text(StatusCode::NOT_FOUND, text)),
         false => Ok(Reply::json(&BTreeMap::<String, Raftz>::new())),
     };
-    let cluster = monitor.jetstream().and_then(|jetstream| jetstream.context().cluster());
+    let cluster = monitor.jetstream().and_then(|jetstream| jetstream.cluster());
     let (Some(cluster), Some(system)) = (cluster, monitor.ctx.accounts.system()) else {
         return none("No Raft nodes registered");
     };
     let (account, wanted) = (query.text("acc"), query.text("group"));
     let account = if account.is_empty() { &system.name } else { account };
     let mut groups = BTreeMap::new();
-    for group in cluster.groups().iter().filter(|group| group.account == *account) {
+    for group in cluster.node.groups.all().iter().filter(|group| group.account == *account) {
         if wanted.is_empty() || wanted == group.name {
             groups.insert(group.name.clone(), describe(&cluster, group));
         }
@@ -91,7 +91,7 @@ fn describe(cluster: &Cluster, group: &Group) -> Raftz {
     let peer = |peer: &crate::raft::core::PeerInfo| {
         let ago = peer.heard.map(|heard| go_duration(status.now.since(heard)));
         let described = Peer {
-            name: cluster.peers.name(peer.id).unwrap_or_default(),
+            name: cluster.node.peers().name(peer.id).unwrap_or_default(),
             known: status.changing != Some(peer.id),
             last_replicated_index: peer.index,
             last_seen: ago.unwrap_or_default(),

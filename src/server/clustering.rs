@@ -1,7 +1,8 @@
 //! JetStream clustering: whether to join a meta group, and how leaf connections affect it.
 
 use super::{Inner, JetStreamError, Server};
-use crate::auth::claims::{self, user::User};
+use crate::auth::claims;
+use crate::auth::claims::user::User;
 use crate::auth::credentials::Credentials;
 use crate::base::Mono;
 use crate::broker::Account;
@@ -10,8 +11,9 @@ use crate::config::leafnode::RemoteLeaf;
 use crate::config::options::Options;
 use crate::conn::leaf::{Leaf, Watcher};
 use crate::jetstream::JetStream;
-use crate::jetstream::cluster::peers::Peer;
-use crate::jetstream::cluster::{Accounts, Cluster, HubLink, Setting};
+use crate::jetstream::assets::Accounts;
+use crate::jetstream::meta::{Cluster, HubLink, Setting};
+use crate::jetstream::plan::peers::Peer;
 use crate::wire::subject;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -72,7 +74,6 @@ impl Watcher for Handle {
             && leaf.hub().is_some()
             && can_extend(&server.options())
             && jetstream
-                .context()
                 .cluster()
                 .is_some_and(|cluster| cluster.on_hub_connected(leaf.extends_jetstream()))
         {
@@ -213,8 +214,12 @@ impl Server {
                 continue;
             }
             let observed = std::mem::take(&mut observing);
-            for group in
-                cluster.groups().iter().filter(|group| options.system() != Some(&group.account))
+            for group in cluster
+                .node
+                .groups
+                .all()
+                .iter()
+                .filter(|group| options.system() != Some(&group.account))
             {
                 if cut_off.contains(&&*group.account) {
                     group.set_observer(true);
@@ -229,7 +234,11 @@ impl Server {
     /// Transfers leadership of all Raft groups while the peers are still reachable.
     pub(super) fn resign(&self) {
         if let Some(jetstream) = self.0.jetstream.load_full() {
-            jetstream.context().groups.all().iter().for_each(|group| group.set_observer(true));
+            jetstream
+                .cluster()
+                .iter()
+                .flat_map(|cluster| cluster.node.groups.all())
+                .for_each(|group| group.set_observer(true));
         }
     }
 
@@ -237,9 +246,9 @@ impl Server {
     /// lose its last output, and the groups would then wait for an election timeout.
     pub(super) async fn await_hand_over(&self) {
         let jetstream = self.0.jetstream.load_full();
-        let Some(cluster) = jetstream.and_then(|it| it.context().cluster()) else { return };
-        let (clock, mut groups) = (self.0.env.clock(), cluster.groups());
-        let is_up = |id| cluster.peers.get(id).is_none_or(|peer| !peer.offline);
+        let Some(cluster) = jetstream.and_then(|it| it.cluster()) else { return };
+        let (clock, mut groups) = (self.0.env.clock(), cluster.node.groups.all());
+        let is_up = |id| cluster.node.peers().get(id).is_none_or(|peer| !peer.offline);
         let end = clock.now().after(HAND_OVER_MAX);
         loop {
             groups.retain(|group| group.handing_over_to().is_some_and(is_up));

@@ -143,8 +143,9 @@ impl Server {
             tasks.spawn_abortable(self.clone().close_idle_files(pool.clone()));
         }
         *self.0.store_lock.lock() = Some(lock);
+        let cluster = jetstream.cluster();
         self.0.jetstream.store(Some(jetstream));
-        if let Some(cluster) = context.cluster() {
+        if let Some(cluster) = cluster {
             tasks.spawn_abortable(self.clone().migrate_leaders(cluster.clone()));
             tasks.spawn_abortable(cluster.run());
         }
@@ -315,9 +316,9 @@ impl Server {
         if let Ok(max_payload) = usize::try_from(options.max_payload) {
             ctx.max_payload.store(max_payload, Ordering::Relaxed);
         }
-        if let Some(cluster) = ctx.cluster() {
+        if let Some(cluster) = jetstream.cluster() {
             // The meta leader places streams by the tags and limits in the statistics.
-            cluster.publish_statsz_soon();
+            cluster.node.publish_statsz_soon();
         }
         let _paused = match &self.0.ctx.operator {
             Some(operator) => Some(operator.pause_updates().await),

@@ -1,8 +1,9 @@
 //! Requests about an account.
 
-use super::{Answer, Call};
+use super::Call;
 use crate::base::json;
 use crate::config::accounts::AccountJetStream;
+use crate::jetstream::common::response::Answer;
 use crate::jetstream::metadata::API_LEVEL;
 use crate::jetstream::stream::Stream;
 use crate::jetstream::usage::{TIERS, tier_of};
@@ -100,7 +101,7 @@ pub(super) fn info(call: &Call<'_>) -> Answer {
 }
 
 /// The usage and limits of an account with these streams.
-pub(in crate::jetstream) fn describe(call: &Call<'_>, streams: &[Used]) -> Vec<u8> {
+pub(super) fn describe(call: &Call<'_>, streams: &[Used]) -> Vec<u8> {
     let account = call.account;
     let (mut all, mut tiers) = (Tier::default(), BTreeMap::<String, Tier>::new());
     for stream in streams {

@@ -1,11 +1,13 @@
 //! Requests about consumers.
 
-use super::{Answer, Call, success};
+use super::Call;
 use crate::base::duration::GoDuration;
 use crate::base::json::{self, is_zero};
-use crate::jetstream::consumer::{Consumer, ConsumerInfo, config};
+use crate::jetstream::common::response::{Answer, success};
+use crate::jetstream::consumer::{Consumer, ConsumerInfo, StreamExt};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
+use crate::jetstream::plan::consumer_config;
 use crate::jetstream::stream::STREAM_IDENTITY;
 use crate::model::{AckPolicy, ConsumerAction, ConsumerConfig, RetentionPolicy, Time};
 use crate::wire::headers;
@@ -34,7 +36,7 @@ impl CreateConsumerRequest {
             _ => Self::any(call),
         }?;
         if (request.config.direct || request.config.sourcing) && is_from_client(call) {
-            config::mark_as_clients(&mut request.config);
+            consumer_config::mark_as_clients(&mut request.config);
         }
         Ok(request)
     }
@@ -99,7 +101,7 @@ fn is_from_client(call: &Call<'_>) -> bool {
 }
 
 /// `CONSUMER.CREATE` and `CONSUMER.DURABLE.CREATE`.
-pub(in crate::jetstream) fn create(call: &Call<'_>) -> Answer {
+pub(super) fn create(call: &Call<'_>) -> Answer {
     finish(call, CreateConsumerRequest::read(call)?)
 }
 
@@ -159,7 +161,7 @@ fn finish(call: &Call<'_>, request: CreateConsumerRequest) -> Answer {
 ///
 /// # Errors
 /// If the stream was recreated under the same name.
-pub(in crate::jetstream) fn check_identity(
+pub(super) fn check_identity(
     call: &Call<'_>,
     config: &ConsumerConfig,
     identity: &str,
@@ -175,13 +177,13 @@ pub(in crate::jetstream) fn check_identity(
 }
 
 /// The body of a response that describes one consumer.
-pub(in crate::jetstream) fn encode_info(consumer: &Arc<Consumer>) -> Vec<u8> {
+pub(super) fn encode_info(consumer: &Arc<Consumer>) -> Vec<u8> {
     json::compact(&consumer.info_with_server())
 }
 
 /// Makes the consumer of a source durable, with acknowledgements by flow control. A stream that
 /// removes acknowledged messages needs that.
-pub(in crate::jetstream) fn make_durable(config: &mut ConsumerConfig) {
+pub(super) fn make_durable(config: &mut ConsumerConfig) {
     config.direct = false;
     config.durable_name.clone_from(&config.name);
     config.ack_policy = AckPolicy::FlowControl;

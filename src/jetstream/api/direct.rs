@@ -3,7 +3,6 @@
 //!
 //! A batch is sent in parts, so that it does not hold up its connection or others.
 
-use super::Request;
 use super::messages::GetRequest;
 use super::pacer::waits_for_link;
 use crate::base::json;
@@ -11,11 +10,10 @@ use crate::base::limits::MAX_HELD_READS;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Post, Posts, Work};
 use crate::ds::generic_sublist::SimpleSublist;
-use crate::jetstream::account::JsAccount;
-use crate::jetstream::consumer;
+use crate::jetstream::common::request::Request;
 use crate::jetstream::held::Held;
-use crate::jetstream::metadata;
-use crate::jetstream::stream::Stream;
+use crate::jetstream::stream::{JsAccount, Stream};
+use crate::jetstream::{consumer, metadata};
 use crate::model::Time;
 use crate::store::stream::{Filter, StoreError, StoredMessage};
 use crate::wire::headers;

@@ -3,7 +3,8 @@
 //! A leader that is cut off answers ordinary gets until it notices, while another one may already
 //! acknowledge newer messages. With this header, it first has a quorum confirm that it still leads.
 
-use super::{Answer, Call, MSG_GET, deliver, messages};
+use super::{Call, MSG_GET, deliver, messages};
+use crate::jetstream::common::response::Answer;
 use crate::jetstream::errors;
 use crate::wire::headers;
 use std::time::Duration;

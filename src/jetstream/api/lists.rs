@@ -1,12 +1,13 @@
 //! Requests that list streams and consumers, page by page.
 
-use super::{Answer, Call};
+use super::Call;
 use crate::base::json;
 use crate::base::limits::MAX_DELETED_DETAILS;
-use crate::jetstream::bounds;
-use crate::jetstream::cluster::{Alternate, ClusterInfo};
-use crate::jetstream::consumer::{Consumer, ConsumerInfo};
+use crate::jetstream::common::response::Answer;
+use crate::jetstream::consumer::{Consumer, ConsumerInfo, StreamExt};
 use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::group::info::{Alternate, ClusterInfo};
+use crate::jetstream::plan::bounds;
 use crate::jetstream::stream::StreamInfo;
 use crate::model::StreamConfig;
 use crate::store::stream::Filter;
@@ -45,7 +46,7 @@ struct StreamInfoRequest {
 
 /// The paging fields of a response.
 #[derive(Default, Serialize)]
-pub(in crate::jetstream) struct Page {
+pub(super) struct Page {
     total: usize,
     offset: usize,
     limit: usize,
@@ -97,7 +98,7 @@ struct ConsumerList<T> {
 
 /// The entries of a list that are offline, or for which no server answered.
 #[derive(Default, Serialize)]
-pub(in crate::jetstream) struct Missing {
+pub(super) struct Missing {
     #[serde(rename = "missing", skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<String>,
     #[serde(rename = "offline", skip_serializing_if = "BTreeMap::is_empty")]
@@ -137,10 +138,7 @@ fn page_of_streams(
 }
 
 /// The answer with the names of these streams.
-pub(in crate::jetstream) fn name_streams(
-    call: &Call<'_>,
-    streams: Vec<Arc<StreamConfig>>,
-) -> Answer {
+pub(super) fn name_streams(call: &Call<'_>, streams: Vec<Arc<StreamConfig>>) -> Answer {
     let (page, streams) = page_of_streams(call, streams, NAMES)?;
     let names: Vec<_> = streams.iter().map(|stream| stream.name.clone()).collect();
     let streams = (!names.is_empty()).then_some(names);
@@ -151,7 +149,7 @@ pub(in crate::jetstream) fn name_streams(
 ///
 /// # Errors
 /// If the request is malformed.
-pub(in crate::jetstream) fn streams_to_list(
+pub(super) fn streams_to_list(
     call: &Call<'_>,
     streams: Vec<Arc<StreamConfig>>,
 ) -> Result<(Page, Vec<Arc<StreamConfig>>), ApiError> {
@@ -159,11 +157,7 @@ pub(in crate::jetstream) fn streams_to_list(
 }
 
 /// The answer with the infos of a page of streams.
-pub(in crate::jetstream) fn list_streams<T: Serialize>(
-    page: Page,
-    streams: Vec<T>,
-    missing: Missing,
-) -> Answer {
+pub(super) fn list_streams<T: Serialize>(page: Page, streams: Vec<T>, missing: Missing) -> Answer {
     Ok(json::compact(&StreamList { page, streams, missing }))
 }
 
@@ -229,11 +223,8 @@ pub(super) fn stream_info(call: &Call<'_>) -> Answer {
         let leader = call.account.ctx.identity.name.clone();
         info.cluster = Some(ClusterInfo { leader, ..ClusterInfo::default() });
     }
-    let alternates = call
-        .account
-        .ctx
-        .cluster()
-        .map(|cluster| cluster.alternates(&call.requester(), &stream.name));
+    let alternates =
+        call.account.node().map(|node| node.alternates(&call.requester(), &stream.name));
     Ok(json::compact(&StreamDetails { page, info, alternates: alternates.unwrap_or_default() }))
 }
 
@@ -250,7 +241,7 @@ fn consumers(call: &Call<'_>) -> Result<(Vec<Arc<Consumer>>, OfflineConsumers), 
 }
 
 /// The answer with these names of consumers.
-pub(in crate::jetstream) fn name_consumers(call: &Call<'_>, names: Vec<String>) -> Answer {
+pub(super) fn name_consumers(call: &Call<'_>, names: Vec<String>) -> Answer {
     let request: ConsumersRequest = call.optional_body()?;
     let (page, consumers) = Page::of(names, request.offset, NAMES);
     Ok(json::compact(&ConsumerNames { page, consumers }))
@@ -260,7 +251,7 @@ pub(in crate::jetstream) fn name_consumers(call: &Call<'_>, names: Vec<String>) 
 ///
 /// # Errors
 /// If the request is malformed.
-pub(in crate::jetstream) fn consumers_to_list<C>(
+pub(super) fn consumers_to_list<C>(
     call: &Call<'_>,
     consumers: Vec<C>,
 ) -> Result<(Page, Vec<C>), ApiError> {
@@ -269,7 +260,7 @@ pub(in crate::jetstream) fn consumers_to_list<C>(
 }
 
 /// The answer with the infos of a page of consumers.
-pub(in crate::jetstream) fn list_consumers<T: Serialize>(
+pub(super) fn list_consumers<T: Serialize>(
     page: Page,
     consumers: Vec<T>,
     missing: Missing,

@@ -1,9 +1,10 @@
 //! Requests about the messages of a stream.
 
-use super::{Answer, Call, success};
+use super::Call;
 use crate::base::json::{self, is_zero};
-use crate::jetstream::bounds::{self, is_long_pattern};
+use crate::jetstream::common::response::{Answer, success};
 use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::plan::bounds::{self, is_long_pattern};
 use crate::jetstream::stream::Stream;
 use crate::jetstream::stream::replica::{self, Delete, Purge};
 use crate::model::Time;

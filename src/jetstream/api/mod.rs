@@ -4,41 +4,43 @@
 //! wait for the disk, so they are queued. One blocking task answers the changing requests in order,
 //! another one the read-only requests.
 
-pub(in crate::jetstream) mod account;
-pub(in crate::jetstream) mod consumers;
+mod account;
+pub mod cluster;
+mod consumers;
 mod direct;
 mod linearizable;
-pub(in crate::jetstream) mod lists;
+mod lists;
 mod messages;
 mod others;
 mod pacer;
-mod request;
-pub(in crate::jetstream) mod restore;
+mod restore;
 mod snapshot;
 mod spokes;
-pub(in crate::jetstream) mod streams;
+mod streams;
+mod subjects;
 
 pub use others::DisabledAccount;
 pub(in crate::jetstream) use pacer::Pacer;
-use request::{Lane, Pushed};
-pub use request::{Queue, Request};
+pub use subjects::serve;
 
-use super::account::JsAccount;
-use super::cluster::assignment::Requester;
-use super::cluster::requests::{self, Place};
-use super::consumer::{self, Hold};
-use super::errors::{self, ApiError};
-use super::events::{self, ApiAudit, Asker, LimitReached};
-use super::metadata;
 use crate::base::blocking_task::BoxFuture;
-use crate::base::{Mono, json, tasks};
-use crate::broker::{Account, Post, Posts, service};
+use crate::base::{json, tasks};
+use crate::broker::{Account, Posts, service};
+use crate::jetstream::common::request::{Guard, Lane, Pushed, Request};
+use crate::jetstream::common::requester::Requester;
+use crate::jetstream::common::response::{
+    self, Answer, PREFIX, RESET, RequestParts, envelope, time_response,
+};
+use crate::jetstream::consumer::{self, Hold};
+use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::events::{self, Asker, LimitReached};
+use crate::jetstream::metadata;
+use crate::jetstream::stream::JsAccount;
 use crate::model::ClientInfo;
 use crate::wire::json::Decoder;
 use crate::wire::{headers, subject};
-use serde::Serialize;
+use cluster::{ClusterApi, Place};
 use serde::de::DeserializeOwned;
-use serde_json::value::RawValue;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -66,9 +68,6 @@ pub struct Call<'a> {
 
 /// The rest of a handler that has waited.
 type Resume = Box<dyn FnOnce(&Call<'_>) -> Answer + Send>;
-
-/// The response's fields as a JSON object, or an error.
-pub type Answer = Result<Vec<u8>, ApiError>;
 
 /// The result of a request in a cluster.
 pub enum Outcome {
@@ -125,23 +124,18 @@ const fn needs_cluster(
 
 /// All requests that are queued.
 const ROUTES: &[Route] = &[
-    route(b"INFO", "account_info", account::info, Place::Meta(requests::account_info)),
-    route(b"STREAM.CREATE.*", "stream_create", streams::create, Place::Meta(requests::create)),
-    route(b"STREAM.UPDATE.*", "stream_update", streams::update, Place::Meta(requests::update)),
-    route(
-        b"STREAM.NAMES",
-        "stream_names",
-        lists::stream_names,
-        Place::Meta(requests::name_streams),
-    ),
-    route(b"STREAM.LIST", "stream_list", lists::stream_list, Place::Meta(requests::list_streams)),
+    route(b"INFO", "account_info", account::info, Place::Meta(cluster::account_info)),
+    route(b"STREAM.CREATE.*", "stream_create", streams::create, Place::Meta(cluster::create)),
+    route(b"STREAM.UPDATE.*", "stream_update", streams::update, Place::Meta(cluster::update)),
+    route(b"STREAM.NAMES", "stream_names", lists::stream_names, Place::Meta(cluster::name_streams)),
+    route(b"STREAM.LIST", "stream_list", lists::stream_list, Place::Meta(cluster::list_streams)),
     route(b"STREAM.INFO.*", "stream_info", lists::stream_info, Place::Stream(2)),
     route(b"STREAM.SNAPSHOT.*", "stream_snapshot", snapshot::snapshot, Place::Stream(2)),
-    route(b"STREAM.RESTORE.*", "stream_restore", restore::restore, Place::Meta(requests::restore)),
+    route(b"STREAM.RESTORE.*", "stream_restore", restore::restore, Place::Meta(cluster::restore)),
     route(b"STREAM.PURGE.*", "stream_purge", messages::purge, Place::Stream(2)),
     route(b"STREAM.MSG.GET.*", MSG_GET, linearizable::get, Place::Stream(3)),
     route(b"STREAM.MSG.DELETE.*", "stream_msg_delete", messages::delete, Place::Stream(3)),
-    route(b"STREAM.DELETE.*", "stream_delete", streams::delete, Place::Meta(requests::delete)),
+    route(b"STREAM.DELETE.*", "stream_delete", streams::delete, Place::Meta(cluster::delete)),
     route(b"CONSUMER.CREATE.*", CREATE, consumers::create, CREATES),
     route(b"CONSUMER.CREATE.*.>", CREATE, consumers::create, CREATES),
     route(b"CONSUMER.DURABLE.CREATE.*.*", CREATE, consumers::create, CREATES),
@@ -150,13 +144,13 @@ const ROUTES: &[Route] = &[
         b"CONSUMER.DELETE.*.*",
         "consumer_delete",
         consumers::delete,
-        Place::Meta(requests::delete_consumer),
+        Place::Meta(cluster::delete_consumer),
     ),
     route(
         b"CONSUMER.PAUSE.*.*",
         "consumer_pause",
         consumers::pause,
-        Place::Meta(requests::pause_consumer),
+        Place::Meta(cluster::pause_consumer),
     ),
     route(b"CONSUMER.RESET.*.*", RESET, consumers::reset, Place::Consumer(2)),
     route(b"CONSUMER.UNPIN.*.*", "consumer_unpin", consumers::unpin, Place::Consumer(2)),
@@ -164,24 +158,24 @@ const ROUTES: &[Route] = &[
         b"CONSUMER.NAMES.*",
         "consumer_names",
         lists::consumer_names,
-        Place::Meta(requests::name_consumers),
+        Place::Meta(cluster::name_consumers),
     ),
     route(
         b"CONSUMER.LIST.*",
         "consumer_list",
         lists::consumer_list,
-        Place::Meta(requests::list_consumers),
+        Place::Meta(cluster::list_consumers),
     ),
     needs_cluster(
         b"STREAM.LEADER.STEPDOWN.*",
         "stream_leader_stepdown",
-        Some(requests::stream_step_down),
+        Some(cluster::stream_step_down),
         Place::Stream(3),
     ),
     needs_cluster(
         b"CONSUMER.LEADER.STEPDOWN.*.*",
         "consumer_leader_stepdown",
-        Some(requests::consumer_step_down),
+        Some(cluster::consumer_step_down),
         Place::Consumer(3),
     ),
     needs_cluster(b"STREAM.PEER.REMOVE.*", "stream_remove_peer", None, STREAM_PEER),
@@ -190,16 +184,16 @@ const ROUTES: &[Route] = &[
         b"STREAM.CANCEL_MOVE.*",
         "stream_cancel_move",
         None,
-        Place::Meta(requests::cancel_move),
+        Place::Meta(cluster::cancel_move),
     ),
     needs_cluster(b"CONSUMER.PEER.REMOVE.*.*", "consumer_remove_peer", None, CONSUMER_PEER),
     needs_cluster(b"CONSUMER.PEER.EVACUATE.*.*", "consumer_evacuate_peer", None, CONSUMER_PEER),
 ];
 
-const STREAM_PEER: Place = Place::Meta(requests::replace_stream_peer);
-const CONSUMER_PEER: Place = Place::Meta(requests::replace_consumer_peer);
+const STREAM_PEER: Place = Place::Meta(cluster::replace_stream_peer);
+const CONSUMER_PEER: Place = Place::Meta(cluster::replace_consumer_peer);
 const CREATE: &str = "consumer_create";
-const CREATES: Place = Place::Depends(requests::create_consumer);
+const CREATES: Place = Place::Depends(cluster::create_consumer);
 
 /// The Go types of request fields, for JSON error messages that match upstream's.
 const GO_TYPES: &[(&str, &str)] = &[
@@ -222,20 +216,6 @@ const GO_TYPES: &[(&str, &str)] = &[
 
 /// A successful message get publishes no audit advisory and is not counted as an API request.
 const MSG_GET: &str = "stream_msg_get";
-const RESET: &str = "consumer_reset";
-
-/// The extra fields that upstream includes in error responses, by response type.
-const WITH_ERRORS: &[(&str, &str)] = &[
-    ("stream_info", r#","total":0,"offset":0,"limit":0"#),
-    ("stream_names", r#","total":0,"offset":0,"limit":0,"streams":null"#),
-    ("stream_list", r#","total":0,"offset":0,"limit":0,"streams":[]"#),
-    ("stream_purge", r#","purged":0"#),
-    ("stream_restore", r#","deliver_subject":"""#),
-    ("consumer_names", r#","total":0,"offset":0,"limit":0,"consumers":[]"#),
-    ("consumer_list", r#","total":0,"offset":0,"limit":0,"consumers":[]"#),
-    ("consumer_pause", r#","paused":false,"pause_until":"0001-01-01T00:00:00Z""#),
-    (RESET, r#","reset_seq":0"#),
-];
 
 /// The delay before an [`Outcome::Late`] error is sent.
 const LATE: Duration = Duration::from_millis(500);
@@ -243,9 +223,6 @@ const LATE: Duration = Duration::from_millis(500);
 /// The retry interval and count while waiting for a leader. The total is just under the clients'
 /// request timeout.
 const AGAIN: (Duration, u8) = (Duration::from_millis(50), 90);
-
-/// The prefix of the API's subjects.
-pub(in crate::jetstream) const PREFIX: &[u8] = b"$JS.API.";
 
 /// Takes a request, answers it or queues it.
 pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, posts: &mut Posts) {
@@ -265,7 +242,9 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
     }
     let lane = Lane::of(subject);
     let names = subject.strip_prefix(b"CONSUMER.INFO.");
-    let hold = names.and_then(|names| consumer::hold_for_info(account, names)).map(Arc::new);
+    let hold = names
+        .and_then(|names| consumer::hold_for_info(account, names))
+        .map(|hold| Arc::new(hold) as Guard);
     let now = account.ctx.hub.env.clock().now();
     if lane == Lane::Change && account.ctx.is_clustered() {
         account.ctx.latencies.arrivals.note(&request.reply, now);
@@ -304,96 +283,6 @@ async fn drain_lane(account: &Arc<JsAccount>, lane: Lane) {
     }
 }
 
-/// The parts of a request that its response and audit advisory need.
-#[derive(Clone, Copy, Debug)]
-pub struct RequestParts<'a> {
-    subject: &'a [u8],
-    reply: &'a [u8],
-    payload: &'a [u8],
-    client: &'a Option<Asker>,
-    /// The request came through the system account.
-    relayed: bool,
-    headers: &'a [u8],
-}
-
-/// A request whose response is deferred until the cluster has applied the change.
-#[derive(Clone, Debug)]
-pub struct DeferredResponse {
-    subject: String,
-    reply: String,
-    client: Option<Asker>,
-    /// Header block of the answer.
-    headers: Vec<u8>,
-}
-
-impl DeferredResponse {
-    /// Rebuilds the request from the fields kept in an assignment or log entry.
-    pub fn new(subject: &str, reply: &str, client: Option<&Requester>) -> Self {
-        let client = client.map(|client| Asker::Elsewhere(client.for_advisory()));
-        Self { subject: subject.to_owned(), reply: reply.to_owned(), client, headers: Vec::new() }
-    }
-
-    /// Adds a header to the answer.
-    pub fn answer_with(&mut self, key: &str, value: &str) {
-        headers::append(&mut self.headers, key.as_bytes(), value.as_bytes());
-    }
-
-    /// Adds the answer to `posts`.
-    pub fn post(&self, account: &Arc<JsAccount>, kind: &str, answer: Answer, posts: &mut Posts) {
-        account.requests.count(answer.is_err());
-        self.add(account, &envelope(kind, answer), posts);
-    }
-
-    fn add(&self, account: &Arc<JsAccount>, text: &[u8], posts: &mut Posts) {
-        let asked = RequestParts {
-            subject: self.subject.as_bytes(),
-            reply: self.reply.as_bytes(),
-            payload: b"",
-            client: &self.client,
-            relayed: true,
-            headers: &self.headers,
-        };
-        time_response(account, asked.subject, account.ctx.latencies.arrivals.take(asked.reply));
-        post(account, &asked, text, posts);
-    }
-
-    /// Sends the answer. Not to be called from within a delivery.
-    pub fn send(&self, account: &Arc<JsAccount>, kind: &str, answer: Answer) {
-        let failed = answer.is_err();
-        self.pass_on(account, &envelope(kind, answer), failed);
-    }
-
-    /// Sends an already encoded response. Do not call it from within a delivery.
-    pub fn pass_on(&self, account: &Arc<JsAccount>, text: &[u8], failed: bool) {
-        if !self.reply.is_empty() {
-            account.requests.count(failed);
-            service::publish(&account.ctx.hub, account.endpoint(), |posts| {
-                self.add(account, text, posts);
-            });
-        }
-    }
-}
-
-/// Adds a response and its audit advisory to `posts`.
-fn post(account: &Arc<JsAccount>, asked: &RequestParts<'_>, text: &[u8], posts: &mut Posts) {
-    answer(account, asked, text, posts);
-    audit(account, asked, text, posts);
-}
-
-fn answer(account: &Arc<JsAccount>, asked: &RequestParts<'_>, text: &[u8], posts: &mut Posts) {
-    let system = account.ctx.system.as_ref().filter(|_| asked.relayed);
-    if !asked.reply.is_empty() {
-        posts.post(&Post {
-            account: system.unwrap_or(&account.account),
-            to: asked.reply,
-            subject: asked.reply,
-            reply: b"",
-            headers: asked.headers,
-            payload: text,
-        });
-    }
-}
-
 /// Answers a request and publishes the audit advisory.
 async fn respond(account: &Arc<JsAccount>, request: &Request) {
     let subject = request.subject.strip_prefix(PREFIX).unwrap_or_default();
@@ -402,7 +291,7 @@ async fn respond(account: &Arc<JsAccount>, request: &Request) {
     let Some(Route { kind, handler, place, needs_cluster, .. }) = route else { return };
     let call = Call::new(account, request);
     let is_level_enough = metadata::is_level_enough(&request.headers);
-    let mut outcome = match (account.ctx.cluster(), handler) {
+    let mut outcome = match (ClusterApi::of(&account.ctx), handler) {
         (Some(cluster), handler) => cluster.answer(&call, *place, *handler, is_level_enough),
         (None, _) if *needs_cluster => errors::CLUSTER_REQUIRED.into(),
         (None, _) if !is_level_enough => errors::REQUIRED_API_LEVEL.into(),
@@ -475,37 +364,9 @@ fn deliver(call: &Call<'_>, kind: &str, answer: Answer) {
     };
     time_response(account, asked.subject, request.queued);
     service::publish(&account.ctx.hub, account.endpoint(), |posts| match is_quiet {
-        true => self::answer(account, &asked, &text, posts),
-        false => post(account, &asked, &text, posts),
+        true => response::answer(account, &asked, &text, posts),
+        false => response::post(account, &asked, &text, posts),
     });
-}
-
-/// Records how long a request has waited for its response, if it is known when it was `queued`.
-fn time_response(account: &JsAccount, subject: &[u8], queued: Option<Mono>) {
-    let (Some(queued), ctx) = (queued, &account.ctx) else { return };
-    let histogram = match Lane::of(subject.strip_prefix(PREFIX).unwrap_or_default()) {
-        Lane::Info => &ctx.latencies.api_info,
-        Lane::Change => &ctx.latencies.api_change,
-    };
-    histogram.record(ctx.hub.env.clock().now().since(queued), 1);
-}
-
-/// Publishes the audit advisory of a request and its response.
-fn audit(account: &Arc<JsAccount>, asked: &RequestParts<'_>, answer: &[u8], posts: &mut Posts) {
-    let event = ApiAudit {
-        server: &account.ctx.identity.name,
-        client: asked.client,
-        subject: &String::from_utf8_lossy(asked.subject),
-        request: &String::from_utf8_lossy(asked.payload),
-        response: &String::from_utf8_lossy(answer),
-    };
-    events::publish(&account.ctx, &account.account, posts, &event);
-}
-
-/// The complete JSON response of type `kind`.
-pub(in crate::jetstream) fn response(kind: &str, answer: Answer) -> Box<RawValue> {
-    let text = String::from_utf8_lossy(&envelope(kind, answer)).into_owned();
-    RawValue::from_string(text).expect("answers are JSON")
 }
 
 /// The "not enabled" response for an account without JetStream, or `None` to stay silent. `subject`
@@ -524,29 +385,6 @@ pub(in crate::jetstream) fn not_enabled(account: &Account, subject: &[u8]) -> Op
     }
     let route = ROUTES.iter().find(|route| subject::matches(subject, route.subject))?;
     Some(envelope(route.kind, Err(errors::NOT_ENABLED_FOR_ACCOUNT)))
-}
-
-/// Encodes a response with its `type` field first.
-fn envelope(kind: &str, answer: Answer) -> Vec<u8> {
-    #[derive(Serialize)]
-    struct Refusal {
-        error: ApiError,
-    }
-    let mut text = format!("{{\"type\":\"io.nats.jetstream.api.v1.{kind}_response\"").into_bytes();
-    let (fields, more) = match answer {
-        Ok(fields) => (fields, ""),
-        Err(error) => {
-            let more = WITH_ERRORS.iter().find(|(of, _)| *of == kind);
-            (json::compact(&Refusal { error }), more.map_or("", |(_, more)| more))
-        }
-    };
-    if fields.len() > 2 {
-        text.push(b',');
-    }
-    text.extend_from_slice(&fields[1..fields.len() - 1]);
-    text.extend_from_slice(more.as_bytes());
-    text.push(b'}');
-    text
 }
 
 impl<'a> Call<'a> {
@@ -709,9 +547,4 @@ impl Call<'_> {
             false => Err(errors::NOT_EMPTY_REQUEST),
         }
     }
-}
-
-/// The answer `{"success":true}`.
-pub fn success() -> Answer {
-    Ok(b"{\"success\":true}".to_vec())
 }

@@ -1,16 +1,19 @@
 //! Responds "not enabled" to API requests from accounts without JetStream. The system account can
 //! also purge other accounts here.
 
-use super::{PREFIX, Request, envelope, not_enabled, spokes};
+use super::{not_enabled, spokes};
 use crate::broker::batch::Publisher;
 use crate::broker::links::request_info::{Asker, asker};
 use crate::broker::{
     Account, Arrival, Endpoint, Kind, Post, Posts, Service, Subscription, service,
 };
-use crate::jetstream::cluster::assignment::Requester;
-use crate::jetstream::consumer;
-use crate::jetstream::errors;
-use crate::jetstream::{Context, JetStream, JsAccount};
+use crate::jetstream::assets::accounts::EnabledAccounts;
+use crate::jetstream::common::request::Request;
+use crate::jetstream::common::requester::Requester;
+use crate::jetstream::common::response::{PREFIX, envelope};
+use crate::jetstream::context::Context;
+use crate::jetstream::stream::JsAccount;
+use crate::jetstream::{consumer, errors};
 use std::sync::{Arc, OnceLock, Weak};
 
 /// An account without JetStream on a JetStream-enabled server.
@@ -18,18 +21,18 @@ use std::sync::{Arc, OnceLock, Weak};
 pub struct DisabledAccount {
     ctx: Arc<Context>,
     account: Arc<Account>,
-    jetstream: Weak<JetStream>,
+    enabled: Weak<EnabledAccounts>,
     endpoint: OnceLock<Arc<Endpoint>>,
     sub: OnceLock<Arc<Subscription>>,
 }
 
 impl DisabledAccount {
     /// Responds to the account's API requests until the result is dropped.
-    pub fn new(jetstream: &Arc<JetStream>, account: &Arc<Account>) -> Arc<Self> {
+    pub fn new(enabled: &Arc<EnabledAccounts>, account: &Arc<Account>) -> Arc<Self> {
         let new = Arc::new(Self {
-            ctx: jetstream.context().clone(),
+            ctx: enabled.ctx.clone(),
             account: account.clone(),
-            jetstream: Arc::downgrade(jetstream),
+            enabled: Arc::downgrade(enabled),
             endpoint: OnceLock::new(),
             sub: OnceLock::new(),
         });
@@ -55,7 +58,7 @@ impl DisabledAccount {
         let is_spoke = self.account.is_system && by.endpoint.kind == Kind::Leaf;
         let (Asker::Described(info), true) = (asker, is_spoke) else { return None };
         let client = Requester::read(info);
-        let account = self.jetstream.upgrade()?.account(client.account())?;
+        let account = self.enabled.upgrade()?.get(client.account())?;
         Some((client, account))
     }
 
@@ -66,10 +69,10 @@ impl DisabledAccount {
             let text = "account name can not contain path separators";
             return envelope(kind, Err(errors::stream_general_error(text)));
         }
-        let (jetstream, name) = (self.jetstream.clone(), name.to_owned());
+        let (enabled, name) = (self.enabled.clone(), name.to_owned());
         self.ctx.tasks.spawn_blocking(move || {
-            if let Some(jetstream) = jetstream.upgrade() {
-                jetstream.purge_account(&name);
+            if let Some(enabled) = enabled.upgrade() {
+                enabled.purge(&name);
             }
         });
         envelope(kind, Ok(b"{\"initiated\":true}".to_vec()))

@@ -5,13 +5,14 @@
 //! or gateway cannot keep up with the account's answers, since those are never closed for that.
 
 use super::direct::TURN_BYTES;
-use super::{Request, take};
+use super::take;
 use crate::base::Mono;
 use crate::base::limits::{API_QUEUE_BYTES_MAX, TURN_TIME};
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Posts, Work, service};
-use crate::jetstream::account::JsAccount;
+use crate::jetstream::common::request::Request;
 use crate::jetstream::held::Held;
+use crate::jetstream::stream::JsAccount;
 use std::collections::VecDeque;
 use std::sync::Arc;
 

@@ -3,17 +3,18 @@
 //! The receiver acks every chunk but the last on its reply subject. A window limits the unacked
 //! chunks, and the transfer aborts if the acks stop.
 
-use super::{Answer, Call};
+use super::Call;
 use crate::base::json;
 use crate::base::pipe::Producer;
 use crate::base::tasks::OwnThread;
 use crate::broker::batch::Publisher;
-use crate::broker::{Arrival, Endpoint, Post, Posts, Service, Subscription, service};
-use crate::jetstream::account::JsAccount;
+use crate::broker::{Arrival, Post, Posts, Service, service};
+use crate::jetstream::common::response::Answer;
+use crate::jetstream::common::subscription::ScopedSubscription;
 use crate::jetstream::errors;
 use crate::jetstream::events::{self, Asker, SnapshotComplete, SnapshotCreate};
-use crate::jetstream::stream::Frozen;
-use crate::jetstream::transfers::{Kind, Permit};
+use crate::jetstream::stream::transfers::{Kind, Permit};
+use crate::jetstream::stream::{Frozen, JsAccount};
 use crate::model::{StorageType, StreamConfig, StreamState, Time};
 use crate::store::file::snapshot::SnapshotError;
 use crate::store::s2_stream::Chunks;
@@ -171,7 +172,8 @@ impl Transfer {
         let endpoint = service::endpoint(&ctx.hub, weak);
         let id = events::unique_id(&mut ctx.hub.rng());
         let reply = format!("$JS.SNAPSHOT.ACK.{}.{id}", self.stream);
-        let listening = Listening::new(&self.account, &endpoint, &format!("{reply}.>"));
+        let listening =
+            ScopedSubscription::new(&self.account.account, &endpoint, &format!("{reply}.>"));
         let (mut sent, mut failure) = (0, None);
         while let Some(chunk) = archive.next().await {
             if let Err(e) = self.wait(&acks, sent).await {
@@ -242,27 +244,4 @@ enum Failure {
     NoAnswer,
     #[error("{0}")]
     Other(String),
-}
-
-/// An internal subscription that is removed on drop.
-pub(super) struct Listening {
-    account: Arc<JsAccount>,
-    sub: Arc<Subscription>,
-}
-
-impl Listening {
-    pub(super) fn new(account: &Arc<JsAccount>, endpoint: &Arc<Endpoint>, subject: &str) -> Self {
-        let sub = Subscription::new(Arc::downgrade(endpoint), subject.as_bytes(), b"", b"1");
-        let sub = Arc::new(sub);
-        // Cannot fail: stream names and ids are valid subject tokens.
-        let _ = account.account.sublist.insert(sub.clone());
-        Self { account: account.clone(), sub }
-    }
-}
-
-impl Drop for Listening {
-    fn drop(&mut self) {
-        self.account.account.sublist.remove(&self.sub);
-        self.sub.close();
-    }
 }

@@ -1,13 +1,15 @@
 //! Requests that reach a single server through its system account, from leaf nodes in its domain.
 //! They expect a cluster, whose servers take all requests that way.
 
-use super::{PREFIX, ROUTES, Request, envelope};
+use super::ROUTES;
 use crate::broker::batch::Publisher;
 use crate::broker::sublist::Collect;
 use crate::broker::{Endpoint, Post, Posts, Subscription};
-use crate::jetstream::account::JsAccount;
-use crate::jetstream::cluster::META;
+use crate::jetstream::common::request::Request;
+use crate::jetstream::common::response::{PREFIX, envelope};
+use crate::jetstream::common::subjects::META;
 use crate::jetstream::errors;
+use crate::jetstream::stream::JsAccount;
 use crate::wire::subject;
 use std::sync::Arc;
 

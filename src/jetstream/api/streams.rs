@@ -1,21 +1,13 @@
 //! Requests about streams.
 
-use super::{Answer, Call, success};
+use super::Call;
 use crate::base::json;
+use crate::jetstream::assets::open;
+use crate::jetstream::common::response::{Answer, success};
 use crate::jetstream::errors::{self, ApiError};
-use crate::jetstream::stream::{Stream, StreamInfo};
 use crate::model::StreamConfig;
 use crate::wire::json::Decoder;
-use serde::{Deserialize, Serialize};
-
-/// The body of a stream create response.
-#[derive(Serialize)]
-struct Created {
-    #[serde(flatten)]
-    info: StreamInfo,
-    #[serde(skip_serializing_if = "json::is_zero")]
-    did_create: bool,
-}
+use serde::Deserialize;
 
 /// The fields of a create or update request besides the configuration.
 #[derive(Default, Deserialize)]
@@ -25,7 +17,7 @@ struct RequestFlags {
 }
 
 /// Decodes the request's configuration and `pedantic` flag.
-pub(in crate::jetstream) fn config(call: &Call<'_>) -> Result<(StreamConfig, bool), ApiError> {
+pub(super) fn config(call: &Call<'_>) -> Result<(StreamConfig, bool), ApiError> {
     let request = call.decoder("StreamConfigRequest");
     let config = call.read(&Decoder { also: &["pedantic"], ..request })?;
     let flags: RequestFlags = call.read(&Decoder { strict: false, ..request })?;
@@ -38,14 +30,9 @@ pub(super) fn create(call: &Call<'_>) -> Answer {
     if config.name != call.name(2) {
         return Err(errors::STREAM_MISMATCH);
     }
-    let stream = call.account.create_stream(config, pedantic)?;
+    let stream = open::create_stream(call.account, config, pedantic)?;
     // As upstream, a single server also says so of a stream that exists.
-    Ok(created(&stream, true))
-}
-
-/// Encodes the create response for a stream.
-pub(in crate::jetstream) fn created(stream: &Stream, did_create: bool) -> Vec<u8> {
-    json::compact(&Created { info: stream.info(), did_create })
+    Ok(stream.create_response(true))
 }
 
 /// `STREAM.UPDATE.<stream>`.

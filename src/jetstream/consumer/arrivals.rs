@@ -2,14 +2,13 @@
 
 use super::core::{Request as Pull, Token, is_reserved, nak_delay};
 use super::outlet::{Out, answer};
-use super::{Consumer, State};
+use super::{Consumer, State, StreamExt};
 use crate::broker::account::Account;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Post, Posts, Subscription};
-use crate::jetstream::account::JsAccount;
-use crate::jetstream::api::Request;
+use crate::jetstream::common::request::Request;
 use crate::jetstream::metadata::API_LEVEL;
-use crate::jetstream::stream::Stream;
+use crate::jetstream::stream::{JsAccount, Stream};
 use crate::wire::{headers, subject};
 use std::sync::Arc;
 
@@ -145,9 +144,9 @@ impl Consumer {
 pub fn is_ack_of(account: &JsAccount, subject: &[u8]) -> bool {
     let to = subject.strip_prefix(b"$JS.ACK.").and_then(|rest| names(account, rest, 7));
     let Some((stream, name, _)) = to else { return false };
-    let Some(cluster) = account.ctx.cluster() else { return find(account, stream, name).is_some() };
+    let Some(node) = account.node() else { return find(account, stream, name).is_some() };
     let (stream, name) = (String::from_utf8_lossy(stream), String::from_utf8_lossy(name));
-    cluster.consumer(&account.account.name, &stream, &name).is_some()
+    node.consumer(&account.account.name, &stream, &name).is_some()
 }
 
 /// Handles the `$JS.ACK.` messages from one read of a connection.

@@ -3,7 +3,7 @@
 
 use super::Consumer;
 use super::arrivals::find;
-use crate::jetstream::account::JsAccount;
+use crate::jetstream::stream::JsAccount;
 use crate::wire::subject;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

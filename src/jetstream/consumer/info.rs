@@ -6,7 +6,7 @@ use super::outlet::Out;
 use crate::base::duration::GoDuration;
 use crate::base::json::is_zero;
 use crate::broker::Posts;
-use crate::jetstream::cluster::ClusterInfo;
+use crate::jetstream::group::info::ClusterInfo;
 use crate::jetstream::metadata;
 use crate::model::{ConsumerConfig, SequencePair, Time};
 use crate::store::stream::StoredMessage;

@@ -3,6 +3,7 @@
 //! | file | owns |
 //! | --- | --- |
 //! | `mod.rs` | creating, updating and removing a consumer |
+//! | `of_stream.rs` | the consumers of a stream |
 //! | `core/` | the state machine, without clock, disk and network |
 //! | `turn.rs` | which thread delivers, and for how long |
 //! | `hold.rs` | no deliveries before a client has its answer |
@@ -19,8 +20,6 @@
 //! client's that pulls or acknowledges, or the timer's. Only one thread delivers at a time, which
 //! keeps messages in order; other threads leave their requests to that one.
 
-pub mod config;
-
 mod arrivals;
 mod core;
 mod events;
@@ -28,6 +27,7 @@ mod figures;
 mod hold;
 mod info;
 mod keep;
+mod of_stream;
 mod outlet;
 mod replica;
 mod timers;
@@ -37,20 +37,21 @@ pub use arrivals::{acknowledge, flow_control, is_ack_of, next, no_responders};
 pub use figures::Figures;
 pub use hold::{Hold, hold_for_info};
 pub use info::{ConsumerInfo, PriorityGroupState, SequenceInfo};
+pub use of_stream::StreamExt;
 pub use replica::Replica;
 
-use self::core::{Core, Names, Source};
-use super::account::JsAccount;
-use super::context::Context;
-use super::errors::{self, ApiError};
-use super::stream::{Stream, retention};
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Posts, service};
+use crate::jetstream::context::Context;
+use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::plan::consumer_config;
+use crate::jetstream::stream::{JsAccount, Stream, retention};
 use crate::model::{ConsumerConfig, ConsumerState, FileConsumerInfo, RetentionPolicy, Time};
 use crate::store::file::consumer_store::FileConsumerStore;
 use crate::store::stream::StoredMessage;
 use arc_swap::ArcSwapOption;
+use core::{Core, Names, Source};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Weak};
 use timers::InterestWatch;
@@ -292,7 +293,7 @@ impl Consumer {
             stream.lock().readers.update(self.id, config.clone());
             // A work queue keeps the messages that the old filters skipped: nobody acked them.
             let by_interest = stream.config().retention == RetentionPolicy::Interest;
-            if by_interest && config::filters(&old).ne(config::filters(&config)) {
+            if by_interest && consumer_config::filters(&old).ne(consumer_config::filters(&config)) {
                 retention::enforce(&stream);
             }
         }

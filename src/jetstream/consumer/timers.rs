@@ -2,12 +2,12 @@
 
 use super::core::Inactivity;
 use super::outlet::Out;
-use super::{Consumer, State};
+use super::{Consumer, State, StreamExt};
 use crate::base::{Env, Mono};
 use crate::broker::{Account, Endpoint, Posts, Work};
-use crate::jetstream::cluster::assignment::ConsumerAssignment;
-use crate::jetstream::cluster::table::Change;
 use crate::jetstream::deadlines::{Deadlines, HORIZON, Lane, Timed};
+use crate::jetstream::plan::assignment::ConsumerAssignment;
+use crate::jetstream::plan::table::Change;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -186,9 +186,9 @@ impl Consumer {
         let change = Change::ConsumerGone(Arc::new(gone));
         let tasks = self.ctx.tasks.clone();
         tasks.spawn(async move {
-            while let Some(cluster) = self.ctx.cluster().filter(|_| self.leads()) {
-                cluster.forward(&change);
-                drop(cluster);
+            while let Some(node) = self.replica().filter(|it| it.leads()).and_then(|it| it.node()) {
+                node.forward(&change);
+                drop(node);
                 self.ctx.hub.env.clock().sleep(AGAIN).await;
             }
         });

@@ -1,6 +1,6 @@
 //! The meta layer's operations on a running group.
 
-use super::{Context, Group};
+use super::{Group, Node};
 use crate::broker::{Account, Subscription};
 use crate::raft::wire::{EntryKind, Extension, PeerId};
 use std::io;
@@ -12,10 +12,9 @@ const SILENCE: Duration = Duration::from_secs(3);
 
 /// The account that carries the traffic of a group of `owner` (`cluster_traffic`), unless it is the
 /// system's. One member that knows no other keeps the whole group in the system account.
-pub(super) fn own_traffic(ctx: &Context, owner: &str, members: &[PeerId]) -> Option<Arc<Account>> {
-    let cluster = ctx.cluster()?;
-    let account = cluster.traffic_account(owner)?;
-    let old = cluster.peers.needing_system_traffic();
+pub(super) fn own_traffic(node: &Node, owner: &str, members: &[PeerId]) -> Option<Arc<Account>> {
+    let account = node.traffic_account(owner)?;
+    let old = node.peers().needing_system_traffic();
     (!members.iter().any(|member| old.contains(member))).then_some(account)
 }
 
@@ -81,7 +80,10 @@ impl Group {
     /// Moves the subscriptions if another account has to carry the traffic now.
     pub fn follow_traffic_account(&self) {
         let state = &mut *self.state.lock();
-        let wanted = own_traffic(&self.ctx, &self.account, state.core.peers())
+        let wanted = self
+            .node
+            .upgrade()
+            .and_then(|node| own_traffic(&node, &self.account, state.core.peers()))
             .or_else(|| self.ctx.system.clone());
         let Some(wanted) = wanted.filter(|wanted| wanted.id != self.traffic.load().id) else {
             return;

@@ -4,6 +4,11 @@
 //! | file | owns |
 //! | --- | --- |
 //! | `mod.rs` | start, proposals and shutdown |
+//! | `node.rs` | this server in its cluster: peers, messages, Raft traffic |
+//! | `meta_view.rs` | what other rooms may know of the meta group |
+//! | `requests.rs` | requests to other servers |
+//! | `info.rs` | the `cluster` field of API responses |
+//! | `setup.rs` | how a group begins |
 //! | `open.rs` | opening or creating the log |
 //! | `actions.rs` | executing the core's actions |
 //! | `input.rs` | the group's subjects and incoming messages |
@@ -27,33 +32,40 @@
 mod actions;
 mod control;
 mod durability;
+pub mod info;
 mod input;
 mod invariants;
 mod lifecycle;
 mod mailbox;
+mod meta_view;
+pub mod node;
 mod open;
 mod owner;
 mod reads;
 mod recent;
+pub mod requests;
 mod running;
+mod setup;
 mod snapshots;
 mod status;
 
 pub use lifecycle::{ReplicaLifecycle, ReplicaState, Transition};
+pub use node::Node;
 pub use owner::{ApplyResult, Event, Owner};
 pub use running::Groups;
+pub use setup::GroupSetup;
 pub use status::Status;
 
-use super::context::Context;
-use super::deadlines::{Lane, Timed};
 use crate::base::Mono;
 use crate::base::histogram::Underway;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Posts, Service, Subscription, service};
+use crate::jetstream::context::Context;
+use crate::jetstream::deadlines::{Lane, Timed};
 use crate::model::StorageType;
 use crate::raft::core::{Core, Inbox, MembershipError, ProposeError, Start};
 use crate::raft::log::{Log, LogError, Options, boot_id};
-use crate::raft::wire::{Batch, PeerId, PeerState};
+use crate::raft::wire::{Batch, PeerId};
 use crate::store::commit::CommitHandle;
 use arc_swap::ArcSwap;
 use durability::Syncer;
@@ -62,7 +74,6 @@ use mailbox::Mailbox;
 use owner::{EventDispatcher, EventQueue};
 use reads::Reads;
 use recent::EntryCache;
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -71,31 +82,6 @@ pub const FOLDER: &str = "_js_";
 
 /// A busy log is trimmed by whole blocks, so they are smaller than those of a stream.
 const LOG_BLOCK_LEN: u64 = 2 << 20;
-
-/// How a group begins on this server.
-#[derive(Clone, Debug, Default)]
-pub struct GroupSetup {
-    /// Its name.
-    pub name: String,
-    /// Where its log is kept.
-    pub storage: StorageType,
-    /// The initial members and expected size; used only if this server has no log yet.
-    pub peers: PeerState,
-    /// Labels for the log's metadata.
-    pub labels: BTreeMap<String, String>,
-    /// The group existed before this process, so a missing log was lost.
-    pub existed: bool,
-    /// A missing log may have been lost, rather than never created.
-    pub maybe_lost: bool,
-    /// The group has data that this member lacks.
-    pub joins: bool,
-    /// The meta layer controls the membership.
-    pub managed: bool,
-    /// This member never leads.
-    pub observer: bool,
-    /// The preferred first leader.
-    pub preferred: Option<PeerId>,
-}
 
 /// A member of a group.
 #[derive(Debug)]
@@ -107,6 +93,7 @@ pub struct Group {
     /// When this process started it.
     pub created: Mono,
     ctx: Arc<Context>,
+    node: Weak<Node>,
     /// The account that carries the Raft traffic.
     traffic: ArcSwap<Account>,
     endpoint: OnceLock<Arc<Endpoint>>,
@@ -165,10 +152,11 @@ impl Group {
     /// # Errors
     /// When there is no system account, or the log cannot be used.
     pub fn start(
-        ctx: &Arc<Context>,
+        node: &Arc<Node>,
         setup: GroupSetup,
         owner: Weak<dyn Owner>,
     ) -> Result<Arc<Self>, LogError> {
+        let ctx = &node.ctx;
         let system = ctx.system.clone().ok_or(LogError::NoPeers)?;
         let env = &ctx.hub.env;
         let now = env.clock().now();
@@ -205,13 +193,14 @@ impl Group {
             core.campaign_soon(now);
         }
         let traffic =
-            ArcSwap::new(control::own_traffic(ctx, &account, core.peers()).unwrap_or(system));
+            ArcSwap::new(control::own_traffic(node, &account, core.peers()).unwrap_or(system));
         let group = Arc::new_cyclic(|me: &Weak<Self>| Self {
             subjects: Subjects::new(&setup.name, &mut env.rng()),
             name: setup.name,
             account,
             created: now,
             ctx: ctx.clone(),
+            node: Arc::downgrade(node),
             traffic,
             endpoint: OnceLock::new(),
             owner,
@@ -250,7 +239,7 @@ impl Group {
         group.syncs.get_or_init(|| ctx.commits.join(syncer));
         let subs = group.subjects.all().map(|(subject, sid)| group.subscribe(&subject, sid));
         group.state.lock().subs = subs.to_vec();
-        ctx.groups.add(&group);
+        node.groups.add(&group);
         Ok(group)
     }
 
@@ -321,7 +310,9 @@ impl Group {
 
     /// Unregisters the group, unsubscribes, and returns the log.
     fn close(&self, state: &mut State) -> Option<Log> {
-        self.ctx.groups.remove(self);
+        if let Some(node) = self.node.upgrade() {
+            node.groups.remove(self);
+        }
         let inbox = state.inbox.take().map(|(_, sub)| sub);
         for sub in state.subs.drain(..).chain(inbox) {
             self.unsubscribe(&sub);

@@ -1,118 +1,103 @@
-//! Creates and updates the consumers of a stream.
+//! The consumers of a stream, as far as it needs to know them.
 
 use super::{Stream, retention};
-use crate::jetstream::consumer::config::{self, Plan, Setting};
-use crate::jetstream::consumer::{Consumer, Hold};
+use crate::broker::Posts;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::{self, Action};
-use crate::model::{ConsumerAction, ConsumerConfig, Time};
+use crate::model::{ConsumerConfig, ConsumerState, RetentionPolicy};
 use crate::store::file::{consumer_store, layout};
+use std::any::Any;
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// The length of a generated consumer name.
 const NAME_LEN: usize = 8;
 
-impl Stream {
-    /// Creates a consumer, or updates the one of that name. Keep the hold until the client has its
-    /// answer. Blocks.
-    ///
-    /// # Errors
-    /// If the configuration is invalid, is not an allowed update, or contradicts `action`.
-    pub fn create_consumer(
-        self: &Arc<Self>,
-        config: ConsumerConfig,
-        action: ConsumerAction,
-        pedantic: bool,
-    ) -> Result<(Arc<Consumer>, Option<Hold>), ApiError> {
-        let account = self.account.upgrade().ok_or(errors::STREAM_INVALID)?;
-        let (stream, limits) = (self.config(), account.limits.load());
-        let options = self.ctx.options.load();
-        let limits = limits.tier(stream.num_replicas).ok_or(errors::NO_LIMITS)?;
-        let setting =
-            Setting { stream: &stream, server: &options.limits, account: limits, pedantic };
-        let named = |consumer: Arc<Consumer>| (consumer.name.clone(), consumer.config());
-        let consumers: Vec<_> = match config::needs_siblings(&setting, self.num_consumers()) {
-            true => self.consumers().into_iter().map(named).collect(),
-            false => self.consumer(config::name(&config)).into_iter().map(named).collect(),
-        };
-        let is_bound = |subject: &str| account.account.has_interest(subject.as_bytes());
-        match config::plan(config, action, &setting, &consumers, is_bound)? {
-            Plan::New(mut config) => {
-                let is_nameless = config::name(&config).is_empty();
-                if is_nameless {
-                    config.name = self.free_name();
-                }
-                let (consumer, hold) =
-                    self.add_consumer(config, Time::from_unix_ns(self.ctx.now_ns()))?;
-                consumer.set_nameless(is_nameless);
-                if let Some(cluster) = self.ctx.cluster() {
-                    cluster.host(self, &consumer)?;
-                }
-                self.publish_consumer_advisory(&consumer.name, Action::Create);
-                consumer.publish_initial_pause();
-                Ok((consumer, Some(hold)))
-            }
-            Plan::Change(name, config) => {
-                let consumer = self.consumer(&name)?;
-                let hold = consumer.update_held(config)?;
-                consumer.set_nameless(false);
-                consumer.restart_for_source()?;
-                Ok((consumer, hold))
-            }
-        }
-    }
-
-    /// Checks the consumers that came out of an archive, and holds them to the limits. Blocks.
-    ///
-    /// # Errors
-    /// If the stream must not be restored with them.
-    pub(in crate::jetstream) fn check_restored_consumers(&self) -> Result<(), ApiError> {
-        let account = self.account.upgrade().ok_or(errors::STREAM_INVALID)?;
-        let (stream, limits) = (self.config(), account.limits.load());
-        let (options, consumers) = (self.ctx.options.load(), self.consumers());
-        let account = limits.tier(stream.num_replicas).ok_or(errors::NO_LIMITS)?;
-        let setting =
-            Setting { stream: &stream, server: &options.limits, account, pedantic: false };
-        let configs: Vec<_> = consumers.iter().map(|consumer| consumer.config()).collect();
-        for (consumer, limited) in consumers.iter().zip(config::check_restored(&configs, &setting)?)
-        {
-            limited.map_or(Ok(()), |config| consumer.update(config))?;
-        }
-        Ok(())
-    }
-
-    /// Creates a consumer from a validated configuration. It delivers when the hold ends. Blocks.
+/// A consumer as its stream sees it.
+pub trait StreamConsumer: Any + Debug + Send + Sync {
+    /// Its id among the stream's readers.
+    fn id(&self) -> u64;
+    /// Its name.
+    fn name(&self) -> &str;
+    /// Its configuration.
+    fn config(&self) -> Arc<ConsumerConfig>;
+    /// Whether a mirror or source has made it.
+    fn is_direct(&self) -> bool;
+    /// Whether this server is its leader, or standalone.
+    fn leads(&self) -> bool;
+    /// Whether it has yet to deliver a message, or waits for its ack.
+    fn needs(&self, seq: u64, subject: &[u8]) -> bool;
+    /// Its state, for a backup.
+    fn snapshot(&self) -> ConsumerState;
+    /// Adapts to the stream's new retention policy.
+    fn follow_retention(&self, retention: RetentionPolicy);
+    /// Forgets the messages before `first_seq`.
+    fn stream_purged(self: Arc<Self>, first_seq: u64, posts: &mut Posts);
+    /// Has its mirror or source ask the stream's leader for a new consumer.
+    fn redirect_source(&self);
+    /// Stops it and saves its state. Blocks.
+    fn stop(&self);
+    /// Stops it and removes its files. Blocks.
     ///
     /// # Errors
     /// On an I/O error.
-    pub(in crate::jetstream) fn add_consumer(
-        self: &Arc<Self>,
-        config: ConsumerConfig,
-        created: Time,
-    ) -> Result<(Arc<Consumer>, Hold), ApiError> {
-        let consumer = Consumer::create(self, config, created)?;
-        let hold = consumer.hold();
+    fn delete(&self) -> Result<(), ApiError>;
+}
+
+impl Stream {
+    /// The consumer of that name.
+    pub fn attached(&self, name: &str) -> Option<Arc<dyn StreamConsumer>> {
+        self.consumers.lock().get(name).cloned()
+    }
+
+    /// All consumers by name.
+    pub fn all_attached(&self) -> Vec<Arc<dyn StreamConsumer>> {
+        self.consumers.lock().values().cloned().collect()
+    }
+
+    /// Adds a new consumer, in the place of any other of its name. Blocks.
+    pub fn attach(self: &Arc<Self>, consumer: Arc<dyn StreamConsumer>, is_volatile: bool) {
+        let name = consumer.name();
         // A consumer without files would leave those of a damaged predecessor for the next start.
-        if consumer.is_volatile()
-            && self.is_unopened(&consumer.name)
-            && let Err(error) = self.delete_consumer_folder(&consumer.name)
+        if is_volatile
+            && self.is_unopened(name)
+            && let Err(error) = self.delete_consumer_folder(name)
         {
-            let (log, name) = (&self.ctx.hub.log, &consumer.name);
+            let log = &self.ctx.hub.log;
             log.warn(format_args!(
                 "Could not remove the old files of consumer '{} > {name}': {error}",
                 self.name
             ));
         }
-        let replaced = self.consumers.lock().insert(consumer.name.clone(), consumer.clone());
+        let replaced = self.consumers.lock().insert(name.to_owned(), consumer.clone());
         if let Some(replaced) = replaced {
-            self.lock().readers.remove(&replaced);
+            self.lock().readers.remove(replaced.id());
         }
-        if self.forget_unopened(&consumer.name) {
+        if self.forget_unopened(name) {
             retention::enforce(self);
         }
-        consumer.start();
-        Ok((consumer, hold))
+    }
+
+    /// Adds the consumers that were found on disk, and the names of those that could not be opened.
+    /// Blocks.
+    pub fn attach_recovered(
+        self: &Arc<Self>,
+        found: Vec<Arc<impl StreamConsumer>>,
+        unopened: Vec<String>,
+    ) {
+        self.keeps_all.store(!unopened.is_empty(), Ordering::Relaxed);
+        *self.unopened.lock() = unopened;
+        let found = found
+            .into_iter()
+            .map(|consumer| (consumer.name().to_owned(), consumer as Arc<dyn StreamConsumer>));
+        self.consumers.lock().extend(found);
+        retention::enforce(self);
+    }
+
+    /// Keeps all messages, because the folder of the consumers is unreadable.
+    pub fn keep_all_messages(&self) {
+        self.keeps_all.store(true, Ordering::Relaxed);
     }
 
     /// Deletes the files of a consumer that could not be opened. Blocks.
@@ -152,11 +137,6 @@ impl Stream {
         was_last
     }
 
-    /// Starts the consumers that were found on disk; see [`Consumer::start`].
-    pub(in crate::jetstream) fn start_consumers(&self) {
-        self.consumers().iter().for_each(Consumer::start);
-    }
-
     /// Publishes the advisory of a created or deleted consumer.
     pub(in crate::jetstream) fn publish_consumer_advisory(&self, consumer: &str, action: Action) {
         if let Some(account) = self.account.upgrade() {
@@ -172,7 +152,7 @@ impl Stream {
         let mut rng = self.ctx.hub.rng();
         loop {
             let name = rng.letters(NAME_LEN);
-            if self.consumer(&name).is_err() {
+            if self.attached(&name).is_none() {
                 return name;
             }
         }

@@ -1,6 +1,6 @@
 //! A point-in-time view of a stream, for a snapshot.
 
-use super::{Store, Stream};
+use super::{Store, Stream, StreamConsumer};
 use crate::model::StreamState;
 use crate::store::file::snapshot::{Consumer, SnapshotError};
 use crate::store::s2_stream::Chunks;
@@ -34,8 +34,9 @@ impl Stream {
             return Ok(Frozen { messages, consumers: replica.archived_consumers().await? });
         }
         // Mirrors and sources make their direct consumers again, and upstream restores none.
-        let consumers = if with_consumers { self.client_consumers() } else { Vec::new() };
-        let archived = |consumer: &Arc<crate::jetstream::consumer::Consumer>| Consumer {
+        let mut consumers = self.all_attached();
+        consumers.retain(|consumer| with_consumers && !consumer.is_direct());
+        let archived = |consumer: &Arc<dyn StreamConsumer>| Consumer {
             config: crate::model::ConsumerConfig::clone(&consumer.config()),
             state: consumer.snapshot(),
         };

@@ -1,9 +1,12 @@
 //! Stream information, for the API and monitoring.
 
-use super::Stream;
 use super::sourcing::SourceInfo;
-use crate::jetstream::cluster::ClusterInfo;
+use super::{JsAccount, Stream};
+use crate::base::json;
+use crate::jetstream::events::Action;
+use crate::jetstream::group::info::ClusterInfo;
 use crate::jetstream::metadata;
+use crate::jetstream::plan::assignment::StreamAssignment;
 use crate::model::{StreamConfig, StreamState, Time};
 use serde::Serialize;
 
@@ -50,7 +53,7 @@ impl Stream {
         let mut state = self.state();
         // Some consumers may be on other servers.
         let everywhere = self.replica().and_then(|replica| replica.consumer_count());
-        let here = || self.client_consumers().len() as u64;
+        let here = || self.all_attached().iter().filter(|one| !one.is_direct()).count() as u64;
         state.consumer_count = everywhere.unwrap_or_else(here);
         let mut config = StreamConfig::clone(&self.config());
         if let Some(replica) = self.replica() {
@@ -70,4 +73,38 @@ impl Stream {
             ts: Time::from_unix_ns(self.ctx.now_ns()),
         }
     }
+
+    /// Encodes the response to the request that created the stream, or repeated that.
+    pub fn create_response(&self, did_create: bool) -> Vec<u8> {
+        json::compact(&Created { info: self.info(), did_create })
+    }
+
+    /// Responds to the request behind an assignment. `is_new` means that it has created the
+    /// stream. Returns the action for the advisory.
+    pub fn respond_to(
+        &self,
+        account: &JsAccount,
+        assignment: &StreamAssignment,
+        is_new: bool,
+    ) -> Action {
+        if assignment.subject.starts_with("$JS.API.STREAM.CREATE.") {
+            assignment.request().send(account, "stream_create", Ok(self.create_response(is_new)));
+            return Action::Create;
+        }
+        assignment.request().send(
+            account,
+            assignment.update_kind(),
+            Ok(json::compact(&self.info())),
+        );
+        Action::Modify
+    }
+}
+
+/// The body of a stream create response.
+#[derive(Serialize)]
+struct Created {
+    #[serde(flatten)]
+    info: StreamInfo,
+    #[serde(skip_serializing_if = "json::is_zero")]
+    did_create: bool,
 }

@@ -3,7 +3,9 @@
 //! | file | owns |
 //! | --- | --- |
 //! | `mod.rs` | the stream and its life |
-//! | `config/` | validation and defaults of the configuration |
+//! | `account.rs` | the streams of an account |
+//! | `configure.rs` | checking their configurations against each other |
+//! | `transfers.rs` | restores and snapshots that are under way |
 //! | `store.rs` | the messages, in files or in memory |
 //! | `ingest/` | published messages |
 //! | `sourcing/` | mirrors and sources |
@@ -11,50 +13,47 @@
 //! | `freeze.rs` | a point-in-time view, for a snapshot |
 //! | `info.rs` | stream information |
 //! | `locked.rs` | the lock's guard, which accounts for storage |
-//! | `restore.rs` | restoring from an archive |
 //! | `update.rs` | configuration updates |
-//! | `consumers.rs` | its consumers |
+//! | `consumers.rs` | what it knows of its consumers |
 //! | `readers.rs` | its consumers by filter, and those that wait for messages |
 //! | `replica/` | its place in a cluster |
-//! | `offline.rs` | streams that this server cannot run |
 //! | `retention.rs` | removing messages that no consumer needs |
 //! | `removals.rs` | recently removed messages |
 //!
 //! One lock guards all changes of the messages. Acknowledgements, deliveries and advisories are
 //! collected under it and sent after it is released.
 
-pub mod config;
+pub mod account;
+pub(in crate::jetstream) mod configure;
 mod consumers;
 mod erase;
 mod freeze;
 mod info;
 pub mod ingest;
 mod locked;
-mod offline;
 mod readers;
 pub mod removals;
 pub mod replica;
-pub mod restore;
 pub mod retention;
 pub mod sourcing;
 mod store;
+pub mod transfers;
 mod update;
 mod write_error;
 
+pub use account::JsAccount;
+pub use consumers::StreamConsumer;
 pub use freeze::Frozen;
 pub use info::StreamInfo;
 pub use locked::Locked;
-pub use offline::Offline;
 pub use store::Store;
 
-use super::account::JsAccount;
-use super::consumer::Consumer;
-use super::context::Context;
-use super::errors::{self, ApiError};
-use super::events::Action;
-use super::group::Group;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Endpoint, Service, service};
+use crate::jetstream::context::Context;
+use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::events::Action;
+use crate::jetstream::group::Group;
 use crate::model::{StreamConfig, StreamState, Time, short_hash};
 use crate::store::commit::CommitHandle;
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -64,7 +63,7 @@ use removals::Removals;
 use replica::Replica;
 use sourcing::Sourcing;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -90,7 +89,7 @@ pub struct Stream {
     pub created: Time,
     config: ArcSwap<StreamConfig>,
     state: Mutex<State>,
-    consumers: Mutex<BTreeMap<String, Arc<Consumer>>>,
+    consumers: Mutex<BTreeMap<String, Arc<dyn StreamConsumer>>>,
     /// Keep all messages, because a consumer could not be opened and may still need them.
     keeps_all: AtomicBool,
     /// The names of the consumers on disk that could not be opened.
@@ -123,61 +122,8 @@ pub struct State {
 }
 
 impl Stream {
-    /// Creates a stream from a validated configuration. Blocks.
-    ///
-    /// # Errors
-    /// If the store cannot be created.
-    pub(super) fn create(
-        account: &Arc<JsAccount>,
-        config: StreamConfig,
-        created: Time,
-    ) -> Result<Arc<Self>, ApiError> {
-        let failed = |e| {
-            let (log, account_name, name) =
-                (&account.ctx.hub.log, &account.account.name, &config.name);
-            log.warn(format_args!("Stream create failed for '{account_name} > {name}': {e}"));
-            errors::stream_create("error creating store for stream")
-        };
-        if let Some(store) = Store::adopt(account, &config, created).map_err(failed)? {
-            let stream = Self::start(account, config, created, store);
-            stream.recover_consumers();
-            return Ok(stream);
-        }
-        let store = Store::create(account, &config, created).map_err(failed)?;
-        Ok(Self::start(account, config, created, store))
-    }
-
-    /// Opens the stream that is in a folder. Blocks.
-    ///
-    /// # Errors
-    /// When its files are not readable, or it cannot run here.
-    pub(super) fn recover(account: &Arc<JsAccount>, dir: &Path) -> Result<Arc<Self>, String> {
-        let opened = Store::open(account, dir).map_err(|e| e.to_string())?;
-        let (mut store, found, created) = opened;
-        let mut config = found.clone();
-        config::repair(&mut config, account.ctx.is_clustered()).map_err(|e| e.to_string())?;
-        if config != found {
-            let updated = store.get_mut().update_config(&config, account.ctx.now_ns());
-            updated.map_err(|e| e.to_string())?;
-        }
-        let stream = Self::start(account, config, created, store);
-        stream.recover_consumers();
-        Ok(stream)
-    }
-
-    /// Opens the consumers that are in its folder. Blocks.
-    fn recover_consumers(self: &Arc<Self>) {
-        let Some((found, unopened)) = Consumer::recover_all(self) else {
-            return self.keeps_all.store(true, Ordering::Relaxed);
-        };
-        self.keeps_all.store(!unopened.is_empty(), Ordering::Relaxed);
-        *self.unopened.lock() = unopened;
-        let found = found.into_iter().map(|consumer| (consumer.name.clone(), consumer));
-        self.consumers.lock().extend(found);
-        retention::enforce(self);
-    }
-
-    fn start(
+    /// Runs a stream on its store. Blocks.
+    pub(in crate::jetstream) fn start(
         account: &Arc<JsAccount>,
         config: StreamConfig,
         created: Time,
@@ -253,7 +199,7 @@ impl Stream {
     }
 
     /// The Raft group, if the stream is replicated.
-    pub(super) fn group(&self) -> Option<Arc<Group>> {
+    pub(in crate::jetstream) fn group(&self) -> Option<Arc<Group>> {
         self.replica.load().as_ref()?.group()
     }
 
@@ -263,7 +209,7 @@ impl Stream {
     }
 
     /// Runs blocking work on the threads of the stream's account.
-    pub(super) fn spawn_blocking(&self, work: impl FnOnce() + Send + 'static) {
+    pub(in crate::jetstream) fn spawn_blocking(&self, work: impl FnOnce() + Send + 'static) {
         match self.account.upgrade() {
             Some(account) => account.threads.spawn(work),
             None => self.ctx.tasks.spawn_blocking(work),
@@ -310,7 +256,7 @@ impl Stream {
     }
 
     /// Stops the stream and saves its state for the next start. Blocks.
-    pub(super) fn stop(&self) {
+    pub(in crate::jetstream) fn stop(&self) {
         self.ctx.reservations.change(None, Some(&self.config()));
         self.unsubscribe(true);
         let consumers = std::mem::take(&mut *self.consumers.lock());
@@ -332,7 +278,7 @@ impl Stream {
     }
 
     /// Deletes the stream with its messages and consumers. Blocks.
-    pub(super) fn delete(&self) -> Result<(), ApiError> {
+    pub(in crate::jetstream) fn delete(&self) -> Result<(), ApiError> {
         self.ctx.reservations.change(None, Some(&self.config()));
         self.unsubscribe(true);
         let consumers = std::mem::take(&mut *self.consumers.lock());
@@ -349,24 +295,9 @@ impl Stream {
         state.store.delete().map_err(errors::stream_delete)
     }
 
-    /// The consumer of that name.
-    pub fn consumer(&self, name: &str) -> Result<Arc<Consumer>, ApiError> {
-        self.consumers.lock().get(name).cloned().ok_or(errors::CONSUMER_NOT_FOUND)
-    }
-
-    /// All consumers by name.
-    pub fn consumers(&self) -> Vec<Arc<Consumer>> {
-        self.consumers.lock().values().cloned().collect()
-    }
-
     /// Number of consumers.
     pub fn num_consumers(&self) -> usize {
         self.consumers.lock().len()
-    }
-
-    /// The consumers that clients created, without those of mirrors and sources.
-    pub fn client_consumers(&self) -> Vec<Arc<Consumer>> {
-        self.consumers().into_iter().filter(|consumer| !consumer.is_direct()).collect()
     }
 
     /// Removes a consumer. Blocks.
@@ -378,7 +309,7 @@ impl Stream {
         let Some(consumer) = removed else { return self.delete_unopened(name) };
         let leads = consumer.leads();
         let deleted = consumer.delete();
-        self.lock().readers.remove(&consumer);
+        self.lock().readers.remove(consumer.id());
         retention::consumer_removed(self, &consumer.config());
         deleted?;
         if leads {

@@ -4,10 +4,11 @@
 //! The index says which consumers may need a message, and which sleeping ones a change has to wake.
 //! Waking too many is harmless, so a change that is not known message by message wakes all.
 
+use super::StreamConsumer;
 use super::removals::{Removals, gone};
 use crate::broker::{Posts, Work};
 use crate::ds::generic_sublist::GenericSublist;
-use crate::jetstream::consumer::{Consumer, config};
+use crate::jetstream::plan::consumer_config;
 use crate::model::ConsumerConfig;
 use crate::store::stream::StreamStore;
 use std::collections::BTreeMap;
@@ -24,7 +25,7 @@ const LOOKUPS_PER_TURN: usize = 8;
 pub struct Readers {
     last_id: u64,
     /// Each consumer with the configuration whose filters are indexed.
-    by_id: BTreeMap<u64, (Arc<Consumer>, Arc<ConsumerConfig>)>,
+    by_id: BTreeMap<u64, (Arc<dyn StreamConsumer>, Arc<ConsumerConfig>)>,
     by_filter: GenericSublist<u64>,
     asleep: BTreeMap<u64, Arc<dyn Work>>,
     change: Change,
@@ -46,8 +47,8 @@ struct Change {
 
 /// A consumer's filters; `>` if it has none.
 pub(super) fn filters(config: &ConsumerConfig) -> impl Iterator<Item = &[u8]> {
-    let all = config::filters(config).next().is_none().then_some(&b">"[..]);
-    config::filters(config).map(String::as_bytes).chain(all)
+    let all = consumer_config::filters(config).next().is_none().then_some(&b">"[..]);
+    consumer_config::filters(config).map(String::as_bytes).chain(all)
 }
 
 impl Readers {
@@ -58,12 +59,12 @@ impl Readers {
     }
 
     /// Adds a consumer with the filters in `config`.
-    pub fn insert(&mut self, consumer: Arc<Consumer>, config: Arc<ConsumerConfig>) {
+    pub fn insert(&mut self, consumer: Arc<dyn StreamConsumer>, config: Arc<ConsumerConfig>) {
         for filter in filters(&config) {
             // Validation has refused invalid subjects.
-            let _ = self.by_filter.insert(filter, consumer.id);
+            let _ = self.by_filter.insert(filter, consumer.id());
         }
-        self.by_id.insert(consumer.id, (consumer, config));
+        self.by_id.insert(consumer.id(), (consumer, config));
     }
 
     /// Replaces the filters of a consumer, unless it was removed meanwhile.
@@ -74,12 +75,12 @@ impl Readers {
     }
 
     /// Removes a consumer.
-    pub(super) fn remove(&mut self, consumer: &Consumer) {
-        self.unindex(consumer.id);
-        self.asleep.remove(&consumer.id);
+    pub(super) fn remove(&mut self, id: u64) {
+        self.unindex(id);
+        self.asleep.remove(&id);
     }
 
-    fn unindex(&mut self, id: u64) -> Option<Arc<Consumer>> {
+    fn unindex(&mut self, id: u64) -> Option<Arc<dyn StreamConsumer>> {
         let (consumer, config) = self.by_id.remove(&id)?;
         for filter in filters(&config) {
             let _ = self.by_filter.remove(filter, &id);
@@ -98,7 +99,7 @@ impl Readers {
     }
 
     /// The consumers with a filter that matches `subject`.
-    pub(super) fn matching(&self, subject: &[u8]) -> Vec<Arc<Consumer>> {
+    pub(super) fn matching(&self, subject: &[u8]) -> Vec<Arc<dyn StreamConsumer>> {
         let mut found = Vec::new();
         self.by_filter.for_each_match(subject, |id| {
             found.extend(self.by_id.get(id).map(|(consumer, _)| consumer.clone()));
@@ -107,7 +108,7 @@ impl Readers {
     }
 
     /// All consumers.
-    pub(super) fn all(&self) -> impl Iterator<Item = &Arc<Consumer>> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &Arc<dyn StreamConsumer>> {
         self.by_id.values().map(|(consumer, _)| consumer)
     }
 

@@ -5,10 +5,9 @@
 //! removes it.
 
 use super::readers::{Readers, filters};
-use super::{State, Stream};
+use super::replica::{Purge, Replica};
+use super::{State, Stream, StreamConsumer};
 use crate::broker::{Posts, Work, service};
-use crate::jetstream::consumer::Consumer;
-use crate::jetstream::stream::replica::{Purge, Replica};
 use crate::model::{ConsumerConfig, RetentionPolicy};
 use crate::store::stream::{Effects, Filter, StoredMessage};
 use hashbrown::HashMap;
@@ -49,7 +48,7 @@ fn unneeded(stream: &Stream, messages: &[(u64, Vec<u8>)], done: Option<u64>) -> 
             by_subject.entry(subject).or_insert_with(|| stream.lock().readers.matching(subject));
         // In a work queue, messages without a consumer wait for one.
         let is_needed = is_queue && takers.is_empty()
-            || takers.iter().any(|taker| Some(taker.id) != done && taker.needs(*seq, subject));
+            || takers.iter().any(|taker| Some(taker.id()) != done && taker.needs(*seq, subject));
         if !is_needed {
             seqs.push(*seq);
         }
@@ -61,14 +60,14 @@ fn unneeded(stream: &Stream, messages: &[(u64, Vec<u8>)], done: Option<u64>) -> 
 #[derive(Debug)]
 pub struct Done {
     stream: Weak<Stream>,
-    consumer: Weak<Consumer>,
+    consumer: Weak<dyn StreamConsumer>,
     seqs: Vec<u64>,
 }
 
 impl Done {
     /// Messages that `consumer` is done with.
-    pub fn new(stream: &Arc<Stream>, consumer: &Arc<Consumer>, seqs: Vec<u64>) -> Self {
-        Self { stream: Arc::downgrade(stream), consumer: Arc::downgrade(consumer), seqs }
+    pub fn new<C: StreamConsumer>(stream: &Arc<Stream>, consumer: &Arc<C>, seqs: Vec<u64>) -> Self {
+        Self { stream: Arc::downgrade(stream), consumer: Arc::<C>::downgrade(consumer), seqs }
     }
 }
 
@@ -83,13 +82,13 @@ impl Work for Done {
             return;
         }
         let mut gone = self.seqs.clone();
-        if by_interest && stream.lock().readers.has_other_than(consumer.id) {
+        if by_interest && stream.lock().readers.has_other_than(consumer.id()) {
             // Another replica may deliver a message before this one has stored it.
             if self.seqs.iter().max() > Some(&stream.state().last_seq) {
                 stream.replica().inspect(Replica::enforce_retention_soon);
             }
             let messages = stream.lock().subjects(&self.seqs);
-            gone = unneeded(&stream, &messages, Some(consumer.id));
+            gone = unneeded(&stream, &messages, Some(consumer.id()));
         }
         stream.remove_done(&gone, posts);
     }

@@ -1,6 +1,6 @@
 //! The messages of a stream, in files or in memory.
 
-use crate::jetstream::account::JsAccount;
+use super::JsAccount;
 use crate::jetstream::context::Context;
 use crate::model::{FileStreamInfo, StorageType, StreamConfig, Time};
 use crate::store::file::store::{FileStore, OpenError, Opened, Options};
@@ -30,7 +30,7 @@ impl fmt::Debug for Store {
 
 impl Store {
     /// Creates an empty store. Blocks.
-    pub(super) fn create(
+    pub(in crate::jetstream) fn create(
         account: &Arc<JsAccount>,
         config: &StreamConfig,
         created: Time,
@@ -48,7 +48,7 @@ impl Store {
     }
 
     /// Opens the stream's folder if it has messages but no configuration. Blocks.
-    pub(super) fn adopt(
+    pub(in crate::jetstream) fn adopt(
         account: &Arc<JsAccount>,
         config: &StreamConfig,
         created: Time,
@@ -65,7 +65,7 @@ impl Store {
     }
 
     /// Opens the store in a folder. Also returns its configuration and creation time. Blocks.
-    pub(super) fn open(
+    pub(in crate::jetstream) fn open(
         account: &Arc<JsAccount>,
         dir: &Path,
     ) -> Result<(Self, StreamConfig, Time), OpenError> {
@@ -108,12 +108,16 @@ impl Store {
     }
 
     /// Whether the file store needs maintenance soon.
-    pub(super) fn wants_maintenance(&self) -> bool {
+    pub(in crate::jetstream) fn wants_maintenance(&self) -> bool {
         matches!(self, Self::File(store) if store.wants_maintenance())
     }
 
     /// Copies all messages of `from` into this empty store. Blocks.
-    pub(super) fn copy(&mut self, from: &mut Self, now_ns: i64) -> Result<(), StoreError> {
+    pub(in crate::jetstream) fn copy(
+        &mut self,
+        from: &mut Self,
+        now_ns: i64,
+    ) -> Result<(), StoreError> {
         let (from, to) = (from.get_mut(), self.get_mut());
         let state = from.fast_state();
         if state.first_seq > 1 {
@@ -145,7 +149,7 @@ impl Store {
     }
 
     /// Saves the state for the next start. Blocks.
-    pub(super) fn stop(&mut self) -> Result<(), StoreError> {
+    pub(in crate::jetstream) fn stop(&mut self) -> Result<(), StoreError> {
         match self {
             Self::File(store) => store.stop(),
             Self::Memory(store) => store.stop(),
@@ -153,7 +157,7 @@ impl Store {
     }
 
     /// Deletes the store with all its data. Blocks.
-    pub(super) fn delete(&mut self) -> Result<(), StoreError> {
+    pub(in crate::jetstream) fn delete(&mut self) -> Result<(), StoreError> {
         match self {
             Self::File(store) => store.delete(),
             Self::Memory(store) => store.delete(),

@@ -1,9 +1,9 @@
 //! Updates the configuration of a running stream.
 
-use super::Stream;
-use super::{config, retention};
+use super::{Stream, retention};
 use crate::broker::Subscription;
 use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::plan::stream_config;
 use crate::model::StreamConfig;
 use crate::store::stream::Effects;
 use std::collections::BTreeSet;
@@ -16,12 +16,12 @@ impl Stream {
     /// If consumers exceed the new limits, or on an I/O error.
     pub(crate) fn update(self: &Arc<Self>, new: StreamConfig) -> Result<(), ApiError> {
         let old = self.config();
-        let consumers = self.consumers();
+        let consumers = self.all_attached();
         // In a cluster the update is decided, and a server that refused it would stay unhealthy.
         if !self.ctx.is_clustered() {
-            let configs: Vec<_> = consumers.iter().map(|c| (c.name.as_str(), c.config())).collect();
+            let configs: Vec<_> = consumers.iter().map(|c| (c.name(), c.config())).collect();
             let configs = configs.iter().map(|(name, config)| (*name, &**config));
-            config::check_consumers(&old, &new, configs)?;
+            stream_config::check_consumers(&old, &new, configs)?;
         }
         let new = Arc::new(new);
         {

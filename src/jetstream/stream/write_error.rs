@@ -29,7 +29,7 @@ impl Stream {
             return;
         }
         if concerns_all_streams(error) {
-            return self.ctx.disk_failed(self, error);
+            return self.ctx.disk_failed(&self.name, self.endpoint(), error);
         }
         let Some(account) = self.account.upgrade() else { return };
         self.ctx.hub.log.error(format_args!(

@@ -2,7 +2,7 @@
 //! stream or consumer, and none while the text is written.
 
 use super::text::{Labels, Rows};
-use crate::jetstream::consumer::{Consumer, Figures};
+use crate::jetstream::consumer::{Consumer, Figures, StreamExt};
 use crate::jetstream::stream::Stream;
 use crate::jetstream::stream::sourcing::SourceInfo;
 use crate::jetstream::{JetStream, JsAccount};

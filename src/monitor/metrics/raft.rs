@@ -3,24 +3,26 @@
 
 use super::assets::Assets;
 use super::text::{Labels, Rows, Text};
-use crate::jetstream::cluster::{Cluster, META, PeerInfo};
+use crate::jetstream::common::subjects::META;
+use crate::jetstream::events::PeerInfo;
 use crate::jetstream::group::{Group, Status};
+use crate::jetstream::meta::Cluster;
 use std::collections::BTreeMap;
 
 pub fn write(assets: &Assets, text: &mut Text) {
     let ctx = assets.jetstream.context();
-    let Some(cluster) = ctx.cluster() else { return };
-    let leaders: Vec<_> = ctx.groups.all().iter().map(|group| group.leader()).collect();
+    let Some(cluster) = assets.jetstream.cluster() else { return };
+    let leaders: Vec<_> = cluster.node.groups.all().iter().map(|group| group.leader()).collect();
     let led_by = |leader| leaders.iter().filter(|one| **one == leader).count();
     text.gauge("nats_raft_groups", "Raft groups that this server is a member of.", leaders.len());
-    text.gauge("nats_raft_led_groups", "Those that it leads.", led_by(Some(cluster.id)));
+    text.gauge("nats_raft_led_groups", "Those that it leads.", led_by(Some(cluster.node.id)));
     text.gauge("nats_raft_leaderless_groups", "Those whose leader it does not know.", led_by(None));
     let help = "Time from a leader's append of an entry to its commit.";
     let commits = [(Labels::default(), &ctx.latencies.commit)];
     text.histogram("nats_raft_commit_duration_seconds", help, &commits);
 
     let mut rows = Groups::default();
-    if let Some(meta) = cluster.group() {
+    if let Some(meta) = cluster.node.meta_group() {
         rows.add(Labels::new(&[("group", META)]), meta, |status| meta_followers(&cluster, status));
     }
     for (account, s) in assets.streams() {
@@ -35,7 +37,7 @@ pub fn write(assets: &Assets, text: &mut Text) {
 
 fn meta_followers(cluster: &Cluster, status: &Status) -> Option<Vec<PeerInfo>> {
     let others = status.peers.iter().filter(|peer| peer.id != status.id);
-    Some(others.map(|peer| cluster.peer_info(peer.id, status)).collect())
+    Some(others.map(|peer| cluster.node.peer_info(peer.id, status)).collect())
 }
 
 #[derive(Default)]

@@ -4,7 +4,7 @@ use super::status::{self, PullStatus};
 use super::{Interest, Outlet};
 use crate::base::duration::GoDuration;
 use crate::base::limits::MIN_PULL_HEARTBEAT;
-use crate::jetstream::stream::config::NAME_LEN_MAX;
+use crate::jetstream::plan::stream_config::NAME_LEN_MAX;
 use crate::model::{ConsumerConfig, PriorityPolicy};
 use crate::wire::json::{self, Decoder};
 use serde::Deserialize;

@@ -26,14 +26,17 @@ use crate::base::json;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Endpoint, Hears, Posts, Service, Subscription, service};
-use crate::jetstream::account::JsAccount;
-use crate::jetstream::api;
-use crate::jetstream::cluster::assignment::ConsumerAssignment;
-use crate::jetstream::cluster::{Cluster, ClusterInfo};
+use crate::jetstream::common::requester::Requester;
+use crate::jetstream::common::response;
+use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::{self, Action};
-use crate::jetstream::group::{Group, Owner, ReplicaLifecycle, ReplicaState, Transition};
-use crate::jetstream::stream::STREAM_IDENTITY;
-use crate::model::{ConsumerState, StorageType};
+use crate::jetstream::group::info::ClusterInfo;
+use crate::jetstream::group::{
+    Group, GroupSetup, Node, Owner, ReplicaLifecycle, ReplicaState, Transition,
+};
+use crate::jetstream::plan::assignment::{ConsumerAssignment, RaftGroup};
+use crate::jetstream::stream::{JsAccount, STREAM_IDENTITY, Stream};
+use crate::model::{ConsumerConfig, ConsumerState, StorageType};
 use crate::raft::log::LogError;
 use arc_swap::ArcSwap;
 use owner::CommittedState;
@@ -48,7 +51,7 @@ const DELAY: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub struct Replica {
     consumer: Weak<Consumer>,
-    cluster: Weak<Cluster>,
+    node: Weak<Node>,
     assignment: ArcSwap<ConsumerAssignment>,
     lifecycle: ReplicaLifecycle,
     /// Serializes leadership changes.
@@ -95,9 +98,9 @@ impl Consumer {
     /// The `cluster` field of the consumer's info.
     pub fn cluster_info(&self) -> Option<ClusterInfo> {
         let replica = self.replica()?;
-        let cluster = replica.cluster.upgrade()?;
+        let node = replica.node.upgrade()?;
         let (group, assignment) = (replica.group(), replica.assignment.load());
-        Some(cluster.info(&assignment.group, group.as_deref()))
+        Some(node.info(&assignment.group, group.as_deref()))
     }
 
     /// As the leader, completes the request that created or updated the consumer, and responds to
@@ -108,7 +111,7 @@ impl Consumer {
         else {
             return;
         };
-        let mut request = api::DeferredResponse::new(
+        let mut request = response::DeferredResponse::new(
             &assignment.subject,
             &assignment.reply,
             assignment.client.as_ref(),
@@ -116,7 +119,7 @@ impl Consumer {
         if assignment.config.sourcing {
             request.answer_with(STREAM_IDENTITY, &stream.identity());
         }
-        let answer = self.restart_for_source().map(|()| api::consumers::encode_info(self));
+        let answer = self.restart_for_source().map(|()| json::compact(&self.info_with_server()));
         request.send(&account, "consumer_create", answer);
     }
 
@@ -127,7 +130,7 @@ impl Consumer {
     /// When the group's log cannot be used.
     pub(in crate::jetstream) fn join(
         self: &Arc<Self>,
-        cluster: &Arc<Cluster>,
+        node: &Arc<Node>,
         assignment: &Arc<ConsumerAssignment>,
         is_new: bool,
     ) -> Result<(), LogError> {
@@ -147,7 +150,7 @@ impl Consumer {
         }
         let replica = Arc::new(Replica {
             consumer: Arc::downgrade(self),
-            cluster: Arc::downgrade(cluster),
+            node: Arc::downgrade(node),
             assignment: ArcSwap::new(assignment.clone()),
             lifecycle: ReplicaLifecycle::new(
                 &self.ctx.hub,
@@ -183,6 +186,22 @@ impl Consumer {
         let _leading = replica.leading.lock();
         replica.begin(self, is_new)
     }
+
+    /// Starts a consumer that is not in the table: the ephemeral consumer of a mirror or source.
+    /// Blocks.
+    pub fn run_unassigned(
+        self: &Arc<Self>,
+        node: &Arc<Node>,
+        stream: &Stream,
+    ) -> Result<(), ApiError> {
+        let Some(account) = stream.account.upgrade() else { return Ok(()) };
+        let group = RaftGroup { peers: vec![node.id.to_string()], ..RaftGroup::default() };
+        let client = Requester::of_account(&account.account.name, &self.ctx.cluster_name());
+        let (place, config) = ((&*stream.name, &*self.name), self.config());
+        let config = ConsumerConfig::clone(&config);
+        let own = ConsumerAssignment::new(client, self.created, place, config, group);
+        self.join(node, &Arc::new(own), false).map_err(errors::consumer_create)
+    }
 }
 
 impl Replica {
@@ -206,9 +225,9 @@ impl Replica {
         self.assignment.load_full()
     }
 
-    /// The cluster, unless JetStream has stopped.
-    pub fn cluster(&self) -> Option<Arc<Cluster>> {
-        self.cluster.upgrade()
+    /// This server in its cluster, unless JetStream has stopped.
+    pub fn node(&self) -> Option<Arc<Node>> {
+        self.node.upgrade()
     }
 
     fn begin(self: &Arc<Self>, consumer: &Arc<Consumer>, is_new: bool) -> Result<(), LogError> {
@@ -229,9 +248,9 @@ impl Replica {
             false => group.store,
         };
         let has_initial_state = self.committed.lock().has_begun;
-        let plan = group.plan(storage, &labels, is_new, has_initial_state);
+        let setup = GroupSetup::of(group, storage, &labels, is_new, has_initial_state);
         let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(self) as _;
-        let group = Group::start(&consumer.ctx, plan, owner)?;
+        let group = Group::start(&self.node().ok_or(LogError::NoPeers)?, setup, owner)?;
         let log_end = group.status().last;
         self.committed.lock().recovered.set_log_end(log_end);
         self.lifecycle.join(&group);
@@ -317,14 +336,14 @@ impl Replica {
                 account.account.name, stream.name, consumer.name
             ));
         }
-        if let (Some(cluster), Some(group)) = (self.cluster(), self.group()) {
+        if let (Some(node), Some(group)) = (self.node(), self.group()) {
             events::send(
                 &account,
                 &events::ConsumerLeader {
                     stream: &stream.name,
                     consumer: &consumer.name,
                     leader: &consumer.ctx.identity.name,
-                    replicas: &cluster.members_of(&group),
+                    replicas: &node.members_of(&group),
                 },
             );
         }
@@ -422,7 +441,7 @@ impl Replica {
     }
 
     async fn answer_info_request(&self, to: &[u8]) {
-        let (Some(consumer), Some(cluster)) = (self.consumer.upgrade(), self.cluster()) else {
+        let (Some(consumer), Some(node)) = (self.consumer.upgrade(), self.node()) else {
             return;
         };
         if !self.leads() {
@@ -431,7 +450,7 @@ impl Replica {
             }
             consumer.ctx.hub.env.clock().sleep(DELAY).await;
         }
-        cluster.send(to, b"", &json::compact(&consumer.info()));
+        node.send(to, b"", &json::compact(&consumer.info()));
     }
 }
 

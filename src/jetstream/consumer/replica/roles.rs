@@ -2,10 +2,9 @@
 
 use super::{Proposals, Replica};
 use crate::broker::{Post, Posts};
-use crate::jetstream::account::JsAccount;
 use crate::jetstream::consumer::outlet::answer;
 use crate::jetstream::consumer::{Consumer, fresh_core};
-use crate::jetstream::stream::Stream;
+use crate::jetstream::stream::{JsAccount, Stream};
 use crate::model::RetentionPolicy;
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 //! times, so a turn reads the clock at most once more for this.
 
 use super::{Incoming, IngestState, Turn};
-use crate::jetstream::Context;
+use crate::jetstream::context::Context;
 
 impl Turn<'_> {
     /// Starts timing a message that was just stored or proposed, if its publisher awaits an ack.

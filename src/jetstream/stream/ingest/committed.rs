@@ -12,9 +12,10 @@ use super::directives::{Directives, given};
 use crate::base::Rng;
 use crate::base::long_step::{self, BYTES_PER_UNIT};
 use crate::broker::Posts;
+use crate::jetstream::common::response;
+use crate::jetstream::errors;
 use crate::jetstream::stream::replica::{Body, Delete, Entry, Gap, Message, Purge};
 use crate::jetstream::stream::{Stream, retention};
-use crate::jetstream::{api, errors};
 use crate::raft::wire::{AppendEntry, EntryKind};
 use crate::store::stream::{Filter, StoreError, seq_max};
 use crate::wire::subject::split_return_path;
@@ -372,7 +373,9 @@ impl Turn<'_> {
         }
         let purged = self.store.purge_ex(filter, request.seq, request.keep);
         let first_seq = self.store.fast_state().first_seq;
-        self.readers.all().for_each(|consumer| consumer.stream_purged(first_seq, self.posts));
+        self.readers
+            .all()
+            .for_each(|consumer| consumer.clone().stream_purged(first_seq, self.posts));
         let skipped = self.store.last_seq().saturating_sub(self.last_seq());
         if let Some(leading) = self.leading() {
             leading.last_seq += skipped;
@@ -384,7 +387,8 @@ impl Turn<'_> {
             Ok(purged) => Ok(format!("{{\"success\":true,\"purged\":{purged}}}").into_bytes()),
             Err(e) => Err(errors::stream_general_error(e)),
         };
-        let asked = api::DeferredResponse::new(&purge.subject, &purge.reply, purge.client.as_ref());
+        let asked =
+            response::DeferredResponse::new(&purge.subject, &purge.reply, purge.client.as_ref());
         asked.post(self.account, "stream_purge", answer, self.posts);
     }
 
@@ -405,12 +409,12 @@ impl Turn<'_> {
             return;
         }
         let answer = match removed {
-            Ok(true) => api::success(),
+            Ok(true) => response::success(),
             Ok(false) => Err(errors::sequence_not_found(seq)),
             Err(e) => Err(errors::stream_msg_delete_failed(e)),
         };
         let asked =
-            api::DeferredResponse::new(&delete.subject, &delete.reply, delete.client.as_ref());
+            response::DeferredResponse::new(&delete.subject, &delete.reply, delete.client.as_ref());
         asked.post(self.account, "stream_msg_delete", answer, self.posts);
     }
 }

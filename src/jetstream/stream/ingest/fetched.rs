@@ -28,7 +28,11 @@ impl Stream {
         // The newer format is the last resort, since it bars the way back to older servers.
         let state = EncodedStreamState::decode(&encoded).ok()?;
         let may_be_newer = || {
-            wanted.is_none() && self.ctx.cluster().is_some_and(|it| it.is_without_legacy_servers())
+            wanted.is_none()
+                && self
+                    .replica()
+                    .and_then(|replica| replica.node())
+                    .is_some_and(|it| it.is_without_legacy_servers())
         };
         Some(if state.num_deleted() > 0 && may_be_newer() {
             encoded

@@ -55,11 +55,10 @@ pub use syncing::Syncer;
 
 use super::readers::Readers;
 use super::removals::Removals;
-use super::{State, Store, Stream};
+use super::{JsAccount, State, Store, Stream};
 use crate::base::{Mono, Rng};
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Hears, Post, Posts, Service};
-use crate::jetstream::account::JsAccount;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::held::Held;
 use crate::model::StreamConfig;

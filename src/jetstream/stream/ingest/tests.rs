@@ -7,10 +7,10 @@ use crate::base::lock::{Mutex, Rank};
 use crate::base::tasks::TaskScope;
 use crate::broker::account::Accounts;
 use crate::broker::hash::Seed;
-use crate::broker::service;
-use crate::broker::{Endpoint, Hub, Subscription};
+use crate::broker::{Endpoint, Hub, Subscription, service};
 use crate::config::accounts::AccountJetStream;
 use crate::config::jetstream::JetStreamOptions;
+use crate::jetstream::assets::open;
 use crate::jetstream::context::Context;
 use crate::jetstream::{Identity, JetStream};
 use crate::logging::Logger;
@@ -91,7 +91,7 @@ fn config() -> StreamConfig {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_acknowledged_before_it_is_durable() {
     let bench = Bench::new(CrashFs::default(), true);
-    bench.account.create_stream(config(), false).unwrap();
+    open::create_stream(&bench.account, config(), false).unwrap();
     let mut checked = 0;
     for n in 0..400u64 {
         bench.publish("foo", &format!("_R.{n}"), &n.to_be_bytes());
@@ -166,7 +166,7 @@ async fn a_kill_within_a_batch_keeps_all_old_values_or_all_new_ones() {
     ] {
         for operation in 1.. {
             let bench = Bench::new(CrashFs::default(), false);
-            bench.account.create_stream(config.clone(), false).unwrap();
+            open::create_stream(&bench.account, config.clone(), false).unwrap();
             (1..=4).for_each(|key| bench.publish(&format!("k.{key}"), "", b"old"));
             bench.fs.fail_at(operation, Fault::Freeze);
             for key in 1..=4 {
@@ -191,7 +191,7 @@ async fn a_kill_within_a_batch_keeps_all_old_values_or_all_new_ones() {
 #[tokio::test]
 async fn a_disk_that_fails_ends_it() {
     let bench = Bench::new(CrashFs::default(), false);
-    bench.account.create_stream(config(), false).unwrap();
+    open::create_stream(&bench.account, config(), false).unwrap();
     bench.publish("foo", "_R.1", b"");
     bench.fs.fail_at(1, Fault::NoSpace);
     bench.publish("foo", "_R.2", b"");
@@ -210,7 +210,7 @@ async fn a_disk_that_fails_ends_it() {
 async fn what_was_deleted_stays_so() {
     for always in [false, true] {
         let bench = Bench::new(CrashFs::default(), always);
-        let stream = bench.account.create_stream(config(), false).unwrap();
+        let stream = open::create_stream(&bench.account, config(), false).unwrap();
         (1..=3).for_each(|n| bench.publish("foo", &format!("_R.{n}"), b""));
         while bench.answered().len() < 3 {
             tokio::task::yield_now().await;

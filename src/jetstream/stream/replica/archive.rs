@@ -21,13 +21,13 @@ impl Replica {
     /// # Errors
     /// If one of them does not answer.
     pub async fn archived_consumers(&self) -> io::Result<Vec<Consumer>> {
-        let cluster = self.cluster.upgrade().ok_or(io::ErrorKind::NotConnected)?;
-        let (table, assignment) = (cluster.table(), self.assignment());
+        let node = self.node.upgrade().ok_or(io::ErrorKind::NotConnected)?;
+        let (table, assignment) = (node.table(), self.assignment());
         let (account, stream) = (assignment.account(), &assignment.config.name);
         let mut archived = Vec::new();
         let Some(known) = table.get(account, stream) else { return Ok(archived) };
         for (name, consumer) in &known.consumers {
-            let info = cluster.request(format!("$JSC.CI.{account}.{stream}.{name}"), b"").await;
+            let info = node.request(format!("$JSC.CI.{account}.{stream}.{name}"), b"").await;
             let position = info.and_then(|info| json::from_slice(&info).ok());
             let Some(Position { delivered, ack_floor, num_ack_pending }) = position else {
                 return Err(io::Error::other(format!(

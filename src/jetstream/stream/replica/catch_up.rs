@@ -126,13 +126,13 @@ impl Replica {
         group: &Arc<Group>,
         request: &SyncRequest,
     ) -> Result<(), &'static str> {
-        let cluster = self.cluster.upgrade().ok_or("JetStream has stopped")?;
-        let (inbox, clock) = (cluster.inbox("R").into_bytes(), stream.ctx.hub.env.clock());
-        let mut received = cluster.subscribe_replies(&inbox);
+        let node = self.node.upgrade().ok_or("JetStream has stopped")?;
+        let (inbox, clock) = (node.inbox("R").into_bytes(), stream.ctx.hub.env.clock());
+        let mut received = node.subscribe_replies(&inbox);
         // The term counts, too: in a move, a server before 2.15 leads for half a second at a time.
         let leadership = || (group.leader(), group.status().term);
         let asked = leadership();
-        cluster.send(self.assignment().sync.as_bytes(), &inbox, &json::compact(request));
+        node.send(self.assignment().sync.as_bytes(), &inbox, &json::compact(request));
         let mut deadline = clock.now().after(FIRST);
         while self.lifecycle.has(group) {
             let Some(first) = received.next(POLL).await else {
@@ -155,10 +155,10 @@ impl Replica {
             if !is_stored {
                 let problem = "bad catchup msg";
                 // Upstream leaders accept only one error reply.
-                replies.next().inspect(|reply| cluster.send(reply, b"", problem.as_bytes()));
+                replies.next().inspect(|reply| node.send(reply, b"", problem.as_bytes()));
                 return Err(problem);
             }
-            replies.for_each(|reply| cluster.send(reply, b"", b""));
+            replies.for_each(|reply| node.send(reply, b"", b""));
             if !self.is_damaged() && stream.state().last_seq >= request.last_seq {
                 break;
             } else if has_ended {

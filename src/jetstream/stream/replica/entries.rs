@@ -2,7 +2,7 @@
 
 use crate::base::codec::{Cursor, put_uvarint};
 use crate::base::json;
-use crate::jetstream::cluster::assignment::Requester;
+use crate::jetstream::common::requester::Requester;
 use serde::{Deserialize, Serialize};
 
 /// Op codes: the first byte of an entry.

@@ -4,7 +4,7 @@ use super::catch_up::{POLL, SyncRequest};
 use super::entries::{MESSAGE, Message};
 use super::{Gap, Replica};
 use crate::base::{json, text};
-use crate::jetstream::context::Context;
+use crate::jetstream::group::Node;
 use crate::jetstream::stream::Stream;
 use crate::raft::wire::PeerId;
 use crate::store::stream::{Filter, StoreError, StoredMessage};
@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The parts of a catch-up that are not acknowledged yet.
 struct Window<'a> {
-    ctx: &'a Context,
+    node: &'a Node,
     /// The last sequence and the size of each.
     parts: VecDeque<(u64, usize)>,
     bytes: usize,
@@ -31,22 +31,22 @@ struct Window<'a> {
 impl Window<'_> {
     /// One part is always allowed, so that a stalled catch-up does not stop the others.
     fn has_room(&self) -> bool {
-        let total = usize::try_from(self.ctx.options.load().max_catchup).ok();
+        let total = usize::try_from(self.node.ctx.options.load().max_catchup).ok();
         let total = total.filter(|total| *total > 0).unwrap_or(TOTAL_BYTES_MAX);
-        let outstanding = self.ctx.groups.catch_up_bytes.load(Ordering::Relaxed);
+        let outstanding = self.node.groups.catch_up_bytes.load(Ordering::Relaxed);
         self.parts.is_empty() || self.bytes < BYTES_MAX && outstanding < total
     }
 
     fn sent(&mut self, seq: u64, bytes: usize) {
         self.parts.push_back((seq, bytes));
         self.bytes += bytes;
-        self.ctx.groups.catch_up_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.node.groups.catch_up_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     fn acknowledged(&mut self, seq: u64) {
         while let Some((_, bytes)) = self.parts.pop_front_if(|(last, _)| *last <= seq) {
             self.bytes -= bytes;
-            self.ctx.groups.catch_up_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            self.node.groups.catch_up_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
     }
 }
@@ -99,10 +99,10 @@ impl Replica {
         request: &SyncRequest,
         to: &[u8],
     ) -> Result<(), String> {
-        let Some(cluster) = self.cluster.upgrade() else { return Ok(()) };
-        let (inbox, clock) = (cluster.inbox("ACK"), stream.ctx.hub.env.clock());
-        let mut acks = cluster.subscribe_replies(format!("{inbox}.*").as_bytes());
-        let mut window = Window { ctx: &stream.ctx, parts: VecDeque::new(), bytes: 0 };
+        let Some(node) = self.node.upgrade() else { return Ok(()) };
+        let (inbox, clock) = (node.inbox("ACK"), stream.ctx.hub.env.clock());
+        let mut acks = node.subscribe_replies(format!("{inbox}.*").as_bytes());
+        let mut window = Window { node: &node, parts: VecDeque::new(), bytes: 0 };
         let (mut next, last, mut heard_at) =
             (request.first_seq.max(1), request.last_seq, clock.now());
         while self.leads() && !self.is_damaged() {
@@ -112,7 +112,7 @@ impl Replica {
                     format!("Error loading message for catchup: {e}")
                 })?;
                 window.sent(seq, part.len());
-                cluster.send(to, format!("{inbox}.{seq}").as_bytes(), &part);
+                node.send(to, format!("{inbox}.{seq}").as_bytes(), &part);
                 next = seq + 1;
             }
             let is_stalled = clock.now().since(heard_at) > TIMEOUT;
@@ -142,7 +142,7 @@ impl Replica {
         }
         // An empty message ends the catch-up. A peer that still lacks messages asks the next
         // leader.
-        cluster.send(to, b"", b"");
+        node.send(to, b"", b"");
         Ok(())
     }
 }

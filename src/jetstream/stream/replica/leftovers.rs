@@ -41,7 +41,7 @@ impl Replica {
 
     async fn first_seq_of_leader(&self, stream: &Stream) -> Option<u64> {
         let subject = format!("$JSC.SI.{}.{}", self.assignment().account(), stream.name);
-        let info = json::parse(&self.cluster.upgrade()?.request(subject, b"").await?).ok()?;
+        let info = json::parse(&self.node.upgrade()?.request(subject, b"").await?).ok()?;
         // Followers answer, too, if they have no leader.
         info["state"]["first_seq"].as_u64().filter(|_| info["cluster"]["leader"].is_string())
     }

@@ -30,14 +30,15 @@ mod repair;
 pub use entries::{Body, Delete, Entry, Gap, Message, Purge, PurgeRequest, batch_head};
 pub(super) use repair::mark_holes;
 
-use super::{Stream, retention};
+use super::{JsAccount, Stream, retention};
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Endpoint, Service, Subscription, service};
-use crate::jetstream::account::JsAccount;
-use crate::jetstream::cluster::assignment::StreamAssignment;
-use crate::jetstream::cluster::{Cluster, ClusterInfo};
 use crate::jetstream::events;
-use crate::jetstream::group::{Group, Owner, ReplicaLifecycle, ReplicaState, Transition};
+use crate::jetstream::group::info::ClusterInfo;
+use crate::jetstream::group::{
+    Group, GroupSetup, Node, Owner, ReplicaLifecycle, ReplicaState, Transition,
+};
+use crate::jetstream::plan::assignment::StreamAssignment;
 use crate::model::RetentionPolicy;
 use crate::raft::log::LogError;
 use crate::raft::wire::{Batch, EntryKind, PeerId};
@@ -58,7 +59,7 @@ const AGAIN: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub struct Replica {
     stream: Weak<Stream>,
-    cluster: Weak<Cluster>,
+    node: Weak<Node>,
     assignment: ArcSwap<StreamAssignment>,
     lifecycle: ReplicaLifecycle,
     /// Serializes leadership changes.
@@ -112,29 +113,29 @@ impl Stream {
     /// When the group's log cannot be used.
     pub(in crate::jetstream) fn join(
         self: &Arc<Self>,
-        cluster: &Arc<Cluster>,
+        node: &Arc<Node>,
         assignment: &Arc<StreamAssignment>,
         is_new: bool,
     ) -> Result<(), LogError> {
         // A new stream with messages comes from an archive. A single peer may have stopped while it
         // began to scale up.
         let is_first = is_new || assignment.group.peers.len() == 1;
-        self.start_replica(cluster, assignment, is_new, is_first && self.state().last_seq > 0)
+        self.start_replica(node, assignment, is_new, is_first && self.state().last_seq > 0)
     }
 
     /// Like [`Stream::join`], for a stream that was restored on this server. The other peers wait
     /// for its state, even if it is empty.
     pub(in crate::jetstream) fn join_restored(
         self: &Arc<Self>,
-        cluster: &Arc<Cluster>,
+        node: &Arc<Node>,
         assignment: &Arc<StreamAssignment>,
     ) -> Result<(), LogError> {
-        self.start_replica(cluster, assignment, true, true)
+        self.start_replica(node, assignment, true, true)
     }
 
     fn start_replica(
         self: &Arc<Self>,
-        cluster: &Arc<Cluster>,
+        node: &Arc<Node>,
         assignment: &Arc<StreamAssignment>,
         is_new: bool,
         has_initial_state: bool,
@@ -143,7 +144,7 @@ impl Stream {
         let is_asked = is_new && !assignment.subject.is_empty();
         let replica = Arc::new(Replica {
             stream: Arc::downgrade(self),
-            cluster: Arc::downgrade(cluster),
+            node: Arc::downgrade(node),
             assignment: ArcSwap::new(assignment.clone()),
             lifecycle: ReplicaLifecycle::new(
                 &self.ctx.hub,
@@ -176,9 +177,9 @@ impl Stream {
     /// The `cluster` field of the stream's info.
     pub fn cluster_info(&self) -> Option<ClusterInfo> {
         let replica = self.replica()?;
-        let cluster = replica.cluster.upgrade()?;
+        let node = replica.node.upgrade()?;
         let (group, assignment) = (replica.group(), replica.assignment.load());
-        let mut info = cluster.info(&assignment.group, group.as_deref());
+        let mut info = node.info(&assignment.group, group.as_deref());
         for peer in &mut info.replicas {
             let lag = PeerId::decode(peer.peer.as_bytes()).map(|id| replica.catch_up_lag(id));
             if let Some(lag @ 1..) = lag {
@@ -207,10 +208,15 @@ impl Replica {
 
     /// How many consumers the stream has on all servers.
     pub fn consumer_count(&self) -> Option<u64> {
-        let (cluster, assignment) = (self.cluster.upgrade()?, self.assignment());
-        let table = cluster.table();
+        let (node, assignment) = (self.node.upgrade()?, self.assignment());
+        let table = node.table();
         let known = table.get(assignment.account(), &assignment.config.name)?;
         Some(known.consumers.len() as u64)
+    }
+
+    /// This server in its cluster, unless JetStream has stopped.
+    pub fn node(&self) -> Option<Arc<Node>> {
+        self.node.upgrade()
     }
 
     /// The stream's current assignment.
@@ -232,9 +238,9 @@ impl Replica {
         let labels =
             [("type", "stream"), ("account", assignment.account()), ("stream", &stream.name)];
         let has_initial_state = self.has_initial_state.load(Ordering::Acquire);
-        let plan = group.plan(group.store, &labels, is_new, has_initial_state);
+        let setup = GroupSetup::of(group, group.store, &labels, is_new, has_initial_state);
         let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(self) as _;
-        let group = Group::start(&stream.ctx, plan, owner)?;
+        let group = Group::start(&self.node().ok_or(LogError::NoPeers)?, setup, owner)?;
         self.lifecycle.join(&group);
         self.check_damage_mark(stream);
         if !is_new {
@@ -285,7 +291,7 @@ impl Replica {
         self.update_direct_subscriptions();
         let deferred_responses = std::mem::take(&mut *self.deferred_responses.lock());
         for (at, (assignment, is_new)) in deferred_responses.iter().enumerate() {
-            let action = assignment.answer(&account, stream, *is_new);
+            let action = stream.respond_to(&account, assignment, *is_new);
             if at == 0 {
                 account.publish_stream_advisory(&stream.name, action);
             }
@@ -321,22 +327,22 @@ impl Replica {
         if !self.is_damaged() && stream.config().retention == RetentionPolicy::Limits {
             return;
         }
-        for consumer in stream.consumers().iter().filter(|consumer| consumer.is_direct()) {
+        for consumer in stream.all_attached().iter().filter(|consumer| consumer.is_direct()) {
             consumer.redirect_source();
-            if let Err(e) = stream.delete_consumer(&consumer.name) {
+            if let Err(e) = stream.delete_consumer(consumer.name()) {
                 self.warn(&e.to_string());
             }
         }
     }
 
     fn publish_leader_elected(&self, account: &JsAccount, stream: &Stream) {
-        let (Some(cluster), Some(group)) = (self.cluster.upgrade(), self.group()) else { return };
+        let (Some(node), Some(group)) = (self.node.upgrade(), self.group()) else { return };
         events::send(
             account,
             &events::StreamLeader {
                 stream: &stream.name,
                 leader: &stream.ctx.identity.name,
-                replicas: &cluster.members_of(&group),
+                replicas: &node.members_of(&group),
             },
         );
     }
@@ -366,10 +372,10 @@ impl Replica {
 
     /// Whether a consumer of this subject is assigned. It may not be open on this server yet.
     pub fn has_consumer_for(&self, subject: &[u8]) -> bool {
-        let (Some(cluster), assignment) = (self.cluster.upgrade(), self.assignment.load()) else {
+        let (Some(node), assignment) = (self.node.upgrade(), self.assignment.load()) else {
             return true;
         };
-        let table = cluster.table();
+        let table = node.table();
         let known = table.get(assignment.account(), &assignment.config.name);
         let matches = |filter: &String| Filter::of(filter.as_bytes()).matches(subject);
         let mut consumers = known.into_iter().flat_map(|known| known.consumers.values());

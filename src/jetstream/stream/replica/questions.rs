@@ -33,14 +33,13 @@ impl Replica {
     }
 
     async fn answer_info_request(&self, to: &[u8], request: &[u8]) {
-        let (Some(stream), Some(cluster)) = (self.stream.upgrade(), self.cluster.upgrade()) else {
+        let (Some(stream), Some(node)) = (self.stream.upgrade(), self.node.upgrade()) else {
             return;
         };
         // An upstream leader asks every replica for its state before it hands a moving stream over.
         if json::parse(request).is_ok_and(|request| request["state"] == true) {
-            let answer =
-                serde_json::json!({"peer": cluster.id.to_string(), "state": stream.state()});
-            return cluster.send(to, b"", &json::compact(&answer));
+            let answer = serde_json::json!({"peer": node.id.to_string(), "state": stream.state()});
+            return node.send(to, b"", &json::compact(&answer));
         }
         if !self.leads() {
             if self.group().is_some_and(|group| !group.is_leaderless()) {
@@ -48,7 +47,7 @@ impl Replica {
             }
             stream.ctx.hub.env.clock().sleep(DELAY).await;
         }
-        cluster.send(to, b"", &json::compact(&stream.listed_info()));
+        node.send(to, b"", &json::compact(&stream.listed_info()));
     }
 }
 

@@ -29,13 +29,15 @@ impl Leaders {
 impl Exporter<'_> {
     pub(super) fn jetstream(&self, assets: Option<&Assets>, text: &mut Text) {
         let ctx = assets.map(|assets| assets.jetstream.context());
-        let (cluster, options) = (ctx.and_then(|it| it.cluster()), ctx.map(|it| it.options.load()));
-        let peers = cluster.iter().flat_map(|cluster| cluster.peers.all());
+        let (cluster, options) =
+            (assets.and_then(|it| it.jetstream.cluster()), ctx.map(|it| it.options.load()));
+        let peers = cluster.iter().flat_map(|cluster| cluster.node.peers().all());
         let leaders = Leaders {
             own: self.monitor.ctx.info.load().server_name.clone(),
             names: peers.map(|(id, peer)| (id, peer.name)).collect(),
         };
-        let meta = cluster.as_ref().and_then(|cluster| cluster.group()).map(|group| &**group);
+        let meta =
+            cluster.as_ref().and_then(|cluster| cluster.node.meta_group()).map(|group| &**group);
         let (meta_leader, is_meta_leader) = leaders.of(meta);
         let server = self.server.with(&[
             ("server_name", &leaders.own),

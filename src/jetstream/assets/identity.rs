@@ -1,0 +1,91 @@
+//! What tells a stream or consumer from its successor of the same name.
+//!
+//! A server that was down may never see the entry that deleted an asset, since a snapshot skips it.
+//! The folders of streams, consumers and their logs therefore name their asset in `identity.idx`.
+//! The time in `meta.inf` will not do: in upstream's files it may differ from the assignment's.
+//!
+//! The file also names the *history* of the meta log that assigned the asset. A log that was lost
+//! or may lack entries begins a new history. Within one history, an asset that has left the table
+//! was deleted; across two, nobody can tell.
+
+use super::Assets;
+use crate::base::json;
+use crate::jetstream::common::subjects::META;
+use crate::jetstream::group::Group;
+use crate::jetstream::plan::identity::Identity;
+use crate::jetstream::stream::JsAccount;
+use crate::model::FileStreamInfo;
+use crate::store::file::files;
+use serde::{Deserialize, Serialize};
+use std::io::ErrorKind;
+use std::path::Path;
+
+/// In the folder of a stream, a consumer or a log.
+const IDENTITY: &str = "identity.idx";
+/// In the folder of the meta log.
+const HISTORY: &str = "history.idx";
+const HISTORY_LEN: usize = 16;
+const MODE: u32 = 0o600;
+
+/// The content of `identity.idx`.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SavedIdentity {
+    pub identity: Identity,
+    history: String,
+}
+
+/// The time of creation in a stream's `meta.inf`, if that is readable. Blocks.
+pub(super) fn stored_creation(account: &JsAccount, name: &str) -> Option<i64> {
+    let (ctx, dir) = (&account.ctx, account.dir().join(name));
+    let keys = ctx.keys(&account.account.name);
+    let meta = files::meta(ctx.hub.env.fs(), &dir, name, name, keys.as_deref()).ok()?;
+    Some(FileStreamInfo::decode(&meta.content).ok()?.created.unix_ns())
+}
+
+impl Assets {
+    /// Continues the history of the meta log, or begins a new one. Blocks.
+    pub fn open_history(&self, is_doubtful: bool) {
+        let (fs, path) = (self.ctx.hub.env.fs(), Group::dir(&self.ctx, META).join(HISTORY));
+        let saved = fs.read_to_string(&path).ok();
+        let saved = saved.filter(|saved| !is_doubtful && saved.len() == HISTORY_LEN);
+        self.history.get_or_init(|| {
+            saved.unwrap_or_else(|| {
+                let new = self.ctx.hub.rng().letters(HISTORY_LEN);
+                if let Err(e) = fs.replace(&path, new.as_bytes(), MODE) {
+                    self.ctx.hub.log.warn(format_args!("{}: {e}", path.display()));
+                    // Without the file, the next start begins yet another history.
+                    let _ = fs.remove_file(&path);
+                }
+                new
+            })
+        });
+    }
+
+    /// The identity in a folder. Upstream's folders have none, and a damaged one counts as none.
+    /// Blocks.
+    pub(super) fn saved_identity(&self, dir: &Path) -> Option<SavedIdentity> {
+        json::from_slice(&self.ctx.hub.env.fs().read(&dir.join(IDENTITY)).ok()?).ok()
+    }
+
+    /// Whether the table has followed the asset since its folder was written.
+    pub(super) fn is_of_this_history(&self, saved: &SavedIdentity) -> bool {
+        self.history.get() == Some(&saved.history)
+    }
+
+    /// Saves an asset's identity in its folder and in that of its log, where they exist. Blocks.
+    pub(super) fn save_identity(&self, dir: &Path, identity: Identity) {
+        let log = (!identity.group.is_empty()).then(|| Group::dir(&self.ctx, &identity.group));
+        let history = self.history.get().cloned().unwrap_or_default();
+        let content = json::compact(&SavedIdentity { identity, history });
+        let fs = self.ctx.hub.env.fs();
+        for path in log.as_deref().into_iter().chain([dir]).map(|dir| dir.join(IDENTITY)) {
+            // No sync: a power cut leaves the folder without an identity, and begins a new history.
+            if !fs.read(&path).is_ok_and(|saved| saved == content)
+                && let Err(e) = fs.write(&path, &content, MODE)
+                && e.kind() != ErrorKind::NotFound
+            {
+                self.ctx.hub.log.warn(format_args!("{}: {e}", path.display()));
+            }
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Opens, changes and removes the streams and consumers of this server: on request on a single
+//! server, and as the table assigns them in a cluster.
+//!
+//! | file | owns |
+//! | --- | --- |
+//! | `accounts.rs` | the accounts that have JetStream |
+//! | `open.rs` | creating streams, and opening those on disk |
+//! | `upload.rs`, `restore.rs` | receiving an archive; making a stream of it |
+//! | `reconcile.rs` | bringing streams and consumers in line with the table |
+//! | `identity.rs` | what tells their folders from those of a successor |
+//! | `failures.rs` | assignments that this server could not carry out |
+//! | `orphans.rs` | streams on disk that the table does not assign to this server |
+//! | `migration/`, `legacy.rs` | the group leader's part in a move or scaling |
+//! | `restoring.rs` | restores in a cluster |
+//! | `usage.rs` | account usage on other servers |
+
+pub mod accounts;
+mod failures;
+mod identity;
+mod legacy;
+mod migration;
+pub mod open;
+mod orphans;
+mod reconcile;
+mod restore;
+mod restoring;
+pub mod upload;
+mod usage;
+
+use crate::base::lock::{Mutex, Rank};
+use crate::broker::Account;
+use crate::jetstream::context::Context;
+use crate::jetstream::group::Node;
+use crate::jetstream::stream::JsAccount;
+use accounts::EnabledAccounts;
+use failures::Failures;
+use migration::Migrations;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// Time between two rounds of upkeep.
+pub const TICK: Duration = Duration::from_millis(250);
+
+/// How long JetStream waits for the resolver.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The accounts of the server, with or without JetStream.
+pub trait Accounts: Send + Sync + std::fmt::Debug {
+    /// An account that the server has loaded.
+    fn get(&self, name: &str) -> Option<Arc<Account>>;
+
+    /// Starts to load an account through the resolver, if there is one. The channel signals the end.
+    fn fetch(&self, name: &str) -> Option<oneshot::Receiver<()>>;
+}
+
+/// The streams and consumers that a cluster has assigned to this server.
+#[derive(Debug)]
+pub struct Assets {
+    ctx: Arc<Context>,
+    node: Arc<Node>,
+    enabled: Arc<EnabledAccounts>,
+    /// All accounts of the server.
+    pub server_accounts: Box<dyn Accounts>,
+    /// Names the history of the meta log; see `identity.rs`.
+    history: OnceLock<String>,
+    /// Held while streams and consumers are brought in line with the table.
+    reconciling: Mutex<()>,
+    failures: Failures,
+    migrations: Migrations,
+    /// The store has to be compared with the table.
+    needs_sweep: AtomicBool,
+}
+
+impl Assets {
+    /// The assets of a server that has opened none yet.
+    pub fn new(
+        node: &Arc<Node>,
+        enabled: &Arc<EnabledAccounts>,
+        server_accounts: Box<dyn Accounts>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            ctx: node.ctx.clone(),
+            node: node.clone(),
+            enabled: enabled.clone(),
+            server_accounts,
+            history: OnceLock::new(),
+            reconciling: Mutex::new(Rank::Assigned, ()),
+            failures: Failures::default(),
+            migrations: Migrations::default(),
+            needs_sweep: AtomicBool::new(false),
+        })
+    }
+
+    /// Runs migrations and shares the accounts' usage, forever.
+    pub async fn run(self: Arc<Self>) {
+        tokio::join!(self.clone().run_migrations(), self.share_usage());
+    }
+
+    /// Whether the store has to be compared with the table, and that is possible now.
+    pub fn is_sweep_due(&self) -> bool {
+        self.needs_sweep.load(Ordering::Relaxed) && self.node.is_live() && self.node.is_current()
+    }
+
+    /// An account's JetStream state, if it is enabled on this server.
+    pub fn account(&self, name: &str) -> Option<Arc<JsAccount>> {
+        self.enabled.get(name)
+    }
+
+    fn accounts(&self) -> Vec<Arc<JsAccount>> {
+        self.enabled.all()
+    }
+
+    /// As [`Assets::account`], also for an account that no client of this server has used yet.
+    pub async fn fetch_account(&self, name: &str) -> Option<Arc<JsAccount>> {
+        if self.account(name).is_none()
+            && let Some(fetched) = self.server_accounts.fetch(name)
+        {
+            self.ctx.hub.env.clock().timeout(FETCH_TIMEOUT, fetched).await;
+        }
+        self.account(name)
+    }
+}

@@ -1,0 +1,160 @@
+//! Creates streams, and opens those on disk with their consumers.
+
+use crate::base::text::comma;
+use crate::jetstream::consumer::StreamExt;
+use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::events::Action;
+use crate::jetstream::metadata;
+use crate::jetstream::plan::offline::{self, Offline};
+use crate::jetstream::plan::stream_config::{self, Creation};
+use crate::jetstream::stream::configure::is_leftover;
+use crate::jetstream::stream::{JsAccount, Store, Stream};
+use crate::model::{ConsumerConfig, FileConsumerInfo, FileStreamInfo, StreamConfig, Time};
+use crate::store::file::{files, layout};
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Opens the streams that are on disk. Blocks.
+pub fn recover_streams(js: &Arc<JsAccount>) {
+    let (log, account) = (&js.ctx.hub.log, &js.account.name);
+    let found = match js.ctx.hub.env.fs().read_dir(&js.dir()) {
+        Ok(found) => found,
+        Err(e) if e.kind() == ErrorKind::NotFound => return,
+        Err(e) => {
+            log.error(format_args!("Streams of account {account:?} cannot be read: {e}"));
+            return;
+        }
+    };
+    for dir in found.into_iter().filter(|dir| !is_leftover(dir)) {
+        if let Err(problem) = recover_stream(js, &dir) {
+            let name = dir.file_name().unwrap_or_default().to_string_lossy();
+            log.warn(format_args!("  Error recreating stream {name:?}: {problem}"));
+        }
+    }
+}
+
+fn recover_stream(js: &Arc<JsAccount>, dir: &Path) -> Result<(), String> {
+    if let Some(offline) = offline_on_disk(js, dir) {
+        let (account, name) = (&js.account.name, &offline.config.name);
+        let reason = &offline.reason;
+        js.ctx
+            .hub
+            .log
+            .warn(format_args!("  Detected unsupported stream '{account} > {name}': {reason}"));
+        js.offline.lock().insert(name.clone(), offline);
+        return Ok(());
+    }
+    let (log, clock, account) = (&js.ctx.hub.log, js.ctx.hub.env.clock(), &js.account.name);
+    let name = dir.file_name().unwrap_or_default().to_string_lossy();
+    log.info(format_args!("  Starting restore for stream '{account} > {name}'"));
+    let start = clock.now();
+    let stream = recover(js, dir)?;
+    let messages = comma(i64::try_from(stream.state().messages).unwrap_or(i64::MAX));
+    let took = clock.now().since(start).as_millis();
+    log.info(format_args!(
+        "  Restored {messages} messages for stream '{account} > {name}' in {took}ms"
+    ));
+    let consumers = stream.num_consumers();
+    if consumers > 0 {
+        log.info(format_args!(
+            "  Recovering {consumers} consumers for stream - '{account} > {name}'"
+        ));
+    }
+    js.streams.lock().insert(stream.name.clone(), stream.clone());
+    stream.start_consumers();
+    Ok(())
+}
+
+/// Creates a stream, or returns the existing one if its configuration is identical. Blocks.
+///
+/// # Errors
+/// If the configuration is invalid, or a different stream has that name.
+pub fn create_stream(
+    js: &Arc<JsAccount>,
+    config: StreamConfig,
+    pedantic: bool,
+) -> Result<Arc<Stream>, ApiError> {
+    let name = config.name.clone();
+    match js.check(pedantic, |setting| stream_config::check_new(config, setting))? {
+        Creation::Same => js.stream(&name),
+        Creation::New(config) => {
+            js.check_beside_restores(&config)?;
+            let stream = create(js, *config, Time::from_unix_ns(js.ctx.now_ns()))?;
+            js.streams.lock().insert(name, stream.clone());
+            stream.start_consumers();
+            js.publish_stream_advisory(&stream.name, Action::Create);
+            Ok(stream)
+        }
+    }
+}
+
+/// Creates a stream from a validated configuration. Blocks.
+///
+/// # Errors
+/// If the store cannot be created.
+pub(super) fn create(
+    account: &Arc<JsAccount>,
+    config: StreamConfig,
+    created: Time,
+) -> Result<Arc<Stream>, ApiError> {
+    let failed = |e| {
+        let (log, account_name, name) = (&account.ctx.hub.log, &account.account.name, &config.name);
+        log.warn(format_args!("Stream create failed for '{account_name} > {name}': {e}"));
+        errors::stream_create("error creating store for stream")
+    };
+    if let Some(store) = Store::adopt(account, &config, created).map_err(failed)? {
+        let stream = Stream::start(account, config, created, store);
+        stream.recover_consumers();
+        return Ok(stream);
+    }
+    let store = Store::create(account, &config, created).map_err(failed)?;
+    Ok(Stream::start(account, config, created, store))
+}
+
+/// Opens the stream that is in a folder. Blocks.
+///
+/// # Errors
+/// When its files are not readable, or it cannot run here.
+pub(super) fn recover(account: &Arc<JsAccount>, dir: &Path) -> Result<Arc<Stream>, String> {
+    let opened = Store::open(account, dir).map_err(|e| e.to_string())?;
+    let (mut store, found, created) = opened;
+    let mut config = found.clone();
+    stream_config::repair(&mut config, account.ctx.is_clustered()).map_err(|e| e.to_string())?;
+    if config != found {
+        let updated = store.get_mut().update_config(&config, account.ctx.now_ns());
+        updated.map_err(|e| e.to_string())?;
+    }
+    let stream = Stream::start(account, config, created, store);
+    stream.recover_consumers();
+    Ok(stream)
+}
+
+/// Checks whether the stream in a folder must stay offline. `None` if it can run, or if its
+/// files are unreadable, which opening it reports.
+pub(super) fn offline_on_disk(account: &JsAccount, dir: &Path) -> Option<Offline> {
+    let fs = account.ctx.hub.env.fs();
+    let keys = account.ctx.keys(&account.account.name);
+    let name = dir.file_name()?.to_str()?;
+    let meta = files::meta(fs, dir, name, name, keys.as_deref()).ok()?;
+    let config = FileStreamInfo::decode(&meta.content).ok()?.config;
+    let mut consumers = BTreeMap::new();
+    for dir in fs.read_dir(&dir.join(layout::CONSUMERS)).unwrap_or_default() {
+        let Some(consumer) = dir.file_name().and_then(|name| name.to_str()) else { continue };
+        let asset = layout::consumer_asset(name, consumer);
+        let hashed = format!("{name}/{consumer}");
+        let Ok(meta) = files::meta(fs, &dir, &asset, &hashed, keys.as_deref()) else {
+            continue;
+        };
+        let Ok(info) = FileConsumerInfo::decode(&meta.content) else { continue };
+        let level = metadata::unsupported_level(&info.config.metadata);
+        let also = &["Created", "Name"];
+        if let Some(reason) = offline::reason::<ConsumerConfig>(&meta.content, also, level) {
+            consumers.insert(consumer.to_owned(), reason);
+        }
+    }
+    let level = metadata::unsupported_level(&config.metadata);
+    let own = offline::reason::<StreamConfig>(&meta.content, &["Created"], level);
+    Offline::new(Arc::new(config), own, consumers)
+}

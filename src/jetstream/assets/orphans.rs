@@ -1,0 +1,210 @@
+//! Streams and logs on disk that the table does not assign to this server.
+//!
+//! A server that ran alone brings its streams into the cluster. What the cluster has deleted is
+//! removed (see `identity.rs`). Other orphans are set aside, because only an operator can tell
+//! whether their messages exist elsewhere.
+
+use super::{Assets, open};
+use crate::jetstream::common::requester::Requester;
+use crate::jetstream::common::subjects::META;
+use crate::jetstream::consumer::StreamExt;
+use crate::jetstream::group::Group;
+use crate::jetstream::plan::assignment::{RaftGroup, StreamAssignment};
+use crate::jetstream::plan::placement::group_name;
+use crate::jetstream::plan::stream_config::check_new;
+use crate::jetstream::plan::table::{Change, Table};
+use crate::jetstream::stream::JsAccount;
+use crate::model::StreamConfig;
+use crate::store::file::layout;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// Orphans are moved to this folder of their account.
+const SET_ASIDE: &str = "set_aside";
+/// An account has this empty folder until the cluster has adopted its streams, so that a restart in
+/// between does not make them orphans.
+const ADOPT: &str = "adopt";
+
+fn name_of(dir: &Path) -> String {
+    dir.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+impl Assets {
+    fn list(&self, dir: &Path) -> Vec<PathBuf> {
+        self.ctx.hub.env.fs().read_dir(dir).unwrap_or_default()
+    }
+
+    /// Marks the store's streams for adoption if it was never part of a cluster. Blocks.
+    pub fn mark_for_adoption(&self) {
+        let fs = self.ctx.hub.env.fs();
+        let mut accounts = self.list(&self.ctx.dir);
+        accounts.retain(|dir| !self.list(&dir.join(layout::STREAMS)).is_empty());
+        let was_alone = fs.metadata(&Group::dir(&self.ctx, "")).is_err();
+        for dir in accounts.iter().filter(|_| was_alone) {
+            if let Err(e) = fs.create_dir_all(&dir.join(ADOPT)) {
+                self.ctx.hub.log.warn(format_args!("Streams in {dir:?} will not be adopted: {e}"));
+            }
+        }
+    }
+
+    /// Moves the folder of a stream or log out of the way. Blocks.
+    pub fn set_aside(&self, account: &str, dir: &Path) -> io::Result<()> {
+        let (fs, name) = (self.ctx.hub.env.fs(), name_of(dir));
+        let place = self.ctx.dir.join(account).join(SET_ASIDE);
+        let to = place.join(format!("{name}.{}", self.ctx.now_ns()));
+        self.ctx
+            .hub
+            .log
+            .warn(format_args!("Detected orphan '{account} > {name}', keeping it in {to:?}"));
+        fs.create_dir_all(&place).and_then(|()| fs.rename(dir, &to))
+    }
+
+    /// Removes the folder of a stream or log that was deleted for certain, and sets any other
+    /// aside. Blocks.
+    pub(super) fn discard(&self, account: &str, dir: &Path, is_deleted: bool) -> io::Result<()> {
+        if !is_deleted {
+            return self.set_aside(account, dir);
+        }
+        let (fs, log, name) = (self.ctx.hub.env.fs(), &self.ctx.hub.log, name_of(dir));
+        log.info(format_args!("Removing '{account} > {name}', which the cluster has deleted"));
+        // A crash must not leave a part of the folder under its name.
+        let leftover = dir.with_file_name(format!(".deleted.{}", self.ctx.now_ns()));
+        fs.rename(dir, &leftover).and_then(|()| fs.remove_dir_all(&leftover))
+    }
+
+    /// Compares the store with the table, which has to be current. Blocks.
+    pub async fn sweep(self: &Arc<Self>) {
+        let Some(meta) = self.node.meta_group().filter(|meta| meta.peers().contains(&self.node.id))
+        else {
+            return;
+        };
+        self.needs_sweep.store(false, Ordering::Relaxed);
+        let table = self.node.table();
+        let here = table.all().filter(|one| one.stream.group.has(self.node.id));
+        let accounts: BTreeSet<_> = here.map(|one| one.stream.account()).collect();
+        for account in accounts {
+            self.fetch_account(account).await;
+        }
+        let _assigned = self.reconciling.lock();
+        let table = self.node.table();
+        self.accounts().iter().for_each(|account| self.sweep_consumers(&table, account));
+        let streams =
+            self.accounts().iter().try_for_each(|account| self.sweep_streams(&table, account));
+        if let Err(e) = streams.and(self.sweep_logs(&table, &meta.account)) {
+            self.ctx
+                .hub
+                .log
+                .warn(format_args!("JetStream cluster can not set an orphan aside: {e}"));
+        }
+    }
+
+    /// Deletes consumers whose deletion this server has missed. They would hold messages back.
+    fn sweep_consumers(&self, table: &Table, account: &JsAccount) {
+        let account_name = &account.account.name;
+        for stream in account.streams().iter().filter(|stream| stream.replica().is_some()) {
+            for consumer in
+                stream.client_consumers().iter().filter(|consumer| consumer.replica().is_none())
+            {
+                if table.consumer(account_name, &stream.name, &consumer.name).is_none()
+                    && let Err(e) = stream.delete_consumer(&consumer.name)
+                {
+                    self.warn(account_name, &stream.name, &e);
+                }
+            }
+        }
+    }
+
+    fn sweep_streams(&self, table: &Table, account: &Arc<JsAccount>) -> io::Result<()> {
+        let (fs, account_name) = (self.ctx.hub.env.fs(), &account.account.name);
+        let marker = self.ctx.dir.join(account_name).join(ADOPT);
+        let (adopts, mut is_done) = (fs.metadata(&marker).is_ok(), true);
+        for dir in self.list(&account.dir()) {
+            let name = name_of(&dir);
+            let assigned = table.get(account_name, &name);
+            // Folders that begin with a dot are being restored or deleted.
+            let is_in_use = name.starts_with('.') || account.uses_folder(&name);
+            if is_in_use || assigned.is_some_and(|one| one.stream.group.has(self.node.id)) {
+                continue;
+            }
+            if adopts
+                && assigned.is_none()
+                && let Some(changes) = self.adoption(table, account, &dir)
+            {
+                changes.iter().for_each(|change| self.node.forward(change));
+                // The proposal may get lost.
+                self.needs_sweep.store(true, Ordering::Relaxed);
+                is_done = false;
+            } else {
+                let is_deleted = self.saved_identity(&dir).is_some_and(|saved| {
+                    // A stream of one replica that was taken off this server may have nothing else.
+                    let is_only_copy = assigned.is_some_and(|one| {
+                        one.stream.replicas() == 1 && one.stream.identity().is_same(&saved.identity)
+                    });
+                    self.is_of_this_history(&saved) && !is_only_copy
+                });
+                self.discard(account_name, &dir, is_deleted)?;
+            }
+        }
+        if adopts && is_done { fs.remove_dir_all(&marker) } else { Ok(()) }
+    }
+
+    /// The assignments of a stream on disk and of its consumers, if it fits among the cluster's
+    /// streams.
+    fn adoption(&self, table: &Table, account: &Arc<JsAccount>, dir: &Path) -> Option<Vec<Change>> {
+        if open::offline_on_disk(account, dir).is_some() {
+            return None;
+        }
+        let stream = open::recover(account, dir).ok()?;
+        let (account_name, cluster) = (&account.account.name, &self.ctx.cluster_name());
+        let config = StreamConfig::clone(&stream.config());
+        let unsealed = StreamConfig { sealed: false, ..config.clone() };
+        let checked = account.check_among(&table.configs(account_name), false, |setting| {
+            check_new(unsealed, setting)
+        });
+        let fits = checked.is_ok() && config.num_replicas <= 1;
+        let group = RaftGroup {
+            name: group_name('S', 1, config.storage, &mut self.ctx.hub.rng()),
+            peers: vec![self.node.id.to_string()],
+            store: config.storage,
+            cluster: cluster.clone(),
+            ..RaftGroup::default()
+        };
+        let new = StreamAssignment::new(
+            Requester::of_account(account_name, cluster),
+            stream.created,
+            config,
+            group,
+        );
+        let assignment = StreamAssignment { sync: self.node.inbox("SYNC"), ..new };
+        let mut changes = self.assign_consumers(&assignment, &stream);
+        changes.insert(0, Change::Stream(Arc::new(assignment)));
+        stream.stop();
+        fits.then_some(changes)
+    }
+
+    fn sweep_logs(&self, table: &Table, system: &str) -> io::Result<()> {
+        let running = self.node.groups.all();
+        let assigned =
+            table.groups().filter(|group| group.has(self.node.id)).map(|group| &*group.name);
+        let used: BTreeSet<_> =
+            assigned.chain(running.iter().map(|group| &*group.name)).chain([META]).collect();
+        let logs = self.list(&Group::dir(&self.ctx, ""));
+        let is_deleted = |dir: &Path| {
+            // A folder that begins with a dot was being removed.
+            name_of(dir).starts_with('.')
+                || self.saved_identity(dir).is_some_and(|saved| {
+                    // The former log of a stream that is down to one replica may have messages that
+                    // its store lacks.
+                    let mut alone = table.all().filter(|one| one.stream.replicas() == 1);
+                    self.is_of_this_history(&saved)
+                        && !alone.any(|one| one.stream.identity().is_same(&saved.identity))
+                })
+        };
+        logs.iter()
+            .filter(|dir| !used.contains(&*name_of(dir)))
+            .try_for_each(|dir| self.discard(system, dir, is_deleted(dir)))
+    }
+}

@@ -1,0 +1,193 @@
+//! Restores a stream in a cluster. The assignment's preferred server receives the archive, then
+//! lets the other peers join and proposes the archive's consumers.
+//!
+//! An upstream server only takes the archive once the group has elected it, so the others join at
+//! once. This server takes it alone and then scales up, so that no empty replica can lead in the
+//! meantime. The client gets its last response when the stream and its consumers have leaders.
+
+use super::{Assets, upload};
+use crate::jetstream::common::requester::Requester;
+use crate::jetstream::consumer::{Consumer, StreamExt};
+use crate::jetstream::events::Asker;
+use crate::jetstream::group::Group;
+use crate::jetstream::plan::assignment::{
+    Assigned, ConsumerAssignment, RaftGroup, StreamAssignment, consumer_replicas,
+};
+use crate::jetstream::plan::placement::group_name;
+use crate::jetstream::plan::table::Change;
+use crate::jetstream::stream::{JsAccount, Stream};
+use crate::model::{ConsumerConfig, StreamConfig};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The response and the interest in the chunk subject travel on different routes. Clients do not
+/// retry a chunk after "no responders", so the interest gets this head start.
+const INTEREST_LEAD: Duration = Duration::from_millis(100);
+/// How long a forwarded change may take to apply before it counts as lost.
+const FORWARD_AGAIN: Duration = Duration::from_secs(2);
+/// How long the last response waits for leaders, and the polling interval. The total is under the
+/// clients' request timeout.
+const LEADERS: (Duration, u16) = (Duration::from_millis(10), 300);
+
+/// Whether a stream and its consumers on this server all have a leader, here or elsewhere.
+fn has_leaders(stream: &Stream) -> bool {
+    let follows = |group: Option<Arc<Group>>| group.is_some_and(|group| !group.awaits_leader());
+    let is_led = |consumer: &Arc<Consumer>| {
+        consumer.leads() || follows(consumer.replica().and_then(|replica| replica.group()))
+    };
+    (stream.leads() || follows(stream.replica().and_then(|replica| replica.group())))
+        && stream.client_consumers().iter().all(is_led)
+}
+
+impl Assets {
+    /// Starts receiving the archive.
+    pub(super) fn restore(self: &Arc<Self>, account: &Arc<JsAccount>, assigned: &Assigned) {
+        let assignment = assigned.stream.clone();
+        let client = assignment.client.as_ref().map(Requester::for_advisory);
+        let config = StreamConfig::clone(&assignment.config);
+        let begun =
+            upload::begin(account, config, assignment.created, client.map(Asker::Elsewhere));
+        let (assets, account) = (self.clone(), account.clone());
+        let (answer, restore) = match begun {
+            Ok(begun) => begun,
+            Err(refusal) => {
+                return self.ctx.tasks.spawn_abortable(async move {
+                    let gone = Change::StreamGone(Arc::new(assignment.without_request()));
+                    assets.node.forward(&gone);
+                    assignment.request().send(&account, "stream_restore", Err(refusal));
+                    assets.repeat_end(account, vec![gone]).await;
+                });
+            }
+        };
+        self.ctx.tasks.spawn_blocking_task(async move {
+            let mut done = StreamAssignment { restore: None, ..assignment.without_request() };
+            if assignment.group.is_replicated() {
+                let mut alone = assignment.without_request();
+                alone.group.peers = vec![assets.node.id.to_string()];
+                assets.node.forward(&Change::StreamUpdate(Arc::new(alone)));
+                done.group.rename(assignment.group.peers.len(), &mut assets.node.stamp());
+                done.group.scale_up = true;
+            }
+            assets.ctx.hub.env.clock().sleep(INTEREST_LEAD).await;
+            assignment.request().send(&account, "stream_restore", Ok(answer));
+            let ended = restore.run().await;
+            let changes = assets.end_restore(&account, Arc::new(done), ended.stream.clone());
+            changes.iter().for_each(|change| assets.node.forward(change));
+            let repeated = assets.clone().repeat_end(account.clone(), changes.clone());
+            assets.ctx.tasks.spawn_abortable(repeated);
+            assets.await_end(&account, &assignment.config.name, &changes).await;
+            ended.respond();
+        });
+    }
+
+    /// Waits a while until the changes that end a restore have applied, and the stream and its
+    /// consumers have leaders. Clients use them right after the response, or try again.
+    async fn await_end(&self, account: &JsAccount, name: &str, changes: &[Change]) {
+        for _ in 0..LEADERS.1 {
+            let is_over = !changes.iter().any(|change| self.restore_awaits(account, change))
+                && account.stream(name).ok().is_none_or(|stream| has_leaders(&stream));
+            if is_over || self.ctx.tasks.is_cancelled() {
+                return;
+            }
+            self.ctx.hub.env.clock().sleep(LEADERS.0).await;
+        }
+    }
+
+    /// Forwards the changes that end a restore until they apply. They get lost while the meta group
+    /// has no leader.
+    async fn repeat_end(self: Arc<Self>, account: Arc<JsAccount>, mut changes: Vec<Change>) {
+        while !changes.is_empty() {
+            self.ctx.hub.env.clock().sleep(FORWARD_AGAIN).await;
+            // An outdated table may hide that a client has replaced the stream.
+            if self.node.is_current() {
+                changes.retain(|change| self.restore_awaits(&account, change));
+                changes.iter().for_each(|change| self.node.forward(change));
+            }
+        }
+    }
+
+    /// Whether a change that ends a restore is neither applied nor overtaken by a client's request.
+    fn restore_awaits(&self, account: &JsAccount, change: &Change) -> bool {
+        let (account_name, name) = change.place();
+        let Some(now) = self.node.stream(account_name, name) else { return false };
+        match change {
+            Change::StreamUpdate(done) | Change::StreamGone(done) => {
+                now.created == done.created && now.restore.is_some()
+            }
+            // A consumer that the table lacks was either never assigned, or deleted since. Only the
+            // first kind still exists here without a group.
+            Change::Consumer(new) => {
+                let waits = |own: &Arc<Consumer>| {
+                    *own.name == *new.name && own.created == new.created && own.replica().is_none()
+                };
+                self.node.consumer(account_name, name, &new.name).is_none()
+                    && account
+                        .stream(name)
+                        .is_ok_and(|own| own.client_consumers().iter().any(waits))
+            }
+            Change::Stream(_) | Change::ConsumerGone(_) => false,
+        }
+    }
+
+    /// The changes that start the `restored` stream, or withdraw its assignment. They apply by
+    /// name, so there are none if a client has deleted or replaced the stream meanwhile. Blocks.
+    fn end_restore(
+        &self,
+        account: &JsAccount,
+        done: Arc<StreamAssignment>,
+        restored: Option<Arc<Stream>>,
+    ) -> Vec<Change> {
+        let _assigned = self.reconciling.lock();
+        let account_name = &account.account.name;
+        let own = self
+            .node
+            .stream(account_name, &done.config.name)
+            .filter(|now| now.created == done.created);
+        match (restored, own) {
+            (Some(stream), Some(_)) => {
+                let mut changes = self.assign_consumers(&done, &stream);
+                changes.insert(0, Change::StreamUpdate(done));
+                changes
+            }
+            (Some(stream), None) => {
+                if stream.replica().is_none()
+                    && account.stream(&stream.name).is_ok_and(|open| Arc::ptr_eq(&open, &stream))
+                    && let Err(e) = account.delete_stream(&stream.name)
+                {
+                    self.warn(account_name, &stream.name, &e);
+                }
+                Vec::new()
+            }
+            // After an update, the stream runs without the archive.
+            (None, Some(own)) if own.restore.is_some() => vec![Change::StreamGone(done)],
+            (None, _) => Vec::new(),
+        }
+    }
+
+    /// Builds assignments, with state, for the consumers of a restored or adopted stream.
+    pub(super) fn assign_consumers(
+        &self,
+        assignment: &StreamAssignment,
+        stream: &Stream,
+    ) -> Vec<Change> {
+        let assign = |consumer: Arc<Consumer>| {
+            let config = ConsumerConfig::clone(&consumer.config());
+            let mut group = RaftGroup {
+                preferred: self.node.id.to_string(),
+                scale_up: false,
+                ..assignment.group.clone()
+            };
+            group.peers.sort_by_key(|peer| *peer != group.preferred);
+            group.peers.truncate(consumer_replicas(&config, &assignment.config));
+            group.name = group_name('C', group.peers.len(), group.store, &mut self.ctx.hub.rng());
+            let (client, place) =
+                (assignment.client.clone().unwrap_or_default(), (&*stream.name, &*consumer.name));
+            let new = ConsumerAssignment::new(client, consumer.created, place, config, group);
+            Change::Consumer(Arc::new(ConsumerAssignment {
+                state: Some(consumer.snapshot()),
+                ..new
+            }))
+        };
+        stream.client_consumers().into_iter().map(assign).collect()
+    }
+}

@@ -1,0 +1,116 @@
+//! What the streams, consumers and requests of one account share.
+
+use super::request::Queue;
+use crate::base::limits::ACCOUNT_THREADS_MAX;
+use crate::base::share::ThreadShare;
+use crate::broker::{Account, Endpoint, Service, Subscription, service};
+use crate::config::accounts::AccountJetStream;
+use crate::jetstream::context::Context;
+use crate::jetstream::events::{self, Action, StreamAction};
+use crate::jetstream::held::HeldMemory;
+use crate::jetstream::usage::{Tiers, Usage};
+use crate::model::short_hash;
+use crate::store::file::layout;
+use arc_swap::ArcSwap;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock, Weak};
+
+/// An account's limits, usage and subjects.
+#[derive(Debug)]
+pub struct AccountContext {
+    /// State shared by all of JetStream.
+    pub ctx: Arc<Context>,
+    /// The account itself.
+    pub account: Arc<Account>,
+    /// The domain and the account's hash, each with its dot, as newer ack subjects have them.
+    pub ack_tokens: String,
+    /// The account's limits.
+    pub limits: ArcSwap<AccountJetStream>,
+    /// The account's usage on this server.
+    pub usage: Usage,
+    /// Usage by tier, on this server and on the others.
+    pub tiers: Tiers,
+    /// The memory that it holds outside its streams.
+    pub held: HeldMemory,
+    /// Queued API requests.
+    pub requests: Queue,
+    /// Its share of the blocking threads, for work that clients can cause in any amount.
+    pub threads: ThreadShare,
+    endpoint: OnceLock<Arc<Endpoint>>,
+}
+
+/// Subjects that clients send to, and the ids of the subscriptions for them.
+const SUBJECTS: [(&[u8], &[u8]); 3] =
+    [(b"$JS.API.>", API), (b"$JS.ACK.>", ACK), (b"$JS.FC.>", FLOW_CONTROL)];
+const API: &[u8] = b"api";
+/// The id of subscriptions for acks.
+pub const ACK: &[u8] = b"ack";
+/// The id of subscriptions for flow control replies.
+pub const FLOW_CONTROL: &[u8] = b"fc";
+
+impl AccountContext {
+    /// The state of an account that uses nothing yet.
+    pub fn new(ctx: &Arc<Context>, account: &Arc<Account>, limits: AccountJetStream) -> Self {
+        let options = ctx.options.load();
+        let domain = if options.domain.is_empty() { "_" } else { &*options.domain };
+        Self {
+            ack_tokens: format!("{domain}.{}.", short_hash(&account.name)),
+            ctx: ctx.clone(),
+            account: account.clone(),
+            limits: ArcSwap::from_pointee(limits),
+            usage: Usage::default(),
+            tiers: Tiers::default(),
+            held: HeldMemory::default(),
+            requests: Queue::default(),
+            threads: ThreadShare::new(&ctx.tasks, ACCOUNT_THREADS_MAX),
+            endpoint: OnceLock::new(),
+        }
+    }
+
+    /// Names the service that gets what clients send to `$JS.`. Call this first.
+    pub fn set_service(&self, service: Weak<dyn Service>) {
+        self.endpoint.get_or_init(|| service::endpoint(&self.ctx.hub, service));
+    }
+
+    /// The broker endpoint that publishes the account's responses and events.
+    pub fn endpoint(&self) -> &Arc<Endpoint> {
+        self.endpoint.get().expect("the service is set first")
+    }
+
+    /// Subscribes to the account's JetStream subjects.
+    pub fn subscribe(&self) {
+        for (subject, sid) in SUBJECTS {
+            let sub = Subscription::new(Arc::downgrade(self.endpoint()), subject, b"", sid);
+            let sub = Arc::new(sub);
+            if self.endpoint().add_sub(self.ctx.hub.seed, &sub).is_ok() {
+                self.account.sublist.insert(sub).expect("a valid subject");
+            }
+        }
+    }
+
+    /// Subscribes to a subject under one of the [`SUBJECTS`] prefixes.
+    pub fn listen(&self, subject: &[u8], queue: &[u8]) -> Arc<Subscription> {
+        let known = SUBJECTS.iter().find(|(all, _)| subject.starts_with(&all[..all.len() - 1]));
+        let sid = known.map_or(API, |(_, sid)| sid);
+        let sub = Arc::new(Subscription::new(Arc::downgrade(self.endpoint()), subject, queue, sid));
+        // Cannot fail: a stream name is a valid subject token.
+        let _ = self.account.sublist.insert(sub.clone());
+        sub
+    }
+
+    /// Removes a subscription made by [`AccountContext::listen`].
+    pub fn unlisten(&self, sub: &Arc<Subscription>) {
+        self.account.sublist.remove(sub);
+        sub.close();
+    }
+
+    /// The folder of its streams.
+    pub fn dir(&self) -> PathBuf {
+        self.ctx.dir.join(&self.account.name).join(layout::STREAMS)
+    }
+
+    /// Publishes the advisory of a created, updated or deleted stream.
+    pub fn publish_stream_advisory(&self, stream: &str, action: Action) {
+        events::send(self, &StreamAction { stream, action });
+    }
+}

@@ -1,0 +1,201 @@
+//! State shared by all of JetStream on a server.
+
+use crate::base::fs::FilePool;
+use crate::base::limits::MAX_PAYLOAD;
+use crate::base::share::ThreadShare;
+use crate::base::tasks::TaskScope;
+use crate::broker::{Account, Endpoint, Hub, service};
+use crate::config::feature_flags::Features;
+use crate::config::jetstream::JetStreamOptions;
+use crate::jetstream::deadlines::Deadlines;
+use crate::jetstream::events::{self, OutOfStorage};
+use crate::jetstream::held::Tally;
+use crate::jetstream::latencies::Latencies;
+use crate::jetstream::reservations::Reservations;
+use crate::jetstream::usage::Usage;
+use crate::raft::wire::PeerId;
+use crate::store::commit::CommitPool;
+use crate::store::file::crypt::KeyRing;
+use arc_swap::ArcSwap;
+use std::any::Any;
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, OnceLock, Weak};
+use tokio::sync::watch;
+
+/// The maximum number of threads that write streams to disk.
+const COMMIT_THREADS: usize = 8;
+/// The maximum number of Raft groups that save a vote at the same time.
+const ELECTION_THREADS: usize = 32;
+
+/// This server's identity in responses and advisories.
+#[derive(Clone, Debug, Default)]
+pub struct Identity {
+    /// Its id, a server nkey.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+}
+
+/// State shared by all of JetStream on a server.
+#[derive(Debug)]
+pub struct Context {
+    /// Clock, file system, log and message delivery.
+    pub hub: Arc<Hub>,
+    /// Which server this is.
+    pub identity: Identity,
+    /// The system account, if there is one.
+    pub system: Option<Arc<Account>>,
+    /// The configuration.
+    pub options: ArcSwap<JetStreamOptions>,
+    /// `<store_dir>/jetstream`.
+    pub dir: PathBuf,
+    /// The feature flags.
+    pub features: Features,
+    /// Its tasks.
+    pub tasks: TaskScope,
+    /// Makes streams durable.
+    pub commits: CommitPool,
+    /// Threads for the input of Raft groups that may cause a sync.
+    pub elections: ThreadShare,
+    /// Bytes that streams use.
+    pub usage: Usage,
+    /// Bytes that streams have reserved.
+    pub reservations: Reservations,
+    /// Timers of streams and consumers.
+    pub deadlines: Arc<Deadlines>,
+    /// The server's maximum payload, in bytes.
+    pub max_payload: AtomicUsize,
+    /// Atomic batches that are open.
+    pub atomic: Arc<Tally>,
+    /// Fast batches that are open.
+    pub fast: Arc<Tally>,
+    /// How long acks, syncs, commits and API requests take.
+    pub latencies: Latencies,
+    broken: watch::Sender<bool>,
+    /// The API of the cluster. Its type is hidden, so that no earlier room can reach up to it.
+    cluster: OnceLock<Weak<dyn Any + Send + Sync>>,
+}
+
+impl Context {
+    /// This server's Raft peer id.
+    pub fn peer_id(&self) -> PeerId {
+        PeerId::of_server(&self.identity.name)
+    }
+
+    /// The name of this server's cluster, which a reload may change; empty if it has none.
+    pub fn cluster_name(&self) -> String {
+        String::clone(&self.hub.cluster.load())
+    }
+
+    /// Whether the server is in a cluster.
+    pub fn is_clustered(&self) -> bool {
+        self.cluster.get().is_some()
+    }
+
+    /// Signals JetStream to shut down; the server keeps running.
+    pub fn end(&self) {
+        self.broken.send_replace(true);
+    }
+
+    /// Creates the shared state.
+    pub fn new(
+        hub: Arc<Hub>,
+        identity: Identity,
+        system: Option<Arc<Account>>,
+        options: JetStreamOptions,
+        dir: PathBuf,
+        features: Features,
+        tasks: &TaskScope,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            hub,
+            identity,
+            system,
+            options: ArcSwap::from_pointee(options),
+            dir,
+            features,
+            tasks: tasks.clone(),
+            commits: CommitPool::new(tasks, COMMIT_THREADS),
+            elections: ThreadShare::new(tasks, ELECTION_THREADS),
+            usage: Usage::default(),
+            reservations: Reservations::default(),
+            deadlines: Arc::default(),
+            max_payload: AtomicUsize::new(MAX_PAYLOAD),
+            atomic: Arc::default(),
+            fast: Arc::default(),
+            latencies: Latencies::default(),
+            broken: watch::Sender::default(),
+            cluster: OnceLock::new(),
+        })
+    }
+
+    /// Wall clock, nanoseconds since the Unix epoch: the time of messages.
+    pub fn now_ns(&self) -> i64 {
+        self.hub.env.clock().wall_ns()
+    }
+
+    /// Whether the disk cannot be used just now, for lack of file descriptors or memory. Work that
+    /// has begun waits for the end of that, so new work must be refused.
+    pub fn is_disk_stalled(&self) -> bool {
+        self.hub.env.file_pool().is_some_and(FilePool::is_stalled)
+    }
+
+    /// Shuts JetStream down after an error that all streams will meet; the server keeps running.
+    pub fn disk_failed(self: &Arc<Self>, name: &str, by: &Arc<Endpoint>, error: &io::Error) {
+        if self.broken.send_replace(true) {
+            return;
+        }
+        let log = &self.hub.log;
+        match error.kind() {
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
+                log.error(format_args!("JetStream out of File resources, will be DISABLED"));
+                self.publish_out_of_storage(name, by);
+            }
+            ErrorKind::PermissionDenied => log.warn(format_args!(
+                "Filesystem permission denied while writing msg, disabling JetStream: {error}"
+            )),
+            _ => log.error(format_args!("JetStream cannot write, will be DISABLED: {error}")),
+        }
+    }
+
+    /// Publishes the out-of-storage advisory in the system account. Uses a task, because the caller
+    /// may be inside a delivery.
+    fn publish_out_of_storage(self: &Arc<Self>, name: &str, by: &Arc<Endpoint>) {
+        let Some(system) = self.system.clone() else { return };
+        let (ctx, by, name) = (self.clone(), by.clone(), name.to_owned());
+        self.tasks.spawn(async move {
+            let event = OutOfStorage {
+                server: &ctx.identity.name,
+                server_id: &ctx.identity.id,
+                stream: &name,
+                cluster: &ctx.cluster_name(),
+            };
+            service::publish(&ctx.hub, &by, |posts| events::publish(&ctx, &system, posts, &event));
+        });
+    }
+
+    /// Completes when JetStream must shut down, for example after a write error.
+    pub async fn broken(&self) {
+        // Cannot fail: `self` owns the sender.
+        let _ = self.broken.subscribe().wait_for(|is_broken| *is_broken).await;
+    }
+
+    /// The keys of an account's files; none when they are not encrypted.
+    pub fn keys(&self, account: &str) -> Option<Arc<KeyRing>> {
+        let options = self.options.load();
+        let cipher = options.cipher.unwrap_or_default();
+        KeyRing::new(account, &options.key, &options.old_key, cipher).map(Arc::new)
+    }
+
+    /// Records that this server has joined a cluster, and what answers its requests.
+    pub fn join(&self, api: Weak<dyn Any + Send + Sync>) {
+        self.cluster.get_or_init(|| api);
+    }
+
+    /// What was given to [`Context::join`], until JetStream stops.
+    pub fn cluster_api<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
+        self.cluster.get()?.upgrade()?.downcast().ok()
+    }
+}

@@ -1,0 +1,35 @@
+//! What all rooms of JetStream share.
+//!
+//! | module | owns |
+//! | --- | --- |
+//! | [`account`] | what the streams and requests of one account share |
+//! | [`context`] | what all of JetStream on a server shares |
+//! | [`deadlines`] | the timers of streams, consumers and groups |
+//! | [`errors`] | the errors of the API |
+//! | [`events`] | advisories under `$JS.EVENT.` |
+//! | [`held`] | memory that accounts hold outside their streams |
+//! | [`latencies`] | how long acks, syncs, commits and requests take |
+//! | [`metadata`] | what servers write into the metadata of streams and consumers |
+//! | [`request`] | API requests and their queues |
+//! | [`requester`] | the client behind a request |
+//! | [`reservations`] | bytes that streams have reserved |
+//! | [`response`] | API responses |
+//! | [`subjects`] | names that the servers of a cluster share |
+//! | [`subscription`] | subscriptions of transfers |
+//! | [`usage`] | bytes that streams use |
+
+pub mod account;
+pub mod context;
+pub mod deadlines;
+pub mod errors;
+pub mod events;
+pub mod held;
+pub mod latencies;
+pub mod metadata;
+pub mod request;
+pub mod requester;
+pub mod reservations;
+pub mod response;
+pub mod subjects;
+pub mod subscription;
+pub mod usage;

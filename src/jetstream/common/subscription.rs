@@ -1,0 +1,27 @@
+//! Subscriptions of transfers.
+
+use crate::broker::{Account, Endpoint, Subscription};
+use std::sync::Arc;
+
+/// An internal subscription that is removed on drop.
+pub struct ScopedSubscription {
+    account: Arc<Account>,
+    sub: Arc<Subscription>,
+}
+
+impl ScopedSubscription {
+    pub fn new(account: &Arc<Account>, endpoint: &Arc<Endpoint>, subject: &str) -> Self {
+        let sub = Subscription::new(Arc::downgrade(endpoint), subject.as_bytes(), b"", b"1");
+        let sub = Arc::new(sub);
+        // Cannot fail: stream names and ids are valid subject tokens.
+        let _ = account.sublist.insert(sub.clone());
+        Self { account: account.clone(), sub }
+    }
+}
+
+impl Drop for ScopedSubscription {
+    fn drop(&mut self) {
+        self.account.sublist.remove(&self.sub);
+        self.sub.close();
+    }
+}

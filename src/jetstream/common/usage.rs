@@ -1,0 +1,200 @@
+//! Tracks the storage used per account and per server, and enforces their limits.
+
+use super::account::AccountContext;
+use crate::base::lock::{Mutex, Rank};
+use crate::jetstream::errors::{self, ApiError};
+use crate::model::{StorageType, StreamConfig};
+use crate::raft::wire::PeerId;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+/// Bytes in use.
+#[derive(Debug, Default)]
+pub struct Usage {
+    file: AtomicI64,
+    memory: AtomicI64,
+    /// The lack of space was reported, and nothing has been freed since.
+    is_full: AtomicBool,
+}
+
+impl Usage {
+    fn of(&self, storage: StorageType) -> &AtomicI64 {
+        match storage {
+            StorageType::File => &self.file,
+            StorageType::Memory => &self.memory,
+        }
+    }
+
+    /// Bytes of a kind of storage.
+    pub fn get(&self, storage: StorageType) -> u64 {
+        u64::try_from(self.of(storage).load(Ordering::Relaxed)).unwrap_or(0)
+    }
+
+    fn change(&self, storage: StorageType, by: i64) {
+        self.of(storage).fetch_add(by, Ordering::Relaxed);
+        if by < 0 {
+            self.is_full.store(false, Ordering::Relaxed);
+        }
+    }
+}
+
+/// The names of the tiers by their number of replicas. Tier 0 stands for all streams.
+pub const TIERS: [&str; 6] = ["", "R1", "R2", "R3", "R4", "R5"];
+const STORAGES: [StorageType; 2] = [StorageType::Memory, StorageType::File];
+
+/// The tier of a stream.
+pub fn tier_of(config: &StreamConfig) -> usize {
+    usize::try_from(config.num_replicas).unwrap_or(1).clamp(1, TIERS.len() - 1)
+}
+
+/// What an account uses on one server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Share {
+    /// Bytes in memory and in files, by tier.
+    pub bytes: [[u64; 2]; TIERS.len()],
+    /// API requests, and those that failed.
+    pub requests: [u64; 2],
+}
+
+/// What an account uses by tier, here and on other servers.
+#[derive(Debug)]
+pub struct Tiers {
+    /// Usage on this server, starting at tier 1.
+    here: [Usage; TIERS.len() - 1],
+    /// The sum of `shares`, so that publishers need no lock.
+    elsewhere: [Usage; TIERS.len()],
+    shares: Mutex<BTreeMap<PeerId, Share>>,
+}
+
+impl Default for Tiers {
+    fn default() -> Self {
+        Self {
+            here: Default::default(),
+            elsewhere: Default::default(),
+            shares: Mutex::new(Rank::Leaf, BTreeMap::new()),
+        }
+    }
+}
+
+impl Tiers {
+    /// Replaces the share of another server.
+    pub fn set_share(&self, peer: PeerId, share: Share) {
+        let before = self.shares.lock().insert(peer, share).unwrap_or_default();
+        for (tier, sum) in self.elsewhere.iter().enumerate() {
+            for (kind, storage) in STORAGES.into_iter().enumerate() {
+                sum.change(
+                    storage,
+                    share.bytes[tier][kind].wrapping_sub(before.bytes[tier][kind]) as i64,
+                );
+            }
+        }
+    }
+}
+
+impl AccountContext {
+    /// Adds `by` bytes, which may be negative, to the account, tier and server usage.
+    pub fn change_usage(&self, stream: &StreamConfig, by: i64) {
+        for usage in [&self.usage, self.usage_here(tier_of(stream)), &self.ctx.usage] {
+            usage.change(stream.storage, by);
+        }
+    }
+
+    fn usage_here(&self, tier: usize) -> &Usage {
+        tier.checked_sub(1).map_or(&self.usage, |at| &self.tiers.here[at])
+    }
+
+    /// The account's usage on this server.
+    pub fn share(&self) -> Share {
+        let bytes =
+            std::array::from_fn(|tier| STORAGES.map(|storage| self.usage_here(tier).get(storage)));
+        Share { bytes, requests: self.requests.counts().into() }
+    }
+
+    /// The bytes of a tier on all servers.
+    pub fn used(&self, tier: usize, storage: StorageType) -> u64 {
+        self.usage_here(tier).get(storage) + self.tiers.elsewhere[tier].get(storage)
+    }
+
+    /// Its API requests on all servers, and those that failed.
+    pub fn all_requests(&self) -> (u64, u64) {
+        self.tiers.shares.lock().values().fold(self.requests.counts(), |(total, errors), share| {
+            (total.saturating_add(share.requests[0]), errors.saturating_add(share.requests[1]))
+        })
+    }
+
+    /// Checks that a stream may store `size` more bytes, on top of `grown` bytes not counted yet.
+    ///
+    /// # Errors
+    /// If that exceeds the account's limit, or the server is full.
+    pub fn check_usage(
+        &self,
+        stream: &StreamConfig,
+        grown: u64,
+        size: u64,
+    ) -> Result<(), ApiError> {
+        let storage = stream.storage;
+        let kind = match storage {
+            StorageType::File => "file",
+            StorageType::Memory => "memory",
+        };
+        let log = &self.ctx.hub.log;
+        if grown + size > self.account_room(stream).ok_or(errors::NO_LIMITS)? {
+            if !self.usage.is_full.swap(true, Ordering::Relaxed) {
+                let name = &self.account.name;
+                log.warn(format_args!(
+                    "JetStream {kind} resource limits exceeded for account: {name:?}"
+                ));
+            }
+            return Err(errors::ACCOUNT_RESOURCES_EXCEEDED);
+        }
+        if self.ctx.usage.get(storage).saturating_add(grown) > self.server_max(storage) {
+            if !self.ctx.usage.is_full.swap(true, Ordering::Relaxed) {
+                log.error(format_args!("JetStream {kind} resource limits exceeded for server"));
+            }
+            return Err(errors::INSUFFICIENT_RESOURCES);
+        }
+        Ok(())
+    }
+
+    /// Bytes by which a stream may grow.
+    pub fn room(&self, stream: &StreamConfig) -> u64 {
+        let server =
+            self.server_max(stream.storage).saturating_sub(self.ctx.usage.get(stream.storage));
+        server.min(self.account_room(stream).unwrap_or(0))
+    }
+
+    /// The account's limit for a stream's kind of storage, in bytes.
+    pub fn storage_max(&self, stream: &StreamConfig) -> usize {
+        let all = self.limits.load();
+        let max = all.tier(stream.num_replicas).map_or(0, |limits| match stream.storage {
+            StorageType::File => limits.max_store,
+            StorageType::Memory => limits.max_memory,
+        });
+        usize::try_from(max).unwrap_or(usize::MAX)
+    }
+
+    /// Bytes by which the account's limits let a stream grow; `None` if its tier has no limits. A
+    /// tier's limit counts each message once; an untiered limit counts every replica.
+    fn account_room(&self, stream: &StreamConfig) -> Option<u64> {
+        let (all, tier) = (self.limits.load(), tier_of(stream));
+        let limits = all.tier(stream.num_replicas)?;
+        let max = match stream.storage {
+            StorageType::File => limits.max_store,
+            StorageType::Memory => limits.max_memory,
+        };
+        let Ok(max) = u64::try_from(max) else { return Some(u64::MAX) };
+        Some(match all.tiers.is_empty() {
+            true => max.saturating_sub(self.used(0, stream.storage)) / tier as u64,
+            false => max.saturating_sub(self.used(tier, stream.storage).div_ceil(tier as u64)),
+        })
+    }
+
+    fn server_max(&self, storage: StorageType) -> u64 {
+        let options = self.ctx.options.load();
+        let max = match storage {
+            StorageType::File => options.max_store,
+            StorageType::Memory => options.max_memory,
+        };
+        u64::try_from(max).unwrap_or(u64::MAX)
+    }
+}

@@ -1,0 +1,67 @@
+//! How a group begins on this server.
+
+use crate::jetstream::plan::assignment::RaftGroup;
+use crate::jetstream::plan::desired::same;
+use crate::model::StorageType;
+use crate::raft::wire::{Extension, PeerId, PeerState};
+use std::collections::BTreeMap;
+
+/// How a group begins on this server.
+#[derive(Clone, Debug, Default)]
+pub struct GroupSetup {
+    /// Its name.
+    pub name: String,
+    /// Where its log is kept.
+    pub storage: StorageType,
+    /// The initial members and expected size; used only if this server has no log yet.
+    pub peers: PeerState,
+    /// Labels for the log's metadata.
+    pub labels: BTreeMap<String, String>,
+    /// The group existed before this process, so a missing log was lost.
+    pub existed: bool,
+    /// A missing log may have been lost, rather than never created.
+    pub maybe_lost: bool,
+    /// The group has data that this member lacks.
+    pub joins: bool,
+    /// The meta layer controls the membership.
+    pub managed: bool,
+    /// This member never leads.
+    pub observer: bool,
+    /// The preferred first leader.
+    pub preferred: Option<PeerId>,
+}
+
+impl GroupSetup {
+    /// The settings for starting this server's member. `brings_state` means it has data that the
+    /// others lack.
+    pub fn of(
+        assigned: &RaftGroup,
+        storage: StorageType,
+        labels: &[(&str, &str)],
+        is_new: bool,
+        has_initial_state: bool,
+    ) -> Self {
+        let size = u32::try_from(assigned.peers.len()).unwrap_or(u32::MAX);
+        let preferred = match (&assigned.peers[..], &assigned.desired) {
+            ([alone], _) => alone,
+            (_, Some(desired)) => &desired.preferred,
+            (_, None) => &assigned.preferred,
+        };
+        let all_have_data = assigned
+            .desired
+            .as_ref()
+            .is_some_and(|desired| same(&desired.members, &assigned.peers));
+        Self {
+            name: assigned.name.clone(),
+            storage,
+            peers: PeerState { size, peers: assigned.ids(), extension: Extension::Undetermined },
+            labels: labels.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect(),
+            existed: !is_new,
+            maybe_lost: false,
+            joins: assigned.scale_up && !has_initial_state && !all_have_data,
+            managed: true,
+            observer: false,
+            preferred: PeerId::decode(preferred.as_bytes()),
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! The meta leader's part: it gathers the inputs of `plan`'s decisions, and proposes their changes.
+
+use super::Cluster;
+use crate::base::json;
+use crate::broker::service;
+use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::plan::desired::Report;
+use crate::jetstream::plan::migration::Asset;
+use crate::jetstream::plan::peers::{PeerCapacity, Peers};
+use crate::jetstream::plan::planner::Planner;
+use crate::jetstream::plan::table::{Change, Table};
+use crate::model::{StorageType, Time};
+use crate::raft::wire::{Batch, EntryKind, PeerId};
+
+impl Cluster {
+    /// On the leader, reads the table including uncommitted proposals.
+    ///
+    /// # Errors
+    /// When this server does not lead.
+    pub fn read_proposed_table<R>(&self, read: impl FnOnce(&Table) -> R) -> Result<R, ApiError> {
+        let meta = self.node.meta.lock();
+        let proposed = meta.proposed.as_ref().ok_or(errors::CLUSTER_NOT_LEADER)?;
+        Ok(read(&proposed.table))
+    }
+
+    /// On the leader, runs `decide` on the table including uncommitted proposals, and proposes the
+    /// changes it returns. Do not call it from within a delivery.
+    ///
+    /// # Errors
+    /// If `decide` fails, or this server no longer leads.
+    pub fn decide(
+        &self,
+        decide: impl FnOnce(&Table) -> Result<Vec<Change>, ApiError>,
+    ) -> Result<(), ApiError> {
+        let mut outcome = Err(errors::CLUSTER_NOT_LEADER);
+        service::publish(&self.ctx.hub, self.node.endpoint(), |posts| {
+            let mut meta = self.node.meta.lock();
+            let (Some(proposed), Some(group)) = (&mut meta.proposed, self.node.meta_group()) else {
+                return;
+            };
+            outcome = decide(&proposed.table).and_then(|changes| {
+                let (changes, unanswered) =
+                    self.planner().for_legacy_servers(&proposed.table, changes);
+                for update in unanswered {
+                    let assets = self.assets.clone();
+                    self.ctx
+                        .tasks
+                        .spawn_abortable(async move { assets.respond_for_leader(&update).await });
+                }
+                for change in changes {
+                    proposed.table.check_size(&change)?;
+                    let entry = change.encode();
+                    // An entry that nobody can read would stop all servers.
+                    Change::decode(&entry).map_err(|_| errors::BAD_REQUEST)?;
+                    let batch = Batch::of(EntryKind::Normal, &entry);
+                    let index = group.propose(proposed.term, batch, posts);
+                    let index = index.map_err(|_| errors::CLUSTER_NOT_LEADER)?;
+                    proposed.own.insert(index);
+                    proposed.table.apply(&change);
+                }
+                Ok(())
+            });
+        });
+        outcome
+    }
+
+    /// As [`Cluster::decide`], with a slow `check` of what `read` takes from the table. All accounts
+    /// need the table's lock, so the check runs without it, and again if its input has changed.
+    ///
+    /// # Errors
+    /// If a step fails, or this server no longer leads.
+    pub fn check_and_decide<Read: PartialEq, Checked>(
+        &self,
+        read: impl Fn(&Table) -> Result<Read, ApiError>,
+        check: impl Fn(&Read) -> Result<Checked, ApiError>,
+        decide: impl Fn(&Table, Checked) -> Result<Vec<Change>, ApiError>,
+    ) -> Result<(), ApiError> {
+        loop {
+            let input = self.read_proposed_table(&read)??;
+            let checked = check(&input)?;
+            let mut is_current = false;
+            self.decide(|table| {
+                is_current = read(table)? == input;
+                if is_current { decide(table, checked) } else { Ok(Vec::new()) }
+            })?;
+            if is_current {
+                return Ok(());
+            }
+        }
+    }
+
+    /// As [`Cluster::decide`], for changes that no client waits for and that the next leader would
+    /// make, too.
+    pub(super) fn propose(&self, changes: impl FnOnce(&Table) -> Vec<Change>) {
+        let _ = self.decide(|table| Ok(changes(table)));
+    }
+
+    /// Takes the report of a group's leader. Not to be called from within a delivery.
+    pub(super) fn reconcile(&self, message: &[u8]) {
+        let Ok(asset) = json::from_slice::<Asset>(message) else { return };
+        let Ok(report @ Report { term: 1.., .. }) = json::from_slice(message) else { return };
+        self.plan(|planner, table| planner.reconcile(table, &asset, &report));
+    }
+
+    /// Moves all streams off a server.
+    pub fn evacuate(&self, peer: &str) {
+        self.plan(|planner, table| planner.evacuate(table, peer));
+    }
+
+    /// Replaces peers that have left the meta group, and fills groups that lack peers. A new leader
+    /// does so too, since the last one may have ended half way.
+    pub(super) fn heal(&self) {
+        let Some(group) = self.node.meta_group() else { return };
+        // A removal that is not committed may still be undone, and this runs again when it is
+        // committed.
+        let changing = group.status().changing;
+        let members: Vec<_> =
+            group.peers().into_iter().chain(changing).map(|id| id.to_string()).collect();
+        self.plan(|planner, table| planner.heal(table, &members));
+    }
+
+    /// Proposes the changes of a decision, and logs its warnings.
+    pub(super) fn plan(&self, decide: impl FnOnce(&Planner, &Table) -> Vec<Change>) {
+        self.propose(|table| {
+            let planner = self.planner();
+            let changes = decide(&planner, table);
+            for warning in planner.warnings.take() {
+                self.ctx.hub.log.warn(format_args!("{warning}"));
+            }
+            changes
+        });
+    }
+
+    /// The current inputs of a decision.
+    pub fn planner(&self) -> Planner {
+        let node = &self.node;
+        let capacity = self.capacity();
+        node.update_peers(|peers| peers.set_capacity(node.id, capacity));
+        let (peers, group) = (node.peers(), node.meta_group());
+        let members = group.map(|group| group.peers()).unwrap_or_default();
+        let mut known = members.clone();
+        known.extend(peers.ids().filter(|id| !members.contains(id)));
+        let responsive = group.map(|group| group.responsive_peers(&known)).unwrap_or_default();
+        let is_unreachable =
+            |id: &PeerId| !responsive.contains(id) || self.lacks_route(&peers, *id);
+        Planner {
+            unreachable: members.iter().copied().filter(is_unreachable).collect(),
+            peers,
+            members,
+            responsive,
+            leader: group.and_then(|group| group.leader()),
+            ha_assets_max: self.ctx.options.load().limits.max_ha_assets,
+            unique_tag: self.unique_tag.clone(),
+            now: Time::from_unix_ns(self.ctx.now_ns()),
+            seeds: self.ctx.hub.rng().into(),
+            warnings: Vec::new().into(),
+        }
+    }
+
+    /// Whether the route to a server of this cluster has closed. A route's subscriptions end with
+    /// it, and every server has one for its statistics.
+    fn lacks_route(&self, peers: &Peers, id: PeerId) -> bool {
+        let own = self.ctx.cluster_name();
+        let peer = peers.get(id).filter(|peer| id != self.node.id && peer.cluster == own);
+        peer.zip(self.ctx.system.as_ref()).is_some_and(|(peer, system)| {
+            let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", peer.id);
+            !system.sublist.has_interest(subject.as_bytes())
+        })
+    }
+
+    /// This server's storage limits and usage.
+    fn capacity(&self) -> PeerCapacity {
+        let (options, usage) = (self.ctx.options.load(), &self.ctx.usage);
+        PeerCapacity {
+            max: (options.max_memory, options.max_store),
+            used: (usage.get(StorageType::Memory), usage.get(StorageType::File)),
+        }
+    }
+}

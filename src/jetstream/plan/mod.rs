@@ -1,0 +1,41 @@
+//! Decisions as functions of their inputs: nothing here takes a lock, reads a clock or does I/O.
+//!
+//! | module | owns |
+//! | --- | --- |
+//! | [`assignment`] | stream and consumer assignments, in upstream's JSON |
+//! | [`bounds`] | the sizes of configurations |
+//! | [`consumer_config`] | defaults and checks of a consumer's configuration |
+//! | [`desired`] | the target of a move or scaling |
+//! | [`identity`] | what tells a stream or consumer from its successor of the same name |
+//! | [`legacy`] | moves and scaling among servers before 2.15 |
+//! | [`lifecycle`] | from when on this server carries out the table |
+//! | [`meta_state`] | the table, with the leader's proposals |
+//! | [`migration`] | the next step of a group's leader in a move or scaling |
+//! | [`moves`] | requests to move and scale streams |
+//! | [`offline`] | streams that this server cannot run |
+//! | [`peers`] | known servers, with their limits and usage |
+//! | [`placement`] | which servers get a stream |
+//! | [`planner`] | the inputs of the meta leader's decisions |
+//! | [`reconcile`] | the meta leader's part in a move or scaling |
+//! | [`stream_config`] | defaults and checks of a stream's configuration |
+//! | [`table`] | the table of all assignments |
+//! | [`table_size`] | the limits of its size |
+
+pub mod assignment;
+pub mod bounds;
+pub mod consumer_config;
+pub mod desired;
+pub mod identity;
+pub mod legacy;
+pub mod lifecycle;
+pub mod meta_state;
+pub mod migration;
+pub mod moves;
+pub mod offline;
+pub mod peers;
+pub mod placement;
+pub mod planner;
+pub mod reconcile;
+pub mod stream_config;
+pub mod table;
+pub mod table_size;

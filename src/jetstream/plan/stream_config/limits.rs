@@ -1,0 +1,101 @@
+//! Checks a stream against the limits of the server and the account.
+
+use super::{Setting, invalid};
+use crate::config::accounts::AccountJetStream;
+use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::reservations::Capacity;
+use crate::jetstream::usage::tier_of;
+use crate::model::{StorageType, StreamConfig};
+use crate::store::stream::seq_max;
+
+/// Checks that a store can begin at `first_seq`, as that of each new replica does.
+pub(super) fn check_first_seq(config: &StreamConfig) -> Result<(), ApiError> {
+    let last = seq_max(config.storage);
+    match config.first_seq > last {
+        true => {
+            Err(invalid(format_args!("first sequence can be at most {last} with this storage")))
+        }
+        false => Ok(()),
+    }
+}
+
+/// Checks `max_bytes` against the account's rules for it.
+pub(super) fn check_max_bytes(
+    config: &StreamConfig,
+    account: &AccountJetStream,
+) -> Result<(), ApiError> {
+    let account = account.tier(config.num_replicas).ok_or(errors::NO_LIMITS)?;
+    let limit = match config.storage {
+        StorageType::File => account.store_max_stream_bytes,
+        StorageType::Memory => account.memory_max_stream_bytes,
+    };
+    if account.max_bytes_required && config.max_bytes <= 0 {
+        return Err(errors::STREAM_MAX_BYTES_REQUIRED);
+    }
+    match limit > 0 && config.max_bytes > limit {
+        true => Err(errors::STREAM_MAX_STREAM_BYTES_EXCEEDED),
+        false => Ok(()),
+    }
+}
+
+/// The other streams that count against the same limits as this one.
+fn competing_streams<'a>(
+    config: &'a StreamConfig,
+    setting: &'a Setting<'_>,
+) -> impl Iterator<Item = &'a StreamConfig> {
+    let others =
+        setting.streams.iter().map(|other| &**other).filter(|other| other.name != config.name);
+    others.filter(|other| setting.account.tiers.is_empty() || tier_of(other) == tier_of(config))
+}
+
+/// Checks a stream's reservation and `max_consumers` against account and server. `old` is the
+/// configuration before an update.
+///
+/// # Errors
+/// If a limit would be exceeded.
+pub fn check_capacity(
+    config: &StreamConfig,
+    old: Option<&StreamConfig>,
+    setting: &Setting<'_>,
+) -> Result<(), ApiError> {
+    let account = setting.account.tier(config.num_replicas).ok_or(errors::NO_LIMITS)?;
+    // Without tiers, every replica counts.
+    let footprint = |config: &StreamConfig| {
+        let copies = if setting.account.tiers.is_empty() { config.num_replicas.max(1) } else { 1 };
+        config.max_bytes.max(0).saturating_mul(copies)
+    };
+    if account.max_consumers > 0 && config.max_consumers > account.max_consumers {
+        return Err(errors::MAXIMUM_CONSUMERS_LIMIT);
+    }
+    let (total, server, error) = match config.storage {
+        StorageType::File => {
+            (account.max_store, setting.capacities.file, errors::STORAGE_RESOURCES_EXCEEDED)
+        }
+        StorageType::Memory => {
+            (account.max_memory, setting.capacities.memory, errors::MEMORY_RESOURCES_EXCEEDED)
+        }
+    };
+    let others = competing_streams(config, setting).filter(|other| other.storage == config.storage);
+    let reserved = others.fold(0i64, |sum, other| sum.saturating_add(footprint(other)));
+    // A new stream without `max_bytes` needs at least one free byte.
+    let least = if old.is_none() { 1 } else { 0 };
+    let more = config.max_bytes.max(0) - old.map_or(0, |old| old.max_bytes.max(0));
+    let fits = Capacity { total, reserved }.fits(footprint(config).max(least));
+    match fits && server.fits(more.max(least)) {
+        true => Ok(()),
+        false => Err(error),
+    }
+}
+
+/// Whether an account may have one more stream.
+///
+/// # Errors
+/// If the account has reached its limit of streams.
+pub fn check_streams(config: &StreamConfig, setting: &Setting<'_>) -> Result<(), ApiError> {
+    let account = setting.account.tier(config.num_replicas).ok_or(errors::NO_LIMITS)?;
+    let others = competing_streams(config, setting).count();
+    match usize::try_from(account.max_streams) {
+        Ok(limit @ 1..) if others >= limit => Err(errors::MAXIMUM_STREAMS_LIMIT),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,112 @@
+//! The streams of one account.
+
+use super::Stream;
+use super::transfers::Transfers;
+use crate::base::lock::{Mutex, Rank};
+use crate::config::accounts::AccountJetStream;
+use crate::jetstream::common::account::AccountContext;
+use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::events::Action;
+use crate::jetstream::group::Node;
+use crate::jetstream::plan::offline::Offline;
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::sync::{Arc, Weak};
+
+/// JetStream of one account: its streams, and through `Deref` what they share.
+#[derive(Debug)]
+pub struct JsAccount {
+    shared: AccountContext,
+    /// Never upgrades on a standalone server.
+    node: Weak<Node>,
+    /// Restores and snapshots that are under way.
+    pub transfers: Transfers,
+    pub(in crate::jetstream) streams: Mutex<BTreeMap<String, Arc<Stream>>>,
+    pub(in crate::jetstream) offline: Mutex<BTreeMap<String, Offline>>,
+}
+
+impl Deref for JsAccount {
+    type Target = AccountContext;
+
+    fn deref(&self) -> &AccountContext {
+        &self.shared
+    }
+}
+
+impl JsAccount {
+    /// JetStream of an account that has no streams yet.
+    pub fn new(shared: AccountContext, node: Option<&Arc<Node>>) -> Arc<Self> {
+        Arc::new(Self {
+            shared,
+            node: node.map(Arc::downgrade).unwrap_or_default(),
+            transfers: Transfers::default(),
+            streams: Mutex::new(Rank::Streams, BTreeMap::new()),
+            offline: Mutex::new(Rank::Leaf, BTreeMap::new()),
+        })
+    }
+
+    /// This server in its cluster, if it is in one.
+    pub fn node(&self) -> Option<Arc<Node>> {
+        self.node.upgrade()
+    }
+
+    /// Replaces the account's limits.
+    pub fn set_limits(&self, limits: AccountJetStream) {
+        self.limits.store(Arc::new(limits));
+        if let Some(node) = self.node() {
+            node.route_traffic(self);
+        }
+    }
+
+    /// Unsubscribes and stops all streams, which persist their state. Blocks.
+    pub(in crate::jetstream) fn stop(&self) {
+        for sub in self.endpoint().take_subs(true) {
+            self.account.sublist.remove(&sub);
+            sub.close();
+        }
+        let streams = std::mem::take(&mut *self.streams.lock());
+        streams.into_values().for_each(|stream| stream.stop());
+    }
+
+    /// The stream of that name.
+    pub fn stream(&self, name: &str) -> Result<Arc<Stream>, ApiError> {
+        let stream = self.streams.lock().get(name).cloned();
+        stream.ok_or_else(|| match self.offline.lock().get(name) {
+            Some(offline) => errors::stream_offline_reason(&offline.reason),
+            None => errors::STREAM_NOT_FOUND,
+        })
+    }
+
+    /// All streams by name.
+    pub fn streams(&self) -> Vec<Arc<Stream>> {
+        self.streams.lock().values().cloned().collect()
+    }
+
+    /// Deletes a stream with its messages and consumers. Blocks.
+    ///
+    /// # Errors
+    /// If the stream does not exist, or on an I/O error.
+    pub fn delete_stream(&self, name: &str) -> Result<(), ApiError> {
+        if self.offline.lock().remove(name).is_some() {
+            return match self.ctx.hub.env.fs().remove_dir_all(&self.dir().join(name)) {
+                Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(errors::stream_delete(e)),
+                _ => Ok(()),
+            };
+        }
+        let stream = self.streams.lock().remove(name).ok_or(errors::STREAM_NOT_FOUND)?;
+        let leads = stream.leads();
+        if leads {
+            stream.release_origins();
+        }
+        let consumers = stream.all_attached().into_iter().filter(|consumer| consumer.leads());
+        let consumers: Vec<_> = consumers.map(|consumer| consumer.name().to_owned()).collect();
+        stream.delete()?;
+        consumers
+            .iter()
+            .for_each(|consumer| stream.publish_consumer_advisory(consumer, Action::Delete));
+        if leads {
+            self.publish_stream_advisory(name, Action::Delete);
+        }
+        Ok(())
+    }
+}

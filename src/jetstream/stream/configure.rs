@@ -1,0 +1,131 @@
+//! Checks and updates the configurations of the streams of an account.
+
+use super::{JsAccount, Stream};
+use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::events::Action;
+use crate::jetstream::metadata;
+use crate::jetstream::plan::offline::Offline;
+use crate::jetstream::plan::stream_config::{self, Setting};
+use crate::jetstream::reservations::Capacities;
+use crate::model::StreamConfig;
+use std::path::Path;
+use std::sync::Arc;
+
+/// A leading dot marks a stream that a server had begun to create, restore or delete.
+pub(in crate::jetstream) fn is_leftover(dir: &Path) -> bool {
+    dir.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
+}
+
+impl JsAccount {
+    /// Removes the unfinished stream folders that a crash left. Blocks.
+    pub(in crate::jetstream) fn remove_leftovers(&self) {
+        let (fs, log) = (self.ctx.hub.env.fs(), &self.ctx.hub.log);
+        for dir in fs.read_dir(&self.dir()).unwrap_or_default() {
+            if is_leftover(&dir)
+                && let Err(e) = fs.remove_dir_all(&dir)
+            {
+                log.warn(format_args!("{} cannot be removed: {e}", dir.display()));
+            }
+        }
+    }
+
+    /// Streams on disk that this server cannot run, by name.
+    pub fn offline(&self) -> Vec<Offline> {
+        self.offline.lock().values().cloned().collect()
+    }
+
+    /// The stream of that name, if this server cannot run it.
+    pub(in crate::jetstream) fn offline_stream(&self, name: &str) -> Option<Offline> {
+        self.offline.lock().get(name).cloned()
+    }
+
+    /// Validates a stream configuration against the account's current streams and limits.
+    pub(in crate::jetstream) fn check<T>(
+        &self,
+        pedantic: bool,
+        check: impl FnOnce(&Setting<'_>) -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
+        let mut streams: Vec<_> = self.streams().iter().map(|stream| stream.config()).collect();
+        streams.extend(self.offline().into_iter().map(|offline| offline.config));
+        streams.sort_by(|a, b| a.name.cmp(&b.name));
+        self.check_among(&streams, pedantic, check)
+    }
+
+    /// Checks that a new stream also fits into the limits beside those that are being restored.
+    pub(in crate::jetstream) fn check_beside_restores(
+        &self,
+        new: &StreamConfig,
+    ) -> Result<(), ApiError> {
+        let mut streams = self.transfers.restoring();
+        if streams.is_empty() {
+            return Ok(());
+        }
+        streams.extend(self.streams().iter().map(|stream| stream.config()));
+        streams.sort_by(|a, b| a.name.cmp(&b.name));
+        streams.dedup_by(|a, b| a.name == b.name);
+        self.check_among(&streams, false, |setting| {
+            stream_config::check_streams(new, setting)?;
+            stream_config::check_capacity(new, None, setting)
+        })
+    }
+
+    /// Like [`JsAccount::check`], against the given streams, sorted by name.
+    ///
+    /// # Errors
+    /// If `check` fails.
+    pub(in crate::jetstream) fn check_among<T>(
+        &self,
+        streams: &[Arc<StreamConfig>],
+        pedantic: bool,
+        check: impl FnOnce(&Setting<'_>) -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
+        let (limits, options) = (self.limits.load(), self.ctx.options.load());
+        let clustered = self.ctx.is_clustered();
+        if !clustered && limits.tier(1).is_none() {
+            return Err(errors::NO_LIMITS);
+        }
+        // In a cluster, capacity is checked on the servers that get the stream.
+        let capacities = match clustered {
+            true => Capacities::UNLIMITED,
+            false => self.ctx.reservations.capacities(&options),
+        };
+        let (server, account) = (&options.limits, &**limits);
+        check(&Setting { server, account, streams, capacities, pedantic, clustered })
+    }
+
+    /// Changes the configuration of the stream `name`. Blocks.
+    ///
+    /// # Errors
+    /// If the configuration is invalid, the change is not allowed, or the stream does not exist.
+    pub fn update_stream(
+        &self,
+        name: &str,
+        config: StreamConfig,
+        pedantic: bool,
+    ) -> Result<Arc<Stream>, ApiError> {
+        let mut config = self.check(pedantic, |setting| stream_config::check(config, setting))?;
+        if config.name != name {
+            return Err(errors::STREAM_MISMATCH);
+        }
+        let stream = self.stream(name)?;
+        metadata::set_stream_level(&mut config);
+        let old = stream.config();
+        let new =
+            self.check(pedantic, |setting| stream_config::check_update(&old, config, setting))?;
+        stream.update(new)?;
+        self.publish_stream_advisory(name, Action::Modify);
+        Ok(stream)
+    }
+
+    /// The configuration for a stream that is to be restored.
+    ///
+    /// # Errors
+    /// If the configuration is invalid here, or the stream exists.
+    pub fn check_restore(&self, config: StreamConfig) -> Result<StreamConfig, ApiError> {
+        if self.stream(&config.name).is_ok() {
+            return Err(errors::STREAM_NAME_EXIST_RESTORE_FAILED);
+        }
+        let config = self.check(false, |setting| stream_config::check_restore(config, setting))?;
+        self.check_beside_restores(&config).map(|()| config)
+    }
+}
