@@ -167,7 +167,7 @@ fn the_kind_of_a_connection_decides_only_in_its_room() {
 }
 
 /// Everything of ours that is compiled.
-const ALL: [&str; 6] = ["src", "tests", "conformance", "benches", "examples", "fuzz"];
+const ALL: [&str; 7] = ["src", "tests", "sim", "conformance", "benches", "examples", "fuzz"];
 
 /// A file of Rust, named from the root of the repository.
 struct Source {

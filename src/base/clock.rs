@@ -1,5 +1,6 @@
 //! Wall and monotonic time.
 
+use super::sim::Process;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -33,6 +34,8 @@ struct Inner {
     virtual_wall_ns: Option<AtomicI64>,
     /// See [`OFFSET_FILE`].
     offset_file: Option<PathBuf>,
+    /// The process of a simulated world whose host has the time, instead of the runtime.
+    process: Option<Process>,
 }
 
 /// For fault tests, this variable names a file with seconds to add to the machine's wall clock. A
@@ -56,27 +59,40 @@ impl Clock {
             origin: tokio::time::Instant::now(),
             virtual_wall_ns: None,
             offset_file: std::env::var_os(OFFSET_FILE).map(PathBuf::from),
+            process: None,
         }))
     }
 
     /// A clock that follows the paused time of the current runtime.
     pub fn simulated() -> Self {
+        Self::virtual_in(None)
+    }
+
+    /// The clock of a process in a simulated world, or else of the current runtime.
+    pub(super) fn virtual_in(process: Option<Process>) -> Self {
         Self(Arc::new(Inner {
             origin: tokio::time::Instant::now(),
             virtual_wall_ns: Some(AtomicI64::new(VIRTUAL_EPOCH_NS)),
             offset_file: None,
+            process,
         }))
     }
 
     /// The current monotonic time.
     pub fn now(&self) -> Mono {
-        Mono(u64::try_from(self.0.origin.elapsed().as_nanos()).unwrap_or(u64::MAX))
+        match &self.0.process {
+            None => Mono(u64::try_from(self.0.origin.elapsed().as_nanos()).unwrap_or(u64::MAX)),
+            Some(process) => process.now(),
+        }
     }
 
     /// The current wall time, nanoseconds since the Unix epoch.
     pub fn wall_ns(&self) -> i64 {
         match &self.0.virtual_wall_ns {
-            Some(base) => base.load(Ordering::Relaxed).saturating_add_unsigned(self.now().0),
+            Some(base) => match &self.0.process {
+                None => base.load(Ordering::Relaxed).saturating_add_unsigned(self.now().0),
+                Some(process) => base.load(Ordering::Relaxed) + process.host().wall_ns(),
+            },
             None => std::time::SystemTime::now()
                 .duration_since(std::time::UNIX_EPOCH)
                 .map_or(0, |d| i64::try_from(d.as_nanos()).unwrap_or(i64::MAX))
@@ -94,16 +110,25 @@ impl Clock {
 
     /// Completes at `when`.
     pub async fn sleep_until(&self, when: Mono) {
-        tokio::time::sleep_until(self.0.origin + Duration::from_nanos(when.0)).await;
+        match &self.0.process {
+            None => tokio::time::sleep_until(self.0.origin + Duration::from_nanos(when.0)).await,
+            Some(process) => process.sleep_until(when).await,
+        }
     }
 
     /// Completes after `d`.
     pub async fn sleep(&self, d: Duration) {
-        tokio::time::sleep(d).await;
+        match &self.0.process {
+            None => tokio::time::sleep(d).await,
+            Some(process) => process.sleep(d).await,
+        }
     }
 
     /// Runs `f` for at most `d`; returns `None` if the time is over.
     pub async fn timeout<F: Future>(&self, d: Duration, f: F) -> Option<F::Output> {
-        tokio::time::timeout(d, f).await.ok()
+        match &self.0.process {
+            None => tokio::time::timeout(d, f).await.ok(),
+            Some(process) => process.sleep(d).limit(Box::pin(f)).await,
+        }
     }
 }

@@ -7,6 +7,7 @@ use super::net::Net;
 use super::sampler::Sampler;
 use super::secret::Secret;
 use super::signals::SignalMask;
+use super::sim::Process;
 use super::{Clock, Rng};
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -66,18 +67,24 @@ impl Env {
 
     /// Like [`Env::simulated`], with environment variables.
     pub fn simulated_with_vars(seed: u64, vars: BTreeMap<String, String>) -> Self {
-        Self::simulation(seed, Arc::new(MemFs::default()), vars)
+        Self::simulation(seed, Arc::new(MemFs::default()), vars, Net::mem())
     }
 
     /// Like [`Env::simulated`], with the given file system.
     pub fn simulated_on(seed: u64, fs: Arc<dyn Fs>) -> Self {
-        Self::simulation(seed, fs, BTreeMap::new())
+        Self::simulation(seed, fs, BTreeMap::new(), Net::mem())
     }
 
-    fn simulation(seed: u64, fs: Arc<dyn Fs>, vars: BTreeMap<String, String>) -> Self {
+    /// The machine of a process in a simulated world. Its number of cores is fixed.
+    pub(super) fn of_process(process: &Process, fs: Arc<dyn Fs>, seed: u64) -> Self {
+        let vars = [("GOMAXPROCS".to_owned(), "4".to_owned())].into();
+        Self::simulation(seed, fs, vars, Net::Sim(process.clone()))
+    }
+
+    fn simulation(seed: u64, fs: Arc<dyn Fs>, vars: BTreeMap<String, String>, net: Net) -> Self {
         let inner = Inner {
-            clock: Clock::simulated(),
-            net: Net::mem(),
+            clock: Clock::virtual_in(net.process().cloned()),
+            net,
             fs: fs.clone(),
             sampler: OnceLock::new(),
             signal_mask: OnceLock::new(),
@@ -132,6 +139,17 @@ impl Env {
 
     pub(super) fn is_simulated(&self) -> bool {
         self.inner.simulated.is_some()
+    }
+
+    fn process(&self) -> Option<&Process> {
+        self.inner.net.process()
+    }
+
+    /// Whether to take a path that is legal but rare, such as an early snapshot. Never true outside
+    /// of a simulated world, where each seed picks some of the points.
+    #[inline]
+    pub fn buggify(&self, point: &'static str) -> bool {
+        self.process().is_some_and(|process| process.world().buggify(point))
     }
 
     /// The clock.
@@ -254,6 +272,7 @@ impl Env {
     /// Blocks this thread for `duration`. A simulated machine's time does not pass meanwhile, so it
     /// blocks for a millisecond at most, which keeps a thread that polls from spinning.
     pub fn pause(&self, duration: Duration) {
+        assert!(self.process().is_none(), "a task of a simulated world blocks its only thread");
         let longest = self.inner.simulated.as_ref().map_or(duration, |_| Duration::from_millis(1));
         std::thread::sleep(duration.min(longest));
     }
@@ -267,8 +286,12 @@ impl Env {
         called.unwrap_or_else(|| "nats-server".to_owned())
     }
 
-    /// Writes all of `bytes` to standard error. A simulated machine has none and drops them.
+    /// Writes all of `bytes` to standard error. A simulated machine drops them, or adds them to
+    /// its world's log.
     pub fn write_stderr(&self, bytes: &[u8]) -> std::io::Result<()> {
+        if let Some(process) = self.process() {
+            process.write_stderr(bytes);
+        }
         match self.inner.simulated {
             Some(_) => Ok(()),
             None => std::io::stderr().lock().write_all(bytes),
@@ -296,7 +319,8 @@ impl Env {
     /// All addresses of this machine, interface by interface.
     pub fn addresses(&self) -> Vec<IpAddr> {
         if self.inner.simulated.is_some() {
-            return vec![IpAddr::from([127, 0, 0, 1])];
+            let own = self.process().map(|process| process.host().address());
+            return vec![own.unwrap_or(IpAddr::from([127, 0, 0, 1]))];
         }
         let mut interfaces = if_addrs::get_if_addrs().unwrap_or_default();
         interfaces.sort_by_key(|interface| interface.index);

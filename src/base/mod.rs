@@ -26,6 +26,7 @@ pub mod sampler;
 pub mod secret;
 pub mod share;
 pub mod signals;
+pub mod sim;
 pub mod tasks;
 pub mod text;
 pub mod turns;

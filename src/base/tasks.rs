@@ -6,7 +6,7 @@
 //! Tasks reach tokio as trait objects, since it compiles its task machinery anew for each type.
 
 use super::container::cores;
-use super::{Env, long_step};
+use super::{Env, long_step, sim};
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
@@ -16,7 +16,7 @@ use std::sync::mpsc::{self, Sender};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 
 /// A worker checks for I/O events after this many task polls.
@@ -39,12 +39,12 @@ pub fn runtime(env: &Env) -> std::io::Result<tokio::runtime::Runtime> {
 
 /// Number of threads that serve the network on the current runtime.
 pub fn workers() -> usize {
-    Handle::current().metrics().num_workers()
+    Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers())
 }
 
 /// Number of unfinished tasks on the current runtime.
 pub fn alive() -> usize {
-    Handle::current().metrics().num_alive_tasks()
+    Handle::try_current().map_or(0, |runtime| runtime.metrics().num_alive_tasks())
 }
 
 /// Runs `task`; returns whether it panicked.
@@ -94,6 +94,12 @@ struct Inner {
 /// The result of blocking work.
 type Output = Box<dyn Any + Send>;
 
+/// Blocking work that has been started.
+enum Started {
+    Thread(JoinHandle<Output>),
+    Simulated(oneshot::Receiver<Output>),
+}
+
 type Job = Box<dyn FnOnce() + Send>;
 
 /// A thread outside the shared pool that waits for its work. It ends if this is dropped.
@@ -135,6 +141,15 @@ struct Counted {
     task: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
+impl Counted {
+    fn start(self) {
+        match sim::current() {
+            None => drop(tokio::spawn(self)),
+            Some(process) => process.spawn(self),
+        }
+    }
+}
+
 impl Future for Counted {
     type Output = ();
 
@@ -155,7 +170,7 @@ impl TaskScope {
         F: Future<Output = ()> + Send + 'static,
     {
         self.0.live.fetch_add(1, Ordering::AcqRel);
-        tokio::spawn(Counted { _live: Live(self.0.clone()), task: Box::pin(task) });
+        Counted { _live: Live(self.0.clone()), task: Box::pin(task) }.start();
     }
 
     /// Runs `task` until it ends or the scope is cancelled.
@@ -184,7 +199,10 @@ impl TaskScope {
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
-        let result = self.start_blocking(Box::new(|| Box::new(work()))).await.ok()?;
+        let result = match self.start_blocking(Box::new(|| Box::new(work()))) {
+            Started::Thread(thread) => thread.await.ok()?,
+            Started::Simulated(job) => job.await.ok()?,
+        };
         result.downcast().ok().map(|result| *result)
     }
 
@@ -216,13 +234,17 @@ impl TaskScope {
         started.then_some(OwnThread(Runner::Thread(sender)))
     }
 
-    fn start_blocking(&self, work: Box<dyn FnOnce() -> Output + Send>) -> JoinHandle<Output> {
+    fn start_blocking(&self, work: Box<dyn FnOnce() -> Output + Send>) -> Started {
         self.0.live.fetch_add(1, Ordering::AcqRel);
         let live = Live(self.0.clone());
-        tokio::task::spawn_blocking(move || {
+        let job = move || {
             let _live = live;
             work()
-        })
+        };
+        match sim::current() {
+            None => Started::Thread(tokio::task::spawn_blocking(job)),
+            Some(process) => Started::Simulated(process.spawn_job(job)),
+        }
     }
 
     /// Whether the scope was cancelled.

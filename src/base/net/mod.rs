@@ -11,6 +11,7 @@ mod tcp;
 pub use mem::MemNet;
 pub use outlet::{Collector, Outlet};
 
+use super::sim::{Process, SimListener, SimStream};
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::task::{Context, Poll};
@@ -22,6 +23,8 @@ pub enum Net {
     Os,
     /// Pipes within this process.
     Mem(MemNet),
+    /// The network of a simulated world, as this process sees it.
+    Sim(Process),
 }
 
 /// A connected byte stream.
@@ -31,6 +34,8 @@ pub enum Stream {
     Tcp(tcp::TcpStream),
     /// In memory.
     Mem(mem::MemStream),
+    /// Between simulated hosts.
+    Sim(Box<SimStream>),
     /// No stream: internal clients receive their messages directly.
     None,
 }
@@ -42,6 +47,8 @@ pub enum Listener {
     Tcp(tcp::TcpListener),
     /// In memory.
     Mem(mem::MemListener),
+    /// On a simulated host.
+    Sim(SimListener),
 }
 
 impl Net {
@@ -55,12 +62,20 @@ impl Net {
         Self::Mem(MemNet::default())
     }
 
+    pub(super) fn process(&self) -> Option<&Process> {
+        match self {
+            Self::Sim(process) => Some(process),
+            Self::Os | Self::Mem(_) => None,
+        }
+    }
+
     /// Listens on `host:port`; port 0 picks a free one. For a name with several addresses, uses the
     /// first IPv4 address, if there is one.
     pub async fn listen(&self, host: &str, port: u16) -> io::Result<Listener> {
         match self {
             Self::Os => Ok(Listener::Tcp(tcp::TcpListener::bind(host, port).await?)),
             Self::Mem(net) => Ok(Listener::Mem(net.listen(port)?)),
+            Self::Sim(process) => Ok(Listener::Sim(process.listen(port)?)),
         }
     }
 
@@ -69,6 +84,7 @@ impl Net {
         match self {
             Self::Os => tcp::resolve(host, port).await,
             Self::Mem(_) => Ok(vec![SocketAddr::from(([127, 0, 0, 1], port))]),
+            Self::Sim(process) => Ok(vec![process.resolve(host, port)?]),
         }
     }
 
@@ -77,6 +93,7 @@ impl Net {
         match self {
             Self::Os => Ok(Stream::Tcp(tcp::TcpStream::connect(address).await?)),
             Self::Mem(net) => Ok(Stream::Mem(net.connect(address.port())?)),
+            Self::Sim(process) => Ok(Stream::Sim(Box::new(process.connect(address).await?))),
         }
     }
 
@@ -85,6 +102,7 @@ impl Net {
         match self {
             Self::Os => Ok(Stream::Tcp(tcp::TcpStream::connect((host, port)).await?)),
             Self::Mem(net) => Ok(Stream::Mem(net.connect(port)?)),
+            Self::Sim(process) => self.connect_to(process.resolve(host, port)?).await,
         }
     }
 }
@@ -94,7 +112,7 @@ impl Net {
     pub fn outlet(&self, to: &Collector) -> io::Result<Outlet> {
         match self {
             Self::Os => Outlet::connect(to),
-            Self::Mem(_) => Err(io::Error::from(io::ErrorKind::Unsupported)),
+            Self::Mem(_) | Self::Sim(_) => Err(io::Error::from(io::ErrorKind::Unsupported)),
         }
     }
 }
@@ -105,6 +123,10 @@ impl Listener {
         match self {
             Self::Tcp(l) => l.accept().await.map(|(s, a)| (Stream::Tcp(s), a)),
             Self::Mem(l) => l.accept().await.map(|(s, a)| (Stream::Mem(s), a)),
+            Self::Sim(l) => {
+                let (stream, address) = l.accept().await;
+                Ok((Stream::Sim(Box::new(stream)), address))
+            }
         }
     }
 
@@ -113,6 +135,7 @@ impl Listener {
         match self {
             Self::Tcp(l) => l.local_addr(),
             Self::Mem(l) => Ok(l.local_addr()),
+            Self::Sim(l) => Ok(l.local_addr()),
         }
     }
 }
@@ -130,6 +153,7 @@ impl Stream {
         match self {
             Self::Tcp(s) => s.poll_read(cx, buf),
             Self::Mem(s) => s.poll_read(cx, buf),
+            Self::Sim(s) => s.poll_read(cx, buf),
             Self::None => Poll::Ready(Ok(0)),
         }
     }
@@ -140,6 +164,7 @@ impl Stream {
         match self {
             Self::Tcp(s) => s.try_write(buf),
             Self::Mem(s) => s.try_write(buf),
+            Self::Sim(s) => s.try_write_vectored(&[IoSlice::new(buf)]),
             Self::None => Err(io::ErrorKind::NotConnected.into()),
         }
     }
@@ -150,6 +175,7 @@ impl Stream {
         match self {
             Self::Tcp(s) => s.try_write_vectored(bufs),
             Self::Mem(s) => s.try_write_vectored(bufs),
+            Self::Sim(s) => s.try_write_vectored(bufs),
             Self::None => Err(io::ErrorKind::NotConnected.into()),
         }
     }
@@ -159,6 +185,7 @@ impl Stream {
         match self {
             Self::Tcp(s) => s.writable().await,
             Self::Mem(s) => s.writable().await,
+            Self::Sim(s) => std::future::poll_fn(|cx| s.poll_writable(cx)).await,
             Self::None => Err(io::ErrorKind::NotConnected.into()),
         }
     }
@@ -168,6 +195,7 @@ impl Stream {
         match self {
             Self::Tcp(s) => s.poll_writable(cx),
             Self::Mem(s) => s.poll_writable(cx),
+            Self::Sim(s) => s.poll_writable(cx),
             Self::None => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
         }
     }
@@ -197,7 +225,7 @@ impl Stream {
         match self {
             Self::Tcp(s) => s.keep_alive(),
             // An in-process peer cannot vanish without closing its end.
-            Self::Mem(_) | Self::None => Ok(()),
+            Self::Mem(_) | Self::Sim(_) | Self::None => Ok(()),
         }
     }
 
@@ -205,6 +233,7 @@ impl Stream {
     pub fn peer_addr(&self) -> Option<SocketAddr> {
         match self {
             Self::Tcp(s) => s.peer_addr(),
+            Self::Sim(s) => Some(s.peer_addr()),
             Self::Mem(_) | Self::None => None,
         }
     }
@@ -214,6 +243,7 @@ impl Stream {
         match self {
             Self::Tcp(s) => s.shutdown(),
             Self::Mem(s) => s.shutdown(),
+            Self::Sim(s) => s.shutdown(),
             Self::None => {}
         }
     }

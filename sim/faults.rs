@@ -1,0 +1,267 @@
+//! Injects faults, and keeps them within the budget under which acknowledged data must survive: one
+//! server at a time loses data, and the next only after the cluster has been healthy again.
+
+use crate::context::{Checked, Phase, SECOND, Sim};
+use crate::node::Node;
+use crate::plan::Fault;
+use nats_server::base::fs::CrashFs;
+use nats_server::base::sim::Death;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A fault in progress.
+struct Injection {
+    sim: Rc<Sim>,
+    /// The index of its server.
+    at: usize,
+    time: Duration,
+    /// Faults that began before this time end.
+    relief: Rc<Cell<Duration>>,
+    began: Duration,
+}
+
+/// Injects faults until their phase ends.
+pub async fn inject(sim: Rc<Sim>) -> Checked {
+    let (plan, relief) = (&sim.plan, Rc::<Cell<Duration>>::default());
+    loop {
+        // Faults come in bursts, and one may begin just as the others end.
+        if !sim.one_in(3) {
+            sim.sleep(sim.up_to(plan.fault_pause)).await;
+            if sim.one_in(4) {
+                relief.set(sim.now());
+            }
+        }
+        if sim.phase.get() > Phase::Faults {
+            return Ok(());
+        }
+        let fault = *sim.pick(&plan.faults);
+        let faulty = sim.nodes.iter().filter(|node| node.is_faulty.get()).count();
+        let (fault, victims) = match fault {
+            Fault::Outage if faulty == 0 && !plan.in_memory => {
+                let kinds = [Fault::Kill, Fault::Stop, Fault::PowerCut];
+                (
+                    *sim.pick(&kinds[..if plan.sync_interval.is_none() { 3 } else { 2 }]),
+                    (0..plan.servers).collect(),
+                )
+            }
+            _ if faulty < plan.faulty_max && fault != Fault::Outage => (fault, vec![sim.victim()]),
+            _ => continue,
+        };
+        for at in victims {
+            if sim.nodes[at].is_faulty.get() || sim.loses_data(fault) && !sim.degrade(at) {
+                continue;
+            }
+            sim.nodes[at].is_faulty.set(true);
+            let (time, began) = (sim.up_to(plan.fault_time), sim.now());
+            let injection = Injection { sim: sim.clone(), at, time, relief: relief.clone(), began };
+            sim.spawn(async move |_| injection.run(fault).await);
+        }
+    }
+}
+
+/// Frees the budget whenever the cluster has been healthy for a while.
+pub async fn watch_recovery(sim: Rc<Sim>) -> Checked {
+    let mut healthy = 0;
+    loop {
+        sim.sleep(SECOND).await;
+        let is_calm = || sim.nodes.iter().all(|node| !node.is_faulty.get());
+        let is_healthy = sim.degraded.get().is_some() && is_calm() && sim.health().await.is_ok();
+        healthy = if is_healthy && is_calm() { healthy + 1 } else { 0 };
+        if healthy == 3 {
+            sim.note("the cluster has recovered");
+            sim.degraded.set(None);
+        }
+    }
+}
+
+impl Sim {
+    /// Any server, or one that has a part of the first stream.
+    fn victim(&self) -> usize {
+        let peers =
+            self.families().first().and_then(|family| family.origin().peers.borrow().clone());
+        let name = peers.as_ref().filter(|_| !self.one_in(3)).map(|peers| self.pick(peers));
+        let peer = self.nodes.iter().position(|node| name.is_some_and(|name| name == node.name()));
+        peer.unwrap_or_else(|| self.world.below(self.nodes.len() as u64) as usize)
+    }
+
+    pub fn loses_data(&self, fault: Fault) -> bool {
+        match fault {
+            Fault::Wipe | Fault::Damage => true,
+            Fault::PowerCut if self.plan.sync_interval.is_some() => true,
+            Fault::PowerCut | Fault::Kill | Fault::Stop | Fault::LameDuck | Fault::FullDisk => {
+                self.plan.in_memory
+            }
+            _ => false,
+        }
+    }
+
+    /// Takes the budget for a server, unless another one has it.
+    pub fn degrade(&self, at: usize) -> bool {
+        let is_free = self.degraded.get().is_none_or(|other| other == at);
+        if is_free {
+            self.degraded.set(Some(at));
+        }
+        is_free
+    }
+
+    /// Gives up the families that may have had their only copy on a server.
+    pub fn lose_data_of(&self, node: &Node) {
+        let families = self.families();
+        families.iter().filter(|it| it.depends_on(node.name())).for_each(|it| it.lose(self));
+    }
+
+    /// Whether this server keeps its fault while the others must serve.
+    pub fn is_left_out(&self, node: &Node) -> bool {
+        self.left_out.get().is_some_and(|at| self.nodes[at].name() == node.name())
+    }
+
+    /// Cuts the links between a server and all others.
+    pub fn isolate(&self, node: &Node) {
+        for other in self.nodes.iter().chain(&self.leaf).filter(|it| it.name() != node.name()) {
+            self.world.cut(&node.host, &other.host);
+            self.world.cut(&other.host, &node.host);
+        }
+    }
+}
+
+impl Injection {
+    fn node(&self) -> &Node {
+        &self.sim.nodes[self.at]
+    }
+
+    /// Waits until the fault is over.
+    async fn last(&self) {
+        let sim = &self.sim;
+        let is_over = || sim.phase.get() > Phase::Faults || self.relief.get() > self.began;
+        sim.sleep_unless(self.time, is_over).await;
+        sim.until(|| !sim.is_left_out(self.node())).await;
+    }
+
+    async fn run(self, fault: Fault) -> Checked {
+        let (sim, node) = (&self.sim, self.node());
+        sim.note(format_args!("{fault:?} on {} for {:.1?}", node.name(), self.time));
+        sim.world.count(name(fault));
+        match fault {
+            Fault::Pause | Fault::SlowDisk | Fault::Isolate | Fault::Partition => {
+                self.hold_back(fault).await
+            }
+            Fault::Reset => sim.world.reset_connections(&node.host),
+            Fault::ClockStep => {
+                node.host.step_wall(sim.world.below(120_000_000_000) as i64 - 60_000_000_000)
+            }
+            _ => {
+                self.end_process(fault).await?;
+                self.last().await;
+                // Streams may have been placed on the server meanwhile.
+                if sim.loses_data(fault) {
+                    sim.lose_data_of(node);
+                }
+                node.start(sim);
+            }
+        }
+        sim.note(format_args!("{fault:?} on {} is over", node.name()));
+        node.is_faulty.set(false);
+        Ok(())
+    }
+
+    async fn hold_back(&self, fault: Fault) {
+        let (sim, node) = (&self.sim, self.node());
+        let _hold = sim.hold();
+        match fault {
+            Fault::Pause => node.process().set_paused(true),
+            Fault::SlowDisk => node.host.set_sync_time(sim.up_to(SECOND / 2)),
+            Fault::Isolate => sim.isolate(node),
+            _ => {
+                let others: Vec<_> =
+                    sim.nodes.iter().filter(|it| it.name() != node.name()).collect();
+                for other in others.into_iter().chain(&sim.leaf) {
+                    for (from, to) in
+                        [(node, other), (other, node)].into_iter().filter(|_| sim.one_in(2))
+                    {
+                        sim.note(format_args!(
+                            "nothing goes from {} to {}",
+                            from.name(),
+                            to.name()
+                        ));
+                        sim.world.cut(&from.host, &to.host);
+                    }
+                }
+            }
+        }
+        self.last().await;
+        match fault {
+            Fault::Pause => node.process().set_paused(false),
+            Fault::SlowDisk => node.host.set_sync_time(sim.plan.sync_time),
+            _ => sim.world.heal(&node.host),
+        }
+    }
+
+    async fn end_process(&self, fault: Fault) -> Checked {
+        let (sim, node) = (&self.sim, self.node());
+        let process = node.process();
+        if fault == Fault::FullDisk {
+            // A server that cannot start would end the run.
+            sim.until(|| node.is_up()).await;
+            node.host.set_disk_full(true);
+            sim.sleep(sim.up_to(self.time)).await;
+        }
+        let death = if fault == Fault::PowerCut { Death::PowerCut } else { Death::Kill };
+        match fault {
+            Fault::Stop | Fault::LameDuck => node.stop(sim, fault == Fault::LameDuck).await?,
+            Fault::Damage | Fault::FullDisk if sim.one_in(2) => node.stop(sim, false).await?,
+            _ if sim.one_in(2) => {
+                process.die_after(sim.world.below(30), death);
+                sim.sleep_unless(2 * SECOND, || !process.is_alive()).await;
+            }
+            _ => {}
+        }
+        process.die(death);
+        node.host.set_disk_full(false);
+        if sim.loses_data(fault) {
+            sim.lose_data_of(node);
+            node.may_set_aside
+                .update(|may| may || matches!(fault, Fault::Damage | Fault::PowerCut));
+        }
+        match fault {
+            Fault::Wipe => node.host.replace_disk(CrashFs::default()),
+            Fault::Damage => self.damage(),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Flips a bit in one of the files that have checksums.
+    fn damage(&self) {
+        let (sim, disk) = (&self.sim, self.node().host.disk());
+        let mut files = disk.files();
+        files.retain(|(path, content)| {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            let is_checked = name.ends_with(".blk") || name.starts_with("snap.");
+            !content.is_empty() && (is_checked || name == "index.db" || name == "trust.idx")
+        });
+        if !files.is_empty() {
+            let (path, content) = sim.pick(&files);
+            let bit = sim.world.below(8 * content.len() as u64);
+            sim.note(format_args!("bit {bit} of {} flips", path.display()));
+            disk.flip_bit(path, bit).expect("the file has that bit");
+        }
+    }
+}
+
+fn name(fault: Fault) -> &'static str {
+    match fault {
+        Fault::Kill | Fault::Outage => "kill",
+        Fault::PowerCut => "power cut",
+        Fault::Stop => "stop",
+        Fault::LameDuck => "lame duck",
+        Fault::Pause => "pause",
+        Fault::Wipe => "wipe",
+        Fault::Damage => "damage",
+        Fault::FullDisk => "full disk",
+        Fault::SlowDisk => "slow disk",
+        Fault::Isolate | Fault::Partition => "partition",
+        Fault::Reset => "reset",
+        Fault::ClockStep => "clock step",
+    }
+}

@@ -1,0 +1,181 @@
+//! What a seed draws before its run begins. Each seed switches on only some of the faults and
+//! workloads, since a run with all of them seldom gets far with any.
+
+use nats_server::base::Rng;
+use nats_server::base::sim::{Delay, Settings};
+use std::time::Duration;
+
+/// Something that goes wrong for a while.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    Kill,
+    PowerCut,
+    Stop,
+    LameDuck,
+    Pause,
+    Wipe,
+    Damage,
+    FullDisk,
+    SlowDisk,
+    Isolate,
+    /// Any links are cut, also in one direction only.
+    Partition,
+    Reset,
+    ClockStep,
+    /// All servers end at once.
+    Outage,
+}
+
+/// Something that an operator does to a stream while clients use it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    StepDown,
+    Scale,
+    Move,
+    RecreateStream,
+    RecreateConsumer,
+}
+
+/// A stream, its clients, and a second stream that copies it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shape {
+    /// Keeps all messages, and has a consumer.
+    Log,
+    WorkQueue,
+    Interest,
+    /// Keeps the last message of each key.
+    KeyValue,
+    Mirrored,
+    Sourced,
+    /// A work queue whose only reader is a stream that sources it.
+    SourcedQueue,
+    /// A work queue that sources a log.
+    SourcingQueue,
+}
+
+/// An event that begins on a healthy cluster, and has a promise of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Drill {
+    HandOver,
+    Replace,
+    Blackout,
+    Rollback,
+    UnknownEntry,
+}
+
+#[derive(Clone, Debug)]
+pub struct Plan {
+    pub servers: usize,
+    pub has_leaf: bool,
+    /// `None` syncs before each acknowledgement.
+    pub sync_interval: Option<Duration>,
+    pub sync_time: Duration,
+    pub meta_compact: u64,
+    pub drift_ppm: u64,
+    pub in_memory: bool,
+    /// How many stream names are in use at a time.
+    pub names: usize,
+    pub shapes: Vec<Shape>,
+    /// The numbers of replicas that streams may have.
+    pub replicas: Vec<usize>,
+    pub changes: Vec<Change>,
+    /// The longest pauses between two messages of a publisher, two changes and two faults.
+    pub publish_pause: Duration,
+    pub change_pause: Duration,
+    pub fault_pause: Duration,
+    pub payload_max: u64,
+    pub faults: Vec<Fault>,
+    /// How many servers may have a fault at once, and for how long each.
+    pub faulty_max: usize,
+    pub fault_time: Duration,
+    /// How long faults are injected.
+    pub length: Duration,
+    pub drill: Option<Drill>,
+    pub world: Settings,
+    /// Whether the log tells what happens to each message.
+    pub logs_messages: bool,
+}
+
+fn pick<T: Copy>(rng: &mut Rng, options: &[T]) -> T {
+    options[rng.below(options.len() as u64) as usize]
+}
+
+/// At least one of the options.
+fn some<T: Copy>(rng: &mut Rng, options: &[T]) -> Vec<T> {
+    let (first, one_in) = (rng.below(options.len() as u64) as usize, 2 + rng.below(3));
+    let kept = options.iter().enumerate().filter(|(at, _)| *at == first || rng.below(one_in) == 0);
+    kept.map(|(_, option)| *option).collect()
+}
+
+fn millis(rng: &mut Rng, options: &[u64]) -> Duration {
+    Duration::from_millis(pick(rng, options))
+}
+
+fn delay(rng: &mut Rng, usual_micros: &[u64]) -> Delay {
+    Delay {
+        usual: Duration::from_micros(pick(rng, usual_micros)),
+        rare: millis(rng, &[2, 10, 40]),
+        rare_one_in: pick(rng, &[0, 20, 200]),
+    }
+}
+
+impl Plan {
+    pub fn draw(seed: u64) -> Self {
+        use {Change::*, Drill::*, Fault::*, Shape::*};
+        let rng = &mut Rng::from_seed(!seed);
+        let servers = pick(rng, &[1, 3, 3, 3, 3, 3, 3, 5, 5, 5]);
+        let faults = [
+            Kill, PowerCut, Stop, LameDuck, Pause, Wipe, Damage, FullDisk, SlowDisk, Isolate,
+            Partition, Reset, ClockStep, Outage,
+        ];
+        let shapes =
+            [Log, WorkQueue, Interest, KeyValue, Mirrored, Sourced, SourcedQueue, SourcingQueue];
+        let replicas: &[usize] = pick(rng, &[&[3][..], &[1, 3], &[1, 3], &[1, 3, 3, 5]]);
+        let mut plan = Self {
+            servers,
+            has_leaf: rng.below(6) == 0,
+            sync_interval: pick(rng, &[None, Some(2), Some(120)]).map(Duration::from_secs),
+            sync_time: millis(rng, &[0, 1, 5, 25]),
+            meta_compact: pick(rng, &[2, 8, 1024]),
+            drift_ppm: pick(rng, &[0, 100, 30_000]),
+            in_memory: rng.below(8) == 0,
+            names: pick(rng, &[1, 2, 3]),
+            shapes: some(rng, &shapes),
+            replicas: replicas.iter().map(|count| servers.min(*count)).collect(),
+            changes: some(rng, &[StepDown, Scale, Move, RecreateStream, RecreateConsumer]),
+            publish_pause: millis(rng, &[100, 400, 1500]),
+            change_pause: millis(rng, &[2000, 10_000, 30_000]),
+            fault_pause: millis(rng, &[3000, 10_000, 25_000]),
+            payload_max: pick(rng, &[1, 1, 500, 20_000]),
+            faults: some(rng, &faults),
+            faulty_max: pick(rng, &[1, 2, servers]),
+            fault_time: millis(rng, &[2000, 15_000, 45_000]),
+            length: millis(rng, &[20_000, 60_000, 90_000]),
+            drill: None,
+            logs_messages: false,
+            world: Settings {
+                network: delay(rng, &[50, 500, 5000]),
+                job: delay(rng, &[0, 200, 3000]),
+                task: delay(rng, &[0, 0, 100]),
+                short_read_one_in: pick(rng, &[0, 3, 50]),
+                buggify: rng.below(4) > 0,
+                ..Settings::default()
+            },
+        };
+        let drills = [HandOver, HandOver, Replace, Blackout, Blackout, Rollback, UnknownEntry];
+        let drill = pick(rng, &drills);
+        plan.drill = (rng.below(2) == 0 && plan.allows(drill)).then_some(drill);
+        plan
+    }
+
+    fn allows(&self, drill: Drill) -> bool {
+        match drill {
+            _ if self.servers == 1 => false,
+            Drill::Blackout => {
+                !self.in_memory && self.sync_interval.is_some_and(|it| it.as_secs() < 10)
+            }
+            Drill::Rollback => !self.in_memory && self.servers == 3,
+            Drill::HandOver | Drill::Replace | Drill::UnknownEntry => true,
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! One run: faults and workloads, then the promises of a majority, then those of a whole cluster.
+
+use crate::context::{Checked, Failure, PATIENCE, Phase, SECOND, Sim, TICK};
+use crate::plan::Plan;
+use crate::workloads::User;
+use crate::{drills, ensure, faults, operator, verify};
+use nats_server::base::sim::World;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a majority may take to serve again.
+const MAJORITY_MAX: Duration = Duration::from_secs(30);
+
+pub fn run(plan: Plan, world: &World) -> Checked {
+    let sim = Sim::new(plan, world);
+    sim.clients.clone().run_world(async move {
+        tokio::select! {
+            biased;
+            failure = sim.failure() => Err(failure),
+            outcome = Box::pin(script(&sim)) => outcome,
+        }
+    })
+}
+
+async fn script(sim: &Rc<Sim>) -> Checked {
+    sim.nodes.iter().chain(&sim.leaf).for_each(|node| node.start(sim));
+    sim.within(PATIENCE, "unhealthy", async || sim.health().await).await?;
+    for n in 0..sim.plan.names {
+        sim.spawn(async move |sim| operator::operate(sim, format!("S{n}")).await);
+    }
+    sim.spawn(faults::inject);
+    sim.spawn(faults::watch_recovery);
+    sim.sleep(sim.plan.length).await;
+    check_majority(sim).await?;
+    sim.enter(Phase::Healed);
+    sim.await_rest().await?;
+    check_health_under_load(sim).await?;
+    drills::before_verifying(sim).await?;
+    sim.await_rest().await?;
+    sim.enter(Phase::Verifying);
+    // A publish that is still under way could arrive between the reads of two replicas.
+    sim.sleep(10 * SECOND).await;
+    verify::verify(sim).await?;
+    let synced = sim.world.summary().sync_on_connection;
+    ensure!(
+        synced.is_none(),
+        "sync on a connection",
+        "a task that reads a connection synced {synced:?}"
+    );
+    sim.enter(Phase::Over);
+    drills::at_last(sim).await
+}
+
+/// Heals all servers but one. Every replicated stream must then take messages.
+async fn check_majority(sim: &Rc<Sim>) -> Checked {
+    // A server that has lost data does not count towards a majority until it has recovered.
+    let faulty = sim.nodes.iter().position(|node| node.is_faulty.get());
+    let left_out = sim.degraded.get().or(faulty);
+    sim.left_out.set(left_out.filter(|_| sim.nodes.len() > 1));
+    sim.enter(Phase::Majority);
+    sim.until(|| sim.nodes.iter().all(|node| !node.is_faulty.get() || sim.is_left_out(node))).await;
+    // With a part of its links cut, a server can disturb the others for ever. Raft allows that.
+    let isolated = sim.left_out.get().map(|at| &sim.nodes[at]).map(|node| (node, sim.hold()));
+    isolated.iter().for_each(|(node, _)| sim.isolate(node));
+    sim.all_serve(MAJORITY_MAX, "majority does not serve").await?;
+    isolated.iter().for_each(|(node, _)| sim.world.heal(&node.host));
+    sim.left_out.set(None);
+    Ok(())
+}
+
+async fn check_health_under_load(sim: &Sim) -> Checked {
+    for _ in 0..30 {
+        sim.health().await.map_err(|text| Failure { check: "health flaps", text })?;
+        sim.sleep(sim.up_to(TICK)).await;
+    }
+    Ok(())
+}
+
+impl Sim {
+    /// Waits until all servers are healthy, and all streams are as their operators want them.
+    pub async fn await_rest(&self) -> Checked {
+        self.until(|| self.nodes.iter().all(|node| !node.is_faulty.get())).await;
+        let at_rest = async || match self
+            .families()
+            .iter()
+            .find(|it| !it.is_at_rest.get() || it.is_lost.get())
+        {
+            Some(family) => {
+                Err(format!("{} waits for {}", family.mark(), family.waits_for.borrow()))
+            }
+            None => Ok(()),
+        };
+        self.within(2 * PATIENCE, "unsettled", at_rest).await?;
+        // Requests that were held back, such as a step-down, arrive in this time.
+        self.drain(self.now()).await;
+        self.within(PATIENCE, "unhealthy", async || self.health().await).await
+    }
+
+    /// Checks that each replicated stream acknowledges a message within `limit`.
+    pub async fn all_serve(self: &Rc<Self>, limit: Duration, check: &'static str) -> Checked {
+        let waiting = Rc::new(Cell::new(0));
+        for family in self.families().iter().filter(|family| family.is_replicated()) {
+            let (mut user, waiting) = (User::new(self, family), waiting.clone());
+            user.client.avoids_leaf = true;
+            waiting.update(|count| count + 1);
+            self.spawn(async move |_| {
+                user.publish_within(limit, check).await?;
+                waiting.update(|count| count - 1);
+                Ok(())
+            });
+        }
+        self.until(|| waiting.get() == 0).await;
+        Ok(())
+    }
+}
