@@ -15,8 +15,9 @@ use tokio::sync::Notify;
 pub const SECOND: Duration = Duration::from_secs(1);
 /// How often a condition is looked at.
 pub const TICK: Duration = Duration::from_millis(100);
-/// How long a cluster without faults may take to do what it has promised.
-pub const PATIENCE: Duration = Duration::from_secs(90);
+/// How long a cluster without faults may take to do what it has promised. A source that has often
+/// failed to reach its origin tries again only after two and a half minutes.
+pub const PATIENCE: Duration = Duration::from_secs(180);
 /// While nothing holds bytes back, a request takes effect within this time or never.
 const REQUEST_LIFE: Duration = Duration::from_secs(6);
 

@@ -42,7 +42,7 @@ pub struct Family {
     pub ledger: RefCell<Ledger>,
     /// A fault has taken data that had no other copy. Nothing is checked, and it is replaced.
     pub is_lost: Cell<bool>,
-    /// It is about to be deleted.
+    /// Its workloads stop, since it is about to be deleted.
     pub is_ending: Cell<bool>,
     /// Its operator has made the last change, and that has ended.
     pub is_at_rest: Cell<bool>,
@@ -149,11 +149,11 @@ impl Family {
         }
     }
 
-    /// The request that creates the `generation`th consumer of `stream`.
-    pub fn consumer_request(stream: &Stream, generation: u64) -> Value {
+    /// The request that creates a consumer of `stream`, which differs from all earlier ones.
+    pub fn consumer_request(sim: &Sim, stream: &Stream) -> Value {
         let config = json!({
             "durable_name": CONSUMER,
-            "description": format!("generation {generation}"),
+            "description": format!("asked for at {:?}", sim.now()),
             "ack_policy": "explicit",
             "ack_wait": ACK_WAIT_NS,
         });

@@ -1,6 +1,7 @@
 //! Runs whole clusters of the real server from a seed, with faults, and checks their promises.
 //! `README.md` says how to use it.
 
+mod backup;
 mod client;
 mod context;
 mod drills;

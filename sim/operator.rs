@@ -1,6 +1,7 @@
 //! The operator of a stream name creates a family, changes it while its workloads run, deletes it,
 //! and creates the next one.
 
+use crate::backup::Backup;
 use crate::client::Client;
 use crate::context::{Checked, Phase, SECOND, Sim};
 use crate::family::{CONSUMER, Family, Stream, copy_name};
@@ -73,7 +74,7 @@ impl Operator {
         }
         if let Some(stream) = family.consumed() {
             let what = format!("CONSUMER.CREATE.{}.{CONSUMER}", stream.name);
-            let request = Family::consumer_request(stream, 1);
+            let request = Family::consumer_request(&sim, stream);
             while !family.is_lost.get() && self.ask(&what, &request).await.is_err() {}
         }
         workloads::start(&sim, &family);
@@ -97,6 +98,7 @@ impl Operator {
             }
             let stream = sim.pick(&family.streams);
             match sim.pick(&sim.plan.changes) {
+                Change::Restore => self.restore().await,
                 _ if sim.plan.servers == 1 => {}
                 Change::StepDown => self.step_down(stream).await,
                 Change::Scale => self.scale(stream).await,
@@ -149,6 +151,36 @@ impl Operator {
             self.await_placement(stream, Some(self.sim.pick(&peers))).await;
             self.sim.world.count("move");
         }
+    }
+
+    /// Replaces a stream by its backup, while its clients rest. All promises about it go on.
+    async fn restore(&mut self) {
+        let (family, sim) = (self.family.clone(), self.sim.clone());
+        let [stream] = &family.streams[..] else { return };
+        family.is_ending.set(true);
+        sim.until(|| family.workloads.get() == 0).await;
+        sim.drain(sim.now()).await;
+        let backup = Backup::take(&sim, &stream.name).await;
+        // A leader that is cut off may have sent an old state.
+        if let Some(backup) = backup.filter(|it| it.last_seq() >= family.ledger.borrow().last_seq())
+        {
+            stream.peers.take();
+            stream.may_be_single.set(true);
+            family.ledger.borrow_mut().done.clear();
+            self.delete_stream(&stream.name).await;
+            sim.note(format_args!("{} is restored", stream.name));
+            match backup.restore(&mut self.client, &stream.name).await {
+                Ok(()) => sim.world.count("restore"),
+                Err(refusal) => {
+                    sim.note(format_args!("the restore has failed: {refusal:?}"));
+                    sim.drain(sim.now()).await;
+                    return family.lose(&sim);
+                }
+            }
+        }
+        family.is_ending.set(false);
+        workloads::start(&sim, &family);
+        self.await_placement(stream, None).await;
     }
 
     /// Waits until a stream has its replicas, none of them on the server that is `leaving`.

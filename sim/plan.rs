@@ -34,6 +34,8 @@ pub enum Change {
     Move,
     RecreateStream,
     RecreateConsumer,
+    /// Takes a backup, deletes the stream and restores it.
+    Restore,
 }
 
 /// A stream, its clients, and a second stream that copies it.
@@ -142,7 +144,7 @@ impl Plan {
             names: pick(rng, &[1, 2, 3]),
             shapes: some(rng, &shapes),
             replicas: replicas.iter().map(|count| servers.min(*count)).collect(),
-            changes: some(rng, &[StepDown, Scale, Move, RecreateStream, RecreateConsumer]),
+            changes: some(rng, &[StepDown, Scale, Move, RecreateStream, RecreateConsumer, Restore]),
             publish_pause: millis(rng, &[100, 400, 1500]),
             change_pause: millis(rng, &[2000, 10_000, 30_000]),
             fault_pause: millis(rng, &[3000, 10_000, 25_000]),

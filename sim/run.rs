@@ -91,7 +91,7 @@ impl Sim {
             }
             None => Ok(()),
         };
-        self.within(2 * PATIENCE, "unsettled", at_rest).await?;
+        self.within(PATIENCE, "unsettled", at_rest).await?;
         // Requests that were held back, such as a step-down, arrive in this time.
         self.drain(self.now()).await;
         self.within(PATIENCE, "unhealthy", async || self.health().await).await

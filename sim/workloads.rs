@@ -169,11 +169,10 @@ impl User {
         let Some(stream) = family.consumed() else { return Ok(()) };
         let recreates =
             family.shape == Shape::Log && sim.plan.changes.contains(&Change::RecreateConsumer);
-        let (mut generation, mut due) = (1, sim.now() + sim.up_to(2 * sim.plan.change_pause));
+        let mut due = sim.now() + sim.up_to(2 * sim.plan.change_pause);
         while self.runs_before(Phase::Over) {
             if recreates && due < sim.now() && sim.phase.get() == Phase::Faults {
-                generation += 1;
-                self.recreate_consumer(stream, generation).await;
+                self.recreate_consumer(stream).await;
                 due = sim.now() + sim.up_to(2 * sim.plan.change_pause);
             }
             let epoch = family.ledger.borrow().epoch;
@@ -247,13 +246,14 @@ impl User {
     }
 
     /// Replaces the consumer by a new one, which has to deliver everything again.
-    async fn recreate_consumer(&mut self, stream: &Stream, generation: u64) {
+    async fn recreate_consumer(&mut self, stream: &Stream) {
         let (family, name) = (self.family.clone(), format!("{}.{CONSUMER}", stream.name));
         if let Some(sent) = family.unanswered.take() {
             self.sim.drain(sent).await;
         }
-        let (request, mut exists) = (Family::consumer_request(stream, generation), true);
-        while !family.is_ending.get() {
+        let (request, mut exists) = (Family::consumer_request(&self.sim, stream), true);
+        // Only the end of the family may leave it without a consumer.
+        while !family.is_lost.get() {
             if exists {
                 let deleted =
                     self.client.settle(&format!("CONSUMER.DELETE.{name}"), &Value::Null).await;

@@ -191,7 +191,7 @@ impl Group {
     /// blocking one.
     pub(super) fn dispatch(self: &Arc<Self>, mails: impl Iterator<Item = Mail>, posts: &mut Posts) {
         let mut mails = mails.peekable();
-        if !self.mailbox.is_busy() {
+        if !self.mailbox.is_busy() && !self.ctx.hub.env.buggify("late mail") {
             // All messages of one read are handled before anything is written or answered.
             self.drive(posts, |state, now| {
                 while let Some(mail) = mails.next_if(|mail| !state.may_sync(mail)) {

@@ -300,7 +300,9 @@ impl Group {
         self.compact_if_large();
         match next {
             None => {}
-            Some(row) if row % IN_A_ROW != 0 => posts.later(self.teller.clone()),
+            Some(row) if row % IN_A_ROW != 0 && !self.ctx.hub.env.buggify("event in a task") => {
+                posts.later(self.teller.clone())
+            }
             Some(_) => {
                 let group = self.clone();
                 self.ctx.tasks.spawn(async move {

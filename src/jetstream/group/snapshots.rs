@@ -26,7 +26,8 @@ impl Group {
                 size if size < bytes => false,
                 size => size / BUSY_GROWTH >= bytes || !log.is_in_files() || !is_busy(),
             };
-            held >= entries || held > 0 && state.log.as_mut().is_some_and(is_full)
+            let is_early = || self.ctx.hub.env.buggify("early snapshot");
+            held >= entries || held > 0 && (state.log.as_mut().is_some_and(is_full) || is_early())
         };
         if is_large {
             self.compact(owner);
