@@ -66,11 +66,12 @@ pub async fn watch_recovery(sim: Rc<Sim>) -> Checked {
     loop {
         sim.sleep(SECOND).await;
         let is_calm = || sim.nodes.iter().all(|node| !node.is_faulty.get());
-        let is_healthy = sim.degraded.get().is_some() && is_calm() && sim.health().await.is_ok();
+        let is_healthy = sim.doubtful().next().is_some() && is_calm() && sim.health().await.is_ok();
         healthy = if is_healthy && is_calm() { healthy + 1 } else { 0 };
         if healthy == 3 {
             sim.note("the cluster has recovered");
             sim.degraded.set(None);
+            sim.nodes.iter().for_each(|node| node.may_doubt.set(false));
         }
     }
 }
@@ -94,6 +95,13 @@ impl Sim {
             }
             _ => false,
         }
+    }
+
+    /// The servers that do not count towards a majority until they have recovered.
+    pub fn doubtful(&self) -> impl Iterator<Item = usize> {
+        let doubts =
+            |at: &usize| self.degraded.get() == Some(*at) || self.nodes[*at].may_doubt.get();
+        (0..self.nodes.len()).filter(doubts)
     }
 
     /// Takes the budget for a server, unless another one has it.
@@ -204,6 +212,7 @@ impl Injection {
             // A server that cannot start would end the run.
             sim.until(|| node.is_up()).await;
             node.host.set_disk_full(true);
+            node.may_doubt.set(true);
             sim.sleep(sim.up_to(self.time)).await;
         }
         let death = if fault == Fault::PowerCut { Death::PowerCut } else { Death::Kill };

@@ -21,14 +21,16 @@ pub struct Node {
     server: Rc<RefCell<Option<Server>>>,
     /// A fault has this server to itself.
     pub is_faulty: Cell<bool>,
+    /// A full disk may have torn the end of a log, so its vote may not count until it has recovered.
+    pub may_doubt: Cell<bool>,
     /// Its meta log may have had a gap, so it may keep streams that it does not know.
     pub may_set_aside: Cell<bool>,
 }
 
 impl Node {
     pub fn new(host: Host) -> Self {
-        let (process, server, is_faulty, may_set_aside) = Default::default();
-        Self { host, process, server, is_faulty, may_set_aside }
+        let (process, server, is_faulty, may_doubt, may_set_aside) = Default::default();
+        Self { host, process, server, is_faulty, may_doubt, may_set_aside }
     }
 
     pub fn name(&self) -> &str {

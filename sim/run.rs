@@ -42,22 +42,16 @@ async fn script(sim: &Rc<Sim>) -> Checked {
     // A publish that is still under way could arrive between the reads of two replicas.
     sim.sleep(10 * SECOND).await;
     verify::verify(sim).await?;
-    let synced = sim.world.summary().sync_on_connection;
-    ensure!(
-        synced.is_none(),
-        "sync on a connection",
-        "a task that reads a connection synced {synced:?}"
-    );
+    check_votes(sim)?;
     sim.enter(Phase::Over);
     drills::at_last(sim).await
 }
 
 /// Heals all servers but one. Every replicated stream must then take messages.
 async fn check_majority(sim: &Rc<Sim>) -> Checked {
-    // A server that has lost data does not count towards a majority until it has recovered.
     let faulty = sim.nodes.iter().position(|node| node.is_faulty.get());
-    let left_out = sim.degraded.get().or(faulty);
-    sim.left_out.set(left_out.filter(|_| sim.nodes.len() > 1));
+    let left_out = sim.doubtful().next().or(faulty);
+    sim.left_out.set(left_out.filter(|_| sim.nodes.len() > 1 && sim.doubtful().count() < 2));
     sim.enter(Phase::Majority);
     sim.until(|| sim.nodes.iter().all(|node| !node.is_faulty.get() || sim.is_left_out(node))).await;
     // With a part of its links cut, a server can disturb the others for ever. Raft allows that.
@@ -66,6 +60,18 @@ async fn check_majority(sim: &Rc<Sim>) -> Checked {
     sim.all_serve(MAJORITY_MAX, "majority does not serve").await?;
     isolated.iter().for_each(|(node, _)| sim.world.heal(&node.host));
     sim.left_out.set(None);
+    Ok(())
+}
+
+/// A route's reader that waits for the disk makes the groups of a server vote one after the other.
+fn check_votes(sim: &Sim) -> Checked {
+    let synced = sim.world.summary().synced_on_connections;
+    let vote = synced.iter().find(|path| path.ends_with("tav.idx.tmp"));
+    ensure!(
+        vote.is_none(),
+        "vote on a connection",
+        "a task that reads a connection synced {vote:?}"
+    );
     Ok(())
 }
 

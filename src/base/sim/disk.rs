@@ -51,8 +51,7 @@ impl Process {
         let (world, half) = (self.world(), nanos(self.host().hardware().sync_time) / 2);
         world.0.owed.fetch_add(half + world.below(half), Ordering::Relaxed);
         if READS_CONNECTION.get() {
-            let first = &mut world.0.record.lock().summary.sync_on_connection;
-            first.get_or_insert_with(|| format!("{}:{}", self.host().name(), path.display()));
+            world.0.record.lock().summary.synced_on_connections.insert(path.to_owned());
         }
     }
 

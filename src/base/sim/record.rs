@@ -1,8 +1,9 @@
 //! What a run leaves behind: a hash of all its events, its log, and counts of what it reached.
 
 use super::{Host, World};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// A line that a process wrote to standard error, or a note of the test.
@@ -31,8 +32,8 @@ pub struct Summary {
     pub events: u64,
     /// How often each point of `buggify`, and each name given to [`World::count`], was reached.
     pub counts: BTreeMap<&'static str, u64>,
-    /// The first file that was synced by a task that reads a connection.
-    pub sync_on_connection: Option<String>,
+    /// The files and folders that were synced by a task that reads a connection.
+    pub synced_on_connections: BTreeSet<PathBuf>,
 }
 
 #[derive(Debug, Default)]
