@@ -9,7 +9,7 @@ use super::sub::Subscription;
 use super::sublist::Collect;
 use crate::base::Rng;
 use crate::config::accounts::ImportedSubjects;
-use crate::wire::subject::is_gateway_reply;
+use crate::wire::subject::{is_gateway_reply, is_server_request};
 use smallvec::SmallVec;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +30,8 @@ pub struct Matched {
     pub members: Vec<Target>,
     /// Number of plain subscriptions.
     plain: usize,
+    /// Bytes of the subjects that importers see.
+    renamed_bytes: usize,
     /// Whether the publisher may publish to this subject.
     pub verdict: Verdict,
     /// Whether the subject is literal and has no empty tokens, as pedantic clients require.
@@ -170,7 +172,7 @@ impl Matched {
         self.targets.clear();
         self.groups.clear();
         self.members.clear();
-        self.plain = 0;
+        (self.plain, self.renamed_bytes) = (0, 0);
         self.verdict = Verdict::Allowed;
         self.valid = false;
         self.deliver_as = None;
@@ -230,9 +232,10 @@ impl Matched {
         self.plain + self.groups.len() + self.members.len() / 16
     }
 
-    /// Number of subscriptions, as a measure of memory.
+    /// Its memory, in subscriptions. Long subjects count as several.
     pub fn memory(&self) -> usize {
-        self.plain + self.members.len()
+        let subjects = self.renamed_bytes + self.deliver_as.as_ref().map_or(0, |it| it.len());
+        self.plain + self.members.len() + subjects / size_of::<Target>()
     }
 }
 
@@ -322,6 +325,9 @@ impl<'a> Builder<'a> {
     fn takes(&self) -> impl Fn(&Subscription) -> bool + use<'a> {
         let (scope, subject) = (self.scope, self.subject);
         let import = self.import.as_ref().map(|import| import.id);
+        // The other side of a leaf connection cannot tell that a message was imported, and would obey it.
+        let is_request =
+            self.import.as_ref().is_some_and(|import| is_server_request(&import.subject));
         // Gateway replies go only to servers on the return path.
         let returns = is_gateway_reply(subject);
         move |sub| {
@@ -334,6 +340,7 @@ impl<'a> Builder<'a> {
                 (Kind::Internal | Kind::Route | Kind::Gateway, Some(_)) => false,
                 (_, Some(import)) => {
                     scope.from.reaches(to)
+                        && !is_request
                         && (!import.is_applied_behind(sub) || is_jetstream_local(subject))
                 }
                 (_, None) => {
@@ -363,6 +370,7 @@ impl<'a> Builder<'a> {
             self.importers.insert(before.account.as_ptr().addr());
         }
         self.matched.imported_twice |= self.importers.contains(&account.as_ptr().addr());
+        self.matched.renamed_bytes += subject.len();
         let (account, subject, subjects) = (account.clone(), subject.into(), subjects.clone());
         self.import = Some(Rc::new(Imported { account, subject, subjects, id: *id }));
         self.first = self.matched.targets.len();

@@ -5,6 +5,7 @@ use super::deadlines::Deadlines;
 use super::events::{self, OutOfStorage};
 use super::group::Groups;
 use super::held::Tally;
+use super::latencies::Latencies;
 use super::reservations::Reservations;
 use super::stream::Stream;
 use super::usage::Usage;
@@ -74,6 +75,8 @@ pub struct Context {
     pub fast: Arc<Tally>,
     /// The Raft groups that this server belongs to.
     pub groups: Groups,
+    /// How long acks, syncs, commits and API requests take.
+    pub latencies: Latencies,
     broken: watch::Sender<bool>,
     cluster: OnceLock<Weak<Cluster>>,
 }
@@ -136,6 +139,7 @@ impl Context {
             atomic: Arc::default(),
             fast: Arc::default(),
             groups: Groups::default(),
+            latencies: Latencies::default(),
             broken: watch::Sender::default(),
             cluster: OnceLock::new(),
         })
@@ -152,28 +156,27 @@ impl Context {
         self.hub.env.file_pool().is_some_and(FilePool::is_stalled)
     }
 
-    /// Handles a stream's write error. Other streams may fail as well, so JetStream shuts down; the
-    /// server keeps running.
+    /// Shuts JetStream down after an error that all streams will meet; the server keeps running.
     pub fn disk_failed(self: &Arc<Self>, stream: &Stream, error: &io::Error) {
         if self.broken.send_replace(true) {
             return;
         }
-        let (log, name) = (&self.hub.log, &stream.name);
+        let log = &self.hub.log;
         match error.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
                 log.error(format_args!("JetStream out of File resources, will be DISABLED"));
-                self.tell_full(stream);
+                self.publish_out_of_storage(stream);
             }
             ErrorKind::PermissionDenied => log.warn(format_args!(
                 "Filesystem permission denied while writing msg, disabling JetStream: {error}"
             )),
-            _ => log.error(format_args!("JetStream stream '{name}' critical write error: {error}")),
+            _ => log.error(format_args!("JetStream cannot write, will be DISABLED: {error}")),
         }
     }
 
     /// Publishes the out-of-storage advisory in the system account. Uses a task, because the caller
     /// may be inside a delivery.
-    fn tell_full(self: &Arc<Self>, stream: &Stream) {
+    fn publish_out_of_storage(self: &Arc<Self>, stream: &Stream) {
         let Some(system) = self.system.clone() else { return };
         let (ctx, by, name) = (self.clone(), stream.endpoint().clone(), stream.name.clone());
         self.tasks.spawn(async move {

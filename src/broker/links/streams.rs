@@ -13,6 +13,7 @@ use super::super::sublist::Sublist;
 use super::relay::Relay;
 use super::shadows::{Budget, Shadows};
 use super::{ImportId, request_info};
+use crate::base::long_step;
 use crate::config::accounts::{Import, ImportKind, ImportedSubjects};
 use crate::wire::subject;
 use crate::wire::transform::TransformError;
@@ -117,6 +118,7 @@ impl Account {
         let imports = from.imports();
         let mut arrivals = arrivals.to_vec();
         for arrival in arrivals.iter_mut().filter(|arrival| !arrival.reply.is_empty()) {
+            long_step::count(imports.len() / 16);
             let returns = imports.iter().any(|import| {
                 matches!(import.kind, ImportKind::Stream { .. })
                     && import.account == self.name

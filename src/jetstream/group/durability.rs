@@ -26,7 +26,9 @@ impl Syncable for Syncer {
                 Err(e) => return Err(io::Error::other(e)),
             }
         };
-        batch.map_or(Ok(0), |batch| batch.run())?;
+        if let Some(batch) = batch {
+            group.ctx.latencies.time_sync(group.ctx.hub.env.clock(), || batch.run())?;
+        }
         Ok(last)
     }
 
@@ -34,7 +36,7 @@ impl Syncable for Syncer {
         let Some(group) = self.0.upgrade() else { return };
         match outcome {
             Ok(_) => {
-                group.drive_alone(|state, now| {
+                group.drive_outside_delivery(|state, now| {
                     let (term, index) = state.syncing;
                     state.core.persisted(now, term, index);
                 });

@@ -92,7 +92,7 @@ impl Proposals {
                 && let Some(entry) = entries.next()
             {
                 let added = batch.push(EntryKind::Normal, &[entry]);
-                debug_assert!(added, "a batch takes more entries");
+                assert!(added, "a batch takes more entries");
             }
             index = Some(self.group.propose(self.term, batch, posts).unwrap_or(u64::MAX));
         }
@@ -122,7 +122,7 @@ impl Consumer {
         // A repeated acknowledgement has no entry, and must not be confirmed before the first one.
         let before = proposals.parked.back().filter(|_| !output.is_empty());
         match index.or(before.map(|(index, _)| *index)) {
-            Some(index) if confirms || state.core.waits_for_agreement() => {
+            Some(index) if confirms || state.core.waits_for_commit() => {
                 proposals.parked.push_back((index, output))
             }
             _ => posts.append(output),

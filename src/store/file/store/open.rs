@@ -14,7 +14,6 @@ use super::FileStore;
 use super::disk::Disk;
 use super::limits;
 use super::message_block::MessageBlock;
-use super::places::SPAN_MAX;
 use crate::base::Env;
 use crate::base::fs::Fs;
 use crate::ds::expiries::Expiries;
@@ -28,6 +27,10 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// Maximum number of sequences in a block. No server writes more, so a larger span means
+/// corruption.
+const SPAN_MAX: usize = 16 << 20;
 
 /// Options for opening a store.
 #[derive(Clone, Debug, Default)]
@@ -235,7 +238,7 @@ impl FileStore {
         store.enforce_totals()?;
         store.enforce_subjects()?;
         // Subject delete markers need the running stream, so defer expiry if they are on.
-        if !store.marks_ends() {
+        if !store.writes_delete_markers() {
             store.expire_at(now_ns)?;
         }
         store.effects = Effects::default();
@@ -447,7 +450,7 @@ impl FileStore {
             // Messages excluded by the old limits may fit into the new ones, so they need a
             // tombstone.
             self.evicted |= self.aged;
-            self.bury_evicted()?;
+            self.persist_evictions()?;
             self.flush_last()?;
         }
         let before = std::mem::replace(&mut self.config, config.clone());
