@@ -273,7 +273,6 @@ impl Turn<'_> {
         self.stream.ctx.hub.log.warn(format_args!(
             "Stream '{account_name} > {name}' differs from its group's log from sequence {seq} on, and follows the log"
         ));
-        self.stream.note_reused_after(seq - 1);
         self.rewind(seq - 1)
     }
 

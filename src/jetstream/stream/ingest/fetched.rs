@@ -98,6 +98,7 @@ impl Turn<'_> {
     /// Removes the messages after `seq`, and forgets their ids.
     pub(super) fn rewind(&mut self, seq: u64) -> Result<(), StoreError> {
         self.is_changed = true;
+        self.stream.note_reused_after(seq);
         let is_emptied = seq < self.store.fast_state().first_seq;
         self.store.truncate(if is_emptied { 0 } else { seq }, self.now_ns)?;
         let next = (seq + 1).max(self.rules.config.first_seq);

@@ -38,7 +38,7 @@ impl Stream {
         (message.time_ns >= time_ns).then_some(message.seq)
     }
 
-    /// Notes that the group has used the sequences after `seq` again.
+    /// Notes that the group may use the sequences after `seq` again.
     pub(in crate::jetstream::stream) fn note_reused_after(&self, seq: u64) {
         if let Some(replica) = self.replica() {
             replica.opened.last_seq.fetch_min(seq, Ordering::Relaxed);
