@@ -112,10 +112,15 @@ impl Cluster {
         let history = self.history.get().cloned().unwrap_or_default();
         let content = json::compact(&SavedIdentity { identity, history });
         let fs = self.ctx.hub.env.fs();
+        // A power cut may leave a folder without its identity only if it also begins a new history.
+        // A meta log that is always synced keeps its history.
+        let write = |path: &Path| match self.ctx.options.load().sync_always {
+            true => fs.replace(path, &content, MODE),
+            false => fs.write(path, &content, MODE),
+        };
         for path in log.as_deref().into_iter().chain([dir]).map(|dir| dir.join(IDENTITY)) {
-            // No sync: a power cut leaves the folder without an identity, and begins a new history.
             if !fs.read(&path).is_ok_and(|saved| saved == content)
-                && let Err(e) = fs.write(&path, &content, MODE)
+                && let Err(e) = write(&path)
                 && e.kind() != ErrorKind::NotFound
             {
                 self.ctx.hub.log.warn(format_args!("{}: {e}", path.display()));
