@@ -213,6 +213,7 @@ impl Injection {
             sim.until(|| node.is_up()).await;
             node.host.set_disk_full(true);
             node.may_doubt.set(true);
+            node.may_set_aside.set(true);
             sim.sleep(sim.up_to(self.time)).await;
         }
         let death = if fault == Fault::PowerCut { Death::PowerCut } else { Death::Kill };
