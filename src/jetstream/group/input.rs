@@ -195,7 +195,7 @@ impl Group {
         posts: &mut Posts,
     ) {
         let mut mails = mails.peekable();
-        if !self.mailbox.is_busy() {
+        if !self.mailbox.is_busy() && !self.ctx.hub.env.buggify("late mail") {
             // All messages of one read are handled before anything is written or answered.
             self.drive(posts, |state, now| {
                 while let Some(input) = mails.next_if(|input| !state.may_sync(input)) {

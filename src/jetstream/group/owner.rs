@@ -313,7 +313,11 @@ impl Group {
         self.compact_if_large();
         match next {
             None => {}
-            Some(row) if row % CONSECUTIVE_MAX != 0 => posts.later(self.dispatcher.clone()),
+            Some(row)
+                if row % CONSECUTIVE_MAX != 0 && !self.ctx.hub.env.buggify("event in a task") =>
+            {
+                posts.later(self.dispatcher.clone());
+            }
             Some(_) => {
                 let group = self.clone();
                 self.ctx.tasks.spawn(async move {
