@@ -6,6 +6,7 @@
 
 use super::{Group, State};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering;
 
 /// Runs `work`; the message of its panic is the error.
 pub(super) fn checked<R>(work: impl FnOnce() -> R) -> Result<R, String> {
@@ -21,8 +22,14 @@ impl Group {
         self.abort_locked(&mut self.state.lock(), problem);
     }
 
+    /// Whether a violated invariant has closed the member.
+    pub(super) fn is_aborted(&self) -> bool {
+        self.aborted.load(Ordering::Acquire)
+    }
+
     #[cold]
     pub(super) fn abort_locked(&self, state: &mut State, problem: &str) {
+        self.aborted.store(true, Ordering::Release);
         self.ctx.hub.log.error(format_args!(
             "RAFT [{}] Invariant violated, stopping this member until a restart: {problem}",
             self.name

@@ -106,6 +106,9 @@ pub struct ReplicaLifecycle {
     state: Mutex<ReplicaState>,
     /// A copy of [`ReplicaState::leads`], so that messages need no lock.
     leads: AtomicBool,
+    /// Whether it is [`ReplicaState::Damaged`], or was when it stopped or failed. Its last snapshot
+    /// would otherwise list the lost messages as deleted.
+    damaged: AtomicBool,
     /// `None` for a replica that runs alone.
     group: ArcSwapOption<Group>,
 }
@@ -118,6 +121,7 @@ impl ReplicaLifecycle {
             label,
             state: Mutex::new(Rank::Leaf, ReplicaState::Opening),
             leads: AtomicBool::new(false),
+            damaged: AtomicBool::new(false),
             group: ArcSwapOption::empty(),
         }
     }
@@ -130,6 +134,16 @@ impl ReplicaLifecycle {
     /// See [`ReplicaState::leads`].
     pub fn leads(&self) -> bool {
         self.leads.load(Ordering::Acquire)
+    }
+
+    /// Whether its files lack messages that the group has.
+    pub fn is_damaged(&self) -> bool {
+        self.damaged.load(Ordering::Acquire)
+    }
+
+    /// Whether an invariant of the replica or of its group has failed.
+    pub fn has_failed(&self) -> bool {
+        self.state() == ReplicaState::Failed || self.group().is_some_and(|group| group.is_aborted())
     }
 
     /// The Raft group, if there are other replicas.
@@ -214,6 +228,9 @@ impl ReplicaLifecycle {
     fn enter(&self, state: &mut ReplicaState, transition: Transition) {
         *state = state.next(transition).unwrap_or(ReplicaState::Failed);
         self.leads.store(state.leads(), Ordering::Release);
+        if !matches!(*state, ReplicaState::Stopped | ReplicaState::Failed) {
+            self.damaged.store(*state == ReplicaState::Damaged, Ordering::Release);
+        }
     }
 }
 
@@ -221,6 +238,11 @@ impl ReplicaLifecycle {
 mod tests {
     use super::ReplicaState::{self, *};
     use super::Transition::{self, *};
+    use crate::base::Env;
+    use crate::base::tasks::TaskScope;
+    use crate::broker::Hub;
+    use crate::logging::Logger;
+    use std::sync::Arc;
 
     fn after(transitions: &[Transition]) -> Option<ReplicaState> {
         transitions.iter().try_fold(Opening, |state, transition| state.next(*transition))
@@ -238,6 +260,16 @@ mod tests {
         assert_eq!(after(&[Join, Lead(1), FindDamage, Lead(2), Reopen, Join]), Some(Damaged));
         let repair = [Join, FindDamage, Follow, BeginCatchUp, BeginRepair, EndCatchUp, Lead(2)];
         assert_eq!(after(&repair), Some(Leading(2)));
+    }
+
+    #[test]
+    fn damage_is_still_known_after_a_stop() {
+        let env = Env::simulated(7);
+        let hub = Arc::new(Hub::new(env.clone(), Logger::none(&env), TaskScope::new()));
+        let lifecycle = super::ReplicaLifecycle::new(&hub, String::new());
+        lifecycle.apply(FindDamage);
+        lifecycle.leave(Stop);
+        assert!(lifecycle.is_damaged());
     }
 
     #[test]

@@ -75,6 +75,7 @@ use owner::{EventDispatcher, EventQueue};
 use reads::Reads;
 use recent::EntryCache;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// The folder of all Raft logs, inside the system account's folder.
@@ -103,6 +104,8 @@ pub struct Group {
     mailbox: Mailbox,
     state: Mutex<State>,
     last_health: Mutex<Option<status::Health>>,
+    /// An invariant has failed.
+    aborted: AtomicBool,
     syncs: OnceLock<CommitHandle>,
 }
 
@@ -231,6 +234,7 @@ impl Group {
                 },
             ),
             last_health: Mutex::new(Rank::Leaf, None),
+            aborted: AtomicBool::new(false),
             syncs: OnceLock::new(),
         });
         let service: Weak<dyn Service> = Arc::<Self>::downgrade(&group) as _;

@@ -393,7 +393,7 @@ impl Replica {
         assignment: &Arc<ConsumerAssignment>,
     ) -> Result<(), LogError> {
         let _leading = self.leading.lock();
-        if self.state() == ReplicaState::Failed {
+        if self.lifecycle.has_failed() {
             return Err(LogError::Invariant);
         }
         let before = self.assignment.swap(assignment.clone());

@@ -52,7 +52,7 @@ impl Replica {
 
     /// Whether this replica lacks messages that it has to fetch from the leader.
     pub fn is_catching_up(&self) -> bool {
-        matches!(self.state(), ReplicaState::CatchingUp | ReplicaState::Damaged)
+        self.state() == ReplicaState::CatchingUp || self.is_damaged()
     }
 
     /// Applies the snapshot at `index`, catching up if needed. Returns whether it succeeded.

@@ -448,7 +448,7 @@ impl Replica {
         assignment: &Arc<StreamAssignment>,
     ) -> Result<(), LogError> {
         let _leading = self.leading.lock();
-        if self.state() == ReplicaState::Failed {
+        if self.lifecycle.has_failed() {
             return Err(LogError::Invariant);
         }
         let before = self.assignment.swap(assignment.clone());

@@ -7,7 +7,7 @@
 
 use super::Replica;
 use crate::jetstream::context::Context;
-use crate::jetstream::group::{Group, ReplicaState, Transition};
+use crate::jetstream::group::{Group, Transition};
 use crate::jetstream::stream::Stream;
 use crate::store::file::recover::Remedy;
 use crate::store::file::repair::Fix;
@@ -121,7 +121,7 @@ impl Stream {
 
 impl Replica {
     pub(super) fn is_damaged(&self) -> bool {
-        self.state() == ReplicaState::Damaged
+        self.lifecycle.is_damaged()
     }
 
     fn has_peers(&self) -> bool {
