@@ -158,7 +158,7 @@ async fn start_server(env: Env, config: &str) -> Result<Server, String> {
     reader.fs().write(Path::new(CONFIG), config.as_bytes(), 0).map_err(|e| e.to_string())?;
     match parse_args(&reader, &["-c".to_owned(), CONFIG.to_owned()]).map_err(|e| e.stderr)? {
         Command::Run { options, .. } => {
-            Server::start_in(env, *options).await.map_err(|e| e.to_string())
+            Box::pin(Server::start_in(env, *options)).await.map_err(|e| e.to_string())
         }
         other => Err(format!("not a command to run: {other:?}")),
     }

@@ -44,9 +44,9 @@ fn its_other_replicas_take_over() {
     let leader = servers.iter().find(|it| it.get("/varz")["server_name"] == leader).unwrap();
     break_stream(leader, &mut client);
     eventually("another replica leads", || {
-        let others = servers.iter().filter(|other| other.pid() != leader.pid());
+        let mut others = servers.iter().filter(|other| other.pid() != leader.pid());
         let elected = |other: &Server| other.log().contains("new stream leader for 'A > S'");
-        others.map(elected).any(|is_elected| is_elected).then_some(())
+        others.any(elected).then_some(())
     });
     assert!(client.request("S", "", "m").json()["seq"].is_u64());
     assert_others_go_on(leader, 3);

@@ -4,7 +4,6 @@
 // The tests stand outside the server: they drive processes, files and sockets of their own.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
 
-#[allow(unused_imports)]
 #[path = "../guards/kit/mod.rs"]
 mod kit;
 
