@@ -107,7 +107,9 @@ impl Connection {
             (session.lock().outbox.progress(), Posts::default(), 0);
         for consumer in &consumers {
             let Pending { stream, config, info } = consumer;
-            let progress = progress.remove(config.durable_name.as_str()).unwrap_or_default();
+            let mut progress = progress.remove(config.durable_name.as_str()).unwrap_or_default();
+            // The consumer's answer does not count what it has delivered since.
+            progress.present.retain(|seq| *seq <= info.delivered.stream_seq);
             let missing = info.num_ack_pending.saturating_sub(progress.present.len());
             let seqs = consumer.candidates(api, progress, missing).await;
             expected += missing.min(seqs.len());
