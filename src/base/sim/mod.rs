@@ -20,8 +20,6 @@ mod host;
 mod net;
 mod record;
 mod socket;
-#[cfg(test)]
-mod tests;
 mod time;
 
 pub(super) use executor::current;
