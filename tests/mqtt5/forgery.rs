@@ -125,7 +125,8 @@ fn an_importer_chooses_neither_the_asker_nor_the_response_topic() {
     ];
     for qos in [0, 1] {
         importer.post(&Message::new("s", "", qos).with(&forged));
-        let properties = String::from_utf8_lossy(&responder.take().properties.concat()).into_owned();
+        let properties =
+            String::from_utf8_lossy(&responder.take().properties.concat()).into_owned();
         assert!(properties.contains("kept") && !properties.contains("forged"), "{properties}");
         assert_eq!(properties.contains("\"acc\":\"B\"") && properties.contains("_R_/"), qos == 0);
     }

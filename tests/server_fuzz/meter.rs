@@ -195,6 +195,10 @@ fn others_sleep(machine: &Env) -> bool {
     sleepers(machine).is_some_and(|first| sleepers(machine) == Some(first))
 }
 
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the watchdog has a real thread, outside the simulation"
+)]
 pub fn start_watchdog() {
     begin();
     let machine = Env::os();

@@ -364,7 +364,7 @@ mod tests {
     use crate::model::Placement;
 
     fn peers(count: usize) -> (Peers, Vec<PeerId>) {
-        let peers = Peers::new(Peer { name: "s0".to_owned(), ..Peer::default() });
+        let mut peers = Peers::new(Peer { name: "s0".to_owned(), ..Peer::default() });
         for n in 0..count {
             let statsz = format!(
                 r#"{{"server":{{"name":"s{n}","cluster":"C","tags":["az:{}","n{n}"],"jetstream":true}},"statsz":{{"jetstream":{{"config":{{"max_storage":100}},"stats":{{}}}}}}}}"#,

@@ -237,7 +237,7 @@ impl Group {
             }
             Action::SendEntries { peer, to, first, last, term } => {
                 for index in first..=last {
-                    let sent = self.members[at].node.log[&index].sent_again(term);
+                    let sent = self.members[at].node.log[&index].encode_for_catch_up(term);
                     self.send_to_inbox(at, &to, AppendEntry::decode(sent).unwrap());
                 }
                 let now = self.now;

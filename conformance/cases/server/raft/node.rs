@@ -49,7 +49,7 @@ pub(crate) fn heartbeat(from: (PeerId, u64, u64), previous: (u64, u64)) -> Appen
 
 /// A message as the leader of `term` sends it to a follower that catches up.
 pub(crate) fn again(entry: &AppendEntry, term: u64) -> AppendEntry {
-    AppendEntry::decode(entry.sent_again(term)).unwrap()
+    AppendEntry::decode(entry.encode_for_catch_up(term)).unwrap()
 }
 
 /// The message that brings a snapshot.

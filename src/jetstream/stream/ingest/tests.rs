@@ -124,10 +124,9 @@ async fn nothing_is_acknowledged_before_it_is_durable() {
 #[tokio::test]
 async fn a_batch_that_was_cut_short_is_removed() {
     let bench = Bench::new(CrashFs::default(), false);
-    let stream = bench
-        .account
-        .create_stream(StreamConfig { allow_atomic: true, ..config() }, false)
-        .unwrap();
+    let stream =
+        open::create_stream(&bench.account, StreamConfig { allow_atomic: true, ..config() }, false)
+            .unwrap();
     let of = |seq: u64, commit: &str| {
         format!("NATS/1.0\r\nNats-Batch-Id: b\r\nNats-Batch-Sequence: {seq}\r\n{commit}\r\n")
     };
