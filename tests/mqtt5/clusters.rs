@@ -1,10 +1,11 @@
 //! Sessions, wills and shared subscriptions across the servers of a cluster.
 
 use crate::client::Hello;
-use crate::kit::{JETSTREAM, cluster, eventually};
+use crate::kit::{JETSTREAM, cluster, eventually, eventually_after};
 use crate::packets::*;
 use crate::{Broker, USERS};
 use rustix::process::Signal;
+use std::time::Duration;
 
 fn brokers() -> Vec<Broker> {
     let servers = cluster(
@@ -57,6 +58,7 @@ fn another_server_publishes_the_wills_of_a_crashed_one() {
     let _device =
         Hello::new("device").will(Message::new("status", "offline", 0)).connect(&brokers[0]);
     brokers[0].signal(Signal::KILL);
-    let will = eventually("the will has come", || watcher.drain().pop());
+    let silence = Duration::from_secs(45);
+    let will = eventually_after(silence, "the will has come", || watcher.drain().pop());
     assert_eq!(will.payload, "offline");
 }

@@ -41,7 +41,7 @@ impl TableSize {
     /// Checks that an account has room for `growth` more bytes.
     pub fn check(&self, account: &str, growth: i64) -> Result<(), ApiError> {
         let own = self.accounts.get(account).copied().unwrap_or(0);
-        let (account_name, max) = match growth {
+        let (scope, max) = match growth {
             ..=0 => return Ok(()),
             _ if own + growth > MAX_ACCOUNT_ASSIGNMENT_BYTES => {
                 ("account", MAX_ACCOUNT_ASSIGNMENT_BYTES)
@@ -50,7 +50,7 @@ impl TableSize {
             _ => return Ok(()),
         };
         Err(errors::stream_invalid_config(format_args!(
-            "the configurations of the {account_name}'s streams and consumers would exceed {} MiB; \
+            "the configurations of the {scope}'s streams and consumers would exceed {} MiB; \
              delete some or make them smaller",
             max >> 20
         )))

@@ -593,8 +593,19 @@ impl Log {
     /// If files cannot be removed.
     pub fn delete(mut self) -> Result<(), LogError> {
         self.entries.store().stop()?;
-        self.env.fs().remove_dir_all(&self.dir).map_err(FileError::io(&self.dir))?;
-        Ok(())
+        let (fs, name) = (self.env.fs(), self.dir.file_name().unwrap_or_default());
+        let leftover = self.dir.with_file_name(format!(".deleted.{}", name.display()));
+        // A crash must not leave a part of the folder under its name: without its identity, nobody
+        // could tell that it was deleted.
+        fs.rename(&self.dir, &leftover).map_err(FileError::io(&self.dir))?;
+        if let Some(parent) = self.dir.parent().filter(|_| self.trust.always_synced) {
+            fs.sync_dir(parent).map_err(FileError::io(parent))?;
+        }
+        match fs.remove_dir_all(&leftover) {
+            // A sweep of the logs' folder removes leftovers, too.
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            removed => Ok(removed.map_err(FileError::io(&leftover))?),
+        }
     }
 }
 

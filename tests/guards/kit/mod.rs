@@ -31,8 +31,14 @@ system_account: SYS
 
 /// Polls until `check` has a result.
 #[track_caller]
-pub fn eventually<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + PATIENCE;
+pub fn eventually<T>(what: &str, check: impl FnMut() -> Option<T>) -> T {
+    eventually_after(Duration::ZERO, what, check)
+}
+
+/// Like [`eventually`], for what the server delays by about `delay`.
+#[track_caller]
+pub fn eventually_after<T>(delay: Duration, what: &str, mut check: impl FnMut() -> Option<T>) -> T {
+    let end = Instant::now() + delay + PATIENCE;
     loop {
         if let Some(result) = check() {
             return result;

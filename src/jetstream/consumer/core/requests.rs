@@ -40,7 +40,7 @@ impl PullOptions {
         json::check(document).map_err(|e| e.to_string())?;
         let decoder = Decoder { types: INTS, ..Decoder::default() };
         // Upstream's struct is anonymous, and its error texts show that.
-        decoder.decode(document).map_err(|e| e.to_string().replace(" Wish.", " ."))
+        decoder.decode(document).map_err(|e| e.to_string().replace(" PullOptions.", " ."))
     }
 }
 
@@ -106,8 +106,9 @@ impl Request {
         };
         let payload = payload.trim_ascii();
         if payload.first() == Some(&b'{') {
-            let wish = PullOptions::read(payload).map_err(|e| format!("400 Bad Request - {e}"))?;
-            request.fill(wish, now)?;
+            let options =
+                PullOptions::read(payload).map_err(|e| format!("400 Bad Request - {e}"))?;
+            request.fill(options, now)?;
         } else if let Some(batch) = std::str::from_utf8(payload).ok().and_then(|n| n.parse().ok()) {
             request.left = batch;
         }
@@ -115,27 +116,27 @@ impl Request {
         Ok(request)
     }
 
-    fn fill(&mut self, wish: PullOptions, now: i64) -> Result<(), String> {
-        let heartbeat = wish.idle_heartbeat.0;
-        if heartbeat > 0 && heartbeat.saturating_mul(2) > wish.expires.0 {
+    fn fill(&mut self, options: PullOptions, now: i64) -> Result<(), String> {
+        let heartbeat = options.idle_heartbeat.0;
+        if heartbeat > 0 && heartbeat.saturating_mul(2) > options.expires.0 {
             return Err("400 Bad Request - heartbeat value too large".to_owned());
         }
-        if wish.group.len().max(wish.id.len()) > NAME_LEN_MAX {
+        if options.group.len().max(options.id.len()) > NAME_LEN_MAX {
             return Err("400 Bad Request - group or pin id too long".to_owned());
         }
-        self.left = wish.batch;
-        self.bytes = wish.max_bytes;
-        self.no_wait = wish.no_wait;
-        self.expires = (wish.expires.0 != 0).then(|| now.saturating_add(wish.expires.0));
+        self.left = options.batch;
+        self.bytes = options.max_bytes;
+        self.no_wait = options.no_wait;
+        self.expires = (options.expires.0 != 0).then(|| now.saturating_add(options.expires.0));
         let least = MIN_PULL_HEARTBEAT.as_nanos() as i64;
         self.heartbeat = if heartbeat > 0 { heartbeat.max(least) } else { 0 };
         self.next_heartbeat = now.saturating_add(self.heartbeat);
         self.group = Some(Box::new(Group {
-            name: wish.group,
-            min_pending: u64::try_from(wish.min_pending).unwrap_or(0),
-            min_ack_pending: u64::try_from(wish.min_ack_pending).unwrap_or(0),
-            pin: wish.id,
-            priority: wish.priority,
+            name: options.group,
+            min_pending: u64::try_from(options.min_pending).unwrap_or(0),
+            min_ack_pending: u64::try_from(options.min_ack_pending).unwrap_or(0),
+            pin: options.id,
+            priority: options.priority,
         }));
         Ok(())
     }

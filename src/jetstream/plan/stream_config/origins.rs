@@ -44,11 +44,10 @@ pub(super) fn check(config: &mut StreamConfig, setting: &Setting<'_>) -> Result<
 
 /// Checks that the filters of mirrors and sources are valid subjects.
 pub(super) fn check_filters(config: &StreamConfig) -> Result<(), String> {
-    let check = |source: &StreamSource, account_name: &str| {
+    let check = |source: &StreamSource, kind: &str| {
         let filter = &source.filter_subject;
-        check_filter(filter).map_err(|_| {
-            format!("subject filter '{filter}' for the {account_name} invalid subject")
-        })
+        check_filter(filter)
+            .map_err(|_| format!("subject filter '{filter}' for the {kind} invalid subject"))
     };
     if let Some(mirror) = &config.mirror {
         check(mirror, "mirror")?;
