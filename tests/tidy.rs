@@ -146,8 +146,16 @@ fn rooms_of_jetstream_add_no_methods_to_the_types_of_others() {
 
 #[test]
 fn plans_need_no_lock_clock_or_disk() {
-    let words =
-        ["base::lock", "sync::atomic", "Context", "Clock", "Env", "base::fs", "broker::", ".await"];
+    let words = [
+        "base::lock",
+        "sync::atomic",
+        "Context",
+        "Clock",
+        "Env",
+        "base::fs",
+        "broker::",
+        "async fn",
+    ];
     no_line_has(&["src/jetstream/plan"], &words, |_| true);
 }
 

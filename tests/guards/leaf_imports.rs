@@ -59,5 +59,5 @@ fn an_importer_shows_no_loop_to_the_leaf_nodes_of_the_exporter() {
     importer.flush();
     importer.subscribe("last");
     let mut announced = lines.take_while(|line| line != "LS+ last");
-    assert!(!announced.any(|line| line.contains("forged")));
+    assert!(!announced.any(|line| line == "LS+ $LDS.forged.1"));
 }

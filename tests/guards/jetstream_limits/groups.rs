@@ -143,8 +143,7 @@ fn replicas_forget_the_redeliveries_of_removed_messages() {
     let mut client = servers[0].client("a");
     stream(&mut client, "S", json!({"num_replicas": 2, "max_msgs": 10}));
     let (inbox, deliveries) = client.inbox();
-    let config =
-        json!({"name": "C", "deliver_subject": inbox, "ack_policy": "explicit", "max_deliver": 2});
+    let config = json!({"durable_name": "C", "deliver_subject": inbox, "ack_policy": "explicit", "max_deliver": 2});
     client.api_ok("CONSUMER.CREATE.S.C", &json!({"stream_name": "S", "config": config}));
     let most_counted = || {
         let counted = |server: &Server| {
