@@ -81,7 +81,7 @@ fn sequences_are_exact_and_pages_pass_gaps() {
     tab.click("Older");
     listed(tab, (0..5).rev().map(|n| 3 * n).collect());
 
-    tab.act("Edit", &[("description", "edited")]);
+    tab.act("Edit", &[("description", "edited"), ("confirm", "S")]);
     assert_eq!(info(client, "STREAM.INFO.S")["config"]["first_seq"], FIRST);
 }
 

@@ -1,7 +1,7 @@
 //! Each finding is provoked, and then seen on the overview.
 
 use crate::browser::{Tab, with_text};
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, free_port};
+use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, eventually, free_port};
 use crate::scene::{Scene, add_consumer, add_stream, pull, store};
 use rustix::process::Signal;
 use serde_json::json;
@@ -114,6 +114,10 @@ fn missing_servers_and_leaders_are_found() {
     add_stream(client, "S", json!({"num_replicas": 3}));
     tab.see(".blank", "Nothing is wrong");
 
+    eventually("a reload can be told from the start", || {
+        let uptime = servers[1].get("/varz")["uptime"].take();
+        (!["0s", "1s", "2s"].contains(&uptime.as_str()?)).then_some(())
+    });
     servers[1].signal(Signal::HUP);
     finds(tab, "reloaded", "Server n2 reloaded");
 
