@@ -5,6 +5,7 @@ use super::Turn;
 use super::directives::Directives;
 use super::ids::Ids;
 use super::timers::Task;
+use crate::jetstream::group::Node;
 use crate::jetstream::stream::Stream;
 use crate::jetstream::stream::replica::{Entry, Gap, Message};
 use crate::store::message;
@@ -15,7 +16,10 @@ use std::sync::Arc;
 impl Stream {
     /// The state for a snapshot of the group. It has the position in each source, since a replica
     /// cannot find that in messages which were removed.
-    pub(in crate::jetstream::stream) fn encoded_state(&self) -> Option<Vec<u8>> {
+    pub(in crate::jetstream::stream) fn encoded_state(
+        &self,
+        node: Option<&Node>,
+    ) -> Option<Vec<u8>> {
         let encoded = {
             let state = self.lock();
             let refused = state.ingest.pipeline.as_ref()?.refused;
@@ -27,13 +31,7 @@ impl Stream {
         }
         // The newer format is the last resort, since it bars the way back to older servers.
         let state = EncodedStreamState::decode(&encoded).ok()?;
-        let may_be_newer = || {
-            wanted.is_none()
-                && self
-                    .replica()
-                    .and_then(|replica| replica.node())
-                    .is_some_and(|it| it.is_without_legacy_servers())
-        };
+        let may_be_newer = || wanted.is_none() && node.is_some_and(Node::is_without_legacy_servers);
         Some(if state.num_deleted() > 0 && may_be_newer() {
             encoded
         } else {

@@ -142,7 +142,7 @@ impl Owner for Replica {
         let stream = self.stream.upgrade()?;
         // After an interrupted repair, the store is behind the applied entries.
         let is_whole = !self.is_catching_up() && stream.applied_seq() <= stream.state().last_seq;
-        stream.encoded_state().filter(|_| is_whole)
+        stream.encoded_state(self.node().as_deref()).filter(|_| is_whole)
     }
 
     fn save(&self) -> io::Result<()> {
