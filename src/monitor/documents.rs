@@ -6,6 +6,7 @@ use super::{
     reply, routez, statsz, subsz, varz,
 };
 use crate::broker::Account;
+use hyper::StatusCode;
 pub use query::Query;
 use reply::{Refusal, Reply};
 use serde::Serialize;
@@ -40,6 +41,14 @@ impl Monitor {
         Self { over_http: false, ..self.clone() }
     }
 
+    /// A document as its reader expects it: indented over HTTP, and on one line over NATS.
+    pub(super) fn reply(&self, document: &impl Serialize) -> Reply {
+        match self.over_http {
+            true => Reply::json(document),
+            false => Reply::json_line(StatusCode::OK, document),
+        }
+    }
+
     /// Renders a document as single-line JSON; `None` if this server should not reply.
     ///
     /// # Errors
@@ -67,7 +76,7 @@ impl Monitor {
             },
         };
         match found.map(Reply::into_body) {
-            Ok(body) => Ok(Some(on_one_line(&body))),
+            Ok(body) => Ok(Some(body)),
             Err(Refusal(text)) if text.starts_with("filtered response") => Ok(None),
             Err(Refusal(text)) => Err(text),
         }
@@ -82,31 +91,4 @@ impl Monitor {
 /// The connections and the traffic of an account.
 pub fn account_stat(account: &Account) -> impl Serialize {
     accstatz::Stat::of(account)
-}
-
-/// Removes the white space between the values of a valid document.
-fn on_one_line(document: &[u8]) -> Vec<u8> {
-    let (mut in_string, mut escaped) = (false, false);
-    let mut line = Vec::with_capacity(document.len());
-    line.extend(document.iter().filter(|byte| {
-        let is_text = in_string;
-        match byte {
-            b'"' if !escaped => in_string = !in_string,
-            _ => {}
-        }
-        escaped = **byte == b'\\' && !escaped;
-        is_text || !byte.is_ascii_whitespace()
-    }));
-    line
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_white_space_between_values_goes() {
-        let document = b"{\n  \"a b\": \"c \\\" d\\\\\",\n  \"e\": [\n    1\n  ]\n}";
-        assert_eq!(on_one_line(document), br#"{"a b":"c \" d\\","e":[1]}"#);
-    }
 }

@@ -173,7 +173,7 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
             inbound.entry(name).or_default().push(remote);
         }
     }
-    Ok(Reply::json(&Gatewayz {
+    Ok(monitor.reply(&Gatewayz {
         server_id: monitor.server_id(),
         now: monitor.now(),
         name: info.gateway,

@@ -7,7 +7,7 @@ use super::meta_cluster::MetaCluster;
 use super::query::Query;
 use super::reply::{Refusal, Reply};
 use crate::base::json::is_zero;
-use crate::jetstream::consumer::{ConsumerInfo, StreamExt};
+use crate::jetstream::consumer::{Consumer, ConsumerInfo, StreamExt};
 use crate::jetstream::group::info::ClusterInfo;
 use crate::jetstream::stream::sourcing::SourceInfo;
 use crate::jetstream::stream::{Stream, StreamInfo};
@@ -53,6 +53,9 @@ struct AccountDetail {
     stats: Stats,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     stream_detail: Vec<StreamDetail>,
+    /// Only for a page of consumers: where the next one begins; empty after the last.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next_consumer: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -98,10 +101,15 @@ struct Wanted<'a> {
     stream_leader_only: bool,
     /// Include Raft group names and this server's leader counts.
     raft: bool,
+    /// The most consumers of an account to report; 0 for all. Upstream has no such pages.
+    consumer_limit: usize,
+    /// The stream and the consumer with which a page begins. They need not exist.
+    consumer_from: (&'a str, &'a str),
 }
 
 impl<'a> Wanted<'a> {
     fn of(query: &'a Query) -> Result<Self, Refusal> {
+        let from = query.text("consumer-from");
         let wanted = Self {
             account: query.text("acc"),
             accounts: query.bool("accounts")?,
@@ -114,6 +122,8 @@ impl<'a> Wanted<'a> {
             leader_only: query.bool("leader-only")?,
             stream_leader_only: query.bool("stream-leader-only")?,
             raft: query.bool("raft")?,
+            consumer_limit: usize::try_from(query.int("consumer-limit")?).unwrap_or(0),
+            consumer_from: from.split_once('.').unwrap_or((from, "")),
         };
         Ok(wanted)
     }
@@ -147,9 +157,9 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
         Some(jetstream) if wanted.leader_only && !leads(&jetstream) => {
             Err(Refusal("filtered response: not leader".to_owned()))
         }
-        Some(jetstream) => Ok(Reply::json(&describe(monitor, &jetstream, &wanted, head))),
+        Some(jetstream) => Ok(monitor.reply(&describe(monitor, &jetstream, &wanted, head))),
         None if wanted.leader_only => Err(Refusal("filtered response: not leader".to_owned())),
-        None => Ok(Reply::json(&Jsz { disabled: true, ..head })),
+        None => Ok(monitor.reply(&Jsz { disabled: true, ..head })),
     }
 }
 
@@ -165,7 +175,7 @@ pub fn ask(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
         return refuse(format!("account {name:?} not found"));
     }
     match jetstream.account(name) {
-        Some(account) => Ok(Reply::json(&detail(monitor, &account, &wanted))),
+        Some(account) => Ok(monitor.reply(&detail(monitor, &account, &wanted))),
         None => refuse(format!("account {name:?} not jetstream enabled")),
     }
 }
@@ -183,14 +193,13 @@ fn describe(monitor: &Monitor, jetstream: &JetStream, wanted: &Wanted<'_>, head:
         ..head
     };
     for stream in accounts.iter().flat_map(|account| account.streams()) {
-        let state = stream.state();
+        let (state, consumers) = (stream.state(), stream.client_consumers());
         jsz.streams += 1;
-        jsz.consumers += stream.client_consumers().len();
+        jsz.consumers += consumers.len();
         jsz.messages += state.messages;
         jsz.bytes += state.bytes;
         if wanted.raft {
             jsz.streams_leader += usize::from(stream.leads());
-            let consumers = stream.client_consumers();
             jsz.consumers_leader += consumers.iter().filter(|consumer| consumer.leads()).count();
         }
     }
@@ -212,22 +221,54 @@ fn detail(monitor: &Monitor, account: &JsAccount, wanted: &Wanted<'_>) -> Accoun
     let in_detail = wanted.streams || wanted.consumers;
     let told = |stream: &&Arc<Stream>| in_detail && (!wanted.stream_leader_only || stream.leads());
     let streams = streams.iter().filter(told);
-    AccountDetail {
-        name: monitor.name_tag(name),
-        id: name.clone(),
-        stats,
-        stream_detail: streams.map(|stream| stream_detail(stream, wanted)).collect(),
-    }
+    let whole = |stream: &Arc<Stream>| {
+        let consumers = if wanted.consumers { stream.consumers() } else { Vec::new() };
+        stream_detail(stream, &consumers, wanted)
+    };
+    let (stream_detail, next_consumer) = if wanted.consumers && wanted.consumer_limit > 0 {
+        let (page, next) = page(streams, wanted);
+        (page, Some(next))
+    } else {
+        (streams.map(whole).collect(), None)
+    };
+    let (name, id) = (monitor.name_tag(name), name.clone());
+    AccountDetail { name, id, stats, stream_detail, next_consumer }
 }
 
-fn stream_detail(stream: &Stream, wanted: &Wanted<'_>) -> StreamDetail {
+/// One page of consumers with their streams, in the order of their names, and where the next page
+/// begins. Unlike an offset, a name skips no consumer when others are deleted between two pages.
+fn page<'a>(
+    streams: impl Iterator<Item = &'a Arc<Stream>>,
+    wanted: &Wanted<'_>,
+) -> (Vec<StreamDetail>, String) {
+    let (from, mut room, mut page) = (wanted.consumer_from, wanted.consumer_limit, Vec::new());
+    for stream in streams.filter(|stream| stream.name.as_str() >= from.0) {
+        let all = stream.consumers();
+        let first = all.partition_point(|one| (stream.name.as_str(), one.name.as_str()) < from);
+        let (taken, rest) = all[first..].split_at(room.min(all.len() - first));
+        if !taken.is_empty() {
+            page.push(stream_detail(stream, taken, wanted));
+        }
+        if let Some(next) = rest.first() {
+            return (page, format!("{}.{}", stream.name, next.name));
+        }
+        room -= taken.len();
+    }
+    (page, String::new())
+}
+
+fn stream_detail(
+    stream: &Stream,
+    consumers: &[Arc<Consumer>],
+    wanted: &Wanted<'_>,
+) -> StreamDetail {
     let StreamInfo { config, created, state, mirror, sources, cluster, .. } = stream.info();
     let (mut direct, mut others) = (Vec::new(), Vec::new());
     // A standalone server leads all its streams.
     let leader =
         || ClusterInfo { leader: stream.ctx.identity.name.clone(), ..ClusterInfo::default() };
     let mut groups = Vec::new();
-    for consumer in stream.consumers().into_iter().filter(|_| wanted.consumers) {
+    for consumer in consumers {
         let config = consumer.config();
         if let Some(replica) = consumer.replica().filter(|_| wanted.raft && !config.direct) {
             let raft_group = replica.assignment().group.name.clone();

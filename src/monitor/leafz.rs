@@ -83,7 +83,7 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
         .filter(shown)
         .map(|leaf| Leaf::new(leaf, subs))
         .collect();
-    Ok(Reply::json(&Leafz {
+    Ok(monitor.reply(&Leafz {
         server_id: monitor.server_id(),
         now: monitor.now(),
         leafnodes: leafs.len(),

@@ -2,10 +2,13 @@
 
 use super::json;
 use bytes::Bytes;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use http_body_util::Full;
 use hyper::header::HeaderValue;
-use hyper::{Response, StatusCode, header};
+use hyper::{HeaderMap, Response, StatusCode, header};
 use serde::Serialize;
+use std::io::Write;
 
 /// The error message for a bad request (status 400).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,11 +20,15 @@ pub struct Reply {
     status: StatusCode,
     headers: Headers,
     location: Option<String>,
+    is_gzipped: bool,
     body: Vec<u8>,
 }
 
 /// Headers by name and value.
 pub type Headers = &'static [(&'static str, &'static str)];
+
+/// The header of a response that is compressed for clients that accept it.
+pub const VARY: (&str, &str) = ("vary", "Accept-Encoding");
 
 const PLAIN: &str = "text/plain; charset=utf-8";
 const JSON: Headers = &[("access-control-allow-origin", "*"), ("content-type", "application/json")];
@@ -38,7 +45,7 @@ const NOT_FOUND: Headers = &[("content-type", PLAIN), ("x-content-type-options",
 
 impl Reply {
     fn new(status: StatusCode, headers: Headers, body: Vec<u8>) -> Self {
-        Self { status, headers, location: None, body }
+        Self { status, headers, location: None, is_gzipped: false, body }
     }
 
     /// 200 with indented JSON.
@@ -118,6 +125,20 @@ impl Reply {
         reply
     }
 
+    /// Compresses a response that has [`VARY`], if the request's headers accept gzip.
+    pub fn encoded_for(self, request: &HeaderMap) -> Self {
+        let values = request.get_all(header::ACCEPT_ENCODING).iter();
+        let mut codings = values.flat_map(|value| value.to_str().unwrap_or_default().split(','));
+        if !self.headers.contains(&VARY) || !codings.any(|coding| coding.trim() == "gzip") {
+            return self;
+        }
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        match encoder.write_all(&self.body).and_then(|()| encoder.finish()) {
+            Ok(body) => Self { body, is_gzipped: true, ..self },
+            Err(_) => self,
+        }
+    }
+
     pub fn into_body(self) -> Vec<u8> {
         self.body
     }
@@ -130,7 +151,11 @@ impl Reply {
         for (name, value) in self.headers {
             headers.insert(*name, HeaderValue::from_static(value));
         }
-        let values = [(header::DATE, Some(date)), (header::LOCATION, self.location.as_deref())];
+        let values = [
+            (header::DATE, Some(date)),
+            (header::LOCATION, self.location.as_deref()),
+            (header::CONTENT_ENCODING, self.is_gzipped.then_some("gzip")),
+        ];
         for (name, value) in values {
             if let Some(Ok(value)) = value.map(HeaderValue::from_str) {
                 headers.insert(name, value);

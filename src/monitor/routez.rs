@@ -111,7 +111,7 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     let routes = monitor.ctx.routes.iter().flat_map(|routes| routes.registered());
     let routes: Vec<_> =
         routes.filter_map(|route| route.snapshot()).map(|route| Route::new(route, shown)).collect();
-    Ok(Reply::json(&Routez {
+    Ok(monitor.reply(&Routez {
         server_id: info.server_id.clone(),
         server_name: info.server_name.clone(),
         now: monitor.now(),

@@ -164,7 +164,7 @@ impl Monitor {
             _ if !admitted => Reply::unauthorized(),
             _ => router::route(self, &request.method, uri.path(), uri.query().unwrap_or("")),
         };
-        self.dated(reply)
+        self.dated(reply.encoded_for(headers))
     }
 
     fn dated(&self, reply: Reply) -> Response<Full<Bytes>> {

@@ -90,7 +90,7 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
         })
         .collect();
     let head = summary(monitor, &accounts);
-    Ok(Reply::json(&Subsz { total, offset, limit, subscriptions_list: page, ..head }))
+    Ok(monitor.reply(&Subsz { total, offset, limit, subscriptions_list: page, ..head }))
 }
 
 /// The document of these accounts without a list of subscriptions.

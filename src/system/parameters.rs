@@ -128,6 +128,8 @@ pub(super) const JSZ: Form = form(
         field("limit", "limit", Kind::Number),
         field("raft", "raft", Kind::Switch),
         field("stream_leader_only", "stream-leader-only", Kind::Switch),
+        field("consumer_limit", "consumer-limit", Kind::Number),
+        field("consumer_from", "consumer-from", Kind::Text),
     ],
 );
 pub(super) const HEALTHZ: Form = form(

@@ -39,11 +39,11 @@ fn streams_are_created_changed_and_deleted() {
     tab.prepare("Edit", &[("subjects", "s.> s.a"), ("confirm", "S")]);
     tab.click("Edit");
     tab.see("dialog .notice", "10052");
-    tab.fill("subjects", "s.> t");
+    tab.fill("subjects", "s.> t,");
     tab.fill("max_bytes", "1.5 MiB");
     tab.confirm("Edit");
     let config = &info(client, "STREAM.INFO.S")["config"];
-    assert_eq!(config["subjects"], json!(["s.>", "t"]));
+    assert_eq!(config["subjects"], json!(["s.>", "t,"]));
     assert_eq!(config["max_age"], 365 * 86_400_000_000_000_u64);
     assert_eq!((&config["max_bytes"], &config["num_replicas"]), (&json!(1_572_864), &json!(3)));
     assert_eq!(config["metadata"]["team"], "x");
@@ -90,6 +90,11 @@ fn consumers_are_steered_and_their_letters_sent_again() {
     tab.log_in("a");
     tab.see("td", "Out of deliveries");
     tab.see("td", "Terminated: unreadable");
+    let mut config = info(client, "STREAM.INFO.S")["config"].take();
+    config["subject_transform"] = json!({"src": "s.>", "dest": "s.moved.>"});
+    client.api_ok("STREAM.UPDATE.S", &config);
+    tab.click("Send again");
+    tab.see(".toast", "S would transform s.");
     client.api_ok("STREAM.DELETE.DEAD_LETTERS", &Value::Null);
 
     let shows = |client: &mut Client, field: &str, value: Value| {
@@ -120,6 +125,15 @@ fn keys_and_objects_are_put_and_deleted() {
     tab.see("[data-key='a.key'] tr:nth-child(2)", "one");
     tab.act("Delete", &[("confirm", "a.key")]);
     assert!(last(client, "KV_b", "$KV.b.a.key").0.contains("KV-Operation: DEL"));
+
+    add_stream(client, "KV_copy", json!({"subjects": [], "mirror": {"name": "KV_b"}}));
+    eventually("the mirror has caught up", || {
+        (info(client, "STREAM.INFO.KV_copy")["state"]["messages"] == 3).then_some(())
+    });
+    tab.go("buckets/A/KV_copy");
+    tab.click("a.key");
+    tab.see("[data-key='a.key'] tr:nth-child(2)", "two");
+    assert!(!["Put", "Edit"].iter().any(|verb| tab.text().contains(verb)));
 
     tab.go("buckets");
     tab.act("Create", &[("name", "o"), ("kind", "OBJ")]);

@@ -1,7 +1,7 @@
 //! What holds while the user only looks.
 
 use crate::browser::{Tab, with_text};
-use crate::kit::{Client, JETSTREAM, Server};
+use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server};
 use crate::scene::{LOGIN, Scene, add_consumer, add_stream, info, pull, store};
 use serde_json::{Value, json};
 
@@ -164,6 +164,86 @@ fn ten_thousand_consumers_are_paged_and_rarely_read() {
     tab.see("h1", "c9999");
     tab.press("4", "4");
     tab.see("h1", "Streams");
+}
+
+#[test]
+fn a_page_of_jsz_names_the_next() {
+    let server = Server::start(JETSTREAM);
+    let mut client = server.client("");
+    for (stream, consumers) in [("A", "abc"), ("A-", ""), ("B", "a"), ("C", "ab")] {
+        add_stream(&mut client, stream, json!({"storage": "memory"}));
+        for name in consumers.chars() {
+            add_consumer(&mut client, stream, &name.to_string(), json!({}));
+        }
+    }
+    for (query, listed, next) in [
+        ("consumer-limit=2", "A.a A.b", json!("A.c")),
+        ("consumer-limit=2&consumer-from=A.c", "A.c B.a", json!("C.a")),
+        ("consumer-limit=2&consumer-from=C.a", "C.a C.b", json!("")),
+        ("consumer-limit=1&consumer-from=A.gone", "B.a", json!("C.a")),
+        ("consumer-limit=1&consumer-from=Z", "", json!("")),
+        ("consumer-limit=-1", "A.a A.b A.c B.a C.a C.b", Value::Null),
+    ] {
+        let account = &server.get(&format!("/jsz?consumers=true&{query}"))["account_details"][0];
+        let streams = account["stream_detail"].as_array().into_iter().flatten();
+        let all = streams.filter_map(|stream| stream["consumer_detail"].as_array()).flatten();
+        let name = |one: &Value| format!("{}.{}", one["stream_name"], one["name"]).replace('"', "");
+        assert_eq!(all.map(name).collect::<Vec<_>>().join(" "), listed, "{query}");
+        assert_eq!(account["next_consumer"], next, "{query}");
+    }
+}
+
+#[test]
+fn the_system_account_reads_consumers_in_pages() {
+    let Some(mut tab) = Tab::start() else { return };
+    let config = format!("{JETSTREAM}{LOGIN}{ACCOUNTS}authorization {{ timeout: 60 }}");
+    let server = Server::start(&config);
+    let (mut client, mut system) = (server.client("a"), server.client("sys"));
+    for (stream, consumers) in [("S", 501), ("T", 2)] {
+        add_stream(&mut client, stream, json!({"storage": "memory"}));
+        (0..consumers).for_each(|n| add_consumer(&mut client, stream, &format!("c{n}"), json!({})));
+    }
+    tab.open(&server);
+    tab.go("consumers");
+    tab.see("footer", "1–25 of 503");
+    tab.go("streams");
+    let asked = system.subscribe("$SYS.REQ.SERVER.PING.JSZ");
+    system.flush();
+    tab.log_in("sys");
+    for (address, selector, text, pages) in [
+        ("consumers", "footer", "1–25 of 503", &["", "S.c99"][..]),
+        ("streams/A/T?tab=consumers", "tr:nth-child(2):last-child", "c1", &["T."]),
+        ("consumers/A/S/c7", "h1", "c7", &["S.c7"]),
+    ] {
+        tab.go(address);
+        tab.see(selector, text);
+        let requests = system.drain(asked).into_iter().map(|request| request.json());
+        let starts: Vec<_> = requests.map(|mut body| body["consumer_from"].take()).collect();
+        assert!(pages.iter().all(|from| starts.contains(&json!(from))), "{address}: {starts:?}");
+    }
+}
+
+#[test]
+fn only_long_integers_outside_of_strings_become_bigints() {
+    let Some(mut tab) = Tab::start() else { return };
+    let server = Server::start("");
+    tab.open(&server);
+    let long = u64::MAX;
+    let text = format!(r#"{{"a\\":{long},"b":"\":{long},","c":[null,{{"d":-{long}}},1]}}"#);
+    let again = format!(
+        "import('./nats/json.js').then(({{parse, stringify}}) => stringify(parse({})))",
+        json!(text)
+    );
+    assert_eq!(tab.eval(&again), text);
+}
+
+#[test]
+fn a_server_without_a_name_is_not_called_by_its_id() {
+    let Some(mut tab) = Tab::start() else { return };
+    let server = Server::start("server_name: ''");
+    tab.open(&server);
+    tab.see("h2", "Messages on this server");
+    assert!(!tab.text().contains(server.get("/varz")["server_id"].as_str().unwrap()));
 }
 
 #[test]

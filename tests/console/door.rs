@@ -220,11 +220,18 @@ fn the_page_is_served_below_the_base_path_for_its_own_origin() {
     assert!(server.log().contains(&address));
     let head = |path: &str| get(&server, path, "Host: h\r\n").0.to_lowercase();
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/monitor/console/page");
+    let mut bytes = 0;
     for name in page_files(&page) {
-        let head = head(&format!("/nats/console/{name}"));
+        let path = format!("/nats/console/{name}");
+        let gzipped = get(&server, &path, "Host: h\r\nAccept-Encoding: br, gzip\r\n").0;
+        let length = gzipped.lines().find_map(|line| line.strip_prefix("Content-Length: "));
+        bytes += length.unwrap().parse::<usize>().unwrap();
+        let head = head(&path);
+        assert!(gzipped.contains("Content-Encoding: gzip") && !head.contains("content-encoding"));
         assert!(head.starts_with("http/1.1 200"), "{name} is not in files.rs");
         assert!(head.contains("default-src 'none'") && head.contains("frame-ancestors 'none'"));
     }
+    assert!(bytes < 200_000, "the page takes {bytes} bytes");
     for path in ["/console/", "/nats/consoles", "/nats/console/mod.rs"] {
         assert!(head(path).starts_with("http/1.1 404"), "{path}");
     }

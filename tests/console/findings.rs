@@ -85,7 +85,7 @@ fn limits_clients_and_certificates_are_found() {
     add_stream(client, "FULL", json!({"max_msgs": 2, "discard": "new"}));
     add_stream(client, "COPY", json!({"subjects": [], "mirror": {"name": "NONE"}}));
     (0..2).for_each(|_| store(client, "full.a", "", vec![0; 450_000]));
-    finds(tab, "stream-full", "FULL is at 100% of its max_msgs: 2 of 2");
+    finds(tab, "stream-full", "Account A: Stream FULL is at 100% of its max_msgs: 2 of 2");
     finds(tab, "account-full", "Account A uses 85% of its disk");
     finds(tab, "server-full", "uses 85% of its disk");
     finds(tab, "source", "Stream COPY");
@@ -100,7 +100,7 @@ fn limits_clients_and_certificates_are_found() {
     sleeper.subscribe("much");
     sleeper.flush();
     (0..32).for_each(|_| client.publish("much", "", "", vec![0; 1_000_000]));
-    finds(tab, "slow", "Client sleeper on n1 reads too slowly");
+    finds(tab, "slow", "Account A: Client sleeper on n1 reads too slowly");
 
     let mut flooder = named(&servers[1], "flooder", "a").unwrap();
     let found = with_text("[data-kind=flood]", "Client flooder on n2 sends most of all messages");
@@ -132,6 +132,11 @@ fn missing_servers_and_leaders_are_found() {
     tab.go("servers");
     tab.see("tr:nth-child(1)", "Up");
     tab.see("tr:nth-child(2)", "Silent");
+    // The map shrinks where it has no room.
+    tab.eval("document.querySelector('main').style.width = '300px'");
+    tab.until("((map) => map.scrollWidth === map.clientWidth)(document.querySelector('.map'))");
+    tab.go("streams");
+    tab.see(".heading", "only on n2 or n3 may be missing");
 
     // A new tab without a login has only what n1 knows.
     tab.open(&servers[0]);

@@ -22,6 +22,11 @@ fn a_token_an_nkey_or_a_credentials_file_logs_in() {
     server.configure(&format!("{LOGIN}authorization {{ token: changed, timeout: 60 }}"));
     server.signal(Signal::HUP);
     tab.see(".toast", "You were logged out");
+    tab.act("Log in", &[("method", "Token"), ("token", "changed")]);
+    server.configure("authorization { token: changed, timeout: 60 }");
+    server.signal(Signal::HUP);
+    tab.see(".toast", "no longer allows logging in");
+    tab.see("#bar", "Read only");
 
     let (account, user) = (Key::new(Kind::Account), Key::new(Kind::User));
     let jwt = account.issue("user", &user.public, r#""subs":-1,"payload":-1"#);
@@ -52,7 +57,8 @@ fn a_user_sees_and_does_only_what_it_may() {
     let mut server = Server::start(&format!(
         "{LOGIN}{JETSTREAM}authorization {{ timeout: 60 }}\n\
          accounts {{ A {{ jetstream: on, users: [{{user: a, password: a}}, {{user: v, password: v, \
-         permissions {{ subscribe: 'own.>', publish {{ deny: ['$JS.API.STREAM.PURGE.*', secret] }} }} }}] }} }}"
+         permissions {{ subscribe: 'own.>', publish {{ deny: ['$JS.API.STREAM.PURGE.*', secret] }} }} }}, \
+         {{user: w, password: w, permissions {{ publish: '$JS.API.>' }} }}] }} }}"
     ));
     let mut client = server.client("a");
     add_stream(&mut client, "S", json!({}));
@@ -81,4 +87,13 @@ fn a_user_sees_and_does_only_what_it_may() {
     tab.prepare("Publish", &[("subject", "secret")]);
     tab.click("Publish");
     tab.see("dialog .notice", "may not publish to secret");
+    tab.click("Cancel");
+
+    // A user who cannot learn its account must not take a link to another one for its own.
+    tab.click("Log out");
+    tab.log_in("w");
+    tab.go("streams/B/S");
+    tab.see(".blank", "This belongs to the account B");
+    tab.go("streams/-/S?tab=consumers");
+    tab.see(".blank", "No consumers yet");
 }

@@ -1,6 +1,6 @@
 //! The page's files, compiled into the server.
 
-use crate::monitor::reply::{Headers, Reply};
+use crate::monitor::reply::{Headers, Reply, VARY};
 
 macro_rules! files {
     ($($name:literal,)*) => { &[$(($name, include_bytes!(concat!("page/", $name)))),*] };
@@ -74,6 +74,7 @@ macro_rules! headers {
             ("referrer-policy", "no-referrer"),
             // After an upgrade of the server, old and new modules must not meet.
             ("cache-control", "no-cache"),
+            VARY,
         ]
     };
 }

@@ -74,7 +74,7 @@ interface Account {
 }
 
 /** An entry of CONNZ, with its server and its rates in messages a second. */
-type Connection = Doc & { server: string; serverId: string; inRate?: number; outRate?: number };
+type Connection = Doc & { server: string; serverId: string; account?: string; inRate?: number; outRate?: number };
 
 interface Finding {
   kind: string;
@@ -82,6 +82,8 @@ interface Finding {
   /** One sentence, with the figures. */
   text: string;
   advice: string;
+  /** The id of the account that it concerns. */
+  account?: string;
   /** The path of the screen that shows more, and its parameters. */
   path: string[];
   params?: Record<string, string>;

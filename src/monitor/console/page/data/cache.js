@@ -4,10 +4,12 @@
 const REST = 1500;
 /** How long a screen waits for a new answer if it has an old one. */
 const PATIENCE = 400;
+/** The least time between two drawings of an answer that comes in parts. */
+const PART_REST = 1000;
 /** Answers that no screen has read for this long are dropped. */
 const KEEP = 20 * 60_000;
 
-/** @typedef {{value?: any, error?: unknown, time: number, due: number, read: number, loading?: Promise<void>, missed?: boolean}} Entry */
+/** @typedef {{value?: any, error?: unknown, time: number, due: number, read: number, loading?: Promise<void>, missed?: boolean, begun?: Promise<void>}} Entry */
 
 export class Cache {
   /** @type {Map<string, Entry>} */
@@ -15,7 +17,7 @@ export class Cache {
   #epoch = 0;
   /** When the oldest answer was loaded that was read since this was reset. */
   oldest = Infinity;
-  /** Called when an answer arrives that a screen has stopped waiting for. */
+  /** Called when an answer or a part of it arrives that a screen has stopped waiting for. */
   onlate = () => {};
 
   /**
@@ -31,7 +33,7 @@ export class Cache {
     entry.read = Date.now();
     if (!entry.loading && Date.now() >= entry.due) entry.loading = this.#load(entry, load, rest);
     while (entry.loading && !(entry.missed && entry.time)) {
-      await Promise.race([entry.loading, pause(PATIENCE)]);
+      await Promise.race([entry.loading, entry.missed ? entry.begun : pause(PATIENCE)]);
       entry.missed = Boolean(entry.loading);
     }
     if (entry.error) throw entry.error;
@@ -42,8 +44,15 @@ export class Cache {
   /** @param {Entry} entry @param {(progress: (part: any) => void) => Promise<any>} load @param {(value: any) => number} rest */
   async #load(entry, load, rest) {
     const [epoch, first] = [this.#epoch, entry.value === undefined];
+    let [begin, told] = [() => {}, Date.now()];
+    entry.begun = new Promise((resolve) => (begin = resolve));
     const progress = (/** @type {unknown} */ value) => {
-      if (first) Object.assign(entry, { value, error: undefined, time: Date.now() });
+      if (!first) return;
+      Object.assign(entry, { value, error: undefined, time: Date.now() });
+      begin();
+      if (Date.now() < told + PART_REST) return;
+      told = Date.now();
+      this.onlate();
     };
     try {
       Object.assign(entry, { value: await load(progress), error: undefined });

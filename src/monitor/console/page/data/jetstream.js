@@ -1,7 +1,7 @@
 // Streams and consumers. A user of an account asks JetStream's API; others get JSZ.
 
 import { token } from '../nats/subjects.js';
-import { ask, servers } from './servers.js';
+import { answering, ask, servers } from './servers.js';
 import { ApiError } from './session.js';
 
 /**
@@ -9,6 +9,8 @@ import { ApiError } from './session.js';
  * same for any number of them: 10,000 consumers are read every five minutes.
  */
 const REST_PER_ENTRY = 30;
+/** How many consumers one JSZ holds. */
+const JSZ_PAGE = 500;
 /** JetStream is off for the server, or for the account. */
 const NOT_ENABLED = [10076, 10039];
 
@@ -94,7 +96,7 @@ async function streamsByJsz(session) {
     const usage = usageOf('', [account.storage, account.reserved_storage], [account.memory, account.reserved_memory]);
     accounts.set(account.id, { id: account.id, name: account.name, usage });
   }
-  const rows = byLeaders(session, answers, (stream) => [stream]);
+  const rows = [...byLeaders(assetsIn(session, answers, (stream) => [stream])).values()];
   // No server reports a stream whose only server is silent.
   const silent = (await servers(session)).filter(({ state }) => state === 'silent').map(({ name }) => name);
   const gone = (seen.get(session) ?? []).filter((old) => silent.includes(old.info.cluster?.leader)
@@ -104,13 +106,8 @@ async function streamsByJsz(session) {
   return { rows, accounts: [...accounts.values()] };
 }
 
-/**
- * Picks one report of each stream or consumer: its leader's, since only that has all figures.
- * @param {Session} session @param {{server: string, data: Doc}[]} answers @param {(stream: Doc) => Doc[]} infosOf
- */
-function byLeaders(session, answers, infosOf) {
-  /** @type {Map<string, Asset>} */
-  const best = new Map();
+/** The streams or consumers in answers to JSZ. @param {Session} session @param {{server: string, data: Doc}[]} answers @param {(stream: Doc) => Doc[]} infosOf */
+function* assetsIn(session, answers, infosOf) {
   for (const { server, data } of answers) {
     for (const account of data.account_details ?? []) {
       for (const info of (account.stream_detail ?? []).flatMap(infosOf)) {
@@ -120,51 +117,97 @@ function byLeaders(session, answers, infosOf) {
           const silent = session.servers.get(leader)?.state === 'silent';
           asset.source = silent ? 'leaderless' : 'follower';
         }
-        const key = trendKey('', asset).join(' ');
-        if (asset.source === 'leader' || !best.has(key)) best.set(key, asset);
+        yield asset;
       }
     }
   }
-  return [...best.values()];
 }
 
 /**
- * All consumers. While they are first read, `complete` is false and `rows` has some of them.
- * @param {Session} session @returns {Promise<{rows: Asset[], total: number, complete: boolean}>}
+ * Keeps one report of each stream or consumer: its leader's, since only that has all figures.
+ * @param {Iterable<Asset>} reports @param {Map<string, Asset>} best
  */
-export function consumers(session) {
-  return session.cache.get('consumers', async (progress) => {
-    const having = (await streams(session)).rows.filter(({ info }) => info.state.consumer_count);
-    const total = having.reduce((sum, { info }) => sum + info.state.consumer_count, 0);
-    /** @type {Asset[]} */
-    let rows = [];
-    progress({ rows, total, complete: false });
-    for await (const part of consumersOf(session, having, total)) {
-      part.forEach((row) => noteConsumer(session, row));
-      rows = rows.concat(part);
-      progress({ rows, total, complete: false });
+function byLeaders(reports, best = new Map()) {
+  for (const asset of reports) {
+    const key = trendKey('', asset).join(' ');
+    if (asset.source === 'leader' || !best.has(key)) best.set(key, asset);
+  }
+  return best;
+}
+
+/** @typedef {{account: string, stream?: string, consumer?: string}} Scope */
+
+/** Whether a consumer is in a scope. @param {Scope} scope @param {Asset} row */
+const holds = ({ account, stream, consumer }, row) =>
+  row.account === account && row.stream === (stream ?? row.stream) && row.name === (consumer ?? row.name);
+
+/**
+ * All consumers, or those in `scope`. While they are first read, `complete` is false and `rows` has some of them.
+ * @param {Session} session @param {Scope} [scope] @returns {Promise<{rows: Asset[], total: number, complete: boolean}>}
+ */
+export async function consumers(session, scope) {
+  if (scope && session.lacksPages) {
+    const { rows, complete } = await consumers(session);
+    const own = rows.filter((row) => holds(scope, row));
+    return { rows: own, total: complete ? own.length : await expected(session, scope), complete };
+  }
+  return session.cache.get(`consumers ${JSON.stringify(scope)}`, async (progress) => {
+    const total = await expected(session, scope);
+    const best = new Map();
+    for (const one of scope ? [scope] : await scopesOf(session)) {
+      await (session.mode === 'account' ? consumersByApi : consumersByJsz)(session, one, total, (part) => {
+        const own = part.filter((row) => holds(one, row));
+        own.forEach((row) => noteConsumer(session, row));
+        progress({ rows: [...byLeaders(own, best).values()], total, complete: false });
+      });
     }
-    return { rows, total: rows.length, complete: true };
+    return { rows: [...best.values()], total: best.size, complete: true };
   }, ({ total }) => total * REST_PER_ENTRY);
 }
 
-/** @param {Session} session @param {Asset[]} having @param {number} total */
-async function* consumersOf(session, having, total) {
-  if (session.mode === 'account') {
-    for (const { name } of having) {
-      try {
-        yield* pages(session, name);
-      } catch (error) {
-        // The stream was deleted meanwhile.
-        if (!(error instanceof ApiError && error.code === 10059)) throw error;
-      }
-    }
-    return;
+/** How many consumers the streams say they have. @param {Session} session @param {Scope} [scope] */
+async function expected(session, scope) {
+  const own = (await streams(session)).rows.filter((row) => !scope || (row.account === scope.account && row.name === scope.stream));
+  return own.reduce((sum, { info }) => sum + (info.state.consumer_count ?? 0), 0);
+}
+
+/** The parts in which all consumers are read: the API lists a stream, and JSZ an account. @param {Session} session @returns {Promise<Scope[]>} */
+async function scopesOf(session) {
+  const having = (await streams(session)).rows.filter(({ info }) => info.state.consumer_count);
+  return session.mode === 'account' ? having.map(({ account, stream }) => ({ account, stream }))
+    : [...new Set(having.map(({ account }) => account))].map((account) => ({ account }));
+}
+
+/** @typedef {(session: Session, scope: Scope, total: number, take: (part: Asset[]) => void) => Promise<void>} Reader */
+
+/** @type {Reader} */
+async function consumersByApi(session, { stream = '' }, _, take) {
+  try {
+    for await (const page of pages(session, stream)) take(page);
+  } catch (error) {
+    // The stream was deleted meanwhile.
+    if (!(error instanceof ApiError && error.code === 10059)) throw error;
   }
-  for (const account of new Set(having.map((stream) => stream.account))) {
-    const answers = await ask(session, 'jsz', { account, streams: true, consumer: true, config: true }, 3 * total);
-    yield byLeaders(session, answers, (stream) => stream.consumer_detail ?? []).filter((row) => row.account === account);
-  }
+}
+
+/** Each server is read at its own pace. Upstream's ignores the page, and gives the whole account. @type {Reader} */
+async function consumersByJsz(session, { account, stream, consumer }, total, take) {
+  const prefix = stream ? `${stream}.` : '';
+  const options = { account, streams: true, consumer: true, config: true, consumer_limit: consumer ? 1 : JSZ_PAGE };
+  const read = async (/** @type {string} */ server_name) => {
+    let from = prefix + (consumer ?? '');
+    do {
+      const answers = await ask(session, 'jsz', { ...options, server_name, consumer_from: from }, 3 * total);
+      const [detail] = answers.find(({ server }) => server === server_name)?.data.account_details ?? [];
+      if (detail && detail.next_consumer === undefined) session.lacksPages = true;
+      take([...assetsIn(session, answers, (one) => one.consumer_detail ?? [])]);
+      from = detail?.next_consumer;
+    } while (from && from.startsWith(prefix) && !consumer);
+  };
+  const reads = (await answering(session)).map(read);
+  // A server that has just gone hides no other's consumers.
+  await Promise.allSettled(reads);
+  await Promise.any(reads).catch(({ errors }) => Promise.reject(errors[0]));
 }
 
 /** One stream. @param {Session} session @param {string} account @param {string} name */
@@ -178,8 +221,8 @@ export async function consumer(session, account, stream, name) {
   if (session.mode === 'account') {
     return noteConsumer(session, await askInfo(session, account, js('CONSUMER.INFO', [stream, name])));
   }
-  const { rows, complete } = await consumers(session);
-  return complete ? among(rows, account, stream, name) : undefined;
+  const { rows, complete } = await consumers(session, { account, stream, consumer: name });
+  return complete ? among(rows, account, stream, name) : rows[0];
 }
 
 /** @param {Session} session @param {string} account @param {Outgoing} request */

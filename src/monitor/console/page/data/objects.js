@@ -32,13 +32,13 @@ function checkSize(size) {
   if (size > SIZE_MAX) throw new Error('The console moves objects of up to 256 MiB. Use a client for this one.');
 }
 
-/** @param {Session} session @param {string} bucket @param {Doc} object */
-export async function readObject(session, bucket, { nuid, size, digest, options }) {
+/** @param {Session} session @param {{stream: string, name: string}} bucket @param {Doc} object */
+export async function readObject(session, { stream, name }, { nuid, size, digest, options }) {
   if (options?.link) throw new Error('This object is a link to another one.');
   checkSize(size);
   const chunks = [];
   for (let seq = 1n, read = 0; read < size;) {
-    const chunk = await stored(session, `OBJ_${bucket}`, { seq, next_by_subj: `$O.${bucket}.C.${token(nuid)}` });
+    const chunk = await stored(session, stream, { seq, next_by_subj: `$O.${name}.C.${token(nuid)}` });
     if (!chunk) break;
     chunks.push(chunk.data);
     [seq, read] = [chunk.seq + 1n, read + chunk.data.length];

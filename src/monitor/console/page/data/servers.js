@@ -11,7 +11,7 @@ const SILENCE = 3000;
 /** A server that no other one names is forgotten after this long. */
 const FORGET = 15 * 60_000;
 /** The options whose names differ as parameters of the monitoring port. @type {Doc} */
-const PARAMETERS = { account: 'acc', consumer: 'consumers', subscriptions: 'subs' };
+const PARAMETERS = { account: 'acc', consumer: 'consumers', subscriptions: 'subs', consumer_limit: 'consumer-limit', consumer_from: 'consumer-from' };
 /** The figures of VARZ that have a chart. */
 const CHARTED = ['in_msgs', 'out_msgs', 'in_bytes', 'out_bytes', 'connections', 'mem', 'cpu'];
 
@@ -19,7 +19,7 @@ const CHARTED = ['in_msgs', 'out_msgs', 'in_bytes', 'out_bytes', 'connections', 
 
 /**
  * Asks for a document, such as `jsz`.
- * @param {Session} session @param {string} name @param {Doc} [options]
+ * @param {Session} session @param {string} name @param {Doc} [options] With `server_name`, only that server is asked.
  * @param {number} [extra] Further milliseconds that a long document may take.
  * @returns {Promise<Answer[]>}
  */
@@ -29,11 +29,15 @@ export async function ask(session, name, options = {}, extra = 0) {
       [PARAMETERS[option] ?? option, option === 'state' ? ['open', 'closed', 'all'][value] : value]));
     return [{ server: session.home.server_name, data: await http(`../${name}?${query}`) }];
   }
-  const awaited = new Set((await rollCall(session)).map(({ server }) => server.name));
-  const request = { subject: `$SYS.REQ.SERVER.PING.${name.toUpperCase()}`, body: options };
+  const awaited = new Set(options.server_name ? [options.server_name] : await answering(session));
+  const request = { subject: `$SYS.REQ.SERVER.PING.${name.toUpperCase()}`, body: { ...options, exact_match: true } };
   return documents(await gather(session, request, 2 * SILENCE + extra, (all) =>
     awaited.delete(all[all.length - 1].server.name) && !awaited.size));
 }
+
+/** The names of the servers that `ask` reaches. @param {Session} session @returns {Promise<string[]>} */
+export const answering = async (session) =>
+  (session.mode === 'system' ? (await rollCall(session)).map(({ server }) => server.name) : [session.home.server_name]);
 
 /** Like `ask`, from the cache. @param {Session} session @param {string} name @param {Doc} [options] */
 export const recent = (session, name, options = {}, rest = 0) =>

@@ -44,6 +44,8 @@ export class Session {
   /** The newest advisories of messages that consumers gave up. @type {Doc[]} */
   letters = [];
   hearsLetters = false;
+  /** Whether a server has answered JSZ with a whole account when it was asked for a page of consumers. */
+  lacksPages = false;
   /** @type {Client | undefined} */
   #client;
   /** Kept only here, to connect again. @type {Credentials} */
@@ -108,8 +110,10 @@ export class Session {
       const client = await Client.connect(this.#credentials);
       return (this.#client = client);
     } catch (error) {
-      if (error instanceof LoginRefused) lost.closed = error;
-      throw error;
+      if (error instanceof LoginRefused) throw (lost.closed = error);
+      // The browser does not tell why a WebSocket is refused.
+      this.offersLogin = (await http('settings').catch(() => ({ login: true }))).login;
+      throw this.offersLogin ? error : (lost.closed = new LoginRefused('The server no longer allows logging in.'));
     }
   }
 

@@ -2,7 +2,7 @@
 
 import { nameOf } from '../data/connections.js';
 import { bytes, count, duration, rate } from '../ui/format.js';
-import { finding, NEWS } from './finding.js';
+import { finding, NEWS, ownedBy } from './finding.js';
 
 /** Pending bytes from which a client is slow. */
 export const SLOW = 1024 * 1024;
@@ -28,19 +28,19 @@ export const connectionPath = ({ server, cid }) => ['connections', server, Strin
 
 /** @param {Connection[]} open */
 export function slowFindings(open) {
-  return open.filter((client) => client.pending_bytes >= SLOW).map((client) =>
+  return open.filter((client) => client.pending_bytes >= SLOW).flatMap((client) => ownedBy(client, [
     finding('slow', 'warning', connectionPath(client),
       `Client ${nameOf(client)} on ${client.server} reads too slowly: ${bytes(client.pending_bytes)} wait for it.`,
-      'The server drops it at max_pending. Let it read faster, or share the load in a queue group.'));
+      'The server drops it at max_pending. Let it read faster, or share the load in a queue group.')]));
 }
 
 /** @param {Connection[]} open */
 export function floodFindings(open) {
   const all = open.reduce((sum, { inRate = 0 }) => sum + inRate, 0);
-  return open.filter(({ inRate = 0 }) => inRate >= FLOOD && inRate > 0.8 * all).map((client) =>
+  return open.filter(({ inRate = 0 }) => inRate >= FLOOD && inRate > 0.8 * all).flatMap((client) => ownedBy(client, [
     finding('flood', 'info', connectionPath(client),
       `Client ${nameOf(client)} on ${client.server} sends most of all messages: ${rate(client.inRate)}.`,
-      'If that is not intended, look for a loop in it.'));
+      'If that is not intended, look for a loop in it.')]));
 }
 
 /** @param {Connection[]} closed @param {number} now @returns {Finding[]} */

@@ -2,7 +2,7 @@
 
 import { filtersOf, overlap } from '../nats/subjects.js';
 import { count, duration, number } from '../ui/format.js';
-import { consumerPath, finding } from './finding.js';
+import { consumerPath, finding, ownedBy } from './finding.js';
 import { groupFindings } from './groups.js';
 
 /** A worker that is busy with its last batch has no pull waiting. After this long it counts as gone. */
@@ -19,7 +19,7 @@ export function consumerFindings(consumer, stream, now) {
   const [title, path] = [`Consumer ${consumer.name} of ${consumer.stream}`, consumerPath(consumer)];
   const reason = consumer.source === 'leader' && stuck(consumer.info, stream?.info.config ?? {});
   const own = reason ? [finding(reason[0], 'warning', path, `${title} ${reason[1]}.`, reason[2])] : [];
-  return [...own, ...groupFindings(consumer, title, path, now)];
+  return ownedBy(consumer, [...own, ...groupFindings(consumer, title, path, now)]);
 }
 
 /** The first reason that explains it: its kind, its text and the advice. @param {Doc} info @param {Doc} stream */

@@ -11,6 +11,9 @@ export const NEWS = 10 * 60_000;
  */
 export const finding = (kind, severity, path, text, advice) => ({ kind, severity, path, text, advice });
 
+/** Marks findings as those of a stream's, consumer's or client's account. @param {{account?: string}} owner @param {Finding[]} findings */
+export const ownedBy = ({ account }, findings) => findings.map((one) => ({ ...one, account }));
+
 /** The most severe first. @param {Finding[]} findings */
 export function bySeverity(findings) {
   const order = ['critical', 'warning', 'info'];

@@ -1,7 +1,7 @@
 // Why do publishes fail?
 
 import { bytes, count, number, percent } from '../ui/format.js';
-import { finding, FULL, NEAR, streamPath } from './finding.js';
+import { finding, FULL, NEAR, ownedBy, streamPath } from './finding.js';
 import { groupFindings } from './groups.js';
 
 /** A stream's limits that are set, the fullest first. @param {Doc} info */
@@ -38,7 +38,7 @@ export function streamFindings(stream, now) {
     found.push(finding('source', 'warning', path, `${title} ${problem}.`,
       'Check that the origin exists, and the exports and links that lead to it.'));
   }
-  return found;
+  return ownedBy(stream, found);
 }
 
 /** @param {Account} account @returns {Finding[]} */

@@ -45,18 +45,34 @@ export async function bucket(view) {
   if (!kind) throw new Error(`The stream ${streamName} is no bucket.`);
   const row = await stream(session, account, streamName);
   const [content, put] = kind === 'KV' ? [keys, putKey] : [objects, putObject];
-  /** The last message of each subject, for a page of a list. @type {Last} */
-  const last = {
+  const { mirror } = row.info.config;
+  const hidden = locked(view, 'account', 'The content is for users of the account');
+  // A mirror keeps the subjects of its origin, unless it transforms them.
+  const first = mirror && !hidden && await view.once(['first'], () => stored(session, streamName, { seq: 1, next_by_subj: '>' }));
+  /** @type {Bucket} */
+  const source = {
+    stream: streamName,
+    name: first ? first.subject.split('.')[1] : name,
+    writable: !mirror,
     subjects: (filter) => view.once(['subjects', filter], () => subjects(session, streamName, filter)),
     message: (subject) => view.once(['last', subject], () => stored(session, streamName, { last_by_subj: subject })),
   };
+  const about = [`${bytes(row.info.state.bytes)} in the stream `, link(streamPath(row), streamName),
+    mirror && `, a mirror of ${mirror.name}. Make changes there.`];
   return [
-    heading([name, badge('plain', KINDS[kind])], [`${bytes(row.info.state.bytes)} in the stream `, link(streamPath(row), streamName)], put(view, name)),
-    locked(view, 'account', 'The content is for users of the account') || await content(view, name, last),
+    heading([name, badge('plain', KINDS[kind])], about, !mirror && put(view, name)),
+    hidden || await content(view, source),
   ];
 }
 
-/** @typedef {{subjects(filter: string): ReturnType<typeof subjects>, message(subject: string): Promise<Message | undefined>}} Last */
+/**
+ * @typedef {object} Bucket
+ * @property {string} stream
+ * @property {string} name Its name in the subjects of its messages.
+ * @property {boolean} writable
+ * @property {(filter: string) => ReturnType<typeof subjects>} subjects
+ * @property {(subject: string) => Promise<Message | undefined>} message The last message of a subject.
+ */
 
 /** @param {View} view */
 function create(view) {

@@ -37,9 +37,11 @@ export function stateOf({ source, info }, findings) {
 /** The consumers of one stream, or all. @param {View} view @param {Asset} [stream] */
 export async function consumerTable(view, stream) {
   const { session } = view;
-  const [all, { accounts }] = await Promise.all([load(session), streams(session)]);
-  const rows = stream ? all.rows.filter((row) => row.account === stream.account && row.stream === stream.name) : all.rows;
-  const findings = await findingsByConsumer(session, all.rows);
+  // A link may name the user's own account as "-".
+  const scope = stream && { account: session.mode === 'account' ? session.account : stream.account, stream: stream.name };
+  const [all, { accounts }] = await Promise.all([load(session, scope), streams(session)]);
+  const { rows } = all;
+  const findings = await findingsByConsumer(session, rows);
   view.rest = all.complete ? Math.min(20_000, 2 * rows.length) : 0;
   /** @type {Map<Asset, Finding[]>} */
   let newer = new Map();
@@ -54,7 +56,7 @@ export async function consumerTable(view, stream) {
   /** Only a consumer's leader knows its figures. @param {string} title @param {string} name @returns {Column<Asset>} */
   const figure = (title, name, kind = 'number minor') =>
     ({ title, kind, sort: ({ info }) => info[name] ?? 0, cell: ({ info, source }) => (source === 'leader' ? number(info[name]) : NONE) });
-  const reading = !all.complete && `Read ${number(all.rows.length)} of ${count(all.total, 'consumer')}…`;
+  const reading = !all.complete && `Read ${number(rows.length)} of ${count(all.total, 'consumer')}…`;
   const list = await table(view, {
     rows,
     complete,

@@ -19,18 +19,20 @@ const isMarker = ({ headers }) =>
 /** @param {Message | undefined} message */
 const valueOf = (message) => (!message || isMarker(message) ? badge('plain', 'deleted') : preview(message.data));
 
-/** @param {View} view @param {string} bucket @param {import('./buckets.js').Last} last */
-export async function keys(view, bucket, last) {
+/** @typedef {import('./buckets.js').Bucket} Bucket */
+
+/** @param {View} view @param {Bucket} bucket */
+export async function keys(view, bucket) {
   const { key, match } = view.params;
-  const prefix = `$KV.${bucket}.`;
-  const all = await last.subjects(prefix + checked(match || '>'));
+  const prefix = `$KV.${bucket.name}.`;
+  const all = await bucket.subjects(prefix + checked(match || '>'));
   /** @type {{name: string, message?: Message}[]} */
   const rows = all.rows.map(([subject]) => ({ name: subject.slice(prefix.length) }));
   const list = await table(view, {
     rows,
     search: ({ name }) => [name],
     current: ({ name }) => name === key,
-    complete: (page) => Promise.all(page.map(async ({ name }) => ({ name, message: await last.message(prefix + name) }))),
+    complete: (page) => Promise.all(page.map(async ({ name }) => ({ name, message: await bucket.message(prefix + name) }))),
     empty: blank('buckets', 'No keys yet'),
     note: rows.length < all.total && `These are ${number(rows.length)} of ${number(all.total)} keys.`,
     columns: [
@@ -44,10 +46,10 @@ export async function keys(view, bucket, last) {
   return split([narrow, list], key && await history(view, bucket, key));
 }
 
-/** @param {View} view @param {string} bucket @param {string} key */
+/** @param {View} view @param {Bucket} bucket @param {string} key */
 async function history(view, bucket, key) {
-  const subject = literal(`$KV.${bucket}.${key}`);
-  const revisions = await view.once(['history', key], () => newest(view.session, `KV_${bucket}`, subject, HISTORY_MAX));
+  const subject = literal(`$KV.${bucket.name}.${key}`);
+  const revisions = await view.once(['history', key], () => newest(view.session, bucket.stream, subject, HISTORY_MAX));
   const shown = revisions.find(({ seq }) => String(seq) === view.params.seq) ?? revisions[0];
   const close = h('a', { href: view.link({ key: '', seq: '' }) }, 'Close');
   if (!shown) return card(key, blank('info', 'The bucket has no such key'), close);
@@ -65,7 +67,7 @@ async function history(view, bucket, key) {
       { title: 'Value', kind: 'clip', cell: valueOf },
       { title: 'Changed', kind: 'number', cell: ({ time }) => ago(time) },
     ], revisions, { current: (revision) => revision === shown }),
-  ], [editKey(view, key, shown, revisions[0]), !isMarker(revisions[0]) && remove, close]);
+  ], [bucket.writable && [editKey(view, key, shown, revisions[0]), !isMarker(revisions[0]) && remove], close]);
 }
 
 /** @param {View} view @param {string} key @param {Message} shown @param {Message} latest */

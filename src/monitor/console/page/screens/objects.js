@@ -18,15 +18,17 @@ function nameIn(subject) {
   }
 }
 
-/** @param {View} view @param {string} bucket @param {import('./buckets.js').Last} last */
-export async function objects(view, bucket, last) {
+/** @typedef {import('./buckets.js').Bucket} Bucket */
+
+/** @param {View} view @param {Bucket} bucket */
+export async function objects(view, bucket) {
   /** @type {{subject: string, name: string, object?: Doc, time?: number}[]} */
-  const rows = (await last.subjects(`$O.${bucket}.M.>`)).rows.map(([subject]) => ({ subject, name: nameIn(subject) }));
+  const rows = (await bucket.subjects(`$O.${bucket.name}.M.>`)).rows.map(([subject]) => ({ subject, name: nameIn(subject) }));
   return h('section.card', await table(view, {
     rows,
     search: ({ name }) => [name],
     complete: (page) => Promise.all(page.map(async (row) => {
-      const message = await last.message(row.subject);
+      const message = await bucket.message(row.subject);
       return { ...row, object: objectIn(message), time: message?.time };
     })),
     empty: blank('buckets', 'No objects yet'),
@@ -39,20 +41,20 @@ export async function objects(view, bucket, last) {
   }));
 }
 
-/** @param {View} view @param {string} bucket @param {Doc} object */
+/** @param {View} view @param {Bucket} bucket @param {Doc} object */
 function actions(view, bucket, object) {
   const { session } = view;
   const onclick = () => readObject(session, bucket, object)
     .then((content) => download(object.name, content), (error) => toast('critical', messageOf(error)));
-  const marker = description(bucket, { ...object, deleted: true, size: 0, chunks: 0, digest: undefined });
-  return h('div.actions', h('button.small', { onclick }, 'Download'), actionButton(view, 'Delete', ['account', marker.subject], () => ({
+  const marker = description(bucket.name, { ...object, deleted: true, size: 0, chunks: 0, digest: undefined });
+  return h('div.actions', h('button.small', { onclick }, 'Download'), bucket.writable && actionButton(view, 'Delete', ['account', marker.subject], () => ({
     title: `Delete ${object.name}`,
     about: 'The object is marked as deleted, and then its chunks are purged for good.',
     confirm: object.name,
     request: () => marker,
     async send(request) {
       await session.api(request);
-      await purgeChunks(session, bucket, object);
+      await purgeChunks(session, bucket.name, object);
     },
     done: `${object.name} is deleted.`,
   }), 'small.risky'));

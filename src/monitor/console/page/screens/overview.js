@@ -12,7 +12,7 @@ import { accountFindings, streamFindings } from '../findings/streams.js';
 import { trafficCharts } from '../ui/chart.js';
 import { messageOf } from '../ui/dialog.js';
 import { h } from '../ui/dom.js';
-import { bytes, count, NONE, now, number, rate } from '../ui/format.js';
+import { bytes, count, homeName, NONE, now, number, rate } from '../ui/format.js';
 import { badge, blank, card, columns, facts, findingList, heading, link, loading, meter, tiles } from '../ui/widgets.js';
 import { findingsByConsumer } from './consumers.js';
 
@@ -49,7 +49,7 @@ const CHECKS = {
 /** @param {View} view */
 export async function overview(view) {
   const { session } = view;
-  const home = session.home.server_name;
+  const home = homeName(session.home);
   const late = pause(PATIENCE);
   /** The result if it comes in time, and else the one before. @template T @param {string} name @param {Promise<T>} loading @returns {Promise<T | undefined>} */
   const soon = async (name, loading) => {
@@ -62,16 +62,16 @@ export async function overview(view) {
       const result = await soon(`check ${name}`, check(session).then((findings) => ({ findings }), (error) => ({ error })));
       return { name, ...result };
     })),
-    history(session, home), soon('servers', servers(session)), soon('streams', streams(session)),
+    history(session, session.home.server_name), soon('servers', servers(session)), soon('streams', streams(session)),
   ]);
   const scope = {
     monitor: `What ${home} knows.${session.offersLogin ? ' Log in to the system account to see all servers.' : ''}`,
-    account: `The account ${session.user.account_name ?? session.account}, and the server ${home}.`,
+    account: `The account ${session.user.account_name ?? session.account}, and the state of ${home}.`,
     system: 'All servers and accounts.',
   };
   return [
     heading('Overview', scope[session.mode]),
-    findingsCard(checks, session.mode === 'system' || all?.length === 1 ? '' : session.mode === 'account'
+    findingsCard(checks, (finding) => inAccount(session, stored?.accounts ?? [], finding), session.mode === 'system' || all?.length === 1 ? '' : session.mode === 'account'
       ? `Of the servers, only ${home} was checked.` : `Only ${home} was checked, with the streams and consumers that it leads.`),
     all && figures(session, all, stored?.rows, past),
     columns(...trafficCharts(past, ` on ${home}`)),
@@ -79,9 +79,19 @@ export async function overview(view) {
   ];
 }
 
-/** @param {{name: string, findings?: Finding[], error?: unknown}[]} checks @param {string} reach What this user's checks leave out. */
-function findingsCard(checks, reach) {
-  const findings = bySeverity(checks.flatMap((check) => check.findings ?? []));
+/** Names a finding's account, for those who see several. @param {Session} session @param {Account[]} accounts @param {Finding} finding */
+function inAccount({ mode }, accounts, finding) {
+  const { account, text } = finding;
+  if (mode === 'account' || !account || account === '$G') return finding;
+  return { ...finding, text: `Account ${accounts.find(({ id }) => id === account)?.name ?? account}: ${text}` };
+}
+
+/**
+ * @param {{name: string, findings?: Finding[], error?: unknown}[]} checks @param {(finding: Finding) => Finding} named
+ * @param {string} reach What this user's checks leave out.
+ */
+function findingsCard(checks, named, reach) {
+  const findings = bySeverity(checks.flatMap((check) => check.findings ?? [])).map(named);
   const failed = checks.filter(({ error }) => error);
   const waiting = checks.filter((check) => !check.findings && !check.error).map(({ name }) => name);
   const counts = [...Map.groupBy(findings, ({ severity }) => severity)].map(([severity, { length }]) =>
@@ -107,7 +117,7 @@ function figures(session, all, stored, past) {
   };
   const state = (/** @type {string} */ figure) => stored?.reduce((total, { info }) => total + Number(info.state[figure] ?? 0), 0);
   const leader = metaGroup(all)?.leader;
-  const where = session.mode === 'system' ? 'on all servers' : `on ${session.home.server_name}`;
+  const where = session.mode === 'system' ? 'on all servers' : `on ${homeName(session.home)}`;
   return tiles([
     ['Servers', link(['servers'], session.mode === 'system' ? `${up.length} of ${all.length}` : all.length), leader && `meta leader ${leader}`],
     ['Connections', link(['connections'], number(sum(({ varz }) => varz?.connections))), where],

@@ -7,7 +7,7 @@ import { parse, stringify } from '../nats/json.js';
 import { checked } from '../nats/subjects.js';
 import { actionButton } from '../ui/dialog.js';
 import { h } from '../ui/dom.js';
-import { bytes, count, number, parseBytes, parsePeriod, parseWhole, period, rate } from '../ui/format.js';
+import { bytes, count, homeName, number, parseBytes, parsePeriod, parseWhole, period, rate } from '../ui/format.js';
 import { table } from '../ui/table.js';
 import { blank, heading, link, meter, muted, replicas, twoLines } from '../ui/widgets.js';
 
@@ -16,7 +16,7 @@ export const RETENTIONS = { limits: 'Limits', interest: 'Interest', workqueue: '
 
 /** Says whose streams or consumers a list has. @param {Session} session */
 export function scopeOf({ mode, home, servers }) {
-  if (mode !== 'system') return mode === 'monitor' ? ` on ${home.server_name}` : '';
+  if (mode !== 'system') return mode === 'monitor' ? ` on ${homeName(home)}` : '';
   const silent = [...servers.values()].filter(({ state }) => state === 'silent').map(({ name }) => name);
   return ` in all accounts${silent.length ? `; those that are only on ${silent.join(' or ')} may be missing` : ''}`;
 }

@@ -28,6 +28,12 @@ export const count = (value, one, many = `${one}s`) => `${number(value)} ${value
 /** @param {number | undefined} value */
 export const rate = (value) => (value === undefined ? NONE : `${short(value)}/s`);
 
+/** Shortens the ids in a text. A server without a name goes by its id. @param {string} text */
+export const brief = (text) => text.replace(/\b(N[A-Z2-7]{7})[A-Z2-7]{48}\b/g, '$1…');
+
+/** What to call the server that serves the page. @param {Doc} varz */
+export const homeName = ({ server_name, server_id }) => (server_name === server_id ? 'this server' : server_name);
+
 /** @param {number} share */
 export const percent = (share) => `${Math.floor(share * 100)}%`;
 

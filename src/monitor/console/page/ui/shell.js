@@ -2,7 +2,7 @@
 
 import { closeButton, openDialog } from './dialog.js';
 import { byId, h, update } from './dom.js';
-import { clock, duration } from './format.js';
+import { brief, clock, duration } from './format.js';
 import { href } from './view.js';
 import { badge, facts, icon, link } from './widgets.js';
 
@@ -17,7 +17,7 @@ export function drawShell(view, logOut) {
   document.title = [...path.slice(1).slice(-1), section, 'NATS console'].join(' · ');
   update(byId('sidebar'), [
     h('a.brand', { href: '#/' }, h('img', { src: 'icon.svg', alt: '' }),
-      h('div', h('strong', 'NATS console'), h('small', session.home.cluster?.name ?? session.home.server_name))),
+      h('div', h('strong', 'NATS console'), h('small', session.home.cluster?.name ?? brief(session.home.server_name)))),
     h('nav', { 'aria-label': 'Screens' }, SECTIONS.map((title) =>
       h('a', { href: href([title.toLowerCase()]), 'aria-current': title === section && 'page' }, icon(title.toLowerCase()), title))),
   ]);

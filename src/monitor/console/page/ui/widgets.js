@@ -4,7 +4,7 @@ import { FULL, NEAR } from '../findings/finding.js';
 import { behind } from '../findings/groups.js';
 import { stringify } from '../nats/json.js';
 import { h } from './dom.js';
-import { NONE, now, number, percent } from './format.js';
+import { brief, NONE, now, number, percent } from './format.js';
 import { href } from './view.js';
 
 /** Outlines in a square of 24. @type {Record<string, string>} */
@@ -114,7 +114,7 @@ export function replicas({ info: { cluster }, source }) {
   if (!cluster?.leader) return NONE;
   /** @type {Doc[]} */
   const peers = (cluster.replicas ?? []).filter((/** @type {Doc} */ peer) => peer.name !== cluster.leader);
-  return h('span.badges', h('span.badge.info', { title: 'Leader' }, `★ ${cluster.leader}`), peers.map((peer) => {
+  return h('span.badges', h('span.badge.info', { title: 'Leader' }, `★ ${brief(cluster.leader)}`), peers.map((peer) => {
     const problem = source === 'leader' && behind(peer, now() - Date.parse(cluster.leader_since));
     return problem ? h('span.badge.warning', { title: `${peer.name} ${problem}` }, `${peer.name} behind`) : badge('plain', peer.name);
   }));
@@ -130,7 +130,7 @@ const firstOf = ({ kind }) => (kind === 'replica-behind' || kind === 'elected' ?
 export function findingList(findings, linked) {
   const item = (/** @type {Finding} */ { kind, severity, text, advice, path, params }) =>
     h(`li.finding.${severity}`, { 'data-kind': kind }, icon(severity),
-      h('div', h('strong', linked ? link(path, text, params) : text), h('p.muted', advice)), badge(severity, severity));
+      h('div', h('strong', linked ? link(path, brief(text), params) : brief(text)), h('p.muted', advice)), badge(severity, severity));
   const kinds = [...Map.groupBy(findings, ({ kind, severity }) => kind + severity)];
   return h('ul.findings', kinds.map(([kind, all]) => {
     const rest = all.slice(firstOf(all[0]));
