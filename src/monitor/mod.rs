@@ -6,7 +6,7 @@
 //! guard.rs      authentication
 //! router.rs     from a path to an endpoint
 //! query.rs      parameters
-//! reply.rs      responses
+//! reply.rs      responses; body.rs sends large ones in chunks
 //! json.rs       documents as upstream's encoder writes them
 //! process.rs    memory, CPU and cores of this process
 //! profile.rs    profiles of CPU time and of waits for locks; pprof.rs encodes them
@@ -23,6 +23,7 @@
 mod accountz;
 mod accstatz;
 mod blocks;
+mod body;
 mod cluster_health;
 mod connz;
 mod console;

@@ -1,10 +1,9 @@
 //! HTTP responses.
 
+use super::body::Body;
 use super::json;
-use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use http_body_util::Full;
 use hyper::header::HeaderValue;
 use hyper::{HeaderMap, Response, StatusCode, header};
 use serde::Serialize;
@@ -15,13 +14,13 @@ use std::io::Write;
 pub struct Refusal(pub String);
 
 /// An endpoint's response.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Reply {
     status: StatusCode,
     headers: Headers,
     location: Option<String>,
     is_gzipped: bool,
-    body: Vec<u8>,
+    body: Body,
 }
 
 /// Headers by name and value.
@@ -44,8 +43,8 @@ const CHALLENGE: Headers = &[
 const NOT_FOUND: Headers = &[("content-type", PLAIN), ("x-content-type-options", "nosniff")];
 
 impl Reply {
-    fn new(status: StatusCode, headers: Headers, body: Vec<u8>) -> Self {
-        Self { status, headers, location: None, is_gzipped: false, body }
+    fn new(status: StatusCode, headers: Headers, body: impl Into<Body>) -> Self {
+        Self { status, headers, location: None, is_gzipped: false, body: body.into() }
     }
 
     /// 200 with indented JSON.
@@ -70,7 +69,7 @@ impl Reply {
     }
 
     /// 200 in the Prometheus text format.
-    pub fn metrics(text: Vec<u8>) -> Self {
+    pub fn metrics(text: Body) -> Self {
         Self::new(StatusCode::OK, METRICS, text)
     }
 
@@ -86,7 +85,8 @@ impl Reply {
 
     /// A sentence.
     pub fn text(status: StatusCode, text: impl Into<Vec<u8>>) -> Self {
-        Self::new(status, TEXT, text.into())
+        let text: Vec<u8> = text.into();
+        Self::new(status, TEXT, text)
     }
 
     /// 400: the request is malformed.
@@ -119,7 +119,7 @@ impl Reply {
                 let page = format!("<a href=\"{shown}\">Temporary Redirect</a>.\n\n");
                 Self::new(status, HTML, page.into_bytes())
             }
-            false => Self::new(status, &[], Vec::new()),
+            false => Self::new(status, &[], Vec::<u8>::new()),
         };
         reply.location = Some(location.to_owned());
         reply
@@ -133,19 +133,17 @@ impl Reply {
             return self;
         }
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-        match encoder.write_all(&self.body).and_then(|()| encoder.finish()) {
-            Ok(body) => Self { body, is_gzipped: true, ..self },
-            Err(_) => self,
-        }
+        let gzipped = encoder.write_all(&self.body.into_bytes()).and_then(|()| encoder.finish());
+        Self { body: gzipped.expect("writing into memory").into(), is_gzipped: true, ..self }
     }
 
     pub fn into_body(self) -> Vec<u8> {
-        self.body
+        self.body.into_bytes()
     }
 
     /// Builds the HTTP response, with `date` as its `Date` header.
-    pub fn into_response(self, date: &str) -> Response<Full<Bytes>> {
-        let mut response = Response::new(Full::new(Bytes::from(self.body)));
+    pub fn into_response(self, date: &str) -> Response<Body> {
+        let mut response = Response::new(self.body);
         *response.status_mut() = self.status;
         let headers = response.headers_mut();
         for (name, value) in self.headers {

@@ -11,7 +11,8 @@ use crate::base::limits::MONITOR_HEADER_MAX;
 const HEAD_MAX: usize = (1 << 20) + 4096;
 
 /// The headers that hyper or an endpoint looks at.
-const KNOWN: [&str; 10] = [
+const KNOWN: [&str; 11] = [
+    "accept-encoding",
     "authorization",
     "connection",
     "content-length",

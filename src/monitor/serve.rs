@@ -1,5 +1,6 @@
 //! Accepting HTTP clients.
 
+use super::body::Body;
 use super::guard::Refused;
 use super::reply::Reply;
 use super::request_line::TOO_LARGE;
@@ -8,8 +9,6 @@ use super::{Monitor, router};
 use crate::base::net::{Listener, Stream};
 use crate::base::tasks::TaskScope;
 use crate::tls::session::TlsSession;
-use bytes::Bytes;
-use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use hyper::server::conn::http1;
@@ -151,7 +150,7 @@ impl Monitor {
         }
     }
 
-    fn answer(&self, request: &Parts, admitted: bool) -> Response<Full<Bytes>> {
+    fn answer(&self, request: &Parts, admitted: bool) -> Response<Body> {
         let uri = &request.uri;
         let headers = &request.headers;
         let hosts = headers.get_all(header::HOST).iter().count();
@@ -167,7 +166,7 @@ impl Monitor {
         self.dated(reply.encoded_for(headers))
     }
 
-    fn dated(&self, reply: Reply) -> Response<Full<Bytes>> {
+    fn dated(&self, reply: Reply) -> Response<Body> {
         let now = Timestamp::from_nanosecond(i128::from(self.clock().wall_ns()));
         let now = now.unwrap_or(Timestamp::UNIX_EPOCH);
         reply.into_response(&now.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string())

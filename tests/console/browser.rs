@@ -223,6 +223,9 @@ fn chromium(dir: &Path) -> Child {
         .args(["-c", "exec chromium \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>&1", "chromium"])
         .args(["--headless", "--remote-debugging-pipe", "--window-size=1280,900", "--disable-gpu"])
         .args(["--no-first-run", "--no-startup-window", "--disable-dev-shm-usage"])
+        // Its own toolbar and extensions would take a third of the time that it needs to start.
+        .args(["--disable-extensions", "--disable-component-extensions-with-background-pages"])
+        .arg("--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,InitialWebUI,WebUIReloadButton,PreloadTopChromeWebUI")
         // It reaches nothing but the test's own ports.
         .args(["--disable-background-networking", "--disable-component-update"])
         .args(["--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"])

@@ -83,6 +83,15 @@ fn sequences_are_exact_and_pages_pass_gaps() {
 
     tab.act("Edit", &[("description", "edited"), ("confirm", "S")]);
     assert_eq!(info(client, "STREAM.INFO.S")["config"]["first_seq"], FIRST);
+
+    // Digits in a string stay text, whatever is escaped before them.
+    let long = u64::MAX;
+    let text = format!(r#"{{"a\\":{long},"b":"\":{long},","c":[null,{{"d":-{long}}},1]}}"#);
+    let again = format!(
+        "import('./nats/json.js').then(({{parse, stringify}}) => stringify(parse({})))",
+        json!(text)
+    );
+    assert_eq!(tab.eval(&again), text);
 }
 
 #[test]
@@ -221,20 +230,6 @@ fn the_system_account_reads_consumers_in_pages() {
         let starts: Vec<_> = requests.map(|mut body| body["consumer_from"].take()).collect();
         assert!(pages.iter().all(|from| starts.contains(&json!(from))), "{address}: {starts:?}");
     }
-}
-
-#[test]
-fn only_long_integers_outside_of_strings_become_bigints() {
-    let Some(mut tab) = Tab::start() else { return };
-    let server = Server::start("");
-    tab.open(&server);
-    let long = u64::MAX;
-    let text = format!(r#"{{"a\\":{long},"b":"\":{long},","c":[null,{{"d":-{long}}},1]}}"#);
-    let again = format!(
-        "import('./nats/json.js').then(({{parse, stringify}}) => stringify(parse({})))",
-        json!(text)
-    );
-    assert_eq!(tab.eval(&again), text);
 }
 
 #[test]

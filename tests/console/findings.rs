@@ -176,13 +176,8 @@ fn findings_are_functions_of_documents() {
     let lagging = |lag: u32| format!("{{leader: 'n0', replicas: [{{name: 'n1', lag: {lag}}}]}}");
     assert_eq!(kinds("", &lagging(3)), json!([]));
     assert_eq!(kinds("", &lagging(5000)), json!(["meta-behind"]));
-}
 
-#[test]
-fn a_replica_that_a_new_leader_has_never_heard_is_found() {
-    let Some(mut tab) = Tab::start() else { return };
-    let server = Server::start(JETSTREAM);
-    tab.open(&server);
+    // A replica that a new leader has never heard.
     let mut kinds_after = |seconds: u32| {
         tab.eval(&format!(
             "import('./findings/groups.js').then(({{groupFindings}}) => groupFindings(\

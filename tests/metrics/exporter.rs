@@ -90,3 +90,22 @@ fn bad_parameters_are_refused() {
         assert!(status == 400 && text.contains(problem), "{query}: {status} {text}");
     }
 }
+
+#[test]
+fn a_scrape_of_many_chunks_has_each_series_once() {
+    let server = Server::start(JETSTREAM);
+    let mut client = server.client("");
+    client.api_ok("STREAM.CREATE.S", &json!({"name": "S", "storage": "memory"}));
+    for n in 1..=300 {
+        // Every other one lacks the series of a pause.
+        let until = (n % 2 == 0).then_some("2100-01-01T00:00:00Z");
+        let config = json!({"name": format!("c{n}"), "durable_name": format!("c{n}"),
+            "ack_policy": "explicit", "max_ack_pending": n, "pause_until": until});
+        let request = json!({"stream_name": "S", "config": config});
+        client.api_ok(&format!("CONSUMER.CREATE.S.c{n}"), &request);
+    }
+    let scrape = Scrape::of(&server, "exporter=true");
+    assert_eq!(scrape.all("jetstream_consumer_num_pending", "").len(), 300);
+    assert_eq!(scrape.all("nats_consumer_paused", "").len(), 150);
+    assert_eq!(scrape.one("nats_consumer_max_unacknowledged_messages", "\"c299\""), 299.0);
+}

@@ -17,6 +17,7 @@ pub fn fetch(server: &Server, query: &str) -> (u16, String) {
     let mut response = String::new();
     socket.read_to_string(&mut response).unwrap();
     let (head, body) = response.split_once("\r\n\r\n").unwrap();
+    assert!(head.lines().any(|line| line == format!("Content-Length: {}", body.len())), "{head}");
     (head[9..12].parse().unwrap(), body.to_owned())
 }
 

@@ -51,11 +51,6 @@ impl Assets {
         Self { accounts: jetstream.accounts().into_iter().map(read).collect(), jetstream }
     }
 
-    /// The number of streams and consumers that were read.
-    pub fn count(&self) -> usize {
-        self.streams().map(|(_, stream)| 1 + stream.consumers.len()).sum()
-    }
-
     /// All streams, each with the name of its account.
     pub fn streams(&self) -> impl Iterator<Item = (&str, &StreamFigures)> {
         self.accounts.iter().flat_map(|of| of.streams.iter().map(|stream| (of.name(), stream)))

@@ -26,9 +26,6 @@ use assets::Assets;
 use exporter::Exporter;
 use text::Text;
 
-/// About how many bytes a consumer or a stream takes under our names, and under the exporter's.
-const ASSET_BYTES: (usize, usize) = (1500, 6000);
-
 pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     let exporter = Exporter::asked_for(monitor, query)?;
     let consumers = match query.text("consumers") {
@@ -39,8 +36,6 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     monitor.count("/metrics");
     let assets = monitor.jetstream().map(|jetstream| Assets::read(jetstream, consumers));
     let mut text = Text::default();
-    let each = ASSET_BYTES.0 + if exporter.is_some() { ASSET_BYTES.1 } else { 0 };
-    text.reserve(each * assets.as_ref().map_or(0, Assets::count));
     server::write(monitor, assets.as_ref(), &mut text);
     links::write(monitor, &mut text);
     text.gauge("nats_jetstream_enabled", "1 if JetStream is on.", assets.is_some());
@@ -51,7 +46,7 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     if let Some(exporter) = exporter {
         exporter.write(assets.as_ref(), &mut text);
     }
-    Ok(Reply::metrics(text.into_bytes()))
+    Ok(Reply::metrics(text.into_body()))
 }
 
 /// Converts nanoseconds to seconds, Prometheus' unit of time.

@@ -2,9 +2,15 @@
 
 use crate::base::histogram::{BOUNDS_US, Histogram};
 use crate::base::limits::METRIC_LABEL_MAX;
+use crate::monitor::body::Body;
+use std::collections::VecDeque;
 use std::fmt::Write;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+
+/// The size of a chunk of the text. It stays in the processor's cache until it is sent.
+const CHUNK: usize = 256 * 1024;
 
 /// The value of a sample.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +50,7 @@ impl<T: Into<Self>> From<Option<T>> for Value {
 
 /// The labels of a series, escaped once for all the families that share them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Labels(String);
+pub struct Labels(Arc<str>);
 
 impl Labels {
     pub fn new(pairs: &[(&str, &str)]) -> Self {
@@ -65,7 +71,12 @@ impl Labels {
             escape(value, &mut text);
             text.push('"');
         }
-        Self(text)
+        Self(text.into())
+    }
+
+    /// What stands between the name and the value of a sample.
+    fn written(&self) -> [&str; 3] {
+        if self.0.is_empty() { ["", "", " "] } else { ["{", &self.0, "} "] }
     }
 }
 
@@ -87,23 +98,37 @@ pub fn shortened(value: &str) -> &str {
 /// Things of one sort, each with the labels of its series.
 pub type Rows<T> = Vec<(Labels, T)>;
 
-/// A document under construction.
+/// A document. It holds the names, labels and values once each, and puts them together when it is
+/// sent: as text, the labels of a consumer come up to 19 times.
 #[derive(Debug, Default)]
-pub struct Text(String);
+pub struct Text {
+    blocks: VecDeque<Block>,
+    /// The length of the text.
+    len: usize,
+}
+
+/// Samples of one name.
+#[derive(Debug)]
+struct Block {
+    /// The comments before them.
+    head: String,
+    name: String,
+    labels: Arc<[Labels]>,
+    /// A line for each of `labels`; empty if the series is absent.
+    values: String,
+    /// How many of `labels` are sent, and how many bytes of `values`.
+    sent: (usize, usize),
+}
 
 /// Writes families that have one series for each row.
 pub struct Table<'a, T> {
     text: &'a mut Text,
     prefix: &'a str,
     rows: &'a [(Labels, T)],
+    labels: Arc<[Labels]>,
 }
 
 impl Text {
-    /// Makes room, so that a large document is not copied as it grows.
-    pub fn reserve(&mut self, bytes: usize) {
-        self.0.reserve(bytes);
-    }
-
     /// Adds a gauge without labels.
     pub fn gauge(&mut self, name: &str, help: &str, value: impl Into<Value>) {
         let row = [(Labels::default(), value.into())];
@@ -118,18 +143,21 @@ impl Text {
 
     /// Adds a histogram in seconds.
     pub fn histogram(&mut self, name: &str, help: &str, rows: &[(Labels, &Histogram)]) {
-        self.head(name, "histogram", help);
-        let [bucket, sum, count] = ["bucket", "sum", "count"].map(|end| format!("{name}_{end}"));
+        let mut head = head(name, "histogram", help);
         let seconds = |us: u64| us as f64 / 1e6;
         for (labels, histogram) in rows {
             let (counts, mut all) = (histogram.counts(), 0);
+            let mut sample = |end: &str, labels: Labels, value: Value| {
+                let (head, name) = (std::mem::take(&mut head), format!("{name}_{end}"));
+                self.add(head, name, Arc::new([labels]), std::iter::once(value));
+            };
             let bounds = BOUNDS_US.iter().map(|us| seconds(*us).to_string());
             for (bound, more) in bounds.chain(["+Inf".to_owned()]).zip(counts.buckets) {
                 all += more;
-                self.sample(&bucket, &labels.with(&[("le", &bound)]), all.into());
+                sample("bucket", labels.with(&[("le", &bound)]), all.into());
             }
-            self.sample(&sum, labels, seconds(counts.sum_us).into());
-            self.sample(&count, labels, all.into());
+            sample("sum", labels.clone(), seconds(counts.sum_us).into());
+            sample("count", labels.clone(), all.into());
         }
     }
 
@@ -139,34 +167,83 @@ impl Text {
 
     /// A table whose names all begin with `prefix`.
     pub fn prefixed<'a, T>(&'a mut self, prefix: &'a str, rows: &'a [(Labels, T)]) -> Table<'a, T> {
-        Table { text: self, prefix, rows }
+        let labels = rows.iter().map(|(labels, _)| labels.clone()).collect();
+        Table { text: self, prefix, rows, labels }
     }
 
-    pub fn into_bytes(self) -> Vec<u8> {
-        self.0.into_bytes()
+    pub fn into_body(self) -> Body {
+        Body::new(self.len, self)
     }
 
-    fn head(&mut self, name: &str, metric: &str, help: &str) {
-        self.0.extend(["# HELP ", name, " ", help, "\n# TYPE ", name, " ", metric, "\n"]);
-    }
-
-    fn sample(&mut self, name: &str, labels: &Labels, value: Value) {
-        let text = &mut self.0;
-        text.push_str(name);
-        if labels.0.is_empty() {
-            text.push(' ');
-        } else {
-            text.push('{');
-            text.push_str(&labels.0);
-            text.push_str("} ");
+    /// Adds a sample for each of `labels`. Without any value, the head is left out too.
+    fn add(
+        &mut self,
+        head: String,
+        name: String,
+        labels: Arc<[Labels]>,
+        all: impl Iterator<Item = Value>,
+    ) {
+        let (mut values, mut len) = (String::new(), 0);
+        for (labels, value) in labels.iter().zip(all) {
+            let start = values.len();
+            match value {
+                Value::Unsigned(n) => values.push_str(itoa::Buffer::new().format(n)),
+                Value::Signed(n) => values.push_str(itoa::Buffer::new().format(n)),
+                Value::Float(n) => write!(values, "{n}").expect("writing into memory"),
+                Value::Absent => {}
+            }
+            values.push('\n');
+            if !matches!(value, Value::Absent) {
+                let labels: usize = labels.written().map(str::len).iter().sum();
+                len += name.len() + labels + values.len() - start;
+            }
         }
-        match value {
-            Value::Unsigned(n) => text.push_str(itoa::Buffer::new().format(n)),
-            Value::Signed(n) => text.push_str(itoa::Buffer::new().format(n)),
-            Value::Float(n) => write!(text, "{n}").expect("writing into memory"),
-            Value::Absent => text.push_str("NaN"),
+        if len > 0 {
+            self.len += head.len() + len;
+            self.blocks.push_back(Block { head, name, labels, values, sent: (0, 0) });
         }
-        text.push('\n');
+    }
+}
+
+fn head(name: &str, metric: &str, help: &str) -> String {
+    format!("# HELP {name} {help}\n# TYPE {name} {metric}\n")
+}
+
+impl Iterator for Text {
+    type Item = Vec<u8>;
+
+    /// The next chunk of the text.
+    fn next(&mut self) -> Option<Vec<u8>> {
+        // The line that fills a chunk ends beyond it.
+        let mut chunk = String::with_capacity(self.len.min(CHUNK + CHUNK / 4));
+        while chunk.len() < CHUNK
+            && let Some(block) = self.blocks.front_mut()
+        {
+            if block.send(&mut chunk) {
+                self.blocks.pop_front();
+            }
+        }
+        (!chunk.is_empty()).then(|| chunk.into_bytes())
+    }
+}
+
+impl Block {
+    /// Adds further lines to `chunk` until that is full. Returns whether all are sent.
+    fn send(&mut self, chunk: &mut String) -> bool {
+        chunk.push_str(&std::mem::take(&mut self.head));
+        let values = self.values[self.sent.1..].split_inclusive('\n');
+        for (labels, value) in self.labels[self.sent.0..].iter().zip(values) {
+            if chunk.len() >= CHUNK {
+                return false;
+            }
+            if value != "\n" {
+                chunk.push_str(&self.name);
+                chunk.extend(labels.written());
+                chunk.push_str(value);
+            }
+            self.sent = (self.sent.0 + 1, self.sent.1 + value.len());
+        }
+        true
     }
 }
 
@@ -181,18 +258,10 @@ impl<'a, T> Table<'a, T> {
         self.family(name, "counter", help, &|row| value(row).into());
     }
 
-    /// A family without series is left out.
     fn family(&mut self, name: &str, metric: &str, help: &str, value: &dyn Fn(&'a T) -> Value) {
-        let (name, mut has_begun) = ([self.prefix, name].concat(), false);
-        for (labels, row) in self.rows {
-            let value = value(row);
-            if !matches!(value, Value::Absent) {
-                if !std::mem::replace(&mut has_begun, true) {
-                    self.text.head(&name, metric, help);
-                }
-                self.text.sample(&name, labels, value);
-            }
-        }
+        let name = [self.prefix, name].concat();
+        let values = self.rows.iter().map(|(_, row)| value(row));
+        self.text.add(head(&name, metric, help), name, self.labels.clone(), values);
     }
 }
 
@@ -209,6 +278,6 @@ mod tests {
         text.gauge("c", "Left out.", None::<u64>);
         let want = "# HELP a Help.\n# TYPE a gauge\na{x=\"a\\\\b\\\"c\\nd\",y=\"é\"} 1.5\n\
                     # HELP b_total More.\n# TYPE b_total counter\nb_total 2\n";
-        assert_eq!(String::from_utf8(text.into_bytes()).unwrap(), want);
+        assert_eq!(String::from_utf8(text.into_body().into_bytes()).unwrap(), want);
     }
 }
