@@ -39,14 +39,20 @@ impl Connection {
         let Some(link) = self.link.clone() else { return self.say_why(ended) };
         let Link { sessions, session } = &link;
         sessions.api.forget(&self.client);
-        let has_detached = self.detach(&link);
+        let is_stopping = self.inner.who.ctx().phase() == Phase::ShuttingDown;
+        let is_allowed = self.will.as_ref().is_some_and(|will| self.may_leave(will));
+        let waits = |delay_s: u32| is_stopping || is_allowed && delay_s > 0;
+        let keeps_will = self.detach(&link, waits);
+        let has_detached = keeps_will.is_some();
         self.say_why(ended);
-        if self.inner.who.ctx().phase() == Phase::ShuttingDown {
+        if is_stopping {
             // JetStream may have stopped already. The next server to open the session goes on.
             return self.client.gone.notify_one();
         }
         // Before anything is awaited, since no reload reaches the connection any more.
-        self.leave_will(&link, has_detached);
+        if !keeps_will.unwrap_or(self.will.as_ref().is_some_and(|will| waits(will.delay_s))) {
+            self.leave_will(&link);
+        }
         if has_detached {
             sessions.left(&session.id);
         }
@@ -56,14 +62,22 @@ impl Connection {
         }
     }
 
-    /// Ends the deliveries. Returns false if another connection of this server has the session.
-    fn detach(&self, Link { sessions, session }: &Link) -> bool {
+    /// Ends the deliveries. Returns whether the session keeps the will, because one with its delay
+    /// `waits`; `None` if another connection of this server has the session.
+    fn detach(
+        &self,
+        Link { sessions, session }: &Link,
+        waits: impl Fn(u32) -> bool,
+    ) -> Option<bool> {
         let (api, mut posts) = (&sessions.api, Posts::default());
-        let is_member = {
+        let (is_member, keeps_will) = {
             let state = &mut *session.lock();
             if !state.is_held_by(&self.client) && state.holder.strong_count() > 0 {
-                return false;
+                return None;
             }
+            // Under the same lock, or the next connection could publish the stored will too.
+            let keeps_will = state.will_delay_s().is_some_and(waits);
+            state.will.take_if(|_| !keeps_will);
             (state.holder, state.left_ms) = (Weak::new(), Some(wall_ms(&api.hub)));
             let live = std::mem::take(&mut state.live);
             for ack in state.outbox.give_back(|consumer| live.pulls.has(consumer), true) {
@@ -72,35 +86,21 @@ impl Connection {
             state.outbox.rewind();
             state.is_unsaved =
                 state.expiry_s > 0 && (state.is_v5 || state.outbox.identified().next().is_some());
-            !live.pulls.is_empty()
+            (!live.pulls.is_empty(), keeps_will)
         };
         // Without the subscriptions, shared messages go to other members from now on.
         let subs = if is_member { self.client.endpoint.subs() } else { Vec::new() };
         subs.iter().for_each(|sub| self.inner.who.unsubscribe_from(sub.sid()));
         api.send(posts);
-        true
+        Some(keeps_will)
     }
 
-    /// Publishes the will, unless the stored one is to wait for its delay.
-    fn leave_will(&mut self, Link { sessions, session }: &Link, has_detached: bool) {
-        let will = self.will.take();
-        let delay_s = if has_detached {
-            session.lock().will_delay_s()
-        } else {
-            will.as_ref().map(|will| will.delay_s)
-        };
-        if delay_s.is_some_and(|seconds| seconds > 0)
-            && will.as_ref().is_some_and(|will| self.may_leave(will))
-        {
-            return;
-        }
-        if let Some(will) = will
+    /// Publishes the will, and removes its stored copy.
+    fn leave_will(&mut self, Link { sessions, .. }: &Link) {
+        if let Some(will) = self.will.take()
             && let Err(Ended { text: Some(problem), .. }) = self.publish_will(&will)
         {
             self.inner.who.client.log_error(&problem);
-        }
-        if has_detached {
-            session.lock().will = None;
         }
         if let Some(seq) = self.stored_will {
             sessions.api.delete_only(SESSIONS.0, seq);
