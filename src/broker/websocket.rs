@@ -155,6 +155,11 @@ impl WebsocketSession {
         }
     }
 
+    /// Makes a text frame end the connection, as MQTT demands.
+    pub fn refuse_text(&self) {
+        self.reading.lock().receiver.refuse_text();
+    }
+
     /// Whether messages are compressed.
     pub fn is_compressed(&self) -> bool {
         self.writing.lock().framing.compressed

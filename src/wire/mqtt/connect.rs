@@ -59,6 +59,8 @@ pub struct Refused {
     pub code: Option<u8>,
     /// The client id; empty if parsing failed before it.
     pub client_id: String,
+    /// The largest packet that the client takes, if parsing got that far.
+    pub packet_max: Option<u32>,
     /// The cause.
     pub problem: Malformed,
 }
@@ -79,8 +81,8 @@ impl Connect {
         match connect.read_fields(Fields::new(body), refuses_qos2, &mut code) {
             Ok(()) => Ok(connect),
             Err(problem) => {
-                let Self { version, client_id, .. } = connect;
-                Err(Refused { version, code, client_id, problem })
+                let Self { version, client_id, packet_max, .. } = connect;
+                Err(Refused { version, code, client_id, packet_max, problem })
             }
         }
     }
@@ -107,6 +109,9 @@ impl Connect {
             other => return Err(refuse(code::VERSION, Malformed::Version(other))),
         };
         let (flags, is_v3) = (fields.byte("flags")?, self.version == Version::V3);
+        self.keep_alive_s = fields.number("keep alive")?;
+        // The properties come before any other check, since they limit the size of a refusal.
+        self.apply(fields.properties(self.version, Place::Connect)?.unwrap_or_default())?;
         let (qos, retain) = will_options(flags)?;
         if refuses_qos2 && qos == 2 {
             return Err(refuse(code::WILL_QOS2, Malformed::WillQos2));
@@ -115,8 +120,6 @@ impl Connect {
             return Err(Malformed::PasswordWithoutUser);
         }
         self.clean = flags & CLEAN != 0;
-        self.keep_alive_s = fields.number("keep alive")?;
-        self.apply(fields.properties(self.version, Place::Connect)?.unwrap_or_default())?;
         self.set_client_id(fields.bytes("client ID")?).map_err(|e| refuse(code::CLIENT_ID, e))?;
         if flags & WILL != 0 {
             self.will = Some(Will::read(self.version, &mut fields, qos, retain)?);
@@ -132,11 +135,11 @@ impl Connect {
             let password = String::from_utf8_lossy(fields.bytes("password")?);
             self.password = Some(password.into_owned().into());
         }
-        if is_v3 { Ok(()) } else { fields.end() }
+        fields.end()
     }
 
     fn apply(&mut self, properties: Properties<'_>) -> Result<(), Malformed> {
-        let mut has_auth_data = false;
+        let mut problem = None;
         for property in properties.iter() {
             match property {
                 Property::SessionExpiry(seconds) => self.session_expiry_s = seconds,
@@ -144,12 +147,14 @@ impl Connect {
                 Property::MaximumPacketSize(max) => self.packet_max = Some(max),
                 Property::TopicAliasMaximum(max) => self.alias_max = max,
                 Property::WantsResponseInfo(wants) => self.wants_response_info = wants,
-                Property::AuthMethod(_) => return Err(Malformed::AuthMethod),
-                Property::AuthData(_) => has_auth_data = true,
+                Property::AuthMethod(_) => problem = Some(Malformed::AuthMethod),
+                Property::AuthData(_) if problem.is_none() => {
+                    problem = Some(Malformed::PropertyValue("authentication data"));
+                }
                 _ => {}
             }
         }
-        if has_auth_data { Err(Malformed::PropertyValue("authentication data")) } else { Ok(()) }
+        problem.map_or(Ok(()), Err)
     }
 
     fn set_client_id(&mut self, id: &[u8]) -> Result<(), Malformed> {

@@ -121,6 +121,8 @@ pub enum Malformed {
     UnknownAlias(u16),
     #[error("more than {MQTT_RECEIVE_MAX} messages await their PUBREL")]
     ReceiveMaximum,
+    #[error("the ack for packet identifier {0} does not fit the QoS of its message")]
+    WrongAck(u16),
     #[error("DISCONNECT cannot set a session expiry if that of the CONNECT was 0")]
     LateExpiry,
 }
@@ -150,6 +152,7 @@ impl Malformed {
             | PropertyValue(_)
             | ReasonCode(_)
             | UnknownAlias(_)
+            | WrongAck(_)
             | LateExpiry => Reason::PROTOCOL_ERROR,
             _ => Reason::MALFORMED,
         }

@@ -56,7 +56,7 @@ pub fn split(version: Version, input: &[u8]) -> Result<Split<'_>, Malformed> {
         return Ok(Split::Incomplete { kind: None, need: 0 });
     };
     let (kind, flags) = (first & 0xf0, first & 0x0f);
-    check_flags(kind, flags)?;
+    check_flags(version, kind, flags)?;
     let Some((remaining, digits)) = length(rest)? else {
         return Ok(Split::Incomplete { kind: Some(kind), need: 0 });
     };
@@ -87,11 +87,12 @@ pub(super) fn length(input: &[u8]) -> Result<Option<(usize, usize)>, Malformed> 
     if input.len() >= BYTES_MAX { Err(Malformed::Length) } else { Ok(None) }
 }
 
-fn check_flags(kind: u8, flags: u8) -> Result<(), Malformed> {
+fn check_flags(version: Version, kind: u8, flags: u8) -> Result<(), Malformed> {
     use kind::*;
     let expected = match kind {
         CONNECT | PUBACK | PUBREC | PUBCOMP | PINGREQ | DISCONNECT => 0,
         PUBREL | SUBSCRIBE | UNSUBSCRIBE => RESERVED,
+        _ if kind != PUBLISH && version == Version::V5 => 0,
         _ => return Ok(()),
     };
     if flags == expected { Ok(()) } else { Err(Malformed::Flags { flags, kind }) }

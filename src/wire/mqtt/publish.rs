@@ -60,7 +60,7 @@ impl<'a> Publish<'a> {
             },
         };
         let (dup, retain) = (flags & DUP != 0, flags & RETAIN != 0);
-        if dup && qos == 0 && version == Version::V5 {
+        if dup && qos == 0 {
             return Err(Malformed::Flags { flags, kind: kind::PUBLISH });
         }
         let properties = fields.properties(version, Place::Publish)?;

@@ -60,7 +60,7 @@ impl Opcode {
     }
 }
 
-/// Why a frame is refused. The texts are upstream's.
+/// Why a frame is refused. The texts are upstream's, where it has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs)]
 pub enum BadFrame {
@@ -88,6 +88,8 @@ pub enum BadFrame {
     ShortClose,
     #[error("invalid close status code {0}")]
     Status(u16),
+    #[error("text frame where only binary ones are allowed")]
+    Text,
 }
 
 /// A frame header.

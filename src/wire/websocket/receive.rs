@@ -13,6 +13,8 @@ pub struct Receiver {
     masked: bool,
     /// Whether messages may be compressed.
     compressed: bool,
+    /// Whether messages may be text.
+    takes_text: bool,
     /// The message whose last frame is still to come.
     message: Option<Message>,
     /// The frame whose payload is being received.
@@ -71,12 +73,18 @@ impl Receiver {
         Self {
             masked,
             compressed,
+            takes_text: true,
             message: None,
             payload: None,
             inflater: None,
             answers: Answers::default(),
             ended: None,
         }
+    }
+
+    /// Accepts only binary messages from now on.
+    pub fn refuse_text(&mut self) {
+        self.takes_text = false;
     }
 
     /// Decodes the frames in `input`, unmasking in place, and writes their payloads to `out`. A
@@ -193,6 +201,7 @@ impl Receiver {
         let message = match (head.opcode, self.message) {
             (Opcode::Continuation, Some(message)) if !head.compressed => message,
             (Opcode::Continuation, _) => return Err(Ended::Frame(BadFrame::Continuation)),
+            (Opcode::Text, _) if !self.takes_text => return Err(Ended::Frame(BadFrame::Text)),
             (_, Some(_)) => return Err(Ended::Frame(BadFrame::Interrupted)),
             (_, None) => Message { compressed: head.compressed },
         };

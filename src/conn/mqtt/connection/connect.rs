@@ -113,8 +113,9 @@ impl Connection {
                 self.client.meet(&connect);
                 Ok(connect)
             }
-            Err(Refused { version, code, client_id, problem }) => {
+            Err(Refused { version, code, client_id, packet_max, problem }) => {
                 self.version = version;
+                self.client.meet(&Connect { version, packet_max, ..Connect::default() });
                 self.inner.who.client.name_mqtt(&client_id, version);
                 if let (Version::V3, Some(code)) = (version, code) {
                     self.client.send(&connack(code, false));

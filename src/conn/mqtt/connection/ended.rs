@@ -131,8 +131,10 @@ impl Connection {
         }
         let (ctx, is_connected) = (self.inner.who.ctx(), self.link.is_some());
         let table = if is_connected { disconnects } else { refuses };
-        let reason = ended.reason.unwrap_or_else(|| table(ended.close, ctx.mqtt.redirects()));
-        let text = ended.text.as_deref().unwrap_or(ended.close.as_str());
+        let bad_frame = self.client.endpoint.out.websocket().and_then(|session| session.problem());
+        let reason = ended.reason.or(bad_frame.as_ref().map(|_| Reason::PROTOCOL_ERROR));
+        let reason = reason.unwrap_or_else(|| table(ended.close, ctx.mqtt.redirects()));
+        let text = ended.text.as_deref().or(bad_frame.as_deref()).unwrap_or(ended.close.as_str());
         let text: String = text.chars().filter(|c| !c.is_control()).take(TEXT_MAX).collect();
         let (settings, mut properties) = (ctx.settings.load(), Vec::new());
         let elsewhere = &settings.options.mqtt.server_reference;

@@ -124,6 +124,7 @@ pub async fn serve_upgraded(
 ) {
     let receiver = Receiver::new(ctx.registry.next_cid(), stream, &ctx.hub);
     let endpoint = &receiver.endpoint;
+    upgraded.session.refuse_text();
     endpoint.out.set_websocket(endpoint, upgraded.session, upgraded.tls);
     let client = Client::new(ctx, endpoint.clone(), peer, ConnectionType::MqttWs);
     client.set_forwarded_for(upgraded.forwarded_for);
@@ -339,10 +340,10 @@ impl Connection {
         let now = self.inner.who.hub.env.clock().now();
         let (mut used, mut outlet, mut acks) =
             (0, Outlet { batch, messages: Vec::new(), now }, Vec::new());
-        let done = self.packets(data, &mut used, &mut outlet, &mut acks);
+        let mut done = self.packets(data, &mut used, &mut outlet, &mut acks);
         outlet.batch.flush(&self.inner.who.publisher(now), &outlet.messages);
         if !acks.is_empty() {
-            self.client.confirmed(&acks, &mut self.posts);
+            done = self.client.confirmed(&acks, &mut self.posts).map_err(Ended::from).and(done);
         }
         let behind = batch.take_behind().map(Turn::Stall);
         let turn = done.unwrap_or_else(|ended| Some(Turn::End(ended)));

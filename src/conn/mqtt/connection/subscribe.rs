@@ -13,6 +13,7 @@ use crate::conn::mqtt::session::subs::{Filter, Terms};
 use crate::wire::mqtt::answer::{suback, unsuback};
 use crate::wire::mqtt::subscribe::SendRetained;
 use crate::wire::mqtt::{self, Qos, Reason, Subscribe, Unsubscribe, Version};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,8 +50,10 @@ impl Connection {
         let Some(link) = self.link.clone() else { return Ok(()) };
         let _reserved = link.sessions.reserve_own(&link.session, &self.client)?;
         let valid: Vec<bool> = filters.iter().map(Option::is_some).collect();
-        let asked =
-            |(filter, entry): (Option<Filter>, _)| Some(self.asked(&link, filter?, entry, id));
+        let mut earlier = BTreeSet::new();
+        let asked = |(filter, entry): (Option<Filter>, _)| {
+            Some(self.asked(&link, filter?, entry, id, &mut earlier))
+        };
         let mut asked: Vec<Asked> = filters.into_iter().zip(&entries).filter_map(asked).collect();
         if self.subscribe_to(&link, &mut asked, true).await? {
             link.session.save(&link.sessions).await?;
@@ -76,12 +79,21 @@ impl Connection {
         Filter::read(topic, shares).inspect_err(log).ok()
     }
 
-    fn asked(&self, link: &Link, filter: Filter, entry: &mqtt::Filter<'_>, id: u32) -> Asked {
+    /// `earlier` collects the filters of the packet, which count as subscribed for later ones.
+    fn asked(
+        &self,
+        link: &Link,
+        filter: Filter,
+        entry: &mqtt::Filter<'_>,
+        id: u32,
+        earlier: &mut BTreeSet<Filter>,
+    ) -> Asked {
+        let is_first = earlier.insert(filter.clone());
         let mqtt::Filter { qos, no_local, retain_as_published, retained, .. } = *entry;
         let gets_retained = match retained {
             _ if filter.share.is_some() => false,
             SendRetained::Always => true,
-            SendRetained::IfNew => !link.session.lock().subs.contains(&filter),
+            SendRetained::IfNew => is_first && !link.session.lock().subs.contains(&filter),
             SendRetained::Never => false,
         };
         Asked {

@@ -11,7 +11,7 @@ use crate::conn::mqtt::api::{Stored, Then};
 use crate::conn::mqtt::names::{RELEASE, release};
 use crate::conn::mqtt::session::table::Sessions;
 use crate::conn::mqtt::session::{Live, Session, State};
-use crate::wire::mqtt::{Ack, Connect, Reason, answer, kind};
+use crate::wire::mqtt::{Ack, Connect, Malformed, Reason, Version, answer, kind};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
@@ -227,9 +227,19 @@ impl Receiver {
     }
 
     /// Handles the client's PUBACKs, PUBRECs and PUBCOMPs.
-    pub(crate) fn confirmed(self: &Arc<Self>, acks: &[Ack], posts: &mut Posts) {
+    pub(crate) fn confirmed(
+        self: &Arc<Self>,
+        acks: &[Ack],
+        posts: &mut Posts,
+    ) -> Result<(), Malformed> {
         self.deliver(posts, |Delivery { session, outbox, writer, .. }| {
             for &Ack { kind, identifier, reason } in acks {
+                let is_wrong = |qos| (qos == 1) != (kind == kind::PUBACK);
+                if writer.peer.version == Version::V5
+                    && outbox.qos_of(identifier).is_some_and(is_wrong)
+                {
+                    return Err(Malformed::WrongAck(identifier));
+                }
                 if kind == kind::PUBCOMP {
                     outbox.completed(identifier, writer);
                 } else if kind == kind::PUBACK || reason.is_error() {
@@ -246,7 +256,9 @@ impl Receiver {
                     writer.write_ack(Ack::new(kind::PUBREL, identifier).because(reason));
                 }
             }
-        });
+            Ok(())
+        })
+        .unwrap_or(Ok(()))
     }
 }
 

@@ -204,6 +204,15 @@ impl Outbox {
         }
     }
 
+    /// The QoS of the unfinished delivery that this connection has seen with this identifier.
+    pub(crate) fn qos_of(&self, identifier: u16) -> Option<Qos> {
+        let tables = self.tables.as_ref()?;
+        match tables.by_identifier.get(&identifier).and_then(|number| tables.entries.get(number)) {
+            Some(entry) => matches!(entry.body, Body::Sent).then_some(entry.qos),
+            None => tables.releases.get(&identifier)?.is_sent.then_some(2),
+        }
+    }
+
     /// Handles a PUBACK, or a PUBREC that refuses the message.
     pub(crate) fn acked(&mut self, identifier: u16, sink: &mut impl Sink) {
         let Some(tables) = &mut self.tables else { return };
