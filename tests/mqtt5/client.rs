@@ -64,12 +64,7 @@ impl Hello {
             rest.extend([block(&will.properties), text(&will.topic), text(&will.payload)].concat());
         }
         rest.extend(self.user.map(text).concat());
-        let socket = TcpStream::connect(("127.0.0.1", broker.mqtt)).unwrap();
-        socket.set_nodelay(true).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        let (socket, early) = (BufReader::new(socket), VecDeque::new());
-        let mut client =
-            Mqtt { socket, is_v5: self.is_v5, early, present: false, code: 0, granted: Vec::new() };
+        let mut client = Mqtt::open(broker, self.is_v5);
         client.send(&packet(
             0x10,
             &[text("MQTT"), vec![4 + u8::from(self.is_v5), flags], rest].concat(),
@@ -103,6 +98,15 @@ pub struct Mqtt {
 }
 
 impl Mqtt {
+    /// A connection on which nothing is sent yet.
+    pub fn open(broker: &Broker, is_v5: bool) -> Self {
+        let socket = TcpStream::connect(("127.0.0.1", broker.mqtt)).unwrap();
+        socket.set_nodelay(true).unwrap();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        let (socket, early) = (BufReader::new(socket), VecDeque::new());
+        Self { socket, is_v5, early, present: false, code: 0, granted: Vec::new() }
+    }
+
     /// Sends bytes. If the server has closed the connection, the next read shows that.
     pub fn send(&mut self, bytes: &[u8]) {
         let _ = self.socket.get_mut().write_all(bytes);

@@ -17,6 +17,7 @@ mod qos2;
 mod requests;
 mod sessions;
 mod shared;
+mod statements;
 mod subscriptions;
 mod window;
 
