@@ -8,6 +8,7 @@ mod drills;
 mod family;
 mod faults;
 mod ledger;
+mod mqtt;
 mod node;
 mod operator;
 mod plan;

@@ -11,6 +11,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 pub const CLIENT_PORT: u16 = 4222;
+pub const MQTT_PORT: u16 = 1883;
 const MONITOR_PORT: u16 = 8222;
 const CONFIG: &str = "/server.conf";
 
@@ -112,6 +113,9 @@ impl Node {
         );
         if plan.has_leaf {
             config += "leafnodes { port: 7422 }\n";
+        }
+        if plan.has_mqtt {
+            config += &format!("mqtt {{ port: {MQTT_PORT}, ack_wait: 5s }}\n");
         }
         if plan.servers > 1 {
             config += &format!("cluster {{ name: C, port: 6222, routes: [{}] }}\n", urls("", 6222));

@@ -5,6 +5,9 @@ use nats_server::base::Rng;
 use nats_server::base::sim::{Delay, Settings};
 use std::time::Duration;
 
+/// One of this many seeds has MQTT devices.
+const MQTT_ONE_IN: u64 = 6;
+
 /// Something that goes wrong for a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
@@ -69,6 +72,8 @@ pub enum Drill {
 pub struct Plan {
     pub servers: usize,
     pub has_leaf: bool,
+    /// MQTT devices use the cluster, too.
+    pub has_mqtt: bool,
     /// `None` syncs before each acknowledgement.
     pub sync_interval: Option<Duration>,
     pub sync_time: Duration,
@@ -136,6 +141,7 @@ impl Plan {
         let mut plan = Self {
             servers,
             has_leaf: rng.below(6) == 0,
+            has_mqtt: seed.is_multiple_of(MQTT_ONE_IN),
             sync_interval: pick(rng, &[None, Some(2), Some(120)]).map(Duration::from_secs),
             sync_time: millis(rng, &[0, 1, 5, 25]),
             meta_compact: pick(rng, &[2, 8, 1024]),
@@ -167,7 +173,23 @@ impl Plan {
         let drills = [HandOver, HandOver, Replace, Blackout, Blackout, Rollback, UnknownEntry];
         let drill = pick(rng, &drills);
         plan.drill = (rng.below(2) == 0 && plan.allows(drill)).then_some(drill);
+        if plan.has_mqtt {
+            plan.make_room_for_mqtt();
+        }
         plan
+    }
+
+    /// MQTT's streams cannot be given up like a family, so no fault may take their only copy.
+    fn make_room_for_mqtt(&mut self) {
+        self.names = 1;
+        self.drill.take_if(|drill| *drill == Drill::Blackout);
+        for fault in self.faults.iter_mut().filter(|_| self.servers == 1) {
+            if matches!(fault, Fault::Wipe | Fault::Damage)
+                || *fault == Fault::PowerCut && self.sync_interval.is_some()
+            {
+                *fault = Fault::Kill;
+            }
+        }
     }
 
     fn allows(&self, drill: Drill) -> bool {

@@ -1,6 +1,7 @@
 //! One run: faults and workloads, then the promises of a majority, then those of a whole cluster.
 
 use crate::context::{Checked, Failure, PATIENCE, Phase, SECOND, Sim, TICK};
+use crate::mqtt::Fleet;
 use crate::plan::Plan;
 use crate::workloads::User;
 use crate::{drills, ensure, faults, operator, verify};
@@ -29,6 +30,7 @@ async fn script(sim: &Rc<Sim>) -> Checked {
     for n in 0..sim.plan.names {
         sim.spawn(async move |sim| operator::operate(sim, format!("S{n}")).await);
     }
+    let fleet = sim.plan.has_mqtt.then(|| Fleet::start(sim));
     sim.spawn(faults::inject);
     sim.spawn(faults::watch_recovery);
     sim.sleep(sim.plan.length).await;
@@ -42,6 +44,9 @@ async fn script(sim: &Rc<Sim>) -> Checked {
     // A publish that is still under way could arrive between the reads of two replicas.
     sim.sleep(10 * SECOND).await;
     verify::verify(sim).await?;
+    if let Some(fleet) = fleet {
+        fleet.verify().await?;
+    }
     check_votes(sim)?;
     sim.enter(Phase::Over);
     drills::at_last(sim).await

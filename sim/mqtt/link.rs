@@ -1,0 +1,119 @@
+//! One connection of an MQTT 5 device.
+
+use super::packets::{Message, Property, packet, sized, text};
+use crate::context::{SECOND, Sim};
+use crate::node::{MQTT_PORT, Node};
+use nats_server::base::net::Stream;
+use std::rc::Rc;
+use std::time::Duration;
+
+pub const CONNACK: u8 = 0x20;
+pub const SUBACK: u8 = 0x90;
+pub const PINGRESP: u8 = 0xd0;
+/// Reason codes from this one on are refusals.
+pub const REFUSED: u8 = 0x80;
+/// A server drops a silent device after one and a half times this many seconds.
+const KEEP_ALIVE: u8 = 20;
+
+/// A CONNECT. It never asks for a clean start.
+#[derive(Default)]
+pub struct Hello {
+    pub id: String,
+    pub properties: Vec<Property>,
+    pub will: Option<Message>,
+}
+
+impl Hello {
+    fn encode(&self) -> Vec<u8> {
+        let mut flags = 0xc0;
+        let mut rest = [sized(&self.properties.concat()), text(&self.id)].concat();
+        if let Some(Message { topic, payload, qos, properties, .. }) = &self.will {
+            flags |= 4 | qos << 3;
+            rest.extend([sized(&properties.concat()), text(topic), text(payload)].concat());
+        }
+        let head = vec![5, flags, 0, KEEP_ALIVE];
+        packet(0x10, &[text("MQTT"), head, rest, text("app"), text("p")].concat())
+    }
+}
+
+/// Dropping it closes the connection without a DISCONNECT.
+pub struct Link {
+    sim: Rc<Sim>,
+    stream: Stream,
+    input: Vec<u8>,
+    /// How long it waits for an answer: less than the server waits for JetStream, or more.
+    pub patience: Duration,
+    /// The CONNACK's "session present".
+    pub is_resumed: bool,
+}
+
+impl Link {
+    /// Connects to any server that runs. Waits a moment if that fails.
+    pub async fn open(sim: &Rc<Sim>, hello: &Hello) -> Option<Self> {
+        let nodes: Vec<_> =
+            sim.nodes.iter().filter(|node| node.is_up() && !sim.is_left_out(node)).collect();
+        if !nodes.is_empty()
+            && let Some(link) = Self::open_at(sim, sim.pick::<&Node>(&nodes), hello).await
+        {
+            return Some(link);
+        }
+        sim.sleep(sim.up_to(2 * SECOND)).await;
+        None
+    }
+
+    pub async fn open_at(sim: &Rc<Sim>, node: &Node, hello: &Hello) -> Option<Self> {
+        let connecting = sim.env.net().connect(node.name(), MQTT_PORT);
+        let stream = sim.world.timeout(SECOND, connecting).await?.ok()?;
+        let (input, patience) = (Vec::new(), *sim.pick(&[3, 8]) * SECOND);
+        let mut link = Self { sim: sim.clone(), stream, input, patience, is_resumed: false };
+        let answer = link.ask(&hello.encode(), CONNACK).await?;
+        let (id, name, present, code) = (&hello.id, node.name(), answer[0], answer[1]);
+        sim.trace(format_args!("{id} connects to {name}: code {code:#x}, present {present}"));
+        link.is_resumed = present == 1;
+        (code == 0).then_some(link)
+    }
+
+    pub async fn send(&self, bytes: &[u8]) -> Option<()> {
+        self.sim.world.timeout(SECOND, self.stream.write_all(bytes)).await?.ok()
+    }
+
+    pub async fn subscribe(&self, filter: &str, qos: u8) -> Option<()> {
+        self.send(&packet(0x82, &[vec![0, 1, 0], text(filter), vec![qos]].concat())).await
+    }
+
+    pub async fn ping(&self) -> Option<()> {
+        self.send(&packet(0xc0, b"")).await
+    }
+
+    /// Sends a packet, and returns the body of the next one if that begins with `first`.
+    pub async fn ask(&mut self, bytes: &[u8], first: u8) -> Option<Vec<u8>> {
+        self.send(bytes).await?;
+        let (came, body) = self.next(self.patience).await??;
+        (came == first).then_some(body)
+    }
+
+    /// The first byte and the body of the next packet. `Some(None)` if none comes within `limit`,
+    /// and `None` if the connection has ended.
+    pub async fn next(&mut self, limit: Duration) -> Option<Option<(u8, Vec<u8>)>> {
+        let mut chunk = vec![0; 4096];
+        loop {
+            if let Some(packet) = self.parse() {
+                return Some(Some(packet));
+            }
+            match self.sim.world.timeout(limit, self.stream.read(&mut chunk)).await {
+                Some(Ok(n @ 1..)) => self.input.extend_from_slice(&chunk[..n]),
+                Some(_) => return None,
+                None => return Some(None),
+            }
+        }
+    }
+
+    fn parse(&mut self) -> Option<(u8, Vec<u8>)> {
+        let start = 2 + self.input.iter().skip(1).position(|byte| *byte < 128)?;
+        let digits = self.input[1..start].iter().rev();
+        let end = start + digits.fold(0, |len, byte| len << 7 | usize::from(byte & 127));
+        let packet = (self.input[0], self.input.get(start..end)?.to_vec());
+        self.input.drain(..end);
+        Some(packet)
+    }
+}
