@@ -5,7 +5,7 @@ use std::fs;
 
 use crate::source::SourceCase;
 use crate::tree::{Target, Tree, results_text};
-use crate::{Outcome, database, report};
+use crate::{Outcome, database, mqtt5, report};
 
 /// A case that stands for more Go tests than this names the assertion for each.
 const UNNAMED_TESTS_MAX: usize = 3;
@@ -21,6 +21,7 @@ pub(crate) fn check(tree: &Tree) -> Outcome {
     mappings(tree, &mut problems);
     exercises(tree, &mut problems);
     results(tree, &mut problems);
+    problems.extend(mqtt5::problems(&tree.root)?);
     if let Some(how) = database::differs(tree, &tree.root.join("mappings.db"))? {
         problems.push(format!("mappings.db {how}: run `conformance sync`"));
     }

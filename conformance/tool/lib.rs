@@ -21,6 +21,7 @@ mod check;
 mod dashboard;
 mod database;
 mod interop;
+mod mqtt5;
 pub mod part;
 mod record;
 mod report;

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use crate::database::{self, Counts, Status};
 use crate::tree::{STATUSES, Target, Tree};
-use crate::{Outcome, interop, unsupported_keys};
+use crate::{Outcome, interop, mqtt5, unsupported_keys};
 
 pub(crate) fn write(tree: &Tree, path: &Path) -> Outcome {
     fs::write(path, text(tree)?)?;
@@ -61,6 +61,7 @@ pub(crate) fn text(tree: &Tree) -> Result<String, Box<dyn Error>> {
     )?;
     surface(&mut out, &db)?;
     field(&mut out, tree, &db)?;
+    mqtt5::write(&mut out, &tree.root)?;
     unsupported_keys::write(&mut out, tree)?;
     better(&mut out, tree)?;
     lists(&mut out, &statuses)?;

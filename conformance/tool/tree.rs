@@ -259,7 +259,7 @@ fn read_history(path: &Path) -> Result<Vec<HistoryRow>, Box<dyn Error>> {
 }
 
 /// The rows of a tab separated table, without its header line.
-fn read_table(path: &Path) -> Result<Vec<Vec<String>>, Box<dyn Error>> {
+pub(crate) fn read_table(path: &Path) -> Result<Vec<Vec<String>>, Box<dyn Error>> {
     let text = fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
     Ok(text.lines().skip(1).map(|line| line.split('\t').map(str::to_owned).collect()).collect())
 }
