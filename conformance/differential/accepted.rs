@@ -54,13 +54,100 @@ pub(crate) const ACCEPTED: &[Accepted] = &[
     row("places-in-errors", "damage::", "interface conversion", "interface conversion"),
 ];
 
+/// A difference from Mosquitto: its row in docs/deviations.md, its scripts, a part of Mosquitto's
+/// answer, and what stands there in ours. The rest of the answers must be equal.
+type Replaced = (&'static str, &'static [&'static str], &'static str, &'static str);
+
+const CLOSED: &str = "a< (closed)\n";
+const CONNECTED: &str = "a< connack present=0 reason=00\n";
+
+const FROM_MOSQUITTO: &[Replaced] = &[
+    (
+        "mosquitto-reasons",
+        &["takeover", "at a takeover", "a takeover keeps messages"],
+        CLOSED,
+        "a< disconnect reason=8e\na< (closed)\n",
+    ),
+    ("mosquitto-reasons", &["keep-alive"], CLOSED, "a< disconnect reason=8d\na< (closed)\n"),
+    ("mosquitto-reasons", &["alias 0"], CLOSED, "a< disconnect reason=94\na< (closed)\n"),
+    (
+        "mosquitto-reasons",
+        &["topic with +", "topic with #"],
+        CLOSED,
+        "a< disconnect reason=90\na< (closed)\n",
+    ),
+    (
+        "mosquitto-reasons",
+        &["will with a wildcard", "will with an empty topic"],
+        CLOSED,
+        "a< connack present=0 reason=90\na< (closed)\n",
+    ),
+    ("mosquitto-reasons", &["PUBREL for no message"], "9 reason=00", "9 reason=92"),
+    ("mosquitto-errors", &["authentication data without a method"], CONNECTED, CLOSED),
+    (
+        "mosquitto-errors",
+        &[
+            "SUBACK from a client",
+            "UNSUBACK from a client",
+            "PINGRESP from a client",
+            "PINGREQ with flags",
+            "PINGREQ with a body",
+            "PUBLISH with QoS 0 and DUP",
+            "PUBLISH with a subscription id",
+            "payload format 2",
+            "response topic with a wildcard",
+        ],
+        CONNECTED,
+        "a< connack present=0 reason=00\na< (closed)\n",
+    ),
+    ("mosquitto-errors", &["shared with no local"], "a< suback 1 [00]\n", CLOSED),
+    (
+        "mosquitto-filters",
+        &["filter with misplaced wildcards"],
+        CLOSED,
+        "a< suback 1 [8f, 8f, 8f]\n",
+    ),
+    ("mosquitto-filters", &["without a filter", "wildcard in the name"], "[00]", "[8f]"),
+    (
+        "mosquitto-packet-size",
+        &["too large for the client"],
+        "a< publish ~/t <85 bytes> qos=0\n",
+        "",
+    ),
+    (
+        "mosquitto-packet-size",
+        &["too large leaves the window free"],
+        "(silent)",
+        "publish ~/t end qos=1 #1",
+    ),
+    (
+        "mosquitto-will-delay",
+        &["the end of the session ends the delay", "a clean start ends the delay"],
+        "(silent)",
+        "publish ~/w gone qos=0",
+    ),
+    (
+        "mosquitto-shared-retained",
+        &["no retained messages"],
+        "a< publish ~/t no qos=0 retain\n",
+        "",
+    ),
+    ("mosquitto-shared-qos", &["shared with QoS 2"], "[02]", "[01]"),
+];
+
 /// The row of docs/deviations.md that covers a difference, if one does.
 pub(crate) fn accepted(
     suite: &str,
-    _script: &str,
+    script: &str,
     upstream: &str,
     here: &str,
 ) -> Option<&'static str> {
+    if suite.starts_with("mqtt::") {
+        let covers = |(_, scripts, theirs, ours): &&Replaced| {
+            scripts.contains(&script) && upstream.replacen(theirs, ours, 1) == here
+        };
+        return FROM_MOSQUITTO.iter().find(covers).map(|(row, ..)| *row);
+    }
     ACCEPTED
         .iter()
         .find(|entry| {

@@ -11,7 +11,8 @@
 //! cargo run --features conformance --bin conformance -- diff --record     # golden/*.txt, from the oracle
 //! ```
 //!
-//! The oracle is asked twice, and what it answers differently the second time is left out.
+//! The oracle is upstream's server, and for [`mqtt`] Mosquitto.
+//! It is asked twice, and what it answers differently the second time is left out.
 //! `cargo test --features conformance` asks one server alone (`differential::*`) and compares a
 //! sample of each suite with the oracle's answers in `golden/`. Differences that are meant are
 //! listed in [`accepted`], each with its row of docs/deviations.md.
@@ -26,6 +27,7 @@ mod jetstream;
 mod keys;
 mod mask;
 mod monitor;
+mod mqtt;
 mod process;
 mod reload;
 mod report;
@@ -39,7 +41,7 @@ use answers::Answer;
 pub(crate) use golden::compare_with_golden;
 pub(crate) use report::diff;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Scripts that share a server, or a kind of process to run.
 pub(crate) struct Suite {
@@ -62,6 +64,8 @@ pub(crate) enum Work {
     Monitor(monitor::Monitor),
     /// Requests to JetStream's API of one server.
     JetStream(jetstream::JetStream),
+    /// Clients of MQTT 5 on one server: the file with their scripts.
+    Mqtt(PathBuf),
 }
 
 /// Every suite there is.
@@ -76,6 +80,7 @@ pub(crate) fn suites() -> Vec<Suite> {
     all.extend(check::suites());
     all.extend(keys::suites());
     all.extend(jetstream::suites());
+    all.extend(mqtt::suites());
     all
 }
 
@@ -108,6 +113,15 @@ impl Suite {
                 .collect(),
             Work::Monitor(monitor) => monitor::ask(monitor, &place, wanted),
             Work::JetStream(jetstream) => jetstream::ask(jetstream, &place, wanted),
+            Work::Mqtt(file) => mqtt::ask(file, &place, wanted),
+        }
+    }
+
+    /// The binary whose answers count.
+    pub(crate) fn oracle(&self) -> Result<PathBuf, String> {
+        match self.work {
+            Work::Mqtt(_) => mqtt::oracle(),
+            _ => crate::kit::target::oracle(),
         }
     }
 

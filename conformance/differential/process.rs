@@ -36,6 +36,10 @@ impl Place {
         Ok(Self { binary: binary.to_owned(), dir: dir.to_owned() })
     }
 
+    pub(crate) fn binary(&self) -> &Path {
+        &self.binary
+    }
+
     pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
@@ -112,6 +116,13 @@ impl Place {
             thread::sleep(Duration::from_millis(5));
         }
         Err(format!("not ready: {}", said()))
+    }
+
+    /// Starts a server whose configuration names the address `client`, and does not wait for it.
+    pub(crate) fn start_at(&self, config: &str, client: SocketAddr) -> Running {
+        let (path, log) = (self.config(config), self.dir.join("stderr"));
+        let process = self.spawn(&["-c", &path.to_string_lossy()], &self.dir.join("stdout"), &log);
+        Running { process, client, monitor: None, log }
     }
 }
 

@@ -1,19 +1,18 @@
 //! `conformance diff`: both servers side by side.
 
 use std::collections::HashSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use super::answers::{Answer, Difference, differences};
 use super::{Suite, golden, suites};
-use crate::kit::target::{oracle, ours};
+use crate::kit::target::ours;
 
 /// What is asked of whom.
 struct Plan {
     here: PathBuf,
-    upstream: PathBuf,
     filter: Option<String>,
     record: bool,
 }
@@ -21,22 +20,21 @@ struct Plan {
 /// Runs `diff [FILTER] [--record]`: prints every difference and a summary. `Ok(true)` when every
 /// difference is meant.
 pub(crate) fn diff(args: &[String]) -> Result<bool, String> {
-    let mut plan = Plan {
-        here: ours()?,
-        upstream: oracle()?,
-        filter: None,
-        record: args.iter().any(|arg| arg == "--record"),
-    };
+    let mut plan =
+        Plan { here: ours()?, filter: None, record: args.iter().any(|arg| arg == "--record") };
     plan.filter = args.iter().find(|arg| !arg.starts_with("--")).cloned();
     let all: Vec<Suite> = suites().into_iter().filter(|suite| plan.names(&suite.name)).collect();
+    // One after the other, since the first may fetch upstream's binary.
+    let oracles: Vec<PathBuf> = all.iter().map(Suite::oracle).collect::<Result<_, _>>()?;
+    let all: Vec<(Suite, PathBuf)> = all.into_iter().zip(oracles).collect();
     let next = AtomicUsize::new(0);
     let results = Mutex::new(Vec::new());
     let threads = 3 * thread::available_parallelism().map_or(2, usize::from);
     thread::scope(|scope| {
         for _ in 0..threads.min(all.len()) {
             scope.spawn(|| {
-                while let Some(suite) = all.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let result = plan.run(suite);
+                while let Some((suite, oracle)) = all.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    let result = plan.run(suite, oracle);
                     let mut results = results.lock().unwrap_or_else(|e| e.into_inner());
                     results.push((suite.name.clone(), result));
                 }
@@ -61,12 +59,10 @@ impl Plan {
         self.filter.as_deref().is_none_or(|filter| suite.contains(filter))
     }
 
-    fn run(&self, suite: &Suite) -> Result<Outcome, String> {
+    fn run(&self, suite: &Suite, oracle: &Path) -> Result<Outcome, String> {
         let wanted = |script: &str| !self.record || suite.sampled(script);
-        let theirs =
-            suite.ask(&self.upstream, &wanted).map_err(|error| format!("upstream: {error}"))?;
-        let again =
-            suite.ask(&self.upstream, &wanted).map_err(|error| format!("upstream: {error}"))?;
+        let theirs = suite.ask(oracle, &wanted).map_err(|error| format!("oracle: {error}"))?;
+        let again = suite.ask(oracle, &wanted).map_err(|error| format!("oracle: {error}"))?;
         let varying: HashSet<&str> = theirs
             .iter()
             .zip(&again)
