@@ -38,6 +38,7 @@ impl Server {
 
     async fn stop_everything(&self) {
         self.wait_out_shortages(None);
+        self.0.ctx.mqtt.stop(&self.0.ctx).await;
         self.resign();
         if self.stop_accepting().await {
             self.0.log.debug(format_args!("Client accept loop exiting.."));

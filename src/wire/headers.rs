@@ -11,6 +11,8 @@ use memchr::{memchr, memchr2_iter, memmem};
 pub const VERSION_LINE: &[u8] = b"NATS/1.0\r\n";
 /// A block without headers.
 pub const EMPTY: &[u8] = b"NATS/1.0\r\n\r\n";
+/// Tells a service in another account who sent a request.
+pub const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
 /// Names the subject for trace events of a message.
 pub const TRACE_DEST: &[u8] = b"Nats-Trace-Dest";
 /// Value of [`TRACE_DEST`] that turns tracing off.

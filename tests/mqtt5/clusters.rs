@@ -62,3 +62,18 @@ fn another_server_publishes_the_wills_of_a_crashed_one() {
     let will = eventually_after(silence, "the will has come", || watcher.drain().pop());
     assert_eq!(will.payload, "offline");
 }
+
+#[test]
+fn a_takeover_keeps_the_identifiers_of_messages_with_qos_2() {
+    let brokers = brokers();
+    let hello = Hello::new("mover").keep(600);
+    let (mut mover, mut writer) = (hello.connect(&brokers[0]), brokers[2].device("writer"));
+    mover.subscribe("a", 2);
+    writer.publish("a", "complete", 2);
+    mover.take();
+    brokers[0].await_state("$MQTT_out", "messages", 0);
+    writer.publish("a", "open", 2);
+    let open = mover.message();
+    let again = hello.connect(&brokers[1]).message();
+    assert_eq!((again.payload, again.id), (open.payload, open.id));
+}

@@ -123,3 +123,22 @@ fn a_message_that_is_too_large_for_a_client_counts_as_delivered() {
     assert_eq!(reader.take().payload.len(), 42);
     eventually("both are acked", || (broker.state("$MQTT_msgs")["messages"] == 0).then_some(()));
 }
+
+#[test]
+fn a_delivery_that_has_begun_outlasts_the_expiry() {
+    let broker = Broker::start();
+    let hello = Hello::new("reader").keep(600).with(short(RECEIVE_MAX, 1));
+    let (mut reader, mut writer) = (hello.connect(&broker), broker.device("writer"));
+    reader.subscribe("a", 1);
+    for payload in ["begun", "queued"] {
+        writer.post(&Message::new("a", payload, 1).retained().with(&[long(MESSAGE_EXPIRY, 2)]));
+    }
+    let begun = reader.message();
+    reader.leave();
+    broker.await_state("$MQTT_rmsgs", "messages", 0);
+    let mut reader = hello.connect(&broker);
+    let again = reader.take();
+    assert_eq!((again.payload, again.id, again.dup), (begun.payload, begun.id, true));
+    reader.is_quiet();
+    broker.await_state("$MQTT_msgs", "messages", 0);
+}

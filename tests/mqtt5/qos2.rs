@@ -1,8 +1,10 @@
-//! Many messages of one publisher in flight.
+//! Many messages of one publisher in flight, and exactly one delivery of each.
 
-use crate::Broker;
 use crate::client::Hello;
+use crate::kit::eventually;
 use crate::packets::*;
+use crate::{Broker, USERS};
+use rustix::process::Signal;
 use serde_json::json;
 
 fn numbered(id: u16, qos: u8) -> Vec<u8> {
@@ -95,4 +97,64 @@ fn the_servers_receive_maximum_holds() {
     (1..=1024).for_each(|id| assert_eq!(writer.outcome(PUBREC), (id, 0)));
     writer.send(&numbered(1025, 2));
     assert_eq!(writer.dismissal(), 0x93);
+}
+
+#[test]
+fn identifiers_survive_a_crash() {
+    let mut broker = Broker::with("ack_wait: '1h'", USERS);
+    let hello = Hello::new("reader").keep(600);
+    let (mut reader, mut writer) = (hello.connect(&broker), broker.device("writer"));
+    reader.subscribe("a", 2);
+    writer.publish("a", "complete", 2);
+    reader.take();
+    broker.await_state("$MQTT_out", "messages", 0);
+    writer.publish("a", "open", 2);
+    let open = reader.message();
+    broker.signal(Signal::KILL);
+    eventually("the server has ended", || (!broker.is_running()).then_some(()));
+    broker.run();
+    broker.device("writer").publish("a", "new", 2);
+    let mut reader = hello.connect(&broker);
+    let [again, new] = [reader.message(), reader.message()];
+    assert_eq!((again.payload, again.id), (open.payload, open.id));
+    assert!(new.payload == "new" && new.id != open.id);
+}
+
+#[test]
+fn a_released_message_does_not_come_again() {
+    let broker = Broker::with("ack_wait: '1h'", USERS);
+    let (hello, mut nats) = (Hello::new("reader").keep(600), broker.client("all"));
+    let (mut reader, mut writer) = (hello.connect(&broker), broker.device("writer"));
+    reader.subscribe("a", 2);
+    writer.publish("a", "once", 2);
+    let id = reader.message().id;
+    reader.leave();
+    // As if a server had stored the PUBREL, and stopped before it acked the message.
+    let consumer = nats.api_ok("CONSUMER.NAMES.$MQTT_msgs", &json!({}))["consumers"][0].take();
+    let consumer = consumer.as_str().unwrap();
+    let hash = consumer.split('_').next().unwrap();
+    let headers = format!("NATS/1.0\r\nNmqtt-PubRel:{id}\r\nNmqtt-Released:{consumer}.1\r\n\r\n");
+    nats.request(&format!("$MQTT.out.pubrel.{hash}"), &headers, "");
+    let mut reader = hello.connect(&broker);
+    assert_eq!(reader.outcome(PUBREL), (id, 0));
+    broker.await_state("$MQTT_msgs", "messages", 0);
+}
+
+#[test]
+fn a_message_waits_while_another_has_its_identifier() {
+    let broker = Broker::start();
+    let mut reader = Hello::new("reader").keep(600).connect(&broker);
+    reader.subscribe("a", 2);
+    let (mut writer, mut nats) = (broker.device("writer"), broker.client("all"));
+    writer.publish("a", "first", 2);
+    (1..0x8000).for_each(|_| nats.publish("$MQTT.msgs.b", "", "", ""));
+    broker.await_state("$MQTT_msgs", "last_seq", 0x8000);
+    writer.publish("a", "second", 2);
+    let first = reader.message();
+    reader.is_quiet();
+    reader.send(&ack(PUBREC, first.id));
+    assert_eq!(reader.outcome(PUBREL), (first.id, 0));
+    reader.send(&ack(PUBCOMP, first.id));
+    let second = reader.message();
+    assert_eq!((&*second.payload, second.id), ("second", first.id));
 }

@@ -109,3 +109,14 @@ fn a_will_outlives_its_server() {
     broker.restart();
     assert_eq!(watcher(&broker).message().payload, "offline");
 }
+
+#[test]
+fn a_clients_own_will_is_no_repetition() {
+    let broker = Broker::start();
+    let (hello, mut watcher) = (Hello::new("a").keep(600), watcher(&broker));
+    let mut client = hello.clone().will(will(0)).connect(&broker);
+    client.subscribe("status", 1);
+    drop(client);
+    watcher.message();
+    assert!(!hello.connect(&broker).message().dup);
+}

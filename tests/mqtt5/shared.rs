@@ -3,6 +3,7 @@
 use crate::client::{Hello, Mqtt};
 use crate::packets::*;
 use crate::{Broker, USERS};
+use serde_json::json;
 
 fn member(broker: &Broker, hello: Hello, filter: &str, qos: u8) -> Mqtt {
     let mut member = hello.connect(broker);
@@ -83,4 +84,24 @@ fn the_old_version_shares_only_with_an_option() {
         assert_eq!(old.take().topic, topic);
         old.is_quiet();
     }
+}
+
+#[test]
+fn a_member_without_a_record_keeps_no_consumer() {
+    let mut broker = Broker::start();
+    let (mut first, mut nats) = (broker.device("first"), broker.client("all"));
+    for restarts in [false, true] {
+        first.subscribe("$share/g/a", 1);
+        let group = nats.api_ok("CONSUMER.NAMES.$MQTT_msgs", &json!({}))["consumers"][0].take();
+        nats.request(&format!("$MQTT.sess.{}.gone", group.as_str().unwrap()), "", "1");
+        if restarts {
+            nats.api_ok("STREAM.PURGE.$MQTT_sess", &json!({"keep": 1}));
+            broker.restart();
+            broker.device("other").leave();
+        } else {
+            first.unsubscribe("$share/g/a");
+        }
+        broker.await_state("$MQTT_msgs", "consumer_count", 0);
+    }
+    broker.await_state("$MQTT_sess", "messages", 0);
 }

@@ -1,8 +1,9 @@
 //! Topic filters, and the options and identifiers of subscriptions.
 
-use crate::Broker;
 use crate::client::Hello;
 use crate::packets::*;
+use crate::{Broker, USERS};
+use std::collections::HashSet;
 
 const NO_LOCAL: u8 = 4;
 const AS_PUBLISHED: u8 = 8;
@@ -83,5 +84,72 @@ fn retain_handling_decides_who_gets_retained_messages() {
     {
         client.subscribe(filter, handling << 4);
         assert_eq!(client.drain().len(), count, "{filter} {handling}");
+    }
+}
+
+#[test]
+fn a_subscription_takes_effect_before_its_suback() {
+    let broker = Broker::start();
+    let (mut writer, mut nats) = (broker.device("writer"), broker.client("all"));
+    let creations = nats.subscribe("$JS.API.CONSUMER.DURABLE.CREATE.>");
+    nats.flush();
+    for (filter, qos) in [("a", 0), ("b", 1), ("c", 2), ("$share/g/d", 1)] {
+        let (mut reader, topic) = (broker.device(""), filter.rsplit('/').next().unwrap());
+        nats.drain(creations);
+        // The consumers of the first filters keep the server busy.
+        let filters = (0..8).map(|n| format!("busy/{n}")).chain([filter.to_owned()]);
+        let filters: Vec<u8> = filters.flat_map(|one| [text(&one), vec![1]].concat()).collect();
+        reader.send(&packet(0x82, &[vec![0, 1, 0], filters].concat()));
+        nats.next(creations);
+        writer.post(&Message::new(topic, "meanwhile", qos).retained());
+        reader.expect(0x90);
+        while reader.take().retain {}
+    }
+}
+
+#[test]
+fn a_subscription_misses_no_retained_message() {
+    let broker = Broker::start();
+    let (mut writer, mut reader) = (broker.device("writer"), broker.device("reader"));
+    for round in 0..20 {
+        let message = |n: u16| Message::new(&format!("{round}/{n}"), "on", round % 2).retained();
+        let all: Vec<u8> = (1..=50).flat_map(|n| message(n).numbered(n).encode(true)).collect();
+        writer.send(&all);
+        reader.subscribe(&format!("{round}/+"), 0);
+        let mut topics = HashSet::new();
+        while topics.len() < 50 {
+            topics.insert(reader.message().topic);
+        }
+        (0..50 * (round % 2)).for_each(|_| drop(writer.expect(PUBACK)));
+        writer.is_quiet();
+        reader.drain();
+    }
+    for n in 0..20 {
+        writer.post(&Message::new(&format!("acked/{n}"), "on", 1).retained());
+        reader.subscribe(&format!("acked/{n}"), 0);
+        assert!(reader.message().retain);
+    }
+}
+
+#[test]
+fn a_lower_qos_loses_no_message() {
+    for is_v5 in [false, true] {
+        let broker = Broker::with("max_ack_pending: 2", USERS);
+        let mut reader = Hello::new("reader").v5(is_v5).connect(&broker);
+        let mut writer = broker.device("writer");
+        reader.subscribe("a", 1);
+        (0..5).for_each(|n| writer.publish("a", &n.to_string(), 1));
+        reader.subscribe("a", 0);
+        writer.publish("a", "5", 1);
+        for n in 0..6 {
+            let message = reader.take();
+            assert_eq!((message.payload, message.qos), (n.to_string(), u8::from(n < 2)));
+        }
+        broker.await_state("$MQTT_msgs", "messages", 0);
+        reader.subscribe("a", 0);
+        assert_eq!(broker.state("$MQTT_msgs")["consumer_count"], 0);
+        writer.publish("a", "live", 1);
+        assert_eq!(reader.message().payload, "live");
+        reader.is_quiet();
     }
 }

@@ -8,26 +8,30 @@ fn seen(message: Message) -> (String, u16, bool) {
     (message.payload, message.id, message.dup)
 }
 
-/// A client that leaves the messages 0 to 3 of two subscriptions unacked, with the identifiers 1 to 4.
-fn leave_four(broker: &Broker, hello: &Hello) -> Mqtt {
+/// A client that leaves the messages 0 to 3 of two subscriptions unacked, and their identifiers.
+fn leave_four(broker: &Broker, hello: &Hello) -> (Mqtt, Vec<u16>) {
     let (mut reader, mut writer) = (hello.connect(broker), broker.device("writer"));
     reader.subscribe("a", 1);
     reader.subscribe("b", 2);
+    // Identifiers that begin anew would differ.
+    writer.publish("a", "acked", 1);
+    reader.take();
+    let mut ids = Vec::new();
     for (n, topic) in ["b", "a", "a", "b"].into_iter().enumerate() {
         writer.publish(topic, &n.to_string(), 2);
-        reader.message();
+        ids.push(reader.message().id);
     }
-    reader
+    (reader, ids)
 }
 
 #[track_caller]
-fn expect_four_and_a_new_one(broker: &Broker, hello: &Hello) {
+fn expect_four_and_a_new_one(broker: &Broker, hello: &Hello, ids: &[u16]) {
     broker.device("writer").publish("a", "new", 1);
     let mut reader = hello.connect(broker);
-    for n in 0..4 {
-        assert_eq!(seen(reader.message()), (n.to_string(), n + 1, true));
+    for (n, id) in ids.iter().enumerate() {
+        assert_eq!(seen(reader.message()), (n.to_string(), *id, true));
     }
-    assert_eq!(seen(reader.message()), ("new".into(), 5, false));
+    assert_eq!(seen(reader.message()), ("new".into(), ids[2] + 1, false));
     reader.is_quiet();
 }
 
@@ -36,11 +40,12 @@ fn unacked_messages_come_first_at_a_return() {
     let mut broker = Broker::with("ack_wait: '1h'", USERS);
     for (is_v5, restarts) in [(false, false), (true, false), (false, true), (true, true)] {
         let hello = Hello::new(&format!("reader{is_v5}{restarts}")).v5(is_v5).keep(600);
-        leave_four(&broker, &hello).leave();
+        let (reader, ids) = leave_four(&broker, &hello);
+        reader.leave();
         if restarts {
             broker.restart();
         }
-        expect_four_and_a_new_one(&broker, &hello);
+        expect_four_and_a_new_one(&broker, &hello, &ids);
     }
 }
 
@@ -48,9 +53,9 @@ fn unacked_messages_come_first_at_a_return() {
 fn unacked_messages_come_first_after_the_server_has_closed_the_client() {
     let mut broker = Broker::with("ack_wait: '1h'", USERS);
     let hello = Hello::new("reader").keep(600);
-    let _reader = leave_four(&broker, &hello);
+    let (_reader, ids) = leave_four(&broker, &hello);
     broker.restart();
-    expect_four_and_a_new_one(&broker, &hello);
+    expect_four_and_a_new_one(&broker, &hello, &ids);
 }
 
 #[test]

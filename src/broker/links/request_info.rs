@@ -10,11 +10,9 @@ use super::super::hub::Hub;
 use super::super::service::{Arrival, Sender};
 use crate::base::json;
 use crate::model::ClientInfo;
-use crate::wire::headers;
+use crate::wire::headers::{self, REQUEST_INFO};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-
-const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
 
 /// The field for [`relayed_from`]; upstream's servers lack it.
 const VIA: &str = "via";

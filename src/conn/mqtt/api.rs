@@ -1,5 +1,6 @@
 //! The JetStream API client through which MQTT persists all its state.
 
+use super::backlog::Storing;
 use super::delivery::receiver::{Kept, Receiver};
 use super::names::{MESSAGES, is_name};
 use crate::base::json;
@@ -144,8 +145,8 @@ pub(super) enum Then {
     Receive(u16),
     /// Publish an ack to this subject.
     Acknowledge(Box<[u8]>),
-    /// The message is a retained one with this subject. A failure is only logged.
-    Retained(String),
+    /// The message is a retained one. A failure is only logged.
+    Retained(Storing),
 }
 
 /// Consecutive stored messages of one client, whose answers leave in one write.
@@ -375,6 +376,9 @@ impl Api {
             Err(e) if e.is_repeated() => Kept::Before,
             Err(_) => Kept::Not,
         };
+        if let (Kept::At(seq), Then::Retained(storing)) = (kept, &then) {
+            storing.stored_at(seq);
+        }
         let failure = outcome.err().filter(|_| kept == Kept::Not);
         if failure.is_some()
             || settled.client.as_ref().is_some_and(|last| !Arc::ptr_eq(last, &client))
@@ -384,9 +388,9 @@ impl Api {
         let mut reason = Reason::SUCCESS;
         match (&failure, &then) {
             (None, _) => {}
-            (Some(e), Then::Retained(subject)) => client.log_error(&format!(
-                "unable to store retained message for account {:?}, subject {subject:?}: {e}",
-                self.account.name
+            (Some(e), Then::Retained(storing)) => client.log_error(&format!(
+                "unable to store retained message for account {:?}, subject {:?}: {e}",
+                self.account.name, storing.subject
             )),
             (Some(e), Then::Answer(_) | Then::Receive(_))
                 if client.peer().version == Version::V5 =>

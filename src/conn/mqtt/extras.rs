@@ -1,7 +1,7 @@
 //! The properties of a message, and the headers that carry them through NATS and its streams.
 
 use crate::base::text::parse_u64;
-use crate::wire::headers;
+use crate::wire::headers::{self, REQUEST_INFO};
 use crate::wire::mqtt::properties::encode;
 use crate::wire::mqtt::{Place, Properties, Property};
 use data_encoding::BASE64;
@@ -11,8 +11,6 @@ const PROPERTIES: &[u8] = b"Nmqtt-Props";
 /// When the message expires, in milliseconds since 1970.
 const EXPIRES: &[u8] = b"Nmqtt-Expires";
 const CONTENT_TYPE: &str = "Content-Type";
-/// The header that a service import writes.
-const ASKER: &str = "Nats-Request-Info";
 /// An expiry of 0 leaves the time to reach connected subscribers. It still rounds to 0 seconds.
 const SHORTEST_LIFE_MS: u64 = 499;
 
@@ -49,7 +47,7 @@ impl Extras {
         let mut extras = Self { properties, ..Self::expiry_only(block) };
         // Only the header of that name tells who asks, since only that is checked by imports.
         extras.remove(|property| {
-            matches!(property, Property::User((name, _)) if name.trim().eq_ignore_ascii_case(ASKER))
+            matches!(property, Property::User((name, _)) if name.trim().as_bytes().eq_ignore_ascii_case(REQUEST_INFO))
         });
         extras
     }
@@ -76,12 +74,12 @@ impl Extras {
 
     /// Those of a live message, which may come from a NATS client.
     pub(super) fn live(block: &[u8]) -> Self {
-        let asker = headers::value(block, ASKER.as_bytes());
+        let asker = headers::value(block, REQUEST_INFO);
         let mut extras = if asker.is_some() { Self::imported(block) } else { Self::stored(block) };
         if extras.properties.is_empty() {
             extras.properties = Self::of_plain_headers(block).properties;
-        } else if let Some(asker) = asker.and_then(text) {
-            extras.add(Property::User((ASKER, asker)));
+        } else if let Some(pair) = text(REQUEST_INFO).zip(asker.and_then(text)) {
+            extras.add(Property::User(pair));
         }
         extras
     }

@@ -7,7 +7,9 @@
 //! extras.rs       the properties of messages, as headers
 //! will.rs         wills
 //! shared.rs       shared subscriptions
+//! holds.rs        publishers that wait for a new subscription
 //! retained.rs     retained messages
+//! backlog.rs      those that are not in the index yet
 //! consumers.rs    the consumers of sessions
 //! streams.rs      the streams that hold all this
 //! api.rs          requests to JetStream
@@ -19,10 +21,12 @@
 //! with QoS 1 and 2 are in streams, which this part of the server uses like a client of JetStream.
 
 mod api;
+mod backlog;
 mod connection;
 mod consumers;
 mod delivery;
 mod extras;
+mod holds;
 mod names;
 mod retained;
 mod session;
@@ -43,12 +47,15 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
-use tokio::sync::OnceCell;
+use std::time::Duration;
+use tokio::sync::{Notify, OnceCell};
 
 /// The default of `max_ack_pending`.
 const MAX_ACK_PENDING: u16 = 1024;
 /// Most requests that one job has under way.
 const AT_ONCE: usize = 64;
+/// How long a shutdown waits for sessions to be stored.
+const STOP_MAX: Duration = Duration::from_secs(2);
 
 /// State shared by a server's MQTT clients.
 #[derive(Debug)]
@@ -105,6 +112,13 @@ impl Mqtt {
         self.accounts.lock().values().filter_map(|cell| cell.get().cloned()).collect()
     }
 
+    /// Closes the clients and stores what they have not acked. JetStream must still run.
+    pub async fn stop(&self, ctx: &Context) {
+        let accounts = self.opened();
+        let stopping: Vec<_> = accounts.iter().map(|sessions| sessions.close_all()).collect();
+        ctx.hub.env.clock().timeout(STOP_MAX, all(stopping)).await;
+    }
+
     /// Applies a reload: updates `max_ack_pending` and rechecks the permissions of retained
     /// messages.
     pub async fn reload(&self, ctx: &Context) {
@@ -143,6 +157,17 @@ impl Pace {
             tokio::task::yield_now().await;
             self.until = self.clock.now().after(TURN_TIME);
         }
+    }
+}
+
+/// Waits until `is_done`. Whoever may make that true wakes all waiters of `changed`.
+async fn until(changed: &Notify, is_done: impl Fn() -> bool) {
+    loop {
+        let change = changed.notified();
+        if is_done() {
+            return;
+        }
+        change.await;
     }
 }
 

@@ -56,6 +56,7 @@ pub(super) fn published_qos(block: &[u8]) -> Option<Qos> {
 
 const SUBJECT: &[u8] = b"Nmqtt-Subject";
 const RELEASED: &[u8] = b"Nmqtt-PubRel";
+const RELEASED_MESSAGE: &[u8] = b"Nmqtt-Released";
 
 /// The header block of a message with QoS 2 until it is released: with the flags of its PUBLISH,
 /// and its subject.
@@ -141,9 +142,21 @@ impl<'a> WillHeaders<'a> {
     }
 }
 
-/// The header block of a PUBREL.
-pub(super) fn release(identifier: u16) -> Vec<u8> {
-    format!("NATS/1.0\r\nNmqtt-PubRel:{identifier}\r\n\r\n").into_bytes()
+/// The header block of a PUBREL. It names the consumer and the sequence of its message, which that
+/// consumer delivers again if the server stops before it has acked it.
+pub(super) fn release(identifier: u16, message: Option<(&str, u64)>) -> Vec<u8> {
+    let mut block = format!("NATS/1.0\r\nNmqtt-PubRel:{identifier}\r\n\r\n").into_bytes();
+    if let Some((consumer, seq)) = message {
+        headers::append(&mut block, RELEASED_MESSAGE, format!("{consumer}.{seq}").as_bytes());
+    }
+    block
+}
+
+/// The message in [`release`].
+pub(super) fn released_message(block: &[u8]) -> Option<(&str, u64)> {
+    let text = std::str::from_utf8(headers::value(block, RELEASED_MESSAGE)?).ok()?;
+    let (consumer, seq) = text.split_once('.').filter(|(consumer, _)| is_name(consumer))?;
+    Some((consumer, seq.parse().ok()?))
 }
 
 /// The packet identifier in [`release`].
@@ -202,7 +215,8 @@ mod tests {
         let older = b"NATS/1.0\r\nNmqtt-Pub:2\r\nNmqtt-Subject:foo\r\n\r\n";
         assert_eq!(read_unreleased(older), Some((0, &b"foo"[..])));
         assert_eq!(read_unreleased(published(2)), None);
-        assert_eq!(released(&release(65535)), Some(65535));
+        assert_eq!(released(&release(65535, None)), Some(65535));
+        assert_eq!(released_message(&release(1, Some(("C", 7)))), Some(("C", 7)));
         assert_eq!(released(published(1)), None);
     }
 

@@ -7,6 +7,7 @@
 //! later. Expired messages are removed in the same way.
 
 use super::api::{Api, ApiError, Get, Message};
+use super::backlog::Backlog;
 use super::connection::publish::Message as Published;
 use super::extras::Extras;
 use super::names::{Delivered, RETAINED};
@@ -146,6 +147,7 @@ pub(super) struct Index {
     /// The name of the consumer that it follows.
     pub(super) consumer: String,
     subjects: Mutex<SubjectTree<Entry>>,
+    pub(super) backlog: Arc<Backlog>,
     /// Whether the consumer has delivered all messages that existed at its start.
     complete: watch::Sender<bool>,
     /// This server's delete markers, and messages that expire, by subject: the sequence, and when to remove it.
@@ -158,6 +160,7 @@ impl Index {
         Self {
             consumer: format!("{}_{unique}", RETAINED.0),
             subjects: Mutex::new(Rank::Leaf, SubjectTree::new()),
+            backlog: Backlog::new(),
             complete: watch::Sender::new(false),
             markers: Mutex::new(Rank::Leaf, BTreeMap::new()),
             marker_added: Notify::new(),
@@ -166,6 +169,7 @@ impl Index {
 
     /// Updates the index from the consumer's deliveries.
     pub(super) fn update(&self, arrivals: &[Arrival<'_>], api: &Api) {
+        let mut last = 0;
         for arrival in arrivals {
             let Some(delivered) = Delivered::read(arrival.reply, RETAINED.0, &self.consumer) else {
                 continue;
@@ -208,7 +212,9 @@ impl Index {
             if delivered.pending == 0 {
                 self.complete();
             }
+            last = delivered.seq.max(last);
         }
+        self.backlog.indexed(last);
     }
 
     fn remove_after(&self, api: &Api, subject: &[u8], seq: u64, wait: Duration) {

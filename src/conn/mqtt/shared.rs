@@ -2,15 +2,19 @@
 //!
 //! Messages with QoS 0 go through a queue group. Those with QoS 1 and 2 go through one consumer,
 //! from which every member pulls as many as its window takes. Each member has a marker in the
-//! stream of sessions, and the last one to leave deletes the consumer.
+//! stream of sessions, and the last one to leave deletes the consumer. A marker counts only while its
+//! session's record has the subscription: a crash, or a takeover by upstream's server, leaves it behind.
 
-use super::api::{ApiError, Get, kind};
+use super::api::{ApiError, Get, Message, kind, unless};
 use super::consumers;
 use super::delivery::outbox::{Outbox, Sink};
 use super::delivery::writer::Writer;
 use super::names::{MESSAGES, SESSIONS};
 use super::session::table::Sessions;
+use super::session::{Session, read_record};
+use super::{Pace, wall_ms};
 use crate::base::Mono;
+use crate::base::text::parse_u64;
 use crate::model::ConsumerConfig;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +26,10 @@ const PULL_LIFE: Duration = Duration::from_secs(5);
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Most messages of one pull request.
 const BATCH_MAX: usize = 256;
+/// How long a marker counts without its record, which is written after it.
+const JOINING_MS: u64 = 60_000;
+/// Begins the name of each group.
+pub(super) const GROUP: &str = "$MQTT_share_";
 
 fn marker(sessions: &Sessions, group: &str, member: &str) -> String {
     sessions.subject(&format!("{group}.{member}"))
@@ -33,19 +41,86 @@ pub(super) async fn join(
     config: &ConsumerConfig,
     hash: &str,
 ) -> Result<(), ApiError> {
-    let api = &sessions.api;
-    api.put((kind::STORE, ""), &marker(sessions, &config.durable_name, hash), b"", b"").await?;
+    let (api, marker) = (&sessions.api, marker(sessions, &config.durable_name, hash));
+    api.put((kind::STORE, ""), &marker, b"", wall_ms(&api.hub).to_string().as_bytes()).await?;
     consumers::create(api, MESSAGES.0, config).await
 }
 
-/// Ends the membership of the session with this hash. A failure leaves the consumer in place.
+/// Ends the membership of the session with this hash. What a failure leaves, [`sweep`] removes.
 pub(super) async fn leave(sessions: &Sessions, group: &str, hash: &str) {
-    let (api, any) = (&sessions.api, marker(sessions, group, "*"));
-    let _ = api.purge(SESSIONS.0, &marker(sessions, group, hash), 0).await;
-    let other = api.get(SESSIONS.0, Get { next_by_subj: &any, ..Get::default() }).await;
-    if other.is_err_and(|e| e.is(ApiError::NO_MESSAGE)) {
-        let _ = consumers::delete(api, MESSAGES.0, group).await;
+    let purged = sessions.api.purge(SESSIONS.0, &marker(sessions, group, hash), 0).await;
+    if purged.is_err() || end_if_empty(sessions, group).await.is_err() {
+        sessions.watch.search_again();
     }
+}
+
+/// Deletes the consumer of a group that has no member.
+async fn end_if_empty(sessions: &Sessions, group: &str) -> Result<(), ApiError> {
+    let (any, mut seq) = (marker(sessions, group, "*"), 0);
+    while let Some(marker) = next_marker(sessions, &any, seq).await? {
+        if is_new(sessions, &marker) || !is_left_behind(sessions, &marker).await? {
+            return Ok(());
+        }
+        seq = marker.seq;
+        sessions.api.delete(SESSIONS.0, seq).await?;
+    }
+    consumers::delete(&sessions.api, MESSAGES.0, group).await
+}
+
+/// Removes the markers that were left behind, and the consumers that only they kept.
+pub(super) async fn sweep(sessions: &Sessions) -> Result<(), ApiError> {
+    let (all, mut seq) = (marker(sessions, "*", "*"), 0);
+    let mut pace = Pace::new(sessions.api.hub.env.clock());
+    while let Some(marker) = next_marker(sessions, &all, seq).await? {
+        seq = marker.seq;
+        pace.keep().await;
+        let Some((group, _)) = names(&marker) else { continue };
+        if !is_left_behind(sessions, &marker).await? {
+            continue;
+        }
+        if is_new(sessions, &marker) {
+            sessions.watch.search_again();
+        } else {
+            sessions.api.delete(SESSIONS.0, seq).await?;
+            end_if_empty(sessions, group).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn next_marker(
+    sessions: &Sessions,
+    filter: &str,
+    after: u64,
+) -> Result<Option<Message>, ApiError> {
+    let next = Get { seq: after.saturating_add(1), next_by_subj: filter, ..Get::default() };
+    unless(sessions.api.get(SESSIONS.0, next).await, ApiError::NO_MESSAGE)
+}
+
+/// The group and the member of a marker. Clients can write markers, so no other consumer passes for
+/// a group.
+fn names(marker: &Message) -> Option<(&str, &str)> {
+    let mut tokens = marker.subject.rsplit('.');
+    let member = tokens.next()?;
+    Some((tokens.next().filter(|group| group.starts_with(GROUP))?, member))
+}
+
+fn is_new(sessions: &Sessions, marker: &Message) -> bool {
+    parse_u64(&marker.data).is_some_and(|at| at.abs_diff(wall_ms(&sessions.api.hub)) < JOINING_MS)
+}
+
+/// Whether the member's record is gone, or lacks the subscription.
+async fn is_left_behind(sessions: &Sessions, marker: &Message) -> Result<bool, ApiError> {
+    let Some((group, member)) = names(marker) else { return Ok(false) };
+    let subject = sessions.subject(member);
+    let last = Get { last_by_subj: &subject, ..Get::default() };
+    let stored = unless(sessions.api.get(SESSIONS.0, last).await, ApiError::NO_MESSAGE)?;
+    let Some(stored) = stored else { return Ok(true) };
+    Ok(read_record(stored.seq, &stored.data).is_ok_and(|record| {
+        let session = Session::restore(stored.seq, record);
+        let state = session.lock();
+        state.subs.iter().all(|(filter, _)| filter.group().as_deref() != Some(group))
+    }))
 }
 
 /// The pull requests of a connection, by the name of their consumer.

@@ -100,11 +100,13 @@ async fn consumers_keep_their_time(cx: Cx) {
     assert!(sub.message("foo", "msg1").await.dup);
     drop(sub);
     let server = restart(&cx, server, "ack_wait: '10ms'").await;
+    let start = Instant::now();
     let (mut sub, present) = Hello::new("sub").keep().connect(&server).await;
     assert!(present);
-    sub.message("foo", "msg1").await;
-    let start = Instant::now();
-    sub.message("foo", "msg1").await;
+    // The return and a time that ran out during the restart may each cause a copy at once.
+    for _ in 0..3 {
+        sub.message("foo", "msg1").await;
+    }
     assert!(start.elapsed() > Duration::from_millis(200), "{:?}", start.elapsed());
     // A new one has the new time: it tries again much more often.
     sub.subscribe(&[("bar", 1)]).await;

@@ -100,10 +100,10 @@ impl Connection {
         }
         self.accept(&connect, &granted, &link.session, present)?;
         client.log_debug("Client connected");
-        match present {
-            true => Box::pin(self.resume(&link)).await,
-            false => Ok(()),
+        if present {
+            Box::pin(self.resume(&link)).await;
         }
+        Ok(())
     }
 
     fn read_connect(&mut self, body: &[u8]) -> Result<Connect, Ended> {

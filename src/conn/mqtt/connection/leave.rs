@@ -38,6 +38,7 @@ impl Connection {
     pub(super) async fn leave(&mut self, ended: &Ended) {
         let Some(link) = self.link.clone() else { return self.say_why(ended) };
         let Link { sessions, session } = &link;
+        self.send_posts();
         sessions.api.forget(&self.client);
         let is_stopping = self.inner.who.ctx().phase() == Phase::ShuttingDown;
         let is_allowed = self.will.as_ref().is_some_and(|will| self.may_leave(will));
@@ -70,7 +71,7 @@ impl Connection {
         waits: impl Fn(u32) -> bool,
     ) -> Option<bool> {
         let (api, mut posts) = (&sessions.api, Posts::default());
-        let (is_member, keeps_will) = {
+        let (has_consumers, keeps_will) = {
             let state = &mut *session.lock();
             if !state.is_held_by(&self.client) && state.holder.strong_count() > 0 {
                 return None;
@@ -86,10 +87,12 @@ impl Connection {
             state.outbox.rewind();
             state.is_unsaved =
                 state.expiry_s > 0 && (state.is_v5 || state.outbox.identified().next().is_some());
-            (!live.pulls.is_empty(), keeps_will)
+            let keeps_consumers = state.expiry_s > 0 && !state.consumers.is_empty();
+            (keeps_consumers || !live.pulls.is_empty(), keeps_will)
         };
-        // Without the subscriptions, shared messages go to other members from now on.
-        let subs = if is_member { self.client.endpoint.subs() } else { Vec::new() };
+        // Without the subscriptions, shared messages go to other members from now on, and the session's
+        // own, such as its will, do not count as delivered.
+        let subs = if has_consumers { self.client.endpoint.subs() } else { Vec::new() };
         subs.iter().for_each(|sub| self.inner.who.unsubscribe_from(sub.sid()));
         api.send(posts);
         Some(keeps_will)

@@ -267,7 +267,9 @@ impl Connection {
                     Poll::Pending if drains => None,
                     turn => ready!(turn),
                 };
-            self.send_posts();
+            if !self.is_held() {
+                self.send_posts();
+            }
             match turn {
                 None if clock.now() < end => {}
                 None => break,
@@ -275,6 +277,12 @@ impl Connection {
             }
         }
         Poll::Ready(Turn::Yield)
+    }
+
+    /// Whether what is left for JetStream must wait for a new subscription, in [`Self::settle`].
+    fn is_held(&self) -> bool {
+        let has_hold = |link: &Link| link.sessions.holds.has(self.client.endpoint.id);
+        !self.posts.is_empty() && self.link.as_ref().is_some_and(has_hold)
     }
 
     /// Publishes what the last batch left for JetStream.
@@ -466,6 +474,10 @@ impl Connection {
     /// Waits until the client's messages are stored, and sends the answers that wait for that.
     pub(super) async fn settle(&mut self) -> Result<(), Ended> {
         let Some(link) = &self.link else { return Ok(()) };
+        if !self.posts.is_empty() {
+            link.sessions.holds.pass(self.client.endpoint.id, self.inner.who.hub.env.clock()).await;
+            link.sessions.api.send(std::mem::take(&mut self.posts));
+        }
         if !self.client.is_settled() {
             link.sessions.api.settle(&self.client).await?;
         }

@@ -286,7 +286,7 @@ impl Connection {
         }
         let headers = Retained::of(message, &api.server, &self.inner.user()).headers(&topic);
         let to = [RETAINED.1.as_bytes(), to].concat();
-        let then = Then::Retained(String::from_utf8_lossy(&subject).into_owned());
+        let then = Then::Retained(link.sessions.retained.backlog.begin(&subject));
         let stored = Stored { client: self.client.clone(), then };
         api.store(&mut self.posts, &to, &headers, message.payload, stored);
     }
@@ -301,7 +301,9 @@ impl Connection {
             outlet.batch.flush(&self.inner.who.publisher(now), &outlet.messages);
             published
         });
-        self.send_posts();
+        if !self.is_held() || cause == Cause::Will {
+            self.send_posts();
+        }
         published
     }
 }

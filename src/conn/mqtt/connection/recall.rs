@@ -4,7 +4,6 @@
 //! of them gets a NAK, and the outbox starts again when they have come.
 
 use super::Connection;
-use super::ended::Ended;
 use super::matches;
 use super::subscribe::Asked;
 use crate::broker::Posts;
@@ -44,7 +43,7 @@ struct Pending {
 
 impl Connection {
     /// Restores the subscriptions of a session that was present, and whose outbox is paused.
-    pub(super) async fn resume(&mut self, link: &Link) -> Result<(), Ended> {
+    pub(super) async fn resume(&mut self, link: &Link) {
         let mut subs: Vec<Asked> = {
             let state = link.session.lock();
             state
@@ -53,14 +52,13 @@ impl Connection {
                 .map(|(filter, terms)| Asked::restored(filter.clone(), *terms))
                 .collect()
         };
-        self.subscribe_to(link, &mut subs, false).await?;
+        self.subscribe_to(link, &mut subs, false).await;
         self.reload_retained(link).await;
         if self.recall(link).await {
             let has_all = self.client.until(|| !link.session.lock().outbox.is_expecting());
             self.inner.who.hub.env.clock().timeout(GATHERING_MAX, has_all).await;
         }
         self.client.deliver_now(|delivery| delivery.outbox.restart(&mut delivery.writer));
-        Ok(())
     }
 
     /// Loads the retained messages that the client has not acked, unless they were replaced.

@@ -5,10 +5,10 @@
 //! such filters, `a.>` and `a`.
 
 use super::Connection;
+use crate::base::Mono;
 use crate::base::limits::MQTT_CONSUMERS_MAX;
 use crate::broker::Posts;
-use crate::conn::mqtt::api::{Api, ApiError};
-use crate::conn::mqtt::delivery::outbox::Source;
+use crate::conn::mqtt::api::{Api, ApiError, kind};
 use crate::conn::mqtt::delivery::receiver::Link;
 use crate::conn::mqtt::delivery::{Route, Way};
 use crate::conn::mqtt::names::{DELIVER, MESSAGES, RELEASES};
@@ -16,20 +16,55 @@ use crate::conn::mqtt::session::subs::{Filter, Terms};
 use crate::conn::mqtt::{consumers, shared};
 use crate::model::ConsumerConfig;
 use crate::wire::mqtt::{Reason, Version};
+use serde::Deserialize;
+
+/// What a consumer has left to do.
+#[derive(Default, Deserialize, PartialEq)]
+#[serde(default)]
+struct Left {
+    num_pending: u64,
+    num_ack_pending: u64,
+}
 
 impl Connection {
-    /// Subscribes to live messages, as a member of `group` if there is one.
+    /// Subscribes to live messages. If the subscription lacks its consumer, publishers wait for that
+    /// until `holds_until`, or until [`Self::stop_holding`].
     pub(super) fn listen(
         &self,
         link: &Link,
-        subject: &str,
-        group: Option<&str>,
-        sid: &str,
+        filter: &Filter,
         terms: Terms,
+        holds_until: Mono,
     ) -> Result<(), Reason> {
-        let way = if group.is_some() { Way::Group } else { Way::Direct };
-        let route = Route { terms, pattern: subject.as_bytes().into(), way };
-        self.add_route(link, subject, group, sid, route)
+        let group = filter.group();
+        for (subject, sid) in filter.parts() {
+            let has_consumer = link.session.lock().consumers.contains_key(&sid);
+            let route = Route {
+                terms,
+                pattern: subject.as_bytes().into(),
+                way: if group.is_some() { Way::Group } else { Way::Direct },
+                keeps_consumer: has_consumer && terms.qos == 0,
+                holds_until: if has_consumer { Mono(0) } else { holds_until },
+            };
+            self.add_route(link, subject, group.as_deref(), &sid, route)?;
+        }
+        Ok(())
+    }
+
+    /// Holds no further publishers for this subscription.
+    pub(super) fn stop_holding(&self, link: &Link, filter: &Filter) {
+        for (_, sid) in filter.parts() {
+            self.change_route(link, &sid, |route| route.holds_until = Mono(0));
+        }
+    }
+
+    fn change_route(&self, link: &Link, sid: &str, change: impl FnOnce(&mut Route)) {
+        let mut state = link.session.lock();
+        if state.is_held_by(&self.client)
+            && let Some(route) = state.live.routes.get_mut(sid.as_bytes())
+        {
+            change(route);
+        }
     }
 
     fn add_route(
@@ -78,13 +113,9 @@ impl Connection {
         terms: Terms,
         way: Way,
     ) -> Result<(), Reason> {
-        self.add_route(
-            link,
-            inbox,
-            None,
-            inbox,
-            Route { terms, pattern: pattern.as_bytes().into(), way },
-        )
+        let pattern = pattern.as_bytes().into();
+        let route = Route { terms, pattern, way, keeps_consumer: false, holds_until: Mono(0) };
+        self.add_route(link, inbox, None, inbox, route)
     }
 
     /// What the options say about new consumers.
@@ -142,6 +173,40 @@ impl Connection {
         };
         let way = Way::Consumer(config.durable_name.as_str().into());
         self.receive(link, &config.deliver_subject, subject, terms, way)
+    }
+
+    /// Deletes the consumer of a subscription that has QoS 0 now, unless it still has messages. It
+    /// then goes on with QoS 0, until a later SUBSCRIBE or connection finds it empty.
+    pub(super) async fn retire_consumer(
+        &self,
+        link: &Link,
+        subject: &str,
+        sid: &str,
+        terms: Terms,
+    ) -> Result<(), Reason> {
+        let Some(config) = link.session.lock().consumers.get(sid).cloned() else { return Ok(()) };
+        let (api, name) = (&link.sessions.api, config.durable_name.as_str());
+        self.change_route(link, &config.deliver_subject, |route| route.terms = terms);
+        if self.version == Version::V3 {
+            // As on upstream, the client need not ack what it has got.
+            self.client.deliver_now(|delivery| {
+                let writer = &mut delivery.writer;
+                delivery.outbox.presume_acked(|source| source.is_of(sid, name), writer);
+            });
+        }
+        let names = [MESSAGES.0, name];
+        let left = api.request::<Left>(kind::CONSUMER_INFO, "CONSUMER.INFO", &names, &()).await;
+        let is_empty =
+            left.map_or_else(|e| e.is(ApiError::NO_CONSUMER), |left| left == Left::default());
+        self.change_route(link, sid, |route| route.keeps_consumer = !is_empty);
+        if !is_empty {
+            return self.consume(link, subject, sid, terms).await;
+        }
+        link.session.lock().consumers.remove(sid);
+        // The route stays to the end, for messages that have come since the question.
+        let _ = consumers::delete(api, MESSAGES.0, name).await;
+        self.remove_route(link, &config.deliver_subject);
+        Ok(())
     }
 
     /// Creates a session's consumer again, if a restart or inactivity may have ended it.
@@ -237,13 +302,11 @@ impl Connection {
 
     /// Forgets the messages of the subscription `sid` and of its `consumer`.
     fn forget(&self, link: &Link, sid: &str, consumer: &str) {
-        let is_its = |source: &Source| match source {
-            Source::Retained { sid: of, .. } => **of == *sid,
-            Source::Consumer { key, .. } => *key.0 == *consumer,
-            Source::Nowhere => false,
-        };
         // In MQTT 5, the client counts what it has not acked against its receive maximum.
-        link.session.lock().outbox.end(is_its, self.version == Version::V5);
+        link.session
+            .lock()
+            .outbox
+            .end(|source| source.is_of(sid, consumer), self.version == Version::V5);
     }
 
     /// Stops the deliveries of subscriptions that new permissions have removed.
@@ -263,7 +326,7 @@ impl Connection {
     }
 
     /// Deletes the consumer of a subscription, if it has one.
-    pub(super) async fn end_consumer(&self, link: &Link, sid: &str) {
+    async fn end_consumer(&self, link: &Link, sid: &str) {
         let Some(config) = link.session.lock().consumers.remove(sid) else { return };
         self.remove_route(link, &config.deliver_subject);
         self.forget(link, sid, &config.durable_name);

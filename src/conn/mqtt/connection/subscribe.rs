@@ -1,14 +1,19 @@
 //! SUBSCRIBE and UNSUBSCRIBE.
+//!
+//! A subscription takes effect before the server waits for JetStream: it listens first, then gets
+//! its consumer, and then the retained messages. What comes meanwhile waits behind those.
 
 use super::Connection;
 use super::ended::Ended;
 use super::matches::{Matches, TooMuch};
+use crate::base::Mono;
 use crate::base::limits::{MQTT_SESSION_MAX, MQTT_SHARED_MAX};
 use crate::base::text::{go_duration, quote};
 use crate::broker::CloseReason;
 use crate::conn::mqtt::Pace;
 use crate::conn::mqtt::delivery::outbox::Source;
 use crate::conn::mqtt::delivery::receiver::Link;
+use crate::conn::mqtt::holds::HOLD_MAX;
 use crate::conn::mqtt::session::subs::{Filter, Terms};
 use crate::wire::mqtt::answer::{suback, unsuback};
 use crate::wire::mqtt::subscribe::SendRetained;
@@ -55,9 +60,13 @@ impl Connection {
             Some(self.asked(&link, filter?, entry, id, &mut earlier))
         };
         let mut asked: Vec<Asked> = filters.into_iter().zip(&entries).filter_map(asked).collect();
-        if self.subscribe_to(&link, &mut asked, true).await? {
-            link.session.save(&link.sessions).await?;
+        let paused_at = self.client.deliver_now(|delivery| delivery.outbox.pause()).unwrap_or(0);
+        if self.subscribe_to(&link, &mut asked, true).await {
+            // A search removes the markers of shared subscriptions that the record lacks.
+            let saved = link.session.save(&link.sessions).await;
+            saved.inspect_err(|_| link.sessions.watch.search_again())?;
         }
+        self.add_retained(&link, &asked, paused_at).await?;
         let mut outcomes = asked.iter().map(|one| one.failure.map_or(Ok(one.terms.qos), Err));
         let outcome = |valid: bool| {
             valid.then(|| outcomes.next()).flatten().unwrap_or(Err(Reason::BAD_FILTER))
@@ -111,25 +120,33 @@ impl Connection {
         link: &Link,
         asked: &mut [Asked],
         is_new: bool,
-    ) -> Result<bool, Ended> {
+    ) -> bool {
         let (client, clock) =
             (self.inner.who.client.clone(), self.inner.who.hub.env.clock().clone());
         let mut pace = Pace::new(&clock);
-        self.grant(link, asked).await;
         self.has_no_local |= asked.iter().any(|one| one.terms.no_local);
-        let mut matches = self.retained_matches(link, asked, &mut pace).await?;
+        let holds_until = if is_new { clock.now().after(HOLD_MAX) } else { Mono(0) };
+        for one in asked.iter_mut() {
+            self.grant(one);
+            one.failure = self.listen(link, &one.filter, one.terms, holds_until).err();
+            pace.keep().await;
+        }
+        self.prepare_qos2(link, asked, is_new).await;
         let (mut has_failed, mut has_changed) = (false, false);
-        for one in asked.iter_mut().filter(|one| one.failure.is_none()) {
+        for one in asked.iter_mut() {
             // A client can write a record whose filters lack their consumers. Each login would make
             // a request for each of them.
             let lacks_consumer = one.terms.qos > 0
                 && one.filter.share.is_none()
                 && !link.session.lock().consumers.contains_key(&*one.filter.pattern);
-            if !is_new && has_failed && lacks_consumer {
+            if !is_new && has_failed && lacks_consumer && one.failure.is_none() {
                 continue;
             }
             let start = clock.now();
-            one.failure = self.set_up(link, one, &mut matches).await.err();
+            if one.failure.is_none() {
+                one.failure = self.set_up(link, one).await.err();
+            }
+            self.stop_holding(link, &one.filter);
             if one.failure.is_some() {
                 let is_stored = link.session.lock().subs.contains(&one.filter);
                 self.take_down(link, &one.filter, is_stored).await;
@@ -146,40 +163,80 @@ impl Connection {
             }
             pace.keep().await;
         }
-        Ok(has_changed)
+        link.sessions.holds.release(self.client.endpoint.id);
+        has_changed
     }
 
-    /// Lowers the QoS to what the server grants, and prepares what QoS 2 needs.
-    async fn grant(&self, link: &Link, asked: &mut [Asked]) {
-        for one in asked.iter_mut().filter(|one| one.terms.qos == 2) {
-            if self.downgrades_qos2 {
-                let subject = &*one.filter.pattern;
-                self.inner.who.client.log_warn(&format!(
-                    "Downgrading subscription QoS2 to QoS1 for {subject:?}, as configured"
-                ));
-            }
-            // A member's message goes to another one when it leaves, which rules out QoS 2. A
-            // client of MQTT 5 could not ack above the CONNACK's maximum.
-            let is_capped = self.refuses_qos2 && self.version == Version::V5;
-            if self.downgrades_qos2 || is_capped || one.filter.share.is_some() {
-                one.terms.qos = 1;
-            }
+    /// Lowers the QoS to what the server grants.
+    fn grant(&self, one: &mut Asked) {
+        if one.terms.qos < 2 {
+            return;
         }
-        if asked.iter().any(|one| one.terms.qos == 2)
+        if self.downgrades_qos2 {
+            let subject = &*one.filter.pattern;
+            self.inner.who.client.log_warn(&format!(
+                "Downgrading subscription QoS2 to QoS1 for {subject:?}, as configured"
+            ));
+        }
+        // A member's message goes to another one when it leaves, which rules out QoS 2. A client of
+        // MQTT 5 could not ack above the CONNACK's maximum.
+        let is_capped = self.refuses_qos2 && self.version == Version::V5;
+        if self.downgrades_qos2 || is_capped || one.filter.share.is_some() {
+            one.terms.qos = 1;
+        }
+    }
+
+    /// Sets up the delivery of PUBRELs, if a subscription or an earlier one needs it.
+    async fn prepare_qos2(&self, link: &Link, asked: &mut [Asked], is_new: bool) {
+        let needs = |one: &Asked| one.terms.qos == 2 && one.failure.is_none();
+        let has_had = !is_new && link.session.lock().releases.is_some();
+        if (has_had || asked.iter().any(needs))
             && let Err(reason) = self.receive_releases(link).await
         {
-            asked
-                .iter_mut()
-                .filter(|one| one.terms.qos == 2)
-                .for_each(|one| one.failure = Some(reason));
+            asked.iter_mut().filter(|one| needs(one)).for_each(|one| one.failure = Some(reason));
         }
+    }
+
+    /// Queues the retained messages for a SUBSCRIBE, before those that came since `paused_at`.
+    async fn add_retained(
+        &self,
+        link: &Link,
+        asked: &[Asked],
+        paused_at: u64,
+    ) -> Result<(), Ended> {
+        let asked: Vec<&Asked> =
+            asked.iter().filter(|one| one.failure.is_none() && one.gets_retained).collect();
+        if asked.is_empty() {
+            return Ok(());
+        }
+        // Other threads may be amid messages whose recipients they picked before this client listened.
+        let (hub, account) = (&self.inner.who.hub, link.sessions.api.account.id);
+        let mut under_way = hub.rounds.under_way(|id| id == account);
+        while !under_way.is_over() {
+            tokio::task::yield_now().await;
+        }
+        link.sessions.retained.backlog.cleared(hub.env.clock()).await;
+        let (mut pace, mut has_any) = (Pace::new(hub.env.clock()), false);
+        let mut matches = self.retained_matches(link, &asked, &mut pace).await?;
+        for one in asked {
+            for (subject, sid) in one.filter.parts() {
+                let positions = matches.next_pattern();
+                has_any |= !positions.is_empty();
+                self.queue_retained(link, (subject, &sid), one.terms, &matches, &positions).await;
+            }
+            pace.keep().await;
+        }
+        if has_any {
+            self.client.deliver_now(|delivery| delivery.outbox.put_retained_first(paused_at));
+        }
+        Ok(())
     }
 
     /// Loads the retained messages for a SUBSCRIBE, unless they would exceed `max_pending`.
     async fn retained_matches(
         &self,
         link: &Link,
-        asked: &[Asked],
+        asked: &[&Asked],
         pace: &mut Pace,
     ) -> Result<Matches, Ended> {
         let client = &self.inner.who.client;
@@ -195,7 +252,7 @@ impl Connection {
         let mut matches =
             Matches::with_room(usize::try_from(max).unwrap_or(usize::MAX).saturating_sub(waiting));
         let permissions = client.permissions();
-        for one in asked.iter().filter(|one| one.failure.is_none() && one.gets_retained) {
+        for one in asked {
             if let Some(reason) = client.endpoint.closing() {
                 return Err(reason.into());
             }
@@ -208,19 +265,9 @@ impl Connection {
         Ok(matches)
     }
 
-    /// Sets up one subscription.
-    async fn set_up(
-        &self,
-        link: &Link,
-        asked: &Asked,
-        matches: &mut Matches,
-    ) -> Result<(), Reason> {
-        let Asked { filter, terms, gets_retained, .. } = asked;
-        let parts = filter.parts();
-        let retained: Vec<Vec<usize>> = parts
-            .iter()
-            .map(|_| if *gets_retained { matches.next_pattern() } else { Vec::new() })
-            .collect();
+    /// Sets up the consumers of one subscription.
+    async fn set_up(&self, link: &Link, asked: &Asked) -> Result<(), Reason> {
+        let Asked { filter, terms, .. } = asked;
         if !link.session.lock().subs.has_room_for(filter) {
             self.inner.who.client.log_error(&format!(
                 "Unable to subscribe to {:?}: the session would exceed {MQTT_SESSION_MAX} bytes of \
@@ -229,22 +276,16 @@ impl Connection {
             ));
             return Err(Reason::QUOTA);
         }
-        let group = filter.group();
-        for ((subject, sid), retained) in parts.iter().zip(retained) {
-            if terms.qos == 0 && group.is_none() {
-                self.end_consumer(link, sid).await;
-            }
-            // Retained messages are older than live ones, so they are queued first.
-            self.queue_retained(link, (subject, sid), *terms, matches, &retained).await;
-            self.listen(link, subject, group.as_deref(), sid, *terms)?;
-            if terms.qos > 0 && group.is_none() {
-                self.consume(link, subject, sid, *terms).await?;
+        if let Some(group) = filter.group() {
+            return self.join(link, filter, &group, *terms).await;
+        }
+        for (subject, sid) in filter.parts() {
+            match terms.qos {
+                0 => self.retire_consumer(link, subject, &sid, *terms).await?,
+                _ => self.consume(link, subject, &sid, *terms).await?,
             }
         }
-        match group {
-            Some(group) => self.join(link, filter, &group, *terms).await,
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     /// Queues the retained messages at these positions. They wait for the SUBACK.
@@ -273,7 +314,6 @@ impl Connection {
             };
             let mut state = link.session.lock();
             if state.is_held_by(&self.client) {
-                state.outbox.pause();
                 state.outbox.queue(source, message);
             }
         }

@@ -19,14 +19,15 @@ pub(super) mod writer;
 
 use super::extras::Extras;
 use super::names::{
-    Delivered, MESSAGES, RELEASES, has_only_qos, is_from, published_qos, released, was_retained,
+    Delivered, MESSAGES, RELEASES, has_only_qos, is_from, published_qos, released,
+    released_message, was_retained,
 };
 use super::session::Session;
 use super::session::subs::Terms;
 use super::session::table::Sessions;
 use super::shared::Pulls;
 use super::wall_ms;
-use crate::base::long_step;
+use crate::base::{Mono, long_step};
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
 use crate::broker::{Arrival, CloseReason};
@@ -50,6 +51,10 @@ pub(super) struct Route {
     /// The subject that the client's permissions were checked for.
     pub(super) pattern: Box<[u8]>,
     pub(super) way: Way,
+    /// Its QoS is 0, but the consumer from a higher one still brings messages with QoS 1 and 2.
+    pub(super) keeps_consumer: bool,
+    /// Until then, publishers [wait](super::holds) for its consumer.
+    pub(super) holds_until: Mono,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -135,8 +140,14 @@ impl Delivery<'_> {
         // Skip deliveries of JetStream consumers, which an MQTT client cannot acknowledge.
         let is_delivery = arrival.reply.starts_with(b"$JS.ACK.");
         let consumed = is_delivery && by.endpoint.service().is_some();
-        let by_consumer = (route.terms.qos > 0 || route.way == Way::Group)
+        let by_consumer = (route.terms.qos > 0 || route.keeps_consumer || route.way == Way::Group)
             && published_qos(arrival.headers).is_some_and(|qos| qos > 0);
+        if by_consumer
+            && by.now < route.holds_until
+            && let Some(publisher) = by.connection()
+        {
+            self.sessions.holds.add(publisher.id, endpoint.id);
+        }
         let is_own =
             route.terms.no_local && by.connection().is_some_and(|from| from.id == endpoint.id);
         if consumed || by_consumer || is_own || is_hidden(route, arrival.subject) {
@@ -227,7 +238,14 @@ impl Delivery<'_> {
     fn release(&mut self, consumer: &str, arrival: &Arrival<'_>) -> Sent {
         let identifier = released(arrival.headers)?;
         let delivered = Delivered::read(arrival.reply, RELEASES.0, consumer)?;
-        self.outbox.release(identifier, arrival.reply, delivered.times > 1, &mut self.writer);
+        let message = released_message(arrival.headers).map(|(name, seq)| (name.into(), seq));
+        self.outbox.release(
+            identifier,
+            message,
+            arrival.reply,
+            delivered.times > 1,
+            &mut self.writer,
+        );
         Some(())
     }
 

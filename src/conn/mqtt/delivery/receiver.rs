@@ -1,6 +1,7 @@
 //! The output of an MQTT client: the endpoint that its subscriptions deliver to.
 
 use super::Delivery;
+use super::outbox::Source;
 use super::writer::{Peer, Writer};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::net::Stream;
@@ -200,9 +201,10 @@ impl Receiver {
         if !state.is_held_by(self) {
             return None;
         }
+        let lasts = state.expiry_s > 0;
         let State { outbox, live: Live { routes, aliases, pulls, requests }, .. } = &mut *state;
         let was_expecting = outbox.is_expecting();
-        let writer = Writer::new(self, &sessions.api, posts, aliases);
+        let writer = Writer::new(self, &sessions.api, posts, aliases, lasts);
         let mut delivery = Delivery { sessions, session, outbox, routes, pulls, requests, writer };
         let result = work(&mut delivery);
         let Delivery { outbox, pulls, mut writer, .. } = delivery;
@@ -244,10 +246,16 @@ impl Receiver {
                     outbox.completed(identifier, writer);
                 } else if kind == kind::PUBACK || reason.is_error() {
                     outbox.acked(identifier, writer);
-                } else if let Some(ack) = outbox.received(identifier) {
+                } else if let Some(source) = outbox.received(identifier, writer) {
+                    let (headers, ack) = match source {
+                        Source::Consumer { key, ack } => {
+                            (release(identifier, Some((&*key.0, key.1))), ack)
+                        }
+                        _ => (release(identifier, None), Box::default()),
+                    };
                     // Ack the message to its consumer only once its PUBREL is stored.
                     let stored = Stored { client: self.clone(), then: Then::Acknowledge(ack) };
-                    let (to, headers) = (format!("{RELEASE}{}", session.hash), release(identifier));
+                    let to = format!("{RELEASE}{}", session.hash);
                     writer.api.store(writer.posts, to.as_bytes(), &headers, b"", stored);
                 } else {
                     // Nothing depends on this PUBREL, so it is not stored.

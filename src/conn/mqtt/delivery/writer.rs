@@ -1,6 +1,6 @@
 //! Encodes the packets for one client, within the limits of its CONNECT.
 
-use super::outbox::Sink;
+use super::outbox::{COUNTED_MAX, Sink};
 use super::receiver::Receiver;
 use crate::base::Mono;
 use crate::base::limits::{INPUT_PER_FLUSH, MQTT_ALIASES_MAX};
@@ -85,6 +85,8 @@ pub(crate) struct Writer<'a> {
     pub(crate) api: &'a Api,
     pub(crate) posts: &'a mut Posts,
     pub(crate) peer: Peer,
+    /// Whether the session outlives the connection.
+    lasts: bool,
     aliases: &'a mut Aliases,
     out: Vec<u8>,
     /// Room for the properties of one packet.
@@ -97,9 +99,10 @@ impl<'a> Writer<'a> {
         api: &'a Api,
         posts: &'a mut Posts,
         aliases: &'a mut Aliases,
+        lasts: bool,
     ) -> Self {
         let (out, properties) = (Vec::new(), Vec::new());
-        Self { client, api, posts, peer: client.peer(), aliases, out, properties }
+        Self { client, api, posts, peer: client.peer(), lasts, aliases, out, properties }
     }
 
     pub(crate) fn write_ack(&mut self, ack: Ack) {
@@ -118,7 +121,8 @@ impl<'a> Writer<'a> {
 
 impl Sink for Writer<'_> {
     fn window(&self) -> usize {
-        self.client.max_inflight().min(self.peer.receive_max).into()
+        let identifiers = if self.lasts { COUNTED_MAX } else { u16::MAX };
+        self.client.max_inflight().min(self.peer.receive_max).min(identifiers).into()
     }
 
     fn now(&self) -> Mono {
@@ -129,12 +133,20 @@ impl Sink for Writer<'_> {
         self.peer.version == Version::V3
     }
 
+    fn lasts(&self) -> bool {
+        self.lasts
+    }
+
+    fn has_expired(&self, message: &Outgoing<'_>) -> bool {
+        message.extras.expires_ms.is_some_and(|at| at <= wall_ms(&self.api.hub))
+    }
+
     #[inline]
     fn publish(&mut self, message: &Outgoing<'_>, identifier: u16, dup: bool) -> bool {
         let Outgoing { topic, payload, extras, qos, retain, id } = message;
         let left_ms = extras.expires_ms.map(|at| at.saturating_sub(wall_ms(&self.api.hub)));
         // A delivery that has begun is completed, also if the message has expired since.
-        if left_ms == Some(0) && !(dup && *qos == 2) {
+        if left_ms == Some(0) && !dup {
             return false;
         }
         let (qos, retain) = (*qos, *retain);

@@ -7,7 +7,9 @@ use super::Session;
 use super::table::Sessions;
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
+use crate::broker::CloseReason;
 use crate::conn::mqtt::api::ApiError;
+use crate::conn::mqtt::delivery::receiver::Receiver;
 use crate::conn::mqtt::names::MESSAGES;
 use crate::conn::mqtt::{AT_ONCE, all, consumers, shared, wall_ms, will};
 use hashbrown::HashMap;
@@ -152,6 +154,36 @@ impl Sessions {
         session.save_quietly(self).await.map_err(|unsaved| unsaved.cause)?;
         session.lock().is_unsaved = false;
         Ok(())
+    }
+
+    /// At a shutdown, closes the clients whose sessions go on, and stores their packet identifiers.
+    pub(crate) async fn close_all(&self) {
+        let mut closed = Vec::new();
+        for session in self.in_memory() {
+            let lasts = session.lock().expiry_s > 0;
+            if let Some(client) = session.holder().filter(|_| lasts) {
+                client.endpoint.close(CloseReason::ServerShutdown);
+                closed.push((session, client));
+            }
+        }
+        let saving: Vec<_> =
+            closed.iter().map(|(session, client)| self.save_unacked(session, client)).collect();
+        all(saving).await;
+    }
+
+    async fn save_unacked(&self, session: &Session, client: &Receiver) {
+        client.gone.notified().await;
+        {
+            let mut state = session.lock();
+            if state.outbox.identified().next().is_none() {
+                return;
+            }
+            // As for all others, the expiry and the will's delay begin when a server is back.
+            state.left_ms = None;
+        }
+        if let Err(unsaved) = session.save_quietly(self).await {
+            self.api.hub.log.warn(format_args!("{unsaved}"));
+        }
     }
 
     /// Repeats the lost pull requests of a connected session.

@@ -6,7 +6,7 @@ use super::{Session, read_record};
 use crate::base::lock::{Mutex, Rank};
 use crate::conn::mqtt::api::{ApiError, Get, unless};
 use crate::conn::mqtt::names::{SESSIONS, is_name};
-use crate::conn::mqtt::{Pace, all, wall_ms};
+use crate::conn::mqtt::{Pace, all, shared, wall_ms};
 use crate::wire::mqtt::connect::is_client_id;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -99,14 +99,14 @@ impl Sessions {
         taken.iter().for_each(|(hash, seq)| self.announce(hash, *seq));
     }
 
-    /// Reads all records, and adopts the orphans.
+    /// Reads all records, and adopts the orphans. Then checks the members of shared subscriptions.
     async fn search(self: &Arc<Self>) -> Result<(), ApiError> {
         let (all, mut seq, mut pace) = (self.subject("*"), 0, Pace::new(self.api.hub.env.clock()));
         loop {
             let next = Get { seq: seq + 1, next_by_subj: &all, ..Get::default() };
             let Some(stored) = unless(self.api.get(SESSIONS.0, next).await, ApiError::NO_MESSAGE)?
             else {
-                return Ok(());
+                return shared::sweep(self).await;
             };
             seq = stored.seq;
             pace.keep().await;

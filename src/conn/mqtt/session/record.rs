@@ -72,6 +72,7 @@ struct Sent {
     seq: u64,
     /// The packet identifier.
     id: u16,
+    qos: Qos,
 }
 
 impl Record {
@@ -90,10 +91,15 @@ impl Record {
             }
             subs.insert(subject, terms.qos);
         }
-        if state.left_ms.is_some() {
+        if state.holder.strong_count() == 0 {
             let sent = state.outbox.identified();
             v5.sent = sent
-                .map(|((name, seq), id)| Sent { consumer: name.to_string(), seq: *seq, id })
+                .map(|((name, seq), id, qos)| Sent {
+                    consumer: name.to_string(),
+                    seq: *seq,
+                    id,
+                    qos,
+                })
                 .collect();
         }
         let is_needed =
@@ -156,9 +162,9 @@ impl Record {
                 .values()
                 .map(|config| config.durable_name.as_str().into())
                 .collect();
-            for Sent { consumer, seq, id } in sent {
+            for Sent { consumer, seq, id, qos } in sent {
                 if let Some(name) = names.get(consumer.as_str()) {
-                    state.outbox.restore((name.clone(), seq), id);
+                    state.outbox.restore((name.clone(), seq), id, qos.clamp(1, 2));
                 }
             }
         }

@@ -3,6 +3,7 @@
 use crate::base::json::is_zero;
 use crate::base::limits::{MQTT_SESSION_MAX, MQTT_SHARED_MAX};
 use crate::conn::mqtt::consumers::LEVEL_ABOVE;
+use crate::conn::mqtt::shared::GROUP;
 use crate::wire::mqtt::topic::{self, Pattern};
 use crate::wire::mqtt::{Malformed, Qos};
 use data_encoding::HEXLOWER;
@@ -29,7 +30,7 @@ impl Filter {
     /// NATS merges groups of one name across subjects, and MQTT does not.
     pub(crate) fn group(&self) -> Option<String> {
         let hash = Sha256::digest(format!("{}/{}", self.share.as_ref()?, &*self.pattern));
-        Some(format!("$MQTT_share_{}", HEXLOWER.encode(&hash[..16])))
+        Some(format!("{GROUP}{}", HEXLOWER.encode(&hash[..16])))
     }
 
     /// Subject and id of each NATS subscription that the filter needs: `a/#` also matches `a`.

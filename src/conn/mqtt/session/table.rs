@@ -17,6 +17,7 @@ use crate::conn::mqtt::connection::ended::Ended;
 use crate::conn::mqtt::connection::publish::Message;
 use crate::conn::mqtt::delivery::receiver::Receiver;
 use crate::conn::mqtt::extras::Extras;
+use crate::conn::mqtt::holds::Holds;
 use crate::conn::mqtt::names::{
     DELIVER, MESSAGES, RETAINED, SESSIONS, published_qos, was_retained,
 };
@@ -45,6 +46,7 @@ pub(crate) struct Sessions {
     pub(crate) ctx: Arc<Context>,
     pub(crate) api: Api,
     pub(crate) retained: Index,
+    pub(crate) holds: Holds,
     /// The token of the domain in subjects of sessions, with its dot.
     pub(crate) domain: String,
     /// The prefix of the reply subjects of clients' requests.
@@ -112,6 +114,7 @@ impl Sessions {
                 ctx: ctx.clone(),
                 retained: Index::new(&api.unique()),
                 replies: format!("_INBOX.{}.", api.unique()),
+                holds: Holds::new(),
                 listens: Once::new(),
                 deadlines: Deadlines::new(),
                 watch: Watch::new(),
@@ -375,10 +378,13 @@ impl Sessions {
         }
     }
 
+    pub(crate) fn in_memory(&self) -> Vec<Arc<Session>> {
+        self.table.lock().by_hash.values().cloned().collect()
+    }
+
     /// Applies `max_ack_pending` to all clients.
     pub(crate) fn set_max_inflight(&self, max: u16) {
-        let sessions: Vec<Arc<Session>> = self.table.lock().by_hash.values().cloned().collect();
-        for client in sessions.iter().filter_map(|session| session.holder()) {
+        for client in self.in_memory().iter().filter_map(|session| session.holder()) {
             client.set_max_inflight(max);
         }
     }

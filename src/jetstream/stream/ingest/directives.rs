@@ -2,13 +2,10 @@
 
 use super::Incoming;
 use crate::base::{json, text};
-use crate::wire::headers;
+use crate::wire::headers::{self, REQUEST_INFO};
 use memchr::{memchr, memmem};
 use serde::Deserialize;
 use std::borrow::Cow;
-
-/// The header that the server adds to a message from another account.
-const REQUEST_INFO: &[u8] = b"Nats-Request-Info";
 
 /// No known header has a longer name. Without a bound, each line that lacks a colon would be
 /// searched to the end of the block.

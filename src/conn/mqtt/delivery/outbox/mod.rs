@@ -5,11 +5,13 @@
 //! the outbox holds one only while it waits for the window, and only up to a limit. For any other
 //! it keeps the place in the queue, and has the consumer deliver it again.
 
+mod identifiers;
 mod returning;
 mod tables;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use identifiers::COUNTED_MAX;
 pub(crate) use returning::Progress;
 
 use super::writer::Outgoing;
@@ -22,6 +24,8 @@ use std::sync::Arc;
 
 /// Bytes that an entry counts besides its message.
 const ENTRY_SIZE: usize = 256;
+/// In place of an entry's number: the message is released, and has no entry any more.
+const RELEASED: u64 = u64::MAX;
 
 /// The connection, as the outbox sees it.
 pub(crate) trait Sink {
@@ -30,6 +34,9 @@ pub(crate) trait Sink {
     fn now(&self) -> Mono;
     /// Whether packets are sent again on the same connection. MQTT 5 forbids that.
     fn repeats(&self) -> bool;
+    /// Whether the session outlives the connection.
+    fn lasts(&self) -> bool;
+    fn has_expired(&self, message: &Outgoing<'_>) -> bool;
     /// Sends a PUBLISH. Returns false if the client cannot get this message.
     fn publish(&mut self, message: &Outgoing<'_>, identifier: u16, dup: bool) -> bool;
     /// Sends a PUBREL.
@@ -95,7 +102,7 @@ struct Release {
 pub(crate) struct Outbox {
     /// `None` while all is acked, to keep idle clients small.
     tables: Option<Box<Tables>>,
-    /// The last identifier assigned. Counting on from it avoids reusing a freed one at once.
+    /// The last counted identifier. Counting on from it avoids reusing a freed one at once.
     last: u16,
     /// No message leaves until [`Self::resume`].
     is_paused: bool,
@@ -113,7 +120,7 @@ struct Tables {
     /// Live messages with QoS 0 wait until the cursor is here, behind older retained ones.
     barrier: u64,
     by_identifier: HashMap<u16, u64>,
-    /// A number without an entry is that of a released message.
+    /// The numbers of entries, or [`RELEASED`].
     by_key: HashMap<Key, u64>,
     releases: HashMap<u16, Release>,
     /// Entries that are [`Body::Sent`].
@@ -129,7 +136,7 @@ impl Outbox {
         key: Key,
         ack: &[u8],
         again: bool,
-        message: Outgoing<'_>,
+        mut message: Outgoing<'_>,
         sink: &mut impl Sink,
     ) {
         let tables = self.tables.get_or_insert_default();
@@ -143,14 +150,27 @@ impl Outbox {
             let goes_now =
                 !self.is_paused && tables.cursor == tables.next && tables.has_window(sink);
             let number = tables.push(Source::Consumer { key, ack: ack.into() }, &message, again);
-            if goes_now {
+            if goes_now
+                && tables
+                    .entries
+                    .get(&number)
+                    .is_some_and(|entry| !tables.awaits_identifier(entry, sink))
+            {
                 tables.send(number, &message, &mut self.last, sink);
             } else if has_room {
                 tables.hold(number, message);
             }
             return;
         };
-        let Some(entry) = tables.entries.get_mut(&number) else { return };
+        let Some(entry) = tables.entries.get_mut(&number) else {
+            // The message is released, and its ack got lost with a connection or a server.
+            self.expected = self.expected.saturating_sub(again.into());
+            return sink.ack(ack);
+        };
+        if entry.identifier > 0 {
+            // The client expects the same packet, also if it has lowered the QoS since.
+            message.qos = message.qos.max(entry.qos);
+        }
         if let Source::Consumer { ack: known, .. } = &mut entry.source {
             *known = ack.into();
         }
@@ -221,22 +241,19 @@ impl Outbox {
         }
     }
 
-    /// Handles a PUBREC. Returns the message's ack subject, which is empty if it has none; `None`
-    /// if no message with QoS 2 has this identifier.
-    pub(crate) fn received(&mut self, identifier: u16) -> Option<Box<[u8]>> {
+    /// Handles a PUBREC. Returns where the message is from; `None` if no message with QoS 2 has this
+    /// identifier.
+    pub(crate) fn received(&mut self, identifier: u16, sink: &mut impl Sink) -> Option<Source> {
         let tables = self.tables.as_mut()?;
         let number = *tables.by_identifier.get(&identifier)?;
         tables.entries.get(&number).filter(|entry| entry.qos == 2)?;
-        let (message, ack) = match tables.remove(number)?.source {
-            Source::Consumer { key, ack } => {
-                tables.by_key.insert(key.clone(), number);
-                (Some(key), ack)
-            }
-            _ => Default::default(),
-        };
+        let source = tables.remove(number)?.source;
         tables.forget_release(identifier);
-        tables.releases.insert(identifier, Release { message, ..Release::default() });
-        Some(ack)
+        tables.releases.insert(identifier, Release::default());
+        if let Source::Consumer { key, .. } = &source {
+            tables.supersede(key.clone(), identifier, sink);
+        }
+        Some(source)
     }
 
     /// Whether a PUBREL with this identifier awaits its PUBCOMP.
@@ -244,15 +261,21 @@ impl Outbox {
         self.tables.as_ref().is_some_and(|tables| tables.releases.contains_key(&identifier))
     }
 
-    /// Sends a PUBREL that its consumer has delivered.
+    /// Sends a PUBREL that its consumer has delivered. It releases `message`.
     pub(crate) fn release(
         &mut self,
         identifier: u16,
+        message: Option<Key>,
         ack: &[u8],
         again: bool,
         sink: &mut impl Sink,
     ) {
-        let release = self.tables.get_or_insert_default().releases.entry(identifier).or_default();
+        let tables = self.tables.get_or_insert_default();
+        let is_known = tables.releases.get(&identifier).is_some_and(|one| one.message.is_some());
+        if let Some(key) = message.filter(|_| !is_known) {
+            tables.supersede(key, identifier, sink);
+        }
+        let release = tables.releases.entry(identifier).or_default();
         release.ack = ack.into();
         let is_first = !std::mem::replace(&mut release.is_sent, true);
         self.expected = self.expected.saturating_sub((is_first && again).into());
@@ -285,6 +308,15 @@ impl Outbox {
         }
     }
 
+    /// Takes the messages of a subscription that were sent for acked.
+    pub(crate) fn presume_acked(&mut self, is_its: impl Fn(&Source) -> bool, sink: &mut impl Sink) {
+        let Some(tables) = &mut self.tables else { return };
+        let is_sent = |entry: &Entry| matches!(entry.body, Body::Sent) && is_its(&entry.source);
+        for number in tables.numbers(is_sent) {
+            tables.finish(number, sink);
+        }
+    }
+
     /// Forgets the messages of consumers that other clients share, and returns their ack subjects.
     /// Those that were sent stay, unless the client `has_left`.
     pub(crate) fn give_back(
@@ -304,14 +336,44 @@ impl Outbox {
         numbers.into_iter().filter_map(|number| ack(tables.remove(number)?)).collect()
     }
 
-    /// Stops sending messages.
-    pub(crate) fn pause(&mut self) {
+    /// Stops sending messages. Returns the place of the next one that comes.
+    pub(crate) fn pause(&mut self) -> u64 {
         self.is_paused = true;
+        self.tables.as_ref().map_or(0, |tables| tables.next)
+    }
+
+    /// Among the messages that came since a [pause](Self::pause), puts the retained ones first.
+    pub(crate) fn put_retained_first(&mut self, since: u64) {
+        let Some(tables) = &mut self.tables else { return };
+        let is_live = |entry: &Entry| !matches!(entry.source, Source::Retained { .. });
+        let live: Vec<_> = tables
+            .entries
+            .range(since..)
+            .filter(|(_, entry)| is_live(entry))
+            .map(|(number, _)| *number)
+            .collect();
+        for number in live {
+            if let Some(entry) = tables.entries.remove(&number) {
+                tables.insert(entry);
+            }
+        }
+        tables.barrier = tables.next;
     }
 
     /// Goes on after [`Self::pause`].
     pub(crate) fn resume(&mut self) {
         self.is_paused = false;
+    }
+}
+
+impl Source {
+    /// Whether the message is for the subscription `sid`, which has this `consumer`.
+    pub(crate) fn is_of(&self, sid: &str, consumer: &str) -> bool {
+        match self {
+            Self::Retained { sid: of, .. } => **of == *sid,
+            Self::Consumer { key, .. } => *key.0 == *consumer,
+            Self::Nowhere => false,
+        }
     }
 }
 

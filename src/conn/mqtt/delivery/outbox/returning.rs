@@ -1,6 +1,7 @@
 //! An outbox from one connection to the next.
 
-use super::{Body, Entry, Key, Outbox, Outgoing, Sink, Source};
+use super::{Body, COUNTED_MAX, Entry, Key, Outbox, Outgoing, Sink, Source};
+use crate::wire::mqtt::Qos;
 use hashbrown::HashMap;
 use std::sync::Arc;
 
@@ -19,13 +20,15 @@ impl Outbox {
     }
 
     /// The consumers' messages that have a packet identifier, in their order.
-    pub(crate) fn identified(&self) -> impl Iterator<Item = (&Key, u16)> {
+    pub(crate) fn identified(&self) -> impl Iterator<Item = (&Key, u16, Qos)> {
         let entries = self.tables.iter().flat_map(|tables| tables.entries.values());
-        entries.filter_map(|entry| Some((entry.key()?, entry.identifier))).filter(|(_, id)| *id > 0)
+        entries
+            .filter_map(|entry| Some((entry.key()?, entry.identifier, entry.qos)))
+            .filter(|(_, id, _)| *id > 0)
     }
 
     /// Restores one of [`Self::identified`] from a record, unless it collides with another.
-    pub(crate) fn restore(&mut self, key: Key, identifier: u16) {
+    pub(crate) fn restore(&mut self, key: Key, identifier: u16, qos: Qos) {
         let tables = self.tables.get_or_insert_default();
         if identifier == 0
             || tables.by_identifier.contains_key(&identifier)
@@ -34,8 +37,10 @@ impl Outbox {
             return;
         }
         let source = Source::Consumer { key, ack: Box::default() };
-        tables.insert(Entry { source, body: Body::Absent, qos: 1, identifier, dup: true, size: 0 });
-        self.last = identifier;
+        tables.insert(Entry { source, body: Body::Absent, qos, identifier, dup: true, size: 0 });
+        if identifier <= COUNTED_MAX {
+            self.last = identifier;
+        }
     }
 
     /// What has come of each consumer's messages on this connection.

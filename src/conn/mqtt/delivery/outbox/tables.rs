@@ -1,6 +1,6 @@
 //! The entries of an outbox: how they are added, sent and removed.
 
-use super::{Body, ENTRY_SIZE, Entry, Outgoing, Release, Sink, Source, Tables};
+use super::{Body, ENTRY_SIZE, Entry, Key, Outgoing, RELEASED, Release, Sink, Source, Tables};
 use crate::base::limits::MQTT_QUEUE_MAX;
 use std::time::Duration;
 
@@ -64,6 +64,15 @@ impl Tables {
         }
     }
 
+    /// Notes that the PUBREL with this identifier has taken the place of a consumer's message.
+    pub(super) fn supersede(&mut self, key: Key, identifier: u16, sink: &mut impl Sink) {
+        if let Some(&number) = self.by_key.get(&key) {
+            self.finish(number, sink);
+        }
+        self.by_key.insert(key.clone(), RELEASED);
+        self.releases.entry(identifier).or_default().message = Some(key);
+    }
+
     pub(super) fn forget_release(&mut self, identifier: u16) -> Option<Release> {
         let release = self.releases.remove(&identifier)?;
         if let Some(key) = &release.message {
@@ -75,13 +84,14 @@ impl Tables {
     /// Handles the first entry that waits. Returns whether the next one may follow.
     pub(super) fn step(&mut self, last: &mut u16, sink: &mut impl Sink) -> bool {
         let has_window = self.has_window(sink);
-        let Some((&number, entry)) = self.entries.range_mut(self.cursor..).next() else {
+        let Some((&number, entry)) = self.entries.range(self.cursor..).next() else {
             self.cursor = self.next;
             return false;
         };
-        if entry.qos > 0 && !has_window {
+        if entry.qos > 0 && !has_window || self.awaits_identifier(entry, sink) {
             return false;
         }
+        let Some(entry) = self.entries.get_mut(&number) else { return false };
         match std::mem::replace(&mut entry.body, Body::Dropped) {
             Body::Held(message) => {
                 self.bytes -= entry.size;
@@ -125,20 +135,22 @@ impl Tables {
         sink: &mut impl Sink,
     ) {
         self.cursor = number + 1;
-        let Some(entry) = self.entries.get_mut(&number) else { return };
-        let dup = entry.dup || entry.identifier > 0;
-        if entry.qos > 0 && entry.identifier == 0 {
-            // Entries with an identifier are sent first, so the window leaves a free one.
-            let is_free =
-                |id: &u16| !self.by_identifier.contains_key(id) && !self.releases.contains_key(id);
-            let Some(free) = (*last..u16::MAX).chain(0..*last).map(|id| id + 1).find(is_free)
-            else {
+        let Some(entry) = self.entries.get(&number) else { return };
+        let (mut identifier, dup) = (entry.identifier, entry.dup || entry.identifier > 0);
+        // A message with QoS 1 that only its consumer has repeated may still expire.
+        if identifier == 0 && dup && entry.qos == 1 && sink.has_expired(message) {
+            return self.finish(number, sink);
+        }
+        if entry.qos > 0 && identifier == 0 {
+            let Some(free) = self.identify(entry, last, sink) else {
                 return drop(self.remove(number));
             };
-            (entry.identifier, *last) = (free, free);
+            identifier = free;
             self.by_identifier.insert(free, number);
         }
-        if sink.publish(message, entry.identifier, dup && entry.qos > 0) && entry.qos > 0 {
+        let Some(entry) = self.entries.get_mut(&number) else { return };
+        entry.identifier = identifier;
+        if sink.publish(message, identifier, dup && entry.qos > 0) && entry.qos > 0 {
             entry.body = Body::Sent;
             self.unacked += 1;
         } else {

@@ -35,6 +35,14 @@ impl Sink for Model {
         false
     }
 
+    fn lasts(&self) -> bool {
+        true
+    }
+
+    fn has_expired(&self, _: &Outgoing<'_>) -> bool {
+        false
+    }
+
     fn publish(&mut self, message: &Outgoing<'_>, identifier: u16, dup: bool) -> bool {
         let seq = seq(&message.topic);
         assert_eq!(seq as usize, self.acked.len() + self.unacked.len(), "in order, and once");
