@@ -158,3 +158,20 @@ fn a_message_waits_while_another_has_its_identifier() {
     let second = reader.message();
     assert_eq!((&*second.payload, second.id), ("second", first.id));
 }
+
+#[test]
+fn a_puback_tells_whether_the_message_is_retained() {
+    let broker = Broker::start();
+    let (mut writer, mut nats) = (broker.device("writer"), broker.client("all"));
+    let mut config = nats.api_ok("STREAM.INFO.$MQTT_rmsgs", &json!(null))["config"].take();
+    config["max_msg_size"] = 500.into();
+    nats.api_ok("STREAM.UPDATE.$MQTT_rmsgs", &config);
+    let large = "x".repeat(500);
+    let kinds = [("on", true, 0), (&large, true, 0x97), (&large, false, 0)];
+    let message = |id: u16| {
+        let (payload, retain, _) = kinds[usize::from(id % 3)];
+        Message { retain, id, ..Message::new("a", payload, 1) }.encode(true)
+    };
+    writer.send(&(1..30).flat_map(message).collect::<Vec<u8>>());
+    (1..30).for_each(|id| assert_eq!(writer.outcome(PUBACK), (id, kinds[usize::from(id % 3)].2)));
+}

@@ -71,9 +71,12 @@ fn a_full_window_queues_in_order() {
     let [first, second] = [reader.message(), reader.message()];
     reader.is_quiet();
     reader.send(&[ack(PUBACK, first.id), ack(PUBACK, second.id)].concat());
-    for n in 2..60 {
-        let message = reader.take();
-        assert!(message.payload == payload(n) && !message.dup, "{n}: {:.9}", message.payload);
+    // The order holds for each subscription.
+    let mut next = [0, 1];
+    for message in [first, second].into_iter().chain((2..60).map(|_| reader.take())) {
+        let n = &mut next[usize::from(message.topic == "b")];
+        assert!(message.payload == payload(*n) && !message.dup, "{n}: {:.9}", message.payload);
+        *n += 2;
     }
     broker.await_state("$MQTT_msgs", "messages", 0);
 }

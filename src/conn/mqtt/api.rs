@@ -66,6 +66,7 @@ pub(super) enum ApiError {
 }
 
 impl ApiError {
+    const UNAVAILABLE: u32 = 10008;
     pub(super) const NO_CONSUMER: u32 = 10014;
     pub(super) const NO_MESSAGE: u32 = 10037;
     const NO_SEQUENCE: u32 = 10043;
@@ -77,6 +78,11 @@ impl ApiError {
 
     pub(super) fn is(&self, wanted: u32) -> bool {
         matches!(self, Self::Refused { code, .. } if *code == wanted)
+    }
+
+    /// Whether the request may succeed later, as when a stream has no leader.
+    pub(super) fn is_temporary(&self) -> bool {
+        self.is(Self::UNAVAILABLE) || matches!(self, Self::Timeout { .. })
     }
 
     /// Whether a message to be deleted is gone already.
@@ -145,8 +151,9 @@ pub(super) enum Then {
     Receive(u16),
     /// Publish an ack to this subject.
     Acknowledge(Box<[u8]>),
-    /// The message is a retained one. A failure is only logged.
-    Retained(Storing),
+    /// The message is a retained one. A failure is logged, and told in the PUBACK with this
+    /// identifier, unless that is 0.
+    Retained(Storing, u16),
 }
 
 /// Consecutive stored messages of one client, whose answers leave in one write.
@@ -376,7 +383,7 @@ impl Api {
             Err(e) if e.is_repeated() => Kept::Before,
             Err(_) => Kept::Not,
         };
-        if let (Kept::At(seq), Then::Retained(storing)) = (kept, &then) {
+        if let (Kept::At(seq), Then::Retained(storing, _)) = (kept, &then) {
             storing.stored_at(seq);
         }
         let failure = outcome.err().filter(|_| kept == Kept::Not);
@@ -388,10 +395,13 @@ impl Api {
         let mut reason = Reason::SUCCESS;
         match (&failure, &then) {
             (None, _) => {}
-            (Some(e), Then::Retained(storing)) => client.log_error(&format!(
-                "unable to store retained message for account {:?}, subject {:?}: {e}",
-                self.account.name, storing.subject
-            )),
+            (Some(e), Then::Retained(storing, identifier)) => {
+                client.log_error(&format!(
+                    "unable to store retained message for account {:?}, subject {:?}: {e}",
+                    self.account.name, storing.subject
+                ));
+                client.refuse_withheld(*identifier);
+            }
             (Some(e), Then::Answer(_) | Then::Receive(_))
                 if client.peer().version == Version::V5 =>
             {
@@ -405,7 +415,7 @@ impl Api {
         match then {
             Then::Answer(_) | Then::Receive(_) if !is_open => {}
             _ if failure.is_some() && !reason.is_error() => {}
-            Then::Nothing | Then::Retained(_) => {}
+            Then::Nothing | Then::Retained(..) => {}
             Then::Answer(ack) => settled.answers.push(ack.because(reason)),
             Then::Receive(identifier) => {
                 settled.kept.push((identifier, kept));

@@ -5,6 +5,7 @@
 
 use crate::auth::permissions::Checker;
 use crate::conn::client::Client;
+use crate::conn::mqtt::api::ApiError;
 use crate::conn::mqtt::delivery::writer::Outgoing;
 use crate::conn::mqtt::extras::Extras;
 use crate::conn::mqtt::retained::{Entry, Retained};
@@ -75,6 +76,8 @@ pub(super) struct Matches {
     by_subject: HashMap<Arc<[u8]>, usize>,
     /// For each pattern, positions in `found` in the order of their subjects.
     lists: VecDeque<Vec<usize>>,
+    /// Why the loading has stopped, if JetStream is not available.
+    pub(super) failure: Option<ApiError>,
 }
 
 impl Matches {
@@ -157,6 +160,13 @@ impl Matches {
                 }
             }
             for message in all(loading).await {
+                let message = match message {
+                    Ok(message) => message,
+                    Err(problem) => {
+                        self.failure = Some(problem);
+                        return Ok(());
+                    }
+                };
                 // The message may have been replaced by a larger one.
                 let Found { size, copies, .. } = self.found[from];
                 let more = message.as_ref().map_or(0, |one| one.size().saturating_sub(size));
@@ -187,27 +197,29 @@ pub(super) fn is_denied(permissions: Option<&Checker>, subject: &[u8]) -> bool {
     })
 }
 
-/// Loads the retained message of a subject, which had the sequence `seq`.
+/// Loads the retained message of a subject, which had the sequence `seq`. Only a temporary failure is
+/// an error.
 pub(super) async fn load(
     sessions: &Sessions,
     of: &Arc<[u8]>,
     seq: u64,
     client: &Client,
-) -> Option<Loaded> {
-    let topic = topic::from_subject(of)?;
+) -> Result<Option<Loaded>, ApiError> {
+    let Some(topic) = topic::from_subject(of) else { return Ok(None) };
     let subject = String::from_utf8_lossy(of);
     let message = match sessions.retained.load(&sessions.api, of, seq).await {
-        Ok(message) => message?,
+        Ok(Some(message)) => message,
+        Ok(None) => return Ok(None),
         Err(e) => {
             client
                 .log_warn(&format!("failed to load retained message for subject {subject:?}: {e}"));
-            return None;
+            return if e.is_temporary() { Err(e) } else { Ok(None) };
         }
     };
     let Some(retained) = Retained::read(&message.hdrs, &message.data) else {
         client.log_warn(&format!("failed to decode retained message for subject {subject:?}"));
-        return None;
+        return Ok(None);
     };
     let (qos, payload, extras) = (retained.qos(), retained.payload.into_owned(), retained.extras);
-    Some(Loaded { subject: of.clone(), seq: message.seq, topic, qos, payload, extras })
+    Ok(Some(Loaded { subject: of.clone(), seq: message.seq, topic, qos, payload, extras }))
 }

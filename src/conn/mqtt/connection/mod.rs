@@ -468,7 +468,9 @@ impl Connection {
 
     /// Whether all messages of the client are stored and answered.
     fn is_settled(&self) -> bool {
-        self.client.is_settled() && !self.unreleased.as_ref().is_some_and(|all| all.is_releasing())
+        self.client.is_settled()
+            && !self.client.is_withholding()
+            && !self.unreleased.as_ref().is_some_and(|all| all.is_releasing())
     }
 
     /// Waits until the client's messages are stored, and sends the answers that wait for that.
@@ -481,9 +483,10 @@ impl Connection {
         if !self.client.is_settled() {
             link.sessions.api.settle(&self.client).await?;
         }
-        let refusal = self.refusal.take();
+        let mut answers = self.client.take_withheld();
+        answers.extend(self.refusal.take());
         match self.client.endpoint.closing() {
-            None => self.client.send_acks(refusal.as_slice()),
+            None => self.client.send_acks(&answers),
             // A store may have failed, so no release is completed.
             Some(_) => self.unreleased = None,
         }

@@ -175,7 +175,7 @@ impl Connection {
             }
         };
         let mapped = Message { subject: result.delivered_as(subject), ..*message };
-        self.retain(&mapped, *now);
+        self.retain(&mapped, cause, *now);
         if qos > 0 {
             self.store(&mapped, headers, cause);
         }
@@ -252,7 +252,7 @@ impl Connection {
     }
 
     /// Stores a retained message or a Sparkplug birth certificate.
-    fn retain(&mut self, message: &Message<'_>, now: Mono) {
+    fn retain(&mut self, message: &Message<'_>, cause: Cause, now: Mono) {
         if !message.retain && !message.subject.starts_with(b"spB") {
             return;
         }
@@ -286,7 +286,11 @@ impl Connection {
         }
         let headers = Retained::of(message, &api.server, &self.inner.user()).headers(&topic);
         let to = [RETAINED.1.as_bytes(), to].concat();
-        let then = Then::Retained(link.sessions.retained.backlog.begin(&subject));
+        let identifier = if let Cause::Packet(identifier) = cause { identifier } else { 0 };
+        if message.qos == 1 {
+            self.client.withhold();
+        }
+        let then = Then::Retained(link.sessions.retained.backlog.begin(&subject), identifier);
         let stored = Stored { client: self.client.clone(), then };
         api.store(&mut self.posts, &to, &headers, message.payload, stored);
     }

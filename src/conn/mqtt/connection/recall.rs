@@ -74,7 +74,7 @@ impl Connection {
                 continue;
             };
             let loaded = matches::load(sessions, &subject, seq, client).await;
-            if let Some(loaded) = loaded.filter(|loaded| loaded.seq == seq) {
+            if let Some(loaded) = loaded.ok().flatten().filter(|loaded| loaded.seq == seq) {
                 let mut state = session.lock();
                 if state.is_held_by(&self.client) {
                     state.outbox.supply(number, loaded.outgoing(terms));

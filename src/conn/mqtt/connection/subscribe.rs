@@ -262,7 +262,11 @@ impl Connection {
             pace.keep().await;
         }
         matches.load(&link.sessions, client, pace).await.map_err(too_much)?;
-        Ok(matches)
+        // After a SUBACK, the client would not ask again.
+        match matches.failure.take() {
+            Some(problem) => Err(problem.into()),
+            None => Ok(matches),
+        }
     }
 
     /// Sets up the consumers of one subscription.

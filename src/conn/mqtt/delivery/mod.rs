@@ -271,6 +271,10 @@ impl Delivery<'_> {
             self.routes.values().filter(matches).map(|route| route.terms.id).collect();
         let topic = request.topic.clone();
         for id in ids {
+            if self.writer.client.endpoint.closing().is_some() {
+                return None;
+            }
+            long_step::count(1 + arrival.payload.len() / long_step::BYTES_PER_UNIT);
             let (topic, payload) = (topic.as_bytes().into(), arrival.payload.into());
             self.send_live(Outgoing {
                 topic,
@@ -301,7 +305,7 @@ impl Delivery<'_> {
     ) -> Outgoing<'b> {
         let Arrival { headers, payload, .. } = *arrival;
         // Each matching subscription decodes the headers, also if the packet is then too large to send.
-        long_step::count(headers.len() / 64);
+        long_step::count(1 + headers.len() / 64 + payload.len() / long_step::BYTES_PER_UNIT);
         let extras = match self.writer.peer.version {
             _ if has_only_qos(headers) => Extras::default(),
             Version::V3 => Extras::expiry_only(headers),
@@ -312,6 +316,7 @@ impl Delivery<'_> {
         match sparkplug::event(topic) {
             Some(Event::Birth { certificate }) if qos == 0 => retain |= certificate,
             Some(Event::Death { certificate: false }) => {
+                long_step::count(payload.len() / 64);
                 payload = sparkplug::with_time(&payload, wall_ms(&self.writer.api.hub)).into();
             }
             _ => {}

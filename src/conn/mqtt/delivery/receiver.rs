@@ -13,6 +13,7 @@ use crate::conn::mqtt::names::{RELEASE, release};
 use crate::conn::mqtt::session::table::Sessions;
 use crate::conn::mqtt::session::{Live, Session, State};
 use crate::wire::mqtt::{Ack, Connect, Malformed, Reason, Version, answer, kind};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
@@ -33,10 +34,19 @@ pub(crate) struct Receiver {
     owed: AtomicU32,
     /// What became of its messages with QoS 2, until the reader takes it.
     kept: Mutex<Vec<(u16, Kept)>>,
+    /// The answers that wait until a retained message is in both of its streams.
+    withheld: Mutex<Option<Box<Withheld>>>,
     /// Whether the client has sent a DISCONNECT.
     has_disconnected: AtomicBool,
     /// Notified when the connection has let go of its session, and its will is published.
     pub(crate) gone: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Withheld {
+    answers: Vec<Ack>,
+    /// The identifiers of the messages that were not retained.
+    refused: BTreeSet<u16>,
 }
 
 /// The session of a connection.
@@ -70,6 +80,7 @@ impl Receiver {
                 max_inflight: AtomicU16::new(0),
                 owed: AtomicU32::new(0),
                 kept: Mutex::new(Rank::Leaf, Vec::new()),
+                withheld: Mutex::new(Rank::Leaf, None),
                 has_disconnected: AtomicBool::new(false),
                 gone: Notify::new(),
             }
@@ -161,10 +172,41 @@ impl Receiver {
         if !kept.is_empty() {
             self.kept.lock().extend_from_slice(kept);
         }
-        self.send_acks(answers);
+        let withheld =
+            self.withheld.lock().as_mut().map(|all| all.answers.extend_from_slice(answers));
+        if withheld.is_none() {
+            self.send_acks(answers);
+        }
         if self.owed.fetch_sub(count, Ordering::SeqCst) == count {
             self.endpoint.wake();
         }
+    }
+
+    /// Keeps the answers to stored messages for [`Self::take_withheld`].
+    pub(crate) fn withhold(&self) {
+        self.withheld.lock().get_or_insert_default();
+    }
+
+    pub(crate) fn is_withholding(&self) -> bool {
+        self.withheld.lock().is_some()
+    }
+
+    /// Has the withheld PUBACK with this identifier tell of a failure.
+    pub(crate) fn refuse_withheld(&self, identifier: u16) {
+        if let Some(withheld) = &mut *self.withheld.lock() {
+            withheld.refused.insert(identifier);
+        }
+    }
+
+    /// The withheld answers. Later ones leave at once again.
+    pub(crate) fn take_withheld(&self) -> Vec<Ack> {
+        let Some(withheld) = self.withheld.lock().take() else { return Vec::new() };
+        let Withheld { answers, refused } = *withheld;
+        let answer = |ack: Ack| match refused.contains(&ack.identifier) {
+            true => ack.because(Reason::QUOTA),
+            false => ack,
+        };
+        answers.into_iter().map(answer).collect()
     }
 
     /// What became of the client's messages with QoS 2 since the last call.

@@ -2,6 +2,7 @@
 
 use super::{Body, ENTRY_SIZE, Entry, Key, Outgoing, RELEASED, Release, Sink, Source, Tables};
 use crate::base::limits::MQTT_QUEUE_MAX;
+use crate::base::long_step;
 use std::time::Duration;
 
 /// A message that does not come this long after it was asked for has left its stream.
@@ -13,6 +14,7 @@ impl Tables {
     }
 
     pub(super) fn numbers(&self, wanted: impl Fn(&Entry) -> bool) -> Vec<u64> {
+        long_step::count(self.entries.len() / 16);
         self.entries.iter().filter(|(_, entry)| wanted(entry)).map(|(number, _)| *number).collect()
     }
 
