@@ -232,6 +232,8 @@ pub const MAX_DELETED_DETAILS: u64 = 4_000_000;
 /// Most sequences in flight that a replicated mirror proposes one by one to fill gaps. Beyond that
 /// it proposes ranges.
 pub const MAX_SKIPS_IN_FLIGHT: u64 = 1_000_000;
+/// The most bytes that the sources of a replicated stream may have proposed and not yet stored.
+pub const MAX_SOURCED_IN_FLIGHT: u64 = 256 << 20;
 /// Longest message of a replicated stream in files, and longest forwarded proposal, bytes. With
 /// what else an entry of a Raft log holds, it must fit into one record of 32 MiB.
 pub const MAX_REPLICATED_BYTES: usize = (32 << 20) - (512 << 10);

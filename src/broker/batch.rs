@@ -26,7 +26,7 @@ use crate::base::limits::{
     DELIVERIES_PER_FLUSH, INPUT_PER_FLUSH, LONG_TURN_TIME, MESSAGES_PER_FLUSH, OUTPUT_PER_WRITE,
     READ_SCRATCH,
 };
-use crate::base::{Mono, Rng};
+use crate::base::{Mono, Rng, long_step};
 use crate::wire::line::{Arg, Unfit};
 use hashbrown::HashMap;
 use std::rc::Rc;
@@ -599,6 +599,8 @@ impl Batch {
         self.round.end();
         self.account(by, out_msgs, out_bytes);
         self.overdue = false;
+        // What services post is delivered without a look at the end of the turn.
+        long_step::count(self.deliveries / 8);
         // Some operations deliver at once, so the number of deliveries does not end their turn.
         if self.deliveries >= MESSAGES_PER_FLUSH {
             self.check_time(by);

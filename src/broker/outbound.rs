@@ -50,6 +50,8 @@ pub struct Outbound {
     write_deadline_ms: AtomicU32,
     stalls: AtomicU32,
     retry_on_deadline: AtomicBool,
+    /// Whether the peer has shown that it reads, since the last deadline.
+    peer_reads: AtomicBool,
     /// A write deadline passed, and no write has finished in time since.
     late: AtomicBool,
     pending_mirror: AtomicUsize,
@@ -119,6 +121,7 @@ impl Outbound {
             write_deadline_ms: AtomicU32::new(10_000),
             stalls: AtomicU32::new(0),
             retry_on_deadline: false.into(),
+            peer_reads: false.into(),
             late: false.into(),
             pending_mirror: AtomicUsize::new(0),
         }
@@ -648,11 +651,17 @@ impl Outbound {
             attempt.bytes,
         ));
         // Before the first drain, the publisher itself wrote until the socket was full.
-        let took_something = attempt.written > 0 || !again;
+        let took_something =
+            self.peer_reads.swap(false, Ordering::Relaxed) || attempt.written > 0 || !again;
         match self.retry_on_deadline.load(Ordering::Relaxed) && took_something {
             true => Ok(()),
             false => Err(CloseReason::SlowConsumerWriteDeadline),
         }
+    }
+
+    /// Notes that the peer reads, although too little may leave its socket for a write to succeed.
+    pub fn note_peer_reads(&self) {
+        self.peer_reads.store(true, Ordering::Relaxed);
     }
 
     /// Logs that a slow consumer caught up.

@@ -323,3 +323,25 @@ fn an_archive_leaves_numbers_for_further_blocks() {
     let answer = restore(&mut server.client("a"), &tar(&[("msgs/4294967295.blk", b"")]));
     assert_refused(&answer, "expected a file of a stream");
 }
+
+#[test]
+fn a_batch_cannot_multiply_a_restored_counter() {
+    let server = server();
+    let mut client = server.client("a");
+    let config = json!({
+        "name": "S", "subjects": ["k"], "allow_msg_counter": true, "allow_atomic": true,
+        "max_bytes": 1_000_000,
+    });
+    let counter = json!({"val": "1".repeat(200_000)}).to_string();
+    let begun = client.api_ok("STREAM.RESTORE.S", &json!({"config": config}));
+    let to = begun["deliver_subject"].as_str().unwrap();
+    client.request(to, "", archive(&[], vec![message(1, "k", "", counter.as_bytes())]));
+    assert!(client.request(to, "", "").json()["error"].is_null());
+    let block = |seq: usize, more: &str| {
+        let batch = format!("Nats-Batch-Id: b\r\nNats-Batch-Sequence: {seq}");
+        format!("NATS/1.0\r\nNats-Incr: +1\r\n{batch}\r\n{more}\r\n")
+    };
+    (1..50).for_each(|seq| client.publish("k", "", &block(seq, ""), ""));
+    let answer = client.request("k", &block(50, "Nats-Batch-Commit: 1\r\n"), "").json();
+    assert_refused(&answer, "resource limits exceeded for account");
+}

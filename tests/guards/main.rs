@@ -59,6 +59,8 @@ mod replaced_restores;
 
 mod replicas;
 
+mod shared_routes;
+
 mod stores;
 
 mod websocket;

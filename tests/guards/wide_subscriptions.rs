@@ -1,6 +1,6 @@
 //! Memory does not grow with the product of an account's subscriptions and imports.
 
-use crate::kit::Server;
+use crate::kit::{Server, eventually};
 
 #[test]
 fn subscriptions_that_match_many_imports_take_little_memory() {
@@ -54,4 +54,23 @@ fn a_long_filter_of_connections_is_refused() {
     let options = serde_json::json!({"filter_subject": "a.".repeat(400_000) + "a"}).to_string();
     let answer = server.client("a").request("$SYS.REQ.ACCOUNT.PING.CONNZ", "", options).json();
     assert!(answer["error"]["description"].as_str().unwrap().contains("longer than"), "{answer}");
+}
+
+#[test]
+fn the_tokens_that_an_import_adds_to_a_subscription_count() {
+    let long = "a.".repeat(4000);
+    let server = Server::start(&format!(
+        "accounts {{
+            A {{
+                users: [{{user: a, password: a}}]
+                imports: [{{stream: {{account: B, subject: 'e.*.{long}*'}}, to: '$1.$2'}}]
+            }}
+            B {{ exports: [{{stream: 'e.>'}}] }}
+        }}"
+    ));
+    // Each would take a megabyte on every other server.
+    let mut importer = server.client("a");
+    (0..100).for_each(|n| _ = importer.subscribe(&format!("x{n}.*")));
+    importer.flush();
+    eventually("it warns", || server.log().contains("too many stream imports").then_some(()));
 }

@@ -13,10 +13,15 @@ use crate::base::limits::{SHADOW_BYTES, SHADOW_BYTES_PER_SUB};
 use crate::base::lock::{Mutex, Rank};
 use crate::base::long_step;
 use crate::config::accounts::ImportedSubjects;
-use crate::wire::subject::LOOP_DETECTION;
+use crate::wire::subject::{LOOP_DETECTION, has_wildcard, token_count};
 use hashbrown::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
+
+/// About the size of a node in a tree of subscriptions.
+const NODE_BYTES: usize = 256;
+/// Subjects of one import mostly begin alike, so this many tokens need no nodes of their own.
+const SHARED_TOKENS: usize = 4;
 
 /// The memory that all stream imports of one account may take for their shadows.
 #[derive(Debug)]
@@ -63,9 +68,15 @@ struct Shadow {
 }
 
 impl Shadow {
-    /// About how much memory it takes, with the free places of its table. Interests copy its queue.
+    /// About how much memory it takes, with the free places of its table. Interests copy its queue,
+    /// and other servers keep a node for each token of a subject with wildcards.
     fn bytes(&self) -> usize {
-        2 * size_of::<(usize, Self)>() + self.subject.capacity() + self.sub.queue().len()
+        let nodes = match has_wildcard(&self.subject) {
+            true => token_count(&self.subject).saturating_sub(SHARED_TOKENS),
+            false => 0,
+        };
+        let own = 2 * size_of::<(usize, Self)>() + self.subject.capacity() + self.sub.queue().len();
+        own + nodes * NODE_BYTES
     }
 
     /// Counts it as added or removed, if `interest` is for servers that are told of it.

@@ -14,14 +14,47 @@ use std::time::Duration;
 pub(in crate::conn) struct Pulse {
     pub rtt: Duration,
     ping_sent: Option<Mono>,
+    /// PINGs since the peer last showed that it reads.
     pings_out: i64,
+    /// PONGs beyond these say nothing about the round trip time; see [`ReadProgress`].
+    pongs_due: u32,
     /// When input last arrived.
     pub last_in: Mono,
 }
 
 impl Pulse {
     pub(in crate::conn) fn new(now: Mono) -> Self {
-        Self { rtt: Duration::ZERO, ping_sent: None, pings_out: 0, last_in: now }
+        Self { rtt: Duration::ZERO, ping_sent: None, pings_out: 0, pongs_due: 0, last_in: now }
+    }
+}
+
+/// Keeps a route or gateway open while its reader works slowly through a backlog.
+///
+/// One account decides what its messages cost here. PINGs and PONGs wait behind them, and the peer's
+/// writes reach their deadline. So the reader sends PONGs unasked, and takes its progress for one.
+#[derive(Debug, Default)]
+pub(super) struct ReadProgress {
+    /// Input handled since `since`.
+    pub bytes: usize,
+    since: Mono,
+}
+
+impl ReadProgress {
+    const INTERVAL: Duration = Duration::from_millis(250);
+    /// More input than this in an interval lets the peer's writes go on by themselves.
+    const SLOW_BYTES: usize = 1 << 20;
+
+    /// Called when the reader has used up its turn.
+    #[cold]
+    pub(super) fn report(&mut self, connection: &Connection) {
+        let now = connection.ctx.hub.env.clock().now();
+        if now.since(self.since) < Self::INTERVAL {
+            return;
+        }
+        connection.pulse().pings_out = 0;
+        if std::mem::replace(self, Self { bytes: 0, since: now }).bytes < Self::SLOW_BYTES {
+            connection.send(b"PONG\r\n");
+        }
     }
 }
 
@@ -47,6 +80,7 @@ pub(in crate::conn) trait Pulsing:
         {
             let mut pulse = self.pulse();
             pulse.pings_out += 1;
+            pulse.pongs_due = pulse.pongs_due.saturating_add(1);
             pulse.ping_sent = Some(now);
         }
         if !self.may_ping() {
@@ -57,11 +91,16 @@ pub(in crate::conn) trait Pulsing:
 
     /// Handles a PONG.
     fn pong(&self) {
+        if !self.endpoint.kind.is_leaf_link() {
+            self.endpoint.out.note_peer_reads();
+        }
         let now = self.ctx.hub.env.clock().now();
         let rtt = {
             let mut pulse = self.pulse();
             pulse.pings_out = 0;
-            if let Some(sent) = pulse.ping_sent {
+            let is_asked = pulse.pongs_due > 0;
+            pulse.pongs_due -= u32::from(is_asked);
+            if let Some(sent) = pulse.ping_sent.filter(|_| is_asked) {
                 pulse.rtt = now.since(sent).max(Duration::from_nanos(1));
             }
             pulse.rtt

@@ -2,6 +2,7 @@
 
 use super::Connection;
 use super::foreign::Named;
+use super::pulse::ReadProgress;
 use crate::base::Mono;
 use crate::base::limits::{GREETING_MAX, INPUT_PER_FLUSH, READ_SCRATCH, TURN_TIME};
 use crate::base::text::{quote, same};
@@ -71,6 +72,7 @@ struct Source {
     account: Arc<Account>,
     /// The leaf node cluster that published the messages; otherwise empty.
     origin: Vec<u8>,
+    progress: ReadProgress,
 }
 
 /// One read, while its operations are handled.
@@ -132,7 +134,8 @@ impl Connection {
 impl Reader {
     /// A reader that begins in `account`, with `input` that was read already.
     pub(in crate::conn) fn new(from: Kind, account: Arc<Account>, input: Vec<u8>) -> Self {
-        let source = Source { from, account, origin: Vec::new() };
+        let source =
+            Source { from, account, origin: Vec::new(), progress: ReadProgress::default() };
         Self { input: Input::after(input), source, accounts: Named::default(), key: Vec::new() }
     }
 
@@ -239,6 +242,10 @@ impl Read<'_> {
             }
         }
         self.flush();
+        self.source.progress.bytes = self.source.progress.bytes.saturating_add(self.at);
+        if yields && !self.source.from.is_leaf_link() {
+            self.source.progress.report(connection);
+        }
         let waits = |link: &Arc<Endpoint>| link.is_congested() && self.source.from.is_leaf_link();
         let wait = self.batch.take_behind().filter(waits).map(Turn::Wait);
         let turn = event.map(Turn::Event).or(wait).or(yields.then_some(Turn::Yield));

@@ -24,6 +24,8 @@ use std::sync::atomic::Ordering;
 
 /// Orphans are moved to this folder of their account.
 const SET_ASIDE: &str = "set_aside";
+/// This many bytes of a name leave room for the time within a file name's 255.
+const SET_ASIDE_NAME_MAX: usize = 230;
 /// An account has this empty folder until the cluster has adopted its streams, so that a restart in
 /// between does not make them orphans.
 const ADOPT: &str = "adopt";
@@ -54,7 +56,8 @@ impl Assets {
     pub fn set_aside(&self, account: &str, dir: &Path) -> io::Result<()> {
         let (fs, name) = (self.ctx.hub.env.fs(), name_of(dir));
         let place = self.ctx.dir.join(account).join(SET_ASIDE);
-        let to = place.join(format!("{name}.{}", self.ctx.now_ns()));
+        let short = &name[..name.floor_char_boundary(SET_ASIDE_NAME_MAX)];
+        let to = place.join(format!("{short}.{}", self.ctx.now_ns()));
         self.ctx
             .hub
             .log
@@ -91,9 +94,10 @@ impl Assets {
         let _assigned = self.reconciling.lock();
         let table = self.node.table();
         self.accounts().iter().for_each(|account| self.sweep_consumers(&table, account));
-        let streams =
-            self.accounts().iter().try_for_each(|account| self.sweep_streams(&table, account));
-        if let Err(e) = streams.and(self.sweep_logs(&table, &meta.account)) {
+        let mut results: Vec<_> =
+            self.accounts().iter().map(|account| self.sweep_streams(&table, account)).collect();
+        results.push(self.sweep_logs(&table, &meta.account));
+        for e in results.into_iter().filter_map(Result::err) {
             self.ctx
                 .hub
                 .log

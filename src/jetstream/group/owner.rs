@@ -3,6 +3,7 @@
 use super::actions::Sender;
 use super::invariants::checked;
 use super::{Group, State};
+use crate::base::limits::LONG_STEP_TIME;
 use crate::base::tasks;
 use crate::broker::{Posts, Work, service};
 use crate::raft::core::Snapshot;
@@ -11,6 +12,7 @@ use crate::raft::wire::{AppendEntry, EntryKind, PeerId, PeerState};
 use std::collections::VecDeque;
 use std::fmt;
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use tokio::sync::oneshot;
 
@@ -18,6 +20,8 @@ use tokio::sync::oneshot;
 const BATCH_MAX: (usize, usize) = (64, 1 << 20);
 /// The most events that a connection's thread delivers before a task takes over.
 const CONSECUTIVE_MAX: u32 = 32;
+/// After a slow event, tasks deliver the group's events for this many times as long as it took.
+const IN_TASKS_FACTOR: u32 = 100;
 
 /// An event for the owner of a group.
 #[derive(Clone, Debug)]
@@ -237,11 +241,15 @@ impl State {
 pub struct EventDispatcher {
     group: Weak<Group>,
     sender: Arc<Sender>,
+    /// Until when events stay off connections' threads; see [`crate::base::Mono`]. One route carries
+    /// the traffic of all groups, and nobody reads it while its thread applies an event.
+    in_tasks_until: AtomicU64,
 }
 
 impl EventDispatcher {
     pub fn new(group: &Weak<Group>) -> Arc<Self> {
-        Arc::new(Self { group: group.clone(), sender: Arc::new(Sender(group.clone())) })
+        let sender = Arc::new(Sender(group.clone()));
+        Arc::new(Self { group: group.clone(), sender, in_tasks_until: AtomicU64::new(0) })
     }
 
     pub fn group(&self) -> Weak<Group> {
@@ -255,8 +263,11 @@ impl EventDispatcher {
 
 impl Work for EventDispatcher {
     fn run(self: Arc<Self>, posts: &mut Posts) {
-        if let Some(group) = self.group.upgrade() {
-            group.deliver_event(posts);
+        let Some(group) = self.group.upgrade() else { return };
+        let until = self.in_tasks_until.load(Ordering::Relaxed);
+        match until > 0 && group.ctx.hub.env.clock().now().0 < until {
+            true => group.deliver_in_task(),
+            false => group.deliver_event(posts),
         }
     }
 }
@@ -285,7 +296,15 @@ impl Group {
             }
         };
         let (Some(event), Some(owner)) = (event, self.owner.upgrade()) else { return };
-        match checked(|| owner.on_event(self, event, posts)) {
+        let clock = self.ctx.hub.env.clock();
+        let began = clock.now();
+        let outcome = checked(|| owner.on_event(self, event, posts));
+        let took = clock.now().since(began);
+        if took >= LONG_STEP_TIME {
+            let until = began.after(took * IN_TASKS_FACTOR);
+            self.dispatcher.in_tasks_until.fetch_max(until.0, Ordering::Relaxed);
+        }
+        match outcome {
             Ok(result) => self.finish_event(result, posts),
             Err(problem) => self.abort(&problem),
         }
@@ -318,14 +337,15 @@ impl Group {
             {
                 posts.later(self.dispatcher.clone());
             }
-            Some(_) => {
-                let group = self.clone();
-                self.ctx.tasks.spawn(async move {
-                    let hub = group.ctx.hub.clone();
-                    service::publish(&hub, group.endpoint(), |posts| group.deliver_event(posts));
-                });
-            }
+            Some(_) => self.deliver_in_task(),
         }
+    }
+
+    fn deliver_in_task(self: &Arc<Self>) {
+        let group = self.clone();
+        self.ctx.tasks.spawn(async move {
+            service::publish(&group.ctx.hub, group.endpoint(), |posts| group.deliver_event(posts));
+        });
     }
 
     /// Finishes the current event in a blocking task. The owner returns this function's result.

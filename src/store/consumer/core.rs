@@ -3,6 +3,8 @@
 
 use crate::model::{AckPolicy, ConsumerConfig, ConsumerState, Pending, SequencePair};
 use crate::store::stream::StoreError;
+use std::collections::BTreeMap;
+use std::ops::{Bound, RangeBounds};
 
 /// The part of a consumer's configuration that decides how its state changes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -154,9 +156,9 @@ impl ConsumerCore {
         if self.config.ack_policy != AckPolicy::Explicit {
             let floor = state.ack_floor.stream_seq;
             state.ack_floor = SequencePair { consumer_seq, stream_seq };
-            let done = |seq: u64| seq > floor && seq <= stream_seq;
-            state.pending.retain(|seq, _| !done(*seq));
-            state.redelivered.retain(|seq, _| !done(*seq));
+            let done = (Bound::Excluded(floor), Bound::Included(stream_seq));
+            remove_range(&mut state.pending, done);
+            remove_range(&mut state.redelivered, done);
             return Ok(());
         }
         // A redelivered message counts with its first consumer sequence.
@@ -177,10 +179,29 @@ impl ConsumerCore {
         Ok(())
     }
 
+    /// Acknowledges everything up to a message that is no longer pending, as after `max_deliver`.
+    pub(crate) fn ack_all_late(&mut self, consumer_seq: u64, seq: u64) {
+        let state = &mut self.state;
+        if consumer_seq <= state.ack_floor.consumer_seq || seq <= state.ack_floor.stream_seq {
+            return;
+        }
+        for (acked, _) in state.pending.extract_if(..seq, |_, _| true) {
+            state.redelivered.remove(&acked);
+        }
+        state.redelivered.remove(&seq);
+        state.ack_floor.stream_seq = seq.min(state.delivered.stream_seq);
+        state.ack_floor.consumer_seq = consumer_seq.min(state.delivered.consumer_seq);
+    }
+
     /// Forgets redelivery counts of messages below `seq`.
     pub fn remove_redelivered_below(&mut self, seq: u64) {
-        self.state.redelivered.retain(|at, _| *at >= seq);
+        remove_range(&mut self.state.redelivered, ..seq);
     }
+}
+
+/// Takes time only for the entries that it removes.
+fn remove_range<T>(map: &mut BTreeMap<u64, T>, range: impl RangeBounds<u64>) {
+    map.extract_if(range, |_, _| true).for_each(drop);
 }
 
 /// Refuses a state that contradicts itself.

@@ -85,7 +85,8 @@ impl CommittedState {
                     let pending = &core.state().pending;
                     done.extend(pending.range(..seq).map(|(seq, _)| *seq));
                     if core.config.ack_policy == AckPolicy::All && !pending.contains_key(&seq) {
-                        return ack_all_late(core, consumer_seq, seq);
+                        // The leader has raised its ack floor, so the next leader must find the same.
+                        return core.ack_all_late(consumer_seq, seq);
                     }
                     // Flow control may name a message that the filter has skipped.
                     seq = pending.range(..=seq).next_back().map_or(seq, |(seq, _)| *seq);
@@ -99,24 +100,6 @@ impl CommittedState {
             }
         }
     }
-}
-
-/// Acknowledges everything up to a message that is no longer pending, as after `max_deliver`.
-/// The leader has raised its ack floor, so the next leader must find the same one.
-fn ack_all_late(core: &mut ConsumerCore, consumer_seq: u64, seq: u64) {
-    let floor = core.state().ack_floor;
-    if consumer_seq <= floor.consumer_seq || seq <= floor.stream_seq {
-        return;
-    }
-    let mut state = core.state().clone();
-    for (acked, _) in core.state().pending.range(..seq) {
-        state.pending.remove(acked);
-        state.redelivered.remove(acked);
-    }
-    state.redelivered.remove(&seq);
-    state.ack_floor.stream_seq = seq.min(state.delivered.stream_seq);
-    state.ack_floor.consumer_seq = consumer_seq.min(state.delivered.consumer_seq);
-    *core = ConsumerCore::with_state(core.config, state);
 }
 
 /// The advisory that a consumer lost its quorum.

@@ -13,7 +13,7 @@ use super::staged::Staged;
 use super::timers::Task;
 use super::{Incoming, Turn};
 use crate::base::limits::LONG_STEP_BYTES;
-use crate::base::long_step::{self, UNITS_PER_LOOK};
+use crate::base::long_step::{self, BYTES_PER_UNIT, UNITS_PER_LOOK};
 use crate::base::text;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
@@ -81,7 +81,7 @@ impl Turn<'_> {
             Ok(commit) => {
                 let Some(batch) = self.ingest.atomic.0.remove(id) else { return };
                 let is_long = batch.messages.bytes() >= LONG_STEP_BYTES;
-                let store = || self.commit_atomic(&batch.messages, message.reply, commit);
+                let store = || self.commit_atomic(batch, message.reply, commit);
                 if let Err(error) = long_step::run_if(is_long, store) {
                     self.refuse(message.reply, &error);
                 }
@@ -197,10 +197,12 @@ impl Turn<'_> {
     /// Checks all messages, then stores them.
     fn commit_atomic(
         &mut self,
-        messages: &MessageBuffer,
+        batch: Batch,
         reply: &[u8],
         commit: Commit,
     ) -> Result<(), ApiError> {
+        let Batch { messages, mut slot, .. } = batch;
+        let account_max = self.account.storage_max(&self.rules.config);
         let mut staged = Staged::default();
         let mut all = Vec::with_capacity(messages.len());
         for message in messages.iter() {
@@ -211,10 +213,17 @@ impl Turn<'_> {
                 return Err(errors::atomic_publish_unsupported_header_batch(header));
             }
             let checked = self.check_staged(&message, &directives, &mut staged);
-            all.push(checked.map_err(|refusal| match refusal {
+            let checked = checked.map_err(|refusal| match refusal {
                 Refusal::Duplicate(_) => errors::ATOMIC_PUBLISH_CONTAINS_DUPLICATE_MESSAGE,
                 Refusal::Error(error) => error,
-            })?);
+            })?;
+            // A counter's value or a transform can make a message far larger than it came.
+            let added = checked.bytes().saturating_sub(message.len());
+            if added > 0 {
+                long_step::count(added / BYTES_PER_UNIT);
+                slot.grow(added, account_max)?;
+            }
+            all.push(checked);
         }
         let Some(last) = all.last_mut() else { return Ok(()) };
         if commit == Commit::Before {

@@ -74,6 +74,12 @@ pub struct Checked<'a> {
 }
 
 impl<'a> Checked<'a> {
+    /// The size of its parts.
+    pub fn bytes(&self) -> usize {
+        let value = self.value.as_ref().map_or(0, String::len);
+        self.subject.len() + self.headers.len() + self.payload.len() + value
+    }
+
     /// Combines a message with the options in its headers.
     pub fn new(
         subject: Cow<'a, [u8]>,

@@ -14,7 +14,7 @@ use super::timers::Task;
 use super::{HOLD, Incoming, IngestState, Turn};
 use crate::base::Mono;
 use crate::base::histogram::Underway;
-use crate::base::limits::MAX_SKIPS_IN_FLIGHT;
+use crate::base::limits::{MAX_SKIPS_IN_FLIGHT, MAX_SOURCED_IN_FLIGHT};
 use crate::broker::posts::Mark;
 use crate::broker::{Posts, service};
 use crate::jetstream::errors;
@@ -406,6 +406,10 @@ impl Turn<'_> {
 
     fn take_ready(&mut self, waiting: &mut Waiting) {
         while let Some(message) = waiting.first().filter(|message| self.is_ready_for(message)) {
+            // Refused messages put nothing in flight, so no commit may follow that would go on.
+            if self.is_spent && self.is_replicated() {
+                return self.ingest.task_deadlines.plan(Task::Waiting, self.now_ns);
+            }
             self.arrived = waiting.arrived.front().copied().unwrap_or(self.began);
             self.take(&message);
             waiting.pop();
@@ -415,6 +419,13 @@ impl Turn<'_> {
     /// Whether so much is in flight that further messages have to wait.
     pub(super) fn is_congested(&self) -> bool {
         self.ingest.leading().is_some_and(|leading| leading.bytes >= IN_FLIGHT_BYTES)
+    }
+
+    /// Whether so much is in flight that sources have to begin again. Each has its own window of
+    /// flow control, and one delivery can reach all of them.
+    pub(super) fn is_flooded(&self) -> bool {
+        let max = self.room.clamp(IN_FLIGHT_BYTES, MAX_SOURCED_IN_FLIGHT);
+        self.ingest.leading().is_some_and(|leading| leading.bytes >= max)
     }
 
     /// Whether the messages in flight cannot change the outcome of this one's checks.

@@ -77,7 +77,7 @@ impl Turn<'_> {
             return Ok(());
         }
         let incoming = &Incoming { subject, reply: b"", headers, payload };
-        if self.may_be_full_for(incoming) {
+        if self.is_flooded() || self.may_be_full_for(incoming) {
             return Err(errors::stream_store_failed("messages in flight fill the stream"));
         }
         let checked = match self.check(incoming, &directives, Origin::Other) {

@@ -26,9 +26,11 @@ pub enum Task {
     Sync,
     /// Write the index and compact the files.
     Upkeep,
+    /// Check the waiting messages that a spent turn has left.
+    Waiting,
 }
 
-const TASKS: usize = 6;
+const TASKS: usize = 7;
 
 /// The least time between two runs of the timer, which takes the lock from publishers.
 const PAUSE_NS: i64 = 50_000_000;
@@ -131,6 +133,9 @@ impl Turn<'_> {
         let mut due = |task| self.ingest.task_deadlines.take(task, now_ns);
         let (expire, schedules, ids) = (due(Task::Expire), due(Task::Schedules), due(Task::Ids));
         let (batches, sync, upkeep) = (due(Task::Batches), due(Task::Sync), due(Task::Upkeep));
+        if due(Task::Waiting) {
+            self.take_waiting();
+        }
         if expire {
             self.expire();
         }
