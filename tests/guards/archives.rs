@@ -345,3 +345,16 @@ fn a_batch_cannot_multiply_a_restored_counter() {
     let answer = client.request("k", &block(50, "Nats-Batch-Commit: 1\r\n"), "").json();
     assert_refused(&answer, "resource limits exceeded for account");
 }
+
+#[test]
+fn an_index_cannot_list_more_blocks_than_messages() {
+    const BLOCKS: usize = 1 << 21;
+    let server = server();
+    // Version 1, empty totals, no subjects, and the number of blocks.
+    let mut index = vec![11, 1, 0, 0, 0, 0, 0, 0, 0, 0x80, 0x80, 0x80, 1];
+    index.extend([1, 0, 1, 0, 1, 0, 0].repeat(BLOCKS));
+    index.extend([0; 9]);
+    index.extend(KeyedHash::named("S").sum(&[&index]));
+    restore(&mut server.client("a"), &tar(&[("msgs/index.db", &index)]));
+    assert!(server.peak_memory() < 150, "{} MiB", server.peak_memory());
+}

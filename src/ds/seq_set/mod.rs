@@ -10,6 +10,7 @@ mod encoding;
 
 pub use encoding::{DecodeError, NODE_ENCODED_LEN};
 
+use crate::base::long_step;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -98,6 +99,27 @@ impl SeqSet {
         true
     }
 
+    /// Removes all sequences below `end`.
+    pub fn remove_below(&mut self, end: u64) {
+        if end <= self.shift {
+            return;
+        }
+        let (last, word, bit) = self.locate(end);
+        let members =
+            |words: &[u64]| words.iter().map(|it| u64::from(it.count_ones())).sum::<u64>();
+        for (_, bits) in self.nodes.extract_if(..last, |_, _| true) {
+            long_step::count(1);
+            self.len -= members(&bits[..]);
+        }
+        let Some(bits) = self.nodes.get_mut(&last) else { return };
+        self.len -= members(&bits[..word]) + members(&[bits[word] & (bit - 1)]);
+        bits[..word].fill(0);
+        bits[word] &= !(bit - 1);
+        if bits.iter().all(|word| *word == 0) {
+            self.nodes.remove(&last);
+        }
+    }
+
     /// Removes all sequences.
     pub fn clear(&mut self) {
         *self = Self::default();
@@ -140,6 +162,7 @@ impl SeqSet {
             if at + run < 64 {
                 break;
             }
+            long_step::count(1);
         }
         Some(seq)
     }
@@ -155,6 +178,7 @@ impl SeqSet {
             if run <= at {
                 break;
             }
+            long_step::count(1);
         }
         Some(seq)
     }
@@ -191,6 +215,7 @@ impl SeqSet {
     }
 
     fn words_of(&self, place: u64, bits: &Bits) -> impl Iterator<Item = (u64, u64)> {
+        long_step::count(WORDS);
         let base = self.base(place);
         let words = (0..).zip(bits.iter()).filter(|(_, word)| **word != 0);
         words.map(move |(at, word)| (base + at * 64, *word))

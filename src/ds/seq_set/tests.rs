@@ -184,3 +184,16 @@ fn there_may_be_no_gap() {
     assert_eq!((set.absent_from(u64::MAX - 2000), set.absent_to(2000)), (None, None));
     assert_eq!((set.absent_from(0), set.absent_to(u64::MAX)), (Some(3000), Some(u64::MAX - 3001)));
 }
+
+#[test]
+fn removes_all_below_a_sequence() {
+    let all = || (5..9000).filter(|seq| seq % 7 != 0);
+    for end in [0, 5, 6, 64, 69, 2052, 2053, 2054, 8999, 9000, u64::MAX] {
+        let mut set = SeqSet::starting_at(5);
+        set.extend(all());
+        set.remove_below(end);
+        let mut expected = SeqSet::starting_at(5);
+        expected.extend(all().filter(|seq| *seq >= end));
+        assert_eq!(set, expected, "{end}");
+    }
+}

@@ -7,6 +7,7 @@
 use super::readers::{Readers, filters};
 use super::replica::{Purge, Replica};
 use super::{State, Stream, StreamConsumer};
+use crate::base::long_step;
 use crate::broker::{Posts, Work, service};
 use crate::model::{ConsumerConfig, RetentionPolicy};
 use crate::store::stream::{Effects, Filter, StoredMessage};
@@ -40,12 +41,14 @@ fn drops_unwanted(stream: &Stream) -> bool {
 }
 
 /// The sequences among `messages` that no consumer needs, ignoring the consumer with id `done`.
+/// It lists the consumers of each subject, so callers pass at most [`BATCH_MAX`] messages.
 fn unneeded(stream: &Stream, messages: &[(u64, Vec<u8>)], done: Option<u64>) -> Vec<u64> {
     let is_queue = stream.config().retention == RetentionPolicy::WorkQueue;
     let (mut by_subject, mut seqs) = (HashMap::new(), Vec::new());
     for (seq, subject) in messages {
         let takers =
             by_subject.entry(subject).or_insert_with(|| stream.lock().readers.matching(subject));
+        long_step::count(1 + takers.len() / 8);
         // In a work queue, messages without a consumer wait for one.
         let is_needed = is_queue && takers.is_empty()
             || takers.iter().any(|taker| Some(taker.id()) != done && taker.needs(*seq, subject));
@@ -87,8 +90,11 @@ impl Work for Done {
             if self.seqs.iter().max() > Some(&stream.state().last_seq) {
                 stream.replica().inspect(Replica::enforce_retention_soon);
             }
-            let messages = stream.lock().subjects(&self.seqs);
-            gone = unneeded(&stream, &messages, Some(consumer.id()));
+            gone.clear();
+            for seqs in self.seqs.chunks(BATCH_MAX) {
+                let messages = stream.lock().subjects(seqs);
+                gone.extend(unneeded(&stream, &messages, Some(consumer.id())));
+            }
         }
         stream.remove_done(&gone, posts);
     }

@@ -196,6 +196,9 @@ fn put_block(out: &mut Vec<u8>, block: &BlockState, base_ns: i64) {
     }
 }
 
+/// How many subjects or blocks an index may list beyond its messages, and still be read.
+const STALE_ENTRIES_MAX: u64 = 4096;
+
 fn body(version: u8, cursor: &mut Cursor<'_>) -> Option<Index> {
     let totals = Totals {
         messages: cursor.uvarint()?,
@@ -205,7 +208,10 @@ fn body(version: u8, cursor: &mut Cursor<'_>) -> Option<Index> {
         last_seq: cursor.uvarint()?,
         last_ns: cursor.varint()?,
     };
-    let count = cursor.uvarint()?;
+    // Each subject and block has a message. They take far more memory than bytes of the index, so
+    // an archive's index must not list more than its messages, which are checked, account for.
+    let listed_max = totals.messages.saturating_add(STALE_ENTRIES_MAX);
+    let count = cursor.uvarint().filter(|count| *count <= listed_max)?;
     // An entry takes at least three bytes.
     let room = usize::try_from(count).ok()?.min(cursor.rest().len() / 3);
     let mut subjects = Subjects::with_capacity(room, cursor.rest().len() - 3 * room);
@@ -233,6 +239,9 @@ fn body(version: u8, cursor: &mut Cursor<'_>) -> Option<Index> {
         // Upstream keeps empty blocks only if they are the last.
         if block.messages > 0 || i == count {
             blocks.push(block);
+        }
+        if blocks.len() as u64 > listed_max {
+            return None;
         }
     }
     let last_block = u32::try_from(cursor.uvarint()?).ok()?;

@@ -136,3 +136,25 @@ fn a_long_gap_is_neither_listed_nor_searched() {
     let details = client.api("STREAM.INFO.S", &json!({"deleted_details": true}));
     assert_refused(&details, "deleted details");
 }
+
+#[test]
+fn one_ack_for_many_subjects_lists_their_consumers_in_parts() {
+    const MESSAGES: usize = 10_000;
+    let (server, mut client) = start("");
+    let config = json!({"subjects": ["s.*"], "retention": "interest", "storage": "memory"});
+    stream(&mut client, "S", config);
+    for name in numbered("c#", 500) {
+        let config =
+            json!({"durable_name": name, "ack_policy": "all", "max_ack_pending": MESSAGES});
+        assert_eq!(error(&consumer(&mut client, &name, config)), "");
+    }
+    client.send(numbered("PUB s.# 0\r\n\r\n", MESSAGES - 1).concat());
+    client.request("s.last", "", "");
+    let (inbox, sid) = client.inbox();
+    client.publish("$JS.API.CONSUMER.MSG.NEXT.S.c0", &inbox, "", MESSAGES.to_string());
+    (1..MESSAGES).for_each(|_| drop(client.next(sid)));
+    let (last, before) = (client.next(sid), server.peak_memory());
+    client.request(&last.reply, "", "+ACK");
+    client.request("s.more", "", "");
+    assert!(server.peak_memory() - before < 30, "{before} to {} MiB", server.peak_memory());
+}

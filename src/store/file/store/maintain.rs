@@ -76,9 +76,9 @@ const LOADED_MAX: usize = 16;
 type StateFile = (PathBuf, Option<Vec<u8>>);
 
 impl FileStore {
-    /// Whether [`FileStore::maintain`] should be called soon, because there are blocks to remove.
+    /// Whether [`FileStore::maintain`] should be called soon, to remove blocks or subjects.
     pub fn wants_maintenance(&self) -> bool {
-        self.spent
+        self.spent || self.subjects.is_bloated()
     }
 
     /// Defers removing blocks that a limit empties to [`FileStore::maintain`], so that storing a

@@ -331,8 +331,9 @@ impl MessageBlock {
             return Ok(());
         }
         let mut next = seq.saturating_add(1);
-        while self.deleted.remove(next) {
-            next = next.saturating_add(1);
+        if self.deleted.contains(next) {
+            next = self.deleted.absent_from(next).unwrap_or(u64::MAX);
+            self.deleted.remove_below(next);
         }
         self.first = (next, 0);
         if let Some(at) = self.load_place(disk, next)? {

@@ -44,6 +44,8 @@ pub type SubjectId = u32;
 
 /// With fewer entries without messages than this, compacting is not worth it.
 const DEAD_MIN: usize = 4096;
+/// Names of entries without messages may take this many bytes, however few the others take.
+const DEAD_BYTES_MAX: usize = 16 << 20;
 /// A set with up to this many patterns is searched pattern by pattern. For a larger one, every
 /// subject is checked.
 const PATTERNS_MAX: usize = 16;
@@ -146,6 +148,8 @@ pub struct Subjects {
     entries: Entries,
     /// Number of entries with messages.
     live: usize,
+    /// The length of their names.
+    live_bytes: usize,
     order: RefCell<Order>,
     hasher: DefaultHashBuilder,
 }
@@ -215,7 +219,10 @@ impl Subjects {
             return;
         }
         let Some(id) = self.entries.push(name, state) else { return };
-        self.live += usize::from(state.messages > 0);
+        if state.messages > 0 {
+            self.live += 1;
+            self.live_bytes += name.len();
+        }
         self.table.insert_unique(table_hash(hash), Slot { hash, id }, Slot::table_hash);
     }
 
@@ -244,10 +251,11 @@ impl Subjects {
     /// Decrements a subject's message count and returns the new count. The caller updates the first
     /// and last position.
     pub fn remove(&mut self, id: SubjectId) -> u64 {
-        let state = &mut self.entries.list[id as usize].state;
-        if state.messages == 1 {
+        if self.state(id).messages == 1 {
             self.live -= 1;
+            self.live_bytes -= self.entries.name(id).len();
         }
+        let state = &mut self.entries.list[id as usize].state;
         state.messages = state.messages.saturating_sub(1);
         state.messages
     }
@@ -257,11 +265,18 @@ impl Subjects {
         *self = Self { hasher: self.hasher.clone(), ..Self::default() };
     }
 
-    /// Removes the entries without messages if there are many and they outnumber the others.
+    /// Whether the names of entries without messages take too much memory to wait. No limit of a
+    /// stream or an account counts them.
+    pub fn is_bloated(&self) -> bool {
+        self.entries.arena.len().saturating_sub(self.live_bytes)
+            > self.live_bytes.max(DEAD_BYTES_MAX)
+    }
+
+    /// Removes the entries without messages if there are many and they outweigh the others.
     /// Returns whether ids have changed.
     pub fn maintain(&mut self) -> bool {
         let dead = self.entries.len() - self.live;
-        let worth = dead > self.live.max(DEAD_MIN);
+        let worth = dead > self.live.max(DEAD_MIN) || self.is_bloated();
         if worth {
             self.compact();
         }
@@ -341,7 +356,10 @@ impl Subjects {
             }
         };
         let state = &mut self.entries.list[id as usize].state;
-        self.live += usize::from(state.messages == 0);
+        if state.messages == 0 {
+            self.live += 1;
+            self.live_bytes += subject.len();
+        }
         state.messages += 1;
         Some((id, state))
     }

@@ -253,3 +253,16 @@ proptest! {
         prop_assert_eq!(groups.len(), count);
     }
 }
+
+#[test]
+fn long_names_without_messages_go_although_they_are_few() {
+    let mut subjects = Subjects::default();
+    (0..10_000).for_each(|n| _ = subjects.add(format!("k.{n}").as_bytes(), 1, 1));
+    let long = "x".repeat(4000);
+    for n in 0..5000 {
+        let id = subjects.add(format!("{n}.{long}").as_bytes(), 1, 1).unwrap();
+        subjects.remove(id);
+    }
+    assert!(subjects.is_bloated() && subjects.maintain());
+    assert!(!subjects.is_bloated() && subjects.memory() < 4 << 20);
+}
