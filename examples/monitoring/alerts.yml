@@ -123,7 +123,7 @@ groups:
           summary: "{{ $labels.peer }} is behind or silent in {{ $labels.group }} {{ $labels.stream }}"
           description: Check that server's routes and disk. One more failure may cost the quorum.
       - alert: NatsConsumerWithoutLeader
-        expr: max by (job, account, stream, consumer) (nats_consumer_leader) == 0
+        expr: max by (job, account, stream, consumer) (nats_consumer_has_leader) == 0
         for: 2m
         labels: { severity: critical }
         annotations:

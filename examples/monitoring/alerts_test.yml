@@ -181,9 +181,11 @@ tests:
   - name: a consumer that no server leads
     interval: 1m
     input_series:
-      - { series: 'nats_consumer_leader{instance="n1",consumer="bad"}', values: 0x30 }
-      - { series: 'nats_consumer_leader{instance="n1",consumer="good"}', values: 0x30 }
-      - { series: 'nats_consumer_leader{instance="n2",consumer="good"}', values: 1x30 }
+      - { series: 'nats_consumer_has_leader{instance="n1",consumer="bad"}', values: 0x30 }
+      - { series: 'nats_consumer_has_leader{instance="n1",consumer="good"}', values: 0x30 }
+      - { series: 'nats_consumer_has_leader{instance="n2",consumer="good"}', values: 1x30 }
+      - { series: 'nats_consumer_has_leader{instance="n1",consumer="led elsewhere"}', values: 1x30 }
+      - { series: 'nats_consumer_leader{instance="n1",consumer="led elsewhere"}', values: 0x30 }
     promql_expr_test:
       - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
         eval_time: 20m

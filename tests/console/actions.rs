@@ -30,8 +30,11 @@ fn streams_are_created_changed_and_deleted() {
     tab.prepare("Create", &[("name", "S"), ("subjects", "s.>"), ("max_age", "soon")]);
     tab.see(".request", "“soon” is not a duration");
     tab.fill("max_age", "365d");
+    tab.fill("subjects", "s.a, s.b");
+    tab.see(".request", "The comma would be part of “s.a,”");
+    tab.fill("subjects", "s.>");
     tab.fill("num_replicas", "3");
-    tab.fill("others", r#"{"metadata": {"team": "x"}}"#);
+    tab.fill("others", r#"{"metadata": {"team": "x"}, "description": "two\nlines "}"#);
     tab.see(".request", "$JS.API.STREAM.CREATE.S");
     tab.confirm("Create");
     tab.see("h1", "S");
@@ -47,15 +50,21 @@ fn streams_are_created_changed_and_deleted() {
     assert_eq!(config["max_age"], 365 * 86_400_000_000_000_u64);
     assert_eq!((&config["max_bytes"], &config["num_replicas"]), (&json!(1_572_864), &json!(3)));
     assert_eq!(config["metadata"]["team"], "x");
+    assert_eq!(config["description"], "two\nlines ");
 
     ["s.a", "s.a", "s.b"].iter().for_each(|subject| store(client, subject, "", "x"));
     tab.prepare("Purge", &[("filter", "s.a"), ("confirm", "wrong")]);
     tab.until("document.querySelector('dialog button.danger').disabled");
     tab.fill("confirm", "S");
     tab.confirm("Purge");
+    tab.see(".toast", "Purged 2 messages from S");
     assert_eq!(info(client, "STREAM.INFO.S")["state"]["messages"], 1);
 
     move_leader(&mut scene, "Step down", |scene| leader_at(scene, ""));
+    // Without a login the page has only the view of n1, a follower, which does not list itself.
+    scene.tab.click("Log out");
+    scene.tab.see("dd .badge.plain", "n1");
+    scene.tab.log_in("a");
     scene.tab.act("Delete", &[("confirm", "S")]);
     assert_eq!(info(&mut scene.client, "STREAM.NAMES")["total"], 0);
     scene.tab.see(".blank", "No streams yet");
@@ -71,7 +80,8 @@ fn consumers_are_steered_and_their_letters_sent_again() {
     store(client, "s.second", "", "fine");
     tab.go("consumers/A/S/c?tab=dead-letters");
     tab.see(".blank", "No dead letters");
-    tab.act("Keep them", &[]);
+    tab.act("Keep them", &[("max_bytes", "1 MiB")]);
+    assert_eq!(info(client, "STREAM.INFO.DEAD_LETTERS")["config"]["max_bytes"], 1 << 20);
     pull(client, "S.c", "+TERM unreadable");
     tab.see("td", "Terminated: unreadable");
     tab.act("Send again", &[]);
@@ -170,10 +180,13 @@ fn messages_are_published_requested_and_traced() {
         far.drain(sid).pop()
     });
 
+    add_stream(client, "FULL", json!({"max_msgs": 1, "discard": "new"}));
+    store(client, "full.a", "", "x");
     tab.go("live?tab=trace");
     for (subject, seen) in [
         ("help", "to client far, subscribed to help"),
         ("s.a", "S would store it"),
+        ("full.a", "FULL would refuse it: maximum messages exceeded"),
         ("lost", "No stream takes lost, and 0 subscribers"),
     ] {
         tab.fill("subject", subject);

@@ -18,6 +18,12 @@ fn the_leader_of_a_consumer_has_its_backlog() {
     let mut all: Vec<_> = servers.iter().map(read).collect();
     all.sort_by(|a, b| a[0].total_cmp(&b[0]));
     assert_eq!(all, [[0.0, 0.0], [0.0, 0.0], [1.0, 70.0]]);
+    eventually("all know the leader", || {
+        let knows = |server| {
+            Scrape::of(server, "consumers=true").one("nats_consumer_has_leader", consumer) == 1.0
+        };
+        servers.iter().all(knows).then_some(())
+    });
 }
 
 #[test]
@@ -45,8 +51,9 @@ fn a_lost_server_shows_in_routes_and_raft() {
     });
     servers[1].stop();
     eventually("no group has a leader", || {
-        let scrape = Scrape::of(&servers[0], "");
-        let all_lack = scrape.one("nats_raft_leaderless_groups", "") == 3.0;
+        let scrape = Scrape::of(&servers[0], "consumers=true");
+        let all_lack = scrape.one("nats_raft_leaderless_groups", "") == 3.0
+            && scrape.one("nats_consumer_has_leader", "") == 0.0;
         (all_lack && scrape.all("nats_raft_has_leader", "") == [0.0, 0.0]).then_some(())
     });
 }

@@ -109,8 +109,14 @@ fn consumers(streams: &Rows<&StreamFigures>, now_ns: i64, text: &mut Text) {
     let mut rows = Rows::new();
     for (labels, stream) in streams {
         let all = stream.consumers.iter();
-        rows.extend(all.map(|(it, figures)| (labels.with(&[("consumer", &it.name)]), figures)));
+        rows.extend(all.map(|one| (labels.with(&[("consumer", &one.0.name)]), one)));
     }
+    let help = "1 if this server knows the consumer's leader.";
+    text.table(&rows).gauge("nats_consumer_has_leader", help, |(consumer, figures)| {
+        let group = || consumer.replica()?.group();
+        figures.leads || group().is_some_and(|group| group.leader().is_some())
+    });
+    let rows: Rows<_> = rows.into_iter().map(|(labels, (_, figures))| (labels, figures)).collect();
     let mut t = text.table(&rows);
     t.gauge("nats_consumer_leader", "1 if this server leads the consumer.", |c| c.leads);
     let help = "Messages that a consumer has yet to deliver; 0 unless this server leads it.";

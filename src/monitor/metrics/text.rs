@@ -99,7 +99,7 @@ pub fn shortened(value: &str) -> &str {
 pub type Rows<T> = Vec<(Labels, T)>;
 
 /// A document. It holds the names, labels and values once each, and puts them together when it is
-/// sent: as text, the labels of a consumer come up to 19 times.
+/// sent: as text, the labels of a consumer come about 20 times.
 #[derive(Debug, Default)]
 pub struct Text {
     blocks: VecDeque<Block>,

@@ -110,7 +110,8 @@ interface Action {
   request(values: Doc): Outgoing;
   /** Replaces sending the request to an API. What it returns stays in the dialog. */
   send?(request: Outgoing, values: Doc): Promise<Node | void>;
-  done: string;
+  /** What has happened, perhaps from the API's answer. */
+  done: string | ((answer: Doc) => string);
   /** The path of the screen to open afterwards. */
   next?(values: Doc): string[];
 }

@@ -116,6 +116,9 @@ function* assetsIn(session, answers, infosOf) {
         if (leader && leader !== server) {
           const silent = session.servers.get(leader)?.state === 'silent';
           asset.source = silent ? 'leaderless' : 'follower';
+          // A follower lists only the others.
+          const others = (info.cluster.replicas ?? []).filter((/** @type {Doc} */ peer) => peer.name !== server);
+          info.cluster.replicas = [{ name: server }, ...others];
         }
         yield asset;
       }

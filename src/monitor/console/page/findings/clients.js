@@ -16,12 +16,13 @@ const REASONS = [
   [/Maximum/, 'Raise that limit, or make the client keep to it.'],
   [/Stale/, 'It did not answer pings. Check the network, and whether its process hangs.'],
   [/TLS/, 'Check its certificate, and that it trusts the server’s.'],
+  [/^mqtt .*(Parse|Protocol|Violation)/, 'The server’s log says which of its packets was refused, and why.'],
   [/Parse|Protocol|Violation|Port/, 'Check that it is a NATS client, and on the right port.'],
   [/Duplicate Client/, 'Give each MQTT client an id of its own.'],
 ];
 
-/** What to do about a close reason; nothing for an ordinary one. @param {string} reason */
-export const adviceFor = (reason) => REASONS.find(([pattern]) => pattern.test(reason))?.[1];
+/** What to do about a close reason; nothing for an ordinary one. @param {Doc} connection */
+export const adviceFor = ({ type, reason }) => REASONS.find(([pattern]) => pattern.test(`${type} ${reason}`))?.[1];
 
 /** @param {Connection} connection */
 export const connectionPath = ({ server, cid }) => ['connections', server, String(cid)];
@@ -45,12 +46,12 @@ export function floodFindings(open) {
 
 /** @param {Connection[]} closed @param {number} now @returns {Finding[]} */
 export function dropFindings(closed, now) {
-  const recent = closed.filter(({ stop, reason }) => now - Date.parse(stop) < NEWS && adviceFor(reason))
+  const recent = closed.filter((one) => now - Date.parse(one.stop) < NEWS && adviceFor(one))
     .sort((a, b) => Date.parse(b.stop) - Date.parse(a.stop));
   return [...Map.groupBy(recent, ({ reason }) => reason)].map(([reason, [last, ...others]]) => ({
     ...finding('dropped', 'warning', ['connections'],
       `Client ${nameOf(last)} was dropped ${duration(now - Date.parse(last.stop))} ago${
-        others.length ? `, after ${count(others.length, 'other')}` : ''}: ${reason}.`, adviceFor(reason) ?? ''),
+        others.length ? `, after ${count(others.length, 'other')}` : ''}: ${reason}.`, adviceFor(last) ?? ''),
     params: { tab: 'closed', q: reason },
   }));
 }

@@ -15,7 +15,7 @@ export function permits(lists, subject) {
   /** @type {{allow?: string[], deny?: string[]}} */
   const { allow, deny } = lists ?? {};
   // A wildcard in `subject` stands for a name that is not chosen yet. Only a wildcard denies them all.
-  const denied = deny?.some((filter) => overlap(filter, subject.replaceAll('*', ' ')));
+  const denied = deny?.some((filter) => overlap(filter, subject.replace(/[*>]/g, ' ')));
   return !denied && (!allow?.length || allow.some((filter) => overlap(filter, subject)));
 }
 

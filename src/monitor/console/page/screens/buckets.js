@@ -7,10 +7,10 @@ import { actionButton } from '../ui/dialog.js';
 import { h } from '../ui/dom.js';
 import { bytes, count, number, parseWhole } from '../ui/format.js';
 import { table } from '../ui/table.js';
-import { badge, blank, heading, link, locked, replicas } from '../ui/widgets.js';
+import { badge, heading, link, locked, replicas } from '../ui/widgets.js';
 import { keys, putKey } from './keys.js';
 import { objects, putObject } from './objects.js';
-import { accountColumn, choice, REPLICAS, scopeOf, stateColumn } from './streams.js';
+import { accountColumn, choice, noneYet, REPLICAS, scopeOf, stateColumn } from './streams.js';
 
 /** @type {Record<string, string>} */
 const KINDS = { KV: 'Key-value', OBJ: 'Objects' };
@@ -25,7 +25,7 @@ export async function buckets(view) {
   const list = await table(view, {
     rows,
     search: ({ name, account }) => [name, account],
-    empty: blank('buckets', 'No buckets yet', 'A bucket holds keys with their history, or files.'),
+    empty: noneYet(view.session, all.accounts, 'buckets', 'A bucket holds keys with their history, or files.'),
     columns: [
       { title: 'Bucket', sort: ({ name }) => partsOf(name)[1], cell: ({ account, name }) => link(['buckets', account, name], partsOf(name)[1]) },
       ...accountColumn(view.session, all.accounts),

@@ -7,7 +7,7 @@ import { token } from '../nats/subjects.js';
 import { chart } from '../ui/chart.js';
 import { actionButton } from '../ui/dialog.js';
 import { h } from '../ui/dom.js';
-import { ago, bytes, count, moment, NONE, number, rate, roundTrip } from '../ui/format.js';
+import { ago, bytes, count, homeName, moment, NONE, number, rate, roundTrip } from '../ui/format.js';
 import { table } from '../ui/table.js';
 import { badge, blank, card, code, columns, facts, heading, link, notice, ownFindings, tabs, tiles, twoLines } from '../ui/widgets.js';
 
@@ -22,7 +22,7 @@ const PROTOCOLS = { nats: 'NATS', websocket: 'WebSocket', mqtt: 'MQTT' };
 const protocol = ({ type, kind }) => (kind === 'Leafnode' ? 'Leaf node' : PROTOCOLS[type] ?? 'NATS');
 
 /** @param {Connection} row */
-const reasonBadge = ({ reason }) => badge(adviceFor(reason) ? 'warning' : 'plain', reason);
+const reasonBadge = (row) => badge(adviceFor(row) ? 'warning' : 'plain', row.reason);
 
 /** @type {Column<Connection>[]} */
 const SHARED = [
@@ -67,7 +67,7 @@ export async function connections(view) {
     note: rows.length < total && [`The filter searches these ${number(rows.length)} of ${number(total)}. `,
       h('a', { href: view.link({ limit: String(limit * 4) }) }, 'Load more')],
   });
-  const where = session.mode === 'monitor' ? ` on ${session.home.server_name}` : '';
+  const where = session.mode === 'monitor' ? ` on ${homeName(session.home)}` : '';
   return [heading('Connections', count(total, `${tab} connection`) + where), bar, h('section.card', list)];
 }
 
@@ -83,7 +83,7 @@ export async function connection(view) {
   const subjects = row.subscriptions_list ?? [];
   return [
     heading([nameOf(row), row.stop ? reasonBadge(row) : badge('good', 'Open')], `${protocol(row)} client on ${server}`, !row.stop && kick(view, row)),
-    row.stop ? adviceFor(row.reason) && notice('warning', adviceFor(row.reason)) : ownFindings(slowFindings([row])),
+    row.stop ? adviceFor(row) && notice('warning', adviceFor(row)) : ownFindings(slowFindings([row])),
     tiles([
       ['Messages in', number(row.in_msgs), bytes(row.in_bytes)], ['Messages out', number(row.out_msgs), bytes(row.out_bytes)],
       ['Pending', bytes(row.pending_bytes)], ['Round trip', roundTrip(row.rtt)],

@@ -8,7 +8,7 @@ import { streamPath } from '../findings/finding.js';
 import { filtersOf } from '../nats/subjects.js';
 import { chart } from '../ui/chart.js';
 import { actionButton, messageOf } from '../ui/dialog.js';
-import { ago, NONE, now, number, parsePeriod, parseWhole, period, rate, short } from '../ui/format.js';
+import { ago, count, NONE, now, number, parsePeriod, parseWhole, period, rate, short } from '../ui/format.js';
 import { messageView } from '../ui/message.js';
 import {
   badge, blank, card, code, columns, facts, heading, link, loading, locked, ownFindings, rawCard, replicas, tabs, tiles,
@@ -68,7 +68,10 @@ async function state(view, row) {
 async function oldest(view, { stream, info, source }) {
   const title = info.num_ack_pending || !info.num_pending ? 'Oldest unacknowledged message' : 'Next message';
   if (source !== 'leader') return undefined;
-  if (!info.num_ack_pending && !info.num_pending) return card(title, blank('good', 'All are acknowledged'));
+  if (!info.num_ack_pending && !info.num_pending) {
+    const spent = info.num_redelivered > 0 && `${count(info.num_redelivered, 'message')} ran out of deliveries. See the dead letters.`;
+    return card(title, blank(spent ? 'info' : 'good', 'Nothing is pending', spent));
+  }
   const obstacle = view.session.obstacle('account', `$JS.API.STREAM.MSG.GET.${stream}`);
   if (obstacle) return card(title, blank('lock', 'Not shown', obstacle));
   const seq = BigInt((info.num_ack_pending ? info.ack_floor : info.delivered).stream_seq) + 1n;
@@ -101,7 +104,7 @@ function actions(view, row) {
       about: 'It delivers nothing until the pause ends. The stream goes on storing.',
       fields: [{ name: 'time', label: 'For', value: '1h', hint: 'Such as 30s, 15m, 12h or 7d', required: true }],
       request: ({ time }) => request('PAUSE', { pause_until: new Date(now() + Number(parsePeriod(time)) / 1e6).toISOString() }),
-      done: `${name} is paused.`,
+      done: ({ paused }) => (paused ? `${name} is paused.` : `The pause of ${name} is over already.`),
     }),
     stepDownButton(view, row, 'CONSUMER.LEADER.STEPDOWN', [stream, name]),
     button('Reset', 'RESET', {

@@ -8,8 +8,8 @@ import { sparkline } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
 import { count, NONE, now, number, rate } from '../ui/format.js';
 import { table } from '../ui/table.js';
-import { badge, blank, heading, link, loading, twoLines } from '../ui/widgets.js';
-import { accountColumn, scopeOf } from './streams.js';
+import { badge, heading, link, loading, twoLines } from '../ui/widgets.js';
+import { accountColumn, noneYet, scopeOf } from './streams.js';
 
 /** Above this many consumers the whole list is read so rarely that a page's rows are asked for singly. */
 const MANY = 500;
@@ -63,7 +63,7 @@ export async function consumerTable(view, stream) {
     sort: 'Waiting',
     note: reading,
     search: (row) => [row.name, row.stream, row.account, state(row)[1], ...filtersOf(row.info.config)],
-    empty: reading ? loading(reading) : blank('consumers', 'No consumers yet', 'Clients create consumers to read streams.'),
+    empty: reading ? loading(reading) : noneYet(session, accounts, 'consumers', 'Clients create consumers to read streams.'),
     columns: [
       { title: 'Consumer', sort: ({ name }) => name, cell: (row) => twoLines(link(consumerPath(row), row.name), filtersOf(row.info.config).join(', ')) },
       ...(stream ? [] : [

@@ -84,7 +84,7 @@ function editKey(view, key, { subject, data }, latest) {
 
 /** @param {View} view @param {string} bucket */
 export function putKey(view, bucket) {
-  return actionButton(view, 'Put', ['account'], () => ({
+  return actionButton(view, 'Put', ['account', `$KV.${bucket}.>`], () => ({
     title: `Put a key into ${bucket}`,
     about: 'The value becomes the key’s newest revision.',
     fields: [{ name: 'key', label: 'Key', required: true }, { name: 'value', label: 'Value', type: 'textarea' }],

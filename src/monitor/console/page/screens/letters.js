@@ -7,7 +7,7 @@ import { streamPath } from '../findings/finding.js';
 import { overlap } from '../nats/subjects.js';
 import { actionButton } from '../ui/dialog.js';
 import { h } from '../ui/dom.js';
-import { ago, number } from '../ui/format.js';
+import { ago, number, parseBytes } from '../ui/format.js';
 import { table } from '../ui/table.js';
 import { badge, blank, link } from '../ui/widgets.js';
 import { REPLICAS } from './streams.js';
@@ -61,12 +61,12 @@ function sendAgain(view, stream, seq) {
 /** @param {View} view */
 function keep(view) {
   const name = 'DEAD_LETTERS';
-  const config = { name, subjects: ADVISORIES.map((prefix) => `${prefix}.>`), max_age: 14 * 864e11, max_bytes: 2 ** 26 };
+  const config = { name, subjects: ADVISORIES.map((prefix) => `${prefix}.>`), max_age: 14 * 864e11 };
   return actionButton(view, 'Keep them', ['account', `$JS.API.STREAM.CREATE.${name}`], () => ({
     title: 'Keep dead letters in a stream',
     about: 'It stores the advisories of all consumers of this account for 14 days. They name the messages, and do not hold them.',
-    fields: [REPLICAS],
-    request: ({ num_replicas }) => js('STREAM.CREATE', [name], { ...config, num_replicas: Number(num_replicas) }),
+    fields: [REPLICAS, { name: 'max_bytes', label: 'Max bytes', value: '16 MiB', required: true }],
+    request: ({ num_replicas, max_bytes }) => js('STREAM.CREATE', [name], { ...config, max_bytes: parseBytes(max_bytes), num_replicas: Number(num_replicas) }),
     done: `${name} keeps them from now on.`,
   }));
 }

@@ -8,7 +8,7 @@ import { checked } from '../nats/subjects.js';
 import { chart } from '../ui/chart.js';
 import { actionButton } from '../ui/dialog.js';
 import { h } from '../ui/dom.js';
-import { ago, bytes, moment, NONE, now, number, parseWhole, period, rate } from '../ui/format.js';
+import { ago, bytes, count, moment, NONE, now, number, parseWhole, period, rate } from '../ui/format.js';
 import { messageView, preview } from '../ui/message.js';
 import { grid, PAGE, pageLink, table } from '../ui/table.js';
 import {
@@ -141,7 +141,7 @@ function actions(view, row) {
       confirm: name,
       request: ({ filter, keep }) =>
         js('STREAM.PURGE', [name], { filter: filter ? checked(filter) : undefined, keep: keep ? parseWhole(keep) : undefined }),
-      done: `${name} is purged.`,
+      done: ({ purged }) => `Purged ${count(purged, 'message')} from ${name}.`,
     }), 'risky'),
     actionButton(view, 'Delete', ['account', `$JS.API.STREAM.DELETE.${name}`], () => ({
       title: `Delete ${name}`,

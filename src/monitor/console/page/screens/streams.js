@@ -21,6 +21,10 @@ export function scopeOf({ mode, home, servers }) {
   return ` in all accounts${silent.length ? `; those that are only on ${silent.join(' or ')} may be missing` : ''}`;
 }
 
+/** Says why a list is empty. @param {Session} session @param {Account[]} accounts @param {string} what @param {string} about */
+export const noneYet = ({ mode }, accounts, what, about) => (accounts.length || mode !== 'account' ? blank(what, `No ${what} yet`, about)
+  : blank(what, 'JetStream is off', 'It is not enabled for this server or for this account.'));
+
 /** The column of accounts, for those who see several. @param {Session} session @param {Account[]} accounts @returns {Column<Asset>[]} */
 export function accountColumn(session, accounts) {
   const names = new Map(accounts.map(({ id, name }) => [id, name]));
@@ -44,9 +48,7 @@ export async function streams(view) {
   const list = await table(view, {
     rows,
     search: ({ name, account, info }) => [name, account, intake(info.config)],
-    empty: accounts.length || session.mode !== 'account'
-      ? blank('streams', 'No streams yet', 'A stream stores the messages of its subjects.')
-      : blank('streams', 'JetStream is off', 'It is not enabled for this server or for this account.'),
+    empty: noneYet(session, accounts, 'streams', 'A stream stores the messages of its subjects.'),
     columns: [
       { title: 'Stream', sort: orderOf, cell: (row) => twoLines(link(streamPath(row), row.name), intake(row.info.config)) },
       ...accountColumn(session, accounts),
@@ -93,10 +95,14 @@ function fieldsOf(config) {
   ];
 }
 
-/** @param {string} name @param {Doc} values @returns {Doc} */
-function configOf(name, values) {
-  const settings = SETTINGS.map(([field, read]) => [field.name, read(values[field.name].trim())]);
-  return { name, ...Object.fromEntries(settings), ...parse(values.others.trim() || '{}') };
+/** A field that is as it was keeps its `old` value, which its text may not hold exactly. @param {string} name @param {Doc} values @param {Doc} old @returns {Doc} */
+function configOf(name, values, old = {}) {
+  const settings = SETTINGS.map(([{ name: key }, read, show]) =>
+    [key, key in old && values[key] === show(old[key]).replace(/[\r\n]/g, '') ? old[key] : read(values[key].trim())]);
+  const config = { name, ...Object.fromEntries(settings) };
+  const listed = config.subjects.slice(0, -1).find((/** @type {string} */ one) => one.endsWith(',') && !old.subjects?.includes(one));
+  if (listed) throw new Error(`Separate subjects by spaces alone. The comma would be part of “${listed}”.`);
+  return { ...config, ...parse(values.others.trim() || '{}') };
 }
 
 /** @param {View} view */
@@ -116,13 +122,16 @@ function create(view) {
 
 /** @param {View} view @param {string} name */
 export function edit(view, name) {
-  return actionButton(view, 'Edit', ['account', `$JS.API.STREAM.UPDATE.${name}`], async () => ({
-    title: `Edit ${name}`,
-    about: 'A lower limit removes messages at once.',
-    confirm: name,
+  return actionButton(view, 'Edit', ['account', `$JS.API.STREAM.UPDATE.${name}`], async () => {
     // What the screen shows may be seconds old, and would undo somebody's change.
-    fields: fieldsOf((await view.session.api(js('STREAM.INFO', [name]))).config),
-    request: (values) => js('STREAM.UPDATE', [name], configOf(name, values)),
-    done: 'The stream is updated.',
-  }));
+    const { config } = await view.session.api(js('STREAM.INFO', [name]));
+    return {
+      title: `Edit ${name}`,
+      about: 'A lower limit removes messages at once.',
+      confirm: name,
+      fields: fieldsOf(config),
+      request: (values) => js('STREAM.UPDATE', [name], configOf(name, values, config)),
+      done: 'The stream is updated.',
+    };
+  });
 }

@@ -45,7 +45,10 @@ function step({ type, kind, name, cid, acc, subj, sub, queue, to, from, stream, 
 
 /** @param {Doc[]} reports @param {string} subject */
 function verdict(reports, subject) {
-  const events = reports.flatMap((report) => report.events ?? []).filter(({ error }) => !error);
+  const all = reports.flatMap((report) => report.events ?? []);
+  const refusal = all.find(({ type, error }) => error && (type === 'js' || type === 'in'));
+  if (refusal) return notice('critical', `${refusal.stream ?? 'A server'} would refuse it: ${refusal.error}.`);
+  const events = all.filter(({ error }) => !error);
   const streams = [...new Set(events.filter(({ type }) => type === 'js').map(({ stream }) => stream))];
   const clients = events.filter(({ type, kind }) => type === 'eg' && ![ROUTE, GATEWAY, LEAF].includes(kind)).length;
   if (streams.length) return notice('good', `${streams.join(' and ')} would store it, and ${count(clients, 'subscriber')} would get it.`);
@@ -70,5 +73,6 @@ export async function trace(view) {
     reports.map(({ server, events = [] }) => [h('h3', server?.name), h('ol', events.map((/** @type {Doc} */ event) => {
       const [title, text] = step(event) ?? [`${event.type}`, ''];
       return h('li', badge(event.error ? 'critical' : 'plain', title), h('span', text, event.error && `: ${event.error}`));
-    }))])));
+    }))]),
+    view.session.home.mqtt?.port && h('p.muted', 'A trace does not show MQTT subscribers.')));
 }

@@ -81,8 +81,9 @@ export function openAction(view, verb, action) {
     confirm !== undefined && input({ name: 'confirm', label: `Type ${confirm} to confirm` }),
   ], button, async (values) => {
     const request = action.request(values);
-    const result = await (action.send ? action.send(request, values) : view.session.api(request).then(() => {}));
-    if (!result) toast('good', action.done);
+    const answer = action.send ? {} : await view.session.api(request);
+    const result = await action.send?.(request, values);
+    if (!result) toast('good', typeof action.done === 'string' ? action.done : action.done(answer));
     view.refresh();
     if (action.next) location.hash = href(action.next(values));
     return result;

@@ -22,7 +22,7 @@ function node(kind, { x, y }, name, detail) {
 
 /**
  * @param {Server[]} servers @param {string | undefined} leader The meta leader.
- * @param {{server: string, name: string}[]} gateways @param {{server: string, name: string}[]} leaves
+ * @param {{server: string, name: string}[]} gateways @param {{server: string, name: string, is_spoke?: boolean}[]} leaves
  */
 export function map(servers, leader, gateways, leaves) {
   const clusters = Map.groupBy(servers, ({ cluster }) => cluster);
@@ -52,6 +52,7 @@ export function map(servers, leader, gateways, leaves) {
     const [from, to] = pair.split(',').map((at) => boxes[Number(at)]).map((box) => box && box.x + box.width / 2);
     return h('path.gateway', { d: `M${from} 0C${from} -44 ${to} -44 ${to} 0` });
   });
+  /** @type {typeof leaves} */
   const shown = [...Map.groupBy(leaves, ({ server }) => server)].flatMap(([server, own]) => (own.length <= LEAVES_MAX ? own
     : [...own.slice(0, LEAVES_MAX - 1), { server, name: count(own.length - LEAVES_MAX + 1, 'more', 'more') }]))
     .sort((a, b) => spotOf(a.server).x - spotOf(b.server).x);
@@ -69,5 +70,5 @@ export function map(servers, leader, gateways, leaves) {
       node('unasked', { x: x + width / 2, y: height / 2 + 8 }, name, 'not asked')),
     servers.map((server) => h('a', { svg: true, href: href(['servers', server.name]) },
       node(server.state, spotOf(server.name), server.name, detail(server)))),
-    below.map((leaf) => node('up', leaf, leaf.name, 'leaf node'))));
+    below.map((leaf) => node('up', leaf, leaf.name, leaf.is_spoke ? 'hub' : 'leaf node'))));
 }
