@@ -112,6 +112,15 @@ groups:
         annotations:
           summary: "The Raft group {{ $labels.group }} {{ $labels.stream }} has no leader"
           description: It takes no changes until a majority of its servers is back.
+      - alert: NatsStreamLacksReplicas
+        expr: >
+          max by (job, account, stream) (nats_raft_members)
+          < max by (job, account, stream) (nats_stream_replicas)
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The stream {{ $labels.stream }} has only {{ $value }} replicas"
+          description: A server was evacuated or removed. Once one is free, scale the stream down and up again.
       - alert: NatsReplicaBehind
         expr: >
           max by (job, group, account, stream, peer) (

@@ -178,6 +178,18 @@ tests:
         exp_samples:
           - { labels: '{alertname="NatsReplicaBehind",peer="bad"}', value: 1 }
           - { labels: '{alertname="NatsReplicaBehind",peer="silent"}', value: 1 }
+  - name: a stream with fewer replicas than configured
+    interval: 1m
+    input_series:
+      - { series: 'nats_raft_members{group="a",stream="bad"}', values: 2x30 }
+      - { series: 'nats_stream_replicas{stream="bad"}', values: 3x30 }
+      - { series: 'nats_raft_members{group="b",stream="good"}', values: 3x30 }
+      - { series: 'nats_stream_replicas{stream="good"}', values: 3x30 }
+    promql_expr_test:
+      - expr: count without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="NatsStreamLacksReplicas",stream="bad"}', value: 1 }
   - name: a consumer that no server leads
     interval: 1m
     input_series:

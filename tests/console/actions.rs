@@ -240,14 +240,20 @@ fn the_system_account_operates_servers() {
     assert!(servers[1].log().contains("Reloaded server configuration"));
 
     add_stream(client, "S", json!({}));
+    add_stream(client, "ALL", json!({"num_replicas": 3}));
     let home = info(client, "STREAM.INFO.S")["cluster"]["leader"].as_str().unwrap().to_owned();
     tab.go(&format!("servers/{home}"));
-    tab.act("Evacuate", &[("confirm", &home)]);
+    tab.prepare("Evacuate", &[("confirm", &home)]);
+    tab.see("dialog", "loses this replica");
+    tab.confirm("Evacuate");
     eventually("the stream has moved", || {
         let name = home.as_str();
         let left = servers[name[1..].parse::<usize>().unwrap() - 1].get("/jsz")["streams"] == 0;
         (left && info(client, "STREAM.INFO.S")["cluster"]["leader"] != name).then_some(())
     });
+
+    tab.go("overview");
+    tab.see("[data-kind=few-replicas]", "Stream ALL has only 2 of its 3 replicas");
 
     tab.go("servers");
     move_leader(&mut scene, "Move the meta leader", |scene| {

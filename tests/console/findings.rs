@@ -159,7 +159,14 @@ fn findings_are_functions_of_documents() {
     let Some(mut tab) = Tab::start() else { return };
     let server = Server::start(JETSTREAM);
     let varz = server.get("/varz");
+    let (own, other) = (free_port(), free_port());
+    let server = Server::start(&format!(
+        "gateway {{ name: A, listen: 127.0.0.1:{own}, gateways: [\
+         {{name: A, url: 'nats://127.0.0.1:{own}'}}, {{name: B, url: 'nats://127.0.0.1:{other}'}}] }}"
+    ));
     tab.open(&server);
+    finds(&mut tab, "gateway", "Server n1 does not reach the cluster B");
+    assert!(!tab.text().contains("the cluster A"));
     let mut kinds = |second: &str, meta: &str| {
         tab.eval(&format!(
             "import('./findings/servers.js').then(({{serverFindings}}) => serverFindings(\
@@ -181,7 +188,7 @@ fn findings_are_functions_of_documents() {
     let mut kinds_after = |seconds: u32| {
         tab.eval(&format!(
             "import('./findings/groups.js').then(({{groupFindings}}) => groupFindings(\
-             {{source: 'leader', info: {{cluster: {{leader: 'n1', leader_since: '1970-01-01T00:00:00Z', \
+             {{source: 'leader', info: {{config: {{}}, cluster: {{leader: 'n1', leader_since: '1970-01-01T00:00:00Z', \
              replicas: [{{name: 'n2', current: false, active: 0, lag: 12}}]}}}}}}, \
              'S', [], {seconds} * 1000).map(({{kind}}) => kind))"
         ))

@@ -78,6 +78,7 @@ fn limit(max: i64) -> Option<i64> {
 fn streams(rows: &Rows<&StreamFigures>, text: &mut Text) {
     let mut t = text.table(rows);
     t.gauge("nats_stream_leader", "1 if this server leads the stream.", |s| s.leads);
+    t.gauge("nats_stream_replicas", "Its configured replicas.", |s| s.config.num_replicas);
     t.gauge("nats_stream_messages", "Messages in a stream.", |s| s.state.messages);
     t.gauge("nats_stream_bytes", "Bytes in a stream.", |s| s.state.bytes);
     t.gauge("nats_stream_first_sequence", "Sequence of its first message.", |s| s.state.first_seq);

@@ -10,7 +10,8 @@ const IDLE = 10_000;
 
 /** A short name for each reason, for lists. @type {Record<string, string>} */
 export const LABELS = {
-  'no-quorum': 'No leader', 'replica-behind': 'Replica behind', paused: 'Paused', filter: 'Filter matches nothing',
+  'no-quorum': 'No leader', 'replica-behind': 'Replica behind', 'few-replicas': 'Replica missing',
+  paused: 'Paused', filter: 'Filter matches nothing',
   'ack-limit': 'Ack limit reached', 'no-listener': 'Nobody listens', 'no-puller': 'Nobody pulls', redelivering: 'Redelivering',
 };
 

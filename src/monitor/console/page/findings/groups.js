@@ -33,6 +33,11 @@ export function groupFindings({ info, source }, title, path, now) {
   const found = replicas.filter((peer) => behind(peer, now - elected)).map((peer) =>
     finding('replica-behind', 'warning', path, `${title} has a replica on ${peer.name} that ${behind(peer, now - elected)}.`,
       `Check ${peer.name} before you stop another server, or the group may lose its quorum.`));
+  if (leader && replicas.length + 1 < info.config.num_replicas) {
+    const [has, wanted] = [replicas.length + 1, info.config.num_replicas];
+    found.push(finding('few-replicas', 'warning', path, `${title} has only ${has} of its ${wanted} replicas.`,
+      `A server was evacuated or removed. Once one is free, set the replicas to ${has}, and then to ${wanted} again.`));
+  }
   if (replicas.length && now - elected < NEWS && elected - Date.parse(info.created) > 10_000) {
     found.push(finding('elected', 'info', path, `${title} elected ${leader} as its leader ${duration(now - elected)} ago.`,
       'Elections without a restart or a request point to a slow disk or network.'));

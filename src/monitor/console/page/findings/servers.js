@@ -111,6 +111,18 @@ function versions(up) {
     'Finish the upgrade before you use features of the newest.')];
 }
 
+/** @param {Server[]} servers @param {{server: string, name: string}[]} connected Their outbound gateways. */
+export function gatewayFindings(servers, connected) {
+  return servers.filter(({ state }) => state === 'up').flatMap(({ name, varz }) => {
+    const reached = [varz?.gateway?.name, ...connected.filter(({ server }) => server === name).map((one) => one.name)];
+    /** @type {string[]} */
+    const configured = (varz?.gateway?.gateways ?? []).map((/** @type {Doc} */ gateway) => gateway.name);
+    return configured.filter((cluster) => !reached.includes(cluster)).map((cluster) =>
+      finding('gateway', 'critical', ['servers', name], `Server ${name} does not reach the cluster ${cluster}.`,
+        'Check that it runs, and the addresses, credentials and certificates of the gateway.'));
+  });
+}
+
 /** @param {{server: string, data: Doc}[]} answers Those to HEALTHZ. */
 export function healthFindings(answers) {
   return answers.filter(({ data }) => data.status !== 'ok').map(({ server, data }) =>

@@ -83,7 +83,9 @@ async function oldest(view, { stream, info, source }) {
     const found = await view.once(['oldest', seq], () =>
       Promise.all((filters.length ? filters : ['>']).map((next_by_subj) => stored(view.session, stream, { seq, next_by_subj }))));
     const [message] = found.filter((one) => one !== undefined).sort((a, b) => Number(a.seq - b.seq));
-    return card(title, message ? messageView(message) : blank('info', 'The stream no longer has it'), message && `stored ${ago(message.time)}`);
+    // A work queue keeps a message that is out of deliveries, and the ack floor stays below it.
+    const doubt = info.num_redelivered > 0 && info.config.max_deliver > 0 ? '; it may be a dead letter' : '';
+    return card(title, message ? messageView(message) : blank('info', 'The stream no longer has it'), message && `stored ${ago(message.time)}${doubt}`);
   } catch (error) {
     return card(title, blank('critical', 'This could not be loaded', messageOf(error)));
   }

@@ -7,7 +7,7 @@ import { history, metaGroup, recent, servers } from '../data/servers.js';
 import { rates } from '../data/trends.js';
 import { dropFindings, floodFindings, slowFindings } from '../findings/clients.js';
 import { bySeverity } from '../findings/finding.js';
-import { healthFindings, serverFindings } from '../findings/servers.js';
+import { gatewayFindings, healthFindings, serverFindings } from '../findings/servers.js';
 import { accountFindings, streamFindings } from '../findings/streams.js';
 import { trafficCharts } from '../ui/chart.js';
 import { messageOf } from '../ui/dialog.js';
@@ -15,6 +15,7 @@ import { h } from '../ui/dom.js';
 import { bytes, count, homeName, NONE, now, number, rate } from '../ui/format.js';
 import { badge, blank, card, columns, facts, findingList, heading, link, loading, meter, tiles } from '../ui/widgets.js';
 import { findingsByConsumer } from './consumers.js';
+import { links } from './servers.js';
 
 /** The screen is drawn without the checks that take longer. */
 const PATIENCE = 600;
@@ -24,6 +25,10 @@ const CHECKS = {
   async servers(session) {
     const all = await servers(session);
     return serverFindings(all, metaGroup(all), now());
+  },
+  async gateways(session) {
+    const having = (await servers(session)).filter(({ varz }) => varz?.gateway?.gateways);
+    return gatewayFindings(having, (await links(session, having)).gateways);
   },
   async health(session) {
     // A health check visits every stream and consumer.

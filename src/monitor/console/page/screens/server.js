@@ -76,7 +76,7 @@ async function linkTable(view, server) {
   return table(view, {
     rows,
     search: ({ name, type, account }) => [name, type, account],
-    empty: blank('servers', 'No links', 'This server has no routes, gateways or leaf nodes.'),
+    empty: blank('servers', 'No links', 'No route, gateway or leaf node is connected to this server.'),
     columns: [
       { title: 'To', sort: ({ name }) => name ?? '', cell: ({ name, type }) => (type === 'Route' ? link(['servers', name], name) : name) },
       { title: 'Kind', sort: ({ type }) => type, cell: ({ type }) => type },
@@ -102,7 +102,8 @@ function actions(view, { name, state, varz }, clustered) {
     })),
     clustered && actionButton(view, 'Evacuate', ['system', '$JS.API.SERVER.EVACUATE'], () => ({
       title: `Evacuate ${name}`,
-      about: 'Its streams and consumers move to other servers, where there are enough of them.',
+      about: 'Its streams and consumers move to other servers. A stream that no further server can take loses this replica, '
+        + 'such as one with three replicas in a cluster of three. The replica does not come back by itself.',
       confirm: name,
       request: () => js('SERVER.EVACUATE', [], { peer: name }),
       done: `The evacuation of ${name} has begun.`,

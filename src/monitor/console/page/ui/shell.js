@@ -32,7 +32,7 @@ export function drawShell(view, logOut) {
     tool('keys', 'Keys (?)', showKeys),
     session.mode === 'monitor'
       ? session.offersLogin ? h('button.primary', { onclick: view.app.logIn }, 'Log in') : badge('plain', 'Read only')
-      : [h('span.user', h('strong', user_name || user || 'Anonymous'), h('small', session.mode === 'system' ? 'System account' : account_name)),
+      : [h('span.user', h('strong', user_name || (user === '[REDACTED]' ? 'Token' : user) || 'Anonymous'), h('small', session.mode === 'system' ? 'System account' : account_name)),
         h('button', { onclick: logOut }, 'Log out')],
   ]);
 }
