@@ -10,7 +10,7 @@ usage: compare [options]             core NATS
        compare jetstream [options]   JetStream
        compare mesh [options]        routes, leaf nodes and WebSocket
        compare cluster [options]     JetStream on three servers
-       compare mqtt [options]        MQTT
+       compare mqtt [options]        MQTT, also beside Mosquitto if that is on the PATH
        compare store [options]       a filled and reopened stream (compare store --help)
 
   --ours PATH        our server            (target/release/nats-server)
@@ -51,6 +51,7 @@ pub struct Args {
     pub group: Group,
     pub ours: PathBuf,
     pub upstream: PathBuf,
+    pub mosquitto: Option<PathBuf>,
     pub scenarios: Vec<String>,
     pub rounds: usize,
     /// Length of the measured window of each run.
@@ -70,6 +71,7 @@ impl Default for Args {
             group: Group::Core,
             ours: "target/release/nats-server".into(),
             upstream: std::env::var_os("NATS_SERVER_UPSTREAM").unwrap_or_default().into(),
+            mosquitto: crate::mosquitto::find(),
             scenarios: Vec::new(),
             rounds: 7,
             seconds: 3.0,

@@ -19,7 +19,7 @@ pub fn connect(target: &Target, count: usize) -> Result<Vec<Conn>> {
 }
 
 /// Opens `count` connections by `one`, which is told their numbers.
-pub fn open(count: usize, one: impl Fn(usize) -> Result<Conn> + Sync) -> Result<Vec<Conn>> {
+pub fn open<C: Send>(count: usize, one: impl Fn(usize) -> Result<C> + Sync) -> Result<Vec<C>> {
     let (connectors, one) = (if count < 100 { 1 } else { CONNECTORS }, &one);
     thread::scope(|scope| {
         let threads: Vec<_> = (0..connectors)
@@ -29,7 +29,7 @@ pub fn open(count: usize, one: impl Fn(usize) -> Result<Conn> + Sync) -> Result<
             .collect();
         let mut conns = Vec::with_capacity(count);
         for thread in threads {
-            let some: Vec<Conn> = thread.join().map_err(|_| "a connector panicked")??;
+            let some: Vec<C> = thread.join().map_err(|_| "a connector panicked")??;
             conns.extend(some);
         }
         Ok(conns)

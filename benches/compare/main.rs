@@ -20,6 +20,7 @@ mod gauge;
 mod jetstream;
 mod markdown;
 mod measure;
+mod mosquitto;
 mod mqtt;
 mod publish;
 mod report;
@@ -36,7 +37,6 @@ use std::process::ExitCode;
 
 use args::{Args, Command};
 use report::Report;
-use sample::Lane;
 use scenario::Scenario;
 
 /// What every fallible step of the tool returns; the text is for the person who runs it.
@@ -120,14 +120,4 @@ fn rounds(args: &Args, scenario: &Scenario, report: &mut Report) -> Result<()> {
     }
     report.print_rows(scenario);
     Ok(())
-}
-
-impl Args {
-    /// The binary a lane runs.
-    fn binary(&self, lane: Lane) -> &std::path::Path {
-        match lane {
-            Lane::Ours | Lane::OursPlain => &self.ours,
-            Lane::Upstream | Lane::Control => &self.upstream,
-        }
-    }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::Result;
 use crate::report::{METRICS, Report};
-use crate::sample::Lane;
+use crate::sample::{Comparison, FURTHER, Lane};
 
 const PREFACE: &str = "\
 # Performance
@@ -33,16 +33,10 @@ pub fn write(report: &Report, path: &Path) -> Result<()> {
     text += &ratios(report, Lane::Ours, Lane::Upstream);
     text += "\n## Figures\n\n";
     text += &figures(report);
-    let compared = |lane, to| {
-        report.rows.iter().any(|row| report.ratio(row.name, lane, to, &METRICS[0]).is_some())
-    };
-    if compared(Lane::Ours, Lane::OursPlain) {
-        text += "\n## With features configured, to ours without\n\n";
-        text += &ratios(report, Lane::Ours, Lane::OursPlain);
-    }
-    if compared(Lane::Control, Lane::Upstream) {
-        text += "\n## Noise: upstream to itself, in the same rounds\n\n";
-        text += &ratios(report, Lane::Control, Lane::Upstream);
+    for Comparison { lane, to, heading, .. } in FURTHER {
+        if report.rows.iter().any(|row| report.ratio(row.name, lane, to, &METRICS[0]).is_some()) {
+            let _ = write!(text, "\n## {heading}\n\n{}", ratios(report, lane, to));
+        }
     }
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder).map_err(|e| format!("{}: {e}", folder.display()))?;

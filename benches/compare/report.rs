@@ -6,10 +6,10 @@ use std::path::Path;
 use serde::Serialize;
 
 use crate::Result;
-use crate::args::Args;
-use crate::sample::{Lane, Sample};
+use crate::args::{Args, Group};
+use crate::sample::{Comparison, FURTHER, Lane, Sample};
 use crate::scenario::Scenario;
-use crate::server;
+use crate::{mosquitto, server};
 
 /// A quantity of a sample that is compared.
 pub struct Metric {
@@ -73,7 +73,7 @@ impl<'a> Report<'a> {
         let kernel = read("/proc/sys/kernel/osrelease");
         let kernel = kernel.split(['-', '\n']).next().unwrap_or("?").to_owned();
         let rounds = format!("{} of {} s each, after 0.5 s of warm-up", args.rounds, args.seconds);
-        let conditions = vec![
+        let mut conditions = vec![
             ("ours", server::version(&args.ours)?),
             ("upstream", server::version(&args.upstream)?),
             ("processor", format!("{model}, {cores} cores, shared by server and generator")),
@@ -82,6 +82,11 @@ impl<'a> Report<'a> {
             ("open files allowed", open_files.to_string()),
             ("rounds", rounds),
         ];
+        if matches!(args.group, Group::Mqtt) {
+            let version = args.mosquitto.as_deref().map(mosquitto::version).transpose()?;
+            let skipped = || "skipped, since no `mosquitto` is on the PATH".to_owned();
+            conditions.insert(2, ("Mosquitto", version.unwrap_or_else(skipped)));
+        }
         Ok(Report { args, entries: Vec::new(), rows: Vec::new(), conditions })
     }
 
@@ -132,22 +137,17 @@ impl<'a> Report<'a> {
             println!("{}", head());
         }
         for name in scenario.rows() {
-            println!("{}", self.line(name, Lane::Ours, Lane::Upstream));
-            for (lane, to) in [(Lane::Control, Lane::Upstream), (Lane::Ours, Lane::OursPlain)] {
+            println!("{}", self.line(name, name, Lane::Ours, Lane::Upstream));
+            for Comparison { lane, to, label, .. } in FURTHER {
                 if self.ratio(name, lane, to, &METRICS[0]).is_some() {
-                    println!("{}", self.line(name, lane, to));
+                    println!("{}", self.line(label, name, lane, to));
                 }
             }
             self.rows.push(Row { name, title: scenario.title, core: scenario.core });
         }
     }
 
-    fn line(&self, row: &str, lane: Lane, to: Lane) -> String {
-        let label = match (lane, to) {
-            (Lane::Control, _) => "  A=A",
-            (_, Lane::OursPlain) => "  to plain",
-            _ => row,
-        };
+    fn line(&self, label: &str, row: &str, lane: Lane, to: Lane) -> String {
         let mut line = format!("{label:<18}");
         for at in [0, 3] {
             for lane in [lane, to] {

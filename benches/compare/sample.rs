@@ -12,7 +12,48 @@ pub enum Lane {
     Control,
     /// Ours without the features that the scenario configures.
     OursPlain,
+    /// Ours with clients of MQTT 5. In all other lanes they speak 3.1.1.
+    OursMqtt5,
+    Mosquitto,
 }
+
+/// Two lanes whose ratios are shown where both have run.
+pub struct Comparison {
+    pub lane: Lane,
+    pub to: Lane,
+    /// Of its lines in the table.
+    pub label: &'static str,
+    /// Of its section in the page.
+    pub heading: &'static str,
+}
+
+/// All but that of ours to upstream.
+pub const FURTHER: [Comparison; 4] = [
+    Comparison {
+        lane: Lane::Ours,
+        to: Lane::OursPlain,
+        label: "  to plain",
+        heading: "With features configured, to ours without",
+    },
+    Comparison {
+        lane: Lane::Ours,
+        to: Lane::Mosquitto,
+        label: "  to Mosquitto",
+        heading: "Ratios to Mosquitto",
+    },
+    Comparison {
+        lane: Lane::OursMqtt5,
+        to: Lane::Ours,
+        label: "  5 to 3.1.1",
+        heading: "Ours with MQTT 5, to ours with 3.1.1",
+    },
+    Comparison {
+        lane: Lane::Control,
+        to: Lane::Upstream,
+        label: "  A=A",
+        heading: "Noise: upstream to itself, in the same rounds",
+    },
+];
 
 impl Lane {
     pub fn name(self) -> &'static str {
@@ -21,6 +62,8 @@ impl Lane {
             Lane::Upstream => "upstream",
             Lane::Control => "control",
             Lane::OursPlain => "ours-plain",
+            Lane::OursMqtt5 => "ours-mqtt5",
+            Lane::Mosquitto => "mosquitto",
         }
     }
 }

@@ -40,25 +40,27 @@ pub enum Load {
         count: usize,
     },
     JetStream(jetstream::Load),
-    Mqtt {
-        qos: u8,
-    },
-    IdleMqtt {
-        clients: usize,
-    },
+    Mqtt(mqtt::Load),
 }
 
 impl Scenario {
     /// The servers that alternate in a round.
     pub fn lanes(&self, args: &Args) -> Vec<Lane> {
-        let mut lanes = vec![Lane::Ours, Lane::Upstream];
+        let mut lanes = vec![Lane::Ours];
+        if self.settings != Settings::MqttDefaults {
+            lanes.push(Lane::Upstream);
+        }
+        if matches!(self.load, Load::Mqtt(_)) {
+            lanes.push(Lane::OursMqtt5);
+            lanes.extend(args.mosquitto.is_some().then_some(Lane::Mosquitto));
+        }
         if matches!(
             self.settings,
             Settings::Permissions | Settings::Mappings | Settings::Users | Settings::Imports
         ) {
             lanes.push(Lane::OursPlain);
         }
-        if args.control {
+        if args.control && lanes.contains(&Lane::Upstream) {
             lanes.push(Lane::Control);
         }
         lanes
@@ -76,13 +78,25 @@ impl Scenario {
     /// Runs the load once, against a fresh server.
     pub fn run(&self, args: &Args, lane: Lane) -> Result<Vec<Sample>> {
         let settings = if lane == Lane::OursPlain { Settings::Plain } else { self.settings };
-        let mut server = Server::start(args.binary(lane), &args.upstream, settings)?;
+        let mut server = match (lane, &args.mosquitto) {
+            (Lane::Mosquitto, Some(binary)) => Server::mosquitto(binary),
+            (Lane::Upstream | Lane::Control, _) => {
+                Server::start(&args.upstream, &args.upstream, settings)
+            }
+            _ => Server::start(&args.ours, &args.upstream, settings),
+        }?;
         let load =
             if lane == Lane::OursPlain { self.load.unconfigured() } else { self.load.clone() };
-        self.drive(args, &mut server, &load).map_err(|why| format!("{why}\n{}", server.log()))
+        self.drive(args, &mut server, lane, &load).map_err(|why| format!("{why}\n{}", server.log()))
     }
 
-    fn drive(&self, args: &Args, server: &mut Server, load: &Load) -> Result<Vec<Sample>> {
+    fn drive(
+        &self,
+        args: &Args,
+        server: &mut Server,
+        lane: Lane,
+        load: &Load,
+    ) -> Result<Vec<Sample>> {
         match load {
             Load::Flow(plan) => {
                 let flow = Flow::start(server, plan)?;
@@ -106,8 +120,7 @@ impl Scenario {
             Load::Idle { connections } => crowd::idle(server, self.name, *connections),
             Load::Subscriptions { rows, count } => crowd::subscriptions(server, *rows, *count),
             Load::JetStream(load) => load.run(args, server, self.name),
-            Load::Mqtt { qos } => Ok(vec![mqtt::flow(args, server, self.name, *qos)?]),
-            Load::IdleMqtt { clients } => Ok(vec![mqtt::idle(server, self.name, *clients)?]),
+            Load::Mqtt(load) => Ok(vec![load.run(args, server, lane, self.name)?]),
         }
     }
 
@@ -154,7 +167,7 @@ pub fn all(group: Group) -> Vec<Scenario> {
         Group::JetStream => jetstream::scenarios(),
         Group::Mesh => mesh(),
         Group::Cluster => jetstream::cluster::scenarios(),
-        Group::Mqtt => devices(),
+        Group::Mqtt => mqtt::scenarios(),
     }
 }
 
@@ -173,15 +186,6 @@ fn mesh() -> Vec<Scenario> {
         apart("leaf-1x1", "1x1 from a leaf node to its hub, 128 B", Settings::Leaf, fan(1)),
         apart("websocket-fan-10", "fan-out 10 over WebSocket, 128 B", Settings::Websocket, fan(10)),
         apart("route-subs", "100,000 subscriptions reach a peer", Settings::Route, subscriptions),
-    ]
-}
-
-fn devices() -> Vec<Scenario> {
-    let idle = Load::IdleMqtt { clients: 20_000 };
-    vec![
-        apart("qos-0", "1x1 at QoS 0, 128 B", Settings::Mqtt, Load::Mqtt { qos: 0 }),
-        apart("qos-1", "1x1 at QoS 1, 128 B", Settings::Mqtt, Load::Mqtt { qos: 1 }),
-        apart("idle", "20,000 idle clients with a QoS 1 subscription each", Settings::Mqtt, idle),
     ]
 }
 

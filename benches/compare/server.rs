@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
 use tempfile::TempDir;
 
-use crate::Result;
 use crate::conn::Target;
 use crate::settings::{Ports, Settings};
+use crate::{Result, mosquitto};
 
 /// The server of a run, or several that are connected and measured together.
 pub struct Server {
@@ -51,6 +51,19 @@ impl Server {
         Ok(Server { nodes, target: targets.swap_remove(0), far })
     }
 
+    /// Starts Mosquitto on a free port of 127.0.0.1 and waits until it listens.
+    pub fn mosquitto(binary: &Path) -> Result<Server> {
+        let folder = TempDir::with_prefix("compare-").map_err(|e| e.to_string())?;
+        let (file, address) = (folder.path().join("mosquitto.conf"), free_address()?);
+        std::fs::write(&file, mosquitto::configuration(address)).map_err(|e| e.to_string())?;
+        let arguments = vec!["-c".into(), file.into()];
+        let child = spawn(binary, &arguments, folder.path())?;
+        let mut node = Node { child, binary: binary.into(), arguments, folder };
+        node.await_listener(address)?;
+        let target = Target::plain(address);
+        Ok(Server { nodes: vec![node], far: target.clone(), target })
+    }
+
     /// Ends the first process by a signal, starts another one in its place, and waits until that
     /// serves; the moment at which it was started.
     pub fn restart(&mut self, signal: Signal) -> Result<Instant> {
@@ -84,15 +97,20 @@ struct Node {
 
 impl Node {
     fn await_ready(&mut self, target: &Target) -> Result<()> {
+        self.await_listener(target.address)?;
+        target.connect().map(drop).map_err(|e| format!("{e}\n{}", self.log()))
+    }
+
+    fn await_listener(&mut self, address: SocketAddr) -> Result<()> {
         let deadline = Instant::now() + Duration::from_secs(300);
-        while TcpStream::connect(target.address).is_err() {
+        while TcpStream::connect(address).is_err() {
             let ended = self.child.try_wait().map_err(|e| e.to_string())?;
             if ended.is_some() || Instant::now() > deadline {
                 return Err(format!("the server does not start:\n{}", self.log()));
             }
             sleep(Duration::from_millis(2));
         }
-        target.connect().map(drop).map_err(|e| format!("{e}\n{}", self.log()))
+        Ok(())
     }
 
     fn log(&self) -> String {

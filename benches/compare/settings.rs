@@ -34,6 +34,8 @@ pub enum Settings {
     Leaf,
     Websocket,
     Mqtt,
+    /// MQTT with the default limits, under which upstream has only 1,000 subscriptions with QoS 1.
+    MqttDefaults,
     /// Three servers with JetStream; those that `upstream` lists are upstream's in every lane.
     Cluster {
         sync_interval: &'static str,
@@ -69,7 +71,7 @@ impl Settings {
     pub fn far(self, last: &Target, ports: &Ports) -> Target {
         match self {
             Settings::Imports => Target { login: Some(login(2)), ..last.clone() },
-            Settings::Mqtt => Target::plain(ports.other),
+            Settings::Mqtt | Settings::MqttDefaults => Target::plain(ports.other),
             _ => last.clone(),
         }
     }
@@ -114,9 +116,9 @@ impl Settings {
                 (target.address, target.websocket) = (other, true);
                 format!("websocket {{ listen: '{other}', no_tls: true }}\n")
             }
-            Settings::Mqtt => {
-                format!("server_name: mqtt\nmqtt {{ listen: '{other}' }}\n")
-                    + &jetstream(folder, "2m")
+            Settings::Mqtt => mqtt(other) + &jetstream(folder, "2m"),
+            Settings::MqttDefaults => {
+                format!("{}jetstream {{ store_dir: {:?} }}\n", mqtt(other), folder.join("store"))
             }
             Settings::Cluster { sync_interval, .. } => {
                 cluster(ports, node) + &jetstream(folder, sync_interval)
@@ -146,6 +148,10 @@ fn cluster(ports: &[Ports], node: usize) -> String {
     let routes: Vec<String> = ports.iter().map(|p| format!("'nats://{}'", p.other)).collect();
     let (listen, routes) = (ports[node].other, routes.join(", "));
     format!("server_name: n{node}\ncluster {{ name: C, listen: '{listen}', routes: [{routes}] }}\n")
+}
+
+fn mqtt(address: SocketAddr) -> String {
+    format!("server_name: mqtt\nmqtt {{ listen: '{address}' }}\n")
 }
 
 fn login(user: usize) -> (String, String) {
