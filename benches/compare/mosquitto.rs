@@ -27,7 +27,6 @@ pub fn configuration(address: SocketAddr) -> String {
         "listener {port} {host}
 allow_anonymous true
 connection_messages false
-set_tcp_nodelay true
 max_inflight_messages 1024
 max_queued_messages 1000000
 "

@@ -10,6 +10,7 @@ use super::endpoint::Endpoint;
 use super::kind::Kind;
 use super::links::Passed;
 use super::trace::Trace;
+use crate::base::lazy_box::Vacant;
 use crate::base::limits::{POSTED_BYTES_MAX, POSTS_MAX};
 use crate::wire::line::{Arg, Unfit};
 use std::collections::VecDeque;
@@ -57,6 +58,18 @@ pub struct Posts {
     pub(super) trace: Option<Arc<Trace>>,
     /// The account of the last message that was dropped, and why.
     pub(super) dropped: Option<(Arc<Account>, Dropped)>,
+}
+
+impl Vacant for Posts {
+    const VACANT: &'static Self = &Self {
+        buffer: Vec::new(),
+        items: Vec::new(),
+        envelopes: Vec::new(),
+        works: VecDeque::new(),
+        lost: 0,
+        trace: None,
+        dropped: None,
+    };
 }
 
 /// Why the server does not deliver a message.

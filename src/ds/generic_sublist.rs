@@ -5,10 +5,10 @@
 //! deterministic order. Nothing recurses, because users control the number of tokens. Go:
 //! `server/gsl`.
 
+use crate::base::small_map::SmallMap;
 use crate::wire::subject::{FULL_WILDCARD, SEPARATOR, Tokens, WILDCARD, tokens};
 use hashbrown::HashMap;
 use smallvec::{SmallVec, smallvec};
-use std::collections::BTreeSet;
 use std::mem;
 use std::ops::ControlFlow;
 
@@ -118,7 +118,7 @@ impl<T> Literals<T> {
 /// The values that end at a token, and the level below it.
 #[derive(Debug)]
 struct Node<T> {
-    values: BTreeSet<T>,
+    values: SmallMap<T, ()>,
     next: Level<T>,
 }
 
@@ -130,7 +130,7 @@ impl<T> Default for Level<T> {
 
 impl<T> Default for Node<T> {
     fn default() -> Self {
-        Self { values: BTreeSet::new(), next: Level::default() }
+        Self { values: SmallMap::default(), next: Level::default() }
     }
 }
 
@@ -236,7 +236,7 @@ impl<T: Ord> GenericSublist<T> {
             };
             node = Some(level.child_or_insert(token));
         }
-        let new = node.is_some_and(|node| node.values.insert(value));
+        let new = node.is_some_and(|node| node.values.insert(value, ()).is_none());
         self.len += usize::from(new);
         Ok(new)
     }
@@ -276,7 +276,7 @@ impl<T: Ord> GenericSublist<T> {
             let node = level.child(token)?;
             let (own_values, own_children) = match rest.rest() {
                 Some(_) => (0, 1),
-                None if node.values.contains(value) => (1, 0),
+                None if node.values.contains_key(value) => (1, 0),
                 None => return None,
             };
             if node.values.len() > own_values || node.next.len() > own_children {
@@ -290,7 +290,7 @@ impl<T: Ord> GenericSublist<T> {
     /// Calls `f` for every value whose subject matches the literal `subject`.
     pub fn for_each_match(&self, subject: &[u8], mut f: impl FnMut(&T)) {
         let _ = self.matching_nodes(subject, |node| {
-            node.values.iter().for_each(&mut f);
+            node.values.iter().for_each(|(value, ())| f(value));
             ControlFlow::<()>::Continue(())
         });
     }
@@ -428,6 +428,7 @@ mod tests {
     use super::*;
     use crate::wire::subject::{matches, subset_match};
     use proptest::prelude::*;
+    use std::collections::BTreeSet;
 
     #[test]
     fn removing_prunes_only_what_is_alone() {

@@ -4,8 +4,8 @@ use super::policies::{AckPolicy, DeliverPolicy, PriorityPolicy, ReplayPolicy};
 use super::time::Time;
 use crate::base::duration::GoDuration;
 use crate::base::json::is_zero;
+use crate::base::small_map::SmallMap;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// A consumer's configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,7 +99,7 @@ pub struct ConsumerConfig {
     pub sourcing: bool,
     /// Application metadata.
     #[serde(skip_serializing_if = "is_zero")]
-    pub metadata: BTreeMap<String, String>,
+    pub metadata: SmallMap<String, String>,
     /// Delivery is paused until this time.
     #[serde(skip_serializing_if = "is_zero")]
     pub pause_until: Option<Time>,

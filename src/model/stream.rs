@@ -4,9 +4,9 @@ use super::policies::{DiscardPolicy, PersistMode, RetentionPolicy, StorageType, 
 use super::time::Time;
 use crate::base::duration::GoDuration;
 use crate::base::json::is_zero;
+use crate::base::small_map::SmallMap;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use std::collections::BTreeMap;
 
 /// A stream's configuration. A limit of -1 means none, and so does 0 where it would make no sense.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,7 +106,7 @@ pub struct StreamConfig {
     pub allow_batched: bool,
     /// Application metadata.
     #[serde(skip_serializing_if = "is_zero")]
-    pub metadata: BTreeMap<String, String>,
+    pub metadata: SmallMap<String, String>,
 }
 
 /// Which servers may hold a stream.

@@ -63,7 +63,11 @@ fn is_read_as_go_reads() {
         name: "B".to_owned(),
         max_age: crate::base::duration::GoDuration(5),
         mirror: Some(StreamSource { external: Some(external), ..StreamSource::default() }),
-        metadata: [("NAME".to_owned(), "kept".to_owned()), ("b".to_owned(), String::new())].into(),
+        metadata: std::collections::BTreeMap::from([
+            ("NAME".to_owned(), "kept".to_owned()),
+            ("b".to_owned(), String::new()),
+        ])
+        .into(),
         sources: vec![StreamSource::default()],
         ..StreamConfig::default()
     };

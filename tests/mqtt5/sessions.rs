@@ -120,3 +120,25 @@ fn a_clients_own_will_is_no_repetition() {
     watcher.message();
     assert!(!hello.connect(&broker).message().dup);
 }
+
+#[test]
+fn only_a_session_that_outlives_its_connection_has_consumers_on_disk() {
+    let mut broker = Broker::start();
+    let mut brief = broker.device("brief");
+    brief.subscribe("a", 1);
+    broker.device("writer").publish("a", "unacked", 1);
+    brief.message();
+    assert_eq!(broker.state("$MQTT_msgs")["messages"], 1);
+    broker.restart();
+    let state = broker.state("$MQTT_msgs");
+    assert_eq!((state["consumer_count"].as_u64(), state["messages"].as_u64()), (Some(0), Some(0)));
+
+    let hello = Hello::new("brief").keep(600);
+    let mut kept = hello.connect(&broker);
+    assert!(!kept.present);
+    kept.subscribe("a", 1);
+    broker.device("writer").publish("a", "unacked", 1);
+    kept.message();
+    broker.restart();
+    assert_eq!(hello.connect(&broker).take().payload, "unacked");
+}

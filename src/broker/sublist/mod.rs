@@ -21,10 +21,10 @@ use crate::wire::subject;
 use arc_swap::ArcSwapOption;
 pub use change::Change;
 use entry::Entry;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::watch::Receiver;
+use std::sync::{Arc, Weak};
 use trie::Trie;
+pub use watch::Watcher;
 use watch::Watches;
 
 /// The subscriptions of one account.
@@ -183,20 +183,18 @@ impl Sublist {
         index.wildcards.for_each(&mut check);
     }
 
-    /// Watches whether anybody subscribes to exactly this literal `subject`; subscriptions with
-    /// wildcards do not count. With a `queue`, only members of that group count, otherwise only
-    /// plain subscriptions. Dropping the receiver ends the watch.
-    ///
-    /// # Errors
-    /// [`InvalidSubject`] for subjects with wildcards or empty tokens.
-    pub fn watch(&self, subject: &[u8], queue: &[u8]) -> Result<Receiver<bool>, InvalidSubject> {
-        if !subject::is_valid_publish_subject(subject) {
-            return Err(InvalidSubject);
-        }
+    /// Whether anybody subscribes to exactly this literal `subject`; subscriptions with wildcards
+    /// do not count. With a `queue`, only members of that group count, otherwise only plain
+    /// subscriptions.
+    pub fn has_exactly(&self, subject: &[u8], queue: &[u8]) -> bool {
+        self.index.read().has_exactly(self.seed.hash(subject), subject, queue)
+    }
+
+    /// Calls `watcher` whenever [`Self::has_exactly`] changes, until it is dropped.
+    pub fn watch(&self, subject: &[u8], queue: &[u8], watcher: Weak<dyn Watcher>) {
         let mut index = self.index.write();
-        let entry = index.literals.find(self.seed.hash(subject), |e| e.is(subject));
-        let interest = entry.is_some_and(|entry| entry.has(queue));
-        Ok(index.watches.add(subject, queue, interest))
+        let interest = index.has_exactly(self.seed.hash(subject), subject, queue);
+        index.watches.add(subject, queue, interest, watcher);
     }
 
     /// Whether anything matches the literal `subject`.
@@ -318,6 +316,10 @@ impl Index {
         let mut each = Each(each);
         self.literals.iter().for_each(|entry| entry.collect(&mut each));
         self.wildcards.for_each(&mut |entry| entry.collect(&mut each));
+    }
+
+    fn has_exactly(&self, hash: u64, subject: &[u8], queue: &[u8]) -> bool {
+        self.literals.find(hash, |e| e.is(subject)).is_some_and(|entry| entry.has(queue))
     }
 
     fn insert_literal(&mut self, hash: u64, sub: Arc<Subscription>) {

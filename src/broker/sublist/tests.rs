@@ -1,5 +1,4 @@
 use super::*;
-use std::sync::Weak;
 
 fn sub(subject: &str, queue: &str, sid: &str) -> Arc<Subscription> {
     let endpoint = Weak::new();
@@ -89,17 +88,30 @@ fn empty_tokens_match_no_wildcard() {
 
 #[test]
 fn a_watch_follows_its_subject() {
-    let list = Sublist::new(Seed(1));
-    let mut watch = list.watch(b"foo", b"q").unwrap();
-    let member = sub("foo", "q", "1");
-    list.insert(member.clone()).unwrap();
-    list.insert(sub("foo", "", "2")).unwrap();
-    assert!(watch.has_changed().unwrap() && *watch.borrow_and_update());
-    assert!(*list.watch(b"foo", b"").unwrap().borrow());
-    assert!(list.remove(&member) && !*watch.borrow_and_update());
-    drop(watch);
-    list.insert(member).unwrap();
-    assert!(list.watch(b"foo.*", b"").is_err());
+    #[derive(Debug, Default)]
+    struct Changes(AtomicU64);
+    impl Watcher for Changes {
+        fn changed(&self) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+    let (list, changes) = (Sublist::new(Seed(1)), Arc::new(Changes::default()));
+    list.watch(b"foo", b"q", Arc::<Changes>::downgrade(&changes));
+    let seen = || (changes.0.load(Ordering::Relaxed), list.has_exactly(b"foo", b"q"));
+    let members = [sub("foo", "q", "1"), sub("foo", "q", "2")];
+    list.insert(sub("foo", "", "3")).unwrap();
+    list.insert(sub("*", "q", "4")).unwrap();
+    assert_eq!(seen(), (0, false));
+    for member in &members {
+        list.insert(member.clone()).unwrap();
+    }
+    assert!(list.remove(&members[0]));
+    assert_eq!(seen(), (1, true));
+    assert!(list.remove(&members[1]));
+    assert_eq!(seen(), (2, false));
+    drop(changes);
+    list.insert(sub("foo", "q", "5")).unwrap();
+    assert!(list.index.read().watches.is_empty());
 }
 
 mod model {

@@ -1,11 +1,19 @@
 //! Watches on whether literal subjects have subscribers.
 
 use hashbrown::HashMap;
-use tokio::sync::watch::{Receiver, Sender};
+use smallvec::SmallVec;
+use std::fmt;
+use std::sync::Weak;
+
+/// One who wants to know when a subject gets its first subscriber or loses its last one.
+pub trait Watcher: Send + Sync + fmt::Debug {
+    /// Called under the sublist's lock, before the change is visible to others.
+    fn changed(&self);
+}
 
 /// The watches of a sublist. Most have none.
 #[derive(Debug, Default)]
-pub(super) struct Watches(HashMap<Watched, Sender<bool>>);
+pub(super) struct Watches(HashMap<Watched, Watch>);
 
 /// The key of a watch. The queue group is empty for plain subscriptions.
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -14,30 +22,58 @@ struct Watched {
     queue: Box<[u8]>,
 }
 
+#[derive(Debug)]
+struct Watch {
+    interest: bool,
+    watchers: SmallVec<[Weak<dyn Watcher>; 1]>,
+}
+
+impl Watch {
+    /// Forgets the watchers that are gone. Returns whether any is left.
+    fn sweep(&mut self) -> bool {
+        self.watchers.retain(|watcher| watcher.strong_count() > 0);
+        !self.watchers.is_empty()
+    }
+}
+
 impl Watches {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(super) fn add(&mut self, subject: &[u8], queue: &[u8], interest: bool) -> Receiver<bool> {
-        // Drop unused watches only when the table is full, so that adding takes constant time.
+    pub(super) fn add(
+        &mut self,
+        subject: &[u8],
+        queue: &[u8],
+        interest: bool,
+        watcher: Weak<dyn Watcher>,
+    ) {
+        // Sweep only what is full, and then leave room, so that adding takes constant time.
         if self.0.len() == self.0.capacity() {
-            self.0.retain(|_, watch| watch.receiver_count() > 0);
+            self.0.retain(|_, watch| watch.sweep());
             self.0.reserve(self.0.len());
         }
         let watch = self.0.entry(Watched { subject: subject.into(), queue: queue.into() });
-        watch.or_insert_with(|| Sender::new(interest)).subscribe()
+        let watch = watch.or_insert_with(|| Watch { interest, watchers: SmallVec::new() });
+        if watch.watchers.len() == watch.watchers.capacity() {
+            watch.sweep();
+            watch.watchers.reserve(watch.watchers.len());
+        }
+        watch.watchers.push(watcher);
     }
 
-    /// Updates a watch, or removes it if it has no receivers left.
+    /// Tells the watchers if the interest has changed, or removes the watch if none is left.
     pub(super) fn set(&mut self, subject: &[u8], queue: &[u8], interest: bool) {
         let key = Watched { subject: subject.into(), queue: queue.into() };
-        let Some(watch) = self.0.get(&key) else { return };
-        if watch.receiver_count() == 0 {
-            self.0.remove(&key);
+        let Some(watch) = self.0.get_mut(&key).filter(|watch| watch.interest != interest) else {
             return;
+        };
+        watch.interest = interest;
+        if watch.sweep() {
+            watch.watchers.iter().filter_map(Weak::upgrade).for_each(|watcher| watcher.changed());
+        } else {
+            self.0.remove(&key);
         }
-        watch.send_if_modified(|was| std::mem::replace(was, interest) != interest);
     }
 }

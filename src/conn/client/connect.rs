@@ -116,9 +116,8 @@ impl Session {
     /// If the client is refused. It has been sent the error.
     pub(in crate::conn) async fn identify_by(
         &mut self,
-        options: Connect,
+        options: Arc<Connect>,
     ) -> Result<(), CloseReason> {
-        let options = Arc::new(options);
         self.who.client.stop_auth_timer();
         self.remember(&options);
         let proven = self.identify(&options, None).await?;

@@ -19,6 +19,52 @@ const UNCONFIRMED_MAX: i64 = 0xffff;
 /// Ends the id of the subscription to `a` that belongs to the filter `a/#`.
 pub(super) const LEVEL_ABOVE: &str = " fwc";
 
+/// What a session keeps of a consumer's configuration, in a quarter of the memory.
+#[derive(Clone, Debug)]
+pub(super) struct Durable {
+    pub(super) durable_name: String,
+    pub(super) deliver_subject: String,
+    pub(super) filter_subject: String,
+    ack_wait: GoDuration,
+    pub(super) max_ack_pending: i64,
+    pub(super) mem_storage: bool,
+    pub(super) inactive_threshold: GoDuration,
+    num_replicas: i64,
+}
+
+impl Durable {
+    /// One without subjects. Takes from `like` only what options can change.
+    fn new(durable_name: String, like: &ConsumerConfig) -> Self {
+        Self {
+            durable_name,
+            deliver_subject: String::new(),
+            filter_subject: String::new(),
+            ack_wait: like.ack_wait,
+            max_ack_pending: like.max_ack_pending.clamp(1, UNCONFIRMED_MAX),
+            mem_storage: like.mem_storage,
+            inactive_threshold: like.inactive_threshold,
+            num_replicas: like.num_replicas,
+        }
+    }
+
+    /// The whole configuration, for JetStream and for the session's record.
+    pub(super) fn full(&self) -> ConsumerConfig {
+        ConsumerConfig {
+            durable_name: self.durable_name.clone(),
+            deliver_subject: self.deliver_subject.clone(),
+            filter_subject: self.filter_subject.clone(),
+            ack_policy: AckPolicy::Explicit,
+            deliver_policy: DeliverPolicy::New,
+            ack_wait: self.ack_wait,
+            max_ack_pending: self.max_ack_pending,
+            mem_storage: self.mem_storage,
+            inactive_threshold: self.inactive_threshold,
+            num_replicas: self.num_replicas,
+            ..ConsumerConfig::default()
+        }
+    }
+}
+
 /// What the options say about new consumers.
 pub(super) fn configured(options: &MqttOptions) -> ConsumerConfig {
     let ns =
@@ -34,35 +80,28 @@ pub(super) fn configured(options: &MqttOptions) -> ConsumerConfig {
 }
 
 /// The consumer of the subscription `sid`. `inbox` is the last token of its deliver subject.
-pub(super) fn of_messages(
-    sid: &str,
-    name: &str,
-    inbox: &str,
-    like: &ConsumerConfig,
-) -> ConsumerConfig {
+pub(super) fn of_messages(sid: &str, name: &str, inbox: &str, like: &ConsumerConfig) -> Durable {
     let subject = sid.strip_suffix(LEVEL_ABOVE).unwrap_or(sid);
-    ConsumerConfig {
-        durable_name: name.to_owned(),
+    Durable {
         deliver_subject: format!("{DELIVER}{inbox}"),
         filter_subject: format!("{}{subject}", MESSAGES.1),
-        ..tuned(like)
+        ..Durable::new(name.to_owned(), like)
     }
 }
 
 /// The consumer of the subscription `sid` in a record. Clients can write records, and the server
 /// creates the consumer with its own rights, so the record does not choose its subjects.
-pub(super) fn restored(sid: &str, stored: &ConsumerConfig) -> Option<ConsumerConfig> {
+pub(super) fn restored(sid: &str, stored: &ConsumerConfig) -> Option<Durable> {
     let (name, inbox) = (&stored.durable_name, stored.deliver_subject.strip_prefix(DELIVER)?);
     (is_name(name) && is_name(inbox)).then(|| of_messages(sid, name, inbox, stored))
 }
 
 /// The consumer of PUBRELs for the session with this hash.
-pub(super) fn of_releases(hash: &str, like: &ConsumerConfig) -> ConsumerConfig {
-    ConsumerConfig {
-        durable_name: format!("$MQTT_PUBREL_{hash}"),
+pub(super) fn of_releases(hash: &str, like: &ConsumerConfig) -> Durable {
+    Durable {
         deliver_subject: format!("{DELIVER_RELEASES}{hash}"),
         filter_subject: format!("{RELEASE}{hash}"),
-        ..tuned(like)
+        ..Durable::new(format!("$MQTT_PUBREL_{hash}"), like)
     }
 }
 
@@ -70,11 +109,10 @@ pub(super) fn of_releases(hash: &str, like: &ConsumerConfig) -> ConsumerConfig {
 pub(super) fn of_share(group: &str, filter: &Filter, like: &ConsumerConfig) -> ConsumerConfig {
     let stored = |(subject, _): (&str, String)| format!("{}{subject}", MESSAGES.1);
     ConsumerConfig {
-        durable_name: group.to_owned(),
         filter_subjects: filter.parts().into_iter().map(stored).collect(),
         max_ack_pending: -1,
         max_waiting: UNCONFIRMED_MAX,
-        ..tuned(like)
+        ..Durable::new(group.to_owned(), like).full()
     }
 }
 
@@ -98,18 +136,4 @@ pub(super) fn create_only(api: &Api, stream: &str, config: &ConsumerConfig) {
 pub(super) async fn delete(api: &Api, stream: &str, name: &str) -> Result<(), ApiError> {
     let deleted = api.request::<Nothing>(kind::DELETE_CONSUMER, DELETE, &[stream, name], &()).await;
     unless(deleted, ApiError::NO_CONSUMER).map(drop)
-}
-
-/// Takes from `like` only what options can change.
-fn tuned(like: &ConsumerConfig) -> ConsumerConfig {
-    ConsumerConfig {
-        ack_policy: AckPolicy::Explicit,
-        deliver_policy: DeliverPolicy::New,
-        ack_wait: like.ack_wait,
-        max_ack_pending: like.max_ack_pending.clamp(1, UNCONFIRMED_MAX),
-        mem_storage: like.mem_storage,
-        inactive_threshold: like.inactive_threshold,
-        num_replicas: like.num_replicas,
-        ..ConsumerConfig::default()
-    }
 }

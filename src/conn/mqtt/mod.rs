@@ -41,6 +41,7 @@ use crate::base::limits::TURN_TIME;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Clock, Mono};
 use crate::broker::{Account, Hub};
+use crate::wire::connect::Connect;
 use hashbrown::HashMap;
 use session::table::Sessions;
 use std::pin::pin;
@@ -64,6 +65,8 @@ pub struct Mqtt {
     port: OnceLock<u16>,
     /// The server is in lame duck mode, or shuts down at its end.
     is_lame_duck: AtomicBool,
+    /// The options of all clients without credentials.
+    anonymous: OnceLock<Arc<Connect>>,
     accounts: Mutex<HashMap<String, Arc<OnceCell<Arc<Sessions>>>>>,
 }
 
@@ -72,6 +75,7 @@ impl Default for Mqtt {
         Self {
             port: OnceLock::new(),
             is_lame_duck: AtomicBool::new(false),
+            anonymous: OnceLock::new(),
             accounts: Mutex::new(Rank::Leaf, HashMap::new()),
         }
     }

@@ -204,9 +204,7 @@ impl Transfer {
         let account = &self.account.account;
         let mut places = account.importers_of(&self.to);
         places.push((account.clone(), self.to.clone()));
-        places.iter().any(|(account, subject)| {
-            account.sublist.watch(subject, b"").is_ok_and(|exact| *exact.borrow())
-        })
+        places.iter().any(|(account, subject)| account.sublist.has_exactly(subject, b""))
     }
 
     /// Waits until the window allows another chunk. `sent` counts the chunks that required an ack.

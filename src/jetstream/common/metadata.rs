@@ -1,9 +1,9 @@
 //! The server's entries in the metadata of streams and consumers: the required API level and, in
 //! responses, the server's version and API level.
 
+use crate::base::small_map::SmallMap;
 use crate::model::{AckPolicy, ConsumerConfig, PersistMode, PriorityPolicy, StreamConfig, Time};
 use crate::wire::headers;
-use std::collections::BTreeMap;
 
 /// The API level of this server.
 pub const API_LEVEL: u32 = 5;
@@ -19,7 +19,7 @@ const SERVER_LEVEL: &str = "_nats.level";
 const REQUIRED_LEVEL_HEADER: &[u8] = b"Nats-Required-Api-Level";
 
 /// The key-value metadata of a stream or consumer.
-pub type Metadata = BTreeMap<String, String>;
+pub type Metadata = SmallMap<String, String>;
 
 /// Bytes of names and values together.
 pub fn len(metadata: &Metadata) -> usize {

@@ -111,7 +111,7 @@ struct State {
     /// Pull requests that the core has not seen yet.
     requests: Vec<self::core::Request>,
     /// Watches for interest in the deliver subject.
-    listeners: Option<Box<InterestWatch>>,
+    listeners: Option<Arc<InterestWatch>>,
     /// The earliest deadline queued for this consumer.
     timer: Option<Mono>,
     /// When to save the state, if it has changed.
@@ -235,6 +235,8 @@ impl Consumer {
             replica: ArcSwapOption::empty(),
         });
         consumer.save_now().map_err(|e| e.to_string())?;
+        // Or its timer would write the same state again.
+        consumer.state.lock().core.take_changed();
         stream.lock().readers.insert(consumer.clone(), config);
         Ok(consumer)
     }
@@ -279,7 +281,9 @@ impl Consumer {
             }
             state.core.set_threshold(threshold(&config, &mut self.ctx.hub.env.rng()));
             state.sampled = sampled(&config);
-            if old.deliver_subject != config.deliver_subject {
+            if old.deliver_subject != config.deliver_subject
+                || old.deliver_group != config.deliver_group
+            {
                 state.listeners = None;
             }
         }
@@ -495,8 +499,7 @@ fn names(account: &JsAccount, stream: &str, consumer: &str) -> Names {
         false => format!("{stream}.{consumer}."),
         true => format!("{}{stream}.{consumer}.", account.ack_tokens),
     };
-    let subject = |kind| format!("$JS.{kind}.{names}").into_bytes().into();
-    Names { ack: subject("ACK"), flow: subject("FC") }
+    Names::new(&names)
 }
 
 /// The inactivity threshold in nanoseconds; 0 means none. Jitter keeps consumers that were created

@@ -3,17 +3,15 @@
 use super::core::Inactivity;
 use super::outlet::Out;
 use super::{Consumer, State, StreamExt};
-use crate::base::{Env, Mono};
+use crate::base::Mono;
+use crate::broker::sublist::Watcher;
 use crate::broker::{Account, Endpoint, Posts, Work};
-use crate::jetstream::deadlines::{Deadlines, HORIZON, Lane, Timed};
+use crate::jetstream::context::Context;
+use crate::jetstream::deadlines::{HORIZON, Lane, Timed};
 use crate::jetstream::plan::assignment::ConsumerAssignment;
 use crate::jetstream::plan::table::Change;
-use std::fmt;
-use std::pin::Pin;
 use std::sync::{Arc, Weak};
-use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
-use tokio::sync::watch::Receiver;
 
 /// How long a changed state may stay unwritten.
 const SAVE_AFTER: Duration = Duration::from_millis(100);
@@ -22,62 +20,19 @@ const SAVE_AFTER: Duration = Duration::from_millis(100);
 /// that was sent with the subscription is read within it, and answered first.
 const BOUND_AFTER: Duration = Duration::from_millis(1);
 
-/// A waker that runs the consumer through its timer.
-struct TimerWaker {
-    consumer: Weak<Consumer>,
-    deadlines: Arc<Deadlines>,
-    env: Env,
-}
-
-impl Wake for TimerWaker {
-    fn wake(self: Arc<Self>) {
-        self.deadlines.set(self.consumer.clone(), self.env.clock().now().after(BOUND_AFTER));
-    }
-}
-
-/// Watches whether a subject has subscriptions, in its account and in those that import it.
+/// Runs the consumer through its timer when its deliver subject gets or loses its subscribers.
 #[derive(Debug)]
-pub struct InterestWatch(Vec<Watch>);
-
-impl InterestWatch {
-    /// Whether there are subscriptions now. When that changes, `waker` is woken.
-    fn look(&mut self, waker: &Waker) -> bool {
-        // Poll every watch, so that each registers the waker.
-        let mut any = false;
-        for watch in &mut self.0 {
-            any |= watch.look(waker);
-        }
-        any
-    }
+pub struct InterestWatch {
+    consumer: Weak<Consumer>,
+    ctx: Arc<Context>,
+    /// The accounts that import the subject, and its name there.
+    importers: Box<[(Weak<Account>, Vec<u8>)]>,
 }
 
-/// Watches one account.
-struct Watch {
-    interest: Receiver<bool>,
-    /// Completes when the interest next changes.
-    change: Option<Pin<Box<dyn Future<Output = bool> + Send>>>,
-}
-
-impl fmt::Debug for Watch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Watch").field(&*self.interest.borrow()).finish()
-    }
-}
-
-impl Watch {
-    fn look(&mut self, waker: &Waker) -> bool {
-        loop {
-            let change = self.change.get_or_insert_with(|| {
-                let mut interest = self.interest.clone();
-                interest.mark_unchanged();
-                Box::pin(async move { interest.changed().await.is_ok() })
-            });
-            match change.as_mut().poll(&mut Context::from_waker(waker)) {
-                Poll::Ready(true) => self.change = None,
-                // Read the value after registering the waker, so that no change is missed.
-                Poll::Ready(false) | Poll::Pending => return *self.interest.borrow(),
-            }
-        }
+impl Watcher for InterestWatch {
+    fn changed(&self) {
+        let at = self.ctx.hub.env.clock().now().after(BOUND_AFTER);
+        self.ctx.deadlines.set(self.consumer.clone(), at);
     }
 }
 
@@ -130,26 +85,32 @@ impl Consumer {
         if config.deliver_subject.is_empty() {
             return;
         }
-        let Some(account) = self.stream.upgrade().and_then(|stream| stream.account.upgrade())
-        else {
-            return;
-        };
         let (subject, group) = (config.deliver_subject.as_bytes(), config.deliver_group.as_bytes());
-        if state.listeners.is_none() {
-            let mut places = account.account.importers_of(subject);
-            places.push((account.account.clone(), subject.to_vec()));
-            let watch = |(account, subject): (Arc<Account>, Vec<u8>)| {
-                let interest = account.sublist.watch(&subject, group).ok()?;
-                Some(Watch { interest, change: None })
-            };
-            let watches = places.into_iter().filter_map(watch).collect();
-            state.listeners = Some(Box::new(InterestWatch(watches)));
-        }
-        let Some(listeners) = &mut state.listeners else { return };
-        let (deadlines, env) = (self.ctx.deadlines.clone(), self.ctx.hub.env.clone());
-        let alarm = Arc::new(TimerWaker { consumer: Arc::downgrade(self), deadlines, env });
-        let active = listeners.look(&alarm.into());
+        let watch = state.listeners.get_or_insert_with(|| self.watch(subject, group));
+        let is_imported = |(account, subject): &(Weak<Account>, Vec<u8>)| {
+            account.upgrade().is_some_and(|account| account.sublist.has_exactly(subject, group))
+        };
+        let active = self.account.sublist.has_exactly(subject, group)
+            || watch.importers.iter().any(is_imported);
         state.core.set_active(active, self.now());
+    }
+
+    /// Watches a subject in the consumer's account, and in those that import it.
+    fn watch(self: &Arc<Self>, subject: &[u8], group: &[u8]) -> Arc<InterestWatch> {
+        let importers = self.account.importers_of(subject);
+        let weak = |(account, subject): &(Arc<Account>, Vec<u8>)| {
+            (Arc::downgrade(account), subject.clone())
+        };
+        let watch = Arc::new(InterestWatch {
+            consumer: Arc::downgrade(self),
+            ctx: self.ctx.clone(),
+            importers: importers.iter().map(weak).collect(),
+        });
+        let imported = importers.iter().map(|(account, subject)| (account, &subject[..]));
+        for (account, subject) in imported.chain([(&self.account, subject)]) {
+            account.sublist.watch(subject, group, Arc::<InterestWatch>::downgrade(&watch));
+        }
+        watch
     }
 
     fn is_abandoned(self: &Arc<Self>, state: &mut State, posts: &mut Posts) -> bool {

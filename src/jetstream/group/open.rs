@@ -36,7 +36,7 @@ pub fn open(
         let (name, kept) = (&setup.name, kept.display());
         ctx.hub.log.warn(format_args!("RAFT [{name}] {error}; the log is kept in {kept}"));
     }
-    let config = StreamConfig { metadata: setup.labels.clone(), ..StreamConfig::default() };
+    let config = StreamConfig { metadata: setup.labels.clone().into(), ..StreamConfig::default() };
     let info = FileStreamInfo { created: Time::from_unix_ns(now_ns), config };
     Log::create(env, &dir, info, &setup.peers, options, now_ns)?;
     Ok((Log::open(env, &dir, options, now_ns)?, existed))

@@ -110,7 +110,8 @@ pub fn enforce(stream: &Arc<Stream>) {
     if !is_queue && !drops_unwanted(stream) || !stream.leads() || awaits_consumers(stream) {
         return;
     }
-    if stream.num_consumers() > 0 {
+    // The consumers of MQTT sessions may have been in memory, and none of them may be back.
+    if stream.num_consumers() > 0 || stream.name == "$MQTT_msgs" && !stream.ctx.is_clustered() {
         remove_unneeded(stream, Filter::All);
     }
 }

@@ -65,7 +65,15 @@ impl<'a> Fields<'a> {
         version: Version,
         place: Place,
     ) -> Result<Option<Properties<'a>>, Malformed> {
-        (version == Version::V5).then(|| Properties::read(self, place)).transpose()
+        match (version, self.0) {
+            (Version::V3, _) => Ok(None),
+            // Most messages have none.
+            (Version::V5, [0, rest @ ..]) => {
+                self.0 = rest;
+                Ok(Some(Properties::default()))
+            }
+            (Version::V5, _) => Properties::read(self, place).map(Some),
+        }
     }
 
     /// Reads the reason code and the properties that end a packet. Both may be left out.

@@ -158,7 +158,11 @@ impl<'a> Properties<'a> {
     }
 
     /// Appends the length and the properties.
+    #[inline]
     pub(super) fn write(self, out: &mut Vec<u8>) {
+        if self.0.is_empty() {
+            return out.push(0);
+        }
         write_length(out, self.0.len());
         out.extend_from_slice(self.0);
     }

@@ -83,7 +83,10 @@ impl Connection {
         client.name_mqtt(&connect.client_id, self.version);
         self.trace_in("CONNECT", || describe(&connect));
         let reads_jwts = ctx.operator.is_some() || self.inner.admits_strangers();
-        self.inner.identify_by(credentials(&connect, reads_jwts)).await?;
+        let own = || Arc::new(credentials(&connect, reads_jwts));
+        let is_anonymous = connect.user.is_none() && connect.password.is_none();
+        let login = if is_anonymous { ctx.mqtt.anonymous.get_or_init(own).clone() } else { own() };
+        self.inner.identify_by(login).await?;
         let sessions = ctx.mqtt.sessions(ctx, &client.account()).await.map_err(unable)?;
         if self.version == Version::V5 {
             sessions.listen_for_replies();

@@ -28,6 +28,7 @@ mod unreleased;
 use super::Pace;
 use super::delivery::receiver::{Link, Receiver};
 use crate::auth::users::ConnectionType;
+use crate::base::lazy_box::LazyBox;
 use crate::base::limits::{BATCHES_PER_TURN, INPUT_PER_FLUSH, MQTT_CONNECT_MAX, TURN_TIME};
 use crate::base::net::Stream;
 use crate::broker::endpoint::flag;
@@ -77,7 +78,7 @@ pub(super) struct Connection {
     /// `downgrade_qos2_subscribe`
     pub(super) downgrades_qos2: bool,
     /// Messages for JetStream, published after the current batch.
-    pub(super) posts: Posts,
+    pub(super) posts: LazyBox<Posts>,
     /// Bytes that are not processed yet, from `at` on.
     input: Vec<u8>,
     /// Above 0 only with `resume`.
@@ -109,10 +110,15 @@ enum Turn {
 }
 
 /// Serves an MQTT connection until it ends.
-pub async fn serve(ctx: Arc<Context>, stream: Stream, peer: Option<SocketAddr>) {
+pub fn serve(
+    ctx: Arc<Context>,
+    stream: Stream,
+    peer: Option<SocketAddr>,
+) -> impl Future<Output = ()> {
+    // Not async, so that the task keeps no room for the arguments.
     let receiver = Receiver::new(ctx.registry.next_cid(), stream, &ctx.hub);
     let client = Client::new(ctx, receiver.endpoint.clone(), peer, ConnectionType::Mqtt);
-    run(client, receiver).await;
+    run(client, receiver)
 }
 
 /// Serves a connection over WebSocket until it ends, from after its HTTP request on.
@@ -158,7 +164,7 @@ async fn run(client: Arc<Client>, receiver: Arc<Receiver>) {
                 is_drained: false,
                 refuses_qos2: options.reject_qos2_pub,
                 downgrades_qos2: options.downgrade_qos2_sub,
-                posts: Posts::default(),
+                posts: LazyBox::default(),
                 resume: !input.is_empty(),
                 input,
                 at: 0,
@@ -288,7 +294,7 @@ impl Connection {
     /// Publishes what the last batch left for JetStream.
     pub(super) fn send_posts(&mut self) {
         if let Some(link) = self.link.as_ref().filter(|_| !self.posts.is_empty()) {
-            link.sessions.api.send(std::mem::take(&mut self.posts));
+            link.sessions.api.send(self.posts.take());
         }
     }
 
@@ -478,7 +484,7 @@ impl Connection {
         let Some(link) = &self.link else { return Ok(()) };
         if !self.posts.is_empty() {
             link.sessions.holds.pass(self.client.endpoint.id, self.inner.who.hub.env.clock()).await;
-            link.sessions.api.send(std::mem::take(&mut self.posts));
+            link.sessions.api.send(self.posts.take());
         }
         if !self.client.is_settled() {
             link.sessions.api.settle(&self.client).await?;

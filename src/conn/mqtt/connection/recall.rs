@@ -9,10 +9,10 @@ use super::subscribe::Asked;
 use crate::broker::Posts;
 use crate::conn::mqtt::all;
 use crate::conn::mqtt::api::{Api, Get, kind};
+use crate::conn::mqtt::consumers::Durable;
 use crate::conn::mqtt::delivery::outbox::{Progress, Source};
 use crate::conn::mqtt::delivery::receiver::Link;
 use crate::conn::mqtt::names::{MESSAGES, RELEASES};
-use crate::model::ConsumerConfig;
 use serde::Deserialize;
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ struct Position {
 /// A consumer, and the state of its deliveries.
 struct Pending {
     stream: &'static str,
-    config: Box<ConsumerConfig>,
+    config: Box<Durable>,
     info: Info,
 }
 
@@ -90,7 +90,7 @@ impl Connection {
             let state = session.lock();
             let messages = state.consumers.values().map(|config| (MESSAGES.0, config));
             let all = messages.chain(state.releases.iter().map(|config| (RELEASES.0, config)));
-            let is_heard = |config: &ConsumerConfig| {
+            let is_heard = |config: &Durable| {
                 state.live.routes.contains_key(config.deliver_subject.as_bytes())
             };
             all.filter(|(_, config)| is_heard(config))
@@ -126,7 +126,7 @@ impl Connection {
 }
 
 /// The state of a consumer, if it has deliveries without an ack.
-async fn pending(api: &Api, stream: &'static str, config: Box<ConsumerConfig>) -> Option<Pending> {
+async fn pending(api: &Api, stream: &'static str, config: Box<Durable>) -> Option<Pending> {
     let names = [stream, &config.durable_name];
     let info: Info = api.request(kind::CONSUMER_INFO, "CONSUMER.INFO", &names, &()).await.ok()?;
     (info.num_ack_pending > 0).then_some(Pending { stream, config, info })

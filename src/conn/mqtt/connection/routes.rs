@@ -9,6 +9,7 @@ use crate::base::Mono;
 use crate::base::limits::MQTT_CONSUMERS_MAX;
 use crate::broker::Posts;
 use crate::conn::mqtt::api::{Api, ApiError, kind};
+use crate::conn::mqtt::consumers::Durable;
 use crate::conn::mqtt::delivery::receiver::Link;
 use crate::conn::mqtt::delivery::{Route, Way};
 use crate::conn::mqtt::names::{DELIVER, MESSAGES, RELEASES};
@@ -161,9 +162,11 @@ impl Connection {
             }
             None => {
                 let name = format!("{}_{}", session.hash, api.unique());
-                let config =
-                    Box::new(consumers::of_messages(sid, &name, &api.unique(), &self.configured()));
-                let created = consumers::create(api, MESSAGES.0, &config).await;
+                let mut like = self.configured();
+                // A restart would end the session anyway.
+                like.mem_storage |= link.sessions.is_standalone && session.lock().expiry_s == 0;
+                let config = Box::new(consumers::of_messages(sid, &name, &api.unique(), &like));
+                let created = consumers::create(api, MESSAGES.0, &config.full()).await;
                 created.map_err(|e| {
                     self.lacks_consumer(&format!("subscription on {subject:?}"), &e)
                 })?;
@@ -210,9 +213,9 @@ impl Connection {
     }
 
     /// Creates a session's consumer again, if a restart or inactivity may have ended it.
-    async fn revive(&self, api: &Api, stream: &str, config: &ConsumerConfig) {
+    async fn revive(&self, api: &Api, stream: &str, config: &Durable) {
         if (config.mem_storage || config.inactive_threshold.0 > 0)
-            && let Err(problem) = consumers::create(api, stream, config).await
+            && let Err(problem) = consumers::create(api, stream, &config.full()).await
         {
             let name = &config.durable_name;
             self.inner
@@ -233,7 +236,7 @@ impl Connection {
             self.revive(api, RELEASES.0, &config).await;
             return Ok(());
         }
-        let created = consumers::create(api, RELEASES.0, &config).await;
+        let created = consumers::create(api, RELEASES.0, &config.full()).await;
         created
             .map_err(|e| self.lacks_consumer(&format!("PUBREL for client {:?}", session.id), &e))?;
         session.lock().releases = Some(Box::new(config));

@@ -27,6 +27,7 @@ use super::session::subs::Terms;
 use super::session::table::Sessions;
 use super::shared::Pulls;
 use super::wall_ms;
+use crate::base::small_map::SmallMap;
 use crate::base::{Mono, long_step};
 use crate::broker::batch::Publisher;
 use crate::broker::endpoint::flag;
@@ -34,7 +35,6 @@ use crate::broker::{Arrival, CloseReason};
 use crate::wire::mqtt::sparkplug::{self, Event};
 use crate::wire::mqtt::{Property, Qos, Version, topic};
 use crate::wire::subject;
-use hashbrown::HashMap;
 use outbox::{Outbox, Sink, Source};
 use requests::Requests;
 use std::borrow::Cow;
@@ -42,7 +42,7 @@ use std::sync::Arc;
 use writer::{Outgoing, Writer};
 
 /// The routes of a connection, by subscription id.
-pub(super) type Routes = HashMap<Box<[u8]>, Route>;
+pub(super) type Routes = SmallMap<Box<[u8]>, Route>;
 
 /// How messages for a subscription reach the client.
 #[derive(Debug)]

@@ -4,6 +4,7 @@ use super::outbox::{COUNTED_MAX, Sink};
 use super::receiver::Receiver;
 use crate::base::Mono;
 use crate::base::limits::{INPUT_PER_FLUSH, MQTT_ALIASES_MAX};
+use crate::base::small_map::SmallMap;
 use crate::broker::Posts;
 use crate::conn::mqtt::api::Api;
 use crate::conn::mqtt::extras::Extras;
@@ -11,7 +12,6 @@ use crate::conn::mqtt::wall_ms;
 use crate::wire::mqtt::packet::LENGTH_MAX;
 use crate::wire::mqtt::properties::Varint;
 use crate::wire::mqtt::{Ack, Connect, Properties, Property, Publish, Qos, Version, kind};
-use hashbrown::HashMap;
 use std::borrow::Cow;
 
 /// What a client's CONNECT says about the packets that it takes.
@@ -77,7 +77,7 @@ impl Outgoing<'_> {
 }
 
 /// The topic aliases that the server has given out on a connection. The first topics get them.
-pub(crate) type Aliases = HashMap<Box<[u8]>, u16>;
+pub(crate) type Aliases = SmallMap<Box<[u8]>, u16>;
 
 /// The output of one step. It exists under the session's lock, so packets leave in their order.
 pub(crate) struct Writer<'a> {

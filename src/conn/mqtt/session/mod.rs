@@ -15,7 +15,7 @@ pub(super) mod subs;
 pub(super) mod table;
 
 use super::api::{Api, ApiError, kind};
-use super::consumers;
+use super::consumers::{self, Durable};
 use super::delivery::Routes;
 use super::delivery::outbox::Outbox;
 use super::delivery::receiver::Receiver;
@@ -27,11 +27,11 @@ use super::will::StoredWill;
 use crate::base::json;
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::long_step;
-use crate::model::{ConsumerConfig, short_hash};
+use crate::base::small_map::SmallMap;
+use crate::model::short_hash;
 use crate::wire::json::Decoder;
 use crate::wire::mqtt::connect::is_token;
 use record::Record;
-use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use subs::Subs;
 use table::Sessions;
@@ -72,9 +72,9 @@ pub(super) struct State {
     pub(super) is_unsaved: bool,
     pub(super) subs: Subs,
     /// The consumers of subscriptions with QoS 1 and 2, by subscription id.
-    pub(super) consumers: BTreeMap<String, Box<ConsumerConfig>>,
+    pub(super) consumers: SmallMap<String, Box<Durable>>,
     /// The consumer of PUBRELs.
-    pub(super) releases: Option<Box<ConsumerConfig>>,
+    pub(super) releases: Option<Box<Durable>>,
     pub(super) outbox: Outbox,
     /// Above 0 if QoS 2 messages of the client may wait for their PUBREL.
     pub(super) unreleased: usize,

@@ -110,8 +110,10 @@ impl Record {
             id: id.to_owned(),
             clean: state.expiry_s == 0,
             subs,
-            cons: consumers.map(|(sid, config)| (sid.clone(), Some(config.clone()))).collect(),
-            pubrel: state.releases.clone(),
+            cons: consumers
+                .map(|(sid, config)| (sid.clone(), Some(Box::new(config.full()))))
+                .collect(),
+            pubrel: state.releases.as_ref().map(|config| Box::new(config.full())),
             v5: is_needed.then_some(v5),
         }
     }

@@ -2,6 +2,7 @@
 
 use crate::base::json::is_zero;
 use crate::base::limits::{MQTT_SESSION_MAX, MQTT_SHARED_MAX};
+use crate::base::small_map::SmallMap;
 use crate::conn::mqtt::consumers::LEVEL_ABOVE;
 use crate::conn::mqtt::shared::GROUP;
 use crate::wire::mqtt::topic::{self, Pattern};
@@ -9,7 +10,6 @@ use crate::wire::mqtt::{Malformed, Qos};
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use std::collections::BTreeMap;
 
 /// What a client subscribes to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,7 +77,7 @@ impl Terms {
 /// The subscriptions of a session.
 #[derive(Debug, Default)]
 pub(crate) struct Subs {
-    all: BTreeMap<Filter, Terms>,
+    all: SmallMap<Filter, Terms>,
     /// Their size in a record.
     bytes: usize,
     shared: usize,

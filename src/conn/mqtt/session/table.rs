@@ -49,6 +49,8 @@ pub(crate) struct Sessions {
     pub(crate) holds: Holds,
     /// The token of the domain in subjects of sessions, with its dot.
     pub(crate) domain: String,
+    /// Whether the streams are certain to be in this process, so that no connection outlives them.
+    pub(crate) is_standalone: bool,
     /// The prefix of the reply subjects of clients' requests.
     pub(crate) replies: String,
     listens: Once,
@@ -94,6 +96,9 @@ impl Sessions {
             "" => String::new(),
             domain => format!("{domain}."),
         };
+        let is_standalone = domain.is_none()
+            && [options.cluster.port, options.gateway.port, options.leafnode.port] == [0; 3]
+            && options.leafnode.remotes.is_empty();
         let replicas = streams::replicas(ctx.hub.env.net(), &options).await;
         let name = &account.name;
         let place = domain.map(|domain| format!(" in domain {domain:?}")).unwrap_or_default();
@@ -120,6 +125,7 @@ impl Sessions {
                 watch: Watch::new(),
                 api,
                 domain: token,
+                is_standalone,
                 table: Mutex::new(Rank::Leaf, Table::default()),
             }
         });

@@ -35,7 +35,7 @@ impl Core {
             again: VecDeque::new(),
             check_at: None,
             lag: super::Lag::default(),
-            requests: super::Requests::default(),
+            requests: super::LazyBox::default(),
             passed: 0,
             pin: None,
             push,
@@ -238,7 +238,8 @@ impl Core {
         if self.push.is_some() {
             return Inactivity::Over;
         }
-        self.requests.sweep(now, true, &self.idle(), out);
+        let idle = self.idle();
+        self.requests.sweep(now, true, &idle, out);
         let acks = self.config.ack_policy != AckPolicy::None;
         let at_work = self.pending.iter().filter(|_| acks);
         let until = at_work.map(|entry| entry.time.saturating_add(self.ack_wait(entry.seq))).max();

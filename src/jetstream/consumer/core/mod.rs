@@ -34,6 +34,7 @@ pub use acks::{Token, nak_delay};
 pub use life::Inactivity;
 pub use requests::Request;
 
+use crate::base::lazy_box::LazyBox;
 use crate::ds::generic_sublist::SimpleSublist;
 use crate::jetstream::stream::removals::Removals;
 use crate::model::{AckPolicy, ConsumerConfig, SequencePair, Time};
@@ -195,9 +196,21 @@ impl Filters {
 #[derive(Clone, Debug, Default)]
 pub struct Names {
     /// The ack subject prefix.
-    pub ack: Box<[u8]>,
+    ack: Box<[u8]>,
+}
+
+impl Names {
+    const ACK: &str = "$JS.ACK.";
+
+    /// The prefixes that end with these tokens, which name the consumer and end with a dot.
+    pub fn new(tokens: &str) -> Self {
+        Self { ack: [Self::ACK, tokens].concat().into_bytes().into() }
+    }
+
     /// The flow control subject prefix.
-    pub flow: Box<[u8]>,
+    fn flow(&self) -> Vec<u8> {
+        [&b"$JS.FC."[..], self.ack.get(Self::ACK.len()..).unwrap_or_default()].concat()
+    }
 }
 
 /// A consumer's delivery state.
@@ -220,7 +233,8 @@ pub struct Core {
     /// When the earliest ack wait ends.
     check_at: Option<i64>,
     lag: Lag,
-    requests: Requests,
+    /// Only pull consumers have any.
+    requests: LazyBox<Requests>,
     /// How often this turn has passed over a request.
     passed: usize,
     pin: Option<Box<Pin>>,
@@ -349,7 +363,8 @@ impl Core {
         // messages back.
         let end = !matches!(rest, StopReason::Full | StopReason::Behind | StopReason::AckPending);
         if end && self.requests.has_no_wait() {
-            self.requests.end_no_wait(now, &self.idle(), out);
+            let idle = self.idle();
+            self.requests.end_no_wait(now, &idle, out);
         }
         self.rest = match rest {
             // No waiting request can take the next message.
@@ -599,7 +614,8 @@ impl Core {
         if self.requests.is_due(now) {
             // As upstream, a heartbeat ends `no_wait` requests that `max_ack_pending` holds up.
             let end = self.rest == StopReason::AckPending || self.requests.take_ending();
-            self.requests.sweep(now, end, &self.idle(), out);
+            let idle = self.idle();
+            self.requests.sweep(now, end, &idle, out);
         }
     }
 }

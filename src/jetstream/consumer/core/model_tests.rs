@@ -84,7 +84,7 @@ impl World {
             ..StreamConfig::default()
         };
         let store = MemoryStore::new(&Env::simulated(seed), &stream).unwrap();
-        let names = Names { ack: b"ACK."[..].into(), flow: b"FC."[..].into() };
+        let names = Names { ack: b"ACK."[..].into() };
         Self {
             rng,
             removals: Removals::new(&store),

@@ -62,7 +62,8 @@ impl Core {
             return Err("404 No Messages".to_owned());
         }
         if left > 0 {
-            self.requests.sweep(now, false, &self.idle(), out);
+            let idle = self.idle();
+            self.requests.sweep(now, false, &idle, out);
             if left < self.requests.wanted() {
                 return Err("408 Requests Pending".to_owned());
             }
@@ -77,7 +78,8 @@ impl Core {
         if self.requests.len() < most {
             return false;
         }
-        self.requests.sweep(now, false, &self.idle(), out);
+        let idle = self.idle();
+        self.requests.sweep(now, false, &idle, out);
         self.requests.len() >= most
     }
 

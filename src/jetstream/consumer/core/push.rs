@@ -134,7 +134,7 @@ impl Core {
         if window.asked.is_some() {
             return;
         }
-        let mut reply = self.names.flow.to_vec();
+        let mut reply = self.names.flow();
         reply.extend_from_slice(&out.unique().as_bytes()[..4]);
         let to = self.config.deliver_subject.as_bytes();
         out.send(to, &reply, b"NATS/1.0 100 FlowControl Request\r\n\r\n", b"");

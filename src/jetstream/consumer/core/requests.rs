@@ -3,6 +3,7 @@
 use super::status::{self, PullStatus};
 use super::{Interest, Outlet};
 use crate::base::duration::GoDuration;
+use crate::base::lazy_box::Vacant;
 use crate::base::limits::MIN_PULL_HEARTBEAT;
 use crate::jetstream::plan::stream_config::NAME_LEN_MAX;
 use crate::model::{ConsumerConfig, PriorityPolicy};
@@ -219,6 +220,17 @@ pub struct Requests {
     is_ending: bool,
     /// A long queue is not swept before this time.
     paused_until: Option<i64>,
+}
+
+impl Vacant for Requests {
+    const VACANT: &'static Self = &Self {
+        queue: VecDeque::new(),
+        wanted: 0,
+        due: None,
+        has_no_wait: false,
+        is_ending: false,
+        paused_until: None,
+    };
 }
 
 impl Requests {

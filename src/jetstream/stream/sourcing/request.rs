@@ -209,7 +209,7 @@ impl Requester<'_> {
             direct: true,
             sourcing,
             inactive_threshold: SILENCE,
-            metadata: self.metadata(),
+            metadata: self.metadata().into(),
             ..ConsumerConfig::default()
         };
         match start {
