@@ -103,7 +103,7 @@ pub(in crate::conn) struct Session {
     pub(super) proof: Option<Secret>,
     /// The user, if the client connected with a JWT.
     pub(super) member: Option<Box<Member>>,
-    pub(super) nonce: String,
+    pub(super) nonce: Box<str>,
     /// Limits of the user alone.
     pub(super) user_limits: UserLimits,
     settings_generation: u64,
@@ -169,7 +169,7 @@ impl Session {
             options: None,
             proof: None,
             member: None,
-            nonce: opened.nonce,
+            nonce: opened.nonce.into(),
             user_limits: UserLimits::default(),
             settings_generation: settings.generation,
             follows: settings.followers.subscribe(),

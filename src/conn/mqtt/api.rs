@@ -24,6 +24,9 @@ use tokio::sync::{Semaphore, oneshot};
 /// More requests at once would only wait in JetStream's queue, which is bounded.
 const REQUESTS_MAX: usize = 256;
 
+/// A server creates one consumer at a time, with a sync. More requests would time out on a slow disk.
+const CREATIONS_MAX: usize = 32;
+
 /// Begins the last token of reply subjects. Those of upstream's servers have no hyphen.
 pub(super) const OURS: &str = "rs-";
 
@@ -125,6 +128,8 @@ pub(super) struct Api {
     /// Pending requests, by the number that ends their reply subject.
     waiting: Mutex<HashMap<u64, Waiting>>,
     permits: Semaphore,
+    /// Further permits, for requests that create a consumer.
+    pub(super) creations: Semaphore,
 }
 
 /// The recipient of an answer.
@@ -239,6 +244,7 @@ impl Api {
             next: AtomicU64::new(0),
             waiting: Mutex::new(Rank::Leaf, HashMap::new()),
             permits: Semaphore::new(REQUESTS_MAX),
+            creations: Semaphore::new(CREATIONS_MAX),
         }
     }
 

@@ -123,6 +123,7 @@ pub(super) async fn create(
 ) -> Result<(), ApiError> {
     let new = NewConsumer { stream_name: stream, config, action: "" };
     let names = [stream, &config.durable_name];
+    let _permit = api.creations.acquire().await;
     api.request::<Nothing>(kind::CREATE_CONSUMER, CREATE, &names, &new).await.map(drop)
 }
 

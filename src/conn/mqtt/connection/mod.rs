@@ -31,6 +31,7 @@ use crate::auth::users::ConnectionType;
 use crate::base::lazy_box::LazyBox;
 use crate::base::limits::{BATCHES_PER_TURN, INPUT_PER_FLUSH, MQTT_CONNECT_MAX, TURN_TIME};
 use crate::base::net::Stream;
+use crate::base::small_map::SmallMap;
 use crate::broker::endpoint::flag;
 use crate::broker::{Batch, CloseReason, Endpoint, Posts, Workspace};
 use crate::conn::client::handshake::{self, Opened, Stay};
@@ -65,8 +66,8 @@ pub(super) struct Connection {
     will: Option<Box<Will>>,
     /// The sequence of the will's stored copy.
     pub(super) stored_will: Option<u64>,
-    /// The topics of the client's aliases, from 1 on.
-    aliases: Vec<Option<Arc<[u8]>>>,
+    /// The topics of the client's aliases.
+    aliases: SmallMap<u16, Arc<[u8]>>,
     /// `None` until the client uses QoS 2.
     unreleased: Option<Box<Unreleased>>,
     /// The answer to a refused message. It waits for those to earlier messages.
@@ -157,7 +158,7 @@ async fn run(client: Arc<Client>, receiver: Arc<Receiver>) {
                 version: Version::V3,
                 will: None,
                 stored_will: None,
-                aliases: Vec::new(),
+                aliases: SmallMap::default(),
                 unreleased: None,
                 refusal: None,
                 has_no_local: false,

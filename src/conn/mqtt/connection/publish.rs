@@ -123,12 +123,10 @@ impl Connection {
         if !(1..=MQTT_ALIASES_MAX).contains(&alias) {
             return Err(Malformed::AliasRange(alias));
         }
-        let at = usize::from(alias - 1);
         if !topic.is_empty() {
-            self.aliases.resize(self.aliases.len().max(at + 1), None);
-            self.aliases[at] = Some(topic.into());
+            self.aliases.insert(alias, topic.into());
         }
-        self.aliases.get(at).cloned().flatten().ok_or(Malformed::UnknownAlias(alias))
+        self.aliases.get(&alias).cloned().ok_or(Malformed::UnknownAlias(alias))
     }
 
     /// Publishes a message.

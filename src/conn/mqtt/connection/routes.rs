@@ -163,8 +163,7 @@ impl Connection {
             None => {
                 let name = format!("{}_{}", session.hash, api.unique());
                 let mut like = self.configured();
-                // A restart would end the session anyway.
-                like.mem_storage |= link.sessions.is_standalone && session.lock().expiry_s == 0;
+                like.mem_storage |= session.is_volatile(&link.sessions);
                 let config = Box::new(consumers::of_messages(sid, &name, &api.unique(), &like));
                 let created = consumers::create(api, MESSAGES.0, &config.full()).await;
                 created.map_err(|e| {

@@ -63,7 +63,7 @@ impl Connection {
         let paused_at = self.client.deliver_now(|delivery| delivery.outbox.pause()).unwrap_or(0);
         if self.subscribe_to(&link, &mut asked, true).await {
             // A search removes the markers of shared subscriptions that the record lacks.
-            let saved = link.session.save(&link.sessions).await;
+            let saved = link.session.save_subs(&link.sessions).await;
             saved.inspect_err(|_| link.sessions.watch.search_again())?;
         }
         self.add_retained(&link, &asked, paused_at).await?;
@@ -347,7 +347,7 @@ impl Connection {
             pace.keep().await;
         }
         if reasons.contains(&Reason::SUCCESS) {
-            link.session.save(&link.sessions).await?;
+            link.session.save_subs(&link.sessions).await?;
         }
         self.client.send(&unsuback(self.version, identifier, &reasons));
         // The window may have room now.

@@ -148,6 +148,22 @@ impl Session {
         self.write(sessions, (kind::STORE_SESSION, &self.hash)).await
     }
 
+    /// Whether it ends with its connection, and no other process can get to see it. Its consumers
+    /// then need no files.
+    pub(super) fn is_volatile(&self, sessions: &Sessions) -> bool {
+        sessions.is_standalone && self.lock().expiry_s == 0
+    }
+
+    /// Like [`Self::save`], after a change of the subscriptions. The record of a volatile session
+    /// only has to name what a restart must remove.
+    pub(super) async fn save_subs(&self, sessions: &Sessions) -> Result<(), Unsaved> {
+        let leaves_files = {
+            let state = self.lock();
+            state.releases.is_some() || state.subs.has_shared()
+        };
+        if leaves_files || !self.is_volatile(sessions) { self.save(sessions).await } else { Ok(()) }
+    }
+
     /// Like [`Self::save`], but other servers do not take it for a new connection.
     pub(super) async fn save_quietly(&self, sessions: &Sessions) -> Result<(), Unsaved> {
         self.write(sessions, (kind::STORE, "")).await
@@ -203,16 +219,19 @@ impl Session {
         }
         let consumers = consumers.into_values().map(|config| (MESSAGES.0, config));
         let all: Vec<_> = consumers.chain(releases.map(|config| (RELEASES.0, config))).collect();
+        let mut deleted = Ok(());
         for (stream, config) in all {
             let name = &config.durable_name;
-            if !waits {
+            // Go on after a failure, since the record may not name the others.
+            if !waits || deleted.is_err() {
                 api.request_only(consumers::DELETE, &[stream, name], &());
                 continue;
             }
-            consumers::delete(api, stream, name).await.map_err(|e| {
+            deleted = consumers::delete(api, stream, name).await.map_err(|e| {
                 format!("unable to delete consumer {name:?} for session {:?}: {e}", self.id)
-            })?;
+            });
         }
+        deleted?;
         match record {
             0 => return Ok(()),
             seq if !waits => api.delete_only(SESSIONS.0, seq),

@@ -118,6 +118,10 @@ impl Subs {
         self.all.iter()
     }
 
+    pub(crate) fn has_shared(&self) -> bool {
+        self.shared > 0
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }

@@ -15,6 +15,7 @@ use crate::conn::context::Context;
 use crate::conn::mqtt::api::{Api, ApiError, Get, OURS, unless};
 use crate::conn::mqtt::connection::ended::Ended;
 use crate::conn::mqtt::connection::publish::Message;
+use crate::conn::mqtt::consumers::DELETE;
 use crate::conn::mqtt::delivery::receiver::Receiver;
 use crate::conn::mqtt::extras::Extras;
 use crate::conn::mqtt::holds::Holds;
@@ -288,6 +289,13 @@ impl Sessions {
     pub(crate) fn abandon(&self, session: &Session) {
         self.remove(session);
         self.watch.search_again();
+        if session.is_volatile(self) {
+            // The record may not name these.
+            let all = std::mem::take(&mut session.lock().consumers);
+            for config in all.values().filter(|config| config.mem_storage) {
+                self.api.request_only(DELETE, &[MESSAGES.0, &config.durable_name], &());
+            }
+        }
     }
 
     /// Notes that a client lost its session to another one.

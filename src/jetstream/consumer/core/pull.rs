@@ -85,12 +85,14 @@ impl Core {
 
     /// Forgets the requests whose clients are gone.
     pub fn forget_gone(&mut self, out: &mut dyn Outlet) {
-        self.requests.retain(|request| out.wants(&request.reply) != Interest::None);
+        if !self.requests.is_empty() {
+            self.requests.retain(|request| out.wants(&request.reply) != Interest::None);
+        }
     }
 
     /// Forgets all requests without an answer.
     pub fn forget_requests(&mut self) {
-        self.requests.retain(|_| false);
+        self.requests = super::LazyBox::default();
     }
 
     /// How many requests wait.
