@@ -150,7 +150,9 @@ pub struct Endpoint {
     special: Mutex<Option<Box<Special>>>,
     owner: OnceLock<Weak<dyn Owner>>,
     /// The cluster of the server at the other end.
-    origin: OnceLock<Box<str>>,
+    // A thin pointer keeps the endpoints of all clients in a smaller size class.
+    #[allow(clippy::box_collection)]
+    origin: OnceLock<Box<String>>,
     /// The service that gets the messages, if this is not a connection.
     service: Option<Weak<dyn Service>>,
 }
@@ -301,7 +303,7 @@ impl Endpoint {
     /// Sets the cluster of the leaf node peer. That cluster distributes its own messages itself.
     pub fn set_origin(&self, cluster: &str) {
         // A server stays in its cluster while it is connected.
-        let _ = self.origin.set(cluster.into());
+        let _ = self.origin.set(Box::new(cluster.into()));
     }
 
     /// See [`Endpoint::set_origin`]; empty if the other end has none.

@@ -17,7 +17,7 @@ pub struct Push {
     /// The heartbeat interval; 0 means none.
     every: i64,
     next: i64,
-    window: Option<Window>,
+    window: Option<Box<Window>>,
 }
 
 /// The flow control window: bytes that may be sent before the client has to reply.
@@ -41,7 +41,7 @@ impl Push {
     /// Begins without subscriptions.
     pub fn new(every: i64, flow_control: bool) -> Self {
         let window = Window { size: WINDOW / FIRST_PART, sent: 0, asked: None };
-        Self { active: false, every, next: 0, window: flow_control.then_some(window) }
+        Self { active: false, every, next: 0, window: flow_control.then(|| Box::new(window)) }
     }
 
     /// Whether something can be delivered now.
