@@ -7,7 +7,7 @@ use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 /// Subjects, queue groups and ids with this many bytes in all need no allocation of their own. The
-/// subscription and its reference counts then take 104 bytes.
+/// subscription and its reference counts then take 112 bytes.
 const INLINE_TEXT: usize = 40;
 
 /// A subscription of an endpoint to a subject, alone or in a queue group.
@@ -17,10 +17,11 @@ const INLINE_TEXT: usize = 40;
 #[derive(Debug)]
 pub struct Subscription {
     endpoint: Weak<Endpoint>,
-    /// Subject, queue group, subscription id.
+    /// Subject, queue group, subscription id. An id that equals the subject, as in MQTT, is left out.
     text: SmallVec<[u8; INLINE_TEXT]>,
     subject_len: u32,
     queue_len: u32,
+    sid_at: u32,
     delivered: AtomicU64,
     /// The subscription ends after this many deliveries; 0 for never.
     max: AtomicU64,
@@ -35,15 +36,20 @@ pub struct Subscription {
 impl Subscription {
     /// Creates a subscription; `queue` is empty outside of queue groups.
     pub fn new(endpoint: Weak<Endpoint>, subject: &[u8], queue: &[u8], sid: &[u8]) -> Self {
-        let mut text = SmallVec::with_capacity(subject.len() + queue.len() + sid.len());
-        text.extend_from_slice(subject);
-        text.extend_from_slice(queue);
+        let is_twin = queue.is_empty() && sid == subject;
+        let sid_at = if is_twin { 0 } else { subject.len() + queue.len() };
+        let mut text = SmallVec::with_capacity(sid_at + sid.len());
+        if !is_twin {
+            text.extend_from_slice(subject);
+            text.extend_from_slice(queue);
+        }
         text.extend_from_slice(sid);
         Self {
             endpoint,
             text,
             subject_len: subject.len() as u32,
             queue_len: queue.len() as u32,
+            sid_at: sid_at as u32,
             delivered: AtomicU64::new(0),
             max: AtomicU64::new(0),
             slot: AtomicU32::new(0),
@@ -89,7 +95,7 @@ impl Subscription {
     /// The subscription id that the client chose.
     #[inline]
     pub fn sid(&self) -> &[u8] {
-        &self.text[(self.subject_len + self.queue_len) as usize..]
+        &self.text[self.sid_at as usize..]
     }
 
     /// The id of a client's subscription, which was one argument of its `SUB`.

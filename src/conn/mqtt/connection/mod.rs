@@ -139,39 +139,11 @@ pub async fn serve_upgraded(
 }
 
 async fn run(client: Arc<Client>, receiver: Arc<Receiver>) {
-    let ctx = client.ctx().clone();
     let mut stay = Stay::new(&client);
-    client.apply_settings();
-    client.set_trace();
-    client.log_debug("Client connection created");
-    let settings = ctx.settings.load_full();
-    let opening = Box::pin(handshake::open_mqtt(&client, &settings));
-    let following = match until_closed(&client.endpoint, opening).await {
-        Ok(Opened { input, nonce }) => {
-            let opened = Opened { input: Vec::new(), nonce };
-            let inner = Identified::new(client.clone(), opened, &settings);
-            let options = &settings.options.mqtt;
-            let mut connection = Box::new(Connection {
-                inner,
-                client: receiver,
-                link: None,
-                version: Version::V3,
-                will: None,
-                stored_will: None,
-                aliases: SmallMap::default(),
-                unreleased: None,
-                refusal: None,
-                has_no_local: false,
-                is_drained: false,
-                refuses_qos2: options.reject_qos2_pub,
-                downgrades_qos2: options.downgrade_qos2_sub,
-                posts: LazyBox::default(),
-                resume: !input.is_empty(),
-                input,
-                at: 0,
-                need: 0,
-            });
-            drop(settings);
+    // Boxed, so that the task keeps no room for the handshake.
+    let opened = Box::pin(Connection::open(&client, receiver)).await;
+    let following = match opened {
+        Ok(mut connection) => {
             let ended = connection.run().await;
             Box::pin(connection.leave(&ended)).await;
             Box::pin(connection.linger(&ended)).await;
@@ -189,6 +161,38 @@ async fn run(client: Arc<Client>, receiver: Arc<Receiver>) {
 }
 
 impl Connection {
+    /// Completes the handshake of the transport.
+    async fn open(client: &Arc<Client>, receiver: Arc<Receiver>) -> Result<Box<Self>, CloseReason> {
+        client.apply_settings();
+        client.set_trace();
+        client.log_debug("Client connection created");
+        let settings = client.ctx().settings.load_full();
+        let opening = Box::pin(handshake::open_mqtt(client, &settings));
+        let Opened { input, nonce } = until_closed(&client.endpoint, opening).await?;
+        let inner = Identified::new(client.clone(), Opened { input: Vec::new(), nonce }, &settings);
+        let options = &settings.options.mqtt;
+        Ok(Box::new(Self {
+            inner,
+            client: receiver,
+            link: None,
+            version: Version::V3,
+            will: None,
+            stored_will: None,
+            aliases: SmallMap::default(),
+            unreleased: None,
+            refusal: None,
+            has_no_local: false,
+            is_drained: false,
+            refuses_qos2: options.reject_qos2_pub,
+            downgrades_qos2: options.downgrade_qos2_sub,
+            posts: LazyBox::default(),
+            resume: !input.is_empty(),
+            input,
+            at: 0,
+            need: 0,
+        }))
+    }
+
     /// Reads until the connection ends.
     async fn run(&mut self) -> Ended {
         let mut pace = Pace::new(self.inner.who.hub.env.clock());
