@@ -5,6 +5,8 @@ use crate::sample::Sample;
 use crate::server::{self, Server};
 use crate::{Result, crowd, measure};
 
+/// Open files that are left to the server, which refuses connections that would take its last ones.
+const SPARE_FILES: u64 = 400;
 /// Every so many clients get a message at the end.
 const PROBED: usize = 100;
 
@@ -19,7 +21,8 @@ pub struct Plan {
 }
 
 pub fn run(server: &Server, version: Version, row: &'static str, plan: Plan) -> Result<Sample> {
-    let count = server::raise_open_files().saturating_sub(200).min(plan.clients as u64) as usize;
+    let count =
+        server::raise_open_files().saturating_sub(SPARE_FILES).min(plan.clients as u64) as usize;
     let topics = |n| (0..plan.subscriptions).map(|t| format!("home/{n}/{t}")).collect::<Vec<_>>();
     let device = |n| {
         let mut conn = version.connect(&server.far, &format!("device{n}"), plan.is_clean)?;
