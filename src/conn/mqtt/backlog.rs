@@ -34,6 +34,7 @@ struct State {
 /// A retained message, until the stream has answered or nobody waits for that any more.
 #[derive(Debug)]
 pub(super) struct Storing {
+    /// Empty until mappings have decided it.
     pub(super) subject: Box<str>,
     backlog: Arc<Backlog>,
     number: u64,
@@ -44,13 +45,13 @@ impl Backlog {
         Arc::new(Self { state: Mutex::new(Rank::Leaf, State::default()), changed: Notify::new() })
     }
 
-    /// Adds a message. Call it before the live delivery.
-    pub(super) fn begin(self: &Arc<Self>, subject: &[u8]) -> Storing {
-        let (subject, mut state) = (String::from_utf8_lossy(subject).into(), self.state.lock());
+    /// Adds a message. Call it before its live subscribers are looked up.
+    pub(super) fn begin(self: &Arc<Self>) -> Storing {
+        let mut state = self.state.lock();
         let number = state.next;
         state.next += 1;
         state.storing.insert(number);
-        Storing { subject, backlog: self.clone(), number }
+        Storing { subject: Box::default(), backlog: self.clone(), number }
     }
 
     /// Notes that the index has got to this sequence.

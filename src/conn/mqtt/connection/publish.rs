@@ -11,6 +11,7 @@ use crate::base::text::quote;
 use crate::broker::cache::Scope;
 use crate::broker::{Batch, Post, Publication, Workspace};
 use crate::conn::mqtt::api::{Stored, Then};
+use crate::conn::mqtt::backlog::Storing;
 use crate::conn::mqtt::extras::Extras;
 use crate::conn::mqtt::names::{self, MESSAGES, RETAINED};
 use crate::conn::mqtt::retained::Retained;
@@ -163,6 +164,8 @@ impl Connection {
         let payload = &messages[start..messages.len() - 2];
         let publication =
             Publication { subject, reply, header_size, size, payload, at, canonical: true };
+        let link = self.link.as_ref().filter(|_| message.retain);
+        let storing = link.map(|link| link.sessions.retained.backlog.begin());
         let result = match batch.admit(&self.inner.who.publisher(*now), &publication) {
             Ok(result) if !topic::is_reserved(result.delivered_as(subject)) => result,
             Ok(result) | Err(result) => {
@@ -173,7 +176,7 @@ impl Connection {
             }
         };
         let mapped = Message { subject: result.delivered_as(subject), ..*message };
-        self.retain(&mapped, cause, *now);
+        self.retain(&mapped, storing, cause, *now);
         if qos > 0 {
             self.store(&mapped, headers, cause);
         }
@@ -250,7 +253,7 @@ impl Connection {
     }
 
     /// Stores a retained message or a Sparkplug birth certificate.
-    fn retain(&mut self, message: &Message<'_>, cause: Cause, now: Mono) {
+    fn retain(&mut self, message: &Message<'_>, storing: Option<Storing>, cause: Cause, now: Mono) {
         if !message.retain && !message.subject.starts_with(b"spB") {
             return;
         }
@@ -288,7 +291,9 @@ impl Connection {
         if message.qos == 1 {
             self.client.withhold();
         }
-        let then = Then::Retained(link.sessions.retained.backlog.begin(&subject), identifier);
+        let mut storing = storing.unwrap_or_else(|| link.sessions.retained.backlog.begin());
+        storing.subject = String::from_utf8_lossy(&subject).into();
+        let then = Then::Retained(storing, identifier);
         let stored = Stored { client: self.client.clone(), then };
         api.store(&mut self.posts, &to, &headers, message.payload, stored);
     }
