@@ -611,7 +611,8 @@ impl Core {
         self.expire(now, out);
         self.unpin_expired(now, out);
         self.send_heartbeat(now, out);
-        if self.requests.is_due(now) {
+        // The first test keeps a push consumer from allocating its requests.
+        if self.requests.next_due().is_some() && self.requests.is_due(now) {
             // As upstream, a heartbeat ends `no_wait` requests that `max_ack_pending` holds up.
             let end = self.rest == StopReason::AckPending || self.requests.take_ending();
             let idle = self.idle();
