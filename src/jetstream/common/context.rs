@@ -78,6 +78,18 @@ pub struct Context {
     cluster: OnceLock<Weak<dyn Any + Send + Sync>>,
 }
 
+/// Whether the operating system says that the disk takes no writes. Nothing that an account does to
+/// its own files can look like that, except filling the disk, which its limits prevent.
+pub fn concerns_all_streams(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::StorageFull
+            | ErrorKind::QuotaExceeded
+            | ErrorKind::PermissionDenied
+            | ErrorKind::ReadOnlyFilesystem
+    )
+}
+
 impl Context {
     /// This server's Raft peer id.
     pub fn peer_id(&self) -> PeerId {

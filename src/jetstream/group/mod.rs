@@ -60,7 +60,7 @@ use crate::base::Mono;
 use crate::base::histogram::Underway;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Posts, Service, Subscription, service};
-use crate::jetstream::context::Context;
+use crate::jetstream::context::{Context, concerns_all_streams};
 use crate::jetstream::deadlines::{Lane, Timed};
 use crate::model::StorageType;
 use crate::raft::core::{Core, Inbox, MembershipError, ProposeError, Start};
@@ -302,6 +302,10 @@ impl Group {
     fn fail(&self, state: &mut State, error: &LogError) {
         self.ctx.hub.log.error(format_args!("RAFT [{}] Critical write error: {error}", self.name));
         self.shut_down(state);
+        // Without its meta member, the server would go on serving streams that the cluster deletes.
+        if let Some(error) = error.io().filter(|error| concerns_all_streams(error)) {
+            self.ctx.disk_failed(&self.name, self.endpoint(), error);
+        }
     }
 
     fn shut_down(&self, state: &mut State) {

@@ -1,19 +1,8 @@
 //! What happens when a stream cannot write its files.
 
 use super::Stream;
-use std::io::{self, ErrorKind};
-
-/// Whether the operating system says that the disk takes no writes. Nothing that an account does to
-/// its own files can look like that, except filling the disk, which its limits prevent.
-fn concerns_all_streams(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        ErrorKind::StorageFull
-            | ErrorKind::QuotaExceeded
-            | ErrorKind::PermissionDenied
-            | ErrorKind::ReadOnlyFilesystem
-    )
-}
+use crate::jetstream::context::concerns_all_streams;
+use std::io;
 
 impl Stream {
     /// The error after which this stream stores nothing until it is opened again.

@@ -69,6 +69,17 @@ pub enum LogError {
     NoPeers,
 }
 
+impl LogError {
+    /// The operating system's error, if that is the cause.
+    pub fn io(&self) -> Option<&std::io::Error> {
+        match self {
+            Self::Store(StoreError::Io(error))
+            | Self::File(FileError::Io { source: error, .. }) => Some(error),
+            _ => None,
+        }
+    }
+}
+
 /// How to open a log.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
