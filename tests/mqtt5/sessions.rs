@@ -1,8 +1,9 @@
 //! The expiry of sessions, and wills.
 
-use crate::Broker;
 use crate::client::{Hello, Mqtt};
 use crate::packets::*;
+use crate::{Broker, USERS};
+use serde_json::json;
 
 fn will(delay: u32) -> Message {
     Message::new("status", "offline", 1).retained().with(&[long(WILL_DELAY, delay), user("a", "b")])
@@ -141,4 +142,20 @@ fn only_a_session_that_outlives_its_connection_has_consumers_on_disk() {
     kept.message();
     broker.restart();
     assert_eq!(hello.connect(&broker).take().payload, "unacked");
+}
+
+#[test]
+fn a_will_waits_for_a_stream_that_does_not_answer() {
+    let broker = Broker::with("js_api_timeout: '2s'", USERS);
+    let (device, mut nats) = (Hello::new("a").will(will(0)).connect(&broker), broker.client("all"));
+    let config = nats.api_ok("STREAM.INFO.$MQTT_rmsgs", &json!(null))["config"].take();
+    let mut deaf = config.clone();
+    deaf["subjects"] = json!(["other"]);
+    nats.api_ok("STREAM.UPDATE.$MQTT_rmsgs", &deaf);
+    let attempts = nats.subscribe("$MQTT.rmsgs.status");
+    nats.flush();
+    drop(device);
+    nats.next(attempts);
+    nats.api_ok("STREAM.UPDATE.$MQTT_rmsgs", &config);
+    broker.await_retained("status", true);
 }

@@ -362,7 +362,7 @@ impl Api {
         };
         let forgotten: Vec<_> =
             self.waiting.lock().extract_if(|_, waiting| of_client(waiting)).collect();
-        drop(forgotten);
+        client.paid(forgotten.len() as u32, &[], &[]);
     }
 
     /// Handles API responses and the acks of stored messages.
@@ -393,6 +393,9 @@ impl Api {
             storing.stored_at(seq);
         }
         let failure = outcome.err().filter(|_| kept == Kept::Not);
+        if failure.as_ref().is_some_and(ApiError::is_temporary) {
+            client.note_outage();
+        }
         if failure.is_some()
             || settled.client.as_ref().is_some_and(|last| !Arc::ptr_eq(last, &client))
         {
@@ -476,6 +479,14 @@ impl Api {
         }
         self.forget(client);
         Err(self.timed_out(kind::STORE, MESSAGES.1))
+    }
+
+    /// Like [`Self::settle`], for a client that is closed. Returns whether the streams were available.
+    pub(super) async fn settle_closed(&self, client: &Arc<Receiver>) -> bool {
+        let is_settled =
+            self.hub.env.clock().timeout(self.timeout, client.settled()).await.is_some();
+        self.forget(client);
+        is_settled && !client.has_met_outage()
     }
 
     /// The subject of a request: `$JS.API.`, the operation, and the names of a stream and a

@@ -96,7 +96,7 @@ pub(super) async fn end_stored(
     });
     if let Some((subject, stored)) = own {
         if is_due {
-            publish_stored(sessions, subject.as_bytes(), &stored.hdrs, &stored.data);
+            publish_stored(sessions, subject, &stored.hdrs, &stored.data).await?;
         }
         api.delete_only(SESSIONS.0, seq);
     }
@@ -104,33 +104,45 @@ pub(super) async fn end_stored(
     Ok(())
 }
 
-fn publish_stored(sessions: &Sessions, subject: &[u8], block: &[u8], payload: &[u8]) -> Option<()> {
-    let api = &sessions.api;
-    let topic = topic::from_subject(subject).filter(|_| !topic::is_reserved(subject))?;
-    let WillHeaders { qos, retain, user } = WillHeaders::read(block)?;
-    let settings = sessions.ctx.settings.load();
+/// Publishes a stored will, if it is valid. It fails before any live delivery if a stream is
+/// unavailable.
+async fn publish_stored(
+    sessions: &Sessions,
+    name: &str,
+    block: &[u8],
+    payload: &[u8],
+) -> Result<(), ApiError> {
+    let (api, subject) = (&sessions.api, name.as_bytes());
+    let topic = topic::from_subject(subject).filter(|_| !topic::is_reserved(subject));
+    let Some((topic, WillHeaders { qos, retain, user })) = topic.zip(WillHeaders::read(block))
+    else {
+        return Ok(());
+    };
+    let settings = sessions.ctx.settings.load_full();
     // Without authentication a client may name any user.
     let users = Some(&settings.mqtt.authenticator).filter(|users| users.required());
-    if *topic::to_subject(&topic).ok()? != *subject
+    if !topic::to_subject(&topic).is_ok_and(|again| *again == *subject)
         || !user.is_empty() && users.is_some_and(|users| !users.may_publish(user, subject))
     {
-        return None;
+        return Ok(());
     }
     let properties = read_properties(block, Place::Will).unwrap_or_default();
     let extras = Extras::of_packet(Properties::written(&properties), || wall_ms(&api.hub));
     let message = Message { subject, qos, retain, payload, extras: &extras };
-    let (headers, mut posts) = (message.headers(), Posts::default());
-    let mut post = |prefix: &str, headers: &[u8]| {
-        let (account, to) = (&api.account, &[prefix.as_bytes(), subject].concat()[..]);
-        posts.post_unmapped(&Post { account, to, subject: to, reply: b"", headers, payload });
-    };
-    post("", &message.live_headers(&headers, usize::try_from(settings.options.max_payload).ok()));
-    if retain {
-        post(RETAINED.1, &Retained::of(&message, &api.server, user).headers(&topic));
+    let headers = message.headers();
+    let retained = retain.then(|| Retained::of(&message, &api.server, user).headers(&topic));
+    let copies = [(RETAINED.1, retained), (MESSAGES.1, (qos > 0).then(|| headers.to_vec()))];
+    for (prefix, headers) in copies {
+        let Some(headers) = headers else { continue };
+        match api.put((kind::STORE, ""), &format!("{prefix}{name}"), &headers, payload).await {
+            Err(problem) if problem.is_temporary() => return Err(problem),
+            _ => {}
+        }
     }
-    if qos > 0 {
-        post(MESSAGES.1, &headers);
-    }
+    let max_payload = usize::try_from(settings.options.max_payload).ok();
+    let (live, mut posts) = (message.live_headers(&headers, max_payload), Posts::default());
+    let (account, to) = (&api.account, subject);
+    posts.post_unmapped(&Post { account, to, subject, reply: b"", headers: &live, payload });
     api.send(posts);
-    Some(())
+    Ok(())
 }

@@ -8,6 +8,7 @@ use crate::conn::context::Phase;
 use crate::conn::mqtt::delivery::receiver::Link;
 use crate::conn::mqtt::names::SESSIONS;
 use crate::conn::mqtt::wall_ms;
+use crate::conn::mqtt::will::StoredWill;
 use crate::wire::mqtt::{Disconnect, Malformed, Reason};
 use std::sync::Weak;
 
@@ -51,13 +52,22 @@ impl Connection {
             return self.client.gone.notify_one();
         }
         // Before anything is awaited, since no reload reaches the connection any more.
-        if !keeps_will.unwrap_or(self.will.as_ref().is_some_and(|will| waits(will.delay_s))) {
-            self.leave_will(&link);
+        let is_due =
+            !keeps_will.unwrap_or(self.will.as_ref().is_some_and(|will| waits(will.delay_s)));
+        let will = self.will.take().filter(|_| is_due);
+        if let Some(will) = &will
+            && let Err(Ended { text: Some(problem), .. }) = self.publish_will(will)
+        {
+            self.inner.who.client.log_error(&problem);
         }
+        let is_kept = will.is_some_and(|will| will.qos > 0 || will.retain);
         if has_detached {
             sessions.left(&session.id);
         }
         self.client.gone.notify_one();
+        if is_due {
+            self.end_stored_will(&link, is_kept).await;
+        }
         if has_detached {
             sessions.tend(session).await;
         }
@@ -98,15 +108,17 @@ impl Connection {
         Some(keeps_will)
     }
 
-    /// Publishes the will, and removes its stored copy.
-    fn leave_will(&mut self, Link { sessions, .. }: &Link) {
-        if let Some(will) = self.will.take()
-            && let Err(Ended { text: Some(problem), .. }) = self.publish_will(&will)
-        {
-            self.inner.who.client.log_error(&problem);
+    /// Removes the stored copy of the will. If a stream was to keep the published will and was
+    /// unavailable, the session publishes it again instead.
+    async fn end_stored_will(&self, Link { sessions, session }: &Link, is_kept: bool) {
+        let Some(seq) = self.stored_will else { return };
+        if is_kept && !sessions.api.settle_closed(&self.client).await && sessions.has(session) {
+            let mut state = session.lock();
+            if state.left_ms.is_some() && state.will.is_none() {
+                state.will = Some(Box::new(StoredWill { seq, delay: 0 }));
+                return;
+            }
         }
-        if let Some(seq) = self.stored_will {
-            sessions.api.delete_only(SESSIONS.0, seq);
-        }
+        sessions.api.delete_only(SESSIONS.0, seq);
     }
 }

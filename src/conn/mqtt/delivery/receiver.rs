@@ -36,6 +36,8 @@ pub(crate) struct Receiver {
     kept: Mutex<Vec<(u16, Kept)>>,
     /// The answers that wait until a retained message is in both of its streams.
     withheld: Mutex<Option<Box<Withheld>>>,
+    /// Whether a stream was unavailable for one of its messages.
+    has_met_outage: AtomicBool,
     /// Whether the client has sent a DISCONNECT.
     has_disconnected: AtomicBool,
     /// Notified when the connection has let go of its session, and its will is published.
@@ -81,6 +83,7 @@ impl Receiver {
                 owed: AtomicU32::new(0),
                 kept: Mutex::new(Rank::Leaf, Vec::new()),
                 withheld: Mutex::new(Rank::Leaf, None),
+                has_met_outage: AtomicBool::new(false),
                 has_disconnected: AtomicBool::new(false),
                 gone: Notify::new(),
             }
@@ -110,6 +113,14 @@ impl Receiver {
 
     pub(crate) fn has_disconnected(&self) -> bool {
         self.has_disconnected.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_outage(&self) {
+        self.has_met_outage.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_met_outage(&self) -> bool {
+        self.has_met_outage.load(Ordering::Relaxed)
     }
 
     pub(crate) fn max_inflight(&self) -> u16 {
@@ -217,6 +228,15 @@ impl Receiver {
     /// Whether all messages of the client are stored.
     pub(crate) fn is_settled(&self) -> bool {
         self.owed.load(Ordering::SeqCst) == 0
+    }
+
+    /// Waits until all messages of the client are stored. Only its reader may call this.
+    pub(crate) async fn settled(&self) {
+        std::future::poll_fn(|cx| {
+            self.endpoint.set_reader(cx.waker());
+            if self.is_settled() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
     }
 
     /// Waits until `is_done` or the client closes. Only its reader may call this.
