@@ -211,12 +211,8 @@ fn describe(monitor: &Monitor, jetstream: &JetStream, wanted: &Wanted<'_>, head:
 fn detail(monitor: &Monitor, account: &JsAccount, wanted: &Wanted<'_>) -> AccountDetail {
     let (name, limits) = (&account.account.name, account.limits.load());
     let streams = account.streams();
-    // As upstream, report the account's limits as reserved; unlimited (-1) wraps to `u64::MAX`.
-    let mut stats = Stats {
-        reserved_memory: limits.max_memory as u64,
-        reserved_storage: limits.max_store as u64,
-        ..Stats::default()
-    };
+    let (reserved_memory, reserved_storage) = limits.reserved();
+    let mut stats = Stats { reserved_memory, reserved_storage, ..Stats::default() };
     stats.set_to(account);
     let in_detail = wanted.streams || wanted.consumers;
     let told = |stream: &&Arc<Stream>| in_detail && (!wanted.stream_leader_only || stream.leads());

@@ -1,8 +1,10 @@
 //! The names and labels of prometheus-nats-exporter.
 
-use crate::kit::{ACCOUNTS, JETSTREAM, Server};
+use crate::kit::jwt::Key;
+use crate::kit::{ACCOUNTS, JETSTREAM, Server, eventually};
 use crate::scrape::{Scrape, fetch};
 use crate::sites::{Links, add_consumer, cluster_with_backlog};
+use nats_server::auth::nkey::Kind;
 use serde_json::json;
 
 #[test]
@@ -108,4 +110,25 @@ fn a_scrape_of_many_chunks_has_each_series_once() {
     assert_eq!(scrape.all("jetstream_consumer_num_pending", "").len(), 300);
     assert_eq!(scrape.all("nats_consumer_paused", "").len(), 150);
     assert_eq!(scrape.one("nats_consumer_max_unacknowledged_messages", "\"c299\""), 299.0);
+}
+
+#[test]
+fn an_account_with_tiers_has_no_limit_of_its_own() {
+    let [operator, system, account] = [Kind::Operator, Kind::Account, Kind::Account].map(Key::new);
+    let claims = |key: &Key, fields: &str| {
+        format!("{}: {}\n", key.public, operator.issue("account", &key.public, fields))
+    };
+    let tiers = r#""limits":{"conn":-1,"tiered_limits":{"R1":{"disk_storage":1000000}}}"#;
+    let server = Server::start(&format!(
+        "{JETSTREAM}operator: {}\nsystem_account: {}\nresolver: MEMORY\nresolver_preload {{\n{}{}}}",
+        operator.issue("operator", &operator.public, ""),
+        system.public,
+        claims(&system, ""),
+        claims(&account, tiers),
+    ));
+    let detail = eventually("the account has JetStream", || {
+        server.get("/jsz?accounts=true")["account_details"].get(0).cloned()
+    });
+    assert_eq!(detail["reserved_storage"], 0);
+    assert_eq!(Scrape::of(&server, "exporter=true").one("jetstream_account_max_storage", ""), 0.0);
 }

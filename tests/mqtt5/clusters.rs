@@ -5,6 +5,7 @@ use crate::kit::{JETSTREAM, cluster, eventually, eventually_after};
 use crate::packets::*;
 use crate::{Broker, USERS};
 use rustix::process::Signal;
+use serde_json::Value;
 use std::time::Duration;
 
 fn brokers() -> Vec<Broker> {
@@ -76,4 +77,37 @@ fn a_takeover_keeps_the_identifiers_of_messages_with_qos_2() {
     let open = mover.message();
     let again = hello.connect(&brokers[1]).message();
     assert_eq!((again.payload, again.id), (open.payload, open.id));
+}
+
+#[test]
+fn a_client_whose_server_led_its_consumer_first_gets_what_it_has_not_acked() {
+    let brokers = brokers();
+    let hello = Hello::new("device").keep(600);
+    let mut device = hello.connect(&brokers[0]);
+    device.subscribe("a", 1);
+    device.leave();
+    let list = brokers[0].client("all").api_ok("CONSUMER.LIST.$MQTT_msgs", &Value::Null);
+    let leader = &list["consumers"][0]["cluster"]["leader"];
+    let at = ["n1", "n2", "n3"].iter().position(|name| leader == name).unwrap();
+    let (failing, other) = (&brokers[at], &brokers[(at + 1) % 3]);
+    // The session must be available at once, and its consumer not.
+    let mut nats = other.client("all");
+    for stream in ["$MQTT_sess", "$MQTT_msgs"] {
+        eventually("another server leads the stream", || {
+            let now = nats.api(&format!("STREAM.INFO.{stream}"), &Value::Null)["cluster"]["leader"]
+                .take();
+            if now == *leader {
+                nats.api(&format!("STREAM.LEADER.STEPDOWN.{stream}"), &Value::Null);
+            }
+            (now.is_string() && now != *leader).then_some(())
+        });
+    }
+    let (mut device, mut writer) = (hello.connect(failing), other.device("writer"));
+    writer.publish("a", "unacked", 1);
+    device.message();
+    failing.signal(Signal::KILL);
+    let mut device =
+        eventually("it is back", || Some(hello.answer(other)).filter(|it| it.code == 0));
+    writer.publish("a", "newer", 1);
+    assert_eq!([device.take().payload, device.take().payload], ["unacked", "newer"]);
 }

@@ -142,3 +142,14 @@ fn a_delivery_that_has_begun_outlasts_the_expiry() {
     reader.is_quiet();
     broker.await_state("$MQTT_msgs", "messages", 0);
 }
+
+#[test]
+fn a_message_that_a_nats_client_passes_on_reaches_every_subscriber() {
+    let broker = Broker::start();
+    let mut reader = broker.device("reader");
+    reader.subscribe("a", 1);
+    let mut nats = broker.client("all");
+    nats.publish("a", "", "NATS/1.0\r\nNmqtt-Pub: 0\r\n\r\n", "passed on");
+    nats.flush();
+    assert_eq!(reader.drain().pop().expect("the message").payload, "passed on");
+}

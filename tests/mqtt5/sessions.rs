@@ -159,3 +159,23 @@ fn a_will_waits_for_a_stream_that_does_not_answer() {
     nats.api_ok("STREAM.UPDATE.$MQTT_rmsgs", &config);
     broker.await_retained("status", true);
 }
+
+#[test]
+fn a_retained_message_follows_the_older_ones_that_waited_for_the_session() {
+    let broker = Broker::start();
+    let (hello, mut writer) = (Hello::new("sleeper").keep(600), broker.device("writer"));
+    let mut sleeper = hello.connect(&broker);
+    sleeper.subscribe("s/#", 1);
+    for round in 0..10 {
+        sleeper.leave();
+        let newest = format!("newest {round}");
+        (0..30).for_each(|n| writer.publish("s/x", &n.to_string(), 1));
+        writer.post(&Message::new("s/x", &newest, 0).retained());
+        writer.is_quiet();
+        sleeper = hello.connect(&broker);
+        sleeper.subscribe("s/#", 1);
+        (0..30).for_each(|n| assert_eq!(sleeper.take().payload, n.to_string()));
+        assert_eq!(sleeper.take().payload, newest);
+        sleeper.is_quiet();
+    }
+}

@@ -77,6 +77,15 @@ pub struct AccountJetStream {
 }
 
 impl AccountJetStream {
+    /// The memory and disk that `/jsz` reports as reserved. As upstream, that is the limits, where
+    /// unlimited (-1) wraps to `u64::MAX`, and 0 if there are tiers.
+    pub fn reserved(&self) -> (u64, u64) {
+        match self.tiers.is_empty() {
+            true => (self.max_memory as u64, self.max_store as u64),
+            false => (0, 0),
+        }
+    }
+
     /// The limits for assets with this replica count; `None` if the account has no such tier.
     pub fn tier(&self, replicas: i64) -> Option<&Self> {
         if self.tiers.is_empty() {

@@ -47,11 +47,12 @@ pub(super) fn published(qos: Qos) -> &'static [u8] {
 #[inline]
 pub(super) fn published_qos(block: &[u8]) -> Option<Qos> {
     let digit = match block.strip_prefix(HEADER) {
-        Some(rest) => rest.first(),
-        None if block.is_empty() => None,
-        None => headers::value(block, PUBLISHED)?.first(),
+        Some([digit @ b'0'..=b'2', ..]) => digit,
+        None if block.is_empty() => return None,
+        // A NATS client that passes a message on may write a blank after the colon.
+        _ => headers::value(block, PUBLISHED)?.first()?,
     };
-    digit.map(|digit| digit.wrapping_sub(b'0'))
+    digit.checked_sub(b'0').filter(|qos| *qos <= 2)
 }
 
 const SUBJECT: &[u8] = b"Nmqtt-Subject";

@@ -141,7 +141,7 @@ async fn made_by_an_older_server(cx: Cx) {
     let (stream_dir, env) = (cx.dir().join("js/jetstream/$G/streams/TEST"), Env::os());
     let meta = files::meta(env.fs(), &dir(&cx, "TEST", "C"), "TEST.C", "TEST/C", None);
     let mut info = FileConsumerInfo::decode(&meta.expect("a file").content).expect("sound");
-    info.config.metadata.clear();
+    info.config.metadata = Default::default();
     let place = Place {
         fs: env.shared_fs(),
         stream_dir: &stream_dir,

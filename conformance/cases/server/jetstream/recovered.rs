@@ -125,14 +125,15 @@ async fn of_a_later_server(cx: Cx) {
 
 async fn with_consumers_of_a_later_server(cx: Cx) {
     crate::exercises!("js_errors", "500|10195");
-    let metadata = |level: &str| [("_nats.req.level".to_owned(), level.to_owned())].into();
+    let metadata =
+        |level: &str| serde_json::from_value(serde_json::json!({"_nats.req.level": level}));
     let consumer = |name: &str, level: &str| FileConsumerInfo {
         name: name.to_owned(),
         created: Time::from_unix_ns(1_750_000_000 * 1_000_000_000),
         config: ConsumerConfig {
             name: name.to_owned(),
             durable_name: name.to_owned(),
-            metadata: metadata(level),
+            metadata: metadata(level).expect("a map"),
             ..ConsumerConfig::default()
         },
     };

@@ -14,10 +14,16 @@ use crate::conn::mqtt::delivery::outbox::{Progress, Source};
 use crate::conn::mqtt::delivery::receiver::Link;
 use crate::conn::mqtt::names::{MESSAGES, RELEASES};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use std::time::Duration;
 
 /// How long a returning client waits for the repeated deliveries.
 const GATHERING_MAX: Duration = Duration::from_secs(2);
+/// How long it waits for a consumer's leader, and the pause between its questions.
+const ELECTION_MAX: Duration = Duration::from_secs(15);
+const ELECTION_PAUSE: Duration = Duration::from_millis(250);
+/// The first and the last pause between the questions whether a consumer has delivered its backlog.
+const BACKLOG_PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(512));
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -25,6 +31,15 @@ struct Info {
     delivered: Position,
     ack_floor: Position,
     num_ack_pending: usize,
+    num_pending: u64,
+    cluster: Option<Cluster>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Cluster {
+    leader: String,
+    replicas: Vec<IgnoredAny>,
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
@@ -125,11 +140,40 @@ impl Connection {
     }
 }
 
-/// The state of a consumer, if it has deliveries without an ack.
+/// The state of a consumer, if it has deliveries without an ack. Waits a while until it has delivered
+/// its backlog, or a SUBSCRIBE could put a retained message before older ones of its topic.
 async fn pending(api: &Api, stream: &'static str, config: Box<Durable>) -> Option<Pending> {
-    let names = [stream, &config.durable_name];
-    let info: Info = api.request(kind::CONSUMER_INFO, "CONSUMER.INFO", &names, &()).await.ok()?;
-    (info.num_ack_pending > 0).then_some(Pending { stream, config, info })
+    let mut pause = BACKLOG_PAUSES.0;
+    loop {
+        let info = info_of_leader(api, &[stream, &config.durable_name]).await?;
+        let has_room =
+            i64::try_from(info.num_ack_pending).is_ok_and(|n| n < config.max_ack_pending);
+        if info.num_pending == 0 || !has_room || pause > BACKLOG_PAUSES.1 {
+            return (info.num_ack_pending > 0).then_some(Pending { stream, config, info });
+        }
+        api.hub.env.clock().sleep(pause).await;
+        pause *= 2;
+    }
+}
+
+/// Waits out an election: a client often returns because its consumer's server has failed.
+async fn info_of_leader(api: &Api, names: &[&str]) -> Option<Info> {
+    let clock = api.hub.env.clock();
+    let end = clock.now().after(ELECTION_MAX);
+    while clock.now() < end {
+        match api.request::<Info>(kind::CONSUMER_INFO, "CONSUMER.INFO", names, &()).await {
+            Ok(info) if info.cluster.as_ref().is_none_or(Cluster::is_led) => return Some(info),
+            Err(problem) if !problem.is_temporary() => return None,
+            _ => clock.sleep(ELECTION_PAUSE).await,
+        }
+    }
+    None
+}
+
+impl Cluster {
+    fn is_led(&self) -> bool {
+        !self.leader.is_empty() || self.replicas.is_empty()
+    }
 }
 
 impl Pending {

@@ -100,9 +100,8 @@ impl Exporter<'_> {
         }
         let prefix = self.of("account");
         let mut t = text.prefixed(&prefix, &accounts);
-        // As in `/jsz`, no limit (-1) wraps around.
-        t.gauge("max_memory", HELP, |a| a.limits.load().max_memory as u64);
-        t.gauge("max_storage", HELP, |a| a.limits.load().max_store as u64);
+        t.gauge("max_memory", HELP, |a| a.limits.load().reserved().0);
+        t.gauge("max_storage", HELP, |a| a.limits.load().reserved().1);
         t.gauge("memory_used", HELP, |a| a.used(0, StorageType::Memory));
         t.gauge("storage_used", HELP, |a| a.used(0, StorageType::File));
         streams

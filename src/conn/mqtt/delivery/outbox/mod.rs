@@ -5,6 +5,7 @@
 //! the outbox holds one only while it waits for the window, and only up to a limit. For any other
 //! it keeps the place in the queue, and has the consumer deliver it again.
 
+mod completed;
 mod identifiers;
 mod returning;
 mod tables;
@@ -18,6 +19,7 @@ use super::writer::Outgoing;
 use crate::base::Mono;
 use crate::base::limits::{MQTT_QUEUE_MAX, MQTT_QUEUED_MAX};
 use crate::wire::mqtt::Qos;
+use completed::Completed;
 use hashbrown::HashMap;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -102,6 +104,7 @@ struct Release {
 pub(crate) struct Outbox {
     /// `None` while all is acked, to keep idle clients small.
     tables: Option<Box<Tables>>,
+    completed: Option<Box<Completed>>,
     /// The last counted identifier. Counting on from it avoids reusing a freed one at once.
     last: u16,
     /// No message leaves until [`Self::resume`].
@@ -139,6 +142,10 @@ impl Outbox {
         mut message: Outgoing<'_>,
         sink: &mut impl Sink,
     ) {
+        if again && self.completed.as_ref().is_some_and(|completed| completed.contains(&key)) {
+            self.expected = self.expected.saturating_sub(1);
+            return sink.ack(ack);
+        }
         let tables = self.tables.get_or_insert_default();
         let has_room = tables.bytes < MQTT_QUEUE_MAX;
         let Some(&number) = tables.by_key.get(&key) else {
@@ -288,6 +295,9 @@ impl Outbox {
     pub(crate) fn completed(&mut self, identifier: u16, sink: &mut impl Sink) {
         if let Some(release) = self.tables.as_mut().and_then(|all| all.forget_release(identifier)) {
             sink.ack(&release.ack);
+            if let Some(key) = release.message {
+                self.completed.get_or_insert_default().insert(key, sink.now());
+            }
         }
     }
 

@@ -110,3 +110,61 @@ proptest! {
         prop_assert!(outbox.tables.is_none());
     }
 }
+
+/// Records what an outbox sends and acks.
+#[derive(Default)]
+struct Recorder {
+    identifiers: Vec<u16>,
+    acks: Vec<Vec<u8>>,
+}
+
+impl Sink for Recorder {
+    fn window(&self) -> usize {
+        10
+    }
+
+    fn now(&self) -> Mono {
+        Mono(0)
+    }
+
+    fn repeats(&self) -> bool {
+        false
+    }
+
+    fn lasts(&self) -> bool {
+        true
+    }
+
+    fn has_expired(&self, _: &Outgoing<'_>) -> bool {
+        false
+    }
+
+    fn publish(&mut self, _: &Outgoing<'_>, identifier: u16, _: bool) -> bool {
+        self.identifiers.push(identifier);
+        true
+    }
+
+    fn release(&mut self, _: u16) {}
+
+    fn ack(&mut self, subject: &[u8]) {
+        self.acks.push(subject.to_vec());
+    }
+
+    fn nak(&mut self, _: &[u8]) {}
+}
+
+#[test]
+fn a_completed_message_whose_ack_was_lost_is_not_sent_again() {
+    let (mut outbox, mut sink) = (Outbox::default(), Recorder::default());
+    let message = || Outgoing { qos: 2, ..Outgoing::default() };
+    outbox.delivered(("c".into(), 7), b"first", false, message(), &mut sink);
+    let identifier = sink.identifiers[0];
+    assert!(outbox.received(identifier, &mut sink).is_some());
+    outbox.completed(identifier, &mut sink);
+    outbox.pump(&mut sink);
+    outbox.delivered(("c".into(), 7), b"again", true, message(), &mut sink);
+    assert_eq!((sink.identifiers.len(), sink.acks.last()), (1, Some(&b"again".to_vec())));
+    // The first delivery of another message may have been lost instead.
+    outbox.delivered(("c".into(), 6), b"other", true, message(), &mut sink);
+    assert_eq!(sink.identifiers.len(), 2);
+}

@@ -54,9 +54,11 @@ async function streamsByApi(session) {
 
 /** @param {string} tier @param {Int[]} disk @param {Int[]} memory Used bytes, and the limit. */
 function usageOf(tier, disk, memory) {
+  // The usage of a tier such as R3 counts all replicas, and its limit only one.
+  const replicas = Number(tier.slice(1)) || 1;
   return Object.entries({ disk, memory }).map(([what, [used, limit]]) =>
-    // JSZ gives "unlimited" as 2^64 - 1.
-    ({ what: `${tier} ${what}`.trim(), used: Number(used), limit: typeof limit === 'bigint' ? -1 : limit }));
+    // JSZ gives "unlimited" as 2^64 - 1, and 0 for an account with tiers.
+    ({ what: `${tier} ${what}`.trim(), used: Number(used) / replicas, limit: typeof limit === 'bigint' ? -1 : limit }));
 }
 
 /** Lists the streams, or the consumers of `stream`. @param {Session} session @param {string} stream */

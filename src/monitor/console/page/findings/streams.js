@@ -46,5 +46,5 @@ export function accountFindings({ name, usage }) {
   return usage.filter(({ used, limit }) => limit > 0 && used / limit >= NEAR).map(({ what, used, limit }) =>
     finding('account-full', used / limit >= FULL ? 'critical' : 'warning', ['streams'],
       `Account ${name} uses ${percent(used / limit)} of its ${what}: ${bytes(used)} of ${bytes(limit)}.`,
-      'At the limit, publishes to all its streams fail. Raise the limit, or purge streams.'));
+      'At the limit, publishes to those streams fail. Raise the limit, or purge streams.'));
 }

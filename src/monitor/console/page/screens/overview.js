@@ -145,5 +145,5 @@ function storage(all, accounts) {
   return stores.length > 0 && columns(
     card('Disk by server', facts(stores.map(({ name, varz }) =>
       [name, usage(varz?.jetstream.stats.storage, varz?.jetstream.config.max_storage)]))),
-    largest.length > 0 && card('Storage by account', facts(largest.map(({ name, what, used, limit }) => [`${name}, ${what}`, usage(used, limit)]))));
+    largest.length > 0 && card('Storage by account', facts(largest.map(({ name, what, used, limit }) => [`${name}, ${what}`, limit ? usage(used, limit) : `${bytes(used)}, limited by tier`]))));
 }
