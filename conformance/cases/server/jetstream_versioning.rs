@@ -31,11 +31,19 @@ crate::cases! {
 const LEVEL: &str = "_nats.req.level";
 
 fn of(entries: &[(&str, &str)]) -> Metadata {
-    entries.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+    let mut metadata = Metadata::default();
+    add(&mut metadata, entries);
+    metadata
+}
+
+fn add(metadata: &mut Metadata, entries: &[(&str, &str)]) {
+    for (name, value) in entries {
+        metadata.insert((*name).to_owned(), (*value).to_owned());
+    }
 }
 
 fn levels_that_are_supported() {
-    assert!(is_supported(&Metadata::new()));
+    assert!(is_supported(&Metadata::default()));
     let own = metadata::API_LEVEL.to_string();
     for level in ["", "0", "1", &own] {
         assert!(is_supported(&of(&[(LEVEL, level)])), "{level}");
@@ -58,7 +66,7 @@ fn levels_of_streams() {
         ("2", StreamConfig { persist_mode: PersistMode::Async, ..Default::default() }),
         ("4", StreamConfig { allow_batched: true, allow_msg_ttl: true, ..Default::default() }),
     ] {
-        config.metadata.extend(of(&[("mine", "stays"), ("_nats.ver", "x"), ("_nats.level", "x")]));
+        add(&mut config.metadata, &[("mine", "stays"), ("_nats.ver", "x"), ("_nats.level", "x")]);
         set_stream_level(&mut config);
         assert_eq!(config.metadata, of(&[("mine", "stays"), (LEVEL, level)]));
     }
@@ -75,7 +83,7 @@ fn levels_of_consumers() {
         ("1", ConsumerConfig { priority_groups: vec!["a".to_owned()], ..Default::default() }),
         ("4", ConsumerConfig { ack_policy: AckPolicy::FlowControl, ..Default::default() }),
     ] {
-        config.metadata.extend(of(&[("mine", "stays"), ("_nats.ver", "x"), ("_nats.level", "x")]));
+        add(&mut config.metadata, &[("mine", "stays"), ("_nats.ver", "x"), ("_nats.level", "x")]);
         set_consumer_level(&mut config);
         assert_eq!(config.metadata, of(&[("mine", "stays"), (LEVEL, level)]));
     }
@@ -91,7 +99,7 @@ fn levels_stay(copy: impl Fn(&mut Metadata, &Metadata)) {
         (of(&[("a", "b")]), of(&[("c", "d")]), of(&[("a", "b")])),
     ] {
         let mut metadata = new;
-        metadata.extend(of(&dynamic));
+        add(&mut metadata, &dynamic);
         copy(&mut metadata, &old);
         assert_eq!(metadata, kept);
     }
@@ -113,7 +121,7 @@ fn levels_that_stay_consumer() {
     });
     let mut metadata = of(&[(LEVEL, "0")]);
     add_server(&mut metadata);
-    assert_eq!(metadata["_nats.level"], metadata::API_LEVEL.to_string());
+    assert_eq!(metadata.get("_nats.level"), Some(&metadata::API_LEVEL.to_string()));
 }
 
 async fn who_answers(cx: Cx) {

@@ -1,6 +1,9 @@
 //! Who is interested in what.
 
 use super::world::{Found, Pieces, World, world};
+use nats_server::broker::sublist::Watcher;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 crate::cases! {
     "server/sublist_test.go",
@@ -10,65 +13,78 @@ crate::cases! {
     library interest_is_counted => ["TestSublistNumInterest"],
 }
 
+/// Notes whether the interest in a subject has changed.
+#[derive(Debug, Default)]
+struct Changed(AtomicBool);
+
+impl Watcher for Changed {
+    fn changed(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Watches a subject. The result gives the interest if that has changed since its last call.
+fn watch<'a>(world: &'a World, subject: &'a str, queue: &'a str) -> impl Fn() -> Option<bool> + 'a {
+    let (subject, queue, changed) =
+        (subject.as_bytes(), queue.as_bytes(), Arc::new(Changed::default()));
+    world.list().watch(subject, queue, Arc::<Changed>::downgrade(&changed));
+    move || {
+        changed.0.swap(false, Ordering::Relaxed).then(|| world.list().has_exactly(subject, queue))
+    }
+}
+
 fn watching_interest() {
     let world = world();
-    let list = world.list();
-    for bad in ["foo.*", ">", "foo..bar", ""] {
-        assert!(list.watch(bad.as_bytes(), b"").is_err(), "{bad}");
-    }
     watched_subject(&world);
     watched_among_wildcards(&world);
     watched_queue(&world);
-    assert!(list.is_empty());
+    assert!(world.list().is_empty());
 }
 
 fn watched_subject(world: &World) {
     let list = world.list();
-    let mut watch = list.watch(b"foo", b"").unwrap();
-    let other = list.watch(b"bar", b"").unwrap();
-    assert!(!*watch.borrow_and_update() && !*other.borrow());
+    let (watched, other) = (watch(world, "foo", ""), watch(world, "bar", ""));
     let subs = [world.inserted("foo"), world.inserted("foo")];
-    assert!(watch.has_changed().unwrap() && *watch.borrow_and_update());
+    assert_eq!(watched(), Some(true));
     let deeper = world.inserted("foo.already.exists");
     assert!(list.remove(&deeper) && list.remove(&subs[0]));
-    assert!(!watch.has_changed().unwrap(), "the second is still there");
+    assert_eq!(watched(), None, "the second is still there");
     assert!(list.remove(&subs[1]));
-    assert!(watch.has_changed().unwrap() && !*watch.borrow_and_update());
-    assert!(!other.has_changed().unwrap());
-    // Who comes later learns how things stand.
+    assert_eq!((watched(), other()), (Some(false), None));
+    // A later watcher starts from the present interest.
     let sub = world.inserted("bar");
-    assert!(*other.borrow() && *list.watch(b"bar", b"").unwrap().borrow());
+    let later = watch(world, "bar", "");
+    assert_eq!((other(), later()), (Some(true), None));
     drop(other);
     assert!(list.remove(&sub));
+    assert_eq!(later(), Some(false));
 }
 
 fn watched_among_wildcards(world: &World) {
-    let list = world.list();
-    let mut watch = list.watch(b"foo", b"").unwrap();
+    let (watched, wildcard) = (watch(world, "foo", ""), watch(world, "*", ""));
     let mut others = vec![world.inserted("*"), world.inserted(">"), world.inserted_in("foo", "q")];
-    assert!(!watch.has_changed().unwrap(), "wildcards and queue groups do not count");
+    assert_eq!((watched(), wildcard()), (None, None), "wildcards and queue groups do not count");
     others.push(world.inserted("foo"));
     others.push(world.inserted("foo"));
-    assert!(*watch.borrow_and_update());
-    assert_eq!(list.remove_batch(&others), 5);
-    assert!(watch.has_changed().unwrap() && !*watch.borrow_and_update());
+    assert_eq!(watched(), Some(true));
+    assert_eq!(world.list().remove_batch(&others), 5);
+    assert_eq!(watched(), Some(false));
 }
 
 fn watched_queue(world: &World) {
     let list = world.list();
-    let watch = |queue: &str| list.watch(b"queue.test", queue.as_bytes()).unwrap();
-    let (mut first, mut second, mut plain) = (watch("q1"), watch("q2"), watch(""));
+    let [first, second, plain] = ["q1", "q2", ""].map(|queue| watch(world, "queue.test", queue));
     let others = [("queue.test", "q3"), ("queue.other", "q1"), ("queue.>", "q1")];
     let others = others.map(|(subject, queue)| world.inserted_in(subject, queue));
-    assert!(!first.has_changed().unwrap());
+    assert_eq!(first(), None);
     let members = [world.inserted_in("queue.test", "q1"), world.inserted_in("queue.test", "q1")];
-    assert!(*first.borrow_and_update() && !second.has_changed().unwrap());
+    assert_eq!((first(), second()), (Some(true), None));
     let other = world.inserted_in("queue.test", "q2");
-    assert!(*second.borrow_and_update() && !first.has_changed().unwrap());
-    assert!(list.remove(&members[0]) && !first.has_changed().unwrap());
-    assert!(list.remove(&members[1]) && !*first.borrow_and_update());
-    assert!(list.remove(&other) && !*second.borrow_and_update());
-    assert!(!plain.has_changed().unwrap() && !*plain.borrow_and_update());
+    assert_eq!((first(), second()), (None, Some(true)));
+    assert!(list.remove(&members[0]) && first().is_none());
+    assert!(list.remove(&members[1]) && first() == Some(false));
+    assert!(list.remove(&other) && second() == Some(false));
+    assert_eq!(plain(), None);
     list.remove_batch(&others);
 }
 

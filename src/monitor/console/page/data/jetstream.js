@@ -98,7 +98,14 @@ async function streamsByJsz(session) {
     const usage = usageOf('', [account.storage, account.reserved_storage], [account.memory, account.reserved_memory]);
     accounts.set(account.id, { id: account.id, name: account.name, usage });
   }
-  const rows = [...byLeaders(assetsIn(session, answers, (stream) => [stream])).values()];
+  const reports = [...assetsIn(session, answers, (stream) => [stream])];
+  const best = byLeaders(reports);
+  // Upstream's server counts only the consumers of which it has a replica.
+  for (const report of reports) {
+    const { state } = best.get(trendKey('', report).join(' '))?.info ?? report.info;
+    state.consumer_count = Math.max(state.consumer_count ?? 0, report.info.state.consumer_count ?? 0);
+  }
+  const rows = [...best.values()];
   // No server reports a stream whose only server is silent.
   const silent = (await servers(session)).filter(({ state }) => state === 'silent').map(({ name }) => name);
   const gone = (seen.get(session) ?? []).filter((old) => silent.includes(old.info.cluster?.leader)
