@@ -56,7 +56,7 @@ pub(crate) fn text(tree: &Tree) -> Result<String, Box<dyn Error>> {
     counts_table(&mut out, "file", &rows)?;
     write!(
         out,
-        "\n## Interop\n\nThis server among upstream's releases; in containers, except for the rolling replacement.\n\n{}",
+        "\n## Interop\n\nThis server among upstream's releases; in containers.\n\n{}",
         interop::table(tree)?
     )?;
     surface(&mut out, &db)?;

@@ -132,10 +132,12 @@ async fn publish_stored(
     let headers = message.headers();
     let retained = retain.then(|| Retained::of(&message, &api.server, user).headers(&topic));
     let copies = [(RETAINED.1, retained), (MESSAGES.1, (qos > 0).then(|| headers.to_vec()))];
+    let storing = retain.then(|| sessions.retained.backlog.begin());
     for (prefix, headers) in copies {
         let Some(headers) = headers else { continue };
         match api.put((kind::STORE, ""), &format!("{prefix}{name}"), &headers, payload).await {
             Err(problem) if problem.is_temporary() => return Err(problem),
+            Ok(seq) if prefix == RETAINED.1 => storing.iter().for_each(|it| it.stored_at(seq)),
             _ => {}
         }
     }

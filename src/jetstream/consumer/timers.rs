@@ -10,6 +10,7 @@ use crate::jetstream::context::Context;
 use crate::jetstream::deadlines::{HORIZON, Lane, Timed};
 use crate::jetstream::plan::assignment::ConsumerAssignment;
 use crate::jetstream::plan::table::Change;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -27,10 +28,15 @@ pub struct InterestWatch {
     ctx: Arc<Context>,
     /// The accounts that import the subject, and its name there.
     importers: Box<[(Weak<Account>, Vec<u8>)]>,
+    /// A timer is set since the consumer last looked, so further changes need none.
+    is_armed: AtomicBool,
 }
 
 impl Watcher for InterestWatch {
     fn changed(&self) {
+        if self.is_armed.swap(true, Ordering::SeqCst) {
+            return;
+        }
         let at = self.ctx.hub.env.clock().now().after(BOUND_AFTER);
         self.ctx.deadlines.set(self.consumer.clone(), at);
     }
@@ -87,6 +93,7 @@ impl Consumer {
         }
         let (subject, group) = (config.deliver_subject.as_bytes(), config.deliver_group.as_bytes());
         let watch = state.listeners.get_or_insert_with(|| self.watch(subject, group));
+        watch.is_armed.store(false, Ordering::SeqCst);
         let is_imported = |(account, subject): &(Weak<Account>, Vec<u8>)| {
             account.upgrade().is_some_and(|account| account.sublist.has_exactly(subject, group))
         };
@@ -105,6 +112,7 @@ impl Consumer {
             consumer: Arc::downgrade(self),
             ctx: self.ctx.clone(),
             importers: importers.iter().map(weak).collect(),
+            is_armed: AtomicBool::new(false),
         });
         let imported = importers.iter().map(|(account, subject)| (account, &subject[..]));
         for (account, subject) in imported.chain([(&self.account, subject)]) {

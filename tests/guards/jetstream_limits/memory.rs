@@ -158,3 +158,17 @@ fn one_ack_for_many_subjects_lists_their_consumers_in_parts() {
     client.request("s.more", "", "");
     assert!(server.peak_memory() - before < 30, "{before} to {} MiB", server.peak_memory());
 }
+
+#[test]
+fn a_subscription_that_comes_and_goes_sets_one_timer_for_each_consumer() {
+    let (server, mut client) = start("");
+    stream(&mut client, "S", json!({"storage": "memory"}));
+    for name in numbered("c#", 200) {
+        let config = json!({"durable_name": name, "deliver_subject": "d"});
+        assert_eq!(error(&consumer(&mut client, &name, config)), "");
+    }
+    let before = server.peak_memory();
+    client.send("SUB d x\r\nUNSUB x\r\n".repeat(5000));
+    client.flush();
+    assert!(server.peak_memory() - before < 20, "{before} to {} MiB", server.peak_memory());
+}

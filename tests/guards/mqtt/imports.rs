@@ -51,3 +51,12 @@ fn an_exporters_session_closes_no_client_of_the_importer() {
     exporter.flush();
     device.ping();
 }
+
+#[test]
+fn an_imported_message_reaches_a_subscription_with_qos_1() {
+    let broker = importing("open");
+    let (mut writer, mut reader) = (broker.device("writer", "a"), broker.device("reader", "b"));
+    assert_eq!(reader.subscribe(&["open"], 1), Some(vec![1]));
+    writer.publish(QOS1, "open", "imported");
+    assert_eq!(reader.message(), ["open", "imported"]);
+}

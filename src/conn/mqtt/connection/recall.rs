@@ -100,7 +100,11 @@ impl Connection {
 
     /// Has the consumers repeat what is pending. Returns whether anything is.
     async fn recall(&self, Link { sessions, session }: &Link) -> bool {
-        let api = &sessions.api;
+        let (api, clock) = (&sessions.api, self.inner.who.hub.env.clock());
+        let end = clock.now().after(ELECTION_MAX);
+        // A closed connection must not keep the session from its client's next one.
+        let endpoint = &self.client.endpoint;
+        let may_wait = || clock.now() < end && endpoint.closing().is_none();
         let consumers: Vec<_> = {
             let state = session.lock();
             let messages = state.consumers.values().map(|config| (MESSAGES.0, config));
@@ -109,7 +113,7 @@ impl Connection {
                 state.live.routes.contains_key(config.deliver_subject.as_bytes())
             };
             all.filter(|(_, config)| is_heard(config))
-                .map(|(stream, config)| pending(api, stream, config.clone()))
+                .map(|(stream, config)| pending(api, stream, config.clone(), &may_wait))
                 .collect()
         };
         let consumers: Vec<Pending> = all(consumers).await.into_iter().flatten().collect();
@@ -142,13 +146,18 @@ impl Connection {
 
 /// The state of a consumer, if it has deliveries without an ack. Waits a while until it has delivered
 /// its backlog, or a SUBSCRIBE could put a retained message before older ones of its topic.
-async fn pending(api: &Api, stream: &'static str, config: Box<Durable>) -> Option<Pending> {
+async fn pending(
+    api: &Api,
+    stream: &'static str,
+    config: Box<Durable>,
+    may_wait: &(dyn Fn() -> bool + Sync),
+) -> Option<Pending> {
     let mut pause = BACKLOG_PAUSES.0;
     loop {
-        let info = info_of_leader(api, &[stream, &config.durable_name]).await?;
+        let info = info_of_leader(api, &[stream, &config.durable_name], may_wait).await?;
         let has_room =
             i64::try_from(info.num_ack_pending).is_ok_and(|n| n < config.max_ack_pending);
-        if info.num_pending == 0 || !has_room || pause > BACKLOG_PAUSES.1 {
+        if info.num_pending == 0 || !has_room || pause > BACKLOG_PAUSES.1 || !may_wait() {
             return (info.num_ack_pending > 0).then_some(Pending { stream, config, info });
         }
         api.hub.env.clock().sleep(pause).await;
@@ -157,17 +166,19 @@ async fn pending(api: &Api, stream: &'static str, config: Box<Durable>) -> Optio
 }
 
 /// Waits out an election: a client often returns because its consumer's server has failed.
-async fn info_of_leader(api: &Api, names: &[&str]) -> Option<Info> {
-    let clock = api.hub.env.clock();
-    let end = clock.now().after(ELECTION_MAX);
-    while clock.now() < end {
+async fn info_of_leader(
+    api: &Api,
+    names: &[&str],
+    may_wait: &(dyn Fn() -> bool + Sync),
+) -> Option<Info> {
+    loop {
         match api.request::<Info>(kind::CONSUMER_INFO, "CONSUMER.INFO", names, &()).await {
             Ok(info) if info.cluster.as_ref().is_none_or(Cluster::is_led) => return Some(info),
             Err(problem) if !problem.is_temporary() => return None,
-            _ => clock.sleep(ELECTION_PAUSE).await,
+            _ if !may_wait() => return None,
+            _ => api.hub.env.clock().sleep(ELECTION_PAUSE).await,
         }
     }
-    None
 }
 
 impl Cluster {

@@ -200,7 +200,6 @@ impl Connection {
         let left = api.request::<Left>(kind::CONSUMER_INFO, "CONSUMER.INFO", &names, &()).await;
         let is_empty =
             left.map_or_else(|e| e.is(ApiError::NO_CONSUMER), |left| left == Left::default());
-        self.change_route(link, sid, |route| route.keeps_consumer = !is_empty);
         if !is_empty {
             return self.consume(link, subject, sid, terms).await;
         }
@@ -208,6 +207,7 @@ impl Connection {
         // The route stays to the end, for messages that have come since the question.
         let _ = consumers::delete(api, MESSAGES.0, name).await;
         self.remove_route(link, &config.deliver_subject);
+        self.change_route(link, sid, |route| route.keeps_consumer = false);
         Ok(())
     }
 

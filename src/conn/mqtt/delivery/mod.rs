@@ -141,7 +141,9 @@ impl Delivery<'_> {
         let is_delivery = arrival.reply.starts_with(b"$JS.ACK.");
         let consumed = is_delivery && by.endpoint.service().is_some();
         let by_consumer = (route.terms.qos > 0 || route.keeps_consumer || route.way == Way::Group)
-            && published_qos(arrival.headers).is_some_and(|qos| qos > 0);
+            && published_qos(arrival.headers).is_some_and(|qos| qos > 0)
+            // A message of a stream import is stored only in the exporter's account.
+            && by.scope.account.id == self.sessions.api.account.id;
         if by_consumer
             && by.now < route.holds_until
             && let Some(publisher) = by.connection()
