@@ -1,7 +1,7 @@
 //! The names and labels of prometheus-nats-exporter.
 
 use crate::kit::jwt::Key;
-use crate::kit::{ACCOUNTS, JETSTREAM, Server, eventually};
+use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, eventually};
 use crate::scrape::{Scrape, fetch};
 use crate::sites::{Links, add_consumer, cluster_with_backlog};
 use nats_server::auth::nkey::Kind;
@@ -126,6 +126,8 @@ fn an_account_with_tiers_has_no_limit_of_its_own() {
         claims(&system, ""),
         claims(&account, tiers),
     ));
+    let user = account.issue("user", &Key::new(Kind::User).public, r#""bearer_token":true"#);
+    let _client = Client::connect(server.port, &json!({"jwt": user}));
     let detail = eventually("the account has JetStream", || {
         server.get("/jsz?accounts=true")["account_details"].get(0).cloned()
     });

@@ -139,10 +139,13 @@ fn a_lower_qos_loses_no_message() {
         let mut writer = broker.device("writer");
         reader.subscribe("a", 1);
         (0..5).for_each(|n| writer.publish("a", &n.to_string(), 1));
+        let unacked = [reader.message(), reader.message()];
         reader.subscribe("a", 0);
         writer.publish("a", "5", 1);
+        unacked.iter().for_each(|message| reader.send(&ack(PUBACK, message.id)));
+        let mut unacked = unacked.into_iter();
         for n in 0..6 {
-            let message = reader.take();
+            let message = unacked.next().unwrap_or_else(|| reader.take());
             assert_eq!((message.payload, message.qos), (n.to_string(), u8::from(n < 2)));
         }
         broker.await_state("$MQTT_msgs", "messages", 0);
