@@ -265,7 +265,10 @@ impl Server {
                 }
                 match (limits, jetstream.account(&account.name)) {
                     (Some(limits), Some(running)) => running.set_limits(limits),
-                    (Some(limits), None) => drop(jetstream.enable(&account, limits)),
+                    (Some(limits), None) => {
+                        drop(jetstream.enable(&account, limits));
+                        server.0.ctx.mqtt.jetstream_started(Some(&account.name));
+                    }
                     (None, _) if is_removed(&account.name) => jetstream.forget(&account),
                     (None, _) => jetstream.refuse(&account),
                 }
@@ -299,8 +302,9 @@ impl Server {
         }
         let Some(jetstream) = self.0.jetstream.load_full() else {
             log.info(format_args!("Restarting JetStream"));
-            if let Err(e) = self.start_jetstream(options).await {
-                log.warn(format_args!("{e}"));
+            match self.start_jetstream(options).await {
+                Ok(()) => self.0.ctx.mqtt.jetstream_started(None),
+                Err(e) => log.warn(format_args!("{e}")),
             }
             return;
         };

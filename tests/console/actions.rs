@@ -114,7 +114,9 @@ fn consumers_are_steered_and_their_letters_sent_again() {
     shows(client, "paused", json!(true));
     tab.act("Resume", &[]);
     shows(client, "paused", Value::Null);
-    tab.act("Reset", &[("seq", "2"), ("confirm", "c")]);
+    tab.prepare("Reset", &[("seq", "2"), ("confirm", "c")]);
+    tab.see("dialog", "removes the skipped messages for good");
+    tab.confirm("Reset");
     shows(client, "num_pending", json!(2));
     move_leader(&mut scene, "Step down", |scene| leader_at(scene, "/consumer_detail/0"));
     scene.tab.act("Delete", &[("confirm", "c")]);

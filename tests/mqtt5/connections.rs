@@ -1,6 +1,7 @@
 //! CONNECT, CONNACK, and the reasons why a connection ends.
 
 use crate::client::Hello;
+use crate::kit::eventually;
 use crate::packets::*;
 use crate::{Broker, USERS};
 use rustix::process::Signal;
@@ -124,4 +125,26 @@ fn a_delayed_will_needs_no_known_user_without_authentication() {
     let will = Message::new("gone", "late", 0).with(&[long(WILL_DELAY, 1)]);
     drop(Hello::new("a").user("anybody", "any").keep(60).will(will).connect(&broker));
     assert_eq!(reader.take().payload, "late");
+}
+
+#[test]
+fn a_client_whose_consumers_ended_with_jetstream_is_made_to_subscribe_again() {
+    let accounts = "accounts { B { jetstream: on }, A { jetstream: on, users: [{user: all, password: all}] } }";
+    let broker = Broker::with("", accounts);
+    let mut device = broker.device("device");
+    device.subscribe("a", 1);
+    let on = std::fs::read_to_string(broker.path("server.conf")).unwrap();
+    for (config, is_on) in [(on.replace("jetstream: on,", ""), false), (on, true)] {
+        std::fs::write(broker.path("server.conf"), config).unwrap();
+        broker.signal(Signal::HUP);
+        eventually("the reload has applied", || {
+            let info = broker.client("all").api("INFO", &serde_json::Value::Null);
+            (info["error"].is_null() == is_on).then_some(())
+        });
+    }
+    assert_eq!(device.dismissal(), 0x98);
+    let mut device = broker.device("device");
+    device.subscribe("a", 1);
+    broker.device("writer").publish("a", "again", 1);
+    assert_eq!(device.take().payload, "again");
 }

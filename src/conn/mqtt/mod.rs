@@ -40,7 +40,7 @@ use super::context::Context;
 use crate::base::limits::TURN_TIME;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Clock, Mono};
-use crate::broker::{Account, Hub};
+use crate::broker::{Account, CloseReason, Hub};
 use crate::wire::connect::Connect;
 use hashbrown::HashMap;
 use session::table::Sessions;
@@ -121,6 +121,23 @@ impl Mqtt {
         let accounts = self.opened();
         let stopping: Vec<_> = accounts.iter().map(|sessions| sessions.close_all()).collect();
         ctx.hub.env.clock().timeout(STOP_MAX, all(stopping)).await;
+    }
+
+    /// Closes the clients whose consumers were in memory, so that they subscribe again. Call it when
+    /// JetStream has started anew, for one account or for all.
+    pub fn jetstream_started(&self, account: Option<&str>) {
+        let is_affected =
+            |it: &Arc<Sessions>| account.is_none_or(|name| it.api.account.name == name);
+        for sessions in self.opened().into_iter().filter(is_affected) {
+            for session in sessions.in_memory() {
+                let has_lost = session.lock().consumers.values().any(|config| config.mem_storage);
+                if let Some(client) =
+                    session.holder().filter(|_| has_lost && sessions.is_standalone)
+                {
+                    client.endpoint.close(CloseReason::Kicked);
+                }
+            }
+        }
     }
 
     /// Applies a reload: updates `max_ack_pending` and rechecks the permissions of retained

@@ -97,6 +97,8 @@ struct Release {
     message: Option<Key>,
     /// Whether it was sent on this connection.
     is_sent: bool,
+    /// Its place among the session's PUBRELs. Clients may hand a message over at its PUBREL.
+    number: u64,
 }
 
 /// The messages and PUBRELs that a session's client has not acked.
@@ -126,6 +128,7 @@ struct Tables {
     /// The numbers of entries, or [`RELEASED`].
     by_key: HashMap<Key, u64>,
     releases: HashMap<u16, Release>,
+    next_release: u64,
     /// Entries that are [`Body::Sent`].
     unacked: usize,
     /// The size of those that are [`Body::Held`].
@@ -256,7 +259,7 @@ impl Outbox {
         tables.entries.get(&number).filter(|entry| entry.qos == 2)?;
         let source = tables.remove(number)?.source;
         tables.forget_release(identifier);
-        tables.releases.insert(identifier, Release::default());
+        tables.release(identifier);
         if let Source::Consumer { key, .. } = &source {
             tables.supersede(key.clone(), identifier, sink);
         }
@@ -282,7 +285,7 @@ impl Outbox {
         if let Some(key) = message.filter(|_| !is_known) {
             tables.supersede(key, identifier, sink);
         }
-        let release = tables.releases.entry(identifier).or_default();
+        let release = tables.release(identifier);
         release.ack = ack.into();
         let is_first = !std::mem::replace(&mut release.is_sent, true);
         self.expected = self.expected.saturating_sub((is_first && again).into());

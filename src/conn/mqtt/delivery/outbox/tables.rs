@@ -72,7 +72,14 @@ impl Tables {
             self.finish(number, sink);
         }
         self.by_key.insert(key.clone(), RELEASED);
-        self.releases.entry(identifier).or_default().message = Some(key);
+        self.release(identifier).message = Some(key);
+    }
+
+    /// The PUBREL with this identifier; a new one comes after all others.
+    pub(super) fn release(&mut self, identifier: u16) -> &mut Release {
+        self.next_release += 1;
+        let number = self.next_release;
+        self.releases.entry(identifier).or_insert_with(|| Release { number, ..Release::default() })
     }
 
     pub(super) fn forget_release(&mut self, identifier: u16) -> Option<Release> {

@@ -115,6 +115,7 @@ proptest! {
 #[derive(Default)]
 struct Recorder {
     identifiers: Vec<u16>,
+    releases: Vec<u16>,
     acks: Vec<Vec<u8>>,
 }
 
@@ -144,7 +145,9 @@ impl Sink for Recorder {
         true
     }
 
-    fn release(&mut self, _: u16) {}
+    fn release(&mut self, identifier: u16) {
+        self.releases.push(identifier);
+    }
 
     fn ack(&mut self, subject: &[u8]) {
         self.acks.push(subject.to_vec());
@@ -167,4 +170,19 @@ fn a_completed_message_whose_ack_was_lost_is_not_sent_again() {
     // The first delivery of another message may have been lost instead.
     outbox.delivered(("c".into(), 6), b"other", true, message(), &mut sink);
     assert_eq!(sink.identifiers.len(), 2);
+}
+
+#[test]
+fn a_returning_client_gets_releases_without_a_stored_copy_in_order() {
+    let (mut outbox, mut sink) = (Outbox::default(), Recorder::default());
+    for seq in 1..=10 {
+        let message = Outgoing { qos: 2, ..Outgoing::default() };
+        outbox.delivered(("c".into(), seq), b"ack", false, message, &mut sink);
+    }
+    for identifier in sink.identifiers.clone() {
+        assert!(outbox.received(identifier, &mut sink).is_some());
+    }
+    outbox.rewind();
+    outbox.restart(&mut sink);
+    assert_eq!((sink.releases.len(), &sink.releases), (10, &sink.identifiers));
 }

@@ -45,6 +45,8 @@ function stuck(info, stream) {
   }
   const backlog = Number(num_pending) + num_ack_pending;
   if (backlog && config.deliver_subject && !info.push_bound) {
+    // An MQTT session keeps its messages while its device is away.
+    if (info.stream_name?.startsWith('$MQTT_')) return undefined;
     return ['no-listener', `has a backlog of ${count(backlog, 'message')}, and nobody listens on ${config.deliver_subject}`,
       'Start its subscriber, or delete the consumer if it is no longer used.'];
   }

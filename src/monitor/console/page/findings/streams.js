@@ -31,9 +31,10 @@ export function streamFindings(stream, now) {
       : finding('stream-full', dropping, path, text, 'At the limit it drops its oldest messages, read or not.'));
   }
   for (const { name, error, lag, active } of stream.source === 'leader' ? [mirror ?? [], sources].flat() : []) {
-    const unreached = active < 0 && now - Date.parse(stream.info.created) > 10_000;
+    // Upstream reports the time since the last heartbeat, which comes each second.
+    const unreached = (active < 0 || active > 30e9) && now - Date.parse(stream.info.created) > 10_000;
     const problem = error ? `cannot read ${name}: ${error.description}`
-      : unreached ? `has never reached ${name}` : lag > 10_000 && `is ${count(lag, 'message')} behind ${name}`;
+      : unreached ? `does not reach ${name}` : lag > 10_000 && `is ${count(lag, 'message')} behind ${name}`;
     if (!problem) continue;
     found.push(finding('source', 'warning', path, `${title} ${problem}.`,
       'Check that the origin exists, and the exports and links that lead to it.'));

@@ -110,7 +110,8 @@ function actions(view, row) {
     }),
     stepDownButton(view, row, 'CONSUMER.LEADER.STEPDOWN', [stream, name]),
     button('Reset', 'RESET', {
-      about: 'It forgets what is unacknowledged, and goes on from the sequence: earlier messages are skipped, later ones are delivered again.',
+      about: 'It forgets what is unacknowledged, and goes on from the sequence: earlier messages are skipped, later ones are delivered again. '
+        + 'A work queue or a stream with interest retention removes the skipped messages for good, unless another consumer waits for them.',
       fields: [{ name: 'seq', label: 'Sequence of the stream', hint: 'Empty for the oldest unacknowledged message' }],
       confirm: name,
       request: ({ seq }) => request('RESET', seq ? { seq: parseWhole(seq) } : {}),

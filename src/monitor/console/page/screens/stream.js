@@ -68,7 +68,7 @@ function state(session, row) {
       { title: 'Stream', cell: ({ name, external }) => (external ? name : link(['streams', row.account, name], name)) },
       { title: 'Filter', cell: ({ filter_subject }) => code(filter_subject ?? '>') },
       { title: 'Behind', kind: 'number', cell: ({ lag }) => number(lag) },
-      { title: 'Last heard', kind: 'number', cell: ({ active }) => (active < 0 ? 'never' : ago(now() - Number(active) / 1e6)) },
+      { title: 'Last heard', kind: 'number', cell: ({ active }) => (active < 0 ? 'not connected' : ago(now() - Number(active) / 1e6)) },
     ], origins)),
   ];
 }
