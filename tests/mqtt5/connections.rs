@@ -134,12 +134,11 @@ fn a_client_whose_consumers_ended_with_jetstream_is_made_to_subscribe_again() {
     let mut device = broker.device("device");
     device.subscribe("a", 1);
     let on = std::fs::read_to_string(broker.path("server.conf")).unwrap();
-    for (config, is_on) in [(on.replace("jetstream: on,", ""), false), (on, true)] {
+    for (config, reloads) in [(on.replace("jetstream: on,", ""), 1), (on, 2)] {
         std::fs::write(broker.path("server.conf"), config).unwrap();
         broker.signal(Signal::HUP);
         eventually("the reload has applied", || {
-            let info = broker.client("all").api("INFO", &serde_json::Value::Null);
-            (info["error"].is_null() == is_on).then_some(())
+            (broker.log().matches("Reloaded server configuration").count() == reloads).then_some(())
         });
     }
     assert_eq!(device.dismissal(), 0x98);
