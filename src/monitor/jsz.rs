@@ -10,7 +10,7 @@ use crate::base::json::is_zero;
 use crate::jetstream::consumer::{Consumer, ConsumerInfo, StreamExt};
 use crate::jetstream::group::info::ClusterInfo;
 use crate::jetstream::stream::sourcing::SourceInfo;
-use crate::jetstream::stream::{Stream, StreamInfo};
+use crate::jetstream::stream::{Stream, StreamExtInfo, StreamInfo};
 use crate::jetstream::{JetStream, JsAccount};
 use crate::model::{StreamConfig, StreamState, Time as Created};
 use serde::Serialize;
@@ -78,6 +78,8 @@ struct StreamDetail {
     stream_raft_group: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     consumer_raft_groups: Vec<ConsumerGroup>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ext: Option<StreamExtInfo>,
 }
 
 #[derive(Debug, Serialize)]
@@ -258,7 +260,7 @@ fn stream_detail(
     consumers: &[Arc<Consumer>],
     wanted: &Wanted<'_>,
 ) -> StreamDetail {
-    let StreamInfo { config, created, state, mirror, sources, cluster, .. } = stream.info();
+    let StreamInfo { config, created, state, mirror, sources, cluster, ext, .. } = stream.info();
     let (mut direct, mut others) = (Vec::new(), Vec::new());
     // A standalone server leads all its streams.
     let leader =
@@ -294,5 +296,6 @@ fn stream_detail(
             _ => String::new(),
         },
         consumer_raft_groups: groups,
+        ext,
     }
 }

@@ -6,6 +6,7 @@ use crate::base::json;
 use crate::base::turns::Pushed;
 use crate::broker::{Account, Post, service};
 use crate::config::feature_flags;
+use crate::jetstream::plan::extensions;
 use crate::model::Time;
 use crate::wire::{headers, s2};
 use flate2::Compression;
@@ -212,6 +213,10 @@ impl System {
     pub fn server_info(&self) -> Vec<u8> {
         let (info, settings) = (self.ctx.info.load(), self.ctx.settings.load());
         let options = &settings.options;
+        let (mut metadata, names) = (options.metadata(), Vec::from_iter(extensions::supported()));
+        if info.jetstream && !names.is_empty() {
+            metadata.insert(extensions::SERVER_KEY.to_owned(), names.join(","));
+        }
         json::compact(&ServerInfo {
             name: &info.server_name,
             host: &info.host,
@@ -220,7 +225,7 @@ impl System {
             domain: &info.domain,
             ver: &info.version,
             tags: &options.server_tags,
-            metadata: options.metadata(),
+            metadata,
             feature_flags: feature_flags::merged(&options.feature_flags),
             jetstream: info.jetstream,
             capabilities: if info.jetstream { WITH_JETSTREAM } else { 0 },

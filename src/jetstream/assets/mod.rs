@@ -12,6 +12,7 @@
 //! | `orphans.rs` | streams on disk that the table does not assign to this server |
 //! | `migration/`, `legacy.rs` | the group leader's part in a move or scaling |
 //! | `restoring.rs` | restores in a cluster |
+//! | `takeover.rs` | asking leaders without a group's extensions to step down |
 //! | `usage.rs` | account usage on other servers |
 
 pub mod accounts;
@@ -24,6 +25,7 @@ mod orphans;
 mod reconcile;
 mod restore;
 mod restoring;
+mod takeover;
 pub mod upload;
 mod usage;
 
@@ -93,9 +95,9 @@ impl Assets {
         })
     }
 
-    /// Runs migrations and shares the accounts' usage, forever.
+    /// Runs migrations, shares the accounts' usage and takes over groups with extensions, forever.
     pub async fn run(self: Arc<Self>) {
-        tokio::join!(self.clone().run_migrations(), self.share_usage());
+        tokio::join!(self.clone().run_migrations(), self.share_usage(), self.take_over_extended());
     }
 
     /// Whether the store has to be compared with the table, and that is possible now.

@@ -77,7 +77,7 @@ pub fn create_stream(
     pedantic: bool,
 ) -> Result<Arc<Stream>, ApiError> {
     let name = config.name.clone();
-    match js.check(pedantic, |setting| stream_config::check_new(config, setting))? {
+    match js.check(pedantic, |setting| stream_config::check_create(config, setting))? {
         Creation::Same => js.stream(&name),
         Creation::New(config) => {
             js.check_beside_restores(&config)?;

@@ -1,8 +1,8 @@
 //! A consumer's numbers for `/metrics`, which reads thousands of consumers at once. Unlike
 //! [`Consumer::info`], this copies nothing, and locks the stream only to count what has changed.
 
-use super::Consumer;
 use super::outlet::Out;
+use super::{Consumer, ConsumerExtInfo};
 use crate::model::{ConsumerConfig, SequencePair, StreamState};
 use std::sync::Arc;
 
@@ -27,6 +27,8 @@ pub struct Figures {
     pub waiting: usize,
     /// Messages that are still to be delivered.
     pub pending: u64,
+    /// Its extensions, if its metadata names any.
+    pub ext: Option<Box<ConsumerExtInfo>>,
 }
 
 impl Consumer {
@@ -62,6 +64,7 @@ impl Consumer {
             redelivered,
             waiting: core.num_waiting() + state.requests.len(),
             pending: left.unwrap_or(core.left()),
+            ext: self.ext_info(core),
         };
         drop(state);
         if let Some(replica) = follows {

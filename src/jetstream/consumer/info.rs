@@ -6,8 +6,10 @@ use super::outlet::Out;
 use crate::base::duration::GoDuration;
 use crate::base::json::is_zero;
 use crate::broker::Posts;
+use crate::jetstream::group::extensions::log_unusable;
 use crate::jetstream::group::info::ClusterInfo;
 use crate::jetstream::metadata;
+use crate::jetstream::plan::extensions::{ConsumerExtensions, Extensions, Status};
 use crate::model::{ConsumerConfig, SequencePair, Time};
 use crate::store::stream::StoredMessage;
 use serde::Serialize;
@@ -55,6 +57,17 @@ pub struct ConsumerInfo {
     /// The state of the priority groups.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub priority_groups: Vec<PriorityGroupState>,
+    /// Its extensions, if its metadata names any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ext: Option<Box<ConsumerExtInfo>>,
+}
+
+/// The state of a consumer's extensions.
+#[derive(Clone, Debug, Serialize)]
+pub struct ConsumerExtInfo {
+    /// Which of them run.
+    #[serde(flatten)]
+    pub status: Status,
 }
 
 /// A position, and when it last changed.
@@ -82,6 +95,19 @@ pub struct PriorityGroupState {
 }
 
 impl Consumer {
+    /// The state of its extensions, if its metadata names any.
+    pub(super) fn ext_info(&self, core: &Core) -> Option<Box<ConsumerExtInfo>> {
+        let mut status = ConsumerExtensions::status(core.config())?;
+        self.replica().and_then(|it| it.group()).inspect(|group| group.qualify(&mut status));
+        Some(Box::new(ConsumerExtInfo { status }))
+    }
+
+    /// Logs the `ext.` keys that cannot be used.
+    pub(super) fn log_unusable_extensions(&self) {
+        let label = || format!("consumer '{}'", self.label());
+        log_unusable(&self.ctx, ConsumerExtensions::status(&self.config()), label);
+    }
+
     /// Updates `num_pending` and `push_bound`, and drops requests that lost their subscriber.
     pub(super) fn refresh(self: &Arc<Self>, posts: &mut Posts) {
         let stream = self.stream.upgrade().filter(|stream| !stream.is_damaged());
@@ -176,6 +202,7 @@ impl Consumer {
             pause_remaining: GoDuration(until.map_or(0, |until| until.unix_ns() - wall_ns)),
             ts: Time::from_unix_ns(wall_ns),
             priority_groups: groups(core, time),
+            ext: self.ext_info(core),
         }
     }
 }

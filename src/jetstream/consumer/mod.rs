@@ -36,7 +36,7 @@ mod turn;
 pub use arrivals::{acknowledge, flow_control, is_ack_of, next, no_responders};
 pub use figures::Figures;
 pub use hold::{Hold, hold_for_info};
-pub use info::{ConsumerInfo, PriorityGroupState, SequenceInfo};
+pub use info::{ConsumerExtInfo, ConsumerInfo, PriorityGroupState, SequenceInfo};
 pub use of_stream::StreamExt;
 pub use replica::Replica;
 
@@ -245,6 +245,7 @@ impl Consumer {
     /// acks and flow control replies would find no consumer. In a cluster, its election starts it.
     pub fn start(self: &Arc<Self>) {
         if !self.ctx.is_clustered() {
+            self.log_unusable_extensions();
             self.watch_interest(&mut self.state.lock());
             self.fire_timer_now();
         }
@@ -286,6 +287,9 @@ impl Consumer {
             {
                 state.listeners = None;
             }
+        }
+        if self.leads() {
+            self.log_unusable_extensions();
         }
         if old.pause_until != config.pause_until {
             match self.leads() {

@@ -8,6 +8,7 @@
 //! | `meta_view.rs` | what other rooms may know of the meta group |
 //! | `requests.rs` | requests to other servers |
 //! | `info.rs` | the `cluster` field of API responses |
+//! | `extensions.rs` | whether the leader runs the extensions |
 //! | `setup.rs` | how a group begins |
 //! | `open.rs` | opening or creating the log |
 //! | `actions.rs` | executing the core's actions |
@@ -32,6 +33,7 @@
 mod actions;
 mod control;
 mod durability;
+pub mod extensions;
 pub mod info;
 mod input;
 mod invariants;

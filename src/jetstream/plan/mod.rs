@@ -6,6 +6,7 @@
 //! | [`bounds`] | the sizes of configurations |
 //! | [`consumer_config`] | defaults and checks of a consumer's configuration |
 //! | [`desired`] | the target of a move or scaling |
+//! | [`extensions`] | the `ext.` keys in the metadata of streams and consumers |
 //! | [`identity`] | what tells a stream or consumer from its successor of the same name |
 //! | [`legacy`] | moves and scaling among servers before 2.15 |
 //! | [`lifecycle`] | from when on this server carries out the table |
@@ -25,6 +26,7 @@ pub mod assignment;
 pub mod bounds;
 pub mod consumer_config;
 pub mod desired;
+pub mod extensions;
 pub mod identity;
 pub mod legacy;
 pub mod lifecycle;

@@ -1,6 +1,7 @@
 //! The known servers, learned from the statistics they publish in the system account.
 
 use super::assignment::RaftGroup;
+use super::extensions::SERVER_KEY;
 use crate::base::json;
 use crate::raft::wire::PeerId;
 use serde::Deserialize;
@@ -40,6 +41,15 @@ pub struct Peer {
     pub is_legacy: bool,
     /// The server listens for Raft traffic only in the system account, as those before 2.11 do.
     pub needs_system_traffic: bool,
+    /// The extensions that it runs, separated by commas.
+    pub extensions: String,
+}
+
+impl Peer {
+    /// Whether it runs all of these extensions.
+    pub fn runs(&self, names: &[&str]) -> bool {
+        names.iter().all(|name| self.extensions.split(',').any(|own| own == *name))
+    }
 }
 
 /// A server's storage limits and usage.
@@ -78,6 +88,7 @@ struct Server {
     tags: Vec<String>,
     jetstream: bool,
     flags: u64,
+    metadata: BTreeMap<String, String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -137,6 +148,7 @@ impl Peers {
         let peer = Peer {
             is_legacy: version.next().zip(version.next()).is_some_and(|version| version < (2, 15)),
             needs_system_traffic: server.jetstream && server.flags & OWN_TRAFFIC == 0,
+            extensions: server.metadata.get(SERVER_KEY).cloned().unwrap_or_default(),
             id: server.id,
             cluster: server.cluster,
             domain: server.domain,
@@ -167,6 +179,11 @@ impl Peers {
     pub fn needing_system_traffic(&self) -> Vec<PeerId> {
         let peers = &self.0;
         peers.iter().filter(|(_, peer)| peer.needs_system_traffic).map(|(id, _)| *id).collect()
+    }
+
+    /// Whether a server with JetStream, other than `own`, lacks one of these extensions.
+    pub fn any_without(&self, own: PeerId, names: &[&str]) -> bool {
+        self.0.iter().any(|(id, peer)| *id != own && peer.jetstream && !peer.runs(names))
     }
 
     /// Sets this server's limits and usage.

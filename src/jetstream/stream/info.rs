@@ -4,9 +4,11 @@ use super::sourcing::SourceInfo;
 use super::{JsAccount, Stream};
 use crate::base::json;
 use crate::jetstream::events::Action;
+use crate::jetstream::group::extensions::log_unusable;
 use crate::jetstream::group::info::ClusterInfo;
 use crate::jetstream::metadata;
 use crate::jetstream::plan::assignment::StreamAssignment;
+use crate::jetstream::plan::extensions::{Extensions, Status, StreamExtensions};
 use crate::model::{StreamConfig, StreamState, Time};
 use serde::Serialize;
 
@@ -33,9 +35,34 @@ pub struct StreamInfo {
     pub sources: Vec<SourceInfo>,
     /// When this information was gathered.
     pub ts: Time,
+    /// Its extensions, if its metadata names any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ext: Option<StreamExtInfo>,
+}
+
+/// The state of a stream's extensions.
+#[derive(Clone, Debug, Serialize)]
+pub struct StreamExtInfo {
+    /// Which of them run.
+    #[serde(flatten)]
+    pub status: Status,
 }
 
 impl Stream {
+    /// The state of its extensions, if its metadata names any.
+    pub fn ext_info(&self) -> Option<StreamExtInfo> {
+        let mut status = StreamExtensions::status(&self.config())?;
+        self.group().inspect(|group| group.qualify(&mut status));
+        Some(StreamExtInfo { status })
+    }
+
+    /// Logs the `ext.` keys that cannot be used.
+    pub(super) fn log_unusable_extensions(&self) {
+        let Some(account) = self.account.upgrade() else { return };
+        let label = || format!("stream '{} > {}'", account.account.name, self.name);
+        log_unusable(&self.ctx, StreamExtensions::status(&self.config()), label);
+    }
+
     /// The state of the mirror's origin, or of each source.
     pub fn origins(&self) -> Vec<SourceInfo> {
         self.sourcing.info()
@@ -71,6 +98,7 @@ impl Stream {
             domain: self.ctx.options.load().domain.clone(),
             cluster: self.cluster_info(),
             ts: Time::from_unix_ns(self.ctx.now_ns()),
+            ext: self.ext_info(),
         }
     }
 

@@ -44,7 +44,7 @@ mod write_error;
 pub use account::JsAccount;
 pub use consumers::StreamConsumer;
 pub use freeze::Frozen;
-pub use info::StreamInfo;
+pub use info::{StreamExtInfo, StreamInfo};
 pub use locked::Locked;
 pub use store::Store;
 
@@ -172,6 +172,7 @@ impl Stream {
 
     /// Starts ingesting from the stream's subjects and origins.
     fn start_ingest(self: &Arc<Self>) {
+        self.log_unusable_extensions();
         self.subscribe(&self.config().subjects);
         self.begin();
         self.sourcing.follow(self, None);

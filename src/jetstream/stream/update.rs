@@ -33,6 +33,7 @@ impl Stream {
         }
         self.ctx.reservations.change(Some(&new), Some(&old));
         if self.leads() {
+            self.log_unusable_extensions();
             self.subscribe(&new.subjects);
         }
         self.begin();

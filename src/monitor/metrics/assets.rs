@@ -3,8 +3,8 @@
 
 use super::text::{Labels, Rows};
 use crate::jetstream::consumer::{Consumer, Figures, StreamExt};
-use crate::jetstream::stream::Stream;
 use crate::jetstream::stream::sourcing::SourceInfo;
+use crate::jetstream::stream::{Stream, StreamExtInfo};
 use crate::jetstream::{JetStream, JsAccount};
 use crate::model::{StreamConfig, StreamState};
 use std::collections::BTreeMap;
@@ -28,6 +28,7 @@ pub struct StreamFigures {
     pub state: StreamState,
     pub leads: bool,
     pub origins: Vec<SourceInfo>,
+    pub ext: Option<StreamExtInfo>,
     /// Empty unless they were asked for.
     pub consumers: Vec<(Arc<Consumer>, Figures)>,
 }
@@ -76,7 +77,7 @@ impl StreamFigures {
         };
         let consumers = consumers.into_iter().map(read).collect();
         let (config, leads, origins) = (stream.config(), stream.leads(), stream.origins());
-        Self { stream, config, state, leads, origins, consumers }
+        Self { ext: stream.ext_info(), stream, config, state, leads, origins, consumers }
     }
 
     /// A row for the mirror's origin or each source. A stream may have one source several times,

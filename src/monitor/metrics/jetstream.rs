@@ -5,6 +5,8 @@ use super::text::{Labels, Rows, Text};
 use crate::jetstream::Context;
 use crate::model::{DiscardPolicy, StorageType};
 
+const EXTENSIONS_ACTIVE: &str = "1 if all its `ext.` keys are in effect; absent without any.";
+
 pub fn write(assets: &Assets, text: &mut Text) {
     let ctx = assets.jetstream.context();
     limits(ctx, text);
@@ -91,6 +93,9 @@ fn streams(rows: &Rows<&StreamFigures>, text: &mut Text) {
     t.gauge("nats_stream_discards_new", "1 if it refuses messages at a limit.", |s| {
         s.config.discard == DiscardPolicy::New
     });
+    t.gauge("nats_stream_extensions_active", EXTENSIONS_ACTIVE, |s| {
+        s.ext.as_ref().map(|ext| ext.status.is_whole())
+    });
 }
 
 /// Only a stream's leader reads its origins.
@@ -136,5 +141,8 @@ fn consumers(streams: &Rows<&StreamFigures>, now_ns: i64, text: &mut Text) {
     t.gauge("nats_consumer_ack_floor_sequence", help, |c| c.ack_floor.stream_seq);
     t.gauge("nats_consumer_paused", "1 while a consumer is paused; otherwise absent.", |c| {
         c.config.pause_until.filter(|until| now_ns < until.unix_ns()).map(|_| true)
+    });
+    t.gauge("nats_consumer_extensions_active", EXTENSIONS_ACTIVE, |c| {
+        c.ext.as_ref().map(|ext| ext.status.is_whole())
     });
 }

@@ -33,7 +33,7 @@ pub fn create(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
     let read = |table: &Table| Ok(table.configs(&account.account.name));
     let check = |streams: &Vec<_>| {
         account.check_among(streams, pedantic, |setting| {
-            stream_config::check_new(config.clone(), setting)
+            stream_config::check_create(config.clone(), setting)
         })
     };
     cluster.meta.check_and_decide(read, check, |table, creation| {

@@ -4,6 +4,7 @@ use super::siblings::{check_count, is_counted};
 use super::{Setting, check, check_new, check_partition, check_update, fill_threshold};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
+use crate::jetstream::plan::extensions::{ConsumerExtensions, Extensions};
 use crate::model::{ConsumerAction, ConsumerConfig, RetentionPolicy};
 use std::sync::Arc;
 
@@ -48,6 +49,7 @@ pub fn plan(
     }
     metadata::set_consumer_level(&mut config);
     let mut config = check(config, setting)?;
+    ConsumerExtensions::check(&config, old.map(|old| &**old))?;
     let Some(old) = old else {
         if action == ConsumerAction::Update {
             return Err(errors::CONSUMER_DOES_NOT_EXIST);

@@ -27,7 +27,7 @@ mod update;
 
 pub use defaults::{DESCRIPTION_LEN_MAX, NAME_LEN_MAX};
 pub use limits::{check_capacity, check_streams};
-pub use new::{Creation, check_new, check_restore};
+pub use new::{Creation, check_create, check_new, check_restore};
 pub use recovered::repair;
 pub use subjects::check_overlap;
 pub use update::{check_consumers, check_update};

@@ -5,6 +5,7 @@ use super::subjects::check_overlap;
 use super::{Setting, check, invalid};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata;
+use crate::jetstream::plan::extensions::{Extensions, StreamExtensions};
 use crate::model::StreamConfig;
 
 /// The effect of a request to create a stream.
@@ -16,7 +17,19 @@ pub enum Creation {
     Same,
 }
 
-/// Validates a request to create a stream.
+/// Validates a client's request to create a stream.
+///
+/// # Errors
+/// As [`check_new`], and if an extension cannot be used.
+pub fn check_create(config: StreamConfig, setting: &Setting<'_>) -> Result<Creation, ApiError> {
+    let creation = check_new(config, setting)?;
+    if let Creation::New(config) = &creation {
+        StreamExtensions::check(config, None)?;
+    }
+    Ok(creation)
+}
+
+/// Validates a stream that is new to the account: created, restored or adopted.
 ///
 /// # Errors
 /// If the configuration is invalid, or conflicts with existing streams.

@@ -4,6 +4,7 @@ use super::limits::{check_capacity, check_first_seq};
 use super::subjects::check_overlap;
 use super::{Setting, check, invalid};
 use crate::jetstream::errors::{self, ApiError};
+use crate::jetstream::plan::extensions::{Extensions, StreamExtensions};
 use crate::model::{ConsumerConfig, DiscardPolicy, RetentionPolicy, StreamConfig};
 
 /// Validates an update and returns the new configuration.
@@ -54,6 +55,7 @@ pub fn check_update(
     if new.sealed {
         seal(&mut new);
     }
+    StreamExtensions::check(&new, Some(old))?;
     check_first_seq(&new)?;
     check_capacity(&new, Some(old), setting)?;
     check_overlap(&new, setting.streams)?;

@@ -1,0 +1,135 @@
+//! Reads and checks the `ext.` keys in the metadata of streams and consumers (`docs/extensions.md`).
+//!
+//! Upstream's servers store such keys unchecked. So a stored configuration may have any, and a key
+//! that cannot be used only turns nothing on.
+
+mod consumer;
+mod stream;
+
+pub use consumer::ConsumerExtensions;
+pub use stream::StreamExtensions;
+
+use crate::jetstream::errors::ApiError;
+use crate::jetstream::metadata::Metadata;
+use serde::Serialize;
+
+const PREFIX: &str = "ext.";
+/// The key in a server's metadata that lists the extensions that it runs.
+pub const SERVER_KEY: &str = "_nats.extensions";
+/// The most errors in the information and the log of one stream or consumer.
+const ERRORS_MAX: usize = 8;
+/// An error quotes this many bytes of a key.
+const KEY_SHOWN: usize = 64;
+
+/// The names of all extensions that this server runs.
+pub fn supported() -> impl Iterator<Item = &'static str> {
+    StreamExtensions::NAMES.iter().chain(ConsumerExtensions::NAMES).copied()
+}
+
+/// The extensions that a configuration turns on.
+pub trait Extensions: Default {
+    /// The configuration of a stream or consumer.
+    type Config;
+    /// The names of all that exist.
+    const NAMES: &[&str];
+
+    /// The configuration's metadata.
+    fn metadata(config: &Self::Config) -> &Metadata;
+
+    /// Takes one key, without its prefix.
+    ///
+    /// # Errors
+    /// If the key is unknown, or its value is invalid or does not fit `config`.
+    fn set(&mut self, key: &str, value: &str, config: &Self::Config) -> Result<(), ApiError>;
+
+    /// The names of those that are on.
+    fn names(&self) -> Vec<&'static str>;
+
+    /// What the usable keys turn on.
+    fn of(config: &Self::Config) -> Self {
+        read(config, |_, _| {})
+    }
+
+    /// Checks a client's configuration. A key that was unusable in `old` may stay as it is.
+    ///
+    /// # Errors
+    /// Names the first key that cannot be used.
+    fn check(new: &Self::Config, old: Option<&Self::Config>) -> Result<(), ApiError> {
+        let is_kept = |key: &str| {
+            old.is_some_and(|old| {
+                let value = Self::metadata(old).get(key);
+                let is_unusable =
+                    |value: &String| Self::default().set(&key[PREFIX.len()..], value, old).is_err();
+                value == Self::metadata(new).get(key) && value.is_some_and(is_unusable)
+            })
+        };
+        let mut first = None;
+        read::<Self>(new, |key, error| {
+            if first.is_none() && !is_kept(key) {
+                first = Some(named(key, error));
+            }
+        });
+        first.map_or(Ok(()), Err)
+    }
+
+    /// What is on and what cannot be used; `None` without `ext.` keys.
+    fn status(config: &Self::Config) -> Option<Status> {
+        let mut errors = Vec::new();
+        let on = read::<Self>(config, |key, error| {
+            if errors.len() < ERRORS_MAX {
+                errors.push(named(key, error).description.into_owned());
+            }
+        });
+        let active = on.names();
+        let has_keys = !active.is_empty() || !errors.is_empty();
+        has_keys.then(|| Status { active, off: String::new(), errors })
+    }
+}
+
+fn read<E: Extensions>(config: &E::Config, mut refused: impl FnMut(&str, ApiError)) -> E {
+    let mut extensions = E::default();
+    for (key, value) in E::metadata(config).iter() {
+        if let Some(Err(error)) =
+            key.strip_prefix(PREFIX).map(|it| extensions.set(it, value, config))
+        {
+            refused(key, error);
+        }
+    }
+    extensions
+}
+
+fn named(key: &str, error: ApiError) -> ApiError {
+    let key = &key[..key.floor_char_boundary(KEY_SHOWN)];
+    ApiError { description: format!("metadata {key:?}: {}", error.description).into(), ..error }
+}
+
+/// Why a key that is none of `keys` is refused.
+fn unknown(asset: &str, keys: &[&str]) -> String {
+    let known: Vec<_> = keys.iter().map(|key| format!("{PREFIX}{key}")).collect();
+    match known.is_empty() {
+        true => {
+            format!("no such extension of a {asset}; keys that begin with {PREFIX} are reserved")
+        }
+        false => format!("no such extension of a {asset}; there are {}", known.join(", ")),
+    }
+}
+
+/// The part of `ext` that the information of streams and of consumers share.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Status {
+    /// The extensions that run.
+    pub active: Vec<&'static str>,
+    /// Why those that are turned on do not run.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub off: String,
+    /// The keys that cannot be used, each with the reason.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub errors: Vec<String>,
+}
+
+impl Status {
+    /// Whether every key is in effect.
+    pub fn is_whole(&self) -> bool {
+        self.off.is_empty() && self.errors.is_empty()
+    }
+}

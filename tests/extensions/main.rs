@@ -1,0 +1,32 @@
+//! The extensions of JetStream (`docs/extensions.md`), shown on server processes. Upstream's server
+//! takes part where it shares a store or a cluster with ours.
+
+// The tests stand outside the server: they drive processes, files and sockets of their own.
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
+
+#[path = "../guards/kit/mod.rs"]
+mod kit;
+#[allow(dead_code)]
+#[path = "../oracle/mod.rs"]
+mod oracle;
+
+mod keys;
+
+use kit::{ACCOUNTS, JETSTREAM, Server};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+/// JetStream, and the accounts of the kit.
+fn config() -> String {
+    format!("{JETSTREAM}{ACCOUNTS}")
+}
+
+/// The value of the first series of that name in `/metrics`.
+fn metric(server: &Server, name: &str) -> Option<f64> {
+    let mut socket = TcpStream::connect(("127.0.0.1", server.http)).unwrap();
+    socket.write_all(b"GET /metrics?consumers=true HTTP/1.0\r\n\r\n").unwrap();
+    let mut text = String::new();
+    socket.read_to_string(&mut text).unwrap();
+    let line = text.lines().find(|line| line.split(['{', ' ']).next() == Some(name))?;
+    line.rsplit(' ').next()?.parse().ok()
+}
