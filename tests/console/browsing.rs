@@ -1,7 +1,7 @@
 //! What holds while the user only looks.
 
 use crate::browser::{Tab, with_text};
-use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, eventually};
+use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server};
 use crate::scene::{LOGIN, Scene, add_consumer, add_stream, info, pull, store};
 use serde_json::{Value, json};
 
@@ -271,13 +271,7 @@ fn the_consumers_of_a_stream_that_upstream_leads_are_all_counted() {
     let Scene { tab, client, .. } = &mut scene;
     add_stream(client, "S", json!({"num_replicas": 3}));
     (0..17).for_each(|n| add_consumer(client, "S", &format!("c{n}"), json!({"num_replicas": 1})));
-    eventually("n2 leads", || {
-        let is_led = info(client, "STREAM.INFO.S")["cluster"]["leader"] == "n2";
-        if !is_led {
-            client.api("STREAM.LEADER.STEPDOWN.S", &json!({"placement": {"preferred": "n2"}}));
-        }
-        is_led.then_some(())
-    });
+    client.move_leader("STREAM", "S", "n2");
     tab.go("streams");
     tab.press("r", "r");
     tab.until("[...document.querySelectorAll('td')].some((cell) => cell.textContent === '17')");

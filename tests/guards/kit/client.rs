@@ -1,6 +1,6 @@
 //! A blocking client that checks nothing that it sends.
 
-use super::PATIENCE;
+use super::{PATIENCE, eventually};
 use serde_json::{Value, json};
 use std::collections::{HashMap, VecDeque};
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
@@ -112,6 +112,43 @@ impl Client {
         let answer = self.api(path, body);
         assert!(answer["error"].is_null(), "{path}: {answer}");
         answer
+    }
+
+    /// Waits until the info of a `STREAM` or `CONSUMER` names a leader that `is_wanted`.
+    #[track_caller]
+    pub fn await_leader(&mut self, kind: &str, name: &str, is_wanted: impl Fn(&str) -> bool) {
+        self.poll_leader(kind, name, |_| {}, is_wanted);
+    }
+
+    /// Makes `server` the leader of a `STREAM` or `CONSUMER`.
+    #[track_caller]
+    pub fn move_leader(&mut self, kind: &str, name: &str, server: &str) {
+        let subject = format!("$JS.API.{kind}.LEADER.STEPDOWN.{name}");
+        let body = json!({"placement": {"preferred": server}}).to_string();
+        let step_down = |client: &mut Self| client.publish(&subject, "_INBOX.unheard", "", &body);
+        self.poll_leader(kind, name, step_down, |leader| leader == server);
+    }
+
+    /// Asks again without awaiting an answer: a request amid a change of the leader may get none.
+    #[track_caller]
+    fn poll_leader(
+        &mut self,
+        kind: &str,
+        name: &str,
+        on_other: impl Fn(&mut Self),
+        is_wanted: impl Fn(&str) -> bool,
+    ) {
+        let (inbox, sid) = self.inbox();
+        eventually(&format!("{name} has the wanted leader"), || {
+            self.publish(&format!("$JS.API.{kind}.INFO.{name}"), &inbox, "", "");
+            let info: Value = serde_json::from_slice(&self.drain(sid).pop()?.body).ok()?;
+            let is_led = is_wanted(info["cluster"]["leader"].as_str()?);
+            if !is_led {
+                on_other(self);
+            }
+            is_led.then_some(())
+        });
+        self.send(format!("UNSUB {sid}\r\n"));
     }
 
     /// Waits for the subscription's next message.
