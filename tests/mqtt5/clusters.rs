@@ -5,8 +5,8 @@ use crate::kit::{JETSTREAM, cluster, eventually, eventually_after};
 use crate::packets::*;
 use crate::{Broker, USERS};
 use rustix::process::Signal;
-use serde_json::Value;
-use std::time::Duration;
+use serde_json::{Value, json};
+use std::time::{Duration, SystemTime};
 
 fn brokers() -> Vec<Broker> {
     let servers = cluster(
@@ -22,6 +22,19 @@ fn brokers() -> Vec<Broker> {
         broker
     };
     servers.into_iter().map(broker).collect()
+}
+
+/// Has n1 lead the only consumer, and n2 the streams, so that only the consumer fails with n1.
+/// Returns both servers, and the consumer's name in API subjects.
+fn isolate_consumer(brokers: &[Broker]) -> (&Broker, &Broker, String) {
+    let mut nats = brokers[1].client("all");
+    let names = nats.api_ok("CONSUMER.NAMES.$MQTT_msgs", &Value::Null);
+    let consumer = format!("$MQTT_msgs.{}", names["consumers"][0].as_str().unwrap());
+    nats.move_leader("CONSUMER", &consumer, "n1");
+    for stream in ["$MQTT_sess", "$MQTT_msgs"] {
+        nats.move_leader("STREAM", stream, "n2");
+    }
+    (&brokers[0], &brokers[1], consumer)
 }
 
 #[test]
@@ -86,22 +99,7 @@ fn a_client_whose_server_led_its_consumer_first_gets_what_it_has_not_acked() {
     let mut device = hello.connect(&brokers[0]);
     device.subscribe("a", 1);
     device.leave();
-    let list = brokers[0].client("all").api_ok("CONSUMER.LIST.$MQTT_msgs", &Value::Null);
-    let leader = &list["consumers"][0]["cluster"]["leader"];
-    let at = ["n1", "n2", "n3"].iter().position(|name| leader == name).unwrap();
-    let (failing, other) = (&brokers[at], &brokers[(at + 1) % 3]);
-    // The session must be available at once, and its consumer not.
-    let mut nats = other.client("all");
-    for stream in ["$MQTT_sess", "$MQTT_msgs"] {
-        eventually("another server leads the stream", || {
-            let now = nats.api(&format!("STREAM.INFO.{stream}"), &Value::Null)["cluster"]["leader"]
-                .take();
-            if now == *leader {
-                nats.api(&format!("STREAM.LEADER.STEPDOWN.{stream}"), &Value::Null);
-            }
-            (now.is_string() && now != *leader).then_some(())
-        });
-    }
+    let (failing, other, _) = isolate_consumer(&brokers);
     let (mut device, mut writer) = (hello.connect(failing), other.device("writer"));
     writer.publish("a", "unacked", 1);
     device.message();
@@ -110,4 +108,33 @@ fn a_client_whose_server_led_its_consumer_first_gets_what_it_has_not_acked() {
         eventually("it is back", || Some(hello.answer(other)).filter(|it| it.code == 0));
     writer.publish("a", "newer", 1);
     assert_eq!([device.take().payload, device.take().payload], ["unacked", "newer"]);
+}
+
+#[test]
+fn a_delivery_that_fails_with_its_leader_comes_before_newer_ones() {
+    let brokers = brokers();
+    let (mut device, mut writer) = (brokers[1].device("device"), brokers[1].device("writer"));
+    device.subscribe("a", 1);
+    let (failing, other, consumer) = isolate_consumer(&brokers);
+
+    // The pause ends while the followers stand still, so the delivery waits for a quorum.
+    let mut nats = failing.client("all");
+    let pauses = nats.subscribe("$JS.EVENT.ADVISORY.CONSUMER.PAUSE.>");
+    let until = jiff::Timestamp::try_from(SystemTime::now() + Duration::from_secs(2)).unwrap();
+    nats.api_ok(&format!("CONSUMER.PAUSE.{consumer}"), &json!({"pause_until": until.to_string()}));
+    let mut is_paused = || nats.next(pauses).json()["paused"] == true;
+    let was_paused = is_paused();
+    writer.publish("a", "lost", 1);
+    brokers[1..].iter().for_each(|broker| broker.signal(Signal::STOP));
+    assert!(!(was_paused && is_paused()));
+    let info = format!("CONSUMER.INFO.{consumer}");
+    eventually("it is proposed", || {
+        (nats.api(&info, &Value::Null)["num_ack_pending"] == 1).then_some(())
+    });
+    failing.signal(Signal::KILL);
+    brokers[1..].iter().for_each(|broker| broker.signal(Signal::CONT));
+
+    other.client("all").await_leader("CONSUMER", &consumer, |leader| leader != "n1");
+    writer.publish("a", "newer", 1);
+    assert_eq!([device.take().payload, device.take().payload], ["lost", "newer"]);
 }

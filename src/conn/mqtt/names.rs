@@ -171,6 +171,8 @@ pub(super) fn released(block: &[u8]) -> Option<u16> {
 pub(super) struct Delivered {
     /// Its sequence in the stream.
     pub(super) seq: u64,
+    /// Its number among the consumer's deliveries.
+    pub(super) consumer_seq: u64,
     /// The delivery count.
     pub(super) times: u64,
     /// Messages that the consumer has yet to deliver.
@@ -196,7 +198,12 @@ impl Delivered {
             return None;
         }
         let number = |at: usize| crate::base::text::parse_u64(numbers[at]);
-        Some(Self { times: number(0)?, seq: number(1)?, pending: number(4)? })
+        Some(Self {
+            times: number(0)?,
+            seq: number(1)?,
+            consumer_seq: number(2)?,
+            pending: number(4)?,
+        })
     }
 }
 
@@ -223,7 +230,7 @@ mod tests {
 
     #[test]
     fn what_a_consumer_delivers() {
-        let delivered = Some(Delivered { seq: 7, times: 2, pending: 5 });
+        let delivered = Some(Delivered { seq: 7, consumer_seq: 3, times: 2, pending: 5 });
         assert_eq!(Delivered::read(b"$JS.ACK.S.C.2.7.3.1700000000.5", "S", "C"), delivered);
         assert_eq!(Delivered::read(b"$JS.ACK.hub.abc.S.C.2.7.3.1700000000.5", "S", "C"), delivered);
         for other in [

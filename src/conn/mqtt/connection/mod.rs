@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! connect.rs      CONNECT
-//! recall.rs       what a returning client has not acked
+//! recall.rs       what a returning client has not acked, and lost deliveries
 //! publish.rs      PUBLISH
 //! unreleased.rs   messages with QoS 2, until their PUBREL
 //! subscribe.rs    SUBSCRIBE and UNSUBSCRIBE
@@ -100,6 +100,8 @@ enum Turn {
     Packet(u8, Vec<u8>),
     /// The reader must wait until the client's messages are stored.
     Settle,
+    /// A consumer has lost deliveries.
+    Recall,
     /// The settings changed.
     Reloaded,
     /// The claims of the client's account changed.
@@ -205,6 +207,7 @@ impl Connection {
                 }
                 Turn::Packet(kind, body) => Box::pin(self.packet(kind, &body)).await,
                 Turn::Settle => Box::pin(self.settle()).await,
+                Turn::Recall => Box::pin(self.recall_lost()).await,
                 Turn::Reloaded => {
                     Box::pin(self.inner.take_over_settings()).await;
                     self.follow_identity()
@@ -270,6 +273,9 @@ impl Connection {
             }
             if !self.resume && !drains && !self.is_settled() {
                 return Poll::Ready(Turn::Settle);
+            }
+            if closing.is_none() && self.client.take_gap() {
+                return Poll::Ready(Turn::Recall);
             }
             self.is_drained |= drains;
             self.note_kept();

@@ -1,9 +1,11 @@
-//! Gives a returning client what it has not acked: at once, in order, and before newer messages.
+//! Gives a returning client what it has not acked, and a connected one what its consumers have lost
+//! on the way: at once, in order, and before newer messages.
 //!
-//! The consumers would repeat those deliveries only after `ack_wait`. So the outbox is paused, each
+//! The consumers would repeat those deliveries only after `ack_wait`. So the outbox waits, each
 //! of them gets a NAK, and the outbox starts again when they have come.
 
 use super::Connection;
+use super::ended::Ended;
 use super::matches;
 use super::subscribe::Asked;
 use crate::broker::Posts;
@@ -17,7 +19,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::time::Duration;
 
-/// How long a returning client waits for the repeated deliveries.
+/// How long a client waits for the repeated deliveries.
 const GATHERING_MAX: Duration = Duration::from_secs(2);
 /// How long it waits for a consumer's leader, and the pause between its questions.
 const ELECTION_MAX: Duration = Duration::from_secs(15);
@@ -49,6 +51,14 @@ struct Position {
     stream_seq: u64,
 }
 
+/// The consumers that a recall asks.
+#[derive(Clone, Copy, PartialEq)]
+enum Scope {
+    All,
+    /// Those that have lost deliveries.
+    Lost,
+}
+
 /// A consumer, and the state of its deliveries.
 struct Pending {
     stream: &'static str,
@@ -69,11 +79,19 @@ impl Connection {
         };
         self.subscribe_to(link, &mut subs, false).await;
         self.reload_retained(link).await;
-        if self.recall(link).await {
-            let has_all = self.client.until(|| !link.session.lock().outbox.is_expecting());
-            self.inner.who.hub.env.clock().timeout(GATHERING_MAX, has_all).await;
-        }
+        self.recall(link, Scope::All).await;
         self.client.deliver_now(|delivery| delivery.outbox.restart(&mut delivery.writer));
+    }
+
+    /// Fetches the deliveries that are missing before a gap in the outbox.
+    pub(super) async fn recall_lost(&mut self) -> Result<(), Ended> {
+        // The client's acks must reach the consumers first, or their messages would come again.
+        self.settle().await?;
+        if let Some(link) = &self.link {
+            self.recall(link, Scope::Lost).await;
+            self.client.deliver_now(|delivery| delivery.outbox.close_gap());
+        }
+        Ok(())
     }
 
     /// Loads the retained messages that the client has not acked, unless they were replaced.
@@ -98,31 +116,71 @@ impl Connection {
         }
     }
 
-    /// Has the consumers repeat what is pending. Returns whether anything is.
-    async fn recall(&self, Link { sessions, session }: &Link) -> bool {
-        let (api, clock) = (&sessions.api, self.inner.who.hub.env.clock());
+    /// Has the consumers repeat what is pending and has not come, and waits a while for it.
+    async fn recall(&self, link: &Link, scope: Scope) {
+        let consumers = self.ask_consumers(link, scope).await;
+        if !consumers.is_empty() && self.reject_missing(link, &consumers).await {
+            let has_all = self.client.until(|| !link.session.lock().outbox.is_expecting());
+            self.inner.who.hub.env.clock().timeout(GATHERING_MAX, has_all).await;
+        }
+    }
+
+    /// The consumers that have deliveries without an ack.
+    async fn ask_consumers(&self, link: &Link, scope: Scope) -> Vec<Pending> {
+        let clock = self.inner.who.hub.env.clock();
         let end = clock.now().after(ELECTION_MAX);
         // A closed connection must not keep the session from its client's next one.
         let endpoint = &self.client.endpoint;
         let may_wait = || clock.now() < end && endpoint.closing().is_none();
-        let consumers: Vec<_> = {
-            let state = session.lock();
+        let answers: Vec<_> = {
+            let state = link.session.lock();
             let messages = state.consumers.values().map(|config| (MESSAGES.0, config));
             let all = messages.chain(state.releases.iter().map(|config| (RELEASES.0, config)));
-            let is_heard = |config: &Durable| {
-                state.live.routes.contains_key(config.deliver_subject.as_bytes())
+            let is_asked = |config: &Durable| match scope {
+                Scope::All => state.live.routes.contains_key(config.deliver_subject.as_bytes()),
+                Scope::Lost => state.outbox.lost(&config.durable_name).is_some(),
             };
-            all.filter(|(_, config)| is_heard(config))
-                .map(|(stream, config)| pending(api, stream, config.clone(), &may_wait))
+            all.filter(|(_, config)| is_asked(config))
+                .map(|(stream, config)| self.ask(link, scope, stream, config.clone(), &may_wait))
                 .collect()
         };
-        let consumers: Vec<Pending> = all(consumers).await.into_iter().flatten().collect();
-        if consumers.is_empty() {
-            return false;
+        all(answers).await.into_iter().flatten().collect()
+    }
+
+    /// The state of a consumer, if it has deliveries without an ack.
+    async fn ask(
+        &self,
+        Link { sessions, session }: &Link,
+        scope: Scope,
+        stream: &'static str,
+        config: Box<Durable>,
+        may_wait: &(dyn Fn() -> bool + Sync),
+    ) -> Option<Pending> {
+        let (api, name) = (&sessions.api, config.durable_name.as_str());
+        let lost = session.lock().outbox.lost(name);
+        let info = match scope {
+            Scope::All => info_after_backlog(api, stream, &config, may_wait).await,
+            Scope::Lost => info_of_leader(api, &[stream, name], may_wait).await,
+        };
+        // Without an answer the gap is given up, and its messages follow after `ack_wait`.
+        let covered = info.as_ref().map(|info| info.delivered.consumer_seq).max(lost);
+        let mut state = session.lock();
+        if let Some(covered) = covered.filter(|_| state.is_held_by(&self.client)) {
+            state.outbox.recalled(name, covered);
         }
+        info.filter(|info| info.num_ack_pending > 0).map(|info| Pending { stream, config, info })
+    }
+
+    /// Sends a NAK for each delivery that has not come. Returns whether there is any.
+    async fn reject_missing(
+        &self,
+        Link { sessions, session }: &Link,
+        consumers: &[Pending],
+    ) -> bool {
+        let api = &sessions.api;
         let (mut progress, mut posts, mut expected) =
             (session.lock().outbox.progress(), Posts::default(), 0);
-        for consumer in &consumers {
+        for consumer in consumers {
             let Pending { stream, config, info } = consumer;
             let mut progress = progress.remove(config.durable_name.as_str()).unwrap_or_default();
             // The consumer's answer does not count what it has delivered since.
@@ -144,21 +202,21 @@ impl Connection {
     }
 }
 
-/// The state of a consumer, if it has deliveries without an ack. Waits a while until it has delivered
-/// its backlog, or a SUBSCRIBE could put a retained message before older ones of its topic.
-async fn pending(
+/// The state of a consumer. Waits a while until it has delivered its backlog, or a SUBSCRIBE could
+/// put a retained message before older ones of its topic.
+async fn info_after_backlog(
     api: &Api,
-    stream: &'static str,
-    config: Box<Durable>,
+    stream: &str,
+    config: &Durable,
     may_wait: &(dyn Fn() -> bool + Sync),
-) -> Option<Pending> {
+) -> Option<Info> {
     let mut pause = BACKLOG_PAUSES.0;
     loop {
         let info = info_of_leader(api, &[stream, &config.durable_name], may_wait).await?;
         let has_room =
             i64::try_from(info.num_ack_pending).is_ok_and(|n| n < config.max_ack_pending);
         if info.num_pending == 0 || !has_room || pause > BACKLOG_PAUSES.1 || !may_wait() {
-            return (info.num_ack_pending > 0).then_some(Pending { stream, config, info });
+            return Some(info);
         }
         api.hub.env.clock().sleep(pause).await;
         pause *= 2;

@@ -100,8 +100,11 @@ impl Connection {
     fn remove_route(&self, link: &Link, sid: &str) {
         self.inner.who.unsubscribe_from(sid.as_bytes());
         let mut state = link.session.lock();
-        if state.is_held_by(&self.client) {
-            state.live.routes.remove(sid.as_bytes());
+        if state.is_held_by(&self.client)
+            && let Some(Route { way: Way::Consumer(name), .. }) =
+                state.live.routes.remove(sid.as_bytes())
+        {
+            state.outbox.unfollow(&name);
         }
     }
 

@@ -210,8 +210,11 @@ impl Delivery<'_> {
         if is_shared {
             self.pulls.answered(consumer, delivered.is_some(), arrival.headers);
         }
-        let (delivered, subject) =
-            (delivered?, arrival.subject.strip_prefix(MESSAGES.1.as_bytes())?);
+        let delivered = delivered?;
+        if !is_shared {
+            self.outbox.follow(consumer, delivered.consumer_seq);
+        }
+        let subject = arrival.subject.strip_prefix(MESSAGES.1.as_bytes())?;
         let published = published_qos(arrival.headers).filter(|qos| *qos > 0)?;
         // The client's permissions were checked for the pattern, and the consumer may be another's.
         let is_above = is_shared && topic::level_above(&route.pattern) == Some(subject);

@@ -40,6 +40,8 @@ pub(crate) struct Receiver {
     has_met_outage: AtomicBool,
     /// Whether the client has sent a DISCONNECT.
     has_disconnected: AtomicBool,
+    /// Whether messages wait behind lost deliveries, which the reader must recall.
+    has_gap: AtomicBool,
     /// Notified when the connection has let go of its session, and its will is published.
     pub(crate) gone: Notify,
 }
@@ -85,6 +87,7 @@ impl Receiver {
                 withheld: Mutex::new(Rank::Leaf, None),
                 has_met_outage: AtomicBool::new(false),
                 has_disconnected: AtomicBool::new(false),
+                has_gap: AtomicBool::new(false),
                 gone: Notify::new(),
             }
         })
@@ -121,6 +124,12 @@ impl Receiver {
 
     pub(crate) fn has_met_outage(&self) -> bool {
         self.has_met_outage.load(Ordering::Relaxed)
+    }
+
+    /// Whether the reader must recall lost deliveries. A gap that stays open is told again.
+    #[inline]
+    pub(crate) fn take_gap(&self) -> bool {
+        self.has_gap.load(Ordering::SeqCst) && self.has_gap.swap(false, Ordering::SeqCst)
     }
 
     pub(crate) fn max_inflight(&self) -> u16 {
@@ -273,7 +282,8 @@ impl Receiver {
         outbox.pump(&mut writer);
         writer.flush();
         pulls.ask(outbox, &mut writer);
-        if was_expecting && !outbox.is_expecting() {
+        let has_new_gap = outbox.has_gap() && !self.has_gap.swap(true, Ordering::SeqCst);
+        if has_new_gap || was_expecting && !outbox.is_expecting() {
             self.endpoint.wake();
         }
         Some(result)

@@ -6,6 +6,7 @@
 //! it keeps the place in the queue, and has the consumer deliver it again.
 
 mod completed;
+mod gaps;
 mod identifiers;
 mod returning;
 mod tables;
@@ -18,8 +19,10 @@ pub(crate) use returning::Progress;
 use super::writer::Outgoing;
 use crate::base::Mono;
 use crate::base::limits::{MQTT_QUEUE_MAX, MQTT_QUEUED_MAX};
+use crate::base::small_map::SmallMap;
 use crate::wire::mqtt::Qos;
 use completed::Completed;
+use gaps::Followed;
 use hashbrown::HashMap;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -107,11 +110,13 @@ pub(crate) struct Outbox {
     /// `None` while all is acked, to keep idle clients small.
     tables: Option<Box<Tables>>,
     completed: Option<Box<Completed>>,
+    /// The consumers that have delivered on this connection, by name.
+    followed: SmallMap<Box<str>, Followed>,
     /// The last counted identifier. Counting on from it avoids reusing a freed one at once.
     last: u16,
     /// No message leaves until [`Self::resume`].
     is_paused: bool,
-    /// Repeated deliveries that a returning client still waits for.
+    /// Repeated deliveries that a recall still waits for.
     expected: u32,
 }
 
@@ -124,6 +129,8 @@ struct Tables {
     cursor: u64,
     /// Live messages with QoS 0 wait until the cursor is here, behind older retained ones.
     barrier: u64,
+    /// Entries from this number on wait for deliveries that were lost before them.
+    gap: Option<u64>,
     by_identifier: HashMap<u16, u64>,
     /// The numbers of entries, or [`RELEASED`].
     by_key: HashMap<Key, u64>,
@@ -157,8 +164,10 @@ impl Outbox {
                 // Without an ack, its consumer delivers it again.
                 return;
             }
-            let goes_now =
-                !self.is_paused && tables.cursor == tables.next && tables.has_window(sink);
+            let goes_now = !self.is_paused
+                && tables.gap.is_none()
+                && tables.cursor == tables.next
+                && tables.has_window(sink);
             let number = tables.push(Source::Consumer { key, ack: ack.into() }, &message, again);
             if goes_now
                 && tables
@@ -229,7 +238,7 @@ impl Outbox {
     pub(crate) fn pump(&mut self, sink: &mut impl Sink) {
         let Some(tables) = self.tables.as_mut().filter(|_| !self.is_paused) else { return };
         while tables.step(&mut self.last, sink) {}
-        if tables.entries.is_empty() && tables.releases.is_empty() {
+        if tables.entries.is_empty() && tables.releases.is_empty() && tables.gap.is_none() {
             self.tables = None;
         }
     }

@@ -8,8 +8,9 @@ use std::sync::Arc;
 impl Outbox {
     /// Frees the messages at the end of a connection. Their places and identifiers stay.
     pub(crate) fn rewind(&mut self) {
-        (self.is_paused, self.expected) = (false, 0);
+        (self.is_paused, self.expected, self.followed) = Default::default();
         let Some(tables) = &mut self.tables else { return };
+        tables.gap = None;
         let is_fleeting = |entry: &Entry| entry.qos == 0 || matches!(entry.source, Source::Nowhere);
         for number in tables.numbers(is_fleeting) {
             tables.remove(number);
@@ -57,7 +58,7 @@ impl Outbox {
         all
     }
 
-    /// Sets how many repeated deliveries a returning client waits for.
+    /// Sets how many repeated deliveries a recall waits for.
     pub(crate) fn expect(&mut self, count: usize) {
         self.expected = u32::try_from(count).unwrap_or(u32::MAX);
     }
@@ -97,20 +98,10 @@ impl Outbox {
         for number in tables.numbers(|entry| matches!(entry.body, Body::Absent)) {
             tables.remove(number);
         }
-        let mut entries: Vec<Entry> = std::mem::take(&mut tables.entries).into_values().collect();
-        entries.sort_by_key(|entry| match &entry.source {
-            _ if entry.identifier > 0 => (0, 0),
-            Source::Retained { .. } => (1, 0),
-            Source::Consumer { key, .. } => (2, key.1),
-            Source::Nowhere => (3, 0),
-        });
-        for entry in entries {
-            let is_barrier = entry.key().is_none();
-            tables.insert(entry);
-            if is_barrier {
-                tables.barrier = tables.next;
-            }
-        }
+        tables.sort_from(0);
+        // A gap that has opened during the recall holds back all of them.
+        tables.gap = tables.gap.map(|_| 0);
+        self.close_gap();
     }
 }
 

@@ -36,6 +36,26 @@ impl Tables {
         number
     }
 
+    /// Sorts the entries from this number on, of which this connection has sent none. Those that an
+    /// earlier one has sent go first, and the consumers' messages in the order of the stream.
+    pub(super) fn sort_from(&mut self, number: u64) {
+        let mut entries: Vec<Entry> = self.entries.split_off(&number).into_values().collect();
+        long_step::count(entries.len() / 4);
+        entries.sort_by_key(|entry| match &entry.source {
+            _ if entry.identifier > 0 => (0, 0),
+            Source::Retained { .. } => (1, 0),
+            Source::Consumer { key, .. } => (2, key.1),
+            Source::Nowhere => (3, 0),
+        });
+        for entry in entries {
+            let is_barrier = entry.key().is_none();
+            self.insert(entry);
+            if is_barrier {
+                self.barrier = self.next;
+            }
+        }
+    }
+
     pub(super) fn hold(&mut self, number: u64, message: Outgoing<'_>) {
         if let Some(entry) = self.entries.get_mut(&number) {
             debug_assert!(!matches!(entry.body, Body::Held(_) | Body::Sent));
@@ -97,7 +117,8 @@ impl Tables {
             self.cursor = self.next;
             return false;
         };
-        if entry.qos > 0 && !has_window || self.awaits_identifier(entry, sink) {
+        let is_behind_gap = self.gap.is_some_and(|gap| number >= gap);
+        if is_behind_gap || entry.qos > 0 && !has_window || self.awaits_identifier(entry, sink) {
             return false;
         }
         let Some(entry) = self.entries.get_mut(&number) else { return false };

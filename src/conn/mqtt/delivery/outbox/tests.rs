@@ -46,7 +46,9 @@ impl Sink for Model {
     fn publish(&mut self, message: &Outgoing<'_>, identifier: u16, dup: bool) -> bool {
         let seq = seq(&message.topic);
         assert_eq!(seq as usize, self.acked.len() + self.unacked.len(), "in order, and once");
-        assert_eq!(self.identifiers.insert(seq, identifier), dup.then_some(identifier));
+        if let Some(earlier) = self.identifiers.insert(seq, identifier) {
+            assert_eq!((identifier, dup), (earlier, true));
+        }
         self.unacked.push_back((seq, identifier));
         assert!(self.unacked.len() <= self.window);
         true
@@ -185,4 +187,29 @@ fn a_returning_client_gets_releases_without_a_stored_copy_in_order() {
     outbox.rewind();
     outbox.restart(&mut sink);
     assert_eq!((sink.releases.len(), &sink.releases), (10, &sink.identifiers));
+}
+
+#[test]
+fn messages_behind_lost_deliveries_wait_for_those() {
+    let (mut outbox, mut model) = (Outbox::default(), Model { window: 10, ..Model::default() });
+    let arrive = |outbox: &mut Outbox, model: &mut Model, consumer_seq, seq: u64, again| {
+        let name = seq.to_string().into_bytes();
+        let message = Outgoing { topic: name[..].into(), qos: 1, ..Outgoing::default() };
+        outbox.follow("consumer", consumer_seq);
+        outbox.delivered(("consumer".into(), seq), &name, again, message, model);
+        outbox.pump(model);
+    };
+    arrive(&mut outbox, &mut model, 1, 0, false);
+    arrive(&mut outbox, &mut model, 4, 3, false);
+    assert_eq!(outbox.lost("consumer"), Some(3));
+    outbox.recalled("consumer", 4);
+    // The first of the two repeated deliveries is lost, too.
+    arrive(&mut outbox, &mut model, 6, 2, true);
+    outbox.close_gap();
+    assert_eq!((outbox.has_gap(), model.unacked.len()), (true, 1));
+    outbox.recalled("consumer", 6);
+    arrive(&mut outbox, &mut model, 7, 1, true);
+    outbox.close_gap();
+    outbox.pump(&mut model);
+    assert_eq!((outbox.has_gap(), model.unacked.len()), (false, 4));
 }

@@ -1,0 +1,81 @@
+//! Notices deliveries that a consumer has lost, as with its leader or a route.
+//!
+//! A consumer numbers its deliveries, so a later one shows the gap. From that one on, messages wait
+//! until the connection has recalled the lost ones.
+
+use super::Outbox;
+
+/// How far a consumer's deliveries have come, in its own sequence.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Followed {
+    last: u64,
+    /// The last one that has neither come nor been recalled; 0 if there is none.
+    lost: u64,
+}
+
+impl Outbox {
+    /// Notes a consumer's delivery. Call it before [`Self::delivered`].
+    pub(crate) fn follow(&mut self, consumer: &str, consumer_seq: u64) {
+        let has_skipped = self.update(consumer, |followed| {
+            let last = std::mem::replace(&mut followed.last, consumer_seq);
+            let has_skipped = consumer_seq > last.saturating_add(1);
+            if has_skipped {
+                followed.lost = consumer_seq - 1;
+            }
+            has_skipped
+        });
+        if has_skipped {
+            let tables = self.tables.get_or_insert_default();
+            tables.gap.get_or_insert(tables.next);
+        }
+    }
+
+    /// Forgets a consumer whose deliveries have ended.
+    pub(crate) fn unfollow(&mut self, consumer: &str) {
+        self.followed.remove(consumer);
+    }
+
+    /// Whether messages wait behind lost ones.
+    #[inline]
+    pub(crate) fn has_gap(&self) -> bool {
+        self.tables.as_ref().is_some_and(|tables| tables.gap.is_some())
+    }
+
+    /// The consumer sequence of the last delivery that this consumer has lost.
+    pub(crate) fn lost(&self, consumer: &str) -> Option<u64> {
+        self.followed.get(consumer).map(|followed| followed.lost).filter(|lost| *lost > 0)
+    }
+
+    /// Notes that a consumer repeats what it has delivered up to this consumer sequence.
+    pub(crate) fn recalled(&mut self, consumer: &str, consumer_seq: u64) {
+        if consumer_seq > 0 {
+            self.update(consumer, |followed| {
+                followed.last = followed.last.max(consumer_seq);
+                if followed.lost <= consumer_seq {
+                    followed.lost = 0;
+                }
+            });
+        }
+    }
+
+    /// Ends a recall. Messages go on in the order of the stream, unless a new gap has opened.
+    pub(crate) fn close_gap(&mut self) {
+        self.expected = 0;
+        let is_open = self.followed.values().any(|followed| followed.lost > 0);
+        if let Some(tables) = self.tables.as_mut().filter(|_| !is_open)
+            && let Some(gap) = tables.gap.take()
+        {
+            tables.sort_from(gap);
+        }
+    }
+
+    fn update<T>(&mut self, consumer: &str, change: impl FnOnce(&mut Followed) -> T) -> T {
+        if let Some(followed) = self.followed.get_mut(consumer) {
+            return change(followed);
+        }
+        let mut followed = Followed::default();
+        let result = change(&mut followed);
+        self.followed.insert(consumer.into(), followed);
+        result
+    }
+}
