@@ -92,3 +92,21 @@ fn an_account_keeps_to_its_own_folder() {
         assert!(log.contains("cannot be a folder of the store"), "{log}");
     }
 }
+
+#[test]
+fn a_consumer_that_a_power_cut_left_empty_holds_no_messages() {
+    let mut server = Server::start(&format!("{JETSTREAM}{ACCOUNTS}"));
+    let mut a = server.client("a");
+    a.api_ok("STREAM.CREATE.S", &json!({"name": "S", "retention": "interest"}));
+    let config = json!({"durable_name": "c", "ack_policy": "explicit"});
+    a.api_ok("CONSUMER.CREATE.S.c", &json!({"stream_name": "S", "config": config}));
+    server.stop();
+    let folder = server.store().join("jetstream/A/streams/S/obs/c");
+    tree(&folder).iter().for_each(|file| fs::write(file, "").unwrap());
+    server.run();
+    assert!(server.log().contains("Consumer 'S > c' was not on the disk yet"), "{}", server.log());
+    let mut a = server.client("a");
+    a.request("S", "", "m");
+    assert_eq!(a.api_ok("STREAM.INFO.S", &json!({}))["state"]["messages"], 0);
+    assert!(!folder.exists());
+}

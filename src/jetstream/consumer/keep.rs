@@ -41,7 +41,7 @@ pub(super) fn open(stream: &Stream, info: &FileConsumerInfo) -> Result<FileConsu
         }
     };
     let folder = layout::consumer(&dir, &info.name);
-    let opened = match FileConsumerStore::open(place(), info) {
+    let opened = match FileConsumerStore::open_unsynced(place(), info) {
         // The consumer is being created again: `info` replaces the file, and the state stays.
         Err(e) if e.is_damage_in(layout::META) => {
             let renamed = env.fs().rename(&folder.join(layout::META), &folder.join(DAMAGED_META));
@@ -107,11 +107,26 @@ pub(super) fn find(stream: &Stream) -> Option<Vec<Found>> {
         };
         found.info.is_err() && lacks(layout::META) && lacks(layout::CONSUMER_STATE)
     };
+    // A power loss before the first sync leaves these files empty. The name is then free again.
+    let is_removed = |found: &consumers::Consumer| {
+        let folder = layout::consumer(&dir, &found.name);
+        let len = |file: &str| fs.metadata(&folder.join(file)).map(|file| file.len).ok();
+        let is_empty = found.info.is_err()
+            && len(layout::META) == Some(0)
+            && len(layout::META_SUM).is_none_or(|len| len == 0);
+        if is_empty {
+            log.warn(format_args!(
+                "Consumer '{} > {}' was not on the disk yet when the machine stopped; create it again",
+                stream.name, found.name
+            ));
+        }
+        is_empty && consumer_store::delete_folder(fs, &folder, &found.name, false).is_ok()
+    };
     match consumers::consumers(fs, &dir, &stream.name, keys.as_deref()) {
         Ok(found) => Some(
             found
                 .into_iter()
-                .filter(|found| !is_unfinished(found) && !is_replaced(found))
+                .filter(|found| !is_unfinished(found) && !is_replaced(found) && !is_removed(found))
                 .map(|found| (found.name, found.info.map_err(|e| e.to_string())))
                 .collect(),
         ),
@@ -139,6 +154,16 @@ impl Consumer {
         match &mut *self.kept.lock() {
             Some(kept) => write(kept, &self.snapshot()),
             None => Ok(()),
+        }
+    }
+
+    /// Syncs its folder if that is new. Blocks.
+    pub(super) fn sync_creation(&self) {
+        let mut kept = self.kept.lock();
+        if let Some(kept) = kept.as_mut().filter(|_| !self.state.lock().closed)
+            && let Err(e) = kept.sync_creation()
+        {
+            self.warn_unsaved(&e.into());
         }
     }
 

@@ -147,6 +147,9 @@ impl StreamExt for Stream {
         let consumer = Consumer::create(self, config, created)?;
         let hold = consumer.hold();
         self.attach(consumer.clone(), consumer.is_volatile());
+        if consumer.kept.lock().as_ref().is_some_and(|kept| kept.is_unsynced()) {
+            self.sync_consumers_later();
+        }
         consumer.start();
         Ok((consumer, hold))
     }
@@ -198,6 +201,10 @@ impl StreamConsumer for Consumer {
 
     fn redirect_source(&self) {
         Consumer::redirect_source(self)
+    }
+
+    fn sync_creation(&self) {
+        Consumer::sync_creation(self)
     }
 
     fn stop(&self) {

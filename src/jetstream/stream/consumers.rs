@@ -36,6 +36,8 @@ pub trait StreamConsumer: Any + Debug + Send + Sync {
     fn stream_purged(self: Arc<Self>, first_seq: u64, posts: &mut Posts);
     /// Has its mirror or source ask the stream's leader for a new consumer.
     fn redirect_source(&self);
+    /// Syncs its folder if that is new. Blocks.
+    fn sync_creation(&self);
     /// Stops it and saves its state. Blocks.
     fn stop(&self);
     /// Stops it and removes its files. Blocks.

@@ -21,7 +21,7 @@ use super::files::{self, FileError};
 use super::hash::KeyedHash;
 use super::layout;
 use super::replace;
-use crate::base::fs::Fs;
+use crate::base::fs::{Fs, OpenMode};
 use crate::model::{ConsumerConfig, FileConsumerInfo, Time};
 use crate::store::consumer::core::ConsumerCore;
 use crate::store::consumer::{ConsumerStore, codec};
@@ -107,6 +107,8 @@ pub struct FileConsumerStore {
     dirty: bool,
     has_file: bool,
     sum_was_wrong: bool,
+    /// The first configuration is left for [`Self::sync_creation`].
+    is_unsynced: bool,
 }
 
 impl std::fmt::Debug for FileConsumerStore {
@@ -124,6 +126,25 @@ impl FileConsumerStore {
     /// If the name is invalid, files are damaged or sealed with an unknown key, or the system
     /// reports an error. A consumer that could not be created is removed.
     pub fn open(place: Place<'_>, info: &FileConsumerInfo) -> Result<Self, OpenError> {
+        Self::open_with(place, info, false)
+    }
+
+    /// Like [`Self::open`], but unless the place is `durable`, a new consumer does not wait for the
+    /// disk. A power loss before [`Self::sync_creation`] may leave its files empty.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::open`].
+    pub fn open_unsynced(place: Place<'_>, info: &FileConsumerInfo) -> Result<Self, OpenError> {
+        let defers_sync = !place.durable;
+        Self::open_with(place, info, defers_sync)
+    }
+
+    fn open_with(
+        place: Place<'_>,
+        info: &FileConsumerInfo,
+        defers_sync: bool,
+    ) -> Result<Self, OpenError> {
         if !layout::is_asset_name(&info.name) {
             return Err(OpenError::Name(info.name.clone()));
         }
@@ -143,14 +164,38 @@ impl FileConsumerStore {
             dirty: false,
             has_file: false,
             sum_was_wrong: false,
+            is_unsynced: false,
         };
         let is_new = store.make_folder()?;
+        store.is_unsynced = is_new && defers_sync;
         let opened = store.load(&stream, info, place.keys);
         if opened.is_err() && is_new {
             // Best-effort cleanup; report the original error.
             let _ = store.fs.remove_dir_all(&store.dir);
         }
         opened.map(|()| store)
+    }
+
+    /// Whether the consumer is new, and [`Self::sync_creation`] is due.
+    pub fn is_unsynced(&self) -> bool {
+        self.is_unsynced
+    }
+
+    /// Makes a new consumer's configuration and folder survive a power loss.
+    ///
+    /// # Errors
+    ///
+    /// The system's error.
+    pub fn sync_creation(&mut self) -> io::Result<()> {
+        if !self.is_unsynced {
+            return Ok(());
+        }
+        let mode = OpenMode { write: true, ..OpenMode::default() };
+        self.fs.open(&self.dir.join(layout::META), mode)?.sync_data()?;
+        // Its own folder, `obs`, and the stream's, in which `obs` may be new.
+        self.dir.ancestors().take(3).try_for_each(|folder| self.fs.sync_dir(folder))?;
+        self.is_unsynced = false;
+        Ok(())
     }
 
     /// Whether the state has changed since it was last written.
@@ -200,7 +245,8 @@ impl FileConsumerStore {
             name: self.name.clone(),
             created: self.created,
         };
-        self.write_meta(&info)?;
+        // After a power loss, an empty configuration would lose the consumer.
+        self.write_meta(&info, replace::whole)?;
         if let Some(core) = &mut self.core {
             core.config = config.into();
         }
@@ -231,7 +277,8 @@ impl FileConsumerStore {
         let name = self.name.clone();
         if !replace::is_there(&*self.fs, &meta).map_err(io_error(&meta))? {
             self.prepare(stream, keys, &key_path)?;
-            self.write_meta(info).map_err(io_error(&self.dir))?;
+            let write = if self.is_unsynced { replace::file } else { replace::whole };
+            self.write_meta(info, write).map_err(io_error(&self.dir))?;
         }
         let asset = layout::consumer_asset(stream, &name);
         let found = files::meta(&*self.fs, &self.dir, &asset, &self.hashed, keys);
@@ -300,14 +347,17 @@ impl FileConsumerStore {
         Ok(())
     }
 
-    fn write_meta(&mut self, info: &FileConsumerInfo) -> io::Result<()> {
+    fn write_meta(
+        &mut self,
+        info: &FileConsumerInfo,
+        write: fn(&dyn Fs, &Path, &[u8], bool) -> io::Result<()>,
+    ) -> io::Result<()> {
         let content = info.encode();
         let content = match &self.key {
             Some(key) => key.seal(&content, &mut self.entropy),
             None => content,
         };
-        // After a power loss, an empty configuration would lose the consumer.
-        replace::whole(&*self.fs, &self.dir.join(layout::META), &content, self.durable)?;
+        write(&*self.fs, &self.dir.join(layout::META), &content, self.durable)?;
         self.write_sum(&content)
     }
 

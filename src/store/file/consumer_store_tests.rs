@@ -42,15 +42,18 @@ fn open_as(
     keys: Option<&KeyRing>,
     durable: bool,
 ) -> Result<FileConsumerStore, OpenError> {
+    FileConsumerStore::open(place(fs, keys, durable), &info("old"))
+}
+
+fn place<'a>(fs: &CrashFs, keys: Option<&'a KeyRing>, durable: bool) -> Place<'a> {
     let mut rng = Rng::from_seed(fs.operations());
-    let place = Place {
+    Place {
         fs: Arc::new(fs.clone()),
         stream_dir: Path::new(STREAM),
         keys,
         entropy: Box::new(move |buf| rng.fill(buf)),
         durable,
-    };
-    FileConsumerStore::open(place, &info("old"))
+    }
 }
 
 fn open(fs: &CrashFs, keys: Option<&KeyRing>) -> Result<FileConsumerStore, OpenError> {
@@ -181,6 +184,24 @@ fn a_crash_while_it_is_made_leaves_one_that_can_be_made() {
             found.stop().unwrap();
             assert_eq!(delivered(&open(&fs.crash(1), keys).unwrap()), 1);
         });
+    }
+}
+
+#[test]
+fn a_consumer_that_was_made_unsynced_lasts_after_its_sync() {
+    for keys in rings() {
+        let (fs, keys) = (disk(), keys.as_ref());
+        let mut store =
+            FileConsumerStore::open_unsynced(place(&fs, keys, false), &info("new")).unwrap();
+        assert!(store.is_unsynced());
+        assert_eq!(description(&fs.kill(), keys), "new");
+        store.sync_creation().unwrap();
+        assert!(!store.is_unsynced());
+        for seed in 0..12 {
+            let after = fs.crash(seed);
+            open(&after, keys).unwrap();
+            assert_eq!(description(&after, keys), "new");
+        }
     }
 }
 

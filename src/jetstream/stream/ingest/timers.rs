@@ -24,13 +24,15 @@ pub enum Task {
     Batches,
     /// Sync the store.
     Sync,
+    /// Sync the folders of new consumers.
+    SyncConsumers,
     /// Write the index and compact the files.
     Upkeep,
     /// Check the waiting messages that a spent turn has left.
     Waiting,
 }
 
-const TASKS: usize = 7;
+const TASKS: usize = 8;
 
 /// The least time between two runs of the timer, which takes the lock from publishers.
 const PAUSE_NS: i64 = 50_000_000;
@@ -96,7 +98,17 @@ impl Timed for Stream {
 
     fn due(self: Arc<Self>, now: Mono, posts: &mut Posts) {
         let mut wants_upkeep = false;
-        self.lock().ingest.task_deadlines.called(now);
+        let has_new_consumers = {
+            let deadlines = &mut self.lock().ingest.task_deadlines;
+            deadlines.called(now);
+            deadlines.take(Task::SyncConsumers, self.ctx.now_ns())
+        };
+        if has_new_consumers {
+            let stream = self.clone();
+            self.spawn_blocking(move || {
+                stream.all_attached().iter().for_each(|consumer| consumer.sync_creation());
+            });
+        }
         self.turn(posts, |turn| wants_upkeep = turn.run_due());
         if wants_upkeep {
             upkeep::begin(&self);
@@ -105,6 +117,20 @@ impl Timed for Stream {
 }
 
 impl Stream {
+    /// Has new consumers synced after `sync_interval`. The kernel has mostly written them by then,
+    /// and those that have ended meanwhile cost nothing.
+    pub fn sync_consumers_later(self: &Arc<Self>) {
+        let interval = self.ctx.options.load().sync_interval.as_nanos();
+        let (now, now_ns) = (self.ctx.hub.env.clock().now(), self.ctx.now_ns());
+        let at = {
+            let deadlines = &mut self.lock().ingest.task_deadlines;
+            let due_ns = now_ns.saturating_add(i64::try_from(interval).unwrap_or(i64::MAX));
+            deadlines.plan(Task::SyncConsumers, due_ns);
+            deadlines.arm(now, now_ns)
+        };
+        at.into_iter().for_each(|at| self.arm(at));
+    }
+
     /// Sets the timer for the earliest deadline.
     pub(super) fn arm(self: &Arc<Self>, at: Mono) {
         let own: Weak<dyn Timed> = Arc::<Self>::downgrade(self) as _;
