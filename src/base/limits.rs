@@ -186,7 +186,7 @@ pub const RESTORE_OVERHEAD_MAX: u64 = 512 << 20;
 /// Most restores and snapshots of one account that run on a server at the same time.
 pub const TRANSFERS_MAX: usize = 16;
 /// Most bytes of chunks that wait to be read by all restores of an account. Its snapshots may also
-/// hold copies of this much more than it stores in memory.
+/// keep this much more than it stores in memory, and than twice what it stores in files.
 pub const TRANSFER_BYTES_MAX: u64 = 64 << 20;
 /// Most threads of the shared pool that do background work for one account at the same time.
 pub const ACCOUNT_THREADS_MAX: usize = 32;
@@ -240,8 +240,8 @@ pub const MAX_REPLICATED_BYTES: usize = (32 << 20) - (512 << 10);
 /// Longest configuration and state of a consumer that is restored in a cluster, as JSON, bytes.
 /// They are proposed together with who asked, within [`MAX_REPLICATED_BYTES`].
 pub const MAX_RESTORED_CONSUMER_BYTES: usize = 28 << 20;
-/// Most bytes in the configurations of an archive's consumers, in a cluster. The meta leader cannot
-/// refuse them, so an account's restores together must stay well below [`MAX_ASSIGNMENT_BYTES`].
+/// Most bytes in the configurations of the consumers that an account is restoring on one server of
+/// a cluster. Other servers do not see them yet, so this must be well below [`MAX_ASSIGNMENT_BYTES`].
 pub const MAX_RESTORED_CONFIG_BYTES: usize = 64 << 20;
 /// Bytes of all open atomic batches of a server, which it holds in memory.
 pub const MAX_OPEN_BATCH_BYTES: usize = 1 << 30;

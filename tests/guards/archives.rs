@@ -2,13 +2,15 @@
 //! transfer holds nothing that other accounts need.
 
 use crate::kit::{ACCOUNTS, Client, JETSTREAM, Server, cluster, eventually};
+use nats_server::base::limits::MAX_ACCOUNT_ASSIGNMENT_BYTES;
+use nats_server::jetstream::plan::table::{Change, Op, Table};
 use nats_server::model::{ConsumerState, Pending};
 use nats_server::store::archive::{Entry, Writer};
 use nats_server::store::consumer::codec;
 use nats_server::store::file::compress::compress;
 use nats_server::store::file::hash::KeyedHash;
 use nats_server::store::file::index::Index;
-use nats_server::store::file::record::{append_message, append_skipped};
+use nats_server::store::file::record::{append_message, append_skipped, append_tombstone};
 use nats_server::store::file::state::{BlockState, Totals};
 use nats_server::wire::s2;
 use serde_json::{Value, json};
@@ -102,8 +104,12 @@ fn a_long_gap_between_two_messages_costs_nothing() {
 
 /// An archive of a server before 2.15, with these files after the configuration.
 fn tar(files: &[(&str, &[u8])]) -> Vec<u8> {
+    tar_with_meta(br#"{"name":"S"}"#, files)
+}
+
+fn tar_with_meta(meta: &[u8], files: &[(&str, &[u8])]) -> Vec<u8> {
     let mut out = Vec::new();
-    for (name, content) in [("meta.inf", &br#"{"name":"S"}"#[..])].iter().chain(files) {
+    for (name, content) in [("meta.inf", meta)].iter().chain(files) {
         let mut head = [0_u8; 512];
         head[..name.len()].copy_from_slice(name.as_bytes());
         head[124..135].copy_from_slice(format!("{:011o}", content.len()).as_bytes());
@@ -173,10 +179,11 @@ fn all_that_an_archive_brings_counts_against_the_account() {
     let mut a = server.client("a");
     let mut compressed = Vec::new();
     compress(&block(&[1, 2, 3], "S", &vec![0; 900_000]), &mut compressed);
-    let sparse = (1..3000).map(|n| message(n * 60_000, "S", "", b""));
+    let sparse_seqs: Vec<u64> = (1..3000).map(|n| n * 60_000).collect();
+    let sparse = sparse_seqs.iter().map(|seq| message(*seq, "S", "", b""));
     for archive in [
         tar(&[("msgs/1.blk", &compressed)]),
-        tar(&[("msgs/1.blk", &block(&[1, 400_000_000], "S", b""))]),
+        tar(&[("msgs/1.blk", &block(&sparse_seqs, "S", b""))]),
         tar(&[("obs/c/o.dat", &vec![0; 20 << 20])]),
         archive(&[], sparse.collect()),
     ] {
@@ -318,10 +325,143 @@ fn an_index_that_names_a_future_record_is_not_believed() {
 }
 
 #[test]
-fn an_archive_leaves_numbers_for_further_blocks() {
+fn only_the_messages_of_archived_blocks_are_kept() {
     let server = server();
-    let answer = restore(&mut server.client("a"), &tar(&[("msgs/4294967295.blk", b"")]));
-    assert_refused(&answer, "expected a file of a stream");
+    let mut a = server.client("a");
+    // The store would keep these tombstones for good, and search every empty block for each.
+    let (mut tombstones, hash) = (Vec::new(), KeyedHash::for_block("S", u32::MAX));
+    (0..30_000).for_each(|_| _ = append_tombstone(&mut tombstones, &hash, 2, 7).unwrap());
+    let first = block(&[1, 2, 3], "S", b"m");
+    let empty: Vec<String> = (2..50).map(|n| format!("msgs/{n}.blk")).collect();
+    let mut files = vec![("msgs/1.blk", &first[..]), ("msgs/4294967295.blk", &tombstones)];
+    files.extend(empty.iter().map(|name| (name.as_str(), &b""[..])));
+    let state = restore(&mut a, &tar(&files))["state"].take();
+    assert_eq!((&state["messages"], &state["last_seq"]), (&json!(2), &json!(3)));
+    let list = |dir: &str| -> Vec<_> {
+        let all = std::fs::read_dir(server.store().join("jetstream/A/streams").join(dir)).unwrap();
+        all.map(|file| file.unwrap().path()).collect()
+    };
+    assert_eq!(list("").len(), 1, "nothing staged is left");
+    let mut blocks = list("S/msgs");
+    blocks.retain(|path| path.extension().unwrap() == "blk");
+    let sizes: Vec<u64> = blocks.iter().map(|path| path.metadata().unwrap().len()).collect();
+    assert_eq!(sizes, [64]);
+    assert_eq!(a.request("S", "", "m").json()["seq"], 4);
+}
+
+#[test]
+fn scattered_tombstones_and_listed_blocks_count_with_their_memory() {
+    let server = server();
+    let (mut tombstones, hash) = (Vec::new(), KeyedHash::for_block("S", 1));
+    (1..50_000).for_each(|n| _ = append_tombstone(&mut tombstones, &hash, n << 20, 7).unwrap());
+    let listed = |index: u32| {
+        let seq = u64::from(index);
+        BlockState { index, messages: 1, first_seq: seq, last_seq: seq, ..BlockState::default() }
+    };
+    let totals = Totals { messages: 50_000, first_seq: 1, last_seq: 50_000, ..Totals::default() };
+    let mut index = Vec::new();
+    Index { totals, blocks: (1..=50_000).map(listed).collect(), ..Index::default() }
+        .encode(&mut index);
+    index.extend(KeyedHash::named("S").sum(&[&index]));
+    for file in [("msgs/1.blk", &tombstones[..]), ("msgs/index.db", &index)] {
+        assert_refused(&restore(&mut server.client("a"), &tar(&[file])), "insufficient storage");
+    }
+}
+
+#[test]
+fn documents_take_no_more_memory_than_they_count() {
+    let server = server();
+    let mut a = server.client("a");
+    // A tree of these objects takes a hundred times the text's length.
+    let objects = format!("[{}0]", r#"{"":{"":{"":0}}},"#.repeat(200_000));
+    let wide = format!(r#"{{"name":"S","x":{objects}}}"#);
+    let archive_of = |documents: &[(&str, &str)]| {
+        let mut writer = Writer::new(Vec::new());
+        for (name, text) in documents {
+            let (name, payload_size) = (name.as_bytes().to_vec(), text.len() as u64);
+            writer.entry(&Entry { name, payload_size, ..Entry::default() }).unwrap();
+            writer.write(text.as_bytes()).unwrap();
+        }
+        packed(&writer.finish().unwrap())
+    };
+    let consumer = |text: &str| {
+        archive_of(&[("state.json", r#"{"consumer_count":1}"#), ("consumers/c", text)])
+    };
+    let sum = KeyedHash::named("S/c").hex(wide.as_bytes());
+    let files = [("obs/c/meta.inf", wide.as_bytes()), ("obs/c/meta.sum", sum.as_bytes())];
+    for (archive, why) in [
+        (archive_of(&[("state.json", &wide)]), "truncated"),
+        (consumer(&format!(r#"{{"state":{wide}}}"#)), "truncated"),
+        (tar_with_meta(wide.as_bytes(), &[("errors.txt", b"no luck")]), "no luck"),
+        (consumer(&format!(r#"{{"config":{wide}}}"#)), "is too large"),
+        (tar(&files), "is too large"),
+    ] {
+        let answer = restore(&mut a, &archive);
+        assert!(server.peak_memory() < 200, "{} MiB", server.peak_memory());
+        assert_refused(&answer, why);
+    }
+}
+
+#[test]
+fn expired_messages_count_too() {
+    let server = server();
+    let expired = (1..=4).map(|seq| {
+        let (entry, content) =
+            message(seq, "S", "NATS/1.0\r\nNats-TTL: 1\r\n\r\n", &vec![0; 900_000]);
+        (Entry { timestamp: 1, ..entry }, content)
+    });
+    let answer = restore(&mut server.client("a"), &archive(&[], expired.collect()));
+    assert_refused(&answer, "insufficient storage");
+}
+
+#[test]
+fn earlier_gaps_cost_a_message_no_time() {
+    let server = server();
+    let seqs = (1..=60_000).map(|n| 2 * n).chain(120_001..=180_000);
+    let archive = archive(&[], seqs.map(|seq| message(seq, "S", "", b"")).collect());
+    assert_eq!(restore(&mut server.client("b"), &archive)["state"]["messages"], 120_000);
+}
+
+#[test]
+fn snapshots_keep_no_multiple_of_what_an_account_stores() {
+    let server = server();
+    let mut b = server.client("b");
+    b.api_ok("STREAM.CREATE.S", &json!({"name": "S"}));
+    // The start of each message does not compress, so that a snapshot waits for acks.
+    for n in 0..6 {
+        let hash = KeyedHash::for_block("S", n);
+        let mut payload: Vec<u8> =
+            (0..2000_u32).flat_map(|at| hash.sum(&[&at.to_le_bytes()])).collect();
+        payload.resize(1_000_000, 0);
+        b.request("S", "", payload);
+    }
+    b.subscribe("backup");
+    let (inbox, answers) = b.inbox();
+    let request = r#"{"deliver_subject":"backup","chunk_size":1024,"window_size":1024}"#;
+    (0..16).for_each(|_| b.publish("$JS.API.STREAM.SNAPSHOT.S", &inbox, "", request));
+    let answers: Vec<Value> = (0..16).map(|_| b.next(answers).json()).collect();
+    let refused = answers.iter().find(|one| !one["error"].is_null());
+    assert_refused(refused.unwrap_or(&answers[0]), "too many snapshots and restores");
+}
+
+#[test]
+fn a_restored_state_takes_room_in_the_table_of_assignments() {
+    let state = ConsumerState {
+        redelivered: (1..=1000).map(|seq| (seq, 1)).collect(),
+        ..ConsumerState::default()
+    };
+    let read = |op: Op, assignment: Value| {
+        Change::decode(&[&[op as u8], assignment.to_string().as_bytes()].concat()).unwrap()
+    };
+    let (mut table, client) = (Table::default(), json!({"acc": "A"}));
+    table.apply(&read(Op::AssignStream, json!({"client": client, "stream": {"name": "S"}})));
+    let consumer =
+        json!({"client": client, "stream": "S", "name": "c", "consumer": {}, "state": state});
+    let rest = MAX_ACCOUNT_ASSIGNMENT_BYTES - 10_000;
+    table.apply(&read(Op::AssignConsumer, consumer.clone()));
+    assert!(table.check_room("A", rest).is_err());
+    table.apply(&read(Op::RemoveConsumer, consumer));
+    assert!(table.check_room("A", rest).is_ok());
 }
 
 #[test]

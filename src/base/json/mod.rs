@@ -6,7 +6,7 @@ mod read;
 mod write;
 
 pub use any::{Any, RAW_VALUE_KEY, parse};
-pub use read::{from_slice, from_value};
+pub use read::{from_slice, from_slice_exactly, from_value, parsed_size};
 pub use write::{Replacement, compact, encode};
 
 /// For `skip_serializing_if`, where Go uses `omitempty`.

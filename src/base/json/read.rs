@@ -15,6 +15,26 @@ pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     from_value(parse(bytes)?)
 }
 
+/// Reads a document that a server wrote, without Go's rules for letter case and `null`. Unlike
+/// [`from_slice`] it builds no tree, so it needs only the memory of `T`, which must hold no `Value`.
+///
+/// # Errors
+/// If the text is not JSON, or a value has the wrong type for its field.
+pub fn from_slice_exactly<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Error> {
+    serde_json::from_slice(bytes)
+}
+
+/// About the most memory that [`from_slice`] takes for a text, bytes. It can be a hundred times the
+/// text's length.
+pub fn parsed_size(bytes: &[u8]) -> u64 {
+    let size = |byte: &u8| match byte {
+        b'{' => 768,
+        b'[' | b',' => 128,
+        _ => 1,
+    };
+    bytes.iter().map(size).sum()
+}
+
 /// Like [`from_slice`], but from a parsed document.
 ///
 /// # Errors

@@ -15,7 +15,7 @@ use crate::jetstream::errors;
 use crate::jetstream::events::{self, Asker, SnapshotComplete, SnapshotCreate};
 use crate::jetstream::stream::transfers::{Kind, Permit};
 use crate::jetstream::stream::{Frozen, JsAccount};
-use crate::model::{StorageType, StreamConfig, StreamState, Time};
+use crate::model::{StreamConfig, StreamState, Time};
 use crate::store::file::snapshot::SnapshotError;
 use crate::store::s2_stream::Chunks;
 use crate::wire::subject;
@@ -61,8 +61,7 @@ pub(super) fn snapshot(call: &Call<'_>) -> Answer {
     if !subject::is_valid_publish_subject(&to) || to.starts_with(b"$JS.API.") {
         return Err(errors::SNAPSHOT_DELIVER_SUBJECT_INVALID);
     }
-    let in_memory = stream.config().storage == StorageType::Memory;
-    let kind = Kind::Snapshot(if in_memory { stream.state().bytes } else { 0 });
+    let kind = Kind::Snapshot(stream.config().storage, stream.state().bytes);
     let (permit, thread) = account.begin_transfer(kind).map_err(errors::stream_snapshot)?;
     let what = if request.jsck { "health check and snapshot" } else { "snapshot" };
     let name = format!("{} > {}", account.account.name, stream.name);

@@ -3,11 +3,12 @@
 use super::open;
 use crate::base::json;
 use crate::base::limits::{MAX_RESTORED_CONFIG_BYTES, MAX_RESTORED_CONSUMER_BYTES};
+use crate::jetstream::common::held::Held;
 use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::Action;
 use crate::jetstream::plan::consumer_config::Plan;
-use crate::jetstream::plan::{consumer_config as consumer, stream_config};
+use crate::jetstream::plan::{consumer_config as consumer, stream_config, table_size};
 use crate::jetstream::stream::{JsAccount, Store, Stream};
 use crate::model::{
     ConsumerAction, ConsumerConfig, ConsumerState, FileConsumerInfo, FileStreamInfo, StorageType,
@@ -48,8 +49,10 @@ struct RestoreAdmission<'a> {
     config: &'a StreamConfig,
     reserved: i64,
     consumers: Vec<(String, Arc<ConsumerConfig>)>,
-    /// The size of their configurations as JSON.
-    config_bytes: usize,
+    /// In a cluster, the size of their configurations as JSON.
+    configs: &'a mut Held,
+    /// What they add to the table of assignments besides that.
+    other_bytes: i64,
 }
 
 impl Admission for RestoreAdmission<'_> {
@@ -80,17 +83,35 @@ impl Admission for RestoreAdmission<'_> {
         let plan = consumer::plan(asked, ConsumerAction::Create, &setting, siblings, |_| false);
         let (Plan::New(config) | Plan::Change(_, config)) = plan.map_err(|e| e.to_string())?;
         info.config = ConsumerConfig { num_replicas, metadata, ..config };
-        if self.account.ctx.is_clustered() && !fits_assignment(&info.config, state) {
+        self.admit_assignment(&info.config, state)?;
+        self.consumers.push((info.name.clone(), Arc::new(info.config.clone())));
+        Ok(())
+    }
+}
+
+impl RestoreAdmission<'_> {
+    /// In a cluster, checks that the table of assignments can take a consumer, together with those
+    /// of the account's other restores here. The meta leader cannot refuse them later.
+    fn admit_assignment(
+        &mut self,
+        config: &ConsumerConfig,
+        state: &ConsumerState,
+    ) -> Result<(), String> {
+        let Some(node) = self.account.node() else { return Ok(()) };
+        if !fits_assignment(config, state) {
             let max = MAX_RESTORED_CONSUMER_BYTES;
             return Err(format!("its state exceeds {max} bytes, the most that a cluster restores"));
         }
-        self.config_bytes += json::compact(&info.config).len();
-        if self.account.ctx.is_clustered() && self.config_bytes > MAX_RESTORED_CONFIG_BYTES {
-            let max = MAX_RESTORED_CONFIG_BYTES;
-            return Err(format!("the consumers' configurations exceed {max} bytes in all"));
+        let configs = self.configs.grow(json::compact(config).len());
+        if configs > MAX_RESTORED_CONFIG_BYTES {
+            return Err(format!(
+                "the consumers' configurations in the account's running restores exceed \
+                 {MAX_RESTORED_CONFIG_BYTES} bytes in all"
+            ));
         }
-        self.consumers.push((info.name.clone(), Arc::new(info.config.clone())));
-        Ok(())
+        self.other_bytes += table_size::of_restored(state);
+        let bytes = configs as i64 + self.other_bytes;
+        node.table().check_room(&self.account.account.name, bytes).map_err(|e| e.to_string())
     }
 }
 
@@ -109,7 +130,7 @@ impl Drop for RestoreAdmission<'_> {
 }
 
 /// Creates a stream from a validated configuration and an archive's messages and consumers.
-/// Blocks.
+/// In a cluster, keep `configs` until those are assigned. Blocks.
 ///
 /// # Errors
 /// If the archive is refused. Nothing of it is kept then.
@@ -117,6 +138,7 @@ pub fn restore_stream(
     account: &Arc<JsAccount>,
     config: &StreamConfig,
     created: Time,
+    configs: &mut Held,
     input: impl Read,
 ) -> Result<Arc<Stream>, Failure> {
     let ctx = &account.ctx;
@@ -129,8 +151,14 @@ pub fn restore_stream(
     let on_disk = StreamConfig { storage: StorageType::File, ..config.clone() };
     let now_ns = ctx.now_ns();
     let info = FileStreamInfo { created, config: on_disk };
-    let admission =
-        RestoreAdmission { account, config, reserved: 0, consumers: Vec::new(), config_bytes: 0 };
+    let admission = RestoreAdmission {
+        account,
+        config,
+        reserved: 0,
+        consumers: Vec::new(),
+        configs,
+        other_bytes: 0,
+    };
     restore::restore(place, &info, admission, now_ns, input).map_err(|e| {
         match account.stream(&config.name) {
             Ok(_) => Failure::Taken(errors::STREAM_NAME_EXIST_RESTORE_FAILED),

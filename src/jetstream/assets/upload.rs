@@ -11,6 +11,7 @@ use crate::base::pipe::Input;
 use crate::base::tasks::OwnThread;
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Endpoint, Post, Posts, Service, service};
+use crate::jetstream::common::held::Held;
 use crate::jetstream::common::response::{Answer, envelope};
 use crate::jetstream::common::subscription::ScopedSubscription;
 use crate::jetstream::errors::{self, ApiError};
@@ -156,6 +157,8 @@ pub(in crate::jetstream) struct Ended {
     answer: Answer,
     upload: Upload,
     permit: Permit,
+    /// Counts the stream's consumers until the table of assignments does.
+    configs: Option<Held>,
 }
 
 impl Restore {
@@ -168,13 +171,17 @@ impl Restore {
         let clock = ctx.hub.env.clock();
         let (start, begun) = (Time::from_unix_ns(ctx.now_ns()), clock.now());
         let mut reader = thread.consume(&ctx.hub.env, move |read| {
-            restore_stream(&owner, &config, created, ChunkReader::new(read))
+            let mut configs = owner.held.restored.hold();
+            let input = ChunkReader::new(read);
+            let restored = restore_stream(&owner, &config, created, &mut configs, input);
+            let configs = restored.is_ok().then_some(configs);
+            (restored, configs)
         });
         while reader.wants_more().await {
             reader.give(upload.read().await);
         }
-        let panicked = || Err(Failure::Recover("the restore panicked".to_owned()));
-        let restored = reader.finish().await.unwrap_or_else(panicked);
+        let panicked = || (Err(Failure::Recover("the restore panicked".to_owned())), None);
+        let (restored, configs) = reader.finish().await.unwrap_or_else(panicked);
         // Accept the chunks after the archive's end, so that the client can finish.
         while let Ok(Some(_)) = upload.read().await {}
         let (end, bytes, name) = (Time::from_unix_ns(ctx.now_ns()), upload.bytes, &upload.label);
@@ -197,7 +204,7 @@ impl Restore {
                 Err(refusal(e, storage))
             }
         };
-        Ended { stream: restored.ok(), answer, upload, permit }
+        Ended { stream: restored.ok(), answer, upload, permit, configs }
     }
 }
 
@@ -205,7 +212,7 @@ impl Ended {
     /// Responds to the last chunk.
     pub fn respond(self) {
         // The client may ask for its next stream as soon as it has the response.
-        drop(self.permit);
+        drop((self.permit, self.configs));
         if let Some(reply) = &self.upload.last {
             self.upload.reply(reply, &envelope("stream_create", self.answer));
         }

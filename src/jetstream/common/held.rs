@@ -16,6 +16,8 @@ pub struct HeldMemory {
     pub reads: Arc<Tally>,
     /// Message ids within their duplicate windows.
     pub ids: Arc<Tally>,
+    /// Configurations of restored consumers that a cluster has yet to assign.
+    pub restored: Arc<Tally>,
 }
 
 /// The holders of one kind, and their bytes.

@@ -170,12 +170,20 @@ impl Table {
     /// # Errors
     /// If the change makes it larger, and too large.
     pub fn check_size(&self, change: &Change) -> Result<(), ApiError> {
-        self.size.check(change.place().0, self.growth(change))
+        self.check_room(change.place().0, self.growth(change))
+    }
+
+    /// Checks that an account has room for that many more bytes.
+    ///
+    /// # Errors
+    /// If they exceed its limit or the cluster's.
+    pub fn check_room(&self, account: &str, bytes: i64) -> Result<(), ApiError> {
+        self.size.check(account, bytes)
     }
 
     /// By how many bytes `change` makes the table larger.
     fn growth(&self, change: &Change) -> i64 {
-        use table_size::{of_assigned, of_config};
+        use table_size::{of_assigned, of_config, of_consumer};
         let (account, name) = change.place();
         let Some(known) = self.get(account, name) else {
             return if let Change::Stream(new) = change { of_config(&new.written) } else { 0 };
@@ -187,12 +195,12 @@ impl Table {
             Change::StreamGone(_) => -of_assigned(known),
             Change::Consumer(new) => {
                 let old = known.consumers.get(&new.name);
-                of_config(&new.written) - old.map_or(0, |old| of_config(&old.written))
+                of_consumer(new) - old.map_or(0, |old| of_consumer(old))
             }
             Change::ConsumerGone(gone) => {
                 let old = known.consumers.get(&gone.name);
                 let old = old.filter(|old| old.group.name == gone.group.name);
-                old.map_or(0, |old| -of_config(&old.written))
+                old.map_or(0, |old| -of_consumer(old))
             }
         }
     }

@@ -1,22 +1,36 @@
 //! Bounds the table of assignments. Every server holds all of it, and it must fit into one snapshot.
 
-use super::assignment::Assigned;
+use super::assignment::{Assigned, ConsumerAssignment};
 use crate::base::limits::{MAX_ACCOUNT_ASSIGNMENT_BYTES, MAX_ASSIGNMENT_BYTES};
 use crate::jetstream::errors::{self, ApiError};
+use crate::model::ConsumerState;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 /// About what an assignment takes in a snapshot besides its configuration, bytes.
 const OVERHEAD: i64 = 512;
 
+/// About what an entry of a consumer's state takes in memory, bytes.
+const STATE_ENTRY: i64 = 32;
+
 /// The size of an assignment with this configuration.
 pub fn of_config(written: &RawValue) -> i64 {
     written.get().len() as i64 + OVERHEAD
 }
 
+/// The size of a restored consumer's assignment besides its configuration. The table keeps the state.
+pub fn of_restored(state: &ConsumerState) -> i64 {
+    (state.pending.len() + state.redelivered.len()) as i64 * STATE_ENTRY + OVERHEAD
+}
+
+/// The size of a consumer's assignment.
+pub fn of_consumer(one: &ConsumerAssignment) -> i64 {
+    one.written.get().len() as i64 + one.state.as_ref().map_or(OVERHEAD, of_restored)
+}
+
 /// The size of a stream with its consumers.
 pub fn of_assigned(one: &Assigned) -> i64 {
-    let consumers = one.consumers.values().map(|consumer| of_config(&consumer.written));
+    let consumers = one.consumers.values().map(|consumer| of_consumer(consumer));
     of_config(&one.stream.written) + consumers.sum::<i64>()
 }
 

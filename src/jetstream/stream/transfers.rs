@@ -1,5 +1,5 @@
 //! The restores and snapshots of an account that are under way. Their clients set the pace, so each
-//! runs on a thread of its own, and their number and memory are limited.
+//! runs on a thread of its own, and their number, memory and disk space are limited.
 
 use super::JsAccount;
 use crate::base::limits::{TRANSFER_BYTES_MAX, TRANSFERS_MAX};
@@ -22,8 +22,8 @@ pub struct Transfers {
 pub enum Kind {
     /// It creates this stream.
     Restore(Arc<StreamConfig>),
-    /// It archives a stream, and holds a copy of this many bytes in memory.
-    Snapshot(u64),
+    /// It archives a stream, and keeps this many bytes of it, even if they are purged meanwhile.
+    Snapshot(StorageType, u64),
 }
 
 /// Why a transfer cannot begin now.
@@ -54,17 +54,17 @@ impl Transfers {
     pub fn restoring(&self) -> Vec<Arc<StreamConfig>> {
         let config = |kind: &Arc<Kind>| match &**kind {
             Kind::Restore(config) => Some(config.clone()),
-            Kind::Snapshot(_) => None,
+            Kind::Snapshot(..) => None,
         };
         self.running.lock().iter().filter_map(config).collect()
     }
 }
 
 impl Kind {
-    fn copied(&self) -> u64 {
+    fn kept(&self, storage: StorageType) -> u64 {
         match self {
-            Self::Restore(_) => 0,
-            Self::Snapshot(bytes) => *bytes,
+            Self::Snapshot(own, bytes) if *own == storage => *bytes,
+            _ => 0,
         }
     }
 }
@@ -86,9 +86,14 @@ impl JsAccount {
         let kind = Arc::new(kind);
         {
             let mut running = self.transfers.running.lock();
-            let copied: u64 = running.iter().map(|other| other.copied()).sum();
-            let room = self.usage.get(StorageType::Memory) + TRANSFER_BYTES_MAX;
-            if running.len() >= TRANSFERS_MAX || kind.copied() > room.saturating_sub(copied) {
+            // Files are shared until they change, so a stream may have two snapshots at once.
+            let fits =
+                [(StorageType::Memory, 1), (StorageType::File, 2)].map(|(storage, times)| {
+                    let kept: u64 = running.iter().map(|other| other.kept(storage)).sum();
+                    let room = times * self.usage.get(storage) + TRANSFER_BYTES_MAX;
+                    kind.kept(storage) <= room.saturating_sub(kept)
+                });
+            if running.len() >= TRANSFERS_MAX || fits.contains(&false) {
                 return Err(Busy::Account);
             }
             running.push(kind.clone());

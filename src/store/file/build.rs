@@ -110,6 +110,8 @@ pub struct Builder<'a> {
     expiries: Expiries,
     schedules: Option<Schedules>,
     sources: Sources,
+    /// Whether a message names its source as servers before 2.10 did, which `sources` lacks.
+    has_old_sources: bool,
     unsynced: Vec<Box<dyn File>>,
     /// Directories under the staging directory `aside` that still need a sync.
     unsynced_dirs: Vec<PathBuf>,
@@ -131,10 +133,11 @@ impl<'a> Builder<'a> {
     pub(super) fn for_restore(
         place: Place<'a>,
         info: &'a FileStreamInfo,
+        what: &str,
     ) -> Result<Self, BuildError> {
         let mut id = [0_u8; 8];
         (place.entropy)(&mut id);
-        Self::staged_as(place, info, &format!("restore-{:x}", u64::from_le_bytes(id)))
+        Self::staged_as(place, info, &format!("{what}-{:x}", u64::from_le_bytes(id)))
     }
 
     fn staged_as(
@@ -169,6 +172,7 @@ impl<'a> Builder<'a> {
             expiries: Expiries::new(),
             schedules: None,
             sources: Sources::default(),
+            has_old_sources: false,
             unsynced: Vec::new(),
             unsynced_dirs: Vec::new(),
         };
@@ -204,6 +208,8 @@ impl<'a> Builder<'a> {
         }
         if let Some((name, state)) = message::source(headers) {
             self.sources.0.insert(name, state);
+        } else {
+            self.has_old_sources |= message::source_stream(headers).is_some();
         }
         let totals = &mut self.index.totals;
         if totals.messages == 0 {
@@ -221,10 +227,19 @@ impl<'a> Builder<'a> {
     ///
     /// The same as for [`Builder::add`].
     pub fn skip_to(&mut self, seq: u64) -> Result<(), BuildError> {
+        // As upstream, use the time of the previous message.
+        self.skip_to_time(seq, self.index.totals.last_ns)
+    }
+
+    /// The last sequence so far.
+    pub(super) fn last_seq(&self) -> u64 {
+        self.index.totals.last_seq
+    }
+
+    /// Like [`Builder::skip_to`], with the time of that sequence.
+    pub(super) fn skip_to_time(&mut self, seq: u64, time_ns: i64) -> Result<(), BuildError> {
         self.check_seq(seq)?;
         self.make_room(seq, EMPTY_LEN)?;
-        // As upstream, use the time of the previous message.
-        let time_ns = self.index.totals.last_ns;
         append_skipped(&mut self.records, &self.hash, seq, time_ns)?;
         self.note_gap(seq);
         if self.block.messages > 0 {
@@ -324,7 +339,7 @@ impl<'a> Builder<'a> {
     }
 
     /// The last step of [`Builder::finish`]: syncs the staging directory and renames it.
-    pub(super) fn take_place(mut self) -> Result<(), BuildError> {
+    fn take_place(mut self) -> Result<(), BuildError> {
         let (fs, dir) = (self.place.fs, self.place.dir);
         let consumers = self.aside.join(layout::CONSUMERS);
         if fs.metadata(&consumers).is_ok() {
@@ -349,7 +364,10 @@ impl<'a> Builder<'a> {
     fn make_room(&mut self, seq: u64, len: usize) -> Result<(), BuildError> {
         let full = (self.records.len() as u64).saturating_add(len as u64) > self.block_len_max;
         let gap = seq - self.index.totals.last_seq - 1;
-        let sparse = self.block.deleted.len().saturating_add(gap) > DELETED_MAX;
+        // The sum of the block's gaps would take time for each of them.
+        let BlockState { first_seq, last_seq, messages, .. } = self.block;
+        let missing = if messages == 0 { 0 } else { last_seq - first_seq + 1 - messages };
+        let sparse = missing.saturating_add(gap) > DELETED_MAX;
         if self.records.is_empty() || !(full || sparse) {
             return Ok(());
         }
@@ -406,7 +424,7 @@ impl<'a> Builder<'a> {
         if let Some(schedules) = self.schedules.as_ref().filter(|_| config.allow_msg_schedules) {
             self.write(&messages.join(layout::SCHEDULES), &schedules.encode(next_seq))?;
         }
-        if !config.sources.is_empty() && !self.sources.0.is_empty() {
+        if !config.sources.is_empty() && !self.sources.0.is_empty() && !self.has_old_sources {
             self.write(layout::SOURCES.as_ref(), &self.sources.encode(next_seq))?;
         }
         Ok(())

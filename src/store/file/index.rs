@@ -139,10 +139,18 @@ impl Index {
     }
 }
 
-/// The number of messages that the content of an index claims. It bounds the memory that decoding
-/// takes for deleted sequences.
-pub(super) fn messages(content: &[u8]) -> Option<u64> {
-    Cursor::new(content.get(2..)?).uvarint()
+/// The numbers of messages and of blocks that the content of an index claims. They bound the memory
+/// that decoding takes.
+pub(super) fn claims(content: &[u8]) -> Option<(u64, u64)> {
+    let mut cursor = Cursor::new(content);
+    let [_, version] = cursor.array()?;
+    let messages = totals(&mut cursor)?.messages;
+    // Decoding may stop at the subjects, too, and then takes nothing for blocks.
+    let mut blocks = || {
+        (0..cursor.uvarint()?).try_for_each(|_| subject(version, &mut cursor).map(drop))?;
+        cursor.uvarint()
+    };
+    Some((messages, blocks().unwrap_or(0)))
 }
 
 /// Appends the content of an index. The caller seals it with the stream's key if the store is
@@ -199,15 +207,33 @@ fn put_block(out: &mut Vec<u8>, block: &BlockState, base_ns: i64) {
 /// How many subjects or blocks an index may list beyond its messages, and still be read.
 const STALE_ENTRIES_MAX: u64 = 4096;
 
-fn body(version: u8, cursor: &mut Cursor<'_>) -> Option<Index> {
-    let totals = Totals {
+fn totals(cursor: &mut Cursor<'_>) -> Option<Totals> {
+    Some(Totals {
         messages: cursor.uvarint()?,
         bytes: cursor.uvarint()?,
         first_seq: cursor.uvarint()?,
         first_ns: cursor.varint()?,
         last_seq: cursor.uvarint()?,
         last_ns: cursor.varint()?,
+    })
+}
+
+/// Reads the entry of a subject. An empty subject has no state.
+fn subject<'a>(version: u8, cursor: &mut Cursor<'a>) -> Option<(&'a [u8], SubjectState)> {
+    let subject = cursor.prefixed()?;
+    if subject.is_empty() {
+        return Some((subject, SubjectState::default()));
+    }
+    let (messages, first_block) = (cursor.uvarint()?, u32::try_from(cursor.uvarint()?).ok()?);
+    let last_block = match version {
+        ..=3 if messages <= 1 => first_block,
+        _ => u32::try_from(cursor.uvarint()?).ok()?,
     };
+    Some((subject, SubjectState { messages, first_block, last_block, ..Default::default() }))
+}
+
+fn body(version: u8, cursor: &mut Cursor<'_>) -> Option<Index> {
+    let totals = totals(cursor)?;
     // Each subject and block has a message. They take far more memory than bytes of the index, so
     // an archive's index must not list more than its messages, which are checked, account for.
     let listed_max = totals.messages.saturating_add(STALE_ENTRIES_MAX);
@@ -216,17 +242,10 @@ fn body(version: u8, cursor: &mut Cursor<'_>) -> Option<Index> {
     let room = usize::try_from(count).ok()?.min(cursor.rest().len() / 3);
     let mut subjects = Subjects::with_capacity(room, cursor.rest().len() - 3 * room);
     for _ in 0..count {
-        let subject = cursor.prefixed()?;
-        if subject.is_empty() {
-            continue;
+        let (name, state) = subject(version, cursor)?;
+        if !name.is_empty() {
+            subjects.insert_unique(name, state);
         }
-        let (messages, first_block) = (cursor.uvarint()?, u32::try_from(cursor.uvarint()?).ok()?);
-        let last_block = match version {
-            ..=3 if messages <= 1 => first_block,
-            _ => u32::try_from(cursor.uvarint()?).ok()?,
-        };
-        let state = SubjectState { messages, first_block, last_block, ..Default::default() };
-        subjects.insert_unique(subject, state);
     }
     let count = cursor.uvarint()?;
     let mut blocks = Vec::new();

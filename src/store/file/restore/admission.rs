@@ -1,6 +1,7 @@
 //! Checks and counts the content of an archive before it is written, in both formats alike.
 
-use super::RestoreError;
+use super::{DOCUMENT_MAX, RestoreError};
+use crate::base::json;
 use crate::base::limits::{RESTORE_OVERHEAD_FREE, RESTORE_OVERHEAD_MAX};
 use crate::model::{ConsumerState, FileConsumerInfo, StreamConfig};
 use crate::store::consumer::core::validate;
@@ -11,6 +12,9 @@ use crate::wire::{headers, subject};
 
 /// What a file or folder costs, however short it is, bytes.
 pub(super) const FILE_COST: u64 = 4096;
+
+/// Memory that the parsing of a configuration may take without being counted, bytes.
+const CONFIG_FREE: u64 = 16 << 10;
 
 /// Limits on a restored stream.
 #[derive(Clone, Copy, Debug)]
@@ -83,14 +87,18 @@ impl<'a> Meter<'a> {
         self.reserve()
     }
 
-    /// Counts missing sequences inside a block, which has a bit for each.
+    /// Counts missing sequences between two messages. A block has a bit for each; after many, the
+    /// next block begins.
     pub fn add_gap(&mut self, missing: u64) -> Result<(), RestoreError> {
-        self.add_overhead(missing.div_ceil(8))
+        self.add_overhead(missing.min(DELETED_MAX).div_ceil(8))
     }
 
-    /// Counts missing sequences between two messages. After many, the next block begins.
-    pub fn add_gap_or_block(&mut self, missing: u64) -> Result<(), RestoreError> {
-        self.add_gap(missing.min(DELETED_MAX))
+    /// Counts the memory that the parsing of the configuration in `file` will take.
+    pub fn add_config(&mut self, file: &str, text: &[u8]) -> Result<(), RestoreError> {
+        match json::parsed_size(text) {
+            size @ ..=DOCUMENT_MAX => self.add_overhead(size.saturating_sub(CONFIG_FREE)),
+            _ => Err(RestoreError::DocumentTooLarge(file.to_owned())),
+        }
     }
 
     fn reserve(&mut self) -> Result<(), RestoreError> {

@@ -21,9 +21,9 @@ use super::build::{BuildError, Builder, Message, Place};
 use super::layout;
 use super::record;
 use super::recover::{Cause, RecoverError};
-use super::snapshot::{CONSUMERS, Consumer, STATE};
+use super::snapshot::{CONSUMERS, STATE};
 use crate::base::json;
-use crate::model::{ConsumerState, FileConsumerInfo, FileStreamInfo, StreamState, Time};
+use crate::model::{ConsumerState, FileConsumerInfo, FileStreamInfo, Time};
 use crate::store::archive::{self, ArchiveError, Entry};
 use crate::store::consumer::codec::{self, DecodeError};
 use crate::store::message;
@@ -31,6 +31,8 @@ use crate::store::s2_stream::Unpacker;
 use crate::store::stream::StoreError;
 use crate::store::tar::{self, TarError};
 use admission::{FILE_COST, Meter};
+use serde::Deserialize;
+use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Read};
 
@@ -38,6 +40,24 @@ use std::io::{self, BufRead, Read};
 /// much.
 const DOCUMENT_MAX: u64 = 64 << 20;
 const SECOND_NS: i64 = 1_000_000_000;
+
+/// The part of a stream's archived state that a restore needs.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ArchivedState {
+    bytes: u64,
+    first_seq: u64,
+    last_seq: u64,
+    consumer_count: u64,
+}
+
+/// A [`super::snapshot::Consumer`] whose configuration is not parsed yet.
+#[derive(Deserialize)]
+struct ArchivedConsumer<'a> {
+    #[serde(borrow)]
+    config: Option<&'a RawValue>,
+    state: Option<ConsumerState>,
+}
 
 /// The result of a restore.
 #[derive(Debug, Default)]
@@ -193,18 +213,18 @@ fn entries<R: BufRead>(
         return Err(unexpected(STATE, &text(&first.name)));
     }
     let content = document(&mut archive, &first, meter)?;
-    let state: StreamState =
-        json::from_slice(&content).map_err(|e| RestoreError::Json(STATE.to_owned(), e))?;
+    let state: ArchivedState =
+        json::from_slice_exactly(&content).map_err(|e| RestoreError::Json(STATE.to_owned(), e))?;
     if state.bytes > meter.limits.stream {
         return Err(RestoreError::StreamTooLarge);
     }
     let Place { fs, dir, keys, entropy } = place;
-    let mut builder = Builder::for_restore(Place { fs, dir, keys, entropy }, info)?;
+    let mut builder = Builder::for_restore(Place { fs, dir, keys, entropy }, info, "restore")?;
     let mut consumers = BTreeMap::new();
     for _ in 0..state.consumer_count {
         let entry = archive.next_entry()?.ok_or(RestoreError::Truncated)?;
         let content = document(&mut archive, &entry, meter)?;
-        let (config, state) = consumer(&text(&entry.name), &content)?;
+        let (config, state) = consumer(&text(&entry.name), &content, meter)?;
         let mut info = FileConsumerInfo { created: Time::from_unix_ns(now_ns), ..config };
         if consumers.contains_key(&info.name) {
             return Err(RestoreError::Twice(info.name));
@@ -222,12 +242,16 @@ fn entries<R: BufRead>(
 fn consumer(
     entry: &str,
     content: &[u8],
+    meter: &mut Meter<'_>,
 ) -> Result<(FileConsumerInfo, ConsumerState), RestoreError> {
     let name = entry.strip_prefix(CONSUMERS).filter(|name| layout::is_asset_name(name));
     let name = name.ok_or_else(|| unexpected("a consumer", entry))?.to_owned();
-    let Consumer { config, state } =
-        json::from_slice(content).map_err(|e| RestoreError::Json(entry.to_owned(), e))?;
-    Ok((FileConsumerInfo { created: Time::ZERO, name, config }, state))
+    let invalid = |e| RestoreError::Json(entry.to_owned(), e);
+    let ArchivedConsumer { config, state } = json::from_slice_exactly(content).map_err(invalid)?;
+    let config = config.map_or("{}", RawValue::get).as_bytes();
+    meter.add_config(entry, config)?;
+    let config = json::from_slice(config).map_err(invalid)?;
+    Ok((FileConsumerInfo { created: Time::ZERO, name, config }, state.unwrap_or_default()))
 }
 
 fn messages<R: BufRead>(
@@ -236,13 +260,12 @@ fn messages<R: BufRead>(
     info: &FileStreamInfo,
     meter: &mut Meter<'_>,
     now_ns: i64,
-    state: &StreamState,
+    state: &ArchivedState,
 ) -> Result<(), RestoreError> {
     let configured = u64::try_from(info.config.max_msg_size).ok().filter(|max| *max > 0);
     let message_max = meter.limits.message.min(configured.unwrap_or(u64::MAX));
     // All sequences before the first one are used up.
     let mut last = state.first_seq.saturating_sub(1);
-    let mut stored = 0;
     let mut content = Vec::new();
     loop {
         let entry = archive.next_entry()?.ok_or(RestoreError::Truncated)?;
@@ -265,26 +288,35 @@ fn messages<R: BufRead>(
         let header_len = usize::try_from(entry.header_size).unwrap_or(usize::MAX);
         let (headers, payload) =
             content.split_at_checked(header_len).ok_or(ArchiveError::Invalid)?;
+        // Messages that are left out count too, or an archive could be endless.
+        meter
+            .add_bytes(record::message_len(entry.name.len(), headers.len(), payload.len()) as u64)?;
         let ttl_ns = message::ttl_s(headers).saturating_mul(SECOND_NS);
         if ttl_ns > 0 && now_ns > entry.timestamp.saturating_add(ttl_ns) {
             // The message would expire at once. Leave it out, but keep its sequence as used.
             continue;
         }
-        let len = record::message_len(entry.name.len(), headers.len(), payload.len());
         meter.check_message(seq, &entry.name, headers)?;
-        meter.add_bytes(len as u64)?;
-        if stored > 0 && seq - stored > 1 {
-            meter.add_gap_or_block(seq - stored - 1)?;
-        }
         let (time_ns, subject) = (entry.timestamp, &entry.name[..]);
-        builder.add(&Message { seq, time_ns, subject, headers, payload })?;
-        stored = seq;
+        store(builder, meter, &Message { seq, time_ns, subject, headers, payload })?;
     }
     let last = last.max(state.last_seq);
-    if last > stored {
+    if last > builder.last_seq() {
         builder.skip_to(last)?;
     }
     Ok(())
+}
+
+/// Adds a message, and counts the gap before it.
+fn store(
+    builder: &mut Builder<'_>,
+    meter: &mut Meter<'_>,
+    message: &Message<'_>,
+) -> Result<(), RestoreError> {
+    if builder.last_seq() > 0 {
+        meter.add_gap(message.seq.saturating_sub(builder.last_seq() + 1))?;
+    }
+    Ok(builder.add(message)?)
 }
 
 #[cfg(test)]

@@ -1,29 +1,49 @@
 //! Restores from the tar archives of servers before 2.15, which hold the stream's own files.
+//!
+//! The sender chose every byte of those files, so no store ever runs on them. They are staged and
+//! read like a stream after a crash, and only their messages go into the new directory.
 
 use super::admission::{FILE_COST, Meter};
-use super::{DOCUMENT_MAX, RestoreError, Restored, text, unexpected};
+use super::{DOCUMENT_MAX, RestoreError, Restored, store, text, unexpected};
 use crate::base::fs::Fs;
+use crate::base::json;
 use crate::base::limits::ERROR_DESCRIPTION_MAX;
-use crate::model::{ConsumerState, FileConsumerInfo, FileStreamInfo};
+use crate::ds::seq_set::NODE_BITS;
+use crate::model::{ConsumerState, FileConsumerInfo, FileStreamInfo, Time};
 use crate::store::consumer::codec;
-use crate::store::file::build::{BuildError, Builder, Place};
+use crate::store::file::build::{Builder, Message, Place};
 use crate::store::file::compress::{self, BLOCK_LEN_MAX};
 use crate::store::file::crypt::KeyRing;
-use crate::store::file::files::{BlockError, BlockReader, FileError};
+use crate::store::file::files::BlockError;
 use crate::store::file::hash::{HASH_LEN, KeyedHash};
-use crate::store::file::index::{self, Index};
-use crate::store::file::layout;
-use crate::store::file::record::{Kind, Record, SEQ_MAX, TooLarge, append_skipped};
-use crate::store::file::recover::{self, Cause, IndexUse, RecoverError};
-use crate::store::file::state::{BlockState, Totals};
+use crate::store::file::record::{Kind, Record, SEQ_MAX};
+use crate::store::file::recover::{self, Cause, RecoverError, Recovered};
+use crate::store::file::{index, layout};
 use crate::store::tar;
+use serde::Deserialize;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
+use std::ops::ControlFlow;
+use std::path::Path;
 
 /// Maximum size of an archived `index.db`, bytes.
 const INDEX_MAX: u64 = 1 << 30;
 /// The server writes the index last, so it may know of this many messages more than the blocks.
 const INDEX_LEAD_MAX: u64 = 1 << 20;
+
+/// The memory that recovery takes for a block that the index lists, and for each stretch of
+/// [`NODE_BITS`] sequences with a tombstone, bytes.
+const ENTRY_COST: u64 = 512;
+
+/// The part of a stream's archived `meta.inf` that a restore needs.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ArchivedMeta {
+    #[serde(rename = "Created")]
+    created: Time,
+    name: String,
+}
 
 /// The files of a consumer in a tar archive, in any order.
 #[derive(Default)]
@@ -47,9 +67,6 @@ impl ConsumerFiles {
     }
 }
 
-/// The highest number of a block in an archive. It leaves numbers for the blocks that follow.
-const BLOCK_INDEX_MAX: u32 = u32::MAX / 2;
-
 /// The meaning of a file's name in a tar archive.
 enum FileName<'a> {
     Meta,
@@ -71,11 +88,9 @@ impl<'a> FileName<'a> {
             [layout::META_SUM] => Self::MetaSum,
             ["errors.txt"] => Self::Errors,
             [layout::MESSAGES, layout::INDEX] => Self::Index,
-            [layout::MESSAGES, file] => match layout::block_index(file.as_ref()) {
-                Some(index @ ..=BLOCK_INDEX_MAX) => Self::Block(index),
-                Some(_) => return None,
-                None => Self::Derived,
-            },
+            [layout::MESSAGES, file] => {
+                layout::block_index(file.as_ref()).map_or(Self::Derived, Self::Block)
+            }
             [layout::CONSUMERS, consumer, file] if layout::is_asset_name(consumer) => {
                 Self::Consumer(consumer, file)
             }
@@ -105,9 +120,9 @@ pub(super) fn restore<R: Read>(
     }
     meter.add_overhead(first.size)?;
     let meta = read(&first, &mut tar, DOCUMENT_MAX)?;
-    let archived = FileStreamInfo::decode(&meta)
+    let archived: ArchivedMeta = json::from_slice_exactly(&meta)
         .map_err(|e| RestoreError::Json(layout::META.to_owned(), e))?;
-    if archived.config.name != info.config.name {
+    if archived.name != info.config.name {
         return Err(RestoreError::Name);
     }
     let name = info.config.name.clone();
@@ -115,9 +130,15 @@ pub(super) fn restore<R: Read>(
     let info =
         FileStreamInfo { created: created.unwrap_or(info.created), config: info.config.clone() };
     let Place { fs, dir, keys, entropy } = place;
-    let mut builder = Builder::for_restore(Place { fs, dir, keys, entropy }, &info)?;
+    let entropy = RefCell::new(entropy);
+    let shared = |buf: &mut [u8]| (*entropy.borrow_mut())(buf);
+    let (mut one, mut other) = (shared, shared);
+    let mut builder =
+        Builder::for_restore(Place { fs, dir, keys, entropy: &mut one }, &info, "restore")?;
+    let mut staged =
+        Builder::for_restore(Place { fs, dir, keys, entropy: &mut other }, &info, "received")?;
     let mut consumers: BTreeMap<String, ConsumerFiles> = BTreeMap::new();
-    let mut seen = BTreeSet::new();
+    let (mut seen, mut stretches) = (BTreeSet::new(), BTreeSet::new());
     let mut restored = Restored { created, consumers: Vec::new() };
     // The bytes in `consumers`, the records in all blocks, and the messages that the index claims.
     let (mut waiting, mut records, mut indexed) = (0, 0, 0);
@@ -141,8 +162,8 @@ pub(super) fn restore<R: Read>(
             FileName::Block(index) => {
                 let block = read(&entry, &mut tar, BLOCK_LEN_MAX as u64)?;
                 let hash = KeyedHash::for_block(&name, index);
-                records += check_block(&entry.name, &block, &hash, meter)?;
-                builder.add_block(index, block)?;
+                records += check_block(&entry.name, &block, &hash, meter, &mut stretches)?;
+                staged.add_block(index, block)?;
             }
             FileName::Index => {
                 let mut content = read(&entry, &mut tar, INDEX_MAX)?;
@@ -152,8 +173,10 @@ pub(super) fn restore<R: Read>(
                     return Err(RestoreError::Checksum(entry.name));
                 }
                 content.truncate(at);
-                indexed = indexed.max(index::messages(&content).unwrap_or(0));
-                builder.add_index(content)?;
+                let (messages, blocks) = index::claims(&content).unwrap_or_default();
+                indexed = indexed.max(messages);
+                meter.add_overhead(blocks.saturating_mul(ENTRY_COST))?;
+                staged.add_index(content)?;
             }
             FileName::Consumer(consumer, file) => {
                 let content = read(&entry, &mut tar, DOCUMENT_MAX - waiting)?;
@@ -191,18 +214,22 @@ pub(super) fn restore<R: Read>(
     if indexed > records + INDEX_LEAD_MAX {
         return Err(RestoreError::Truncated);
     }
-    builder.write_meta()?;
-    verify(&mut builder, fs, keys, &name)?;
-    builder.take_place()?;
+    staged.write_meta()?;
+    let found = verify(staged.aside(), fs, keys, &name)?;
+    copy(&found, fs, keys, &mut builder, meter)?;
+    drop(staged);
+    builder.finish()?;
     Ok(restored)
 }
 
-/// Checks and counts the records of a block; returns their number.
+/// Checks and counts the records of a block; returns their number. `stretches` are those with
+/// tombstones so far.
 fn check_block(
     file: &str,
     block: &[u8],
     hash: &KeyedHash,
     meter: &mut Meter<'_>,
+    stretches: &mut BTreeSet<u64>,
 ) -> Result<u64, RestoreError> {
     let damaged = |cause: Cause| RestoreError::Damaged { file: file.to_owned(), cause };
     let mut unpacked = Vec::new();
@@ -213,13 +240,9 @@ fn check_block(
         checked.map_err(|e| damaged(BlockError::from(e).into()))?;
         rest = &unpacked;
     }
-    let (mut count, mut last) = (0, 0);
+    let mut count = 0;
     while !rest.is_empty() {
         let record = Record::decode(rest, hash).map_err(|e| damaged(e.into()))?;
-        // A rewrite could make this record the first of its block, which would read as compressed.
-        if compress::is_packed(rest) {
-            return Err(RestoreError::MessageTooLarge(record.seq));
-        }
         (rest, count) = (&rest[record.len..], count + 1);
         if record.kind == Kind::Message {
             if (record.headers.len() + record.payload.len()) as u64 > meter.limits.message {
@@ -227,65 +250,63 @@ fn check_block(
             }
             meter.check_message(record.seq, record.subject, record.headers)?;
         }
-        if record.kind != Kind::Tombstone && record.seq > last {
-            if last > 0 {
-                meter.add_gap(record.seq - last - 1)?;
-            }
-            last = record.seq;
+        if record.kind == Kind::Tombstone && stretches.insert(record.seq / NODE_BITS) {
+            meter.add_overhead(ENTRY_COST)?;
         }
     }
     Ok(count)
 }
 
-/// Reads the staged files as a start would. Opening believes a sound index, so this replaces the
-/// archive's by one of what the blocks really hold.
+/// Reads every record of the staged files, and refuses damaged ones.
 fn verify(
-    builder: &mut Builder<'_>,
+    staged: &Path,
     fs: &dyn Fs,
     keys: Option<&KeyRing>,
     name: &str,
-) -> Result<(), RestoreError> {
+) -> Result<Recovered, RestoreError> {
     let options = recover::Options { keys, verify: true, now_ns: None };
-    let found = recover::stream_named(fs, builder.aside(), name, options)?;
+    let mut found = recover::stream_named(fs, staged, name, options)?;
     // The server writes the index last, so it may know of changes after the blocks were read.
     let is_later = |cause: &Cause| matches!(cause, Cause::Behind | Cause::Removed | Cause::Tail);
-    let damage = found.damage.into_iter().find(|damage| !is_later(&damage.cause));
+    let damage = found.damage.drain(..).find(|damage| !is_later(&damage.cause));
     if let Some(damage) = damage {
-        let file = damage.file.strip_prefix(builder.aside()).unwrap_or(&damage.file);
+        let file = damage.file.strip_prefix(staged).unwrap_or(&damage.file);
         let file = file.display().to_string();
         return Err(RestoreError::Damaged { file, cause: damage.cause });
     }
     if found.totals.last_seq > SEQ_MAX {
         return Err(RestoreError::Order(found.totals.last_seq));
     }
-    let (mut blocks, folder) = (found.blocks, found.messages_dir);
-    if found.index == IndexUse::Absent {
-        return Ok(());
+    // The builder lists the subjects anew.
+    drop(std::mem::take(&mut found.subjects));
+    Ok(found)
+}
+
+/// Adds the messages of the staged files to the new directory. Removes each block after its
+/// messages, so that the disk does not hold them twice.
+fn copy(
+    found: &Recovered,
+    fs: &dyn Fs,
+    keys: Option<&KeyRing>,
+    builder: &mut Builder<'_>,
+    meter: &mut Meter<'_>,
+) -> Result<(), RestoreError> {
+    let (mut blocks, mut copied) = (found.blocks.iter().peekable(), Ok(()));
+    let read = found.messages(fs, keys, (0, SEQ_MAX), |record| {
+        let Record { seq, time_ns, subject, headers, payload, .. } = *record;
+        while let Some(done) = blocks.next_if(|block| block.last_seq < seq) {
+            // A block that stays goes with its folder.
+            let _ = fs.remove_file(&layout::block(&found.messages_dir, done.index));
+        }
+        copied = store(builder, meter, &Message { seq, time_ns, subject, headers, payload });
+        if copied.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    });
+    read.map_err(RecoverError::from)?;
+    copied?;
+    if found.totals.last_seq > builder.last_seq() {
+        builder.skip_to_time(found.totals.last_seq, found.totals.last_ns)?;
     }
-    // An outdated one must go, too: it becomes sound when the record that it names is written.
-    let path = folder.join(layout::INDEX);
-    fs.remove_file(&path).map_err(FileError::io(&path)).map_err(RecoverError::from)?;
-    let Totals { last_seq, last_ns, .. } = found.totals;
-    if last_seq == 0 {
-        return Ok(());
-    }
-    let mut last_block = blocks.last().map_or(0, |block| block.index);
-    if blocks.iter().all(|block| block.last_seq < last_seq) {
-        // An index must end where its blocks do, so the last sequence gets a block.
-        last_block = last_block.checked_add(1).ok_or(BuildError::from(TooLarge))?;
-        let (mut record, hash) = (Vec::new(), KeyedHash::for_block(name, last_block));
-        append_skipped(&mut record, &hash, last_seq, last_ns).map_err(BuildError::from)?;
-        builder.add_block(last_block, record)?;
-        let (index, first_seq) = (last_block, last_seq + 1);
-        blocks.push(BlockState { index, first_seq, last_seq, last_ns, ..BlockState::default() });
-    }
-    blocks.retain(|block| block.messages > 0 || block.index == last_block);
-    let last_hash = BlockReader::new(fs, &folder, name, keys).last_hash(last_block);
-    let last_hash = last_hash.map_err(RecoverError::from)?.0.unwrap_or_default();
-    let mut content = Vec::new();
-    let (totals, subjects) = (found.totals, found.subjects);
-    Index { totals, subjects, blocks, last_block, last_hash }.encode(&mut content);
-    Ok(builder.add_index(content)?)
+    Ok(())
 }
 
 fn check_sum(content: &[u8], sum: &[u8], hashed: &str, file: &str) -> Result<(), RestoreError> {
@@ -305,6 +326,7 @@ fn add_consumer(
     let meta = files.meta.ok_or_else(|| missing(layout::META))?;
     let sum = files.sum.ok_or_else(|| missing(layout::META_SUM))?;
     check_sum(&meta, &sum, &format!("{stream}/{name}"), &path(layout::META))?;
+    meter.add_config(&path(layout::META), &meta)?;
     let info =
         FileConsumerInfo::decode(&meta).map_err(|e| RestoreError::Json(path(layout::META), e))?;
     let state = files.state.as_deref().map_or(Ok(ConsumerState::default()), codec::decode_file);
