@@ -76,6 +76,11 @@ impl<R: Read> Unpacker<R> {
         Self { from, at: 0, body: Vec::new(), block: Vec::new(), read: 0 }
     }
 
+    /// The input, with the chunks that were not read yet.
+    pub fn into_inner(self) -> R {
+        self.from
+    }
+
     /// Reads the next chunk into the block; returns false at the end.
     fn next_chunk(&mut self) -> io::Result<bool> {
         let mut head = [0; CHUNK_HEADER_LEN];

@@ -54,6 +54,11 @@ impl<R: Read> Reader<R> {
         Self { from, unread: 0, padding: 0 }
     }
 
+    /// The input, with what was not read yet.
+    pub fn into_inner(self) -> R {
+        self.from
+    }
+
     /// The next file; `None` at the end.
     ///
     /// # Errors

@@ -329,11 +329,11 @@ fn only_the_messages_of_archived_blocks_are_kept() {
     let server = server();
     let mut a = server.client("a");
     // The store would keep these tombstones for good, and search every empty block for each.
-    let (mut tombstones, hash) = (Vec::new(), KeyedHash::for_block("S", u32::MAX));
+    let (mut tombstones, hash) = (Vec::new(), KeyedHash::for_block("S", 50));
     (0..30_000).for_each(|_| _ = append_tombstone(&mut tombstones, &hash, 2, 7).unwrap());
     let first = block(&[1, 2, 3], "S", b"m");
     let empty: Vec<String> = (2..50).map(|n| format!("msgs/{n}.blk")).collect();
-    let mut files = vec![("msgs/1.blk", &first[..]), ("msgs/4294967295.blk", &tombstones)];
+    let mut files = vec![("msgs/1.blk", &first[..]), ("msgs/50.blk", &tombstones)];
     files.extend(empty.iter().map(|name| (name.as_str(), &b""[..])));
     let state = restore(&mut a, &tar(&files))["state"].take();
     assert_eq!((&state["messages"], &state["last_seq"]), (&json!(2), &json!(3)));

@@ -173,7 +173,10 @@ pub fn restore(
     if is_archive {
         entries(place, info, meter, now_ns, archive::Reader::new(input))
     } else {
-        tar_files::restore(place, info, meter, tar::Reader::new(input))
+        tar_files::restore(place, info, meter, tar::Reader::new(input), |rest| {
+            // The archive is complete, whatever happens to the input after its end.
+            let _ = io::copy(&mut rest.into_inner().1.into_inner(), &mut io::sink());
+        })
     }
 }
 

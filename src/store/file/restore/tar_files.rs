@@ -99,11 +99,14 @@ impl<'a> FileName<'a> {
     }
 }
 
+/// `drain` takes the input after the archive's end, before the long work begins: clients wait long
+/// only for the answer to their last, empty chunk.
 pub(super) fn restore<R: Read>(
     place: Place<'_>,
     info: &FileStreamInfo,
     meter: &mut Meter<'_>,
     mut tar: tar::Reader<R>,
+    drain: impl FnOnce(R),
 ) -> Result<Restored, RestoreError> {
     let read = |entry: &tar::Entry, tar: &mut tar::Reader<R>, max: u64| {
         if entry.size > max {
@@ -214,6 +217,7 @@ pub(super) fn restore<R: Read>(
     if indexed > records + INDEX_LEAD_MAX {
         return Err(RestoreError::Truncated);
     }
+    drain(tar.into_inner());
     staged.write_meta()?;
     let found = verify(staged.aside(), fs, keys, &name)?;
     copy(&found, fs, keys, &mut builder, meter)?;
