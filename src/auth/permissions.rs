@@ -7,6 +7,7 @@
 
 use super::subject_set::{QueueMatch, Star, SubjectSet};
 use super::users::{Permissions, ResponsePermission, SubjectPermission};
+use crate::base::long_step;
 use crate::base::text::quote;
 use crate::wire::mqtt::topic::{CARRIERS, Carried, carried, stored_will};
 use crate::wire::subject;
@@ -178,6 +179,7 @@ impl Checker {
     pub fn may_respond_to(&self, to: &[u8]) -> bool {
         // Entries for queue groups count, too.
         let covers = |entry: &String| {
+            long_step::count(1);
             entry.split_whitespace().next().is_some_and(|all| subject::matches(to, all.as_bytes()))
         };
         let mut allowed = self.listed.subscribe.iter().flat_map(|side| side.allow.iter().flatten());
@@ -226,8 +228,9 @@ impl Checker {
     /// then be checked for its messages.
     pub fn needs_delivery_filter(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
         let may_carry = || CARRIERS.iter().any(|carrier| subject::collide(carrier, subject));
+        let mut denied = self.subscribe_denied.iter().inspect(|_| long_step::count(1));
         (queue.is_some() || subject::has_wildcard(subject))
-            && self.subscribe_denied.iter().any(|denied| subject::collide(denied, subject))
+            && denied.any(|denied| subject::collide(denied, subject))
             || self.subscribe.deny.is_some() && may_carry()
     }
 

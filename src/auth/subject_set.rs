@@ -2,6 +2,7 @@
 //!
 //! Leaf nodes and the owners of accounts choose the subjects, so nothing recurses over their tokens.
 
+use crate::base::long_step;
 use crate::wire::subject;
 use smallvec::{SmallVec, smallvec};
 use std::num::NonZeroUsize;
@@ -112,6 +113,7 @@ impl SubjectSet {
             return found;
         }
         self.visit(subject, star, |entry| {
+            long_step::count(entry.queues().len());
             if entry.queues().iter().any(|q| queue_matches(queue, q)) {
                 found = QueueMatch::Listed;
             } else if found == QueueMatch::NoEntry && !entry.queues().is_empty() {
@@ -136,6 +138,8 @@ impl SubjectSet {
                 left.push((node.literals[place].1, rest.clone()));
             }
             if let Some(next) = node.star.filter(|_| star == Star::CoversRest || token != b">") {
+                // Each `*` may double the nodes to visit.
+                long_step::count(1);
                 left.push((next.get(), rest));
             }
         }

@@ -84,6 +84,8 @@ pub const WEB_RESPONSE_MAX: usize = 2 * 1024 * 1024;
 pub const WEB_REDIRECTS_MAX: usize = 10;
 /// Longest JWT, bytes.
 pub const JWT_MAX: usize = 1024 * 1024;
+/// Longest subject in an account's JWT that is copied for each import, request or destination, bytes.
+pub const COPIED_SUBJECT_MAX: usize = 4096;
 /// Most subjects in one list of permissions after its templates are replaced.
 pub const TEMPLATE_SUBJECTS_MAX: usize = 4096;
 /// Most bytes of those subjects together. Each tag that a template looks at counts as one.
@@ -146,6 +148,9 @@ pub const CLOSED_NAME_MAX: usize = 1024;
 pub const CLOSED_PROFILE_MAX: usize = 16 * 1024;
 /// Longest text in the options of a request to the system account, bytes.
 pub const SYSTEM_REQUEST_TEXT_MAX: usize = 4096;
+/// Largest document in an answer of the system account, bytes. Other accounts get at most
+/// `max_pending`.
+pub const SYSTEM_DOCUMENT_MAX: usize = 512 * 1024 * 1024;
 /// Logs, events and monitoring show this many bytes of the name in an account's JWT.
 pub const ACCOUNT_DISPLAY_NAME_MAX: usize = 256;
 /// Most tokens in all permissions that a user gets from JWTs. Each takes about 100 bytes.
@@ -170,6 +175,9 @@ pub const CHAIN_DEEP_MESSAGES: usize = 32 * 1024;
 pub const POSTS_MAX: usize = 256 * 1024;
 /// The server publishes no further message in answer to one batch once they have this many bytes.
 pub const POSTED_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Largest message that the server publishes, bytes. Other servers close the connection at a size
+/// of more than nine digits.
+pub const POSTED_MESSAGE_MAX: usize = 999_999_999;
 /// One server's report of a traced message takes no more events once they have this many bytes.
 pub const TRACE_REPORT_MAX: usize = 4 * 1024 * 1024;
 /// Most tokens of a subscription with wildcards. This bounds the depth of the trie, and so the
@@ -282,6 +290,8 @@ pub const MQTT_SHARED_MAX: usize = 1024;
 pub const MQTT_QUEUE_MAX: usize = 4 * 1024 * 1024;
 /// Most deliveries whose place an MQTT session keeps in its queue.
 pub const MQTT_QUEUED_MAX: usize = 64 * 1024;
+/// Most bytes for the places of unsent retained messages in an MQTT session whose client is away.
+pub const MQTT_ABSENT_RETAINED_MAX: usize = 1024 * 1024;
 /// Most bytes of unreleased messages with QoS 2 that an MQTT connection keeps in memory. Further
 /// ones are read from their stream.
 pub const MQTT_UNRELEASED_MAX: usize = 4 * 1024 * 1024;

@@ -11,7 +11,7 @@ use super::posts::Posts;
 use super::return_path::ReturnPaths;
 use super::sublist::Sublist;
 use crate::base::lock::{Mutex, Rank};
-use crate::base::long_step::Allowance;
+use crate::base::long_step::{self, Allowance};
 use crate::base::{Clock, Rng};
 use crate::config::accounts::AccountTrace;
 use crate::wire::subject;
@@ -139,6 +139,7 @@ impl Mappings {
     }
 
     fn entry(&self, published: &[u8]) -> Option<&MappingEntry> {
+        long_step::count(self.entries.len() / 16);
         // As upstream, a `*` in the mapping's source does not match a literal `>` in the published
         // subject.
         self.entries.iter().find(|e| subject::subset_match(published, &e.source))

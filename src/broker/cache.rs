@@ -12,10 +12,10 @@ use super::kind::Kind;
 use super::links::ExportId;
 use super::matched::{Builder, Matched, Verdict};
 use crate::auth::permissions::Checker;
-use crate::base::Rng;
 use crate::base::limits::{
     CACHED_SUBJECT_MAX, CACHED_SUBSCRIPTIONS, MATCH_CACHE_SLOTS, MAX_TRANSFORMED_SUBJECT,
 };
+use crate::base::{Rng, long_step};
 use crate::wire::line::Arg;
 use crate::wire::subject;
 use std::rc::Rc;
@@ -342,6 +342,7 @@ pub(super) fn fill_for(
         && let Some(importers) = scope.account.links.importers()
     {
         free_tail = 0;
+        long_step::count(importers.len() / 16);
         for importer in importers.iter() {
             if let Some(as_subject) = importer.subjects.seen(subject)
                 && let Some(account) = importer.account.upgrade()

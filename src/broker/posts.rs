@@ -11,7 +11,7 @@ use super::kind::Kind;
 use super::links::Passed;
 use super::trace::Trace;
 use crate::base::lazy_box::Vacant;
-use crate::base::limits::{POSTED_BYTES_MAX, POSTS_MAX};
+use crate::base::limits::{POSTED_BYTES_MAX, POSTED_MESSAGE_MAX, POSTS_MAX};
 use crate::wire::line::{Arg, Unfit};
 use std::collections::VecDeque;
 use std::fmt;
@@ -84,6 +84,8 @@ pub(super) enum Dropped {
          there, and restart that server if it is upstream's"
     )]
     TooLarge,
+    #[error("it is larger than any connection carries")]
+    Huge,
     #[error("one batch of messages caused too many others")]
     TooMany,
     #[error("streams republish or accounts import it in a cycle")]
@@ -246,6 +248,9 @@ impl Posts {
     fn check(&self, post: &Post<'_>) -> Result<(), Dropped> {
         if self.items.len() >= POSTS_MAX || self.buffer.len() >= POSTED_BYTES_MAX {
             return Err(Dropped::TooMany);
+        }
+        if post.headers.len() + post.payload.len() > POSTED_MESSAGE_MAX {
+            return Err(Dropped::Huge);
         }
         Arg::new(post.to)?;
         if !std::ptr::eq(post.to, post.subject) {

@@ -91,12 +91,12 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
         "" => accountz.accounts = monitor.accounts("").iter().map(|a| a.name.clone()).collect(),
         name => accountz.account_detail = Some(detail(monitor, name)?),
     }
-    Ok(monitor.reply(&accountz))
+    monitor.reply(&accountz)
 }
 
 /// One account in detail (`acc`), for a request to the system account.
 pub fn ask(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
-    Ok(monitor.reply(&detail(monitor, query.text("acc"))?))
+    monitor.reply(&detail(monitor, query.text("acc"))?)
 }
 
 fn detail(monitor: &Monitor, name: &str) -> Result<Detail, Refusal> {

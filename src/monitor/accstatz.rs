@@ -98,7 +98,7 @@ impl Stat {
 pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     monitor.count("/accstatz");
     let unused = query.bool("unused")?;
-    Ok(monitor.reply(&accstatz(monitor, &monitor.accounts(""), unused)))
+    monitor.reply(&accstatz(monitor, &monitor.accounts(""), unused))
 }
 
 /// Handles the system account request, optionally filtered by `acc`. Returns `None` (no reply) if
@@ -111,7 +111,7 @@ pub fn ask(monitor: &Monitor, query: &Query) -> Result<Option<Reply>, Refusal> {
         _ => named.collect(),
     };
     let found = accstatz(monitor, &accounts, unused);
-    Ok((unused || !found.account_statz.is_empty()).then(|| monitor.reply(&found)))
+    (unused || !found.account_statz.is_empty()).then(|| monitor.reply(&found)).transpose()
 }
 
 fn accstatz(monitor: &Monitor, accounts: &[Arc<Account>], unused: bool) -> Accstatz {

@@ -2,11 +2,10 @@
 
 use super::raftz;
 use super::{
-    Monitor, accountz, accstatz, connz, expvar, gatewayz, healthz, ipqueuesz, jsz, leafz, query,
-    reply, routez, statsz, subsz, varz,
+    Monitor, accountz, accstatz, connz, expvar, gatewayz, healthz, ipqueuesz, json, jsz, leafz,
+    query, reply, routez, statsz, subsz, varz,
 };
 use crate::broker::Account;
-use hyper::StatusCode;
 pub use query::Query;
 use reply::{Refusal, Reply};
 use serde::Serialize;
@@ -42,34 +41,44 @@ impl Monitor {
     }
 
     /// A document as its reader expects it: indented over HTTP, and on one line over NATS.
-    pub(super) fn reply(&self, document: &impl Serialize) -> Reply {
-        match self.over_http {
-            true => Reply::json(document),
-            false => Reply::json_line(StatusCode::OK, document),
+    pub(super) fn reply(&self, document: &impl Serialize) -> Result<Reply, Refusal> {
+        if self.over_http {
+            return Ok(Reply::json(document));
         }
+        let max = self.document_max;
+        json::compact_within(document, max).map(Reply::encoded_json).ok_or_else(|| {
+            Refusal(format!("response exceeds {max} bytes: ask for fewer details or set a limit"))
+        })
     }
 
-    /// Renders a document as single-line JSON; `None` if this server should not reply.
+    /// Renders a document as single-line JSON of at most `max` bytes; `None` if this server should
+    /// not reply.
     ///
     /// # Errors
     /// If the request is refused; the text is upstream's.
-    pub fn document(&self, which: Document, query: &Query) -> Result<Option<Vec<u8>>, String> {
+    pub fn document(
+        &self,
+        which: Document,
+        query: &Query,
+        max: usize,
+    ) -> Result<Option<Vec<u8>>, String> {
+        let monitor = &Self { document_max: max, ..self.clone() };
         let found = match which {
-            Document::Varz => varz::handle(self, query),
-            Document::Subsz => subsz::handle(self, query),
-            Document::Connz => connz::handle(self, query),
-            Document::Routez => routez::handle(self, query),
-            Document::Gatewayz => gatewayz::handle(self, query),
-            Document::Leafz => leafz::handle(self, query),
-            Document::Accountz => accountz::handle(self, query),
-            Document::Jsz => jsz::handle(self, query),
-            Document::Healthz => healthz::handle(self, query),
-            Document::Expvarz => expvar::handle(self, query),
-            Document::Ipqueuesz => ipqueuesz::handle(self, query),
-            Document::Raftz => raftz::handle(self, query),
-            Document::Account => accountz::ask(self, query),
-            Document::AccountJsz => jsz::ask(self, query),
-            Document::AccountStatz => match accstatz::ask(self, query) {
+            Document::Varz => varz::handle(monitor, query),
+            Document::Subsz => subsz::handle(monitor, query),
+            Document::Connz => connz::handle(monitor, query),
+            Document::Routez => routez::handle(monitor, query),
+            Document::Gatewayz => gatewayz::handle(monitor, query),
+            Document::Leafz => leafz::handle(monitor, query),
+            Document::Accountz => accountz::handle(monitor, query),
+            Document::Jsz => jsz::handle(monitor, query),
+            Document::Healthz => healthz::handle(monitor, query),
+            Document::Expvarz => expvar::handle(monitor, query),
+            Document::Ipqueuesz => ipqueuesz::handle(monitor, query),
+            Document::Raftz => raftz::handle(monitor, query),
+            Document::Account => accountz::ask(monitor, query),
+            Document::AccountJsz => jsz::ask(monitor, query),
+            Document::AccountStatz => match accstatz::ask(monitor, query) {
                 Ok(None) => return Ok(None),
                 Ok(Some(reply)) => Ok(reply),
                 Err(refusal) => Err(refusal),

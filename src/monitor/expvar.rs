@@ -25,7 +25,7 @@ pub fn handle(monitor: &Monitor, _: &Query) -> Result<Reply, Refusal> {
     let env = &monitor.ctx.hub.env.ungated();
     let memstats = MemStats { sys: process::data_bytes(env) };
     let vars = Vars { cmdline: redact(env.command_line()), memstats };
-    Ok(if monitor.over_http { Reply::same_origin_json(&vars) } else { monitor.reply(&vars) })
+    if monitor.over_http { Ok(Reply::same_origin_json(&vars)) } else { monitor.reply(&vars) }
 }
 
 /// Hides credentials in both `-flag value` and `-flag=value`.

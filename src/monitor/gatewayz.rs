@@ -173,7 +173,7 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
             inbound.entry(name).or_default().push(remote);
         }
     }
-    Ok(monitor.reply(&Gatewayz {
+    monitor.reply(&Gatewayz {
         server_id: monitor.server_id(),
         now: monitor.now(),
         name: info.gateway,
@@ -182,5 +182,5 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
         // As upstream, filtering by an unconnected cluster gives `null`, not an empty map.
         outbound_gateways: Some(outbound).filter(|all| !all.is_empty() || shown.cluster.is_empty()),
         inbound_gateways: inbound,
-    }))
+    })
 }

@@ -33,7 +33,7 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     }
     queues
         .retain(|name, length| name.contains(filter) && (all || *length != QueueLength::default()));
-    Ok(monitor.reply(&queues))
+    monitor.reply(&queues)
 }
 
 fn of_jetstream(jetstream: &JetStream) -> BTreeMap<String, QueueLength> {

@@ -1,7 +1,7 @@
 //! JSON encoding that matches upstream: integral floats without a fraction, times and durations in
 //! Go's formats.
 
-use crate::base::json::{Replacement, encode};
+use crate::base::json::{Replacement, encode, encode_within};
 use jiff::Timestamp;
 use serde::{Serialize, Serializer};
 use serde_json::ser::{CompactFormatter, PrettyFormatter};
@@ -14,6 +14,11 @@ pub fn pretty(value: &impl Serialize) -> Vec<u8> {
 /// Encodes `value` as single-line JSON.
 pub fn compact(value: &impl Serialize) -> Vec<u8> {
     encode(value, CompactFormatter, Replacement::InvalidBytes)
+}
+
+/// Like [`compact`]; `None` if that takes more than `max` bytes.
+pub fn compact_within(value: &impl Serialize, max: usize) -> Option<Vec<u8>> {
+    encode_within(value, CompactFormatter, Replacement::InvalidBytes, max)
 }
 
 /// A point of time, nanoseconds since the Unix epoch, in UTC.

@@ -159,9 +159,9 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
         Some(jetstream) if wanted.leader_only && !leads(&jetstream) => {
             Err(Refusal("filtered response: not leader".to_owned()))
         }
-        Some(jetstream) => Ok(monitor.reply(&describe(monitor, &jetstream, &wanted, head))),
+        Some(jetstream) => monitor.reply(&describe(monitor, &jetstream, &wanted, head)),
         None if wanted.leader_only => Err(Refusal("filtered response: not leader".to_owned())),
-        None => Ok(monitor.reply(&Jsz { disabled: true, ..head })),
+        None => monitor.reply(&Jsz { disabled: true, ..head }),
     }
 }
 
@@ -177,7 +177,7 @@ pub fn ask(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
         return refuse(format!("account {name:?} not found"));
     }
     match jetstream.account(name) {
-        Some(account) => Ok(monitor.reply(&detail(monitor, &account, &wanted))),
+        Some(account) => monitor.reply(&detail(monitor, &account, &wanted)),
         None => refuse(format!("account {name:?} not jetstream enabled")),
     }
 }

@@ -83,10 +83,10 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
         .filter(shown)
         .map(|leaf| Leaf::new(leaf, subs))
         .collect();
-    Ok(monitor.reply(&Leafz {
+    monitor.reply(&Leafz {
         server_id: monitor.server_id(),
         now: monitor.now(),
         leafnodes: leafs.len(),
         leafs,
-    }))
+    })
 }

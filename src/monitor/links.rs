@@ -84,6 +84,13 @@ impl Latency {
         Self { sampling: latency.sampling, results: latency.subject.clone() }
     }
 
+    /// Like [`Latency::of`], for each of very many pending responses.
+    fn shortened(latency: &ServiceLatency) -> Self {
+        const RESULTS_MAX: usize = 256;
+        let results = &latency.subject[..latency.subject.floor_char_boundary(RESULTS_MAX)];
+        Self { sampling: latency.sampling, results: results.to_owned() }
+    }
+
     /// The latency settings of the service export that `import` refers to.
     fn of_service(exporter: &Account, import: &Import) -> Option<Self> {
         let exports = exporter.exports();
@@ -98,16 +105,17 @@ impl Exported {
     /// The exports of an account, services first. `claimed` are those in its JWT.
     pub fn all(account: &Account, claimed: &[claims::Export]) -> Vec<Self> {
         let exports = account.exports();
-        let mut all: Vec<Self> = exports.iter().map(|export| Self::of(export, claimed)).collect();
+        let claimed =
+            claimed.iter().map(|one| ((&*one.subject, matches!(one.kind, Sharing::Service)), one));
+        let claimed: BTreeMap<_, _> = claimed.collect();
+        let claim =
+            |export: &Export| claimed.get(&(&*export.subject, export.is_service())).copied();
+        let mut all: Vec<Self> = exports.iter().map(|one| Self::of(one, claim(one))).collect();
         all.sort_by_key(|export| export.r#type);
         all
     }
 
-    fn of(export: &Export, claimed: &[claims::Export]) -> Self {
-        let claim = claimed.iter().find(|claim| {
-            claim.subject == export.subject
-                && matches!(claim.kind, Sharing::Service) == export.is_service()
-        });
+    fn of(export: &Export, claim: Option<&claims::Export>) -> Self {
         let (r#type, response_type, latency) = match &export.kind {
             ExportKind::Stream => ("stream", "", None),
             ExportKind::Service { response, latency, .. } => {
@@ -181,7 +189,7 @@ impl Imported {
             invalid: false,
             share: false,
             tracking: latency.is_some(),
-            latency: latency.as_deref().map(Latency::of),
+            latency: latency.as_deref().map(Latency::shortened),
         };
         account
             .pending_responses()

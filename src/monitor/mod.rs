@@ -78,7 +78,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Semaphore;
 
-/// The server state that the monitoring endpoints read. Clones share everything but `over_http`.
+/// The server state that the monitoring endpoints read. Clones share everything but `over_http`
+/// and `document_max`.
 #[derive(Clone, Debug)]
 pub struct Monitor {
     ctx: Arc<Context>,
@@ -104,6 +105,8 @@ pub struct Monitor {
     requests: Arc<Mutex<BTreeMap<&'static str, u64>>>,
     /// Whether this clone serves HTTP. Only HTTP requests are counted.
     over_http: bool,
+    /// Most bytes of a document for a request over NATS.
+    document_max: usize,
 }
 
 impl Monitor {
@@ -134,6 +137,7 @@ impl Monitor {
             kept: Arc::new(Semaphore::new(kept.min(MONITOR_KEPT_MAX))),
             requests: Arc::new(Mutex::new(Rank::Leaf, BTreeMap::new())),
             over_http: true,
+            document_max: usize::MAX,
         }
     }
 

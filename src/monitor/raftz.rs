@@ -63,7 +63,7 @@ struct Peer {
 pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     let none = |text| match monitor.over_http {
         true => Ok(Reply::text(StatusCode::NOT_FOUND, text)),
-        false => Ok(monitor.reply(&BTreeMap::<String, Raftz>::new())),
+        false => monitor.reply(&BTreeMap::<String, Raftz>::new()),
     };
     let cluster = monitor.jetstream().and_then(|jetstream| jetstream.cluster());
     let (Some(cluster), Some(system)) = (cluster, monitor.ctx.accounts.system()) else {
@@ -78,7 +78,7 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
         }
     }
     let accounts = [(account, groups)].into_iter().filter(|(_, groups)| !groups.is_empty());
-    Ok(monitor.reply(&accounts.collect::<BTreeMap<_, _>>()))
+    monitor.reply(&accounts.collect::<BTreeMap<_, _>>())
 }
 
 fn describe(cluster: &Cluster, group: &Group) -> Raftz {

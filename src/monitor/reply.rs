@@ -63,6 +63,11 @@ impl Reply {
         Self::new(status, JSON, json::compact(value))
     }
 
+    /// 200 with JSON that is encoded already.
+    pub fn encoded_json(text: Vec<u8>) -> Self {
+        Self::new(StatusCode::OK, JSON, text)
+    }
+
     /// 200 with an HTML page.
     pub fn html(page: String) -> Self {
         Self::new(StatusCode::OK, HTML, page.into_bytes())

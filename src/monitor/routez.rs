@@ -111,7 +111,7 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
     let routes = monitor.ctx.routes.iter().flat_map(|routes| routes.registered());
     let routes: Vec<_> =
         routes.filter_map(|route| route.snapshot()).map(|route| Route::new(route, shown)).collect();
-    Ok(monitor.reply(&Routez {
+    monitor.reply(&Routez {
         server_id: info.server_id.clone(),
         server_name: info.server_name.clone(),
         now: monitor.now(),
@@ -119,5 +119,5 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
         export: told_subjects(&permissions.export),
         num_routes: routes.len(),
         routes,
-    }))
+    })
 }

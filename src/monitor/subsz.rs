@@ -90,7 +90,7 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
         })
         .collect();
     let head = summary(monitor, &accounts);
-    Ok(monitor.reply(&Subsz { total, offset, limit, subscriptions_list: page, ..head }))
+    monitor.reply(&Subsz { total, offset, limit, subscriptions_list: page, ..head })
 }
 
 /// The document of these accounts without a list of subscriptions.

@@ -229,7 +229,7 @@ struct Proxy {
 
 pub fn handle(monitor: &Monitor, _: &Query) -> Result<Reply, Refusal> {
     monitor.count("/varz");
-    Ok(monitor.reply(&varz(monitor)))
+    monitor.reply(&varz(monitor))
 }
 
 pub(super) fn varz(monitor: &Monitor) -> Varz {

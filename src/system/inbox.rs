@@ -50,13 +50,16 @@ impl System {
     }
 
     /// Asks the other servers on behalf of `request`; `None` if too many requests of its account
-    /// wait for answers already.
+    /// wait for answers already, or a route or gateway cannot keep up.
     pub(super) fn ask_servers(
         self: &Arc<Self>,
         request: &Request,
         subject: &str,
         body: Body,
     ) -> Option<Answers> {
+        if self.account.backlogged_link().is_some() {
+            return None;
+        }
         let reply = format!("{INBOX}{}.{}", self.hash(), self.ctx.hub.rng().next_u64());
         let (asker, (sender, arrivals)) = (request.asker.clone(), mpsc::unbounded_channel());
         {

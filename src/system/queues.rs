@@ -18,6 +18,19 @@ pub(super) enum Job {
     Publish(Message),
 }
 
+impl Job {
+    /// The account whose output this would add to a backlog on a route or gateway, unless that is
+    /// the system account. Nobody waits for that output, so nothing else bounds it.
+    fn adds_to_backlog(&self) -> Option<&str> {
+        let (tenant, account) = match self {
+            Self::Respond(request) => (request.tenant.as_deref()?, &request.account),
+            Self::Publish(Message { account, .. }) if account.is_system => return None,
+            Self::Publish(Message { account, .. }) => (account.name.as_str(), account),
+        };
+        account.backlogged_link().map(|_| tenant)
+    }
+}
+
 /// Where a job waits.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Lane<'a> {
@@ -67,20 +80,26 @@ impl System {
                     self.ctx.tasks.spawn_blocking(move || system.work_off(pick));
                 }
             }
-            Pushed::Refused => {
-                let line = format!(
-                    "Too many requests to the system account, or traces, from account {owner:?}: \
-                     some get no answer"
-                );
-                if self.ctx.first_in_a_while(&line) {
-                    self.ctx.hub.log.warn(format_args!("{line}"));
-                }
-            }
+            Pushed::Refused => self.warn_dropped(owner),
+        }
+    }
+
+    fn warn_dropped(&self, account: &str) {
+        let line = format!(
+            "Too many requests to the system account, or traces, from account {account:?}: \
+             some get no answer"
+        );
+        if self.ctx.first_in_a_while(&line) {
+            self.ctx.hub.log.warn(format_args!("{line}"));
         }
     }
 
     fn work_off(self: &Arc<Self>, pick: Pick) {
         while let Some(job) = pick(&self.queues).pop() {
+            if let Some(account) = job.adds_to_backlog() {
+                self.warn_dropped(account);
+                continue;
+            }
             match job {
                 _ if self.has_ended() => {}
                 Job::Publish(message) => self.publish(&message),

@@ -8,6 +8,7 @@ use super::parameters::{self as form, Form, Parameters};
 use super::queues::{Job, Lane};
 use super::subscribers::NSUBS;
 use crate::base::json;
+use crate::base::limits::SYSTEM_DOCUMENT_MAX;
 use crate::broker;
 use crate::broker::batch::Publisher;
 use crate::broker::links::request_info::{Asker, asker};
@@ -341,7 +342,7 @@ impl System {
                 if which == Document::Subsz && about.is_some() {
                     query = query.with("subs", "true");
                 }
-                match self.monitor.document(which, &query) {
+                match self.monitor.document(which, &query, self.document_max(request)) {
                     Ok(document) => data(&document?),
                     Err(error) => with_null(&problem(FAILED, &error)),
                 }
@@ -352,6 +353,14 @@ impl System {
             // `respond` answers the other kinds itself.
             _ => return None,
         })
+    }
+
+    /// Most bytes of the document that answers `request`. No client takes more than `max_pending`,
+    /// but the system account may ask for much that compresses well.
+    fn document_max(&self, request: &Request) -> usize {
+        let max_pending = usize::try_from(self.ctx.settings.load().options.max_pending);
+        let of_tenant = max_pending.ok().filter(|_| request.tenant.is_some());
+        of_tenant.map_or(SYSTEM_DOCUMENT_MAX, |max| max.min(SYSTEM_DOCUMENT_MAX))
     }
 
     pub(super) fn answer(&self, request: &Request, body: Body) {

@@ -131,6 +131,29 @@ fn requests_without_responders_leave_threads_for_others() {
 }
 
 #[test]
+fn checking_many_permissions_leaves_threads_for_others() {
+    const TOKENS: usize = 13;
+    let token = |n: usize, at: usize| if (n >> at) & 1 == 0 { "t." } else { "*." };
+    let prefix = |n| (0..TOKENS).map(|at| token(n, at)).collect::<String>();
+    let denied: String = (0..1 << TOKENS).map(|n| format!("\"{}z\"\n", prefix(n))).collect();
+    let server = Server::start(&format!(
+        "accounts {{
+            A {{ users: [{{user: a, password: a, permissions: {{subscribe: {{deny: [{denied}]}}}}}}] }}
+            B {{ users: [{{user: b, password: b}}] }}
+        }}"
+    ));
+    let mut subscribers: Vec<_> = (0..2 * workers()).map(|_| server.client("a")).collect();
+    let (mut watcher, mut bystander) = (Watcher::new(&server), server.client("b"));
+    let subs: String = (0..100).map(|sid| format!("SUB {}x {sid}\r\n", prefix(0))).collect();
+    // An UNSUB delivers the messages before it.
+    let requests = format!("UNSUB none\r\n{subs}PUB ended 0\r\n\r\n");
+    subscribers.iter_mut().for_each(|client| Watcher::send(client, &requests));
+    watcher.await_begun(1);
+    (0..ROUNDS).for_each(|_| bystander.flush());
+    assert_eq!(watcher.ended(), 0);
+}
+
+#[test]
 fn unsubscribing_waits_for_no_other_account() {
     let server = start();
     let (search, mut watcher) = (slow_search(&server, "memory"), Watcher::new(&server));

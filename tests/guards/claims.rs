@@ -258,3 +258,24 @@ fn a_template_expands_to_a_bounded_number_of_tokens() {
     let (_server, client) = scoped_user(&template, &format!(r#","tags":{}"#, json!(tags)));
     assert!(client.is_none());
 }
+
+#[test]
+fn a_subject_that_is_copied_many_times_is_short() {
+    let claims = |subject: &str| {
+        let latency = json!({"sampling": 100, "results": subject});
+        let export = json!({"subject": "s", "type": "service", "service_latency": latency});
+        [
+            format!(r#""limits":{{"exports":-1}},"exports":[{export}]"#),
+            format!(r#""mappings":{{"{subject}":[{{"subject":"to"}}]}}"#),
+            format!(r#""trace":{{"dest":"{subject}"}}"#),
+        ]
+    };
+    for (len, is_admitted) in [(4096, true), (4097, false)] {
+        for fields in claims(&"x".repeat(len)) {
+            let account = Key::new(Kind::Account);
+            let server = Server::start(&operator_of(&account, &fields));
+            let user = account.issue("user", &Key::new(Kind::User).public, FREE);
+            assert_eq!(log_in(&server, &user).is_some(), is_admitted, "{len}: {fields:.40}");
+        }
+    }
+}

@@ -63,6 +63,8 @@ mod shared_routes;
 
 mod stores;
 
+mod system_answers;
+
 mod websocket;
 
 mod wide_subscriptions;

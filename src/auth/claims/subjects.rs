@@ -2,6 +2,7 @@
 
 use super::Issues;
 use crate::auth::claims::issues::quote;
+use crate::base::limits::COPIED_SUBJECT_MAX;
 use crate::ds::overlap::{Relation, Steps, SubjectIndex, TooComplex};
 
 pub(super) fn check(subject: &str, issues: &mut Issues) {
@@ -17,6 +18,15 @@ pub(super) fn check(subject: &str, issues: &mut Issues) {
     }
     if subject.contains("..") {
         issues.error(format!("subject {} cannot contain consecutive `.`", quoted()));
+    }
+}
+
+/// Like [`check`], for a subject of which the server makes many copies.
+pub(super) fn check_copied(subject: &str, issues: &mut Issues) {
+    check(subject, issues);
+    if subject.len() > COPIED_SUBJECT_MAX {
+        let subject = quote(subject.as_bytes());
+        issues.error(format!("subject {subject} is longer than {COPIED_SUBJECT_MAX} bytes"));
     }
 }
 

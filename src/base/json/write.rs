@@ -21,10 +21,49 @@ pub fn compact(value: &impl Serialize) -> Vec<u8> {
 /// Writes `value` with one of serde's layouts.
 pub fn encode(value: &impl Serialize, layout: impl Formatter, fffd: Replacement) -> Vec<u8> {
     let mut out = Vec::with_capacity(2048);
-    let layout = Escaping { layout, escape_fffd: fffd == Replacement::InvalidBytes };
-    let mut serializer = serde_json::Serializer::with_formatter(&mut out, layout);
-    value.serialize(&mut serializer).expect("plain fields always serialize, and into memory");
+    write(value, layout, fffd, &mut out).expect("plain fields always serialize, and into memory");
     out
+}
+
+/// Like [`encode`], but gives up once the text would exceed `max` bytes.
+pub fn encode_within(
+    value: &impl Serialize,
+    layout: impl Formatter,
+    fffd: Replacement,
+    max: usize,
+) -> Option<Vec<u8>> {
+    let mut out = Bounded { text: Vec::with_capacity(2048), max };
+    write(value, layout, fffd, &mut out).ok().map(|()| out.text)
+}
+
+fn write(
+    value: &impl Serialize,
+    layout: impl Formatter,
+    fffd: Replacement,
+    out: impl Write,
+) -> serde_json::Result<()> {
+    let layout = Escaping { layout, escape_fffd: fffd == Replacement::InvalidBytes };
+    value.serialize(&mut serde_json::Serializer::with_formatter(out, layout))
+}
+
+/// A text that takes at most `max` bytes.
+struct Bounded {
+    text: Vec<u8>,
+    max: usize,
+}
+
+impl Write for Bounded {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.text.len() + bytes.len() > self.max {
+            return Err(io::ErrorKind::OutOfMemory.into());
+        }
+        self.text.extend_from_slice(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// A layout that makes strings safe inside HTML, like Go's.

@@ -8,7 +8,7 @@ use super::super::batch::Publisher;
 use super::super::endpoint::{Endpoint, flag};
 use super::super::hub::Hub;
 use super::super::service::{Arrival, Sender};
-use crate::base::json;
+use crate::base::{json, long_step};
 use crate::model::ClientInfo;
 use crate::wire::headers::{self, REQUEST_INFO};
 use std::borrow::Cow;
@@ -80,6 +80,8 @@ impl RequestInfo {
             if share { by.hub.locate(ClientInfo::default()) } else { ClientInfo::default() }
         });
         let json = json::compact(&ClientInfo { account: by.scope.account.name.clone(), ..info });
+        // A leaf node describes itself at any length.
+        long_step::count(json.len() / 64);
         let mut alone = Vec::with_capacity(json.len() + 2 * REQUEST_INFO.len());
         headers::append(&mut alone, REQUEST_INFO, &json);
         Self { json, alone, via: None }
@@ -142,6 +144,7 @@ pub(in crate::broker) fn renamed(hub: &Hub, to: &Endpoint, block: &[u8]) -> Opti
 
 /// Sets a string field in a JSON object.
 fn with_field(object: &[u8], name: &str, text: &[u8]) -> Option<Vec<u8>> {
+    long_step::count(object.len() / 64);
     let mut fields: serde_json::Map<_, _> = json::from_slice(object).ok()?;
     fields.insert(name.to_owned(), String::from_utf8_lossy(text).into());
     Some(json::compact(&fields))

@@ -87,7 +87,11 @@ impl Exporters {
     pub fn invalidate<'a>(&self, changed: impl Iterator<Item = &'a [u8]> + Clone) {
         for StreamImport { exporter, importer } in &self.streams {
             let here = importer.subjects.here.as_bytes();
-            if changed.clone().any(|subject| subject::collide(subject, here))
+            let overlaps = |subject: &[u8]| {
+                long_step::count(1);
+                subject::collide(subject, here)
+            };
+            if changed.clone().any(overlaps)
                 && let Some(exporter) = exporter.upgrade()
             {
                 exporter.sublist.invalidate();

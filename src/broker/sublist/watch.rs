@@ -1,5 +1,6 @@
 //! Watches on whether literal subjects have subscribers.
 
+use crate::base::long_step;
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 use std::fmt;
@@ -31,6 +32,7 @@ struct Watch {
 impl Watch {
     /// Forgets the watchers that are gone. Returns whether any is left.
     fn sweep(&mut self) -> bool {
+        long_step::count(1 + self.watchers.len() / 16);
         self.watchers.retain(|watcher| watcher.strong_count() > 0);
         !self.watchers.is_empty()
     }
@@ -71,7 +73,10 @@ impl Watches {
         };
         watch.interest = interest;
         if watch.sweep() {
-            watch.watchers.iter().filter_map(Weak::upgrade).for_each(|watcher| watcher.changed());
+            for watcher in watch.watchers.iter().filter_map(Weak::upgrade) {
+                long_step::count(1);
+                watcher.changed();
+            }
         } else {
             self.0.remove(&key);
         }

@@ -46,6 +46,7 @@ use super::peer::pulse::Pulsing;
 use crate::auth::permissions::Checker;
 use crate::base::limits::CLUSTER_NAME_MAX;
 use crate::base::lock::{Guard, Mutex, Rank};
+use crate::base::long_step;
 use crate::base::text::quote;
 use crate::broker::endpoint::Owner;
 use crate::broker::interest::{Interest, NO_CLUSTER, Teller, Wish};
@@ -290,9 +291,10 @@ fn check_cluster_name(name: &str) -> Result<(), &'static str> {
 /// Whether the other side may send any message that a subscription matches.
 fn may_send_to(permissions: &Checker, subject: &[u8]) -> bool {
     let allowed = permissions.listed().publish.iter().flat_map(|publish| &publish.allow);
+    let mut allowed = allowed.flatten().inspect(|_| long_step::count(1));
     permissions.can_publish(subject)
         || !permissions.denies_publish(subject)
-            && allowed.flatten().any(|allowed| collide(allowed.as_bytes(), subject))
+            && allowed.any(|allowed| collide(allowed.as_bytes(), subject))
 }
 
 impl Pulsing for Leaf {

@@ -56,19 +56,23 @@ impl Leafs {
     /// The stale connection that `leaf` replaces: one with the same remote server and the same
     /// accounts on both sides, whose failure this server has not noticed yet.
     pub(super) fn replaced_by(&self, leaf: &Leaf) -> Option<Arc<Leaf>> {
-        let who = |leaf: &Leaf| {
+        let (name, remote_account, account) = {
             let ctl = leaf.ctl();
             (ctl.name.clone(), ctl.remote_account.clone(), ctl.account.id)
         };
-        let (name, remote_account, account) = who(leaf);
         if name.is_empty() || remote_account.is_empty() {
             return None;
         }
+        // The account comes first, so that a login reads no long names of other accounts.
+        let is_twin = |other: &Leaf| {
+            let ctl = other.ctl();
+            ctl.account.id == account && ctl.name == name && ctl.remote_account == remote_account
+        };
         let same = |other: &Arc<Leaf>| {
             other.lid() != leaf.lid()
                 && other.remote.is_none()
                 && other.endpoint.origin() == leaf.endpoint.origin()
-                && who(other) == (name.clone(), remote_account.clone(), account)
+                && is_twin(other)
         };
         self.all().into_iter().find(same)
     }

@@ -306,5 +306,5 @@ pub(super) async fn read_retained(api: &Api, name: &str, inbox: &str) -> Result<
     let new = NewConsumer { stream_name: RETAINED.0, config: &config, action: "" };
     let created: Created =
         api.request(kind::CREATE_CONSUMER, "CONSUMER.CREATE", &[RETAINED.0], &new).await?;
-    Ok(created.num_pending + created.delivered.consumer_seq)
+    Ok(created.num_pending.saturating_add(created.delivered.consumer_seq))
 }

@@ -98,7 +98,7 @@ pub fn handle(monitor: &Monitor, query: &Query) -> Result<Reply, Refusal> {
         mqtt_client: query.text("mqtt_client"),
         subject,
     };
-    Ok(monitor.reply(&connz(monitor, &wanted)))
+    monitor.reply(&connz(monitor, &wanted))
 }
 
 fn connz(monitor: &Monitor, wanted: &Wanted<'_>) -> Connz {

@@ -1,6 +1,6 @@
 //! What subscriptions cost the server.
 
-use super::client::{QOS0, QOS1, RETAIN};
+use super::client::{Mqtt, QOS0, QOS1, RETAIN, hello, packet};
 use super::{Broker, USERS};
 use crate::kit::eventually;
 
@@ -64,4 +64,31 @@ fn filters_are_limited_in_a_packet_and_in_a_session() {
     assert_eq!([subscribe(0), subscribe(200)], [[0; 200]; 2]);
     assert_eq!(subscribe(400).last(), Some(&0x80));
     assert_eq!(subscribe(0), [0; 200], "those that it has");
+}
+
+#[test]
+fn an_absent_client_keeps_few_unsent_retained_messages() {
+    const WINDOW: usize = 1024;
+    let (broker, topic) = (Broker::start(""), "t".repeat(3840));
+    broker.device("writer", "any").publish(QOS1 | RETAIN, &topic, "x");
+    broker.await_retained(&topic, true);
+    let connect = || Mqtt::connect(broker.mqtt, &hello(0, "device", &[], "any"));
+    let mut device = connect();
+    device.subscribe(&["+"; WINDOW + 500], 1).unwrap();
+    device.send(b"\xe0\0");
+    while device.read().is_some() {}
+    let (mut device, mut count) = (connect(), 0);
+    loop {
+        let before = count;
+        device.send(b"\xc0\0");
+        while let Some((_, body)) = device.read().filter(|(first, _)| *first != 0xd0) {
+            device.send(&packet(0x40, &body[2 + topic.len()..][..2]));
+            count += 1;
+        }
+        if count == before {
+            break;
+        }
+    }
+    // Those that were sent, and 1 MiB of others.
+    assert_eq!(count, WINDOW + 256);
 }

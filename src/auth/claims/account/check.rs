@@ -30,7 +30,7 @@ impl Claims<Account> {
         authorization(&account.authorization, &mut issues);
         if let Some(trace) = &account.trace {
             let mut wrong = Issues::default();
-            subjects::check(&trace.dest, &mut wrong);
+            subjects::check_copied(&trace.dest, &mut wrong);
             if let Some(first) = wrong.all().next() {
                 issues.error(format!("the account Trace.Destination {first}"));
             }
@@ -262,7 +262,7 @@ fn export(export: &Export, issues: &mut Issues) {
         if !(0..=100).contains(&latency.sampling) {
             issues.error("sampling percentage needs to be between 1-100");
         }
-        subjects::check(&latency.results, issues);
+        subjects::check_copied(&latency.results, issues);
         if has_wildcard(&latency.results) {
             issues.error("results subject can not contain wildcards");
         }
@@ -298,7 +298,7 @@ fn export(export: &Export, issues: &mut Issues) {
 }
 
 fn mapping(source: &str, destinations: &[Destination], issues: &mut Issues) {
-    subjects::check(source, issues);
+    subjects::check_copied(source, issues);
     let source = quote(source.as_bytes());
     let mut totals: BTreeMap<&str, u32> = BTreeMap::new();
     for destination in destinations {

@@ -271,7 +271,8 @@ impl Connection {
             if let Some(reason) = closing.filter(ends) {
                 return Poll::Ready(Turn::End(reason.into()));
             }
-            if !self.resume && !drains && !self.is_settled() {
+            // Held messages must not pile up: an alias makes a long subject of a few bytes.
+            if (!self.resume || self.is_held()) && !drains && !self.is_settled() {
                 return Poll::Ready(Turn::Settle);
             }
             if closing.is_none() && self.client.take_gap() {

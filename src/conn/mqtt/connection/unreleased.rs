@@ -237,7 +237,7 @@ async fn remove(link: &Link, rest: &mut Unreleased, seqs: Vec<u64>) -> Result<()
             rest.are_all = oldest.is_ok_and(|oldest| oldest.seq >= first);
         }
         if rest.are_all {
-            return api.purge(UNRELEASED.0, &filter, last + 1).await;
+            return api.purge(UNRELEASED.0, &filter, last.saturating_add(1)).await;
         }
     }
     let deleted =

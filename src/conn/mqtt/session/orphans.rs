@@ -101,9 +101,10 @@ impl Sessions {
 
     /// Reads all records, and adopts the orphans. Then checks the members of shared subscriptions.
     async fn search(self: &Arc<Self>) -> Result<(), ApiError> {
-        let (all, mut seq, mut pace) = (self.subject("*"), 0, Pace::new(self.api.hub.env.clock()));
+        let (all, mut seq, mut pace) =
+            (self.subject("*"), 0_u64, Pace::new(self.api.hub.env.clock()));
         loop {
-            let next = Get { seq: seq + 1, next_by_subj: &all, ..Get::default() };
+            let next = Get { seq: seq.saturating_add(1), next_by_subj: &all, ..Get::default() };
             let Some(stored) = unless(self.api.get(SESSIONS.0, next).await, ApiError::NO_MESSAGE)?
             else {
                 return shared::sweep(self).await;

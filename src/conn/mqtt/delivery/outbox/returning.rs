@@ -1,6 +1,7 @@
 //! An outbox from one connection to the next.
 
-use super::{Body, COUNTED_MAX, Entry, Key, Outbox, Outgoing, Sink, Source};
+use super::{Body, COUNTED_MAX, ENTRY_SIZE, Entry, Key, Outbox, Outgoing, Sink, Source, Tables};
+use crate::base::limits::MQTT_ABSENT_RETAINED_MAX;
 use crate::wire::mqtt::Qos;
 use hashbrown::HashMap;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ impl Outbox {
         for number in tables.numbers(is_fleeting) {
             tables.remove(number);
         }
+        tables.limit_retained();
         tables.entries.values_mut().for_each(|entry| entry.body = Body::Absent);
         tables.releases.values_mut().for_each(|release| release.is_sent = false);
         (tables.cursor, tables.barrier, tables.unacked, tables.bytes) = (0, 0, 0, 0);
@@ -112,4 +114,21 @@ pub(crate) struct Progress {
     pub(crate) present: Vec<u64>,
     /// Those that came only on an earlier one.
     pub(crate) absent: Vec<u64>,
+}
+
+impl Tables {
+    /// Forgets the unsent retained messages beyond a limit. One short SUBSCRIBE can queue very many,
+    /// and no limit of connections counts a session whose client is away.
+    fn limit_retained(&mut self) {
+        let mut bytes = 0;
+        for number in self.numbers(|entry| entry.identifier == 0) {
+            let source = self.entries.get(&number).map(|entry| &entry.source);
+            if let Some(Source::Retained { subject, .. }) = source {
+                bytes += ENTRY_SIZE + subject.len();
+                if bytes > MQTT_ABSENT_RETAINED_MAX {
+                    self.remove(number);
+                }
+            }
+        }
+    }
 }

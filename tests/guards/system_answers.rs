@@ -1,0 +1,93 @@
+//! What the server answers to an account fits its connections and the routes that all share.
+
+use crate::kit::{ACCOUNTS, Client, Server, cluster, eventually};
+use nats_server::broker::hash::Seed;
+use nats_server::broker::{Account, Post, Posts};
+use rustix::process::Signal;
+use std::sync::Arc;
+
+const CONNZ: &str = "$SYS.REQ.ACCOUNT.PING.CONNZ";
+const WITH_SUBSCRIPTIONS: &str = r#"{"subscriptions":true}"#;
+
+/// A client of the account A with subscriptions of 4,000 such characters each.
+fn subscriber(server: &Server, count: usize, character: &str) -> Client {
+    let mut client = server.client("a");
+    for n in 0..count {
+        client.subscribe(&format!("{}{n}", character.repeat(4000)));
+    }
+    client.flush();
+    client
+}
+
+/// Checks the routes once the server has worked off all requests.
+fn assert_small_backlogs(server: &Server) {
+    eventually("the requests are worked off", || {
+        server.get("/ipqueuesz")["System recvQ"].is_null().then_some(())
+    });
+    for route in server.get("/routez")["routes"].as_array().unwrap() {
+        assert!(route["pending_size"].as_u64().unwrap() < 4 << 20, "{route}");
+    }
+}
+
+#[test]
+fn a_document_beyond_max_pending_is_refused() {
+    let server = Server::start(&format!("{ACCOUNTS}max_pending: 1MB"));
+    // JSON takes six bytes for each of these.
+    let mut client = subscriber(&server, 50, "<");
+    let refused = client.request(CONNZ, "", WITH_SUBSCRIPTIONS).json();
+    let description = refused["error"]["description"].as_str().unwrap_or_default();
+    assert!(description.starts_with("response exceeds 1048576 bytes"), "{description}");
+    assert_eq!(client.request(CONNZ, "", "").json()["data"]["num_connections"], 1);
+}
+
+#[test]
+fn answers_do_not_pile_up_on_a_slow_route() {
+    let servers = cluster(2, &format!("{ACCOUNTS}max_pending: 1MB"));
+    let (mut client, mut far) = (subscriber(&servers[0], 100, "x"), servers[1].client("a"));
+    let hello = client.subscribe("hello");
+    client.flush();
+    far.subscribe("far");
+    // This crosses the route after the subscription.
+    eventually("the subscription has crossed", || {
+        far.publish("hello", "", "", "");
+        client.drain(hello).pop()
+    });
+    servers[1].signal(Signal::STOP);
+    (0..150).for_each(|_| client.publish(CONNZ, "far", "", WITH_SUBSCRIPTIONS));
+    client.flush();
+    assert_small_backlogs(&servers[0]);
+    servers[1].signal(Signal::CONT);
+    let (inbox, sid) = client.inbox();
+    eventually("the account gets answers again", || {
+        client.publish("$SYS.REQ.USER.INFO", &inbox, "", "");
+        client.drain(sid).pop()
+    });
+}
+
+#[test]
+fn requests_that_are_passed_on_do_not_pile_up_on_a_slow_route() {
+    let servers = cluster(2, &format!("{ACCOUNTS}max_pending: 1MB"));
+    let mut client = servers[0].client("a");
+    eventually("both servers answer", || {
+        let (inbox, sid) = client.inbox();
+        client.publish(CONNZ, &inbox, "", "");
+        client.next(sid);
+        client.request(CONNZ, "", "");
+        client.drain(sid).pop()
+    });
+    servers[1].signal(Signal::STOP);
+    for _ in 0..60 {
+        client.request(CONNZ, "", vec![b'x'; 500_000]);
+    }
+    assert_small_backlogs(&servers[0]);
+}
+
+#[test]
+fn a_message_too_large_for_a_route_is_not_published() {
+    let account = &Arc::new(Account::new(0, "A", Seed(0), false));
+    // Zeroed memory costs nothing until it is read.
+    let payload = &vec![0; 1_000_000_000];
+    let mut posts = Posts::default();
+    posts.post(&Post { account, to: b"a", subject: b"a", reply: b"", headers: b"", payload });
+    assert!(posts.is_empty());
+}
