@@ -17,6 +17,16 @@ impl<T: Vacant> LazyBox<T> {
     pub fn take(&mut self) -> T {
         self.0.take().map(|value| *value).unwrap_or_default()
     }
+
+    /// Sets an optional field, and returns its value before. Setting `None` allocates nothing.
+    pub fn replace<F>(
+        &mut self,
+        field: impl FnOnce(&mut T) -> &mut Option<F>,
+        value: Option<F>,
+    ) -> Option<F> {
+        let is_vacant = self.0.is_none() && value.is_none();
+        if is_vacant { None } else { std::mem::replace(field(self), value) }
+    }
 }
 
 impl<T: Vacant> Deref for LazyBox<T> {

@@ -72,7 +72,7 @@ impl Session {
         let before = self.options.take();
         let mut options = before.as_deref().cloned().unwrap_or_default();
         let merged = options.merge(json);
-        if let Some(cookies) = &client.ctl().cookies {
+        if let Some(cookies) = &client.ctl().rare.cookies {
             cookies.complete(&mut options);
         }
         let options = Arc::new(options);
@@ -310,7 +310,7 @@ impl Session {
             let mut ctl = self.who.client.ctl();
             ctl.who = proven.who;
             ctl.permissions = proven.permissions;
-            ctl.proxy_key = proven.proxy;
+            ctl.rare.replace(|rare| &mut rare.proxy_key, proven.proxy);
         }
         self.who.client.set_trace();
         self.apply_limits();
@@ -364,7 +364,7 @@ impl Session {
     /// Whether the proxy through which the client came is not trusted any more.
     pub(super) fn lost_proxy(&self) -> bool {
         let settings = self.who.ctx().settings.load();
-        let proxy = self.who.client.ctl().proxy_key.clone();
+        let proxy = self.who.client.ctl().rare.proxy_key.clone();
         proxy.is_some_and(|key| !settings.authenticator.trusts_proxy(&key))
     }
 

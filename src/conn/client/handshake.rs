@@ -68,7 +68,8 @@ fn over_websocket(
     let client = Client::as_on_listener(ctx, endpoint, peer, ConnectionType::Websocket, listener);
     {
         let mut ctl = client.ctl();
-        (ctl.cookies, ctl.forwarded_for) = (upgraded.cookies, upgraded.forwarded_for);
+        ctl.rare.replace(|rare| &mut rare.cookies, upgraded.cookies);
+        ctl.rare.replace(|rare| &mut rare.forwarded_for, upgraded.forwarded_for);
     }
     client
 }

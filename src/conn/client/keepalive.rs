@@ -60,7 +60,7 @@ impl Client {
     /// Sets when the client's JWT expires; `None` means never.
     pub(super) fn set_expiry_timer(&self, valid_for: Option<Duration>) {
         let at = valid_for.map(|left| self.ctx.hub.env.clock().now().after(left));
-        let before = std::mem::replace(&mut self.ctl().expiry_due, at);
+        let before = self.ctl().rare.replace(|rare| &mut rare.expiry_due, at);
         let due = |at| Due { at, cid: self.cid(), kind: Kind::Expiry };
         if let Some(before) = before {
             self.ctx.timers.clear(due(before));
@@ -72,7 +72,7 @@ impl Client {
 
     /// Time until the client's credentials expire, in whole seconds; `None` means never.
     pub fn expires_in(&self) -> Option<Duration> {
-        let at = self.ctl().expiry_due?;
+        let at = self.ctl().rare.expiry_due?;
         Some(Duration::from_secs(at.since(self.ctx.hub.env.clock().now()).as_secs()))
     }
 
@@ -103,7 +103,7 @@ impl Client {
                 }
             }
             Kind::Expiry => {
-                if self.ctl().expiry_due == Some(due.at) {
+                if self.ctl().rare.expiry_due == Some(due.at) {
                     self.send_err_and_log("User Authentication Expired", false);
                     self.close(CloseReason::AuthenticationExpired);
                 }

@@ -51,9 +51,9 @@ impl LeafLogin {
         session.remember(&options);
         let proven = session.identify(&options, None).await?;
         client.ctl().who = proven.who.clone();
-        client.ctl().proxy_key = proven.proxy.clone();
+        client.ctl().rare.replace(|rare| &mut rare.proxy_key, proven.proxy.clone());
         // Timers reach only registered clients, so the leaf connection watches the expiry itself.
-        let expires = client.ctl().expiry_due;
+        let expires = client.ctl().rare.expiry_due;
         client.stop_timers();
         Ok(Self {
             account: account_of(&client, &proven),

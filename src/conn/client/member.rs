@@ -79,7 +79,7 @@ impl Session {
     fn stay(&mut self, member: Box<Member>) {
         let id = |member: &Member| member.permissions.as_ref().map(|checker| checker.id());
         let same = self.member.as_deref().is_some_and(|before| id(before) == id(&member));
-        let proxy = self.who.client.ctl().proxy_key.clone();
+        let proxy = self.who.client.ctl().rare.proxy_key.clone();
         let identity = identity(&member, proxy);
         self.member = Some(member);
         self.user_limits = identity.limits;

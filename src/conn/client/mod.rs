@@ -45,6 +45,7 @@ use crate::auth::claims::sources::Source;
 use crate::auth::permissions::Checker;
 use crate::auth::users::{CALLOUT_SUBJECT, ConnectionType};
 use crate::base::Mono;
+use crate::base::lazy_box::{LazyBox, Vacant};
 use crate::base::lock::{Guard, Mutex, Rank};
 use crate::base::text::quote;
 use crate::broker::endpoint::{Owner, flag};
@@ -99,7 +100,6 @@ struct Ctl {
     label_suffix: Box<str>,
     who: Who,
     permissions: Option<Arc<Checker>>,
-    proxy_key: Option<String>,
     /// Details from the user's JWT, once accepted.
     profile: Option<Arc<Profile>>,
     rtt: Duration,
@@ -108,15 +108,27 @@ struct Ctl {
     last_ping_in: Mono,
     first_pong_sent: bool,
     tls_first: bool,
-    /// Credentials from the cookies of its HTTP request.
-    cookies: Option<Box<Cookies>>,
-    /// The client address that an HTTP proxy forwarded. It can be forged, so it is only logged.
-    forwarded_for: Option<IpAddr>,
     /// What an MQTT client's CONNECT said.
     mqtt: Option<Box<mqtt::Said>>,
     ping_due: Option<Mono>,
     auth_due: Option<Mono>,
+    rare: LazyBox<Rare>,
+}
+
+/// The part of [`Ctl`] that most connections lack.
+#[derive(Debug, Default)]
+struct Rare {
+    proxy_key: Option<String>,
+    /// Credentials from the cookies of its HTTP request.
+    cookies: Option<Box<Cookies>>,
+    /// The client address that an HTTP proxy forwarded. It can be forged, so it is only logged.
+    forwarded_for: Option<IpAddr>,
     expiry_due: Option<Mono>,
+}
+
+impl Vacant for Rare {
+    const VACANT: &'static Self =
+        &Self { proxy_key: None, cookies: None, forwarded_for: None, expiry_due: None };
 }
 
 impl Client {
@@ -153,7 +165,6 @@ impl Client {
             label_suffix: Box::default(),
             who: Who::Anonymous,
             permissions: None,
-            proxy_key: None,
             profile: None,
             rtt: Duration::ZERO,
             ping_sent: None,
@@ -161,12 +172,10 @@ impl Client {
             last_ping_in: start,
             first_pong_sent: false,
             tls_first: false,
-            cookies: None,
-            forwarded_for: None,
             mqtt: None,
             ping_due: None,
             auth_due: None,
-            expiry_due: None,
+            rare: LazyBox::default(),
         };
         let client = Arc::new(Self {
             ctx,
@@ -467,7 +476,7 @@ impl Owner for Client {
             ConnectionType::LeafnodeWs => "lid_ws",
             _ => "cid",
         };
-        let from = match ctl.forwarded_for {
+        let from = match ctl.rare.forwarded_for {
             Some(IpAddr::V4(ip)) => format!("{ip}/"),
             Some(IpAddr::V6(ip)) => format!("[{ip}]/"),
             None => String::new(),

@@ -38,7 +38,7 @@ impl Client {
 
     /// Sets the client's address that an HTTP proxy passed on.
     pub(in crate::conn) fn set_forwarded_for(&self, ip: Option<IpAddr>) {
-        self.ctl().forwarded_for = ip;
+        self.ctl().rare.replace(|rare| &mut rare.forwarded_for, ip);
     }
 
     /// Sets the MQTT client id, which log lines show from now on.

@@ -139,7 +139,7 @@ impl Client {
             user: user(&ctl.who, said),
             account: ctl.account.name.clone(),
             subs: Vec::new(),
-            proxy_key: ctl.proxy_key.clone(),
+            proxy_key: ctl.rare.proxy_key.clone(),
             profile: ctl.profile.clone(),
             mqtt_client: ctl.mqtt.as_ref().map(|mqtt| mqtt.id.clone()).unwrap_or_default(),
         }

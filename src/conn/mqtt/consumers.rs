@@ -8,6 +8,7 @@ use super::streams::NewConsumer;
 use crate::base::duration::GoDuration;
 use crate::config::mqtt::MqttOptions;
 use crate::model::{AckPolicy, ConsumerConfig, DeliverPolicy};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The default of `ack_wait`.
@@ -22,9 +23,9 @@ pub(super) const LEVEL_ABOVE: &str = " fwc";
 /// What a session keeps of a consumer's configuration, in a quarter of the memory.
 #[derive(Clone, Debug)]
 pub(super) struct Durable {
-    pub(super) durable_name: String,
-    pub(super) deliver_subject: String,
-    pub(super) filter_subject: String,
+    pub(super) durable_name: Arc<str>,
+    pub(super) deliver_subject: Box<str>,
+    pub(super) filter_subject: Box<str>,
     ack_wait: GoDuration,
     pub(super) max_ack_pending: i64,
     pub(super) mem_storage: bool,
@@ -34,11 +35,11 @@ pub(super) struct Durable {
 
 impl Durable {
     /// One without subjects. Takes from `like` only what options can change.
-    fn new(durable_name: String, like: &ConsumerConfig) -> Self {
+    fn new(durable_name: &str, like: &ConsumerConfig) -> Self {
         Self {
-            durable_name,
-            deliver_subject: String::new(),
-            filter_subject: String::new(),
+            durable_name: durable_name.into(),
+            deliver_subject: Box::default(),
+            filter_subject: Box::default(),
             ack_wait: like.ack_wait,
             max_ack_pending: like.max_ack_pending.clamp(1, UNCONFIRMED_MAX),
             mem_storage: like.mem_storage,
@@ -50,9 +51,9 @@ impl Durable {
     /// The whole configuration, for JetStream and for the session's record.
     pub(super) fn full(&self) -> ConsumerConfig {
         ConsumerConfig {
-            durable_name: self.durable_name.clone(),
-            deliver_subject: self.deliver_subject.clone(),
-            filter_subject: self.filter_subject.clone(),
+            durable_name: self.durable_name.to_string(),
+            deliver_subject: self.deliver_subject.to_string(),
+            filter_subject: self.filter_subject.to_string(),
             ack_policy: AckPolicy::Explicit,
             deliver_policy: DeliverPolicy::New,
             ack_wait: self.ack_wait,
@@ -83,9 +84,9 @@ pub(super) fn configured(options: &MqttOptions) -> ConsumerConfig {
 pub(super) fn of_messages(sid: &str, name: &str, inbox: &str, like: &ConsumerConfig) -> Durable {
     let subject = sid.strip_suffix(LEVEL_ABOVE).unwrap_or(sid);
     Durable {
-        deliver_subject: format!("{DELIVER}{inbox}"),
-        filter_subject: format!("{}{subject}", MESSAGES.1),
-        ..Durable::new(name.to_owned(), like)
+        deliver_subject: format!("{DELIVER}{inbox}").into(),
+        filter_subject: format!("{}{subject}", MESSAGES.1).into(),
+        ..Durable::new(name, like)
     }
 }
 
@@ -99,9 +100,9 @@ pub(super) fn restored(sid: &str, stored: &ConsumerConfig) -> Option<Durable> {
 /// The consumer of PUBRELs for the session with this hash.
 pub(super) fn of_releases(hash: &str, like: &ConsumerConfig) -> Durable {
     Durable {
-        deliver_subject: format!("{DELIVER_RELEASES}{hash}"),
-        filter_subject: format!("{RELEASE}{hash}"),
-        ..Durable::new(format!("$MQTT_PUBREL_{hash}"), like)
+        deliver_subject: format!("{DELIVER_RELEASES}{hash}").into(),
+        filter_subject: format!("{RELEASE}{hash}").into(),
+        ..Durable::new(&format!("$MQTT_PUBREL_{hash}"), like)
     }
 }
 
@@ -112,7 +113,7 @@ pub(super) fn of_share(group: &str, filter: &Filter, like: &ConsumerConfig) -> C
         filter_subjects: filter.parts().into_iter().map(stored).collect(),
         max_ack_pending: -1,
         max_waiting: UNCONFIRMED_MAX,
-        ..Durable::new(group.to_owned(), like).full()
+        ..Durable::new(group, like).full()
     }
 }
 

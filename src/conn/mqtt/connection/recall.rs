@@ -156,7 +156,7 @@ impl Connection {
         config: Box<Durable>,
         may_wait: &(dyn Fn() -> bool + Sync),
     ) -> Option<Pending> {
-        let (api, name) = (&sessions.api, config.durable_name.as_str());
+        let (api, name) = (&sessions.api, &*config.durable_name);
         let lost = session.lock().outbox.lost(name);
         let info = match scope {
             Scope::All => info_after_backlog(api, stream, &config, may_wait).await,
@@ -182,7 +182,7 @@ impl Connection {
             (session.lock().outbox.progress(), Posts::default(), 0);
         for consumer in consumers {
             let Pending { stream, config, info } = consumer;
-            let mut progress = progress.remove(config.durable_name.as_str()).unwrap_or_default();
+            let mut progress = progress.remove(&*config.durable_name).unwrap_or_default();
             // The consumer's answer does not count what it has delivered since.
             progress.present.retain(|seq| *seq <= info.delivered.stream_seq);
             let missing = info.num_ack_pending.saturating_sub(progress.present.len());

@@ -176,7 +176,7 @@ impl Connection {
                 config
             }
         };
-        let way = Way::Consumer(config.durable_name.as_str().into());
+        let way = Way::Consumer(config.durable_name.clone());
         self.receive(link, &config.deliver_subject, subject, terms, way)
     }
 
@@ -190,7 +190,7 @@ impl Connection {
         terms: Terms,
     ) -> Result<(), Reason> {
         let Some(config) = link.session.lock().consumers.get(sid).cloned() else { return Ok(()) };
-        let (api, name) = (&link.sessions.api, config.durable_name.as_str());
+        let (api, name) = (&link.sessions.api, &*config.durable_name);
         self.change_route(link, &config.deliver_subject, |route| route.terms = terms);
         if self.version == Version::V3 {
             // As on upstream, the client need not ack what it has got.
@@ -231,7 +231,7 @@ impl Connection {
     pub(super) async fn receive_releases(&self, link: &Link) -> Result<(), Reason> {
         let (api, session) = (&link.sessions.api, &link.session);
         let config = consumers::of_releases(&session.hash, &self.configured());
-        let way = Way::Releases(config.durable_name.as_str().into());
+        let way = Way::Releases(config.durable_name.clone());
         self.receive(link, &config.deliver_subject, "", Terms::default(), way)?;
         let known = session.lock().releases.clone();
         if let Some(config) = known {

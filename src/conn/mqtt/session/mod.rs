@@ -48,9 +48,9 @@ const CONSUMER_SIZE: usize = 256;
 #[derive(Debug)]
 pub(super) struct Session {
     /// The client's id.
-    pub(super) id: String,
+    pub(super) id: Box<str>,
     /// The hash of the id, used in subjects.
-    pub(super) hash: String,
+    pub(super) hash: Box<str>,
     state: Mutex<State>,
 }
 
@@ -119,7 +119,7 @@ pub(super) fn read_record(seq: u64, record: &[u8]) -> Result<Record, Unusable> {
 impl Session {
     pub(super) fn new(id: &str) -> Self {
         let state = Mutex::new(Rank::Session, State::default());
-        Self { id: id.to_owned(), hash: short_hash(id), state }
+        Self { id: id.into(), hash: short_hash(id).into(), state }
     }
 
     /// The session in a record with this sequence.
@@ -181,7 +181,8 @@ impl Session {
         };
         let subject = sessions.subject(&self.hash);
         let stored = api.put(about, &subject, headers.as_bytes(), &record).await;
-        self.lock().record = stored.map_err(|cause| Unsaved { id: self.id.clone(), seq, cause })?;
+        self.lock().record =
+            stored.map_err(|cause| Unsaved { id: self.id.to_string(), seq, cause })?;
         Ok(())
     }
 

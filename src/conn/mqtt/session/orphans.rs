@@ -150,7 +150,7 @@ impl Sessions {
             return;
         }
         if let Some(watched) = self.watch.servers.lock().get_mut(origin) {
-            watched.taken.push((session.hash.clone(), seq));
+            watched.taken.push((session.hash.to_string(), seq));
         }
         self.add(session);
         drop(reserved);

@@ -159,11 +159,8 @@ impl Record {
         }
         state.releases = self.pubrel.map(|like| Box::new(consumers::of_releases(hash, &like)));
         if !sent.is_empty() {
-            let names: HashSet<Arc<str>> = state
-                .consumers
-                .values()
-                .map(|config| config.durable_name.as_str().into())
-                .collect();
+            let names: HashSet<Arc<str>> =
+                state.consumers.values().map(|config| config.durable_name.clone()).collect();
             for Sent { consumer, seq, id, qos } in sent {
                 if let Some(name) = names.get(consumer.as_str()) {
                     state.outbox.restore((name.clone(), seq), id, qos.clamp(1, 2));

@@ -63,7 +63,7 @@ pub(crate) struct Sessions {
 #[derive(Debug, Default)]
 struct Table {
     /// By the hash of the client id, which is all that other servers announce.
-    by_hash: HashMap<String, Arc<Session>>,
+    by_hash: HashMap<Box<str>, Arc<Session>>,
     /// Client ids whose session is being changed.
     busy: HashSet<String>,
     /// The time of each client id's latest takeover.
@@ -247,7 +247,7 @@ impl Sessions {
     pub(crate) async fn find(&self, id: &str) -> Result<Option<Arc<Session>>, Unusable> {
         let hash = short_hash(id);
         if let Some(known) = self.by_hash(&hash) {
-            return if known.id == id { Ok(Some(known)) } else { Err(Unusable::Collision) };
+            return if *known.id == *id { Ok(Some(known)) } else { Err(Unusable::Collision) };
         }
         let subject = self.subject(&hash);
         let last = Get { last_by_subj: &subject, ..Get::default() };
