@@ -3,7 +3,7 @@
 use crate::context::{SECOND, Sim, TICK};
 use crate::node::{CLIENT_PORT, Node};
 use nats_server::base::net::Stream;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -200,6 +200,25 @@ impl Client {
             }
         }
         Err(Refusal::Unknown("no answer".to_owned()))
+    }
+
+    /// Pulls a batch from `<stream>.<consumer>`. Each pull has an inbox of its own, so its messages were
+    /// sent after it began.
+    pub async fn fetch(&mut self, consumer: &str) -> Vec<Message> {
+        let Some((inbox, sid)) = self.subscribe().await else { return Vec::new() };
+        let batch = *self.sim.pick(&[2, 10, 50]);
+        let request = json!({"batch": batch, "expires": 500_000_000}).to_string();
+        let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{consumer}");
+        self.publish(&subject, &inbox, "", request.as_bytes()).await;
+        let (mut messages, deadline) = (Vec::new(), self.sim.now() + SECOND);
+        while messages.len() < batch
+            && let Some(message) = self.next(sid, deadline).await
+            && !message.is_status()
+        {
+            messages.push(message);
+        }
+        self.unsubscribe(sid).await;
+        messages
     }
 
     /// A request that JetStream answers in JSON.

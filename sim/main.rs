@@ -5,6 +5,7 @@ mod backup;
 mod client;
 mod context;
 mod drills;
+mod extensions;
 mod family;
 mod faults;
 mod ledger;

@@ -8,6 +8,13 @@ use std::time::Duration;
 /// One of this many seeds has MQTT devices.
 const MQTT_ONE_IN: u64 = 6;
 
+/// An extension of JetStream that a consumer uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Extension {
+    DeadLetters,
+    OrderPerKey,
+}
+
 /// Something that goes wrong for a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
@@ -74,6 +81,8 @@ pub struct Plan {
     pub has_leaf: bool,
     /// MQTT devices use the cluster, too.
     pub has_mqtt: bool,
+    /// So does a consumer with this extension.
+    pub extension: Option<Extension>,
     /// `None` syncs before each acknowledgement.
     pub sync_interval: Option<Duration>,
     pub sync_time: Duration,
@@ -142,6 +151,11 @@ impl Plan {
             servers,
             has_leaf: rng.below(6) == 0,
             has_mqtt: seed.is_multiple_of(MQTT_ONE_IN),
+            extension: match seed % 12 {
+                1 => Some(Extension::DeadLetters),
+                7 => Some(Extension::OrderPerKey),
+                _ => None,
+            },
             sync_interval: pick(rng, &[None, Some(2), Some(120)]).map(Duration::from_secs),
             sync_time: millis(rng, &[0, 1, 5, 25]),
             meta_compact: pick(rng, &[2, 8, 1024]),
@@ -173,14 +187,15 @@ impl Plan {
         let drills = [HandOver, HandOver, Replace, Blackout, Blackout, Rollback, UnknownEntry];
         let drill = pick(rng, &drills);
         plan.drill = (rng.below(2) == 0 && plan.allows(drill)).then_some(drill);
-        if plan.has_mqtt {
-            plan.make_room_for_mqtt();
+        if plan.has_mqtt || plan.extension.is_some() {
+            plan.spare_only_copies();
         }
         plan
     }
 
-    /// MQTT's streams cannot be given up like a family, so no fault may take their only copy.
-    fn make_room_for_mqtt(&mut self) {
+    /// The streams of MQTT and of extensions cannot be given up like a family, so no fault may take
+    /// their only copy.
+    fn spare_only_copies(&mut self) {
         self.names = 1;
         self.drill.take_if(|drill| *drill == Drill::Blackout);
         for fault in self.faults.iter_mut().filter(|_| self.servers == 1) {

@@ -1,6 +1,7 @@
 //! One run: faults and workloads, then the promises of a majority, then those of a whole cluster.
 
 use crate::context::{Checked, Failure, PATIENCE, Phase, SECOND, Sim, TICK};
+use crate::extensions::Crew;
 use crate::mqtt::Fleet;
 use crate::plan::Plan;
 use crate::workloads::User;
@@ -31,6 +32,7 @@ async fn script(sim: &Rc<Sim>) -> Checked {
         sim.spawn(async move |sim| operator::operate(sim, format!("S{n}")).await);
     }
     let fleet = sim.plan.has_mqtt.then(|| Fleet::start(sim));
+    let crew = sim.plan.extension.map(|extension| Crew::start(sim, extension));
     sim.spawn(faults::inject);
     sim.spawn(faults::watch_recovery);
     sim.sleep(sim.plan.length).await;
@@ -46,6 +48,9 @@ async fn script(sim: &Rc<Sim>) -> Checked {
     verify::verify(sim).await?;
     if let Some(fleet) = fleet {
         fleet.verify().await?;
+    }
+    if let Some(crew) = crew {
+        crew.verify().await?;
     }
     check_votes(sim)?;
     sim.enter(Phase::Over);

@@ -176,7 +176,8 @@ impl User {
                 due = sim.now() + sim.up_to(2 * sim.plan.change_pause);
             }
             let epoch = family.ledger.borrow().epoch;
-            let (messages, mut ids) = (self.fetch(stream).await, Vec::new());
+            let (messages, mut ids) =
+                (self.client.fetch(&format!("{}.{CONSUMER}", stream.name)).await, Vec::new());
             for message in messages.iter().filter(|_| family.counts(epoch)) {
                 ids.push(self.take(stream, message)?);
             }
@@ -186,24 +187,6 @@ impl User {
             self.pause().await;
         }
         Ok(())
-    }
-
-    /// Pulls a batch. Each pull has an inbox of its own, so its messages were sent after it began.
-    async fn fetch(&mut self, stream: &Stream) -> Vec<Message> {
-        let Some((inbox, sid)) = self.client.subscribe().await else { return Vec::new() };
-        let batch = *self.sim.pick(&[2, 10, 50]);
-        let request = json!({"batch": batch, "expires": 500_000_000}).to_string();
-        let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{}.{CONSUMER}", stream.name);
-        self.client.publish(&subject, &inbox, "", request.as_bytes()).await;
-        let (mut messages, deadline) = (Vec::new(), self.sim.now() + SECOND);
-        while messages.len() < batch
-            && let Some(message) = self.client.next(sid, deadline).await
-            && !message.is_status()
-        {
-            messages.push(message);
-        }
-        self.client.unsubscribe(sid).await;
-        messages
     }
 
     /// Checks and records a delivery, and returns the id of its message.

@@ -54,6 +54,11 @@ fn jetstream() {
 }
 
 #[test]
+fn extensions() {
+    run(&read("docs/extensions.md"), None);
+}
+
+#[test]
 fn durability() {
     run(&read("docs/durability.md"), None);
 }

@@ -231,6 +231,8 @@ pub const MAX_CONFIG_NAMES: usize = 256;
 pub const MAX_SOURCING_CONSUMERS: usize = 1024;
 /// Most pull requests that wait at one consumer, whatever its `max_waiting`.
 pub const MAX_WAITING_PULLS: usize = 64 * 1024;
+/// Filters of a consumer's limits per key. Each message is compared with them in turn.
+pub const MAX_KEY_FILTERS: usize = 64;
 /// Shortest interval between the heartbeats of a pull request.
 pub const MIN_PULL_HEARTBEAT: Duration = Duration::from_millis(10);
 /// Longest description of an error of the API, bytes. It has room for several subjects.

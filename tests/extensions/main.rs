@@ -11,6 +11,9 @@ mod kit;
 mod oracle;
 
 mod keys;
+mod letters;
+mod order;
+mod scene;
 
 use kit::{ACCOUNTS, JETSTREAM, Server};
 use std::io::{Read, Write};

@@ -221,6 +221,7 @@ errors! {
     STREAM_RECONFIGURE_IN_PROGRESS 400 10226 "stream reconfiguration already in progress",
     MESSAGE_SOURCE_HDR_NOT_ALLOWED 400 10227 "message stream source header is not allowed",
     SOURCE_CONSUMER_FLOW_CONTROL_STALLED 500 10228 "stream source consumer stalled on flow control",
+    CONSUMER_PER_SUBJECT_REQUIRES_EXPLICIT_ACK 400 10229 "max ack pending per subject requires the ack policy explicit",
 }
 
 detailed_errors! {
@@ -272,4 +273,5 @@ detailed_errors! {
     atomic_publish_too_large_batch(size) 400 10199 "atomic publish batch is too large: {size}",
     consumer_invalid_reset(err) 400 10204 "invalid reset: {err}",
     consumer_stream_identity_mismatch(msg) 400 10225 "consumer's stream identity does not match: {msg}",
+    consumer_per_subject_invalid(err) 400 10230 "invalid max ack pending per subject: {err}",
 }

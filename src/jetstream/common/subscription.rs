@@ -1,9 +1,10 @@
-//! Subscriptions of transfers.
+//! Subscriptions of transfers and dead letters.
 
 use crate::broker::{Account, Endpoint, Subscription};
 use std::sync::Arc;
 
 /// An internal subscription that is removed on drop.
+#[derive(Debug)]
 pub struct ScopedSubscription {
     account: Arc<Account>,
     sub: Arc<Subscription>,

@@ -204,6 +204,10 @@ impl Consumer {
             let Some(token) = Token::parse(&arrival.subject[numbers_at..]) else { continue };
             wake |= self.answered(&mut state, account, arrival, token, now, posts);
         }
+        if state.core.has_letters() {
+            self.answer_terms(&mut state, posts);
+        }
+        wake |= state.core.has_freed_key();
         self.report_done(stream, &mut state, posts);
         if !state.confirm.is_empty() {
             self.save_soon(&mut state);
@@ -250,16 +254,15 @@ impl Consumer {
             (token.seq > 0, false)
         } else if let Some(reason) = payload.strip_prefix(b"+TERM") {
             let reason = String::from_utf8_lossy(reason.trim_ascii());
-            (state.core.term(token, &reason, now, &mut out), false)
+            match state.core.term_with_letter(token, &reason, arrival.reply, now, &mut out) {
+                true => (false, true),
+                false => (state.core.term(token, &reason, now, &mut out), false),
+            }
         } else {
             (token.seq > 0, false)
         };
         if answered && !arrival.reply.is_empty() {
-            if state.volatile {
-                posts.post_unmapped(&answer(account, arrival.reply));
-            } else {
-                state.confirm.push(arrival.reply.into());
-            }
+            confirm(state, account, arrival.reply, posts);
         }
         wake
     }
@@ -275,6 +278,14 @@ impl Consumer {
     /// Whether the ack policy is `explicit` or `all`.
     fn acknowledges(&self) -> bool {
         self.state.lock().core.acknowledges()
+    }
+}
+
+/// Answers an acknowledgement; with a state in files, once that is written.
+pub(super) fn confirm(state: &mut State, account: &Arc<Account>, reply: &[u8], posts: &mut Posts) {
+    match state.volatile {
+        true => posts.post_unmapped(&answer(account, reply)),
+        false => state.confirm.push(reply.into()),
     }
 }
 

@@ -40,6 +40,8 @@ struct What<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     deliveries: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    num_deferred: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     paused: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pause_until: Option<Time>,
@@ -62,6 +64,10 @@ fn kind(event: &Event<'_>) -> (&'static str, &'static str) {
         Event::MaxDeliveries { .. } => {
             ("ADVISORY.CONSUMER.MAX_DELIVERIES", "advisory.v1.max_deliver")
         }
+        Event::DeferredLimit { .. } => (
+            "ADVISORY.CONSUMER.DEFERRED_LIMIT_REACHED",
+            "advisory.v1.consumer_deferred_limit_reached",
+        ),
         Event::Pinned { .. } => ("ADVISORY.CONSUMER.PINNED", "advisory.v1.consumer_group_pinned"),
         Event::Unpinned { .. } => {
             ("ADVISORY.CONSUMER.UNPINNED", "advisory.v1.consumer_group_unpinned")
@@ -107,6 +113,7 @@ pub(super) fn payload(
             what.reason = reason;
         }
         Event::MaxDeliveries { seq, deliveries } => message(None, seq, deliveries),
+        Event::DeferredLimit { deferred } => what.num_deferred = Some(deferred),
         Event::Pinned { group, id } => {
             (in_account, what.group, what.pinned_id) =
                 (Some(&*account.name), Some(group), Some(id));

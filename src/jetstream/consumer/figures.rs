@@ -1,6 +1,7 @@
 //! A consumer's numbers for `/metrics`, which reads thousands of consumers at once. Unlike
 //! [`Consumer::info`], this copies nothing, and locks the stream only to count what has changed.
 
+use super::info::deferred_in;
 use super::outlet::Out;
 use super::{Consumer, ConsumerExtInfo};
 use crate::model::{ConsumerConfig, SequencePair, StreamState};
@@ -72,6 +73,9 @@ impl Consumer {
             replica.read_committed(|committed| {
                 (figures.delivered, figures.ack_floor) = (committed.delivered, committed.ack_floor);
                 figures.unacknowledged = committed.pending.len();
+                if figures.ext.is_some() {
+                    figures.unacknowledged -= deferred_in(committed);
+                }
                 figures.redelivered = committed.redelivered.len();
             });
         }

@@ -1,7 +1,7 @@
 //! Consumer information, for the API and monitoring.
 
 use super::Consumer;
-use super::core::{Core, Source};
+use super::core::{Core, Held, LetterCounts, Source};
 use super::outlet::Out;
 use crate::base::duration::GoDuration;
 use crate::base::json::is_zero;
@@ -10,7 +10,7 @@ use crate::jetstream::group::extensions::log_unusable;
 use crate::jetstream::group::info::ClusterInfo;
 use crate::jetstream::metadata;
 use crate::jetstream::plan::extensions::{ConsumerExtensions, Extensions, Status};
-use crate::model::{ConsumerConfig, SequencePair, Time};
+use crate::model::{ConsumerConfig, ConsumerState, SequencePair, Time};
 use crate::store::stream::StoredMessage;
 use serde::Serialize;
 use std::sync::Arc;
@@ -40,6 +40,9 @@ pub struct ConsumerInfo {
     pub num_waiting: usize,
     /// Messages that are still to be delivered.
     pub num_pending: u64,
+    /// Those of them that wait for their key.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub num_deferred: usize,
     /// Its servers, in a cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterInfo>,
@@ -68,6 +71,27 @@ pub struct ConsumerExtInfo {
     /// Which of them run.
     #[serde(flatten)]
     pub status: Status,
+    /// Its dead letters; only the leader knows them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dead_letter: Option<LetterCounts>,
+    /// Its keys; only the leader knows them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_ack_pending_per_subject: Option<KeyCounts>,
+}
+
+/// The figures of a consumer with limits per key.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct KeyCounts {
+    /// Keys that have unacknowledged or deferred messages.
+    pub keys: usize,
+    /// Messages that wait for their key.
+    pub deferred: usize,
+}
+
+/// How many of the pending messages in a stored state are deferred.
+pub(super) fn deferred_in(state: &ConsumerState) -> usize {
+    let pending = state.pending.values();
+    pending.filter(|pending| Some(pending.timestamp) == Held::Deferred.stored_time()).count()
 }
 
 /// A position, and when it last changed.
@@ -99,7 +123,13 @@ impl Consumer {
     pub(super) fn ext_info(&self, core: &Core) -> Option<Box<ConsumerExtInfo>> {
         let mut status = ConsumerExtensions::status(core.config())?;
         self.replica().and_then(|it| it.group()).inspect(|group| group.qualify(&mut status));
-        Some(Box::new(ConsumerExtInfo { status }))
+        let keys = |keys| KeyCounts { keys, deferred: core.num_deferred() };
+        let led = Some(core).filter(|_| self.leads());
+        Some(Box::new(ConsumerExtInfo {
+            status,
+            dead_letter: led.and_then(Core::letter_counts),
+            max_ack_pending_per_subject: led.and_then(Core::num_keys).map(keys),
+        }))
     }
 
     /// Logs the `ext.` keys that cannot be used.
@@ -172,10 +202,11 @@ impl Consumer {
         let (mut num_ack_pending, mut num_redelivered) = core.outstanding();
         // Only the leader knows what is left to deliver.
         let num_pending = if committed.is_some() { 0 } else { core.left() };
+        let num_deferred = if committed.is_some() { 0 } else { core.num_deferred() };
         if let Some(committed) = committed {
             (delivered, floor) = (committed.delivered, committed.ack_floor);
             (num_ack_pending, num_redelivered) =
-                (committed.pending.len(), committed.redelivered.len());
+                (committed.pending.len() - deferred_in(&committed), committed.redelivered.len());
         }
         let mut config = ConsumerConfig::clone(core.config());
         if self.is_nameless.load(Ordering::Relaxed) {
@@ -196,6 +227,7 @@ impl Consumer {
             num_redelivered: if once { 0 } else { num_redelivered },
             num_waiting: core.num_waiting() + state.requests.len(),
             num_pending,
+            num_deferred,
             cluster,
             push_bound: core.is_active(),
             paused,

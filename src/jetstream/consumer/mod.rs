@@ -9,6 +9,7 @@
 //! | `hold.rs` | no deliveries before a client has its answer |
 //! | `outlet.rs` | sending messages and statuses to clients |
 //! | `arrivals.rs` | pull requests, acknowledgements, answers to flow control |
+//! | `letters.rs` | dead letters as messages, and the answers to them |
 //! | `timers.rs` | timers, and interest in the deliver subject |
 //! | `keep.rs` | its state on disk |
 //! | `info.rs` | the answer to `CONSUMER.INFO` |
@@ -27,6 +28,7 @@ mod figures;
 mod hold;
 mod info;
 mod keep;
+mod letters;
 mod of_stream;
 mod outlet;
 mod replica;
@@ -52,6 +54,7 @@ use crate::store::file::consumer_store::FileConsumerStore;
 use crate::store::stream::StoredMessage;
 use arc_swap::ArcSwapOption;
 use core::{Core, Names, Source};
+use letters::LetterInbox;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Weak};
 use timers::InterestWatch;
@@ -112,6 +115,8 @@ struct State {
     requests: Vec<self::core::Request>,
     /// Watches for interest in the deliver subject.
     listeners: Option<Arc<InterestWatch>>,
+    /// Receives the answers to dead letters.
+    letter_inbox: Option<Arc<LetterInbox>>,
     /// The earliest deadline queued for this consumer.
     timer: Option<Mono>,
     /// When to save the state, if it has changed.
@@ -210,6 +215,7 @@ impl Consumer {
             waits: false,
             requests: Vec::new(),
             listeners: None,
+            letter_inbox: None,
             timer: None,
             save_at: None,
             saving: false,
@@ -446,7 +452,7 @@ impl Consumer {
     fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
-        state.listeners = None;
+        (state.listeners, state.letter_inbox) = (None, None);
     }
 
     /// The monotonic clock, in nanoseconds.

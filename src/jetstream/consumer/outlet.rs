@@ -1,12 +1,13 @@
 //! Posts a consumer's output to the subscribers in its account.
 
-use super::core::{Event, Interest, Outlet};
+use super::core::{Event, Interest, Letter, Outlet};
+use super::letters::LetterInbox;
 use super::{Consumer, State, events};
 use crate::base::Rng;
 use crate::broker::account::Account;
 use crate::broker::sublist::Collect;
 use crate::broker::{Endpoint, Post, Posts, Subscription};
-use crate::store::stream::StoreError;
+use crate::store::stream::{StoreError, StoredMessage};
 use std::sync::Arc;
 
 /// An empty reply.
@@ -32,6 +33,8 @@ pub struct Out<'a> {
     interest: Interest,
     behind: Option<Arc<Endpoint>>,
     rng: Option<Rng>,
+    /// Set for turns, which alone send dead letters.
+    pub(super) letter_inbox: Option<Arc<LetterInbox>>,
 }
 
 /// Finds out whether a subject has subscribers, and whether one of them lags.
@@ -79,6 +82,7 @@ impl<'a> Out<'a> {
             interest: Interest::None,
             behind: None,
             rng: None,
+            letter_inbox: None,
         }
     }
 
@@ -105,6 +109,13 @@ impl Outlet for Out<'_> {
             headers,
             payload,
         });
+    }
+
+    fn letter(&mut self, message: &StoredMessage, letter: &Letter, token: &str) {
+        if let Some(inbox) = &self.letter_inbox {
+            self.messages += 1;
+            inbox.post(self.consumer, (message, letter, token), self.posts);
+        }
     }
 
     fn wants(&mut self, subject: &[u8]) -> Interest {

@@ -89,6 +89,8 @@ impl Consumer {
         let (now, wall_ns) = (self.now(), self.ctx.now_ns());
         let mark = posts.mark();
         let mut out = Out::new(self, &account.account, posts);
+        out.letter_inbox = self.letter_inbox(state);
+        let has_letters = out.letter_inbox.is_some();
         state.core.tick(now, &mut out);
         let rest = {
             let (mut messages, mut message) = (stream.lock(), StoredMessage::default());
@@ -102,6 +104,12 @@ impl Consumer {
                 match stream.is_damaged() {
                     true => state.core.pull(request, 0, now, &mut out),
                     false => state.core.pull_from(request, &mut source, now, &mut out),
+                }
+            }
+            if has_letters {
+                match stream.is_damaged() {
+                    true => state.core.postpone_letters(now),
+                    false => state.core.send_letters(&mut source, now, &mut out),
                 }
             }
             let rest = match stream.is_damaged() {
@@ -137,8 +145,11 @@ impl Consumer {
             state.again = rest == StopReason::Full;
             posts.later(self.steps.delivered.clone());
         }
+        if has_letters {
+            self.answer_terms(state, posts);
+        }
         self.report_done(&stream, state, posts);
-        self.replicate(state, mark, false, posts);
+        self.replicate(state, mark, has_letters, posts);
         self.after_change(state);
     }
 

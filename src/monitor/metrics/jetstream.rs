@@ -145,4 +145,22 @@ fn consumers(streams: &Rows<&StreamFigures>, now_ns: i64, text: &mut Text) {
     t.gauge("nats_consumer_extensions_active", EXTENSIONS_ACTIVE, |c| {
         c.ext.as_ref().map(|ext| ext.status.is_whole())
     });
+    let help = "Dead letters that no stream has confirmed yet.";
+    t.gauge("nats_consumer_dead_letters_pending", help, |c| {
+        Some(c.ext.as_ref()?.dead_letter.as_ref()?.pending)
+    });
+    let help = "Dead letters that a stream has confirmed.";
+    t.counter("nats_consumer_dead_letters_stored_total", help, |c| {
+        Some(c.ext.as_ref()?.dead_letter.as_ref()?.stored)
+    });
+    let help = "Messages that their stream removed before their dead letter was stored.";
+    t.counter("nats_consumer_dead_letters_missed_total", help, |c| {
+        Some(c.ext.as_ref()?.dead_letter.as_ref()?.missed)
+    });
+    t.gauge("nats_consumer_keys", "Keys with unacknowledged or deferred messages.", |c| {
+        Some(c.ext.as_ref()?.max_ack_pending_per_subject?.keys)
+    });
+    t.gauge("nats_consumer_deferred_messages", "Messages that wait for their key.", |c| {
+        Some(c.ext.as_ref()?.max_ack_pending_per_subject?.deferred)
+    });
 }

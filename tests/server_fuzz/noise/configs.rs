@@ -42,6 +42,7 @@ impl Noise {
                 let to = format!("x.{{{{{function}}}}}");
                 (json!({"subject_transform": transform(&to)}), "/subject_transform")
             }
+            6 if n >= 2 => (json!({"subjects": [format!("s{n}.>"), "$DLQ.>"]}), "/subjects"),
             6 => (json!({}), "/subjects"),
             _ => (self.stream_limits(), ""),
         };
@@ -124,6 +125,23 @@ impl Noise {
             "direct": true, "sourcing": true, "metadata": {"key": TAINT}, "pause_until": self.time(),
         });
         merge(&mut config, self.some_of(12, rest));
+        if self.one_in(3) {
+            config["metadata"] = self.consumer_extensions(n);
+        }
         config
+    }
+
+    fn consumer_extensions(&mut self, n: usize) -> Value {
+        let by_token = json!([{
+            "filter_subject": format!("s{n}.*.>"), "wildcards": [self.pick(&[1, 1, 1, 0, 2])],
+            "max_ack_pending": self.pick(&[1, 1, 2, 0, u64::MAX]),
+        }]);
+        let limits =
+            if self.one_in(2) { by_token.to_string() } else { self.word("1 1 2 -1 [").to_owned() };
+        let all = json!({
+            "ext.dead_letter": self.word("max_deliver,term max_deliver,term term max_deliver ,"),
+            "ext.max_ack_pending_per_subject": limits,
+        });
+        self.some_of(2, all)
     }
 }

@@ -1,6 +1,6 @@
 //! Acknowledgements: `+ACK`, `-NAK`, `+WPI` and `+TERM`.
 
-use super::{Core, Entry, Event, Outlet, Update};
+use super::{Core, Entry, Event, Held, Outlet, Update};
 use crate::base::duration::GoDuration;
 use crate::base::json;
 use crate::model::AckPolicy;
@@ -67,6 +67,9 @@ impl Core {
         match self.config.ack_policy {
             AckPolicy::None => return false,
             AckPolicy::Explicit => {
+                if let Some(letters) = &mut self.letters {
+                    letters.close(seq);
+                }
                 let was_redelivered = self.redelivered.remove(&seq).is_some();
                 self.record_update(Update::Acked { consumer_seq, seq });
                 if let Some(entry) = self.take_pending(seq) {
@@ -122,7 +125,7 @@ impl Core {
         let Token { seq, consumer_seq, deliveries } = token;
         let known = consumer_seq > self.floor.consumer_seq
             && consumer_seq <= self.delivered.consumer_seq.saturating_add(1)
-            && self.pending.get(seq).is_some();
+            && self.pending.held(seq) == Some(Held::No);
         if !known {
             return;
         }
@@ -149,7 +152,7 @@ impl Core {
     /// Restarts the ack wait, because the client is still working on the message.
     pub fn progress(&mut self, token: Token, now: i64) {
         self.last_used = now;
-        if let Some(entry) = self.pending.get_mut(token.seq) {
+        if let Some(entry) = self.pending.get_mut(token.seq).filter(|it| it.held == Held::No) {
             entry.time = now;
             let (consumer_seq, seq) = (entry.consumer_seq, token.seq);
             self.changed = true;
@@ -169,6 +172,12 @@ impl Core {
     pub(super) fn take_pending(&mut self, seq: u64) -> Option<Entry> {
         let lowest = self.pending.first()?.seq;
         let entry = self.pending.remove(seq)?;
+        if let Some(letters) = &mut self.letters {
+            letters.miss(seq);
+        }
+        if self.keys.is_some() {
+            self.free_key(&entry);
+        }
         match self.pending.first() {
             None => self.floor = self.delivered,
             Some(first) if seq == lowest => {

@@ -56,7 +56,7 @@ impl Core {
                         let met = |least: u64, is: u64| least > 0 && least <= is;
                         (group.min_pending > 0 || group.min_ack_pending > 0)
                             && !met(group.min_pending, left)
-                            && !met(group.min_ack_pending, self.pending.len() as u64)
+                            && !met(group.min_ack_pending, self.pending.delivered() as u64)
                     });
             // Every message passes over those that stand by, so look up only the first of them.
             let interest = match stands_by && passed >= LOOKED_UP {

@@ -1,6 +1,6 @@
 //! Keeps `num_pending` exact without recounting the stream.
 
-use super::{Core, Event, Outlet, Source};
+use super::{Core, Event, Held, Outlet, Source};
 use crate::jetstream::stream::removals::gone;
 use crate::model::{AckPolicy, StreamState};
 use crate::store::stream::{Filter, StoreError};
@@ -179,6 +179,10 @@ impl Core {
         self.changed = true;
         if let Some(entry) = self.take_pending(seq) {
             self.replicate_removal(entry.consumer_seq, seq);
+            // No client has a deferred message, and one with a letter has had its advisory.
+            if !matches!(entry.held, Held::No | Held::Behind) {
+                return;
+            }
             out.event(Event::Terminated {
                 seq,
                 consumer_seq: entry.consumer_seq,

@@ -1,7 +1,7 @@
 //! A consumer's start position, its saved state, and its inactivity threshold.
 
 use super::push::Push;
-use super::{Core, Filters, Names, Outlet, Source, StopReason, Update};
+use super::{Core, Filters, Held, Names, Outlet, Source, StopReason, Update};
 use crate::model::{
     AckPolicy, ConsumerConfig, ConsumerState, DeliverPolicy, Pending, ReplayPolicy, SequencePair,
 };
@@ -23,7 +23,7 @@ impl Core {
     pub fn new(config: Arc<ConsumerConfig>, names: Names, now: i64) -> Self {
         let push = (!config.deliver_subject.is_empty())
             .then(|| Box::new(Push::new(config.idle_heartbeat.0, config.flow_control)));
-        Self {
+        let mut core = Self {
             names,
             filters: Filters::new(&config),
             next: 1,
@@ -40,6 +40,8 @@ impl Core {
             pin: None,
             push,
             pace: None,
+            letters: None,
+            keys: None,
             threshold: 0,
             last_used: now,
             last_delivery: None,
@@ -50,7 +52,9 @@ impl Core {
             done: Vec::new(),
             updates: None,
             config,
-        }
+        };
+        core.configure_extensions();
+        core
     }
 
     /// Sets whether finished messages are reported to the stream, for its retention.
@@ -146,10 +150,17 @@ impl Core {
         self.redelivered.clear();
         self.again.clear();
         self.first.clear();
+        self.forget_extensions(0);
         (self.last_delivery, self.last_ack) = (None, None);
         self.set_start(seq);
         self.record_update(Update::Reset(seq));
         Ok(seq)
+    }
+
+    /// Forgets what the extensions know of the messages from `seq` on, which are no longer pending.
+    fn forget_extensions(&mut self, seq: u64) {
+        self.letters.iter_mut().for_each(|letters| letters.forget_from(seq));
+        self.forget_keys();
     }
 
     /// Replicates the consumer's position.
@@ -161,11 +172,12 @@ impl Core {
     pub fn state(&self, now: i64, wall_ns: i64) -> ConsumerState {
         let pending = self.pending.iter().map(|entry| {
             // Backdate messages queued for redelivery, so that they are due after a restart too.
-            let time = match entry.queued {
+            let time = match entry.queued || entry.held == Held::Behind {
                 true => entry.time.min(now.saturating_sub(self.ack_wait(entry.seq))),
                 false => entry.time,
             };
             let timestamp = time.saturating_sub(now).saturating_add(wall_ns);
+            let timestamp = entry.held.stored_time().unwrap_or(timestamp);
             (entry.seq, Pending { sequence: entry.consumer_seq, timestamp })
         });
         ConsumerState {
@@ -187,7 +199,9 @@ impl Core {
             // The time is in the future after a NAK whose delay exceeds the ack wait.
             let entry = super::Entry::new(*seq, pending.sequence, time);
             self.pending.push(entry);
+            self.restore_held(*seq, pending.timestamp);
         }
+        self.forget_keys();
         if self.delivered.stream_seq > last_seq {
             self.rewind(last_seq);
         }
@@ -196,6 +210,18 @@ impl Core {
         self.lag.forget();
         if self.config.replay_policy == ReplayPolicy::Original {
             self.replay(last_seq);
+        }
+    }
+
+    /// Holds a pending message again if its stored time says so.
+    fn restore_held(&mut self, seq: u64, time: i64) {
+        if Some(time) == Held::Exhausted.stored_time() && self.is_exhausted(seq) {
+            self.exhaust_with_letter(seq);
+        } else if Some(time) == Held::Deferred.stored_time()
+            && self.config.ack_policy == AckPolicy::Explicit
+            && !self.redelivered.contains_key(&seq)
+        {
+            self.pending.hold(seq, Held::Deferred);
         }
     }
 
@@ -208,6 +234,7 @@ impl Core {
         }
         self.redelivered.retain(|seq, _| *seq <= last_seq);
         self.again.retain(|seq| *seq <= last_seq);
+        self.forget_extensions(last_seq + 1);
         (self.delivered.stream_seq, self.next) = (last_seq, last_seq + 1);
         self.lag.forget();
         self.floor.stream_seq = self.floor.stream_seq.min(last_seq);
@@ -271,6 +298,6 @@ impl Core {
 
     /// How many messages wait for an acknowledgement, and how many were delivered again.
     pub fn outstanding(&self) -> (usize, usize) {
-        (self.pending.len(), self.redelivered.len())
+        (self.pending.delivered(), self.redelivered.len())
     }
 }

@@ -12,13 +12,17 @@
 //! | `push.rs` | heartbeats and flow control of push consumers |
 //! | `pace.rs` | replay at the original speed, and rate limits |
 //! | `lag.rs` | how many messages are still to be delivered |
+//! | `letters.rs` | dead letters |
+//! | `keys.rs` | order per key |
 //! | `life.rs` | the first sequence, the stored state, removal when unused |
 //!
 //! Times are nanoseconds of a monotonic clock; only differences matter.
 
 mod acks;
 mod groups;
+mod keys;
 mod lag;
+mod letters;
 mod life;
 #[cfg(test)]
 mod model_tests;
@@ -31,17 +35,22 @@ mod requests;
 mod status;
 
 pub use acks::{Token, nak_delay};
+pub use letters::{LETTER_PREFIX, Letter, LetterCounts, Reason};
 pub use life::Inactivity;
+pub use pending::Held;
 pub use requests::Request;
 
 use crate::base::lazy_box::LazyBox;
 use crate::ds::generic_sublist::SimpleSublist;
+use crate::jetstream::plan::extensions::{ConsumerExtensions, Extensions};
 use crate::jetstream::stream::removals::Removals;
 use crate::model::{AckPolicy, ConsumerConfig, SequencePair, Time};
 use crate::store::stream::{Filter, StoreError, StoredMessage, StreamStore};
 use crate::wire::{headers, subject};
 use groups::Pin;
+use keys::Keys;
 use lag::Lag;
+use letters::Letters;
 use pace::Pace;
 use pending::{Entry, Pending};
 use push::Push;
@@ -49,7 +58,7 @@ use requests::Requests;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// A turn ends after it has passed over this many requests that stand by.
+/// A turn ends after it has passed over this many requests that stand by, or deferred messages.
 const PASSED_MAX: usize = 10_000;
 
 /// Whether a subject has subscribers that can take a message now.
@@ -68,6 +77,8 @@ pub enum Interest {
 pub enum Update {
     /// A message was delivered; with its delivery count.
     Delivered { consumer_seq: u64, seq: u64, deliveries: u64, time: i64 },
+    /// A message is pending without an ack wait. `stored_time` is that of [`Held::stored_time`].
+    Held { consumer_seq: u64, seq: u64, stored_time: i64 },
     /// A message is acked or dropped; with `ack_policy: all`, so are all before it.
     Acked { consumer_seq: u64, seq: u64 },
     /// The consumer begins at this sequence.
@@ -84,6 +95,8 @@ pub trait Outlet {
     fn send(&mut self, to: &[u8], reply: &[u8], headers: &[u8], payload: &[u8]) {
         self.message(to, b"", reply, headers, payload);
     }
+    /// Publishes the dead letter of a message. Its reply subject ends with `token`.
+    fn letter(&mut self, message: &StoredMessage, letter: &Letter, token: &str);
     /// Whether this subject has subscribers.
     fn wants(&mut self, subject: &[u8]) -> Interest;
     /// Whether so much was sent that the rest should wait for the next turn.
@@ -109,6 +122,8 @@ pub enum Event<'a> {
     Terminated { seq: u64, consumer_seq: u64, deliveries: u64, reason: &'a str },
     /// A message reached `max_deliver`.
     MaxDeliveries { seq: u64, deliveries: u64 },
+    /// So many messages are deferred that the consumer reads no more.
+    DeferredLimit { deferred: usize },
     /// A client was pinned.
     Pinned { group: &'a str, id: &'a str },
     /// A client was unpinned.
@@ -240,6 +255,8 @@ pub struct Core {
     pin: Option<Box<Pin>>,
     push: Option<Box<Push>>,
     pace: Option<Box<Pace>>,
+    letters: Option<Box<Letters>>,
+    keys: Option<Box<Keys>>,
     /// The inactivity threshold in nanoseconds; 0 means none.
     threshold: i64,
     last_used: i64,
@@ -271,8 +288,15 @@ impl Core {
             self.requeue_all();
         }
         self.config = config;
+        self.configure_extensions();
         self.check_at = (!self.pending.is_empty()).then_some(now);
         self.last_used = now;
+    }
+
+    fn configure_extensions(&mut self) {
+        let ConsumerExtensions { dead_letter, key_limits } = ConsumerExtensions::of(&self.config);
+        self.configure_letters(dead_letter);
+        self.configure_keys(key_limits);
     }
 
     /// Its configuration.
@@ -306,10 +330,21 @@ impl Core {
         }
     }
 
+    /// Records that a pending message is deferred or exhausted.
+    fn record_held(&mut self, seq: u64) {
+        self.changed = true;
+        if let Some(&Entry { consumer_seq, held, .. }) = self.pending.get(seq)
+            && let Some(stored_time) = held.stored_time()
+        {
+            self.record_update(Update::Held { consumer_seq, seq, stored_time });
+        }
+    }
+
     /// Whether a delivery must be committed before its message is sent. Otherwise a new leader
-    /// could not tell which acks to expect.
+    /// could not tell which acks to expect, nor which keys are out.
     pub fn waits_for_commit(&self) -> bool {
-        self.config.ack_policy != AckPolicy::None && !self.config.flow_control
+        self.config.ack_policy != AckPolicy::None
+            && (!self.config.flow_control || self.keys.is_some())
     }
 
     /// Whether the state to save has changed since the last call.
@@ -344,6 +379,7 @@ impl Core {
         let mut reply = Vec::new();
         self.passed = 0;
         let rest = match self.sync(source, out) {
+            Ok(()) if self.keys.is_some() && !self.count_keys(source, out) => StopReason::CaughtUp,
             Ok(()) if self.paused(wall_ns) => StopReason::Idle,
             Ok(()) => loop {
                 if out.is_full() || self.passed >= PASSED_MAX {
@@ -395,12 +431,19 @@ impl Core {
         }
         let most = usize::try_from(self.config.max_ack_pending).unwrap_or(usize::MAX);
         let acks = self.config.ack_policy != AckPolicy::None;
-        if acks && most > 0 && self.pending.len() >= most {
+        if acks && most > 0 && self.pending.delivered() >= most {
             return Some(StopReason::AckPending);
+        }
+        if self.pending.deferred() > 0 {
+            match self.next_deferred(source, out) {
+                Ok(true) => return self.send(source, reply, 1, now, out),
+                Ok(false) => {}
+                Err(rest) => return Some(rest),
+            }
         }
         while let Some(seq) = self.first.front().copied() {
             match source.store.load(seq, source.message) {
-                Ok(()) => return self.send(source, reply, 1, now, out),
+                Ok(()) => return self.send_new(source, reply, now, out),
                 Err(StoreError::NotFound | StoreError::Eof) => {}
                 Err(error) if out.repairs(&error) => return Some(StopReason::CaughtUp),
                 Err(error) => out.event(Event::Unreadable { error: &error }),
@@ -408,7 +451,7 @@ impl Core {
             self.first.pop_front();
         }
         match source.store.load_next(self.filters.get(), self.next, source.message) {
-            Ok(()) => self.send(source, reply, 1, now, out),
+            Ok(()) => self.send_new(source, reply, now, out),
             Err(StoreError::Eof | StoreError::NotFound) => {
                 // No message up to the stream's end matches.
                 let last_seq = source.store.last_seq();
@@ -436,6 +479,20 @@ impl Core {
                 out.event(Event::Unreadable { error: &error });
                 Some(StopReason::Idle)
             }
+        }
+    }
+
+    /// Sends the message that was read for the first time, unless its key is full.
+    fn send_new(
+        &mut self,
+        source: &mut Source<'_>,
+        reply: &mut Vec<u8>,
+        now: i64,
+        out: &mut dyn Outlet,
+    ) -> Option<StopReason> {
+        match self.keys {
+            None => self.send(source, reply, 1, now, out),
+            Some(_) => self.send_or_defer(source, reply, now, out),
         }
     }
 
@@ -477,7 +534,8 @@ impl Core {
             }
             out.message(to, message.subject(), reply, headers, payload);
         } else {
-            let fills = match self.choose(size, left + 1, now, out) {
+            let undeferred = left.saturating_sub(self.pending.deferred() as u64);
+            let fills = match self.choose(size, undeferred + 1, now, out) {
                 Ok(fills) => fills,
                 Err(rest) => return Some(rest),
             };
@@ -520,13 +578,10 @@ impl Core {
             self.watch_acks(seq, now);
             return;
         }
-        if self.first.front() == Some(&seq) {
-            self.first.pop_front();
-        } else {
-            self.next = seq + 1;
-            self.lag.left = self.lag.left.saturating_sub(1);
+        if self.pending.deferred() > 0 && self.sent_deferred(seq, now) {
+            return;
         }
-        self.delivered.stream_seq = self.delivered.stream_seq.max(seq);
+        self.advance(seq);
         if self.config.ack_policy == AckPolicy::None {
             self.floor = self.delivered;
             self.is_done(seq);
@@ -536,9 +591,20 @@ impl Core {
         }
     }
 
+    /// Moves past a new message.
+    fn advance(&mut self, seq: u64) {
+        if self.first.front() == Some(&seq) {
+            self.first.pop_front();
+        } else {
+            self.next = seq + 1;
+            self.lag.left = self.lag.left.saturating_sub(1);
+        }
+        self.delivered.stream_seq = self.delivered.stream_seq.max(seq);
+    }
+
     /// Messages that are still to be delivered for the first time.
     pub fn left(&self) -> u64 {
-        self.first.len() as u64 + self.lag.left
+        (self.first.len() + self.pending.deferred()) as u64 + self.lag.left
     }
 
     fn is_done(&mut self, seq: u64) {
@@ -597,6 +663,7 @@ impl Core {
             self.pin.as_ref().map(|pin| pin.ends),
             self.push.as_ref().and_then(|push| push.next_heartbeat()),
             self.pace.as_ref().and_then(|pace| pace.waits_until()),
+            self.letters.as_ref().and_then(|letters| letters.next_due()),
             self.next_life_check(),
             resumes,
         ]

@@ -40,6 +40,10 @@ impl Outlet for Clients {
         }
     }
 
+    fn letter(&mut self, _: &StoredMessage, letter: &Letter, _: &str) {
+        panic!("{letter:?} of a consumer without dead letters");
+    }
+
     fn wants(&mut self, subject: &[u8]) -> Interest {
         if number(subject) >= self.first { Interest::Ready } else { Interest::None }
     }

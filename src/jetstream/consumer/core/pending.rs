@@ -5,7 +5,37 @@ use std::collections::VecDeque;
 /// How many acknowledged entries may stay between pending ones before the list is compacted.
 const SPARE: usize = 64;
 
-/// A message that was delivered.
+/// [`Entry::key`] of a message without a limit per key.
+pub const NO_KEY: u32 = u32::MAX;
+
+/// Why no ack wait runs for a pending message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Held {
+    /// One does.
+    No,
+    /// It waits for its key, and was never delivered.
+    Deferred,
+    /// Its redelivery waits for its key.
+    Behind,
+    /// It has used up its deliveries, and waits for its dead letter.
+    Exhausted,
+    /// It was terminated, and waits for its dead letter.
+    Terminated,
+}
+
+impl Held {
+    /// The time that stands for this state in files and logs. Upstream's servers take it for an ack
+    /// wait that ended long ago. Files keep whole seconds.
+    pub const fn stored_time(self) -> Option<i64> {
+        match self {
+            Self::Deferred => Some(0),
+            Self::Exhausted => Some(1_000_000_000),
+            Self::No | Self::Behind | Self::Terminated => None,
+        }
+    }
+}
+
+/// A message that was delivered or deferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// Its sequence in the stream.
@@ -16,13 +46,22 @@ pub struct Entry {
     pub time: i64,
     /// The message is queued for redelivery.
     pub queued: bool,
+    /// Changed by [`Pending::hold`] only.
+    pub held: Held,
+    /// Its key's index, with limits per key.
+    pub key: u32,
     done: bool,
 }
 
 impl Entry {
     /// A message that was delivered now.
     pub fn new(seq: u64, consumer_seq: u64, time: i64) -> Self {
-        Self { seq, consumer_seq, time, queued: false, done: false }
+        Self { seq, consumer_seq, time, queued: false, held: Held::No, key: NO_KEY, done: false }
+    }
+
+    /// Whether its ack wait runs.
+    pub fn awaits_ack(&self) -> bool {
+        !self.queued && self.held == Held::No
     }
 }
 
@@ -32,12 +71,23 @@ impl Entry {
 pub struct Pending {
     entries: VecDeque<Entry>,
     len: usize,
+    deferred: usize,
 }
 
 impl Pending {
     /// The number of pending messages.
     pub fn len(&self) -> usize {
         self.len
+    }
+
+    /// How many of them are deferred.
+    pub fn deferred(&self) -> usize {
+        self.deferred
+    }
+
+    /// How many of them were delivered.
+    pub fn delivered(&self) -> usize {
+        self.len - self.deferred
     }
 
     /// Whether no message is pending.
@@ -72,12 +122,27 @@ impl Pending {
         self.find(seq).map(|at| &mut self.entries[at])
     }
 
+    /// Why a message is held, if it is pending.
+    pub fn held(&self, seq: u64) -> Option<Held> {
+        self.get(seq).map(|entry| entry.held)
+    }
+
+    /// Holds a message or lets it go. It leaves the queue of redeliveries either way.
+    pub fn hold(&mut self, seq: u64, held: Held) {
+        let Some(entry) = self.get_mut(seq) else { return };
+        entry.queued = false;
+        let before = std::mem::replace(&mut entry.held, held);
+        self.deferred += usize::from(held == Held::Deferred);
+        self.deferred -= usize::from(before == Held::Deferred);
+    }
+
     /// Takes a message out.
     pub fn remove(&mut self, seq: u64) -> Option<Entry> {
         let at = self.find(seq)?;
         let entry = self.entries[at];
         self.entries[at].done = true;
         self.len -= 1;
+        self.deferred -= usize::from(entry.held == Held::Deferred);
         while self.entries.front().is_some_and(|first| first.done) {
             self.entries.pop_front();
         }
@@ -93,6 +158,16 @@ impl Pending {
     /// The first message.
     pub fn first(&self) -> Option<&Entry> {
         self.entries.front()
+    }
+
+    /// The last message.
+    pub fn last(&self) -> Option<&Entry> {
+        self.entries.iter().rfind(|entry| !entry.done)
+    }
+
+    /// Mutable version of [`Pending::iter`].
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
+        self.entries.iter_mut().filter(|entry| !entry.done)
     }
 
     /// All messages in order.

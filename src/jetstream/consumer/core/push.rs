@@ -76,7 +76,7 @@ impl Core {
         let window = self.push.as_ref().and_then(|push| push.window.as_ref());
         let asked = window.and_then(|window| window.asked.as_ref());
         Idle {
-            consumer_seq: self.delivered.consumer_seq,
+            consumer_seq: self.last_sent(),
             stream_seq: self.next.saturating_sub(1),
             stalled: asked.map(|asked| asked.reply.clone()).unwrap_or_default(),
         }

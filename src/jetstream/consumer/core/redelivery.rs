@@ -41,7 +41,7 @@ impl Core {
             return;
         }
         let (mut late, mut next) = (Vec::new(), None::<i64>);
-        for entry in self.pending.iter().filter(|entry| !entry.queued) {
+        for entry in self.pending.iter().filter(|entry| entry.awaits_ack()) {
             let wait = self.ack_wait(entry.seq);
             let at = entry.time.saturating_add(wait);
             if wait <= 0 {
@@ -63,7 +63,7 @@ impl Core {
 
     /// Queues a message for redelivery.
     pub(super) fn queue(&mut self, seq: u64) {
-        if let Some(entry) = self.pending.get_mut(seq).filter(|entry| !entry.queued) {
+        if let Some(entry) = self.pending.get_mut(seq).filter(|entry| entry.awaits_ack()) {
             entry.queued = true;
             self.again.push_back(seq);
         }
@@ -87,23 +87,47 @@ impl Core {
         seqs.into_iter().for_each(|seq| self.queue(seq));
     }
 
+    /// How often a message was delivered. The stored count of an exhausted one may be one too high.
+    pub(super) fn deliveries(&self, seq: u64) -> u64 {
+        let counted = self.redelivered.get(&seq).copied().unwrap_or(0).saturating_add(1);
+        match u64::try_from(self.config.max_deliver) {
+            Ok(most @ 1..) if self.pending.get(seq).is_none() => counted.min(most),
+            _ => counted,
+        }
+    }
+
+    /// Whether a message has reached `max_deliver`.
+    pub(super) fn is_exhausted(&self, seq: u64) -> bool {
+        u64::try_from(self.config.max_deliver)
+            .is_ok_and(|most| (1..=self.deliveries(seq)).contains(&most))
+    }
+
     /// Gives up on a message that has reached `max_deliver`. Returns whether it has.
     pub(super) fn exhausted(&mut self, seq: u64, out: &mut dyn Outlet) -> bool {
-        let deliveries = self.redelivered.get(&seq).copied().unwrap_or(0).saturating_add(1);
-        let most = u64::try_from(self.config.max_deliver).unwrap_or(0);
-        if most == 0 || deliveries < most {
+        if !self.is_exhausted(seq) {
             return false;
         }
-        out.event(Event::MaxDeliveries { seq, deliveries });
+        out.event(Event::MaxDeliveries { seq, deliveries: self.deliveries(seq) });
+        match self.exhaust_with_letter(seq) {
+            true => self.record_held(seq),
+            false => self.drop_exhausted(seq),
+        }
+        true
+    }
+
+    /// Ends the wait for a message that has reached `max_deliver`.
+    pub(super) fn drop_exhausted(&mut self, seq: u64) {
+        let (deliveries, most) = (self.deliveries(seq), self.config.max_deliver.unsigned_abs());
         let (consumer_seq, time) = (self.delivered.consumer_seq, self.last_used);
         // A count above `max_deliver` tells the replicas that the message is exhausted.
         self.record_update(Update::Delivered { consumer_seq, seq, deliveries: most + 1, time });
         // The message is not acked, so the ack floor moves only with a later ack.
-        self.pending.remove(seq);
+        if let Some(entry) = self.pending.remove(seq) {
+            self.free_key(&entry);
+        }
         // The entry makes an interest or work queue stream keep the message.
         self.redelivered.insert(seq, deliveries.max(2) - 1);
         self.changed = true;
-        true
     }
 
     /// Reads the next message that is to be delivered again.
@@ -114,7 +138,7 @@ impl Core {
     ) -> Option<u64> {
         loop {
             let seq = *self.again.front()?;
-            if self.pending.get(seq).is_some_and(|entry| entry.queued) {
+            if self.pending.get(seq).is_some_and(|entry| entry.queued) && !self.holds_back(seq) {
                 match source.store.load(seq, source.message) {
                     Ok(()) => return Some(seq),
                     // This replica of the stream lags, or is being repaired.

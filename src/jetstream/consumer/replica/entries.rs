@@ -32,6 +32,11 @@ pub fn encode(update: &Update, wall: impl Fn(i64) -> i64) -> Vec<u8> {
                 .for_each(|number| put_uvarint(&mut out, *number));
             put_varint(&mut out, wall(time));
         }
+        Update::Held { consumer_seq, seq, stored_time: time } => {
+            out.push(DELIVERED);
+            [consumer_seq, seq, 1].iter().for_each(|number| put_uvarint(&mut out, *number));
+            put_varint(&mut out, time);
+        }
         Update::Acked { consumer_seq, seq } => {
             out.push(ACKED);
             put_uvarint(&mut out, consumer_seq);

@@ -78,6 +78,9 @@ impl CommittedState {
                     done.push(seq);
                 }
             }
+            Update::Held { consumer_seq, seq, stored_time } => {
+                let _ = core.update_delivered(consumer_seq, seq, 1, stored_time);
+            }
             Update::Acked { consumer_seq, mut seq } => {
                 self.last_times.1 = Some(now);
                 done.push(seq);

@@ -1,27 +1,77 @@
 //! The extensions of consumers.
 
+use super::key_limits::KeyLimits;
 use super::{Extensions, unknown};
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::metadata::Metadata;
-use crate::model::ConsumerConfig;
+use crate::model::{AckPolicy, ConsumerConfig};
+
+const DEAD_LETTER: &str = "dead_letter";
+const PER_SUBJECT: &str = "max_ack_pending_per_subject";
 
 /// What a consumer's metadata turns on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ConsumerExtensions {}
+pub struct ConsumerExtensions {
+    /// Which messages get a dead letter.
+    pub dead_letter: LetterReasons,
+    /// The limits of unacknowledged messages per key.
+    pub key_limits: KeyLimits,
+}
+
+/// The reasons for which a consumer sends dead letters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LetterReasons {
+    /// A message has used up its deliveries.
+    pub max_deliver: bool,
+    /// A client has terminated a message.
+    pub term: bool,
+}
+
+impl LetterReasons {
+    fn parse(value: &str, config: &ConsumerConfig) -> Result<Self, &'static str> {
+        let mut reasons = Self::default();
+        for reason in value.split(',') {
+            match reason.trim() {
+                "max_deliver" => reasons.max_deliver = true,
+                "term" => reasons.term = true,
+                _ => return Err("the value must be max_deliver, term, or both with a comma"),
+            }
+        }
+        match config.ack_policy {
+            AckPolicy::Explicit => Ok(reasons),
+            _ => Err("dead letters need the ack policy explicit"),
+        }
+    }
+
+    /// Whether there is any.
+    pub fn any(self) -> bool {
+        self.max_deliver || self.term
+    }
+}
 
 impl Extensions for ConsumerExtensions {
     type Config = ConsumerConfig;
-    const NAMES: &[&str] = &[];
+    const NAMES: &[&str] = &[DEAD_LETTER, PER_SUBJECT];
 
     fn metadata(config: &ConsumerConfig) -> &Metadata {
         &config.metadata
     }
 
-    fn set(&mut self, _key: &str, _value: &str, _: &ConsumerConfig) -> Result<(), ApiError> {
-        Err(errors::consumer_create(unknown("consumer", &[])))
+    fn set(&mut self, key: &str, value: &str, config: &ConsumerConfig) -> Result<(), ApiError> {
+        match key {
+            DEAD_LETTER => {
+                self.dead_letter =
+                    LetterReasons::parse(value, config).map_err(errors::consumer_create)?;
+            }
+            PER_SUBJECT => self.key_limits = KeyLimits::parse(value, config)?,
+            _ => return Err(errors::consumer_create(unknown("consumer", Self::NAMES))),
+        }
+        Ok(())
     }
 
     fn names(&self) -> Vec<&'static str> {
-        Vec::new()
+        let all =
+            [(DEAD_LETTER, self.dead_letter.any()), (PER_SUBJECT, !self.key_limits.is_empty())];
+        all.into_iter().filter(|(_, is_on)| *is_on).map(|(name, _)| name).collect()
     }
 }

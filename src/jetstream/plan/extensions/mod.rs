@@ -4,9 +4,11 @@
 //! that cannot be used only turns nothing on.
 
 mod consumer;
+mod key_limits;
 mod stream;
 
-pub use consumer::ConsumerExtensions;
+pub use consumer::{ConsumerExtensions, LetterReasons};
+pub use key_limits::{KeyLimit, KeyLimits};
 pub use stream::StreamExtensions;
 
 use crate::jetstream::errors::ApiError;

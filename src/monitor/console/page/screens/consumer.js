@@ -39,6 +39,7 @@ export async function consumer(view) {
 /** @param {View} view @param {Asset} row */
 async function state(view, row) {
   const { config, delivered = {}, ack_floor = {} } = row.info;
+  const { dead_letter: letters, max_ack_pending_per_subject: keys } = row.info.ext ?? {};
   const figure = (/** @type {string} */ name) => (row.source === 'leader' ? number(row.info[name]) : NONE);
   const trend = (/** @type {string} */ name) => view.session.trends.points(trendKey(name, row));
   const place = (/** @type {Doc} */ { stream_seq, last_active }) => (stream_seq ? `${stream_seq}${last_active ? `, ${ago(last_active)}` : ''}` : NONE);
@@ -58,6 +59,8 @@ async function state(view, row) {
         ['Acknowledged up to', place(ack_floor)],
         ['Acknowledgements', config.ack_policy && `${config.ack_policy}${config.ack_wait ? `, within ${period(config.ack_wait)}` : ''}`],
         ['Max deliveries', config.max_deliver > 0 ? number(config.max_deliver) : 'no limit'],
+        ['Dead letters', letters && `${number(letters.stored)} stored, ${number(letters.pending)} not yet${letters.error ? `: ${letters.error}` : ''}`],
+        ['Waiting for their key', keys && number(keys.deferred)],
         ['Replicas', replicas(row)],
       ])),
       await oldest(view, row)),

@@ -1,0 +1,343 @@
+//! Dead letters: a message that is given up stays pending until a stream confirms its letter.
+
+use super::pending::Held;
+use super::{Core, Event, Outlet, Source, Token};
+use crate::jetstream::plan::extensions::LetterReasons;
+use crate::store::stream::{StoreError, StoredMessage};
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The subjects of letters begin with this.
+pub const LETTER_PREFIX: &str = "$DLQ.";
+/// The most letters that wait for their target's answer.
+const WINDOW: usize = 32;
+/// The first and the longest pause before a letter is sent again.
+const PAUSES: (i64, i64) = (500_000_000, 16_000_000_000);
+/// A letter has this many bytes of the text of `+TERM`, and `ext` of a target's error.
+const TEXT_MAX: usize = 1024;
+/// How many repetitions of a `+TERM` wait for an answer.
+const REPLIES_MAX: usize = 2;
+
+/// Why a message was given up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// It has used up its deliveries.
+    MaxDeliver,
+    /// A client has terminated it.
+    Term,
+}
+
+/// The letter of one message, until it is stored.
+#[derive(Debug)]
+pub struct Letter {
+    /// Why the message was given up.
+    pub reason: Reason,
+    /// How often it was delivered.
+    pub deliveries: u64,
+    /// The text of `+TERM`.
+    pub text: Box<str>,
+    /// The reply subjects of `+TERM`.
+    replies: Vec<Box<[u8]>>,
+}
+
+/// A letter that waits for its target's answer.
+#[derive(Debug)]
+struct Attempt {
+    seq: u64,
+    /// Ends the reply subject, so that only who has got the letter can answer it.
+    token: String,
+    /// When it is sent again, and the pause before that; 0 if it was not sent yet.
+    due: i64,
+    pause: i64,
+    is_refused: bool,
+}
+
+/// The dead letters of a consumer, since this server began to lead it.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct LetterCounts {
+    /// Letters that no stream has confirmed yet.
+    pub pending: usize,
+    /// Letters that a stream has confirmed.
+    pub stored: u64,
+    /// Messages that the stream removed before their letter was stored.
+    pub missed: u64,
+    /// Why letters are not stored.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub error: String,
+}
+
+/// A consumer's dead letters.
+#[derive(Debug, Default)]
+pub struct Letters {
+    reasons: LetterReasons,
+    open: BTreeMap<u64, Letter>,
+    /// The open letters without an attempt.
+    unsent: BTreeSet<u64>,
+    attempts: Vec<Attempt>,
+    /// The reply subjects of `+TERM` that can be answered now.
+    answerable: Vec<Box<[u8]>>,
+    /// The reasons or the state have changed since the letters were compared with them.
+    is_stale: bool,
+    /// The stream cannot be read before this time.
+    not_before: i64,
+    counts: LetterCounts,
+}
+
+impl Letters {
+    fn add(&mut self, seq: u64, reason: Reason, deliveries: u64, text: &str) {
+        let text = text[..text.floor_char_boundary(TEXT_MAX)].into();
+        self.open.insert(seq, Letter { reason, deliveries, text, replies: Vec::new() });
+        self.unsent.insert(seq);
+    }
+
+    /// Ends a message's letter, stored or not. Returns its reason, if it had one.
+    pub(super) fn close(&mut self, seq: u64) -> Option<Reason> {
+        let letter = self.open.remove(&seq)?;
+        if !self.unsent.remove(&seq) {
+            self.attempts.retain(|attempt| attempt.seq != seq);
+        }
+        self.answerable.extend(letter.replies);
+        if self.open.is_empty() {
+            self.counts.error.clear();
+        }
+        Some(letter.reason)
+    }
+
+    /// Ends the letter of a message that the stream no longer has.
+    pub(super) fn miss(&mut self, seq: u64) {
+        self.counts.missed += u64::from(self.close(seq).is_some());
+    }
+
+    /// Forgets the letters from `seq` on, whose messages are to be delivered again.
+    pub(super) fn forget_from(&mut self, seq: u64) {
+        self.open.split_off(&seq);
+        self.unsent.split_off(&seq);
+        self.attempts.retain(|attempt| attempt.seq < seq);
+        self.counts.error.clear();
+    }
+
+    /// When there is something to do.
+    pub(super) fn next_due(&self) -> Option<i64> {
+        let has_room = !self.unsent.is_empty() && self.attempts.len() < WINDOW;
+        let due = match self.is_stale || has_room || !self.answerable.is_empty() {
+            true => Some(0),
+            false => self.attempts.iter().map(|attempt| attempt.due).min(),
+        };
+        due.map(|due| due.max(self.not_before))
+    }
+
+    /// The message of the next letter to send. Sets the time of the attempt after this one.
+    fn next(&mut self, now: i64, out: &mut dyn Outlet) -> Option<u64> {
+        if self.attempts.len() < WINDOW
+            && let Some(seq) = self.unsent.pop_first()
+        {
+            let token = out.unique();
+            self.attempts.push(Attempt { seq, token, due: now, pause: 0, is_refused: false });
+        }
+        let attempt = self.attempts.iter_mut().find(|attempt| attempt.due <= now)?;
+        if attempt.pause > 0 && !std::mem::take(&mut attempt.is_refused) {
+            self.counts.error = format!(
+                "no stream has confirmed the letter of message {}: one must take its subject \
+                 under {LETTER_PREFIX}>, acknowledge messages, and have a leader",
+                attempt.seq
+            );
+        }
+        attempt.pause = (2 * attempt.pause).clamp(PAUSES.0, PAUSES.1);
+        attempt.due = now.saturating_add(attempt.pause);
+        Some(attempt.seq)
+    }
+
+    fn refused(&mut self, seq: u64, why: &str) {
+        let attempt = self.attempts.iter_mut().find(|attempt| attempt.seq == seq);
+        attempt.into_iter().for_each(|attempt| attempt.is_refused = true);
+        let why = &why[..why.floor_char_boundary(TEXT_MAX)];
+        self.counts.error = format!("the letter of message {seq} is not stored: {why}");
+    }
+
+    fn send(&self, message: &StoredMessage, out: &mut dyn Outlet) {
+        let attempt = self.attempts.iter().find(|attempt| attempt.seq == message.seq);
+        if let Some((attempt, letter)) = attempt.zip(self.open.get(&message.seq)) {
+            out.letter(message, letter, &attempt.token);
+        }
+    }
+}
+
+impl Core {
+    /// Applies the configured reasons. Letters whose reason is gone end at the next turn.
+    pub(super) fn configure_letters(&mut self, reasons: LetterReasons) {
+        if reasons.any() || self.letters.is_some() {
+            let letters = self.letters.get_or_insert_default();
+            (letters.reasons, letters.is_stale) = (reasons, true);
+        }
+    }
+
+    /// Whether the consumer has dead letters turned on, or still has some to end.
+    pub fn has_letters(&self) -> bool {
+        self.letters.is_some()
+    }
+
+    /// The figures of its dead letters.
+    pub fn letter_counts(&self) -> Option<LetterCounts> {
+        let letters = self.letters.as_ref()?;
+        Some(LetterCounts { pending: letters.open.len(), ..letters.counts.clone() })
+    }
+
+    /// Opens the letter of a pending message that has used up its deliveries, if it gets one.
+    pub(super) fn exhaust_with_letter(&mut self, seq: u64) -> bool {
+        let deliveries = self.deliveries(seq);
+        let Some(letters) = self.letters.as_mut().filter(|it| it.reasons.max_deliver) else {
+            return false;
+        };
+        letters.add(seq, Reason::MaxDeliver, deliveries, "");
+        self.pending.hold(seq, Held::Exhausted);
+        true
+    }
+
+    /// Handles `+TERM` if the message gets a letter or has one. `reply` is answered when that is
+    /// stored. Returns false if the message is to be terminated as usual.
+    pub fn term_with_letter(
+        &mut self,
+        token: Token,
+        text: &str,
+        reply: &[u8],
+        now: i64,
+        out: &mut dyn Outlet,
+    ) -> bool {
+        let Token { seq, consumer_seq, deliveries } = token;
+        let Some(letters) = &self.letters else { return false };
+        let (had, held) = (letters.open.get(&seq).map(|it| it.reason), self.pending.held(seq));
+        let is_known = held.is_some() || self.redelivered.contains_key(&seq);
+        if had.is_none() && !(letters.reasons.term && is_known) {
+            return false;
+        }
+        if held == Some(Held::Deferred) {
+            // It is delivered yet, and can be terminated then.
+            return true;
+        }
+        let counted = self.deliveries(seq);
+        let Some(letters) = &mut self.letters else { return false };
+        if had.is_none() {
+            letters.add(seq, Reason::Term, counted, text);
+            self.pending.hold(seq, Held::Terminated);
+        }
+        if let Some(letter) = letters.open.get_mut(&seq).filter(|_| !reply.is_empty()) {
+            letter.replies.insert(0, reply.into());
+            letter.replies.truncate(REPLIES_MAX);
+        }
+        if had != Some(Reason::Term) {
+            out.event(Event::Terminated { seq, consumer_seq, deliveries, reason: text });
+        }
+        self.last_used = now;
+        true
+    }
+
+    /// Sends the letters that are due.
+    pub fn send_letters(&mut self, source: &mut Source<'_>, now: i64, out: &mut dyn Outlet) {
+        if self.letters.as_ref().is_some_and(|letters| letters.is_stale) {
+            // Messages that are gone by now are not missed.
+            if self.sync(source, out).is_err() {
+                return self.postpone_letters(now);
+            }
+            self.review_letters();
+        }
+        while !out.is_full()
+            && let Some(letters) = &mut self.letters
+            && let Some(seq) = letters.next(now, out)
+        {
+            match source.store.load(seq, source.message) {
+                // A letter of a letter could get one in turn, without end.
+                Ok(()) if source.message.subject().starts_with(LETTER_PREFIX.as_bytes()) => {
+                    self.end_without_letter(seq);
+                }
+                Ok(()) => letters.send(source.message, out),
+                // This replica of the stream lags, or is being repaired.
+                Err(error) if seq > source.store.last_seq() || out.repairs(&error) => {}
+                Err(StoreError::NotFound | StoreError::Eof) => {
+                    self.forget_removed(seq, out);
+                    self.letters.iter_mut().for_each(|letters| letters.miss(seq));
+                }
+                Err(error) => {
+                    out.event(Event::Unreadable { error: &error });
+                    letters.refused(seq, &error.to_string());
+                }
+            }
+        }
+    }
+
+    /// Lets the letters wait, because the stream cannot be read now.
+    pub fn postpone_letters(&mut self, now: i64) {
+        self.letters.iter_mut().for_each(|letters| letters.not_before = now + PAUSES.0);
+    }
+
+    /// Ends the letters whose reason is turned off. Opens those of messages that used up their
+    /// deliveries under one of upstream's servers, or before dead letters were turned on.
+    fn review_letters(&mut self) {
+        let Some(letters) = &mut self.letters else { return };
+        letters.is_stale = false;
+        let reasons = letters.reasons;
+        let is_off = |letter: &Letter| match letter.reason {
+            Reason::MaxDeliver => !reasons.max_deliver,
+            Reason::Term => !reasons.term,
+        };
+        let off = letters.open.iter().filter(|(_, letter)| is_off(letter)).map(|(seq, _)| *seq);
+        for seq in off.collect::<Vec<_>>() {
+            self.end_without_letter(seq);
+        }
+        let dropped = self.redelivered.keys().filter(|seq| self.pending.get(**seq).is_none());
+        let exhausted: Vec<_> = dropped.map(|seq| (*seq, self.deliveries(*seq))).collect();
+        let Some(letters) = self.letters.as_mut().filter(|_| reasons.max_deliver) else { return };
+        for (seq, deliveries) in exhausted {
+            if !letters.open.contains_key(&seq) {
+                letters.add(seq, Reason::MaxDeliver, deliveries, "");
+            }
+        }
+    }
+
+    /// Does what a consumer without dead letters would have done with the message.
+    fn end_without_letter(&mut self, seq: u64) {
+        match self.letters.as_mut().and_then(|letters| letters.close(seq)) {
+            Some(Reason::Term) => self.settle(seq),
+            Some(Reason::MaxDeliver) if self.pending.get(seq).is_none() => {}
+            Some(Reason::MaxDeliver) if self.is_exhausted(seq) => self.drop_exhausted(seq),
+            Some(Reason::MaxDeliver) => {
+                self.pending.hold(seq, Held::No);
+                self.queue(seq);
+            }
+            None => {}
+        }
+    }
+
+    /// Acknowledges a message on behalf of its client.
+    fn settle(&mut self, seq: u64) {
+        let entry = self.take_pending(seq);
+        let consumer_seq = entry.map_or(self.delivered.consumer_seq, |entry| entry.consumer_seq);
+        self.record_update(super::Update::Acked { consumer_seq, seq });
+        if self.redelivered.remove(&seq).is_some() || entry.is_some() {
+            self.is_done(seq);
+        }
+        self.changed = true;
+    }
+
+    /// Handles the target's answer to the letter with this token.
+    pub fn letter_answered(&mut self, token: &[u8], answer: Result<(), &str>, now: i64) {
+        let Some(letters) = &mut self.letters else { return };
+        let attempt = letters.attempts.iter().find(|attempt| attempt.token.as_bytes() == token);
+        let Some(seq) = attempt.map(|attempt| attempt.seq) else { return };
+        if let Err(why) = answer {
+            return letters.refused(seq, why);
+        }
+        letters.close(seq);
+        letters.counts.stored += 1;
+        letters.counts.error.clear();
+        self.settle(seq);
+        self.last_ack = Some(now);
+    }
+
+    /// The reply subjects of `+TERM` that can be answered once the state is kept.
+    pub fn take_answerable(&mut self) -> Vec<Box<[u8]>> {
+        let Some(letters) = &mut self.letters else { return Vec::new() };
+        let replies = std::mem::take(&mut letters.answerable);
+        self.letters.take_if(|letters| !letters.reasons.any() && !letters.is_stale);
+        replies
+    }
+}

@@ -1,0 +1,450 @@
+//! Dead letters.
+
+use crate::kit::{Server, cluster, cluster_of, eventually};
+use crate::scene::{Delivery, MS, Scene, header};
+use crate::{config, metric, oracle, statements};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+statements!(
+    the_last_delivery_is_followed_by_one_letter,
+    a_letter_has_the_message_and_the_reason,
+    the_source_keeps_a_message_until_its_letter_is_stored,
+    letters_are_retried_32_at_a_time_and_keep_their_places,
+    a_full_target_is_reported_and_tried_again,
+    term_is_answered_after_the_letter_is_stored,
+    a_late_ack_ends_the_retries,
+    two_consumers_make_two_letters,
+    a_letter_gets_no_letter,
+    a_removed_message_is_counted,
+    advisories_are_published_once,
+    other_reasons_and_a_removed_key_give_no_letter,
+);
+
+/// A consumer with letters for both reasons.
+fn both(max_deliver: i64) -> Value {
+    json!({"max_deliver": max_deliver, "metadata": {"ext.dead_letter": "max_deliver,term"}})
+}
+
+fn with(mut config: Value, field: &str, value: Value) -> Value {
+    config[field] = value;
+    config
+}
+
+fn queue() -> Value {
+    json!({"retention": "workqueue"})
+}
+
+impl Scene {
+    /// Takes the next message, and gives this answer without waiting for a confirmation.
+    fn fail_next(&mut self, answer: &str) -> Delivery {
+        let delivery = self.next();
+        self.tell(&delivery, answer);
+        delivery
+    }
+
+    /// Subscribes to the stream's letters.
+    fn watch_letters(&mut self) -> u32 {
+        self.client.subscribe(&format!("$DLQ.{}.>", self.name))
+    }
+
+    fn await_error(&mut self, part: &str) {
+        eventually(&format!("ext says {part:?}"), || {
+            self.info()["ext"]["dead_letter"]["error"].as_str()?.contains(part).then_some(())
+        });
+    }
+}
+
+fn the_last_delivery_is_followed_by_one_letter(s: &mut Scene) {
+    s.stream(&json!({}));
+    s.target(&json!({}));
+    s.consumer(&both(3));
+    s.publish("naked");
+    for count in 1..=3 {
+        assert_eq!(s.messages(&s.target_name()), 0);
+        let delivery = s.expect(1, count);
+        s.answer(&delivery, "-NAK");
+    }
+    s.await_messages(1, 1);
+    s.consumer(&with(both(3), "ack_wait", json!(100 * MS)));
+    s.publish("ignored");
+    (1..=3).for_each(|count| drop(s.expect(2, count)));
+    s.await_messages(2, 2);
+    let info = s.await_info("/ext/dead_letter/stored", 2);
+    assert_eq!(info["ext"]["active"], json!(["dead_letter"]));
+    assert_eq!([&info["num_ack_pending"], &info["num_redelivered"]], [0, 0]);
+    assert_eq!(info["ack_floor"]["stream_seq"], 2);
+    s.expect_nothing();
+    for letter in [s.letter(1), s.letter(2)] {
+        assert_eq!(header(&letter, "Dlq-Reason"), Some("max_deliver"));
+        assert_eq!(header(&letter, "Dlq-Deliveries"), Some("3"));
+    }
+}
+
+fn a_letter_has_the_message_and_the_reason(s: &mut Scene) {
+    s.stream(&json!({"allow_rollup_hdrs": true, "allow_msg_ttl": true}));
+    s.target(&json!({}));
+    s.consumer(&with(both(-1), "headers_only", json!(true)));
+    let name = s.name.clone();
+    let headers = format!(
+        "NATS/1.0\r\nNats-Expected-Stream: {name}\r\nNats-Rollup: all\r\nNats-TTL: 1h\r\n\
+         Nats-Msg-Id: mine\r\nDlq-Reason: forged\r\nColour: red\r\nEmpty:\r\n\r\n"
+    );
+    s.publish_with("a.b", &headers, "payload");
+    let delivery = s.expect(1, 1);
+    s.answer(&delivery, "+TERM cannot\r\nNats-Rollup: all");
+    let letter = s.letter(1);
+    assert_eq!(letter.subject, format!("$DLQ.{name}.C.{name}.a.b"));
+    assert_eq!(letter.body, b"payload");
+    let time = s.api("STREAM.MSG.GET", &json!({"seq": 1}))["message"]["time"].take();
+    let nanoseconds = delivery.message.reply.rsplit('.').nth(1).unwrap();
+    for (key, value) in [
+        ("Nats-Msg-Id", &*format!("{name}.C.1.{nanoseconds}")),
+        ("Dlq-Stream", &name),
+        ("Dlq-Consumer", "C"),
+        ("Dlq-Subject", &format!("{name}.a.b")),
+        ("Dlq-Sequence", "1"),
+        ("Dlq-Time", time.as_str().unwrap()),
+        ("Dlq-Deliveries", "1"),
+        ("Dlq-Reason", "term"),
+        ("Dlq-Text", "cannot  Nats-Rollup: all"),
+        ("Dlq-Nats-Rollup", "all"),
+        ("Dlq-Nats-TTL", "1h"),
+        ("Dlq-Nats-Msg-Id", "mine"),
+        ("Dlq-Dlq-Reason", "forged"),
+        ("Colour", "red"),
+        ("Empty", ""),
+    ] {
+        assert_eq!(header(&letter, key), Some(value), "{key} in {}", letter.headers);
+    }
+    assert_eq!(letter.headers.matches("\nNats-").count(), 1, "{}", letter.headers);
+}
+
+fn the_source_keeps_a_message_until_its_letter_is_stored(s: &mut Scene) {
+    for retention in ["workqueue", "interest"] {
+        s.name.push('x');
+        s.stream(&json!({"retention": retention}));
+        s.consumer(&both(1));
+        s.publish("a b");
+        s.fail_next("+TERM");
+        s.fail_next("-NAK");
+        s.await_error("no stream has confirmed");
+        assert_eq!(s.messages(&s.name.clone()), 2);
+        s.target(&json!({}));
+        s.await_messages(0, 2);
+    }
+}
+
+fn letters_are_retried_32_at_a_time_and_keep_their_places(s: &mut Scene) {
+    s.stream(&json!({}));
+    let letters = s.watch_letters();
+    s.consumer(&with(both(-1), "max_ack_pending", json!(40)));
+    s.publish(&["a"; 41].join(" "));
+    (0..40).for_each(|_| drop(s.fail_next("+TERM")));
+    let mut seen = BTreeSet::new();
+    for _ in 0..64 {
+        let letter = s.client.next(letters);
+        seen.insert(header(&letter, "Dlq-Sequence").unwrap().parse::<u64>().unwrap());
+        // Only a stream's answer counts.
+        s.client.publish(&letter.reply, "", "", "{}");
+    }
+    assert!(seen.iter().all(|seq| *seq <= 32), "{seen:?}");
+    assert_eq!(s.await_info("/ext/dead_letter/pending", 40)["num_ack_pending"], 40);
+    s.await_error("no stream has confirmed");
+    s.expect_nothing();
+    s.target(&json!({}));
+    s.expect(41, 1);
+    s.await_messages(41, 40);
+    assert!(s.await_info("/ext/dead_letter/stored", 40)["ext"]["dead_letter"]["error"].is_null());
+}
+
+fn a_full_target_is_reported_and_tried_again(s: &mut Scene) {
+    s.stream(&queue());
+    s.target(&json!({"max_msgs": 1, "discard": "new"}));
+    s.consumer(&both(-1));
+    s.publish("a b");
+    let first = s.next();
+    s.answer(&first, "+TERM");
+    s.fail_next("+TERM");
+    s.await_error("maximum messages exceeded");
+    s.await_messages(1, 1);
+    s.client.api_ok(&format!("STREAM.PURGE.{}", s.target_name()), &Value::Null);
+    s.await_messages(0, 1);
+}
+
+fn term_is_answered_after_the_letter_is_stored(s: &mut Scene) {
+    s.stream(&json!({}));
+    s.consumer(&both(-1));
+    s.publish("a");
+    let (delivery, (inbox, answers)) = (s.next(), s.client.inbox());
+    s.client.publish(&delivery.message.reply, &inbox, "", "+TERM");
+    s.await_error("no stream has confirmed");
+    assert!(s.client.drain(answers).is_empty());
+    s.target(&json!({}));
+    assert!(s.client.next(answers).headers.is_empty());
+    assert_eq!(s.messages(&s.target_name()), 1);
+}
+
+fn a_late_ack_ends_the_retries(s: &mut Scene) {
+    s.stream(&queue());
+    s.consumer(&both(1));
+    s.publish("a");
+    let delivery = s.fail_next("-NAK");
+    s.await_info("/ext/dead_letter/pending", 1);
+    // These neither end the letter nor bring the message back.
+    s.answer(&delivery, "-NAK");
+    s.answer(&delivery, "+WPI");
+    s.expect_nothing();
+    s.answer(&delivery, "+ACK");
+    assert_eq!(s.info()["ext"]["dead_letter"], json!({"pending": 0, "stored": 0, "missed": 0}));
+    s.target(&json!({}));
+    s.await_messages(0, 0);
+}
+
+fn two_consumers_make_two_letters(s: &mut Scene) {
+    s.stream(&json!({"retention": "interest"}));
+    s.target(&json!({}));
+    for name in ["C", "D"] {
+        s.consumer(&with(both(-1), "durable_name", json!(name)));
+    }
+    s.publish("a");
+    for (seq, name) in [(1, "C"), (2, "D")] {
+        let delivery = Delivery::of(s.ask(name, &json!({"batch": 1})));
+        s.answer(&delivery, "+TERM");
+        assert_eq!(header(&s.letter(seq), "Dlq-Consumer"), Some(name));
+    }
+    s.await_messages(0, 2);
+}
+
+fn a_letter_gets_no_letter(s: &mut Scene) {
+    let subjects = json!([format!("{}.>", s.name), format!("$DLQ.{}.>", s.name)]);
+    s.stream(&with(queue(), "subjects", subjects));
+    s.consumer(&both(1));
+    s.publish("a");
+    s.fail_next("+TERM");
+    let letter = s.expect(2, 1);
+    s.answer(&letter, "+TERM");
+    s.publish("b");
+    s.fail_next("-NAK");
+    assert_eq!(s.fail_next("-NAK").seq, 4);
+    s.await_info("/num_ack_pending", 0);
+    s.expect_nothing();
+    // As without dead letters, a work queue keeps the message that has used up its deliveries.
+    eventually("only that letter is left", || {
+        let state = s.api("STREAM.INFO", &Value::Null)["state"].take();
+        (state["messages"] == 1 && state["first_seq"] == 4 && state["last_seq"] == 4).then_some(())
+    });
+}
+
+fn a_removed_message_is_counted(s: &mut Scene) {
+    s.stream(&json!({"max_msgs": 2}));
+    s.consumer(&both(1));
+    s.publish("a b");
+    s.fail_next("-NAK");
+    let (terminated, (inbox, answers)) = (s.next(), s.client.inbox());
+    s.client.publish(&terminated.message.reply, &inbox, "", "+TERM");
+    s.await_info("/ext/dead_letter/pending", 2);
+    s.publish("c");
+    s.await_info("/ext/dead_letter/missed", 1);
+    s.api("STREAM.PURGE", &Value::Null);
+    s.client.next(answers);
+    let info = s.info();
+    assert_eq!(info["ext"]["dead_letter"], json!({"pending": 0, "stored": 0, "missed": 2}));
+    assert_eq!(info["num_ack_pending"], 0);
+}
+
+fn advisories_are_published_once(s: &mut Scene) {
+    let advisories = [s.advisories("MAX_DELIVERIES"), s.advisories("MSG_TERMINATED")];
+    s.stream(&queue());
+    s.consumer(&both(1));
+    s.publish("a b");
+    s.fail_next("-NAK");
+    let terminated = s.fail_next("+TERM why");
+    let [exhausted, reason] = advisories.map(|sid| s.client.next(sid).json());
+    assert_eq!([&exhausted["stream_seq"], &exhausted["deliveries"]], [1, 1]);
+    assert_eq!(reason["reason"], "why");
+    s.tell(&terminated, "+TERM again");
+    s.await_error("no stream has confirmed");
+    s.target(&json!({}));
+    s.await_messages(0, 2);
+    s.expect_nothing();
+    assert!(advisories.iter().all(|sid| s.client.drain(*sid).is_empty()));
+}
+
+fn other_reasons_and_a_removed_key_give_no_letter(s: &mut Scene) {
+    let only = |reason: &str| json!({"max_deliver": 1, "metadata": {"ext.dead_letter": reason}});
+    s.stream(&queue());
+    s.consumer(&only("term"));
+    s.publish("a b c");
+    let exhausted = s.next();
+    s.answer(&exhausted, "-NAK");
+    assert_eq!(s.info()["ext"]["dead_letter"]["pending"], 0);
+    // The message that the stream still has gets its letter now.
+    s.consumer(&only("max_deliver"));
+    s.await_info("/ext/dead_letter/pending", 1);
+    let terminated = s.next();
+    s.answer(&terminated, "+TERM");
+    s.fail_next("-NAK");
+    s.await_info("/ext/dead_letter/pending", 2);
+    s.consumer(&json!({"max_deliver": 1}));
+    assert!(s.await_info("/num_ack_pending", 0)["ext"].is_null());
+    s.target(&json!({}));
+    s.await_messages(2, 0);
+    s.consumer(&only("max_deliver"));
+    s.await_messages(0, 2);
+}
+
+#[test]
+fn bad_values_are_refused() {
+    let server = Server::start(&config());
+    let mut s = Scene::new(&server, "memory", 1);
+    s.stream(&json!({}));
+    let valued = |value: &str| json!({"metadata": {"ext.dead_letter": value}});
+    let acks_all = with(valued("term"), "ack_policy", json!("all"));
+    for config in [valued(""), valued("term,"), valued("$JS.API.STREAM.DELETE.S"), acks_all] {
+        let error = s.try_consumer(&config)["error"]["description"].take();
+        assert!(error.as_str().unwrap().starts_with("metadata \"ext.dead_letter\": "), "{error}");
+    }
+}
+
+#[test]
+fn a_letter_stays_in_its_account_and_is_not_mapped() {
+    let mapped = "A { jetstream: on, mappings: {'$DLQ.>': 'elsewhere.>'},";
+    let server = Server::start(&config().replace("A { jetstream: on,", mapped));
+    let (mut s, mut other) = (Scene::new(&server, "memory", 1), server.client("b"));
+    let (elsewhere, foreign) = (s.client.subscribe("elsewhere.>"), other.subscribe("$DLQ.>"));
+    other.flush();
+    s.stream(&queue());
+    s.target(&json!({}));
+    s.consumer(&both(1));
+    s.publish("a");
+    s.fail_next("-NAK");
+    s.await_messages(0, 1);
+    assert!(s.client.drain(elsewhere).is_empty() && other.drain(foreign).is_empty());
+    let figures = ["extensions_active", "dead_letters_stored_total", "dead_letters_pending"];
+    let figures = figures.map(|name| metric(&server, &format!("nats_consumer_{name}")));
+    assert_eq!(figures, [Some(1.0), Some(1.0), Some(0.0)]);
+}
+
+#[test]
+fn after_a_kill_each_message_is_in_the_source_or_once_in_the_target() {
+    const MESSAGES: u64 = 120;
+    let mut server = Server::start(&config());
+    let mut s = Scene::new(&server, "file", 1);
+    s.stream(&queue());
+    s.target(&json!({}));
+    s.consumer(&with(both(1), "ack_wait", json!(200 * MS)));
+    (0..MESSAGES).for_each(|_| s.publish("a"));
+    for taken in [1, 7, 20, 33] {
+        for n in 0..taken {
+            s.fail_next(if n % 2 == 0 { "+TERM" } else { "-NAK" });
+        }
+        server.signal(Signal::KILL);
+        eventually("the server is dead", || (!server.is_running()).then_some(()));
+        server.run();
+        s.client = server.client("a");
+        assert!(s.messages(&s.name.clone()) + s.messages(&s.target_name()) >= MESSAGES);
+    }
+    let (subject, (inbox, _)) =
+        (format!("$JS.API.CONSUMER.MSG.NEXT.{}.C", s.name), s.client.inbox());
+    s.client.publish(&subject, &inbox, "", MESSAGES.to_string());
+    s.await_messages(0, MESSAGES);
+    let origin = |seq| header(&s.letter(seq), "Dlq-Sequence").unwrap().to_owned();
+    assert_eq!((1..=MESSAGES).map(origin).collect::<BTreeSet<_>>().len() as u64, MESSAGES);
+}
+
+/// Leaves the letters of an exhausted and a terminated message unconfirmed.
+fn leave_two_letters(s: &mut Scene) {
+    s.stream(&queue());
+    s.consumer(&both(2));
+    s.publish("exhausted terminated");
+    for count in 1..=2 {
+        let delivery = s.expect(1, count);
+        s.answer(&delivery, "-NAK");
+    }
+    s.fail_next("+TERM");
+    s.await_info("/ext/dead_letter/pending", 2);
+}
+
+/// The letter is sent again without an advisory, and the `+TERM` is forgotten.
+fn expect_resumed(s: &mut Scene, advisories: u32) {
+    s.target(&json!({}));
+    s.await_messages(1, 1);
+    assert_eq!(header(&s.letter(1), "Dlq-Deliveries"), Some("2"));
+    assert!(s.client.drain(advisories).is_empty());
+    s.consumer(&with(both(2), "ack_wait", json!(MS)));
+    s.expect(2, 2);
+}
+
+#[test]
+fn a_restart_resumes_letters() {
+    let mut server = Server::start(&config());
+    let mut s = Scene::new(&server, "file", 1);
+    leave_two_letters(&mut s);
+    s.restart(&mut server, None);
+    let advisories = s.advisories("MAX_DELIVERIES");
+    expect_resumed(&mut s, advisories);
+}
+
+#[test]
+fn a_new_leader_resumes_letters() {
+    let servers = cluster(3, &config());
+    let mut s = Scene::new(&servers[0], "file", 3);
+    leave_two_letters(&mut s);
+    let mut watcher = servers[0].client("a");
+    let all = watcher.subscribe("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.>");
+    watcher.flush();
+    s.fail_over(&servers);
+    let advisories = s.advisories("MAX_DELIVERIES");
+    expect_resumed(&mut s, advisories);
+    assert!(watcher.drain(all).iter().all(|advisory| advisory.json()["stream_seq"] == 2));
+}
+
+#[test]
+fn upstream_loses_nothing_and_its_exhausted_messages_get_letters_later() {
+    let Some(upstream) = oracle::binary() else { return };
+    let mut server = Server::start(&config());
+    let mut s = Scene::new(&server, "file", 1);
+    leave_two_letters(&mut s);
+    s.restart(&mut server, Some(upstream));
+    s.consumer(&with(both(2), "ack_wait", json!(100 * MS)));
+    s.expect(2, 2);
+    eventually("upstream has given both up", || {
+        s.expect_nothing();
+        (s.info()["num_ack_pending"] == 0).then_some(())
+    });
+    assert_eq!(s.messages(&s.name.clone()), 2);
+    s.restart(&mut server, None);
+    s.target(&json!({}));
+    s.await_messages(0, 2);
+    assert_eq!(header(&s.letter(2), "Dlq-Deliveries"), Some("2"));
+}
+
+#[test]
+fn a_leader_of_upstream_is_asked_to_step_down() {
+    let Some(upstream) = oracle::binary() else { return };
+    let servers = cluster_of(3, &config(), |server, at, _| {
+        server.program = (at > 0).then(|| upstream.clone());
+    });
+    let request = format!(
+        "$SYS.REQ.SERVER.{}.STATSZ",
+        servers[0].get("/varz")["server_id"].as_str().unwrap()
+    );
+    let statsz = servers[0].client("sys").request(&request, "", "").json();
+    let listed = statsz["server"]["metadata"]["_nats.extensions"].as_str().unwrap();
+    assert!(listed.split(',').any(|name| name == "dead_letter"), "{listed}");
+
+    let mut s = Scene::new(&servers[0], "file", 3);
+    s.stream(&queue());
+    s.target(&json!({}));
+    s.consumer(&json!({"max_deliver": 1}));
+    if eventually("it has a leader", || s.leader(&servers[0])) == 0 {
+        s.fail_over_to(&servers, 1);
+    }
+    s.consumer(&both(1));
+    s.follow(&servers, 0);
+    s.publish("a");
+    s.fail_next("-NAK");
+    s.await_messages(0, 1);
+}
