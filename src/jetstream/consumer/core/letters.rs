@@ -211,7 +211,7 @@ impl Core {
             return false;
         }
         if held == Some(Held::Deferred) {
-            // It is delivered yet, and can be terminated then.
+            // No client has had it yet.
             return true;
         }
         let counted = self.deliveries(seq);
