@@ -30,7 +30,7 @@ macro_rules! statements {
 type Statement = (&'static str, fn(&mut Scene));
 
 pub fn run_all(server: &Server, replicas: u64, statements: &[Statement]) {
-    for statements in statements.chunks(3) {
+    for statements in statements.chunks(6) {
         std::thread::scope(|scope| {
             for (name, statement) in statements {
                 for storage in ["file", "memory"] {
