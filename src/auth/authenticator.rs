@@ -16,6 +16,7 @@ use super::password;
 use super::permissions::Checker;
 use super::users::ConnectionType;
 use crate::base::secret::Secret;
+use crate::model::{Rate, RateError};
 use crate::wire::x509::PeerCert;
 use hashbrown::HashMap;
 use std::sync::Arc;
@@ -130,6 +131,8 @@ pub struct Identity {
     pub proxy: Option<String>,
     /// The user's own limits.
     pub limits: UserLimits,
+    /// What all connections of the user may publish together.
+    pub publish_rate: Option<Rate>,
 }
 
 /// Limits of a single user; `None` means no limit.
@@ -150,6 +153,7 @@ impl Identity {
             proof: None,
             proxy: None,
             limits: UserLimits::default(),
+            publish_rate: user.publish_rate,
         }
     }
 }
@@ -181,6 +185,9 @@ pub enum Refusal {
         /// The exact reason, for the log.
         detail: String,
     },
+    /// A tag of the client's JWT states a wrong rate limit.
+    #[error("authentication error")]
+    Rate(#[from] RateError),
     /// The client claims to come through a proxy that is not trusted.
     #[error("proxy is not trusted")]
     ProxyNotTrusted,
@@ -195,6 +202,7 @@ impl Refusal {
         match self {
             Self::Credentials { detail } | Self::Unknown { detail } => (*detail).to_owned(),
             Self::Claims { detail } | Self::Place { detail } => detail.clone(),
+            Self::Rate(e) => format!("User JWT not valid: tag {e}"),
             other => other.to_string(),
         }
     }
@@ -485,7 +493,15 @@ fn lookup<'a>(
 
 fn simple_identity(who: Who) -> Identity {
     let (account, permissions, proof, proxy) = (None, None, None, None);
-    Identity { who, account, permissions, proof, proxy, limits: UserLimits::default() }
+    Identity {
+        who,
+        account,
+        permissions,
+        proof,
+        proxy,
+        limits: UserLimits::default(),
+        publish_rate: None,
+    }
 }
 
 fn accept(identity: Identity) -> Decision {

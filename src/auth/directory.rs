@@ -4,6 +4,7 @@ use super::nkey::PublicKey;
 use super::permissions::{Checker, CheckerIds, PermissionError};
 use super::users::{ConnectionType, NkeyUser, Permissions, User};
 use crate::base::secret::Secret;
+use crate::model::Rate;
 use hashbrown::HashMap;
 use std::sync::Arc;
 
@@ -42,6 +43,7 @@ pub(super) struct KnownUser {
     pub(super) permissions: Option<Arc<Checker>>,
     allowed: Vec<ConnectionType>,
     pub(super) proxy_required: bool,
+    pub(super) publish_rate: Option<Rate>,
 }
 
 impl KnownUser {
@@ -82,6 +84,7 @@ impl Directory {
                     permissions,
                     allowed: connection_types(&user.allowed_connection_types),
                     proxy_required: user.proxy_required,
+                    publish_rate: user.publish_rate,
                 },
             );
         }
@@ -98,6 +101,7 @@ impl Directory {
                     permissions,
                     allowed: connection_types(&user.allowed_connection_types),
                     proxy_required: user.proxy_required,
+                    publish_rate: user.publish_rate,
                 },
             );
         }

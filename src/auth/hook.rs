@@ -60,6 +60,7 @@ impl Admission {
             proof: None,
             proxy: None,
             limits: UserLimits::default(),
+            publish_rate: None,
         })
     }
 }

@@ -1,6 +1,7 @@
 //! Configured users and their permissions, as plain data.
 
 use crate::base::secret::Secret;
+use crate::model::Rate;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -137,6 +138,8 @@ pub struct User {
     pub allowed_connection_types: Vec<String>,
     /// The connection must come through a trusted proxy.
     pub proxy_required: bool,
+    /// What all its connections may publish together.
+    pub publish_rate: Option<Rate>,
 }
 
 /// A user that signs a nonce with an nkey.
@@ -152,4 +155,6 @@ pub struct NkeyUser {
     pub allowed_connection_types: Vec<String>,
     /// The connection must come through a trusted proxy.
     pub proxy_required: bool,
+    /// What all its connections may publish together.
+    pub publish_rate: Option<Rate>,
 }

@@ -328,6 +328,8 @@ pub const LARGE_MESSAGE: usize = 512;
 /// 1.4 to 1.7 times the CPU at one subscriber. With 256 KiB it needs 1.1 to 1.2 times as much at
 /// four, because their output no longer fits into the sockets.
 pub const READ_WINDOW_LARGE: usize = 128 * 1024;
+/// Bytes read at once from a connection that has a rate limit. It keeps them while it is paused.
+pub const READ_WINDOW_THROTTLED: usize = 16 * 1024;
 /// How long a connection may process its input before it yields to others. Yielding more often
 /// wakes other threads for nothing and does not shorten the neighbours' latency.
 pub const TURN_TIME: Duration = Duration::from_millis(1);

@@ -236,6 +236,19 @@ fn is_printable(c: char) -> bool {
     std::str::from_utf8(&text[..=len]).is_ok_and(|text| text.escape_debug().count() == 2)
 }
 
+/// What the suffix of a size multiplies it by: 1,000 for `k`, and 1,024 for `kb`, `ki` or `kib`.
+pub fn size_unit(suffix: &str) -> Option<i64> {
+    let suffix = suffix.to_ascii_lowercase();
+    let mut rest = suffix.chars();
+    let Some(unit) = rest.next() else { return Some(1) };
+    let base: i64 = match rest.as_str() {
+        "" => 1000,
+        "b" | "i" | "ib" => 1024,
+        _ => return None,
+    };
+    "kmgtpe".chars().zip(1..).find(|(known, _)| *known == unit).map(|(_, power)| base.pow(power))
+}
+
 /// Formats a byte count, such as `61.04 MB`. Go: friendlyBytes.
 pub fn friendly_bytes(bytes: i64) -> String {
     const UNITS: [&str; 6] = ["KB", "MB", "GB", "TB", "PB", "EB"];

@@ -82,6 +82,8 @@ pub struct AccountStats {
     pub leaf_connections: AtomicU64,
     /// Clients that read too slowly.
     pub slow_consumers: AtomicU64,
+    /// How long rate limits have paused its connections, in sum.
+    pub paused_ns: AtomicU64,
     /// Traffic with other servers, indexed by [`Kind::traffic`].
     servers: [Traffic; 3],
 }

@@ -2,6 +2,7 @@
 
 use super::Account;
 use crate::base::lock::{Mutex, Rank};
+use crate::model::Rate;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -16,6 +17,8 @@ pub struct AccountLimits {
     pub subscriptions: Option<usize>,
     /// Payload of a message, bytes.
     pub payload: Option<usize>,
+    /// What its connections to this server may publish together.
+    pub publish_rate: Option<Rate>,
 }
 
 impl Account {

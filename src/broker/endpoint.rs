@@ -122,6 +122,8 @@ pub mod flag {
     pub const NOTICES: u32 = 1024;
     /// The client wants a status for requests that reach nobody.
     pub const NO_RESPONDERS: u32 = 2048;
+    /// The client has a rate limit.
+    pub const THROTTLED: u32 = 4096;
     /// Each of these requires extra work for every delivery.
     pub const SPECIAL: u32 = DENY_FILTER | TRACK_REPLIES | TRACE;
 }

@@ -7,6 +7,7 @@
 pub mod account;
 mod account_limits;
 pub mod batch;
+pub mod bucket;
 pub mod cache;
 mod chunks;
 pub mod compression;

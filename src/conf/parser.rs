@@ -7,7 +7,7 @@ use super::lexer::{Lexer, Token, TokenKind};
 use super::path;
 use super::value::{Key, Map, Pos, Value, ValueKind, Variable};
 use crate::base::Env;
-use crate::base::text::decode_file;
+use crate::base::text::{decode_file, size_unit};
 use std::io;
 use std::num::IntErrorKind;
 use std::path::Path;
@@ -397,24 +397,8 @@ fn integer(text: &str) -> Result<Option<i64>, ConfError> {
         false => i64::try_from(magnitude).ok(),
     };
     let number = number.ok_or_else(|| ConfError::IntegerRange(text.to_owned()))?;
-    let suffix = suffix.to_ascii_lowercase();
-    let mut rest = suffix.chars();
-    let Some(unit) = rest.next() else { return Ok(Some(number)) };
-    let base: i64 = match rest.as_str() {
-        "" => 1000,
-        "b" | "i" | "ib" => 1024,
-        _ => return Ok(None),
-    };
-    let power = match unit {
-        'k' => 1,
-        'm' => 2,
-        'g' => 3,
-        't' => 4,
-        'p' => 5,
-        'e' => 6,
-        _ => return Ok(None),
-    };
-    let size = number.checked_mul(base.pow(power));
+    let Some(unit) = size_unit(suffix) else { return Ok(None) };
+    let size = number.checked_mul(unit);
     size.map(Some).ok_or_else(|| ConfError::IntegerRange(text.to_owned()))
 }
 

@@ -4,12 +4,14 @@ use super::go::{Plain, quote};
 use super::keys::{self, Role};
 use super::operator::AuthCallout;
 use super::options::Options;
+use super::publish_rate;
 use super::read::{ConfigError, Cx, Item, entries, secs};
 use crate::auth::permissions::{Queues, split_entry};
 use crate::auth::users::{NkeyUser, Permissions, ResponsePermission, SubjectPermission, User};
 use crate::base::duration::GoDuration;
 use crate::base::secret::Secret;
 use crate::conf::{Map, ValueKind};
+use crate::model::Rate;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -267,6 +269,7 @@ pub(super) fn users(
                 account: None,
                 allowed_connection_types: user.connection_types,
                 proxy_required: user.proxy_required,
+                publish_rate: user.publish_rate,
             });
             continue;
         }
@@ -282,6 +285,7 @@ pub(super) fn users(
             account: None,
             allowed_connection_types: user.connection_types,
             proxy_required: user.proxy_required,
+            publish_rate: user.publish_rate,
         });
     }
     Ok((nkeys, users))
@@ -295,6 +299,7 @@ struct Entry {
     permissions: Option<Arc<Permissions>>,
     connection_types: Vec<String>,
     proxy_required: bool,
+    publish_rate: Option<Rate>,
 }
 
 fn user(map: &Map, cx: &mut Cx<'_>) -> Result<Entry, ConfigError> {
@@ -311,6 +316,7 @@ fn user(map: &Map, cx: &mut Cx<'_>) -> Result<Entry, ConfigError> {
                 user.connection_types = connection_types(entry, cx);
             }
             "proxy_required" => user.proxy_required = entry.boolean()?,
+            "publish_rate" => user.publish_rate = cx.check(publish_rate::parse(entry)),
             _ => cx.unknown(entry),
         }
     }
@@ -337,6 +343,7 @@ fn leaf_users(item: Item<'_>, cx: &mut Cx<'_>) -> Result<Vec<User>, ConfigError>
                     user.password = cx.check(entry.text()).unwrap_or_default().into()
                 }
                 "account" => user.account = cx.check(entry.text()),
+                "publish_rate" => user.publish_rate = cx.check(publish_rate::parse(entry)),
                 "proxy_required" => {
                     user.proxy_required = cx.check(entry.boolean()).unwrap_or_default();
                 }

@@ -23,6 +23,7 @@ pub mod mqtt;
 pub mod operator;
 pub mod options;
 mod parse;
+mod publish_rate;
 mod read;
 pub mod signal;
 mod tls;

@@ -21,6 +21,7 @@ use crate::auth::users::{NkeyUser, Permissions, User};
 use crate::base::limits;
 use crate::base::limits::IMPLEMENTATION;
 use crate::conf::Pos;
+use crate::model::Rate;
 use crate::tls::TlsOptions;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -102,6 +103,8 @@ pub struct Options {
     pub max_subs: i64,
     /// Most tokens in a subscription's subject; 0 means no limit.
     pub max_sub_tokens: u8,
+    /// What each client connection may publish.
+    pub publish_rate: Option<Rate>,
     /// Users with nkeys, of all accounts.
     pub nkeys: Vec<NkeyUser>,
     /// Users with passwords, of all accounts.
@@ -283,6 +286,7 @@ impl Options {
             max_conn: 0,
             max_subs: 0,
             max_sub_tokens: 0,
+            publish_rate: None,
             nkeys: Vec::new(),
             users: Vec::new(),
             accounts: Vec::new(),

@@ -222,6 +222,7 @@ fn limits(
         "max_sub_tokens" | "max_subscription_tokens" => {
             options.max_sub_tokens = u8::try_from(item.at_least(1)?).map_err(|_| too_big(item))?;
         }
+        "publish_rate" => options.publish_rate = Some(super::publish_rate::parse(item)?),
         "max_closed_clients" => options.max_closed_clients = item.at_least(0)?,
         "ping_interval" => options.ping_interval = cx.positive_duration("ping_interval", item),
         "ping_max" => options.max_pings_out = item.integer()?,

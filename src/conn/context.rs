@@ -8,6 +8,7 @@ use super::observer::Observer;
 use super::registry::Registry;
 use super::route::Routes;
 use super::settings::Settings;
+use super::throttle::SharedLimits;
 use super::timers::Timers;
 use super::websocket;
 use crate::base::Clock;
@@ -83,6 +84,8 @@ pub struct Context {
     pub mqtt: Mqtt,
     /// The deadlines of all connections.
     pub timers: Timers,
+    /// The buckets of users and accounts.
+    pub(super) rate_limits: SharedLimits,
     /// The scope of all connection tasks.
     pub tasks: TaskScope,
     /// Receives connection events.
@@ -155,6 +158,7 @@ impl Context {
             websocket: OnceLock::new(),
             mqtt: Mqtt::default(),
             timers: Timers::default(),
+            rate_limits: SharedLimits::default(),
             observer: OnceLock::new(),
             hooks: Lane::new(AUTH_HOOKS_MAX),
             phase: AtomicU8::new(Phase::Running as u8),

@@ -180,6 +180,15 @@ pub(super) async fn until_closed<T>(
     .await
 }
 
+/// Calls `poll` once; `None` if it is pending.
+pub(super) async fn poll_once<T>(mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> Option<T> {
+    std::future::poll_fn(|cx| match poll(cx) {
+        Poll::Ready(done) => Poll::Ready(Some(done)),
+        Poll::Pending => Poll::Ready(None),
+    })
+    .await
+}
+
 /// Reads more of another server's handshake, and takes it from the bytes that are `left` for that.
 pub(super) async fn read_greeting(
     endpoint: &Arc<Endpoint>,

@@ -8,6 +8,7 @@ mod client_info;
 mod consumer;
 mod file_info;
 mod policies;
+mod rate;
 mod state;
 mod stream;
 mod time;
@@ -20,6 +21,7 @@ pub use policies::{
     AckPolicy, ConsumerAction, DeliverPolicy, DiscardPolicy, PersistMode, PriorityPolicy,
     ReplayPolicy, RetentionPolicy, StorageType, StoreCompression,
 };
+pub use rate::{Rate, RateError};
 pub use state::{ConsumerState, LostStreamData, Pending, SequencePair, SimpleState, StreamState};
 pub use stream::{
     ExternalStream, Placement, RePublish, StreamConfig, StreamConsumerLimits, StreamConsumerSource,

@@ -13,6 +13,7 @@ use crate::auth::users::Permissions;
 use crate::base::limits::CLAIMED_PERMISSION_TOKENS_MAX;
 use crate::base::long_step;
 use crate::base::secret::Secret;
+use crate::model::Rate;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -62,6 +63,8 @@ pub struct Member {
     pub max_subs: Option<usize>,
     /// Largest payload.
     pub max_payload: Option<usize>,
+    /// What all connections of the user may publish together. Few users have one, hence the box.
+    pub publish_rate: Option<Box<Rate>>,
     /// Time until the login expires; `None` means never.
     pub valid_for: Option<Duration>,
     /// The user name from an auth callout; `None` if the client's own JWT admitted it.
@@ -214,6 +217,7 @@ impl Operator {
             permissions,
             max_subs,
             max_payload,
+            publish_rate: Rate::of_tags(&user.body.tags)?.map(Box::new),
             valid_for,
             admitted_as: None,
         })

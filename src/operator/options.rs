@@ -10,6 +10,7 @@ use crate::config::accounts::{
     MapDest, Mapping, ServiceLatency, ServiceResponse,
 };
 use crate::ds::covers::Covers;
+use crate::model::Rate;
 use crate::wire::subject;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,6 +119,8 @@ impl<'a> Sharings<'a> {
                 max_subscriptions: limit(body.limits.subs),
                 max_payload: limit(body.limits.payload),
             },
+            // Claims with a wrong rate are not valid.
+            publish_rate: Rate::of_tags(&body.tags).ok().flatten(),
             default_permissions: body.default_permissions.to_options().map(Arc::new),
             jetstream: jetstream(body),
             trace: trace(body.trace.as_ref()),

@@ -5,7 +5,7 @@ use crate::base::long_step;
 use crate::broker::account::{GLOBAL_ACCOUNT, Mappings};
 use crate::broker::links::Linked;
 use crate::broker::{Account, AccountLimits};
-use crate::config::accounts::{self, AccountOptions, Approvals, Import, ImportKind, Mapping};
+use crate::config::accounts::{AccountOptions, Approvals, Import, ImportKind, Mapping};
 use crate::config::jetstream::JetStreamOptions;
 use crate::config::options::Options;
 use crate::wire::subject;
@@ -40,7 +40,8 @@ pub(super) fn compile(options: &Options) -> Result<CompiledAccounts, StartError>
 }
 
 /// The limits of an account as its clients apply them.
-fn limits(configured: &accounts::AccountLimits) -> AccountLimits {
+fn limits(account: &AccountOptions) -> AccountLimits {
+    let configured = &account.limits;
     let max = |limit: Option<i64>| limit.and_then(|max| u64::try_from(max).ok());
     let size = |limit: Option<i64>| limit.and_then(|max| usize::try_from(max).ok());
     AccountLimits {
@@ -48,6 +49,7 @@ fn limits(configured: &accounts::AccountLimits) -> AccountLimits {
         leafs: max(configured.max_leafnodes),
         subscriptions: size(configured.max_subscriptions),
         payload: size(configured.max_payload),
+        publish_rate: account.publish_rate,
     }
 }
 
@@ -95,7 +97,7 @@ impl Server {
         for account in accounts.all().iter().filter(|account| concerned(&account.name)) {
             let options = by_name.get(account.name.as_str());
             account.set_exports(options.map_or(&[], |options| &options.exports));
-            account.set_limits(options.map(|options| limits(&options.limits)).unwrap_or_default());
+            account.set_limits(options.map(|options| limits(options)).unwrap_or_default());
             account.set_trace(options.map(|options| &options.trace));
             if options.is_none() {
                 // Cannot fail: the account has only the built-in imports.

@@ -13,6 +13,7 @@ pub use approval::{Approvals, Exports, ImportError};
 pub use subjects::ImportedSubjects;
 
 use crate::auth::users::Permissions;
+use crate::model::Rate;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -221,6 +222,8 @@ pub struct AccountOptions {
     pub mappings: Vec<Mapping>,
     /// Limits.
     pub limits: AccountLimits,
+    /// What all its connections may publish together.
+    pub publish_rate: Option<Rate>,
     /// Permissions of users without their own.
     pub default_permissions: Option<Arc<Permissions>>,
     /// JetStream limits, if JetStream is on.

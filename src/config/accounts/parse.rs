@@ -8,6 +8,7 @@ use crate::config::authorization;
 use crate::config::go::{Plain, parse_int, quote};
 use crate::config::keys::{self, Role};
 use crate::config::options::Options;
+use crate::config::publish_rate;
 use crate::config::read::{ConfigError, Cx, Item, entries};
 use crate::wire::subject;
 use std::collections::BTreeSet;
@@ -149,6 +150,7 @@ fn fields<'a>(map: &'a Map, account: &mut AccountOptions, cx: &mut Cx<'_>) -> Op
             "limits" => {
                 account.limits = cx.check_with(|cx| limits(entry, cx)).unwrap_or_default();
             }
+            "publish_rate" => account.publish_rate = cx.check(publish_rate::parse(entry)),
             "msg_trace" | "trace_dest" => {
                 account.trace = cx.check_with(|cx| trace(entry, cx)).unwrap_or_default();
             }

@@ -8,6 +8,7 @@ use crate::auth::permissions::Checker;
 use crate::broker::Account;
 use crate::broker::account::GLOBAL_ACCOUNT;
 use crate::config::operator::AuthCallout;
+use crate::model::Rate;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -73,6 +74,7 @@ impl Callout {
             proof: None,
             proxy: None,
             limits: UserLimits { subs: size(limits.subs), payload: size(limits.payload) },
+            publish_rate: Rate::of_tags(&claims.body.tags)?,
         };
         Ok(Admitted { identity, valid_for })
     }

@@ -313,6 +313,7 @@ impl Session {
             ctl.rare.replace(|rare| &mut rare.proxy_key, proven.proxy);
         }
         self.who.client.set_trace();
+        self.who.client.apply_rates(proven.publish_rate);
         self.apply_limits();
         if let (Some(operator), Some(member)) = (&ctx.operator, &self.member)
             && operator.is_outdated(member)
@@ -466,7 +467,7 @@ impl Session {
         let client = &self.who.client;
         match refusal {
             Refusal::Unknown { .. } => {}
-            Refusal::Place { detail } => client.log_error(detail),
+            Refusal::Place { .. } | Refusal::Rate(_) => client.log_error(&refusal.detail()),
             _ => client.log_debug(&refusal.detail()),
         }
         match claimed_user(options) {
@@ -488,6 +489,7 @@ pub(super) fn closes(refusal: &Refusal) -> CloseReason {
         Refusal::Credentials { .. }
         | Refusal::Unknown { .. }
         | Refusal::Claims { .. }
+        | Refusal::Rate(_)
         | Refusal::Place { .. } => CloseReason::AuthenticationViolation,
         Refusal::ProxyNotTrusted => CloseReason::ProxyNotTrusted,
         Refusal::ProxyRequired => CloseReason::ProxyRequired,

@@ -88,6 +88,8 @@ async fn run(client: Arc<Client>) {
             // Box this and everything awaited only at the end. An idle connection holds this future
             // and its session, so neither may reserve space for other futures.
             let mut session = Box::new(Session::new(client.clone(), opened, &settings));
+            // Without authentication, a client may publish before its CONNECT.
+            client.apply_rates(None);
             drop(settings);
             session.run().await;
             Some(session.into_following())

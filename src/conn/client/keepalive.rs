@@ -117,6 +117,11 @@ impl Client {
         let now = self.ctx.hub.env.clock().now();
         self.log_debug("Client Ping Timer");
         self.endpoint.forget_stale_replies(now);
+        // A client that has published and gone would answer a PING with a reset, and lose the
+        // messages that are not read yet.
+        if self.is_paused() {
+            return self.set_ping_timer(interval);
+        }
         let last_data = Mono(self.last.load(Ordering::Relaxed));
         let stale = {
             let mut ctl = self.ctl();

@@ -12,6 +12,8 @@ use crate::base::secret::Secret;
 use crate::broker::{Account, CloseReason};
 use crate::conn::callout::decides;
 use crate::conn::peer::Connection;
+use crate::conn::throttle::{Publishing, Throttle};
+use crate::model::Rate;
 use crate::operator::{Member, Standing};
 use crate::wire::connect::Connect;
 use std::sync::Arc;
@@ -21,6 +23,7 @@ pub(in crate::conn) struct LeafLogin {
     pub account: Arc<Account>,
     pub permissions: Permissions,
     pub limits: UserLimits,
+    publish_rate: Option<Rate>,
     /// When the user's JWT expires.
     pub expires: Option<Mono>,
     /// Stands in for the leaf node during authentication. It is in no registry.
@@ -59,6 +62,7 @@ impl LeafLogin {
             account: account_of(&client, &proven),
             permissions: listed(proven.permissions.as_deref()),
             limits: proven.limits,
+            publish_rate: proven.publish_rate,
             expires,
             client,
             options,
@@ -71,6 +75,15 @@ impl LeafLogin {
     /// What monitoring shows of its user and its CONNECT.
     pub(in crate::conn) fn snapshot(&self) -> Snapshot {
         self.client.snapshot()
+    }
+
+    /// The limits of its user and its account, in place of `before`. It carries many clients, so
+    /// the limit of a client's connection does not apply.
+    pub(in crate::conn) fn throttle(&self, before: Option<&Throttle>) -> Option<Arc<Throttle>> {
+        let (ctx, account, who) = (&self.client.ctx, &self.account, &self.client.who());
+        let publishing =
+            Publishing { account, who, of_user: self.publish_rate, of_connection: None };
+        ctx.rate_limits.throttle(publishing, before, ctx.hub.env.clock().now())
     }
 
     /// Whether its account's claims have changed since the user was checked.
@@ -106,6 +119,7 @@ impl LeafLogin {
                         return Err(CloseReason::AuthenticationViolation);
                     }
                     self.limits = UserLimits { subs: member.max_subs, payload: member.max_payload };
+                    self.publish_rate = member.publish_rate.as_deref().copied();
                     self.member = Some(member);
                     return Ok(());
                 }
@@ -129,6 +143,7 @@ impl LeafLogin {
             is_configured(&options, &self.account)
         } else {
             let proven = session.identify(&self.options, self.proof.clone()).await?;
+            self.publish_rate = proven.publish_rate;
             account_of(&self.client, &proven).id == self.account.id
                 && listed(proven.permissions.as_deref()) == self.permissions
         };

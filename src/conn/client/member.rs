@@ -84,6 +84,7 @@ impl Session {
         self.member = Some(member);
         self.user_limits = identity.limits;
         if same {
+            self.who.client.apply_rates(identity.publish_rate);
             self.apply_limits();
         } else if let Err(reason) = self.enter(identity) {
             self.who.client.close(reason);
@@ -103,5 +104,6 @@ fn identity(member: &Member, proxy: Option<String>) -> Identity {
         proof: None,
         proxy,
         limits: UserLimits { subs: member.max_subs, payload: member.max_payload },
+        publish_rate: member.publish_rate.as_deref().copied(),
     }
 }

@@ -11,6 +11,7 @@
 //! leaf.rs        leaf nodes, which authenticate as clients do
 //! mqtt.rs        what differs for MQTT clients
 //! keepalive.rs   PING, PONG, stale connections, the authentication deadline
+//! rate.rs        rate limits
 //! trace.rs       protocol trace lines
 //! snapshot.rs    what monitoring shows
 //! ```
@@ -27,6 +28,7 @@ mod leaf;
 mod member;
 mod mqtt;
 mod ops;
+mod rate;
 mod session;
 mod snapshot;
 mod trace;
@@ -39,6 +41,7 @@ pub use snapshot::Snapshot;
 pub(super) use trace::traced_payload;
 
 use super::context::Context;
+use super::throttle::Throttle;
 use super::websocket::Cookies;
 use crate::auth::authenticator::Who;
 use crate::auth::claims::sources::Source;
@@ -112,6 +115,8 @@ struct Ctl {
     mqtt: Option<Box<mqtt::Said>>,
     ping_due: Option<Mono>,
     auth_due: Option<Mono>,
+    /// Its rate limits. [`flag::THROTTLED`] tells without this lock whether it has any.
+    throttle: Option<Arc<Throttle>>,
     rare: LazyBox<Rare>,
 }
 
@@ -175,6 +180,7 @@ impl Client {
             mqtt: None,
             ping_due: None,
             auth_due: None,
+            throttle: None,
             rare: LazyBox::default(),
         };
         let client = Arc::new(Self {

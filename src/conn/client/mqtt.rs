@@ -82,6 +82,9 @@ impl Client {
     /// Closes the client if its keep-alive has expired; otherwise rearms the timer.
     pub(super) fn check_silence(&self) {
         let now = self.ctx.hub.env.clock().now();
+        if self.is_paused() {
+            self.heard();
+        }
         let until = {
             let ctl = self.ctl();
             let Some(mqtt) = &ctl.mqtt else { return };

@@ -9,7 +9,8 @@ use crate::auth::authenticator::UserLimits;
 use crate::auth::permissions::Checker;
 use crate::base::Mono;
 use crate::base::limits::{
-    BATCHES_PER_TURN, INPUT_PER_FLUSH, LARGE_MESSAGE, READ_SCRATCH, READ_WINDOW_LARGE, TURN_TIME,
+    BATCHES_PER_TURN, INPUT_PER_FLUSH, LARGE_MESSAGE, READ_SCRATCH, READ_WINDOW_LARGE,
+    READ_WINDOW_THROTTLED, TURN_TIME,
 };
 use crate::base::secret::Secret;
 use crate::base::text::go_duration;
@@ -19,7 +20,7 @@ use crate::broker::endpoint::flag;
 use crate::broker::rounds::UnderWay;
 use crate::broker::{Account, Batch, CloseReason, Endpoint, Hub, Kind, Workspace};
 use crate::conn::context::{Context, Phase};
-use crate::conn::input::{Done, Input};
+use crate::conn::input::{Done, Input, poll_once};
 use crate::conn::settings::Settings;
 use crate::operator::Member;
 use crate::wire::connect::Connect;
@@ -130,6 +131,8 @@ enum Turn {
     NotConnect,
     /// The publisher should wait for a subscriber that is far behind.
     Stall(Arc<Endpoint>),
+    /// A rate limit does not let the next message pass.
+    Pause,
     /// Other threads still deliver to a subscription that the client ended.
     Leaving,
     /// The connection ends.
@@ -182,20 +185,31 @@ impl Session {
     /// Reads until the connection ends.
     pub(super) async fn run(&mut self) {
         loop {
-            match std::future::poll_fn(|cx| self.poll_turn(cx)).await {
-                Turn::Yield => tokio::task::yield_now().await,
+            let turn = match std::future::poll_fn(|cx| self.poll_turn(cx)).await {
+                Turn::Pause => Box::pin(self.turn_after_pause()).await,
+                turn => turn,
+            };
+            match turn {
+                Turn::Yield | Turn::Pause => tokio::task::yield_now().await,
+                Turn::Close(reason) => {
+                    self.who.endpoint.close(reason);
+                    return;
+                }
                 Turn::Connect(json) => Box::pin(self.connect(&json)).await,
                 Turn::Reloaded => Box::pin(self.take_over_settings()).await,
                 Turn::Review => self.review(),
                 Turn::NotConnect => Box::pin(self.connect_without_connect()).await,
                 Turn::Leaving => Box::pin(self.leave()).await,
                 Turn::Stall(target) => Box::pin(self.who.wait_for(&target)).await,
-                Turn::Close(reason) => {
-                    self.who.endpoint.close(reason);
-                    return;
-                }
             }
         }
+    }
+
+    /// Pauses, and takes a turn while the readers that share a limit with this one wait.
+    async fn turn_after_pause(&mut self) -> Turn {
+        let Some(throttle) = self.who.client.throttle() else { return Turn::Yield };
+        let _place = self.pause(&throttle).await;
+        poll_once(|cx| self.poll_turn(cx)).await.unwrap_or(Turn::Yield)
     }
 
     fn poll_turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<Turn> {
@@ -251,16 +265,19 @@ impl Session {
         }
         let behind = batch.take_behind();
         let turn = match turn {
-            None | Some(Turn::Yield) => behind.map(Turn::Stall).or(turn),
+            None | Some(Turn::Yield | Turn::Pause) => behind.map(Turn::Stall).or(turn),
             turn => turn,
         };
-        Done { used, need: self.need, window: self.window, turn }
+        let window =
+            if self.who.client.is_throttled() { READ_WINDOW_THROTTLED } else { self.window };
+        Done { used, need: self.need, window, turn }
     }
 
     /// Processes operations up to the end of `data`, or until one must be handled outside the
     /// batch.
     fn operations(&mut self, data: &[u8], batch: &mut Batch, now: Mono) -> (usize, Option<Turn>) {
         let (mut at, mut published, mut flushed) = (0, 0, 0);
+        let throttle = self.who.client.throttle();
         while at < data.len() {
             if self.state.leaving.is_some() && self.waits_to_leave(data[at]) {
                 return (at, Some(Turn::Leaving));
@@ -270,6 +287,11 @@ impl Session {
             }
             match parse(&data[at..], &self.state.limits) {
                 Step::Op(Op::Pub(p), len) => {
+                    if let Some(throttle) = &throttle
+                        && !throttle.admits_to(p.subject, p.payload.len(), now)
+                    {
+                        return (at, Some(Turn::Pause));
+                    }
                     if self.who.traced() {
                         self.who.trace_publish(&data[at..], &p);
                     }

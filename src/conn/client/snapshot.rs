@@ -7,6 +7,7 @@ use crate::base::Mono;
 use crate::base::duration::GoDuration;
 use crate::base::limits::{CLOSED_PROFILE_MAX, REFUSED_NAME_MAX};
 use crate::broker::{CloseReason, Subscription};
+use crate::conn::throttle::Throttled;
 use crate::model::{ClientInfo, Time};
 use crate::operator::Profile;
 use crate::tls::session::SessionInfo;
@@ -35,6 +36,8 @@ pub struct Snapshot {
     pub out_msgs: u64,
     pub out_bytes: u64,
     pub stalls: u32,
+    /// Its rate limits, if it has any.
+    pub throttled: Option<Box<Throttled>>,
     pub num_subs: usize,
     pub name: String,
     pub lang: String,
@@ -130,6 +133,7 @@ impl Client {
             out_msgs: load(&stats.out_msgs),
             out_bytes: load(&stats.out_bytes),
             stalls: self.endpoint.out.stalls(),
+            throttled: ctl.throttle.as_ref().map(|it| it.snapshot(self.ctx.hub.env.clock().now())),
             num_subs,
             name: text(|s| &s.name),
             lang: text(|s| &s.lang),

@@ -16,6 +16,8 @@ impl Leaf {
     /// The state without subscriptions and TLS details, for events.
     pub(super) fn summary(&self) -> Snapshot {
         let activity = self.activity();
+        let now = self.ctx.hub.env.clock().now();
+        let throttled = self.pulse().throttle.as_ref().map(|throttle| throttle.snapshot(now));
         let ctl = self.ctl();
         Snapshot {
             cid: self.lid(),
@@ -30,6 +32,7 @@ impl Leaf {
             out_msgs: activity.out_msgs,
             out_bytes: activity.out_bytes,
             stalls: self.endpoint.out.stalls(),
+            throttled,
             name: ctl.name.clone(),
             account: ctl.account.name.clone(),
             ..ctl.login.clone()

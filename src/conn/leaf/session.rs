@@ -47,6 +47,11 @@ impl Leaf {
         let mut reader = Reader::new(self.kind(), self.account(), input);
         loop {
             let user_limits = login.as_ref().map(|login| login.limits).unwrap_or_default();
+            if let Some(login) = &login {
+                let before = self.pulse().throttle.clone();
+                let throttle = login.throttle(before.as_deref());
+                self.pulse().throttle = throttle;
+            }
             let account = self.account();
             let mut session =
                 Session { leaf: self, account, user_limits, max_subs: None, inbound: None };

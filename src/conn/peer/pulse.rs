@@ -5,6 +5,7 @@ use crate::base::Mono;
 use crate::broker::CloseReason;
 use crate::config::cluster::CompressionOptions;
 use crate::conn::compression;
+use crate::conn::throttle::Throttle;
 use std::ops::Deref;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -20,15 +21,24 @@ pub(in crate::conn) struct Pulse {
     pongs_due: u32,
     /// When input last arrived.
     pub last_in: Mono,
+    /// The rate limits of a leaf node that connected to this server.
+    pub throttle: Option<Arc<Throttle>>,
 }
 
 impl Pulse {
     pub(in crate::conn) fn new(now: Mono) -> Self {
-        Self { rtt: Duration::ZERO, ping_sent: None, pings_out: 0, pongs_due: 0, last_in: now }
+        Self {
+            rtt: Duration::ZERO,
+            ping_sent: None,
+            pings_out: 0,
+            pongs_due: 0,
+            last_in: now,
+            throttle: None,
+        }
     }
 }
 
-/// Keeps a route or gateway open while its reader works slowly through a backlog.
+/// Keeps a connection open while its reader works slowly through a backlog, or is paused.
 ///
 /// One account decides what its messages cost here. PINGs and PONGs wait behind them, and the peer's
 /// writes reach their deadline. So the reader sends PONGs unasked, and takes its progress for one.
@@ -40,11 +50,11 @@ pub(super) struct ReadProgress {
 }
 
 impl ReadProgress {
-    const INTERVAL: Duration = Duration::from_millis(250);
+    pub(super) const INTERVAL: Duration = Duration::from_millis(250);
     /// More input than this in an interval lets the peer's writes go on by themselves.
     const SLOW_BYTES: usize = 1 << 20;
 
-    /// Called when the reader has used up its turn.
+    /// Called when the reader has used up its turn, and while it is paused.
     #[cold]
     pub(super) fn report(&mut self, connection: &Connection) {
         let now = connection.ctx.hub.env.clock().now();

@@ -4,20 +4,24 @@ use super::Connection;
 use super::foreign::Named;
 use super::pulse::ReadProgress;
 use crate::base::Mono;
-use crate::base::limits::{GREETING_MAX, INPUT_PER_FLUSH, READ_SCRATCH, TURN_TIME};
+use crate::base::limits::{
+    GREETING_MAX, INPUT_PER_FLUSH, READ_SCRATCH, READ_WINDOW_THROTTLED, TURN_TIME,
+};
 use crate::base::text::{quote, same};
 use crate::broker::batch::Publisher;
 use crate::broker::cache::{Importers, Scope};
 use crate::broker::endpoint::flag;
 use crate::broker::leaf_payload::PayloadLimit;
 use crate::broker::{Account, Batch, CloseReason, Endpoint, Kind, Subscription};
-use crate::conn::input::{Done, Input};
+use crate::conn::input::{Done, Input, poll_once};
+use crate::conn::throttle::Throttle;
 use crate::conn::trace;
 use crate::wire::parser::parse_size;
 use crate::wire::peer::{Message, Names, Op, Step, header_size, parse};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Poll;
+use std::task::{Context, Poll};
 
 /// The protocol handler of one kind of server connection.
 pub(in crate::conn) trait Dialect {
@@ -55,6 +59,8 @@ enum Turn {
     Yield,
     /// A leaf node's messages went to a route or gateway that has too much unwritten output.
     Wait(Arc<Endpoint>),
+    /// A rate limit does not let a leaf node's next message pass.
+    Pause(Arc<Throttle>),
 }
 
 /// The reader of a connection to another server.
@@ -145,31 +151,62 @@ impl Reader {
         connection: &Connection,
         dialect: &mut impl Dialect,
     ) -> Event {
-        let Self { input, source, accounts, key } = self;
-        let (hub, endpoint) = (&connection.ctx.hub, &connection.endpoint);
         loop {
-            let turn = std::future::poll_fn(|cx| {
-                endpoint.set_reader(cx.waker());
-                if endpoint.flags() & flag::REVIEW != 0 {
-                    endpoint.set_flag(flag::REVIEW, false);
-                    return Poll::Ready(Ok(Some(Turn::Event(Event::Review))));
-                }
-                if source.from.is_leaf_link() {
-                    std::task::ready!(source.account.long_steps.poll_admit(cx));
-                }
-                input.poll_turn(cx, hub, endpoint, |data, batch| {
-                    let now = hub.env.clock().now();
-                    let read = Read { batch, now, connection, source, accounts, key, data, at: 0 };
-                    read.process(dialect)
-                })
-            });
-            match turn.await {
-                Ok(None | Some(Turn::Yield)) => tokio::task::yield_now().await,
+            let turn =
+                match std::future::poll_fn(|cx| self.poll_turn(cx, connection, dialect)).await {
+                    Ok(Some(Turn::Pause(throttle))) => {
+                        Box::pin(self.turn_after_pause(&throttle, connection, dialect)).await
+                    }
+                    turn => turn,
+                };
+            match turn {
+                Ok(None | Some(Turn::Yield | Turn::Pause(_))) => tokio::task::yield_now().await,
                 Ok(Some(Turn::Wait(link))) => Box::pin(link.out.uncongested()).await,
                 Ok(Some(Turn::Event(event))) => return event,
                 Err(reason) => return Event::Close(reason),
             }
         }
+    }
+
+    /// Pauses, and takes a turn while the readers that share a limit with this one wait.
+    async fn turn_after_pause(
+        &mut self,
+        throttle: &Throttle,
+        connection: &Connection,
+        dialect: &mut impl Dialect,
+    ) -> Result<Option<Turn>, CloseReason> {
+        let clock = connection.ctx.hub.env.clock();
+        let mut pause = pin!(throttle.pause(clock, &connection.endpoint, || false));
+        let _place = loop {
+            self.source.progress.report(connection);
+            if let Some(place) = clock.timeout(ReadProgress::INTERVAL, &mut pause).await {
+                break place;
+            }
+        };
+        poll_once(|cx| self.poll_turn(cx, connection, dialect)).await.unwrap_or(Ok(None))
+    }
+
+    fn poll_turn(
+        &mut self,
+        cx: &mut Context<'_>,
+        connection: &Connection,
+        dialect: &mut impl Dialect,
+    ) -> Poll<Result<Option<Turn>, CloseReason>> {
+        let Self { input, source, accounts, key } = self;
+        let (hub, endpoint) = (&connection.ctx.hub, &connection.endpoint);
+        endpoint.set_reader(cx.waker());
+        if endpoint.flags() & flag::REVIEW != 0 {
+            endpoint.set_flag(flag::REVIEW, false);
+            return Poll::Ready(Ok(Some(Turn::Event(Event::Review))));
+        }
+        if source.from.is_leaf_link() {
+            std::task::ready!(source.account.long_steps.poll_admit(cx));
+        }
+        input.poll_turn(cx, hub, endpoint, |data, batch| {
+            let now = hub.env.clock().now();
+            let read = Read { batch, now, connection, source, accounts, key, data, at: 0 };
+            read.process(dialect)
+        })
     }
 }
 
@@ -202,7 +239,12 @@ impl Source {
 impl Read<'_> {
     fn process<D: Dialect>(mut self, dialect: &mut D) -> Done<Turn> {
         let (connection, data, rules) = (self.connection, self.data, dialect.begin());
-        connection.pulse().last_in = self.now;
+        let throttle = {
+            let mut pulse = connection.pulse();
+            pulse.last_in = self.now;
+            pulse.throttle.clone()
+        };
+        let mut pause = None;
         let max_line = connection.ctx.hub.peer_line_max();
         // No operation up to this length can break a limit.
         let short = rules.max_payload.map_or(max_line, |limit| limit.max.min(max_line));
@@ -228,6 +270,13 @@ impl Read<'_> {
                 event = self.check_length(len, &rules, max_line).err().map(Event::Close);
             }
             let (Some(op), None) = (op, &event) else { break };
+            if let Some(throttle) = &throttle
+                && let Op::Message(message) = &op
+                && !throttle.admits_to(message.subject, message.payload.len(), self.now)
+            {
+                pause = Some(Turn::Pause(throttle.clone()));
+                break;
+            }
             if traces {
                 connection.trace_received(&op, rest);
             }
@@ -248,8 +297,9 @@ impl Read<'_> {
         }
         let waits = |link: &Arc<Endpoint>| link.is_congested() && self.source.from.is_leaf_link();
         let wait = self.batch.take_behind().filter(waits).map(Turn::Wait);
-        let turn = event.map(Turn::Event).or(wait).or(yields.then_some(Turn::Yield));
-        Done { used: self.at, need, window: READ_SCRATCH, turn }
+        let turn = event.map(Turn::Event).or(wait).or(pause).or(yields.then_some(Turn::Yield));
+        let window = if throttle.is_some() { READ_WINDOW_THROTTLED } else { READ_SCRATCH };
+        Done { used: self.at, need, window, turn }
     }
 
     /// Refuses the current operation, which has at least `len` bytes, before it is buffered whole.

@@ -5,6 +5,8 @@ use crate::base::text::go_duration;
 use crate::broker::account::GLOBAL_ACCOUNT;
 use crate::broker::{Kind, Subscription};
 use crate::conn::client::Snapshot;
+use crate::conn::throttle::Throttled;
+use crate::model::Rate;
 use crate::monitor::json::{Time, uptime};
 use crate::wire::x509::PeerCert;
 use serde::Serialize;
@@ -47,6 +49,8 @@ pub struct Entry {
     out_bytes: u64,
     #[serde(skip_serializing_if = "is_zero")]
     stalls: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    publish_rate: Option<PublishRate>,
     subscriptions: usize,
     #[serde(skip_serializing_if = "String::is_empty")]
     name: String,
@@ -82,6 +86,24 @@ pub struct Entry {
     mqtt_client: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     proxy: Option<Proxy>,
+}
+
+/// The rate limits of a connection.
+#[derive(Debug, Serialize)]
+struct PublishRate {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    connection: Option<Rate>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<Rate>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    account: Option<Rate>,
+    paused: String,
+}
+
+impl PublishRate {
+    fn new(&Throttled { connection, user, account, paused }: &Throttled) -> Self {
+        Self { connection, user, account, paused: go_duration(paused) }
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -211,6 +233,7 @@ impl Entry {
             in_bytes: s.in_bytes,
             out_bytes: s.out_bytes,
             stalls: s.stalls,
+            publish_rate: s.throttled.as_deref().map(PublishRate::new),
             subscriptions: s.num_subs,
             name: s.name.clone(),
             lang: s.lang.clone(),

@@ -6,7 +6,9 @@ use super::text::{Labels, Rows, Text};
 use crate::monitor::Monitor;
 use crate::monitor::process::{self, Resources};
 use crate::tls::ServerTls;
+use std::num::NonZeroU64;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// The streams that hold the state of MQTT, and the gauges that show their sizes.
 const MQTT_STREAMS: [(&str, &str, &str); 3] = [
@@ -95,6 +97,18 @@ fn accounts(monitor: &Monitor, text: &mut Text) {
     t.counter("nats_account_sent_bytes_total", "Bytes sent.", |a| &a.stats.out_bytes);
     let help = "An account's clients that read too slowly.";
     t.counter("nats_account_slow_consumers_total", help, |a| &a.stats.slow_consumers);
+    let help = "How long rate limits have paused an account's connections, in sum.";
+    t.counter("nats_account_publish_paused_seconds_total", help, |a| {
+        Duration::from_nanos(a.stats.paused_ns.load(Ordering::Relaxed))
+    });
+    let help = "Messages per second that an account may publish on this server.";
+    t.gauge("nats_account_max_publish_rate_messages", help, |a| {
+        a.limits().publish_rate?.msgs.map(NonZeroU64::get)
+    });
+    let help = "Bytes per second that an account may publish on this server.";
+    t.gauge("nats_account_max_publish_rate_bytes", help, |a| {
+        a.limits().publish_rate?.bytes.map(NonZeroU64::get)
+    });
 }
 
 fn mqtt_clients(monitor: &Monitor, text: &mut Text) {

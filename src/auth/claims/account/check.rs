@@ -7,6 +7,7 @@ use crate::auth::claims::subjects::{self, has_wildcard, is_within};
 use crate::auth::claims::{Claims, Issues, decode};
 use crate::auth::nkey::{Kind, PublicKey};
 use crate::ds::overlap::Steps;
+use crate::model::Rate;
 use std::collections::BTreeMap;
 
 /// Longest description and URL.
@@ -49,6 +50,9 @@ impl Claims<Account> {
             }
         }
         account.check_counts(&mut issues);
+        if let Err(e) = Rate::of_tags(&account.tags) {
+            issues.error(format!("tag {e}"));
+        }
         for known in &account.signing_keys {
             if PublicKey::parse_kind(&known.key, Kind::Account).is_err() {
                 issues.error(match known.template {

@@ -29,7 +29,9 @@ use super::Pace;
 use super::delivery::receiver::{Link, Receiver};
 use crate::auth::users::ConnectionType;
 use crate::base::lazy_box::LazyBox;
-use crate::base::limits::{BATCHES_PER_TURN, INPUT_PER_FLUSH, MQTT_CONNECT_MAX, TURN_TIME};
+use crate::base::limits::{
+    BATCHES_PER_TURN, INPUT_PER_FLUSH, MQTT_CONNECT_MAX, READ_WINDOW_THROTTLED, TURN_TIME,
+};
 use crate::base::net::Stream;
 use crate::base::small_map::SmallMap;
 use crate::broker::endpoint::flag;
@@ -37,7 +39,7 @@ use crate::broker::{Batch, CloseReason, Endpoint, Posts, Workspace};
 use crate::conn::client::handshake::{self, Opened, Stay};
 use crate::conn::client::{Client, Identified};
 use crate::conn::context::Context;
-use crate::conn::input::until_closed;
+use crate::conn::input::{poll_once, until_closed};
 use crate::conn::websocket::{self, Upgraded};
 use crate::wire::mqtt::answer::PINGRESP;
 use crate::wire::mqtt::{Ack, Malformed, Publish, Reason, Split, Version, Will, kind, split};
@@ -108,6 +110,8 @@ enum Turn {
     Review,
     /// The publisher should wait for a subscriber that is far behind.
     Stall(Arc<Endpoint>),
+    /// A rate limit does not let the next message pass.
+    Pause,
     /// The connection ends.
     End(Ended),
 }
@@ -199,9 +203,12 @@ impl Connection {
     async fn run(&mut self) -> Ended {
         let mut pace = Pace::new(self.inner.who.hub.env.clock());
         loop {
-            let turn = std::future::poll_fn(|cx| self.poll_turn(cx)).await;
+            let turn = match std::future::poll_fn(|cx| self.poll_turn(cx)).await {
+                Turn::Pause => Box::pin(self.turn_after_pause()).await,
+                turn => turn,
+            };
             let done = match turn {
-                Turn::Yield => {
+                Turn::Yield | Turn::Pause => {
                     tokio::task::yield_now().await;
                     Ok(())
                 }
@@ -231,6 +238,20 @@ impl Connection {
             }
             pace.keep().await;
         }
+    }
+
+    /// Pauses, and takes a turn while the readers that share a limit with this one wait.
+    async fn turn_after_pause(&mut self) -> Turn {
+        // The answers to earlier messages must not wait for the pause.
+        if let Err(ended) = self.settle().await {
+            return Turn::End(ended);
+        }
+        let Some(throttle) = self.inner.who.client.throttle() else { return Turn::Yield };
+        let _place = self.inner.pause(&throttle).await;
+        if let Some(reason) = self.client.endpoint.closing() {
+            return Turn::End(reason.into());
+        }
+        poll_once(|cx| self.poll_turn(cx)).await.unwrap_or(Turn::Yield)
     }
 
     /// Follows what a new check of the client's credentials has decided.
@@ -328,7 +349,11 @@ impl Connection {
         let is_long = self.need > scratch.len() || kept >= scratch.len();
         let from = if is_long { 0 } else { kept };
         let endpoint = &self.client.endpoint;
-        let n = match ready!(endpoint.out.poll_read(cx, &mut scratch[from..])) {
+        let end = match self.inner.who.client.is_throttled() {
+            true => scratch.len().min(from + READ_WINDOW_THROTTLED),
+            false => scratch.len(),
+        };
+        let n = match ready!(endpoint.out.poll_read(cx, &mut scratch[from..end])) {
             Ok(0) => return Poll::Ready(Some(Turn::End(CloseReason::ClientClosed.into()))),
             Ok(n) => n,
             Err(e) => {
@@ -375,7 +400,7 @@ impl Connection {
         let turn = done.unwrap_or_else(|ended| Some(Turn::End(ended)));
         self.resume = turn.is_some() && used < data.len();
         match turn {
-            None | Some(Turn::Yield) => (used, behind.or(turn)),
+            None | Some(Turn::Yield | Turn::Pause) => (used, behind.or(turn)),
             turn => (used, turn),
         }
     }
@@ -391,6 +416,7 @@ impl Connection {
     ) -> Result<Option<Turn>, Ended> {
         self.need = 0;
         let mut until_look = PACKETS_PER_LOOK;
+        let throttle = self.inner.who.client.throttle();
         while let Some(first) = data.get(*used) {
             if until_look == 0 {
                 if self.inner.who.hub.env.clock().now() >= outlet.now.after(TURN_TIME) {
@@ -425,6 +451,12 @@ impl Connection {
                     {
                         // The stream would take it for a copy of the message that is being released.
                         return Ok(Some(Turn::Settle));
+                    }
+                    // Properties count, since they become headers.
+                    if let Some(throttle) = &throttle
+                        && !throttle.admits(body.len() - packet.topic.len(), outlet.now)
+                    {
+                        return Ok(Some(Turn::Pause));
                     }
                     self.published(outlet, &packet)?;
                 }

@@ -1,0 +1,121 @@
+//! A rate limit, as configurations, JWTs and metadata state it.
+
+use crate::base::duration::GoDuration;
+use crate::base::text::{go_duration, parse_u64, quote, size_unit};
+use serde::{Serialize, Serializer};
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+/// The burst of a limit that states none.
+const BURST: Duration = Duration::from_secs(1);
+/// An error quotes this many bytes of a key or value.
+const QUOTED_MAX: usize = 64;
+
+/// A limit on messages per second, on bytes per second, or on both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct Rate {
+    /// Messages per second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub msgs: Option<NonZeroU64>,
+    /// Bytes of headers and payloads per second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<NonZeroU64>,
+    /// What the rate allows in this time may pass at once. It is never zero.
+    #[serde(serialize_with = "as_text")]
+    pub burst: Duration,
+}
+
+/// Why fields state no rate limit. The text names the key.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{key} {problem}")]
+pub struct RateError {
+    key: String,
+    problem: String,
+}
+
+impl Rate {
+    /// What the keys begin with in tags and in metadata.
+    pub const PREFIX: &str = "ext.rate.";
+
+    /// Reads the fields whose keys begin with `prefix`. Returns `None` if there are none.
+    ///
+    /// # Errors
+    /// If a key is unknown or repeated, or a value is wrong.
+    pub fn read<'a>(
+        prefix: &str,
+        fields: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> Result<Option<Self>, RateError> {
+        let wrong = |name: &str, problem: &str| RateError {
+            key: quoted(&format!("{prefix}{name}")),
+            problem: problem.to_owned(),
+        };
+        let (mut msgs, mut bytes, mut burst) = (None, None, None);
+        for (key, value) in fields {
+            let Some(name) = key.strip_prefix(prefix) else { continue };
+            let slot = match name {
+                "msgs" => &mut msgs,
+                "bytes" => &mut bytes,
+                "burst" => &mut burst,
+                _ => return Err(wrong(name, "is unknown: a rate has msgs, bytes and burst")),
+            };
+            if slot.replace(value).is_some() {
+                return Err(wrong(name, "is given twice"));
+            }
+        }
+        let must_be = |name, what: &str, value| {
+            wrong(name, &format!("must be {what}, not {}", quoted(value)))
+        };
+        let per_second = |name, value: Option<&'a str>| {
+            let read =
+                |value| amount(value).ok_or_else(|| must_be(name, "a number above 0", value));
+            value.map(read).transpose()
+        };
+        let (msgs, bytes) = (per_second("msgs", msgs)?, per_second("bytes", bytes)?);
+        let burst = match (burst, msgs, bytes) {
+            (None, None, None) => return Ok(None),
+            (Some(_), None, None) => return Err(wrong("burst", "needs msgs or bytes")),
+            (None, ..) => BURST,
+            (Some(value), Some(_), Some(_)) => time(value).ok_or_else(|| {
+                must_be("burst", "a time such as \"2s\" if both msgs and bytes are set", value)
+            })?,
+            (Some(value), Some(rate), None) | (Some(value), None, Some(rate)) => time(value)
+                .or_else(|| Some(time_for(amount(value)?, rate)))
+                .ok_or_else(|| must_be("burst", "a number or a time above 0", value))?,
+        };
+        Ok(Some(Self { msgs, bytes, burst }))
+    }
+
+    /// Reads the tags of a JWT, such as `ext.rate.msgs:1000`.
+    ///
+    /// # Errors
+    /// As [`Rate::read`].
+    pub fn of_tags(tags: &[String]) -> Result<Option<Self>, RateError> {
+        Self::read(Self::PREFIX, tags.iter().map(|tag| tag.split_once(':').unwrap_or((tag, ""))))
+    }
+}
+
+/// A number above 0, with a suffix such as `k` or `MB` as in a configuration.
+fn amount(text: &str) -> Option<NonZeroU64> {
+    let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let (digits, suffix) = text.split_at(end);
+    let unit = size_unit(suffix)?.unsigned_abs();
+    NonZeroU64::new(parse_u64(digits.as_bytes())?.checked_mul(unit)?)
+}
+
+fn time(text: &str) -> Option<Duration> {
+    GoDuration::parse(text).ok().filter(|time| time.0 > 0).map(GoDuration::to_std)
+}
+
+/// How long `rate` takes to allow `amount`.
+fn time_for(amount: NonZeroU64, rate: NonZeroU64) -> Duration {
+    let ns = u128::from(amount.get()) * 1_000_000_000 / u128::from(rate.get());
+    GoDuration(i64::try_from(ns).unwrap_or(i64::MAX).max(1)).to_std()
+}
+
+fn quoted(text: &str) -> String {
+    quote(&text.as_bytes()[..text.len().min(QUOTED_MAX)])
+}
+
+fn as_text<S: Serializer>(time: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&go_duration(*time))
+}
