@@ -58,7 +58,12 @@ impl Client {
 
     /// A client of the system account.
     pub fn system(sim: &Rc<Sim>) -> Self {
-        Self { user: "sys", avoids_leaf: true, ..Self::new(sim) }
+        Self::of_user(sim, "sys")
+    }
+
+    /// A client of that user, which connects to the cluster itself.
+    pub fn of_user(sim: &Rc<Sim>, user: &'static str) -> Self {
+        Self { user, avoids_leaf: true, ..Self::new(sim) }
     }
 
     /// Connects to one of the servers that run, or to the leaf node.

@@ -89,11 +89,13 @@ impl Node {
         };
         let is_leaf = sim.nodes.iter().all(|node| node.name() != name);
         let jetstream = if is_leaf { "" } else { "jetstream: enabled," };
+        let slow =
+            if plan.has_rates { format!(", {}", crate::rates::user()) } else { String::new() };
         let mut config = format!(
             "server_name: {name}\nport: {CLIENT_PORT}\nhttp_port: {MONITOR_PORT}\nlogtime: false
              lame_duck_grace_period: 1s\nlame_duck_duration: 30s\nsystem_account: SYS
              accounts {{
-               APP {{ {jetstream} users: [{{user: app, password: p}}] }}
+               APP {{ {jetstream} users: [{{user: app, password: p}}{slow}] }}
                SYS {{ users: [{{user: sys, password: p}}] }}
              }}\n"
         );

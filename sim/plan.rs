@@ -7,6 +7,8 @@ use std::time::Duration;
 
 /// One of this many seeds has MQTT devices.
 const MQTT_ONE_IN: u64 = 6;
+/// The seeds that end in this digit have rate limits, unless they have an [`Extension`].
+const RATES_DIGIT: u64 = 3;
 
 /// An extension of JetStream that a consumer uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +85,8 @@ pub struct Plan {
     pub has_mqtt: bool,
     /// So does a consumer with this extension.
     pub extension: Option<Extension>,
+    /// A user and a stream have rate limits.
+    pub has_rates: bool,
     /// `None` syncs before each acknowledgement.
     pub sync_interval: Option<Duration>,
     pub sync_time: Duration,
@@ -156,6 +160,7 @@ impl Plan {
                 7 => Some(Extension::OrderPerKey),
                 _ => None,
             },
+            has_rates: false,
             sync_interval: pick(rng, &[None, Some(2), Some(120)]).map(Duration::from_secs),
             sync_time: millis(rng, &[0, 1, 5, 25]),
             meta_compact: pick(rng, &[2, 8, 1024]),
@@ -187,7 +192,8 @@ impl Plan {
         let drills = [HandOver, HandOver, Replace, Blackout, Blackout, Rollback, UnknownEntry];
         let drill = pick(rng, &drills);
         plan.drill = (rng.below(2) == 0 && plan.allows(drill)).then_some(drill);
-        if plan.has_mqtt || plan.extension.is_some() {
+        plan.has_rates = seed % 10 == RATES_DIGIT && plan.extension.is_none();
+        if plan.has_mqtt || plan.extension.is_some() || plan.has_rates {
             plan.spare_only_copies();
         }
         plan

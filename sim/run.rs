@@ -4,6 +4,7 @@ use crate::context::{Checked, Failure, PATIENCE, Phase, SECOND, Sim, TICK};
 use crate::extensions::Crew;
 use crate::mqtt::Fleet;
 use crate::plan::Plan;
+use crate::rates::Floods;
 use crate::workloads::User;
 use crate::{drills, ensure, faults, operator, verify};
 use nats_server::base::sim::World;
@@ -33,6 +34,7 @@ async fn script(sim: &Rc<Sim>) -> Checked {
     }
     let fleet = sim.plan.has_mqtt.then(|| Fleet::start(sim));
     let crew = sim.plan.extension.map(|extension| Crew::start(sim, extension));
+    let floods = sim.plan.has_rates.then(|| Floods::start(sim));
     sim.spawn(faults::inject);
     sim.spawn(faults::watch_recovery);
     sim.sleep(sim.plan.length).await;
@@ -51,6 +53,9 @@ async fn script(sim: &Rc<Sim>) -> Checked {
     }
     if let Some(crew) = crew {
         crew.verify().await?;
+    }
+    if let Some(floods) = floods {
+        floods.verify(sim).await?;
     }
     check_votes(sim)?;
     sim.enter(Phase::Over);

@@ -64,6 +64,11 @@ fn durability() {
 }
 
 #[test]
+fn rate_limits() {
+    run(&read("docs/rate-limits.md"), None);
+}
+
+#[test]
 fn migration_of_one_server() {
     migrate("tests/manual/one_server.md", &migration().0);
 }

@@ -27,10 +27,12 @@ pub struct Rate {
 
 /// Why fields state no rate limit. The text names the key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{key} {problem}")]
+#[error("{} {problem}", quoted(key))]
 pub struct RateError {
-    key: String,
-    problem: String,
+    /// The key, with its prefix.
+    pub key: String,
+    /// What is wrong with it.
+    pub problem: String,
 }
 
 impl Rate {
@@ -46,7 +48,7 @@ impl Rate {
         fields: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Option<Self>, RateError> {
         let wrong = |name: &str, problem: &str| RateError {
-            key: quoted(&format!("{prefix}{name}")),
+            key: format!("{prefix}{name}"),
             problem: problem.to_owned(),
         };
         let (mut msgs, mut bytes, mut burst) = (None, None, None);

@@ -13,6 +13,7 @@ mod oracle;
 mod keys;
 mod letters;
 mod order;
+mod rates;
 mod scene;
 
 use kit::{ACCOUNTS, JETSTREAM, Server};
@@ -30,6 +31,8 @@ fn metric(server: &Server, name: &str) -> Option<f64> {
     socket.write_all(b"GET /metrics?consumers=true HTTP/1.0\r\n\r\n").unwrap();
     let mut text = String::new();
     socket.read_to_string(&mut text).unwrap();
-    let line = text.lines().find(|line| line.split(['{', ' ']).next() == Some(name))?;
+    let line = text
+        .lines()
+        .find(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' '])))?;
     line.rsplit(' ').next()?.parse().ok()
 }

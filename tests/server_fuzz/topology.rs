@@ -50,7 +50,8 @@ fn accounts() -> String {
         format!(
             r#"{own} {{
             {jetstream}
-            users: [{{user: {own}, password: p}}, {users}]
+            users: [{{user: {own}, password: p, publish_rate {{msgs: 100k, burst: 100}}}}, {users}]
+            publish_rate {{ bytes: 1GB, burst: 1MB }}
             mappings {{ "mapped.*": "s0.{{{{wildcard(1)}}}}" }}
             exports: [
                 {{stream: "news.>"}}

@@ -1,5 +1,6 @@
 //! Stream information, for the API and monitoring.
 
+use super::ingest::RateInfo;
 use super::sourcing::SourceInfo;
 use super::{JsAccount, Stream};
 use crate::base::json;
@@ -46,6 +47,9 @@ pub struct StreamExtInfo {
     /// Which of them run.
     #[serde(flatten)]
     pub status: Status,
+    /// Its rate limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate: Option<RateInfo>,
 }
 
 impl Stream {
@@ -53,7 +57,9 @@ impl Stream {
     pub fn ext_info(&self) -> Option<StreamExtInfo> {
         let mut status = StreamExtensions::status(&self.config())?;
         self.group().inspect(|group| group.qualify(&mut status));
-        Some(StreamExtInfo { status })
+        let rate = StreamExtensions::of(&self.config()).rate;
+        let rate = rate.map(|rate| RateInfo { rate, counts: self.lock().ingest.rate_counts() });
+        Some(StreamExtInfo { status, rate })
     }
 
     /// Logs the `ext.` keys that cannot be used.

@@ -96,6 +96,11 @@ fn streams(rows: &Rows<&StreamFigures>, text: &mut Text) {
     t.gauge("nats_stream_extensions_active", EXTENSIONS_ACTIVE, |s| {
         s.ext.as_ref().map(|ext| ext.status.is_whole())
     });
+    let above = |s: &StreamFigures| Some(s.ext.as_ref()?.rate?.counts);
+    let help = "Messages above its rate limit whose publisher got an error.";
+    t.counter("nats_stream_rate_refused_messages_total", help, |s| Some(above(s)?.refused));
+    let help = "Messages above its rate limit whose publisher got no answer.";
+    t.counter("nats_stream_rate_dropped_messages_total", help, |s| Some(above(s)?.dropped));
 }
 
 /// Only a stream's leader reads its origins.

@@ -44,6 +44,7 @@ impl Noise {
             }
             6 if n >= 2 => (json!({"subjects": [format!("s{n}.>"), "$DLQ.>"]}), "/subjects"),
             6 => (json!({}), "/subjects"),
+            7 if self.one_in(2) => (json!({"metadata": self.stream_rate()}), "/metadata"),
             _ => (self.stream_limits(), ""),
         };
         merge(&mut config, more);
@@ -63,6 +64,17 @@ impl Noise {
             "persist_mode": self.word("default async"), "metadata": {"key": TAINT},
         });
         self.some_of(5, all)
+    }
+
+    /// The metadata of a rate limit.
+    fn stream_rate(&mut self) -> Value {
+        let mut rate = json!({"ext.rate.msgs": self.word("1 100 1k 18446744073709551615")});
+        let more = json!({
+            "ext.rate.bytes": self.word("1 10KB 15eb"),
+            "ext.rate.burst": self.word("1ns 100ms 2562047h 1 18446744073709551615"),
+        });
+        merge(&mut rate, self.some_of(2, more));
+        rate
     }
 
     /// What a stream mirrors or sources.

@@ -225,6 +225,9 @@ impl Turn<'_> {
             }
             all.push(checked);
         }
+        if !self.charge(messages.iter(), reply) {
+            return Err(errors::STREAM_TOO_MANY_REQUESTS);
+        }
         let Some(last) = all.last_mut() else { return Ok(()) };
         if commit == Commit::Before {
             headers::append(last.headers.to_mut(), b"Nats-Batch-Commit", b"1");

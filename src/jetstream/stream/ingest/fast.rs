@@ -274,7 +274,11 @@ impl Turn<'_> {
         let directives = Directives::read(message.headers);
         // Replicas read the batch position from the reply subject, which an import has replaced.
         let proposed = if reply.ends_with(SUFFIX) { reply } else { b"" };
-        match self.check_staged(message, &directives, &mut Staged::default()) {
+        let mut checked = self.check_staged(message, &directives, &mut Staged::default());
+        if checked.is_ok() && !self.charge([*message], reply) {
+            checked = Err(errors::STREAM_TOO_MANY_REQUESTS.into());
+        }
+        match checked {
             Ok(checked) => match self.put(message, &checked, proposed) {
                 Ok(seq) => batch.stream_seq = seq,
                 Err(e) => {

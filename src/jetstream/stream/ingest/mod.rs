@@ -14,6 +14,7 @@
 //! | `committed.rs` | applying committed messages on every replica |
 //! | `fetched.rs` | snapshot state and catch-up messages from the leader |
 //! | `ids.rs` | duplicate detection |
+//! | `rate.rs` | the rate limit |
 //! | `rules.rs` | the configuration, prepared for ingesting |
 //! | `timers.rs` | expiry, schedules and other deadlines |
 //! | `ack_times.rs` | how long publishers wait for their acks |
@@ -39,6 +40,7 @@ mod ids;
 mod inbox;
 pub mod open;
 mod pipeline;
+mod rate;
 mod rules;
 mod schedules;
 mod sourced;
@@ -50,6 +52,7 @@ mod upkeep;
 
 pub use committed::Applied;
 pub use inbox::{Inbox, MessageBuffer};
+pub use rate::RateInfo;
 pub use sourced::Sourced;
 pub use syncing::Syncer;
 
@@ -70,6 +73,7 @@ use drain_guard::DrainGuard;
 use ids::Ids;
 use inbox::OfferResult;
 use pipeline::Pipeline;
+use rate::Limiter;
 use rules::Rules;
 use smallvec::SmallVec;
 use std::ops::Range;
@@ -114,6 +118,7 @@ impl<'a> Incoming<'a> {
 #[derive(Debug)]
 pub struct IngestState {
     rules: Arc<Rules>,
+    limiter: Option<Box<Limiter>>,
     rng: Rng,
     ids: Ids,
     /// What the ids count against the account.
@@ -382,6 +387,7 @@ impl IngestState {
         let ctx = &account.ctx;
         let mut rng = ctx.hub.rng();
         let mut ingest = Self {
+            limiter: Limiter::of(&config, None),
             rules: Arc::new(Rules::new(ctx, config)),
             ids: Ids::new(&mut rng),
             ids_held: account.held.ids.hold(),
@@ -458,6 +464,7 @@ impl IngestState {
         if !Arc::ptr_eq(&config, &self.rules.config) {
             self.atomic.0.retain(|_, _| config.allow_atomic);
             self.fast.0.retain(|_, _| config.allow_batched);
+            self.limiter = Limiter::of(&config, self.limiter.take());
             self.rules = Arc::new(Rules::new(&stream.ctx, config));
             // The new configuration may have other limits.
             self.task_deadlines.plan(Task::Expire, stream.ctx.now_ns());
@@ -521,6 +528,9 @@ impl Turn<'_> {
             return self.take_atomic(message, &directives);
         }
         match self.check(message, &directives, Origin::Client) {
+            Ok(_) if !self.charge([*message], message.reply) => {
+                self.refuse(message.reply, &errors::STREAM_TOO_MANY_REQUESTS)
+            }
             Ok(checked) => match self.put(message, &checked, message.reply) {
                 // A replicated stream acks after the commit.
                 Ok(_) if self.is_replicated() => self.time_ack(message),
