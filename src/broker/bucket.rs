@@ -72,6 +72,11 @@ impl Bucket {
         }
     }
 
+    /// Whether [`Bucket::take`] would fail.
+    pub fn is_empty(&self, now: Mono) -> bool {
+        self.holds_at(Duration::from_nanos(1)) > now
+    }
+
     /// When the bucket holds what the rate allows in `saved`, which is at most the burst.
     pub fn holds_at(&self, saved: Duration) -> Mono {
         let [msgs, bytes] = self.full_at.each_ref().map(|at| at.load(Ordering::Relaxed));

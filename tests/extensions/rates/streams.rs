@@ -120,6 +120,18 @@ fn a_fast_batch_is_limited_by_the_message() {
 }
 
 #[test]
+fn a_trace_tells_of_the_refusal() {
+    let server = Server::start(&config());
+    let mut client = server.client("a");
+    client.api_ok("STREAM.CREATE.S", &stream(&trickle()));
+    client.request("s", "", large());
+    let sid = client.subscribe("trace");
+    client.publish("s", "", "NATS/1.0\r\nNats-Trace-Dest: trace\r\n\r\n", "x");
+    let trace = client.next(sid).json();
+    assert!(trace["jetstream"]["error"].as_str().unwrap().contains("too many requests"), "{trace}");
+}
+
+#[test]
 fn mirrors_and_sources_are_not_limited() {
     let server = Server::start(&config());
     let mut client = server.client("a");

@@ -52,6 +52,11 @@ impl IngestState {
 }
 
 impl Turn<'_> {
+    /// Whether the next message would not pass.
+    pub(super) fn is_above_rate(&self) -> bool {
+        self.ingest.limiter.as_ref().is_some_and(|limiter| limiter.bucket.is_empty(self.began))
+    }
+
     /// Charges messages that pass or fail together, and whose publisher waits at `reply`. Returns
     /// whether they pass.
     #[inline]

@@ -43,6 +43,7 @@ impl Turn<'_> {
         let message = Incoming { headers: &headers, ..*message };
         let directives = Directives::read(message.headers);
         let error = match self.check(&message, &directives, Origin::Client) {
+            Ok(_) if self.is_above_rate() => errors::STREAM_TOO_MANY_REQUESTS.to_string(),
             Ok(checked) => {
                 let no_interest =
                     !retention::is_wanted(self.stream, self.readers, &checked.subject);
