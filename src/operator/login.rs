@@ -63,12 +63,17 @@ pub struct Member {
     pub max_subs: Option<usize>,
     /// Largest payload.
     pub max_payload: Option<usize>,
-    /// What all connections of the user may publish together. Few users have one, hence the box.
-    pub publish_rate: Option<Box<Rate>>,
     /// Time until the login expires; `None` means never.
     pub valid_for: Option<Duration>,
     /// The user name from an auth callout; `None` if the client's own JWT admitted it.
     pub admitted_as: Option<String>,
+}
+
+impl Member {
+    /// What all connections of the user may publish together. Its tags were checked at the login.
+    pub fn publish_rate(&self) -> Option<Rate> {
+        Rate::of_tags(&self.profile.tags).ok().flatten()
+    }
 }
 
 /// What new claims of an account mean for a connected user.
@@ -192,6 +197,7 @@ impl Operator {
         valid_for: Option<Duration>,
         before: Option<&Arc<Checker>>,
     ) -> Result<Member, Refusal> {
+        Rate::of_tags(&user.body.tags)?;
         let of_account = &account.claims.body.limits;
         let most = |of_user: Option<i64>, of_account: i64| {
             let limits = [of_user.unwrap_or(0), of_account].into_iter();
@@ -217,7 +223,6 @@ impl Operator {
             permissions,
             max_subs,
             max_payload,
-            publish_rate: Rate::of_tags(&user.body.tags)?.map(Box::new),
             valid_for,
             admitted_as: None,
         })

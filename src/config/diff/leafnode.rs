@@ -1,6 +1,8 @@
-//! Reload rules for the `leafnodes` block: TLS, compression and the set of remotes may change.
+//! Reload rules for the `leafnodes` block: TLS, compression, rate limits and the set of remotes may
+//! change.
 
 use super::{Compared, ReloadError, Show, noted, same_set};
+use crate::auth::users::User;
 use crate::config::leafnode::{LeafNodeOptions, RemoteLeaf};
 
 /// Returns an error for the first of these fields that changed, under upstream's name for it.
@@ -32,7 +34,11 @@ pub(super) fn compare(old: &LeafNodeOptions, new: &LeafNodeOptions) -> Compared 
 }
 
 fn check_block(old: &LeafNodeOptions, new: &LeafNodeOptions) -> Result<(), String> {
-    if !same_set(&old.users, &new.users, |user| &user.username) {
+    // Their rate limits may change.
+    let rest = |users: &[User]| -> Vec<User> {
+        users.iter().map(|user| User { publish_rate: None, ..user.clone() }).collect()
+    };
+    if !same_set(&rest(&old.users), &rest(&new.users), |user| &user.username) {
         return Err("field \"Users\"".to_owned());
     }
     // A random port (-1) keeps the port that is already bound.

@@ -119,7 +119,7 @@ impl LeafLogin {
                         return Err(CloseReason::AuthenticationViolation);
                     }
                     self.limits = UserLimits { subs: member.max_subs, payload: member.max_payload };
-                    self.publish_rate = member.publish_rate.as_deref().copied();
+                    self.publish_rate = member.publish_rate();
                     self.member = Some(member);
                     return Ok(());
                 }

@@ -104,6 +104,6 @@ fn identity(member: &Member, proxy: Option<String>) -> Identity {
         proof: None,
         proxy,
         limits: UserLimits { subs: member.max_subs, payload: member.max_payload },
-        publish_rate: member.publish_rate.as_deref().copied(),
+        publish_rate: member.publish_rate(),
     }
 }

@@ -220,7 +220,7 @@ fn mqtt_clients_are_charged_and_outlast_their_keep_alive() {
     let hello = |id, user| {
         let mut hello = mqtt::hello(mqtt::CLEAN, id, &[], user);
         // The keep-alive, in seconds.
-        hello[11] = 1;
+        hello[11] = 2;
         hello
     };
     let publish = |identifier, payload: &str| {

@@ -128,7 +128,8 @@ fn a_trace_tells_of_the_refusal() {
     let sid = client.subscribe("trace");
     client.publish("s", "", "NATS/1.0\r\nNats-Trace-Dest: trace\r\n\r\n", "x");
     let trace = client.next(sid).json();
-    assert!(trace["jetstream"]["error"].as_str().unwrap().contains("too many requests"), "{trace}");
+    let event = trace["events"].as_array().unwrap().iter().find(|event| event["type"] == "js");
+    assert!(event.unwrap()["error"].as_str().unwrap().contains("too many requests"), "{trace}");
 }
 
 #[test]
