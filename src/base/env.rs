@@ -1,5 +1,6 @@
 //! [`Env`] is the server's only access to the machine.
 
+use super::cache::Cache;
 use super::fs::{FilePool, Fs, Gate, GatedFs, MemFs, PipesKept};
 use super::limits::OPEN_FILES_SHARE;
 use super::lock::{Mutex, Rank};
@@ -32,6 +33,7 @@ struct Inner {
     net: Net,
     /// The file system without any gate.
     fs: Arc<dyn Fs>,
+    cache: Cache,
     sampler: OnceLock<Sampler>,
     signal_mask: OnceLock<SignalMask>,
     command_line: OnceLock<Vec<Secret>>,
@@ -51,6 +53,7 @@ impl Env {
             clock: Clock::os(),
             net: Net::os(),
             fs: fs.clone(),
+            cache: Cache::default(),
             sampler: OnceLock::new(),
             signal_mask: OnceLock::new(),
             command_line: OnceLock::new(),
@@ -86,6 +89,7 @@ impl Env {
             clock: Clock::virtual_in(net.process().cloned()),
             net,
             fs: fs.clone(),
+            cache: Cache::default(),
             sampler: OnceLock::new(),
             signal_mask: OnceLock::new(),
             command_line: OnceLock::new(),
@@ -103,6 +107,7 @@ impl Env {
             fs: fs.clone(),
             seeds: Mutex::new(Rank::Leaf, self.rng()),
             simulated: Some(BTreeMap::new()),
+            cache: Cache::default(),
             sampler: OnceLock::new(),
             signal_mask: OnceLock::new(),
             command_line: OnceLock::new(),
@@ -165,6 +170,11 @@ impl Env {
     /// The file system, for callers that keep it.
     pub fn shared_fs(&self) -> Arc<dyn Fs> {
         self.fs.clone()
+    }
+
+    /// The memory for what was read from files, and can be read again.
+    pub fn cache(&self) -> &Cache {
+        &self.inner.cache
     }
 
     /// The network.

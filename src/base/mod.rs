@@ -8,6 +8,7 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub mod blocking_task;
+pub mod cache;
 pub mod cached_clock;
 pub mod clock;
 pub mod codec;

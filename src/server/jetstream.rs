@@ -1,11 +1,11 @@
 //! Starts and stops JetStream: at startup, at shutdown and on reload.
 
 use super::Server;
-use super::room::{promisable_memory, with_room};
+use super::room::{cache_room, promisable_memory, with_room};
 use super::store_dir::{self, StoreDirError};
 use crate::base::container::go_memory_limit;
 use crate::base::fs::FilePool;
-use crate::base::limits::OPEN_FILE_IDLE;
+use crate::base::limits::{CACHE_IDLE, OPEN_FILE_IDLE};
 use crate::base::tasks::TaskScope;
 use crate::base::text::{friendly_bytes, go_duration};
 use crate::broker::Account;
@@ -114,6 +114,7 @@ impl Server {
             ));
         }
         let room = with_room(env, &dir, options.jetstream.clone());
+        env.cache().set_budget(cache_room(env));
         self.describe_jetstream(&room, &dir);
         let tasks = TaskScope::new();
         let context = Context::new(
@@ -137,6 +138,7 @@ impl Server {
         // Mirrors and sources contact their origins once timers run, so enable all accounts first.
         let timers = jetstream.clone();
         tasks.spawn_abortable(async move { timers.run_deadlines().await });
+        tasks.spawn_abortable(self.clone().release_idle_cache());
         if let Some(pool) = ctx.hub.env.file_pool() {
             // Recovery has opened every stream.
             pool.close_all();
@@ -166,6 +168,15 @@ impl Server {
     pub(super) fn wait_out_shortages(&self, store: Option<&Path>) {
         if let Some(pool) = self.0.ctx.hub.env.file_pool() {
             pool.wait_in(store);
+        }
+    }
+
+    /// Frees what the store has cached and no longer uses. Never returns.
+    async fn release_idle_cache(self) {
+        loop {
+            self.0.env.clock().sleep(CACHE_IDLE).await;
+            let env = self.0.ctx.hub.env.clone();
+            self.0.tasks.blocking(move || env.cache().release_idle()).await;
         }
     }
 

@@ -3,6 +3,7 @@
 use crate::base::Env;
 use crate::base::container::{cgroup_memory_limit, go_memory_limit};
 use crate::base::fs::Fs;
+use crate::base::limits::{CACHE_BYTES_DEFAULT, CACHE_SHARE};
 use crate::config::jetstream::JetStreamOptions;
 use std::path::Path;
 
@@ -32,6 +33,13 @@ pub(super) fn with_room(env: &Env, dir: &Path, mut options: JetStreamOptions) ->
 pub(super) fn promisable_memory(env: &Env) -> i64 {
     let limits = env.memory().into_iter().chain(go_memory_limit(env).unwrap_or_default());
     limits.min().map_or(MEMORY, three_quarters)
+}
+
+/// The size of the store's cache, bytes. Blocks.
+pub(super) fn cache_room(env: &Env) -> usize {
+    let limits = [env.memory(), go_memory_limit(env).unwrap_or_default(), cgroup_memory_limit(env)];
+    let share = limits.into_iter().flatten().min().map(|bytes| bytes / CACHE_SHARE);
+    share.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(CACHE_BYTES_DEFAULT)
 }
 
 fn three_quarters(bytes: u64) -> i64 {

@@ -18,4 +18,5 @@ pub mod schedules;
 pub mod sources;
 pub mod stream;
 pub mod stream_state;
+pub mod subject_counts;
 pub mod tar;

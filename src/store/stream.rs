@@ -344,8 +344,16 @@ pub trait StreamStore: Send {
         &mut self,
         filter: Filter<'_>,
     ) -> Result<BTreeMap<Vec<u8>, SimpleState>, StoreError>;
+    /// Passes each subject that matches the filter and its number of messages to `visit`.
+    fn for_each_subject(&self, filter: Filter<'_>, visit: &mut dyn FnMut(&[u8], u64));
     /// The number of messages of each subject that matches the filter.
-    fn subjects_totals(&self, filter: Filter<'_>) -> BTreeMap<Vec<u8>, u64>;
+    fn subjects_totals(&self, filter: Filter<'_>) -> BTreeMap<Vec<u8>, u64> {
+        let mut all = BTreeMap::new();
+        self.for_each_subject(filter, &mut |subject, count| {
+            _ = all.insert(subject.to_vec(), count)
+        });
+        all
+    }
     /// The last sequence of every subject, ascending.
     fn all_last_seqs(&mut self) -> Result<Vec<u64>, StoreError>;
     /// The last sequence up to `max_seq` (0 for no limit) of each matching subject, ascending.

@@ -12,6 +12,8 @@
 //! data from disks and peers can cause neither recursion nor allocations of a size it merely
 //! declares.
 
+use crate::base::codec::Cursor;
+
 /// Maximum decoded bytes in a block.
 pub const BLOCK_MAX: usize = 4 << 20;
 /// Decoded bytes in each block that this module writes.
@@ -20,6 +22,8 @@ pub const BLOCK_WRITTEN: usize = 1 << 20;
 const SNAPPY_BLOCK_MAX: usize = 64 << 10;
 /// Length of a chunk's header, bytes: type and length.
 pub const CHUNK_HEADER_LEN: usize = 4;
+/// This much of a chunk tells the length of its content: header, checksum and a varint.
+pub const CHUNK_HEAD_LEN: usize = CHUNK_HEADER_LEN + 4 + 5;
 /// Largest chunk that the format allows; a block may need it if it does not compress.
 const CHUNK_MAX: usize = (1 << 24) - 1;
 
@@ -96,6 +100,20 @@ pub fn decode(stream: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), Stre
         at += CHUNK_HEADER_LEN + len;
     }
     if at == 0 { Err(StreamError::Identifier) } else { Ok(()) }
+}
+
+/// The length of the chunk that begins with `head`, and the length that it claims for its content.
+/// `None` if no chunk begins like that.
+pub fn chunk_lens(head: &[u8]) -> Option<(u64, u64)> {
+    let ([kind, a, b, c], body) = head.split_first_chunk::<CHUNK_HEADER_LEN>()?;
+    let len = u64::from(u32::from_le_bytes([*a, *b, *c, 0]));
+    let content = match *kind {
+        COMPRESSED => Cursor::new(body.get(4..)?).uvarint()?,
+        PLAIN => len.checked_sub(4)?,
+        0x80.. => 0,
+        _ => return None,
+    };
+    (content <= BLOCK_MAX as u64).then_some((CHUNK_HEADER_LEN as u64 + len, content))
 }
 
 /// Appends the decoded content of a chunk to `out`, at most 4 MiB. `at` is the chunk's offset in

@@ -116,3 +116,29 @@ fn an_entry_from_a_tenants_leaf_node_makes_no_request_in_the_system_account() {
     system.next(last);
     assert!(system.drain(requests).is_empty());
 }
+
+#[test]
+fn a_stream_at_its_limit_does_not_write_its_subjects_again_for_each_block() {
+    let server = Server::start(&format!("{JETSTREAM}{ACCOUNTS}"));
+    let mut a = server.client("a");
+    // Blocks have 32 KB, and the index would have about 100 KB.
+    a.api_ok("STREAM.CREATE.S", &json!({"name": "S", "subjects": ["s.*"], "max_bytes": 120_000}));
+    let written = || {
+        let counts = std::fs::read_to_string(format!("/proc/{}/io", server.pid())).unwrap();
+        let line = counts.lines().find_map(|line| line.strip_prefix("wchar: ")).unwrap();
+        line.parse::<u64>().unwrap()
+    };
+    let blocks = server.store().join("jetstream/A/streams/S/msgs");
+    let before = written();
+    for round in 0..16 {
+        (0..32).for_each(|n| a.publish(&format!("s.{round}-{n:0960}"), "", "", ""));
+        a.request("s.last", "", "");
+        if round > 4 {
+            let spent = blocks.join(format!("{}.blk", round - 4));
+            eventually("the oldest block is removed", || (!spent.exists()).then_some(()));
+        }
+    }
+    assert!(blocks.join("16.blk").exists());
+    let (stored, written) = (16 * 32_000, written() - before);
+    assert!(written < stored * 3 / 2, "{written}");
+}

@@ -11,6 +11,7 @@ use crate::jetstream::plan::bounds;
 use crate::jetstream::stream::StreamInfo;
 use crate::model::StreamConfig;
 use crate::store::stream::Filter;
+use crate::store::subject_counts::SubjectCounts;
 use crate::wire::subject;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -210,13 +211,11 @@ pub(super) fn stream_info(call: &Call<'_>) -> Answer {
     let mut page = Page::default();
     if !request.subjects_filter.is_empty() {
         let filter = Filter::of(request.subjects_filter.as_bytes());
-        let totals = stream.lock().store.get().subjects_totals(filter);
+        let totals = SubjectCounts::of(stream.lock().store.get(), filter);
         if !totals.is_empty() {
             let offset = usize::try_from(request.offset).unwrap_or(0);
             page = Page { total: totals.len(), offset, limit: SUBJECTS };
-            let part = totals.into_iter().skip(offset).take(SUBJECTS);
-            let text = |(name, n): (Vec<u8>, u64)| (String::from_utf8_lossy(&name).into_owned(), n);
-            info.state.subjects = part.map(text).collect::<BTreeMap<_, _>>();
+            info.state.subjects = totals.page(offset, SUBJECTS);
         }
     }
     if info.cluster.is_none() {

@@ -27,6 +27,10 @@ const S2: u8 = 1;
 const LENGTH_AT: usize = MAGIC.len() + 1;
 /// The first chunk of an S2 stream.
 const S2_IDENTIFIER: &[u8] = b"\xff\x06\0\0S2sTwO";
+/// Reading a record decompresses its whole chunk, so chunks are short. They have at least this
+/// many bytes, and room for this many average records, which compress against each other.
+const CHUNK_MIN: usize = 64 << 10;
+const CHUNK_RECORDS: usize = 32;
 
 /// Why a compressed block cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -102,6 +106,13 @@ pub fn announced_len(block: &[u8]) -> Option<u64> {
     is_packed(block).then(|| Cursor::new(&block[LENGTH_AT..]).uvarint().unwrap_or(0))
 }
 
+/// The length of the records of a compressed block that begins with `head`, and the offset of its
+/// stream.
+pub fn stream_start(head: &[u8]) -> Option<(u64, usize)> {
+    let mut rest = Cursor::new(head.get(LENGTH_AT..)?);
+    Some((rest.uvarint()?, head.len() - rest.rest().len()))
+}
+
 /// Like [`decompress`], for a block that has an [`announced_len`]. Appends no more than that.
 ///
 /// # Errors
@@ -147,8 +158,15 @@ pub fn compress(records: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(MAGIC);
     out.push(S2);
     put_uvarint(out, records.len() as u64);
-    s2::encode(body, out);
+    s2::encode_identifier(out);
+    body.chunks(chunk_len(records)).for_each(|chunk| s2::encode_block(chunk, out));
     out.extend_from_slice(last);
+}
+
+fn chunk_len(records: &[u8]) -> usize {
+    let next = |at: &usize| Some(at + Header::decode(records.get(*at..)?).ok()?.len);
+    let count = std::iter::successors(Some(0), next).count();
+    (records.len() / count).saturating_mul(CHUNK_RECORDS).clamp(CHUNK_MIN, s2::BLOCK_WRITTEN)
 }
 
 #[cfg(test)]

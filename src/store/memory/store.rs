@@ -289,12 +289,8 @@ impl StreamStore for MemoryStore {
         Ok(all)
     }
 
-    fn subjects_totals(&self, filter: Filter<'_>) -> BTreeMap<Vec<u8>, u64> {
-        let mut all = BTreeMap::new();
-        self.subjects.for_each(filter, |subject, state| {
-            all.insert(subject.to_vec(), state.messages);
-        });
-        all
+    fn for_each_subject(&self, filter: Filter<'_>, visit: &mut dyn FnMut(&[u8], u64)) {
+        self.subjects.for_each(filter, |subject, state| visit(subject, state.messages));
     }
 
     fn all_last_seqs(&mut self) -> Result<Vec<u64>, StoreError> {

@@ -78,3 +78,20 @@ fn the_owner_is_asked_again_after_a_while() {
     store.update_config(&config, 3 * SECOND_NS).unwrap();
     assert_eq!(store.fast_state().messages, 0);
 }
+
+#[test]
+fn a_lasting_key_among_hot_ones_takes_little_memory() {
+    const KEYS: i64 = 100;
+    let mut store = store(StreamConfig { max_msgs_per_subject: 1, ..StreamConfig::default() });
+    let counted = allocation_counter::measure(|| {
+        for key in 0..KEYS {
+            let lasting = format!("lasting.{key}");
+            for subject in std::iter::repeat_n("hot", 511).chain([&lasting[..]]) {
+                let message = NewMessage { subject: subject.as_bytes(), ..NewMessage::default() };
+                store.store(message, 1).unwrap();
+            }
+            effects(&mut store);
+        }
+    });
+    assert!(counted.bytes_current < KEYS * 2000, "{counted:?}");
+}

@@ -70,6 +70,7 @@ struct Disk {
     names: Names,
     /// Number of operations so far.
     operations: u64,
+    bytes_read: u64,
     faults: BTreeMap<u64, Fault>,
     frozen: bool,
 }
@@ -87,6 +88,7 @@ impl Default for CrashFs {
             nodes: vec![Node::Dir],
             names: Names::default(),
             operations: 0,
+            bytes_read: 0,
             faults: BTreeMap::new(),
             frozen: false,
         })
@@ -101,6 +103,11 @@ impl CrashFs {
     /// Number of operations so far, including failed ones.
     pub fn operations(&self) -> u64 {
         self.0.lock().operations
+    }
+
+    /// Number of bytes read from files so far.
+    pub fn bytes_read(&self) -> u64 {
+        self.0.lock().bytes_read
     }
 
     /// Makes the `n`-th operation from now fail; 1 is the next one.
@@ -175,7 +182,7 @@ impl CrashFs {
 
 impl Disk {
     fn new(nodes: Vec<Node>, names: Names) -> Self {
-        Self { nodes, names, operations: 0, faults: BTreeMap::new(), frozen: false }
+        Self { nodes, names, operations: 0, bytes_read: 0, faults: BTreeMap::new(), frozen: false }
     }
 
     /// Counts an operation. Returns the fault injected for it, or an error if the disk is frozen.
@@ -318,6 +325,7 @@ impl File for CrashFile {
             n /= 2;
         }
         buf[..n].copy_from_slice(&content[start..start + n]);
+        disk.bytes_read += n as u64;
         Ok(n)
     }
 

@@ -353,9 +353,11 @@ impl Stream {
                 ingest.task_deadlines.plan(Task::Sync, now_ns.saturating_add(interval));
             }
             if is_file && is_changed {
-                let soon = store.wants_maintenance();
-                let pause = if soon { upkeep::SOON_NS } else { upkeep::INTERVAL_NS };
-                ingest.task_deadlines.plan(Task::Upkeep, now_ns.saturating_add(pause));
+                let deadlines = &mut ingest.task_deadlines;
+                deadlines.plan(Task::Upkeep, now_ns.saturating_add(upkeep::INTERVAL_NS));
+                if store.wants_maintenance() {
+                    deadlines.plan(Task::Reclaim, now_ns.saturating_add(upkeep::SOON_NS));
+                }
             }
             (sync, ingest.task_deadlines.arm(now, now_ns), failed)
         };

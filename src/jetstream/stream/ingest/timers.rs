@@ -28,11 +28,13 @@ pub enum Task {
     SyncConsumers,
     /// Write the index and compact the files.
     Upkeep,
+    /// Compact the files, because there is space to reclaim.
+    Reclaim,
     /// Check the waiting messages that a spent turn has left.
     Waiting,
 }
 
-const TASKS: usize = 8;
+const TASKS: usize = 9;
 
 /// The least time between two runs of the timer, which takes the lock from publishers.
 const PAUSE_NS: i64 = 50_000_000;
@@ -97,7 +99,7 @@ impl Timed for Stream {
     }
 
     fn due(self: Arc<Self>, now: Mono, posts: &mut Posts) {
-        let mut wants_upkeep = false;
+        let mut wants_upkeep = None;
         let has_new_consumers = {
             let deadlines = &mut self.lock().ingest.task_deadlines;
             deadlines.called(now);
@@ -110,8 +112,8 @@ impl Timed for Stream {
             });
         }
         self.turn(posts, |turn| wants_upkeep = turn.run_due());
-        if wants_upkeep {
-            upkeep::begin(&self);
+        if let Some(task) = wants_upkeep {
+            upkeep::begin(&self, task);
         }
     }
 }
@@ -153,12 +155,14 @@ impl Turn<'_> {
         }
     }
 
-    /// Runs due tasks. Returns whether upkeep is due, which needs a blocking thread.
-    fn run_due(&mut self) -> bool {
+    /// Runs due tasks. Returns the upkeep that is due, which needs a blocking thread.
+    fn run_due(&mut self) -> Option<Task> {
         let now_ns = self.now_ns;
         let mut due = |task| self.ingest.task_deadlines.take(task, now_ns);
         let (expire, schedules, ids) = (due(Task::Expire), due(Task::Schedules), due(Task::Ids));
-        let (batches, sync, upkeep) = (due(Task::Batches), due(Task::Sync), due(Task::Upkeep));
+        let (batches, sync) = (due(Task::Batches), due(Task::Sync));
+        let reclaim = due(Task::Reclaim).then_some(Task::Reclaim);
+        let upkeep = due(Task::Upkeep).then_some(Task::Upkeep).or(reclaim);
         if due(Task::Waiting) {
             self.take_waiting();
         }

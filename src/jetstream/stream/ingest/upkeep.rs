@@ -13,13 +13,14 @@ pub const INTERVAL_NS: i64 = 120_000_000_000;
 /// The delay before maintenance when there is space to reclaim.
 pub const SOON_NS: i64 = 50_000_000;
 
-/// Begins a round, or puts it off while another one is under way.
-pub fn begin(stream: &Arc<Stream>) {
+/// Begins a round of [`Task::Upkeep`] or [`Task::Reclaim`], or puts it off while another one is
+/// under way.
+pub fn begin(stream: &Arc<Stream>, task: Task) {
     let backlog = {
         let ingest = &mut stream.lock().ingest;
         let backlog = std::mem::replace(&mut ingest.has_maintenance, true);
         if backlog {
-            ingest.task_deadlines.plan(Task::Upkeep, stream.ctx.now_ns().saturating_add(SOON_NS));
+            ingest.task_deadlines.plan(task, stream.ctx.now_ns().saturating_add(SOON_NS));
         }
         backlog
     };
@@ -28,7 +29,7 @@ pub fn begin(stream: &Arc<Stream>) {
     }
     let stream = stream.clone();
     stream.clone().spawn_blocking(move || {
-        let done = run(&stream);
+        let done = run(&stream, task);
         stream.lock().ingest.has_maintenance = false;
         if let Err(StoreError::Io(e)) = done {
             stream.write_failed(&e);
@@ -38,10 +39,14 @@ pub fn begin(stream: &Arc<Stream>) {
 
 /// Compacts the store and writes its index. Only the rewriting of blocks waits for the disk under
 /// the stream's lock.
-fn run(stream: &Stream) -> Result<(), StoreError> {
+fn run(stream: &Stream, task: Task) -> Result<(), StoreError> {
     let Some(batch) = with_files(stream, FileStore::begin_sync)? else { return Ok(()) };
     waited(stream, batch.run())?;
     with_files(stream, FileStore::maintain)?;
+    if task == Task::Reclaim {
+        // The index lists every subject, and the next block that is removed would outdate it.
+        return Ok(());
+    }
     let Some(checkpoint) = with_files(stream, FileStore::begin_checkpoint)? else { return Ok(()) };
     let written = waited(stream, checkpoint.write())?;
     with_files(stream, |store| store.finish_checkpoint(written))?;

@@ -176,7 +176,7 @@ impl FileStore {
         let fits = self.blocks.back().is_some_and(|block| {
             let lost = last_seq.saturating_sub(block.last.0);
             let has_room = block.len() == 0 || block.len().saturating_add(len) <= max;
-            block.open && has_room && lost <= DELETED_MAX
+            block.is_open() && has_room && lost <= DELETED_MAX
         });
         if !fits {
             self.new_block()?;
@@ -191,7 +191,7 @@ impl FileStore {
         if let Some(before) = self.blocks.back_mut() {
             index = before.index.checked_add(1).ok_or(StoreError::SequenceMismatch)?;
             before.flush(&mut self.disk)?;
-            if self.config.compression == StoreCompression::S2 && before.open {
+            if self.config.compression == StoreCompression::S2 && before.is_open() {
                 self.drop_index()?;
                 if let Some(before) = self.blocks.back_mut() {
                     before.pack(&mut self.disk)?;
@@ -199,7 +199,7 @@ impl FileStore {
             }
         }
         if let Some(before) = self.blocks.back_mut() {
-            before.close();
+            before.close(&self.disk);
         }
         let block = MessageBlock::create(&self.disk, index, last)?;
         self.dir_unsynced = true;

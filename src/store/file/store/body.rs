@@ -2,12 +2,18 @@
 
 use super::super::compress::{self, Unpacked};
 use super::super::hash::HASH_LEN;
-use super::disk::{BlockFile, Disk, Part};
+use super::super::record::{HEADER_LEN, Header};
+use super::disk::{BlockFile, Disk};
+use super::pieces::Pieces;
+use super::window::Part;
+use crate::base::long_step;
 use std::io;
 
 /// This much of the last block stays in memory after it is written, because recently stored
 /// messages are often read.
 const TAIL_KEPT: usize = 256 * 1024;
+/// A buffer of up to this size outlasts maintenance.
+const TAIL_IDLE: usize = 4 * 1024;
 
 /// The records of a block.
 #[derive(Default)]
@@ -16,13 +22,15 @@ pub(super) struct Body {
     pub file: Option<BlockFile>,
     /// Whether the file is compressed.
     pub packed: bool,
+    /// Whether records can be appended to the file as it is.
+    pub open: bool,
     /// Length of the file, bytes.
     pub written: u64,
     /// The records from `tail_at` on. Those from `written` on are not written yet.
     pub tail: Vec<u8>,
     tail_at: u64,
-    /// The decompressed records of a compressed file.
-    unpacked: Option<Vec<u8>>,
+    /// The parts of a compressed file, once it is read.
+    pieces: Option<Pieces>,
 }
 
 impl Body {
@@ -67,8 +75,15 @@ impl Body {
         self.tail.truncate((self.written - self.tail_at) as usize);
     }
 
+    /// Frees a write buffer that has grown, if it is fully flushed.
+    pub fn shrink(&mut self) {
+        if self.tail.capacity() > TAIL_IDLE {
+            self.free_tail();
+        }
+    }
+
     /// Frees the write buffer if it is fully flushed.
-    pub fn close(&mut self) {
+    pub fn free_tail(&mut self) {
         if self.len() == self.written {
             self.tail_at = self.written;
             self.tail = Vec::new();
@@ -77,41 +92,53 @@ impl Body {
 
     /// Frees the decompressed records and closes the file.
     pub fn release(&mut self) {
-        (self.unpacked, self.file) = (None, None);
+        (self.pieces, self.file) = (None, None);
     }
 
-    /// Loads a compressed file, so that its records can be read; returns the length of the records.
-    pub fn load(&mut self, disk: &Disk) -> io::Result<u64> {
-        if !self.packed {
-            return Ok(self.len());
+    /// Length of the records, also if the file is compressed.
+    fn records_len(&mut self, disk: &Disk) -> io::Result<u64> {
+        if self.packed && self.pieces.is_none() {
+            let written = self.written;
+            self.pieces = Some(Pieces::list(self.file(disk)?, written)?);
         }
-        let records = match self.unpacked.take() {
-            Some(records) => records,
-            None => self.read_all(disk)?,
-        };
-        Ok(self.unpacked.insert(records).len() as u64)
+        Ok(self.pieces.as_ref().map_or(self.len(), Pieces::len))
     }
 
     /// Reads a record, or only its header, from offset `at`. Returns fewer bytes at the end.
     pub fn read<'a>(&'a mut self, disk: &'a mut Disk, at: u64, part: Part) -> io::Result<&'a [u8]> {
-        if self.packed {
-            self.load(disk)?;
-            let records = self.unpacked.as_deref().unwrap_or_default();
-            return Ok(records.get(at as usize..).unwrap_or_default());
-        }
-        if at >= self.tail_at {
+        if !self.packed && at >= self.tail_at {
             return Ok(self.tail.get((at - self.tail_at) as usize..).unwrap_or_default());
         }
+        let end = if self.packed { self.records_len(disk)? } else { self.tail_at };
         self.file(disk)?;
-        match &self.file {
-            Some(file) => disk.read(self.index, file, at, self.tail_at, part),
-            None => Ok(&[]),
+        let Some(file) = &self.file else { return Ok(&[]) };
+        let (pieces, env) = (&mut self.pieces, &disk.env);
+        disk.window.read(self.index, (at, end), part, |out, at, onward| match pieces {
+            Some(pieces) => pieces.read((file, env.cache()), out, at, onward),
+            None => file.read(out, at),
+        })
+    }
+
+    /// Passes the offset and header of every record to `visit`.
+    pub fn scan(&mut self, disk: &mut Disk, mut visit: impl FnMut(u64, Header)) -> io::Result<()> {
+        let end = self.records_len(disk)?;
+        let mut at = 0;
+        while at + HEADER_LEN as u64 <= end {
+            long_step::count(1);
+            let Ok(header) = Header::decode(self.read(disk, at, Part::Header)?) else { break };
+            let next = at + header.len as u64;
+            if next > end {
+                break;
+            }
+            visit(at, header);
+            at = next;
         }
+        Ok(())
     }
 
     /// All written records.
     pub fn read_all(&mut self, disk: &Disk) -> io::Result<Vec<u8>> {
-        let content = disk.read_all(self.file(disk)?)?;
+        let content = self.file(disk)?.read_all()?;
         if !self.packed {
             return Ok(content);
         }
@@ -126,6 +153,7 @@ impl Body {
     /// Durably replaces all records. Drops the buffered ones.
     pub fn replace(&mut self, disk: &mut Disk, records: Vec<u8>, packed: bool) -> io::Result<()> {
         let key = self.file(disk)?.key.clone();
+        self.open &= !packed;
         let packed = packed && records.len() > HASH_LEN;
         let mut content = records;
         if packed {
@@ -136,7 +164,7 @@ impl Body {
         let written = content.len() as u64;
         disk.replace_block(self.index, key.as_ref(), content)?;
         // The open handle still refers to the old file, so reset the state.
-        *self = Self::new(self.index, written, packed);
+        *self = Self { open: self.open, ..Self::new(self.index, written, packed) };
         Ok(())
     }
 
@@ -144,11 +172,7 @@ impl Body {
     pub fn last_hash(&mut self, disk: &Disk) -> io::Result<[u8; HASH_LEN]> {
         let mut hash = [0; HASH_LEN];
         let Some(at) = self.written.checked_sub(HASH_LEN as u64) else { return Ok(hash) };
-        let file = self.file(disk)?;
-        file.file.read_at(&mut hash, at)?;
-        if let Some(key) = &file.key {
-            key.apply(at, &mut hash);
-        }
+        self.file(disk)?.read(&mut hash, at)?;
         Ok(hash)
     }
 }

@@ -4,17 +4,13 @@ use super::super::compress;
 use super::super::crypt::{AssetKey, KeyRing};
 use super::super::files::{self, FileError};
 use super::super::layout;
-use super::super::record::{HEADER_LEN, Header};
+use super::window::Window;
 use crate::base::Env;
 use crate::base::fs::{File, OpenMode};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Size of a read when nothing suggests that the following records are needed.
-const WINDOW_MIN: usize = 4 * 1024;
-/// Size of a read for callers that read sequentially.
-const WINDOW_MAX: usize = 256 * 1024;
 /// Permissions of files.
 pub(super) const FILE_MODE: u32 = 0o600;
 
@@ -26,16 +22,8 @@ pub(super) struct Disk {
     /// The stream's name.
     pub stream: String,
     pub keys: Option<Arc<KeyRing>>,
-    window: Window,
+    pub window: Window,
     scratch: Vec<u8>,
-}
-
-/// A decrypted part of a block's file.
-#[derive(Default)]
-struct Window {
-    block: u32,
-    start: u64,
-    bytes: Vec<u8>,
 }
 
 /// An open block file.
@@ -44,11 +32,29 @@ pub(super) struct BlockFile {
     pub key: Option<AssetKey>,
 }
 
-/// Which part of a record the caller needs.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Part {
-    Header,
-    Whole,
+impl BlockFile {
+    /// Fills `out` with the decrypted content from `at` on; returns how many bytes there were.
+    pub fn read(&self, out: &mut [u8], at: u64) -> io::Result<usize> {
+        let mut done = 0;
+        while done < out.len() {
+            match self.file.read_at(&mut out[done..], at + done as u64)? {
+                0 => break,
+                n => done += n,
+            }
+        }
+        if let Some(key) = &self.key {
+            key.apply(at, &mut out[..done]);
+        }
+        Ok(done)
+    }
+
+    /// The whole decrypted content.
+    pub fn read_all(&self) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; usize::try_from(self.file.len()?).map_err(io::Error::other)?];
+        let len = self.read(&mut bytes, 0)?;
+        bytes.truncate(len);
+        Ok(bytes)
+    }
 }
 
 impl Disk {
@@ -89,12 +95,9 @@ impl Disk {
     /// Length of a block's file, and whether it is compressed.
     pub fn look_at_block(&self, index: u32) -> io::Result<(u64, bool)> {
         let file = self.open_block(index)?;
-        let mut head = Vec::new();
-        fill(&*file.file, &mut head, 0, compress::HEAD_LEN)?;
-        if let Some(key) = &file.key {
-            key.apply(0, &mut head);
-        }
-        Ok((file.file.len()?, compress::is_packed(&head)))
+        let mut head = [0; compress::HEAD_LEN];
+        let len = file.read(&mut head, 0)?;
+        Ok((file.file.len()?, compress::is_packed(&head[..len])))
     }
 
     /// Creates a block. Writes its key first, because a block without a key counts as unencrypted.
@@ -129,13 +132,13 @@ impl Disk {
         if let Some(key) = key {
             key.apply(0, &mut content);
         }
-        self.forget(index);
+        self.window.forget(index);
         self.env.fs().replace(&self.block_path(index), &content, FILE_MODE)
     }
 
     /// Removes a block's files. This is durable after the directory was synced.
     pub fn remove_block(&mut self, index: u32) -> io::Result<()> {
-        self.forget(index);
+        self.window.forget(index);
         let fs = self.env.fs();
         gone(fs.remove_file(&self.block_path(index)))?;
         gone(fs.remove_file(&layout::block_key(&self.dir, index)))
@@ -151,11 +154,9 @@ impl Disk {
         }
     }
 
-    /// Drops the window if it belongs to this block, whose file has changed.
-    pub fn forget(&mut self, index: u32) {
-        if self.window.block == index {
-            self.window.bytes.clear();
-        }
+    /// Frees the buffer for encryption.
+    pub fn shrink(&mut self) {
+        self.scratch = Vec::new();
     }
 
     /// Writes at the end of a block's file, encrypted if the block is.
@@ -166,106 +167,6 @@ impl Disk {
         key.apply(at, &mut self.scratch);
         file.file.write_at(&self.scratch, at)
     }
-
-    /// Reads a record or its header from `at`, but nothing after `end`. Returns fewer bytes if
-    /// there are no more.
-    pub fn read(
-        &mut self,
-        index: u32,
-        file: &BlockFile,
-        at: u64,
-        end: u64,
-        part: Part,
-    ) -> io::Result<&[u8]> {
-        let found = self.window.from(index, at);
-        if found.is_none_or(|bytes| !suffices(bytes, part)) {
-            let reads_on = self.window.block == index
-                && at >= self.window.start
-                && at <= self.window.end() + WINDOW_MIN as u64
-                && !self.window.bytes.is_empty();
-            let len = match reads_on {
-                true => (self.window.bytes.len() * 2).clamp(WINDOW_MIN, WINDOW_MAX),
-                false => WINDOW_MIN,
-            };
-            self.window.fill(index, file, at, end, len)?;
-            let wanted = match Header::decode(&self.window.bytes) {
-                Ok(header) if part == Part::Whole => header.len,
-                _ => 0,
-            };
-            if wanted > self.window.bytes.len() {
-                self.window.fill(index, file, at, end, wanted)?;
-            }
-        }
-        Ok(self.window.from(index, at).unwrap_or_default())
-    }
-
-    /// The whole decrypted content of a block's file.
-    pub fn read_all(&self, file: &BlockFile) -> io::Result<Vec<u8>> {
-        let len = usize::try_from(file.file.len()?).map_err(io::Error::other)?;
-        let mut bytes = Vec::new();
-        fill(&*file.file, &mut bytes, 0, len)?;
-        if let Some(key) = &file.key {
-            key.apply(0, &mut bytes);
-        }
-        Ok(bytes)
-    }
-}
-
-impl Window {
-    fn end(&self) -> u64 {
-        self.start + self.bytes.len() as u64
-    }
-
-    fn from(&self, block: u32, at: u64) -> Option<&[u8]> {
-        if self.block != block {
-            return None;
-        }
-        let from = usize::try_from(at.checked_sub(self.start)?).ok()?;
-        self.bytes.get(from..).filter(|bytes| !bytes.is_empty())
-    }
-
-    fn fill(
-        &mut self,
-        block: u32,
-        file: &BlockFile,
-        at: u64,
-        end: u64,
-        len: usize,
-    ) -> io::Result<()> {
-        (self.block, self.start) = (block, at);
-        let left = usize::try_from(end.saturating_sub(at)).unwrap_or(usize::MAX);
-        let filled = fill(&*file.file, &mut self.bytes, at, len.min(left));
-        if filled.is_err() {
-            self.bytes.clear();
-        }
-        filled?;
-        if let Some(key) = &file.key {
-            key.apply(at, &mut self.bytes);
-        }
-        Ok(())
-    }
-}
-
-/// Whether `bytes` include the needed part of their first record.
-fn suffices(bytes: &[u8], part: Part) -> bool {
-    match part {
-        Part::Header => bytes.len() >= HEADER_LEN,
-        Part::Whole => Header::decode(bytes).is_ok_and(|header| header.len <= bytes.len()),
-    }
-}
-
-/// Reads `len` bytes, or as many as there are.
-fn fill(file: &dyn File, buf: &mut Vec<u8>, at: u64, len: usize) -> io::Result<()> {
-    buf.resize(len, 0);
-    let mut done = 0;
-    while done < len {
-        match file.read_at(&mut buf[done..], at + done as u64)? {
-            0 => break,
-            n => done += n,
-        }
-    }
-    buf.truncate(done);
-    Ok(())
 }
 
 /// Ignores the error if there was nothing to remove.

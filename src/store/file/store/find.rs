@@ -1,17 +1,21 @@
 //! Finds the next and the last message that match a filter.
 //!
-//! The search first checks nearby messages. Then it consults the subject index for the blocks that
-//! may hold a match. Within those it uses the block's [`super::postings`] if only a few subjects
-//! match, and a linear scan otherwise.
+//! A search checks nearby messages and lists the matching subjects in turns that grow, so it costs
+//! about as much as the shorter of the two. The subjects tell a message, or the blocks that may hold
+//! one. Within those the search uses the block's [`super::postings`], unless many subjects match.
 
 use super::FileStore;
+use super::message_block::MessageBlock;
+use super::postings::Postings;
 use crate::store::file::subjects::{SubjectId, SubjectState};
 use crate::store::stream::{Filter, StoreError};
-use std::ops::{ControlFlow, RangeInclusive};
+use std::ops::ControlFlow;
 
 /// Number of nearby messages to check before consulting the subject index.
 const NEAR: usize = 64;
-/// Up to this many subjects are searched for individually.
+/// Searching for a pattern or a subject costs about as much as checking this many messages.
+const SEARCH_COST: usize = 8;
+/// Up to this many subjects are searched for individually, however short the block is.
 const FEW: usize = 32;
 /// Marks a subject's `first_seq` as a lower bound: the first message comes after it, but its
 /// sequence is unknown.
@@ -27,11 +31,47 @@ pub(super) fn behind(seq: u64) -> u64 {
     seq | BEHIND
 }
 
-/// Blocks and sequences that may hold messages of the matching subjects.
+/// The direction of a search.
+#[derive(Clone, Copy)]
+enum Way {
+    Next,
+    Prev,
+}
+
+impl Way {
+    /// The message of a block that the search meets first, from `seq` on.
+    fn held(self, block: &MessageBlock, seq: u64) -> Option<u64> {
+        match self {
+            Self::Next => block.next_held(seq),
+            Self::Prev => block.prev_held(seq),
+        }
+    }
+
+    /// The sequence that the search meets after that of a message.
+    fn step(self, seq: u64) -> u64 {
+        match self {
+            Self::Next => seq + 1,
+            Self::Prev => seq.saturating_sub(1),
+        }
+    }
+
+    /// The sequence that the search meets first.
+    fn nearest(self, seqs: impl Iterator<Item = u64>) -> Option<u64> {
+        match self {
+            Self::Next => seqs.min(),
+            Self::Prev => seqs.max(),
+        }
+    }
+}
+
+/// What the matching subjects tell a search.
 struct Candidates {
-    /// The matching subjects, if there are only a few.
-    few: Option<Vec<SubjectId>>,
-    blocks: RangeInclusive<u32>,
+    /// The nearest of the messages that are known.
+    known: Option<u64>,
+    /// The subjects whose nearest message is not known, and the blocks that may hold one.
+    open: Vec<SubjectId>,
+    first_block: u32,
+    last_block: u32,
 }
 
 impl FileStore {
@@ -41,7 +81,7 @@ impl FileStore {
         filter: Filter<'_>,
         start: u64,
     ) -> Result<Option<u64>, StoreError> {
-        let mut next = self.next_held(start.max(self.totals.first_seq));
+        let next = self.next_held(start.max(self.totals.first_seq));
         if matches!(filter, Filter::All) {
             return Ok(next);
         }
@@ -52,39 +92,7 @@ impl FileStore {
                 _ => {}
             }
         }
-        for _ in 0..NEAR {
-            let Some(seq) = next else { return Ok(None) };
-            if self.matches_filter(filter, seq)? {
-                return Ok(Some(seq));
-            }
-            next = self.next_held(seq + 1);
-        }
-        let Some(rest) = next else { return Ok(None) };
-        let at = self.block_of(rest);
-        let from = self.blocks.get(at).map_or(0, |block| block.index);
-        let end = self.blocks.back().map_or(from, |block| block.index);
-        let Some(found) = self.candidates(filter, from..=end, rest..=u64::MAX) else {
-            return Ok(None);
-        };
-        for at in at..self.blocks.len() {
-            let Some(block) = self.blocks.get(at).filter(|block| block.messages > 0) else {
-                continue;
-            };
-            if block.index > *found.blocks.end() {
-                break;
-            }
-            if block.index < *found.blocks.start() {
-                continue;
-            }
-            let seq = match &found.few {
-                Some(few) => self.next_of_few(at, few, rest)?,
-                None => self.next_in_block(at, filter, rest)?,
-            };
-            if seq.is_some() {
-                return Ok(seq);
-            }
-        }
-        Ok(None)
+        self.search(filter, Way::Next, next)
     }
 
     /// The last message up to `start` that matches the filter.
@@ -93,7 +101,7 @@ impl FileStore {
         filter: Filter<'_>,
         start: u64,
     ) -> Result<Option<u64>, StoreError> {
-        let mut prev = self.prev_held(start);
+        let prev = self.prev_held(start);
         if matches!(filter, Filter::All) {
             return Ok(prev);
         }
@@ -105,36 +113,40 @@ impl FileStore {
                 return Ok(None);
             }
         }
-        for _ in 0..NEAR {
-            let Some(seq) = prev else { return Ok(None) };
-            if self.matches_filter(filter, seq)? {
-                return Ok(Some(seq));
+        self.search(filter, Way::Prev, prev)
+    }
+
+    /// The nearest match from message `next` on.
+    fn search(
+        &mut self,
+        filter: Filter<'_>,
+        way: Way,
+        mut next: Option<u64>,
+    ) -> Result<Option<u64>, StoreError> {
+        let mut turn = match filter {
+            Filter::Set(set) => NEAR.max(set.len() * SEARCH_COST),
+            _ => NEAR,
+        };
+        loop {
+            for _ in 0..turn {
+                let Some(seq) = next else { return Ok(None) };
+                if self.matches_filter(filter, seq)? {
+                    return Ok(Some(seq));
+                }
+                next = match way {
+                    Way::Next => self.next_held(way.step(seq)),
+                    Way::Prev => self.prev_held(way.step(seq)),
+                };
             }
-            prev = seq.checked_sub(1).and_then(|seq| self.prev_held(seq));
+            let Some(rest) = next else { return Ok(None) };
+            turn = turn.saturating_mul(SEARCH_COST);
+            let Some(found) = self.candidates(filter, way, rest, turn) else { continue };
+            let nearest = self.search_blocks(filter, way, rest, &found)?;
+            // A subject's state may name a message that is damaged, or was removed as such.
+            if nearest.map_or(Ok(true), |seq| self.matches_filter(filter, seq))? {
+                return Ok(nearest);
+            }
         }
-        let Some(rest) = prev else { return Ok(None) };
-        let at = self.block_of(rest);
-        let to = self.blocks.get(at).map_or(0, |block| block.index);
-        let Some(found) = self.candidates(filter, 0..=to, 0..=rest) else { return Ok(None) };
-        for at in (0..=at).rev() {
-            let Some(block) = self.blocks.get(at).filter(|block| block.messages > 0) else {
-                continue;
-            };
-            if block.index < *found.blocks.start() {
-                break;
-            }
-            if block.index > *found.blocks.end() {
-                continue;
-            }
-            let seq = match &found.few {
-                Some(few) => self.prev_of_few(at, few, rest)?,
-                None => self.prev_in_block(at, filter, rest)?,
-            };
-            if seq.is_some() {
-                return Ok(seq);
-            }
-        }
-        Ok(None)
     }
 
     /// The state of the filter's subject, if the filter is a literal subject with messages.
@@ -165,7 +177,7 @@ impl FileStore {
         let from = (state.first_seq & !BEHIND).saturating_add(1);
         let begin = self.blocks.partition_point(|block| block.index < state.first_block);
         for at in begin.max(self.block_of(from))..self.blocks.len() {
-            if let Some(seq) = self.next_of_few(at, &[id], from)? {
+            if let Some(seq) = self.among(at, Way::Next, &[id], from)? {
                 let index = self.blocks.get(at).map_or(state.first_block, |block| block.index);
                 let state = self.subjects.state_mut(id);
                 (state.first_seq, state.first_block) = (seq, index);
@@ -196,7 +208,7 @@ impl FileStore {
                 break;
             }
             let index = block.index;
-            if let Some(seq) = self.prev_of_few(at, &[id], max_seq)? {
+            if let Some(seq) = self.among(at, Way::Prev, &[id], max_seq)? {
                 if max_seq >= self.totals.last_seq {
                     let state = self.subjects.state_mut(id);
                     (state.last_seq, state.last_block) = (seq, index);
@@ -234,119 +246,170 @@ impl FileStore {
         }
     }
 
-    /// The matching subjects that may have messages in these blocks and sequences.
+    /// Asks the matching subjects for messages from message `start` on; `None` if more than `most`
+    /// subjects match.
     fn candidates(
         &self,
         filter: Filter<'_>,
-        blocks: RangeInclusive<u32>,
-        seqs: RangeInclusive<u64>,
+        way: Way,
+        start: u64,
+        mut most: usize,
     ) -> Option<Candidates> {
-        let (mut from, mut to) = (u32::MAX, 0);
-        let mut few = Vec::new();
-        let all = (*blocks.start(), *blocks.end());
-        let _ = self.subjects.try_for_each(filter, |id, _, state| {
-            let out = state.last_block < all.0
-                || state.first_block > all.1
-                || (state.last_seq != 0 && state.last_seq < *seqs.start())
-                || known(state.first_seq).is_some_and(|first| first > *seqs.end());
-            if out {
-                return ControlFlow::Continue(());
+        let here = self.blocks.get(self.block_of(start))?.index;
+        let mut found =
+            Candidates { known: None, open: Vec::new(), first_block: u32::MAX, last_block: 0 };
+        let flow = self.subjects.try_for_each(filter, |id, _, state| {
+            let Some(left) = most.checked_sub(1) else { return ControlFlow::Break(()) };
+            most = left;
+            let (first, last) = (known(state.first_seq), known(state.last_seq));
+            let (is_passed, nearest) = match way {
+                Way::Next => (
+                    state.last_block < here || last.is_some_and(|last| last < start),
+                    first.filter(|first| *first >= start),
+                ),
+                Way::Prev => (
+                    state.first_block > here || first.is_some_and(|first| first > start),
+                    last.filter(|last| *last <= start),
+                ),
+            };
+            if nearest.is_some() {
+                found.known = way.nearest(found.known.into_iter().chain(nearest));
+            } else if !is_passed {
+                found.open.push(id);
+                found.first_block = found.first_block.min(state.first_block);
+                found.last_block = found.last_block.max(state.last_block);
             }
-            from = from.min(state.first_block.max(all.0));
-            to = to.max(state.last_block.min(all.1));
-            if few.len() <= FEW {
-                few.push(id);
-            }
-            // Once over `FEW` subjects span all blocks, further subjects cannot change the result.
-            match few.len() > FEW && from == all.0 && to == all.1 {
-                true => ControlFlow::Break(()),
-                false => ControlFlow::Continue(()),
-            }
+            ControlFlow::Continue(())
         });
-        let few = (few.len() <= FEW).then_some(few);
-        (from <= to).then_some(Candidates { few, blocks: from..=to })
+        flow.is_continue().then_some(found)
     }
 
-    fn next_in_block(
+    /// The nearest message of the candidates from message `start` on.
+    fn search_blocks(
+        &mut self,
+        filter: Filter<'_>,
+        way: Way,
+        start: u64,
+        found: &Candidates,
+    ) -> Result<Option<u64>, StoreError> {
+        let (here, limit) = (self.block_of(start), found.known.map(|seq| self.block_of(seq)));
+        let (from, to) = match way {
+            Way::Next => (here, limit.unwrap_or(usize::MAX)),
+            Way::Prev => (limit.unwrap_or(0), here),
+        };
+        let begin = self.blocks.partition_point(|block| block.index < found.first_block);
+        let end = self.blocks.partition_point(|block| block.index <= found.last_block);
+        let mut blocks = begin.max(from)..end.min(to.saturating_add(1));
+        while let Some(at) = match way {
+            Way::Next => blocks.next(),
+            Way::Prev => blocks.next_back(),
+        } {
+            let few = FEW.max(self.blocks[at].messages as usize / SEARCH_COST);
+            let seq = match found.open.len() <= few {
+                true => self.among(at, way, &found.open, start)?,
+                false => self.scan_block(at, way, filter, start)?,
+            };
+            if seq.is_some() {
+                return Ok(way.nearest(seq.into_iter().chain(found.known)));
+            }
+        }
+        Ok(found.known)
+    }
+
+    /// The nearest match in a block from `start` on.
+    fn scan_block(
         &mut self,
         at: usize,
+        way: Way,
         filter: Filter<'_>,
-        start: u64,
+        mut start: u64,
     ) -> Result<Option<u64>, StoreError> {
-        let mut next = self.blocks.get(at).and_then(|block| block.next_held(start));
-        while let Some(seq) = next {
+        while let Some(seq) = self.blocks.get(at).and_then(|block| way.held(block, start)) {
             if self.matches_filter(filter, seq)? {
                 return Ok(Some(seq));
             }
-            next = self.blocks.get(at).and_then(|block| block.next_held(seq + 1));
+            start = way.step(seq);
         }
         Ok(None)
     }
 
-    fn prev_in_block(
+    /// The nearest message of these subjects in a block from `start` on.
+    fn among(
         &mut self,
         at: usize,
-        filter: Filter<'_>,
-        start: u64,
-    ) -> Result<Option<u64>, StoreError> {
-        let mut prev = self.blocks.get(at).and_then(|block| block.prev_held(start));
-        while let Some(seq) = prev {
-            if self.matches_filter(filter, seq)? {
-                return Ok(Some(seq));
-            }
-            let before = seq.checked_sub(1);
-            prev = before.and_then(|seq| self.blocks.get(at)?.prev_held(seq));
-        }
-        Ok(None)
-    }
-
-    fn next_of_few(
-        &mut self,
-        at: usize,
+        way: Way,
         ids: &[SubjectId],
         start: u64,
     ) -> Result<Option<u64>, StoreError> {
-        self.load_postings(at)?;
-        let Some(block) = self.blocks.get(at) else { return Ok(None) };
-        let Some(postings) = &block.postings else { return Ok(None) };
-        let start = start.max(block.first.0);
-        let of = |id: &SubjectId| postings.from(*id, start).find(|seq| block.holds(*seq));
-        Ok(ids.iter().filter_map(of).min())
+        let found = self.with_postings(at, |block, postings| {
+            let (start, held) = (way.held(block, start)?, |seq: &u64| block.holds(*seq));
+            way.nearest(ids.iter().filter_map(|id| match way {
+                Way::Next => postings.from(*id, start).find(held),
+                Way::Prev => postings.up_to(*id, start).find(held),
+            }))
+        });
+        Ok(found?.flatten())
     }
 
-    fn prev_of_few(
+    /// Passes a block and its postings to `read`; `None` if the block has no messages.
+    pub(super) fn with_postings<R>(
         &mut self,
         at: usize,
-        ids: &[SubjectId],
-        start: u64,
-    ) -> Result<Option<u64>, StoreError> {
-        self.load_postings(at)?;
-        let Some(block) = self.blocks.get(at) else { return Ok(None) };
-        let Some(postings) = &block.postings else { return Ok(None) };
-        let of = |id: &SubjectId| postings.up_to(*id, start).find(|seq| block.holds(*seq));
-        Ok(ids.iter().filter_map(of).max())
-    }
-
-    /// Creates the postings of a block, or adds the missing messages.
-    pub(super) fn load_postings(&mut self, at: usize) -> Result<(), StoreError> {
+        read: impl FnOnce(&MessageBlock, &Postings) -> R,
+    ) -> Result<Option<R>, StoreError> {
         self.touch(at);
-        let Some(block) = self.blocks.get_mut(at) else { return Ok(()) };
-        let mut postings = block.postings.take().unwrap_or_default();
-        let mut next = block.next_held(postings.end());
+        let Some(block) = self.blocks.get_mut(at).filter(|block| block.messages > 0) else {
+            return Ok(None);
+        };
+        let (first, last) = (block.first.0, block.last.0);
+        let kept = block.postings.take().filter(|postings| postings.reaches(last));
+        let mut postings = kept.unwrap_or_else(|| Postings::new(first));
+        if postings.end() <= last {
+            let messages = self.subjects_from(at, postings.end())?;
+            if postings.end() <= first {
+                self.learn(self.blocks[at].index, &messages);
+            }
+            postings.extend(&messages, last);
+        }
+        let block = &mut self.blocks[at];
+        let (found, bytes) = (read(block, &postings), postings.memory());
+        block.postings.put(&self.disk.env.cache().indexes, postings, bytes);
+        Ok(Some(found))
+    }
+
+    /// The readable messages of a block from `seq` on, each with its subject.
+    fn subjects_from(&mut self, at: usize, seq: u64) -> Result<Vec<(SubjectId, u64)>, StoreError> {
+        let (block, mut messages) = (&mut self.blocks[at], Vec::new());
+        let mut next = block.next_held(seq);
         while let Some(seq) = next {
             match block.peek(&mut self.disk, seq) {
                 Ok(Some(record)) => {
-                    if let Some(id) = self.subjects.find(record.subject) {
-                        postings.push(id, seq);
-                    }
+                    messages.extend(self.subjects.find(record.subject).map(|id| (id, seq)));
                 }
                 Ok(None) | Err(StoreError::BadMessage(_)) => {}
                 Err(e) => return Err(e),
             }
             next = block.next_held(seq + 1);
         }
-        postings.settle(block.last.0);
-        block.postings = Some(postings);
-        Ok(())
+        Ok(messages)
+    }
+
+    /// Notes which of all the messages of block `index` are the first or last of their subjects.
+    /// `index.db` tells only blocks, and this way one reading of a block serves all its subjects.
+    fn learn(&mut self, index: u32, messages: &[(SubjectId, u64)]) {
+        for (id, seq) in messages.iter().rev() {
+            let state = self.subjects.state_mut(*id);
+            let is_only = state.messages == 1 && state.last_block > index;
+            if state.last_seq == 0 && (state.last_block == index || is_only) {
+                (state.last_seq, state.last_block) = (*seq, index);
+            }
+        }
+        for (id, seq) in messages {
+            let state = self.subjects.state_mut(*id);
+            let is_oldest = state.messages == 1 + u64::from(state.last_seq > *seq);
+            if known(state.first_seq).is_none() && (state.first_block == index || is_oldest) {
+                (state.first_seq, state.first_block) = (*seq, index);
+            }
+        }
     }
 }

@@ -87,7 +87,7 @@ impl Frozen {
             for (state, file) in &self.blocks {
                 let path = layout::block(&self.disk.dir, state.index);
                 let hash = KeyedHash::for_block(&self.disk.stream, state.index);
-                let raw = self.disk.read_all(file)?;
+                let raw = file.read_all()?;
                 let (file_len, mut unpacked) = (raw.len() as u64, Vec::new());
                 let (is_plain, error) = match compress::decompress(&raw, &mut unpacked) {
                     Unpacked::Plain => (true, None),

@@ -69,9 +69,6 @@ fn aside(path: &Path) -> PathBuf {
     path.with_added_extension("next.tmp")
 }
 
-/// Maximum number of blocks kept loaded for reading.
-const LOADED_MAX: usize = 16;
-
 /// The path of a state file and its new content; `None` removes the file.
 type StateFile = (PathBuf, Option<Vec<u8>>);
 
@@ -87,8 +84,8 @@ impl FileStore {
         self.leaves_spent = true;
     }
 
-    /// Compacts blocks whose messages are mostly gone, and frees memory that was not used since the
-    /// last call. Upstream does this with every periodic sync, by default every two minutes.
+    /// Compacts blocks whose messages are mostly gone, frees buffers, and closes files that were
+    /// not read since the last call. Upstream does this with every periodic sync, by default every two minutes.
     ///
     /// # Errors
     /// The underlying I/O error. The store accepts no more messages then.
@@ -98,12 +95,17 @@ impl FileStore {
             store.compact_blocks()?;
             // Compacting the subjects renumbers their ids, which invalidates the postings.
             if store.subjects.maintain() {
-                store.blocks.iter_mut().for_each(|block| block.postings = None);
+                store.blocks.iter_mut().for_each(|block| block.postings.clear());
             }
             let idle = std::mem::replace(&mut store.idle, store.reads);
             let last = store.blocks.len().saturating_sub(1);
             let unused = store.blocks.iter_mut().take(last).filter(|block| block.used <= idle);
-            unused.for_each(|block| block.release());
+            unused.for_each(|block| block.release(&mut store.disk));
+            store.blocks.back_mut().into_iter().for_each(|block| block.shrink());
+            store.disk.shrink();
+            if idle == store.reads {
+                store.disk.window.shrink();
+            }
             Ok(())
         })
     }
@@ -131,36 +133,12 @@ impl FileStore {
         Ok(())
     }
 
-    /// Marks a block as recently used for LRU eviction. Call it before reading the block.
+    /// Marks a block as used, so that its file stays open. Call it before reading the block.
     pub(super) fn touch(&mut self, at: usize) {
-        if self.blocks.get(at).is_some_and(|block| !block.is_loaded()) {
-            self.trim(at);
-        }
         self.reads += 1;
         long_step::count(1);
         if let Some(block) = self.blocks.get_mut(at) {
             block.used = self.reads;
-        }
-    }
-
-    /// If too many blocks are loaded, releases the least recently read one, except for `at` and the
-    /// last block.
-    fn trim(&mut self, at: usize) {
-        let last = self.blocks.len().saturating_sub(1);
-        let loaded = self.blocks.iter().enumerate().filter(|(_, block)| block.is_loaded());
-        let others = loaded.filter(|(other, _)| *other != at && *other != last);
-        let (count, oldest) = others.fold((0, None), |(count, oldest), (other, block)| {
-            let oldest = match oldest {
-                Some((used, _)) if used <= block.used => oldest,
-                _ => Some((block.used, other)),
-            };
-            (count + 1, oldest)
-        });
-        if count >= LOADED_MAX
-            && let Some((_, oldest)) = oldest
-            && let Some(block) = self.blocks.get_mut(oldest)
-        {
-            block.release();
         }
     }
 

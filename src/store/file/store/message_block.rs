@@ -2,16 +2,18 @@
 
 use super::super::hash::{HASH_LEN, KeyedHash};
 use super::super::record::{
-    self, EMPTY_LEN, HEADER_LEN, Header, Kind, Record, RecordError, append_message, append_skipped,
+    self, EMPTY_LEN, Header, Kind, Record, RecordError, append_message, append_skipped,
     append_tombstone,
 };
 use super::super::state::{BlockState, Gaps};
 use super::body::Body;
-use super::disk::{Disk, Part};
+use super::disk::Disk;
 use super::places::Places;
 use super::postings::Postings;
+use super::window::Part;
+use crate::base::cache::Cached;
 use crate::base::fs::File;
-use crate::base::long_step::{self, BYTES_PER_UNIT, UNITS_PER_LOOK};
+use crate::base::long_step::{self, BYTES_PER_UNIT};
 use crate::ds::seq_set::SeqSet;
 use crate::store::stream::{NewMessage, StoreError};
 use std::io;
@@ -40,13 +42,11 @@ pub(super) struct MessageBlock {
     pub kept_at: u64,
     /// The store's count of reads when the block was last read.
     pub used: u64,
-    /// Whether records can be appended to the file as it is.
-    pub open: bool,
     hash: KeyedHash,
     body: Body,
-    places: Option<Places>,
+    places: Places,
     /// Its messages by subject, loaded only while searches need them.
-    pub postings: Option<Postings>,
+    pub postings: Cached<Postings>,
 }
 
 impl MessageBlock {
@@ -62,8 +62,8 @@ impl MessageBlock {
         };
         let mut block = Self::recovered(disk, &state, 0, false);
         block.body.file = Some(file);
-        block.places = Some(Places::default());
-        block.open = true;
+        block.places = Places::empty();
+        block.body.open = true;
         Ok(block)
     }
 
@@ -85,11 +85,10 @@ impl MessageBlock {
             unsynced: false,
             compact: false,
             used: 0,
-            open: false,
             hash: KeyedHash::for_block(&disk.stream, state.index),
             body: Body::new(state.index, written, packed),
-            places: None,
-            postings: None,
+            places: Places::default(),
+            postings: Cached::default(),
         }
     }
 
@@ -146,12 +145,17 @@ impl MessageBlock {
         self.body.len() - self.body.written
     }
 
+    /// Whether records can be appended to the file as it is.
+    pub fn is_open(&self) -> bool {
+        self.body.open
+    }
+
     /// Checks whether records can be appended to the file.
     pub fn check_open(&mut self, disk: &Disk) -> io::Result<()> {
         let encrypted = disk.keys.is_some();
         let key = &self.body.file(disk)?.key;
         let right = key.as_ref().map_or(!encrypted, |key| encrypted && key.is_current());
-        self.open = right && !self.body.packed;
+        self.body.open = right && !self.body.packed;
         Ok(())
     }
 
@@ -166,9 +170,6 @@ impl MessageBlock {
         let NewMessage { subject, headers, payload, .. } = *new;
         append_message(&mut self.body.tail, &self.hash, seq, time_ns, subject, headers, payload)
             .map_err(|_| StoreError::TooLarge)?;
-        if let Some(places) = &mut self.places {
-            places.push(seq, at as u32);
-        }
         if self.messages == 0 {
             self.first = (seq, time_ns);
             self.deleted.clear();
@@ -177,6 +178,7 @@ impl MessageBlock {
             (self.last.0 + 1..seq).for_each(|seq| _ = self.deleted.insert(seq));
         }
         let len = self.len() - at;
+        self.places.push(seq, at, len);
         self.messages += 1;
         self.bytes += len;
         self.last = (seq, time_ns);
@@ -217,9 +219,15 @@ impl MessageBlock {
     }
 
     /// Closes the block for appending and frees the write buffer. Flush first.
-    pub fn close(&mut self) {
-        self.open = false;
-        self.body.close();
+    pub fn close(&mut self, disk: &Disk) {
+        self.body.open = false;
+        self.body.free_tail();
+        self.places.close(disk);
+    }
+
+    /// Frees a write buffer that has grown, if it is flushed.
+    pub fn shrink(&mut self) {
+        self.body.shrink();
     }
 
     /// The file, if it must be synced.
@@ -244,15 +252,17 @@ impl MessageBlock {
         Ok(())
     }
 
-    /// Frees the read caches and closes the file.
-    pub fn release(&mut self) {
-        (self.places, self.postings) = (None, None);
+    /// Closes the file, and drops the records that were read.
+    pub fn release(&mut self, disk: &mut Disk) {
         self.body.release();
+        disk.window.forget(self.index);
     }
 
-    /// Whether any loaded memory can be freed.
-    pub fn is_loaded(&self) -> bool {
-        self.places.is_some() || self.postings.is_some()
+    /// Drops all that was learned from the records.
+    pub fn forget(&mut self, disk: &mut Disk) {
+        self.places = Places::default();
+        self.postings.clear();
+        self.release(disk);
     }
 
     /// Reads and verifies message `seq`; `None` if the block does not have it.
@@ -282,7 +292,7 @@ impl MessageBlock {
         if !self.holds(seq) {
             return Ok(None);
         }
-        let at = self.load_place(disk, seq)?.ok_or(StoreError::BadMessage(seq))?;
+        let at = self.place(disk, seq)?.ok_or(StoreError::BadMessage(seq))?;
         let bytes = self.body.read(disk, at, Part::Whole)?;
         long_step::count(1 + bytes.len() / BYTES_PER_UNIT);
         let record = decode(bytes, &self.hash).ok().filter(|record| record.seq == seq);
@@ -294,7 +304,7 @@ impl MessageBlock {
         if seq == self.first.0 && self.messages > 0 {
             return Ok(self.first.1);
         }
-        let at = self.load_place(disk, seq)?.ok_or(StoreError::BadMessage(seq))?;
+        let at = self.place(disk, seq)?.ok_or(StoreError::BadMessage(seq))?;
         let bytes = self.body.read(disk, at, Part::Header)?;
         let header = Header::decode(bytes).map_err(|_| StoreError::BadMessage(seq))?;
         Ok(header.time_ns)
@@ -302,13 +312,13 @@ impl MessageBlock {
 
     /// Whether the file has a record of message `seq`, deleted or not.
     pub fn has_record(&mut self, disk: &mut Disk, seq: u64) -> Result<bool, StoreError> {
-        Ok(self.load_place(disk, seq)?.is_some())
+        Ok(self.places.has(&mut self.body, disk, seq)?)
     }
 
     /// All tombstones of the block.
     pub fn tombstones(&mut self, disk: &mut Disk) -> Result<Vec<Stamp>, StoreError> {
         let mut found = Vec::new();
-        self.scan(disk, |_, header| {
+        self.body.scan(disk, |_, header| {
             if header.kind == Kind::Tombstone {
                 found.push((header.seq, header.time_ns));
             }
@@ -336,7 +346,7 @@ impl MessageBlock {
             self.deleted.remove_below(next);
         }
         self.first = (next, 0);
-        if let Some(at) = self.load_place(disk, next)? {
+        if let Some(at) = self.place(disk, next)? {
             let bytes = self.body.read(disk, at, Part::Header)?;
             self.first.1 = Header::decode(bytes).map_or(0, |header| header.time_ns);
         }
@@ -345,7 +355,7 @@ impl MessageBlock {
 
     /// Overwrites the record of message `seq` with random bytes and rewrites the file.
     pub fn erase(&mut self, disk: &mut Disk, seq: u64) -> Result<(), StoreError> {
-        let at = self.load_place(disk, seq)?.ok_or(StoreError::BadMessage(seq))?;
+        let at = self.place(disk, seq)?.ok_or(StoreError::BadMessage(seq))?;
         let mut records = self.records(disk)?;
         let record = usize::try_from(at).ok().and_then(|at| records.get_mut(at..));
         let record = record.ok_or(StoreError::BadMessage(seq))?;
@@ -354,7 +364,9 @@ impl MessageBlock {
         let mut noise = vec![0; len - EMPTY_LEN];
         disk.env.entropy(&mut noise);
         record::erase(record, &self.hash, seq, &noise);
-        self.replace(disk, records, self.body.packed)
+        self.replace(disk, records, self.body.packed)?;
+        self.places.erase(disk, seq);
+        Ok(())
     }
 
     /// Compresses the file. No records can be appended afterwards.
@@ -406,6 +418,7 @@ impl MessageBlock {
             append_skipped(&mut kept, &self.hash, seq, time_ns)
                 .map_err(|_| StoreError::TooLarge)?;
         }
+        self.forget(disk);
         self.replace(disk, kept, packed)?;
         if last.is_none() && self.messages > 0 {
             self.end_at(newest);
@@ -426,6 +439,7 @@ impl MessageBlock {
         (self.last, self.flushed) = (last, last);
     }
 
+    /// Replaces the file. Keeps the indexes, so the caller drops them if records move.
     fn replace(
         &mut self,
         disk: &mut Disk,
@@ -433,9 +447,6 @@ impl MessageBlock {
         packed: bool,
     ) -> Result<(), StoreError> {
         self.unsynced = false;
-        self.open &= !packed;
-        self.postings = None;
-        self.places = None;
         Ok(self.body.replace(disk, records, packed)?)
     }
 
@@ -450,38 +461,8 @@ impl MessageBlock {
         Ok(self.body.last_hash(disk)?)
     }
 
-    /// Passes the header and offset of every record to `visit`.
-    fn scan(
-        &mut self,
-        disk: &mut Disk,
-        mut visit: impl FnMut(u64, Header),
-    ) -> Result<(), StoreError> {
-        let end = self.body.load(disk)?;
-        let mut at = 0;
-        while at + HEADER_LEN as u64 <= end {
-            let Ok(header) = Header::decode(self.body.read(disk, at, Part::Header)?) else { break };
-            let next = at + header.len as u64;
-            if next > end {
-                break;
-            }
-            visit(at, header);
-            at = next;
-        }
-        Ok(())
-    }
-
     /// The offset of message `seq`, if the block has it.
-    fn load_place(&mut self, disk: &mut Disk, seq: u64) -> Result<Option<u64>, StoreError> {
-        if self.places.is_none() {
-            let mut places = Places::default();
-            self.scan(disk, |at, header| {
-                if header.kind == Kind::Message {
-                    places.push(header.seq, at as u32);
-                }
-            })?;
-            self.places = Some(places);
-            long_step::count(UNITS_PER_LOOK);
-        }
-        Ok(self.places.as_ref().and_then(|places| places.get(seq)).map(u64::from))
+    fn place(&mut self, disk: &mut Disk, seq: u64) -> io::Result<Option<u64>> {
+        self.places.find((&mut self.body, disk), seq, seq == self.first.0)
     }
 }

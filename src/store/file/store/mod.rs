@@ -14,7 +14,10 @@
 //! | [`maintain`] | writes the index, compacts blocks, frees memory |
 //! | [`message_block`] | a block: its counts, its records |
 //! | [`body`], [`places`], [`disk`] | a block's bytes, where its records are, its file |
+//! | [`window`], [`pieces`] | the buffer for reads; the chunks of a compressed block |
 //! | [`postings`] | the messages of a block by subject |
+//!
+//! The indexes of blocks and their decompressed chunks are in the server's [`crate::base::cache`].
 //!
 //! The store has no background tasks. Its owner, the stream, calls `flush` after a batch and before
 //! it acks, [`FileStore::begin_sync`] to make a batch durable, `expire` at the time that the last
@@ -42,6 +45,8 @@
 mod append;
 mod body;
 #[cfg(test)]
+mod cost_tests;
+#[cfg(test)]
 mod crash_tests;
 mod disk;
 mod find;
@@ -51,6 +56,7 @@ mod limits;
 mod maintain;
 mod message_block;
 mod open;
+mod pieces;
 mod places;
 mod postings;
 mod purge;
@@ -59,6 +65,7 @@ mod remove;
 mod stream_store;
 #[cfg(test)]
 mod tests;
+mod window;
 
 pub use append::SyncBatch;
 pub use freeze::Frozen;
@@ -130,7 +137,7 @@ pub struct FileStore {
     folder: Folder,
     /// A record with this sequence or a later one is durable.
     durable: Arc<AtomicU64>,
-    /// The LRU clock: counts block reads. `idle` is its value at the last maintenance.
+    /// Counts block reads. `idle` is its value at the last maintenance.
     reads: u64,
     idle: u64,
     failed: Option<(io::ErrorKind, String)>,

@@ -387,7 +387,7 @@ impl FileStore {
             }
             let records = block.records(&mut self.disk)?;
             if at + 1 < count {
-                block.release();
+                block.release(&mut self.disk);
             }
             let mut rest = &records[..];
             while let Ok(record) = Record::decode_unverified(rest) {

@@ -107,20 +107,17 @@ impl FileStore {
     ) -> Result<u64, StoreError> {
         let mut messages = 0;
         for at in begin..end.min(self.blocks.len()) {
-            if self.blocks.get(at).is_none_or(|block| block.messages == 0) {
-                continue;
-            }
-            self.load_postings(at)?;
-            let Some(block) = self.blocks.get(at) else { continue };
-            let Some(postings) = &block.postings else { continue };
-            let here = |seq: &u64| seqs.contains(seq) && block.holds(*seq);
-            messages += match ids.len() {
-                ..=1024 => {
-                    let of = |id: &SubjectId| postings.from(*id, seqs.start).filter(here).count();
-                    ids.iter().map(of).sum::<usize>()
+            let here = self.with_postings(at, |block, postings| {
+                let here = |seq: &u64| seqs.contains(seq) && block.holds(*seq);
+                if ids.len() > 1024 {
+                    return postings
+                        .all()
+                        .filter(|(id, seq)| ids.contains(id) && here(seq))
+                        .count();
                 }
-                _ => postings.all().filter(|(id, seq)| ids.contains(id) && here(seq)).count(),
-            } as u64;
+                ids.iter().map(|id| postings.from(*id, seqs.start).filter(here).count()).sum()
+            })?;
+            messages += here.unwrap_or(0) as u64;
         }
         Ok(messages)
     }

@@ -143,6 +143,10 @@ impl FileStore {
             let only = left == 1 && state.last_seq != seq && state.last_seq != 0;
             state.first_seq = if only { state.last_seq } else { behind(seq) };
             state.first_block = state.first_block.max(index);
+            // The index stores only the block, and the search after a restart begins there.
+            if only && let Some(last) = self.blocks.back().filter(|b| b.holds(state.last_seq)) {
+                state.first_block = last.index;
+            }
         }
         if state.last_seq == seq {
             state.last_seq = known(state.first_seq).filter(|_| left == 1).unwrap_or(0);
@@ -266,21 +270,20 @@ impl FileStore {
             // Without this, a removed block might reappear after a crash.
             self.sync_dir()?;
         }
+        // An empty block loses its sequence range on restart, so search all empty blocks too.
+        let empty: Vec<usize> = (0..at).filter(|at| self.blocks[*at].messages == 0).collect();
         for (seq, time_ns) in tombstones {
             if time_ns == EVICTED_NS {
                 // Keep a range tombstone while any earlier block may hold evicted messages.
                 _ = at > 0 && needed.insert(seq);
                 continue;
             }
-            let holder = self.block_of(seq);
-            let (disk, before) = (&mut self.disk, self.blocks.iter_mut().take(at).enumerate());
-            // An empty block loses its sequence range on restart, so search all empty blocks too.
-            let mut holders = before.filter(|(at, block)| *at == holder || block.messages == 0);
-            let found = holders.try_fold(false, |found, (_, block)| {
-                Ok::<_, StoreError>(found || block.has_record(disk, seq)?)
-            });
-            if found? {
-                needed.insert(seq);
+            let holder = Some(self.block_of(seq)).filter(|holder| *holder < at);
+            for holder in holder.iter().chain(&empty) {
+                if self.blocks[*holder].has_record(&mut self.disk, seq)? {
+                    needed.insert(seq);
+                    break;
+                }
             }
         }
         Ok(needed)

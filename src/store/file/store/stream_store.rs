@@ -27,11 +27,13 @@ impl FileStore {
             Err(e) => {
                 // The copy in memory may be the damaged one. Release it, so that the next read uses
                 // the disk.
-                block.release();
-                let index = block.index;
-                self.disk.forget(index);
+                block.forget(&mut self.disk);
                 return Err(e);
             }
+        }
+        if seq == self.totals.last_seq {
+            // A reader has caught up, and the stream may stay idle for long.
+            self.disk.window.shrink();
         }
         Ok(true)
     }
@@ -282,13 +284,11 @@ impl StreamStore for FileStore {
         Ok(self.states(filter)?.into_iter().collect())
     }
 
-    fn subjects_totals(&self, filter: Filter<'_>) -> BTreeMap<Vec<u8>, u64> {
-        let mut all = BTreeMap::new();
+    fn for_each_subject(&self, filter: Filter<'_>, visit: &mut dyn FnMut(&[u8], u64)) {
         let _ = self.subjects.try_for_each(filter, |_, subject, state| {
-            all.insert(subject.to_vec(), state.messages);
+            visit(subject, state.messages);
             std::ops::ControlFlow::<()>::Continue(())
         });
-        all
     }
 
     fn all_last_seqs(&mut self) -> Result<Vec<u64>, StoreError> {

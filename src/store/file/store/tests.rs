@@ -68,8 +68,10 @@ proptest! {
         cipher in prop_oneof![
             3 => Just(None), 1 => Just(Some(StoreCipher::ChaCha)), 1 => Just(Some(StoreCipher::Aes)),
         ],
+        budget in prop_oneof![Just(0), Just(2000), Just(usize::MAX)],
     ) {
         let mut files = Files::new(&scenario.config, cipher);
+        files.env.cache().set_budget(budget);
         follows_a_list(&mut files, &scenario);
     }
 }
@@ -202,23 +204,18 @@ fn a_record_that_was_read_wrongly_is_read_again() {
 }
 
 #[test]
-fn blocks_of_which_messages_are_removed_do_not_stay_loaded() {
+fn maintenance_closes_the_files_that_are_not_read() {
     let mut files = files();
     files.put(500);
     let firsts: Vec<u64> = files.store.blocks.iter().map(|block| block.first.0).collect();
-    assert!(firsts.len() > 40);
-    let loaded = |files: &Files| files.store.blocks.iter().filter(|b| b.is_loaded()).count();
+    let open = |files: &Files| files.store.blocks.iter().filter_map(|b| b.open_file()).count();
     files.store.maintain().unwrap();
-    files.remove(firsts.iter().map(|first| first + 1));
-    assert!(loaded(&files) < 20, "{}", loaded(&files));
-    // Maintenance does not release a block in use.
+    assert_eq!(open(&files), 1);
+    files.store.load(firsts[10] + 2, &mut StoredMessage::default()).unwrap();
     files.store.maintain().unwrap();
-    files.remove([firsts[10] + 2]);
+    assert_eq!(open(&files), 2);
     files.store.maintain().unwrap();
-    let at = files.store.block_of(firsts[10]);
-    assert!(files.store.blocks[at].is_loaded());
-    files.store.maintain().unwrap();
-    assert!(!files.store.blocks[at].is_loaded());
+    assert_eq!(open(&files), 1);
 }
 
 #[test]

@@ -9,12 +9,13 @@
 //! Empty subjects and those with the byte 0x7f have no entry. In upstream's tree 0x7f marks the end
 //! of a subject, and replicas must agree on which subjects are indexed.
 
+mod groups;
 mod order;
 
 use crate::base::long_step;
 use crate::ds::generic_sublist::SimpleSublist;
 use crate::store::stream::Filter;
-use crate::wire::subject::{has_empty_token, matches};
+use crate::wire::subject::{has_empty_token, is_literal, matches};
 use hashbrown::hash_table::Entry as TableEntry;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use order::Order;
@@ -46,9 +47,6 @@ pub type SubjectId = u32;
 const DEAD_MIN: usize = 4096;
 /// Names of entries without messages may take this many bytes, however few the others take.
 const DEAD_BYTES_MAX: usize = 16 << 20;
-/// A set with up to this many patterns is searched pattern by pattern. For a larger one, every
-/// subject is checked.
-const PATTERNS_MAX: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
 struct Slot {
@@ -316,7 +314,7 @@ impl Subjects {
                 None => ControlFlow::Continue(()),
             },
             Filter::Pattern(pattern) => {
-                self.walk(&[pattern], |name| matches(name, pattern), &mut f)
+                self.walk([&[pattern][..]], |name| matches(name, pattern), &mut f)
             }
             Filter::Set(set) => self.try_for_each_of_set(set, &mut f),
         }
@@ -369,27 +367,27 @@ impl Subjects {
         set: &SimpleSublist,
         f: &mut impl FnMut(SubjectId, &[u8], &SubjectState) -> ControlFlow<B>,
     ) -> ControlFlow<B> {
-        if set.len() > PATTERNS_MAX {
-            return self
-                .iter_live()
-                .filter(|(_, name, _)| set.has_interest(name))
-                .try_for_each(|(id, name, state)| f(id, name, state));
-        }
         let mut patterns = Vec::new();
         set.for_each_subject(|pattern| patterns.push(pattern.to_vec()));
-        patterns.sort_unstable();
-        let patterns: Vec<&[u8]> = patterns.iter().map(Vec::as_slice).collect();
+        long_step::count(patterns.len());
+        if patterns.iter().all(|pattern| is_literal(pattern)) {
+            patterns.sort_unstable();
+            let mut ids = patterns.iter().filter_map(|subject| self.find(subject));
+            return ids.try_for_each(|id| f(id, self.name(id), self.state(id)));
+        }
         // A set does not match subjects with empty tokens.
-        self.walk(&patterns, |name| set.has_interest(name), &mut |id, name, state| {
-            if has_empty_token(name) { ControlFlow::Continue(()) } else { f(id, name, state) }
+        let is_meant = |name: &[u8]| set.has_interest(name) && !has_empty_token(name);
+        let groups = groups::groups(patterns);
+        self.walk(groups.iter().map(Vec::as_slice), is_meant, &mut |id, name, state| {
+            if is_meant(name) { f(id, name, state) } else { ControlFlow::Continue(()) }
         })
     }
 
-    /// Passes every subject that matches one of the patterns to `f`. Searches the sorted subjects
-    /// and checks the others one by one.
-    fn walk<B>(
+    /// Passes every subject that matches a pattern of one of the [`groups`] to `f`. Searches the
+    /// sorted subjects and checks the others one by one.
+    fn walk<'p, P: AsRef<[u8]> + 'p, B>(
         &self,
-        patterns: &[&[u8]],
+        groups: impl IntoIterator<Item = &'p [P]>,
         matches_any: impl Fn(&[u8]) -> bool,
         f: &mut impl FnMut(SubjectId, &[u8], &SubjectState) -> ControlFlow<B>,
     ) -> ControlFlow<B> {
@@ -402,11 +400,13 @@ impl Subjects {
             _ => ControlFlow::Continue(()),
         };
         let order = self.order.borrow();
-        for (i, pattern) in patterns.iter().enumerate() {
-            order.walk(&self.entries, pattern, |id, name| {
-                let came = patterns[..i].iter().any(|earlier| matches(name, earlier));
-                if came { ControlFlow::Continue(()) } else { f(id, name) }
-            })?;
+        for group in groups {
+            for (i, pattern) in group.iter().enumerate() {
+                order.walk(&self.entries, pattern.as_ref(), |id, name| {
+                    let came = group[..i].iter().any(|earlier| matches(name, earlier.as_ref()));
+                    if came { ControlFlow::Continue(()) } else { f(id, name) }
+                })?;
+            }
         }
         for id in order.unsorted(&self.entries) {
             long_step::count(1);

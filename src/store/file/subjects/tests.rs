@@ -216,7 +216,7 @@ proptest! {
         let mut set = SimpleSublist::new();
         for (i, pattern) in patterns.iter().enumerate() {
             check_filter(&subjects, &model, Filter::Pattern(pattern));
-            // Use both more and fewer patterns than are searched one by one.
+            // Use both more and fewer patterns than a group may have.
             if i < few {
                 let _ = set.insert(pattern, ());
             }
@@ -241,7 +241,7 @@ proptest! {
         subjects.order.get_mut().sort(&subjects.entries);
         let mut found: Vec<Vec<&[u8]>> = Vec::new();
         let everything = [&b">"[..]];
-        let _ = subjects.walk(&everything, |_| true, &mut |id, _, _| {
+        let _ = subjects.walk([&everything[..]], |_| true, &mut |id, _, _| {
             found.push(tokens(subjects.name(id)).collect());
             ControlFlow::<()>::Continue(())
         });

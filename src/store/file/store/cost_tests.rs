@@ -1,0 +1,180 @@
+//! What operations read and keep, in bytes: it must not grow with the stream.
+
+use super::*;
+use crate::base::fs::CrashFs;
+use crate::base::{Env, Rng};
+use crate::config::Secret;
+use crate::config::jetstream::StoreCipher;
+use crate::ds::generic_sublist::SimpleSublist;
+use crate::model::{FileStreamInfo, StoreCompression};
+use crate::store::file::crypt::KeyRing;
+use crate::store::stream::{Filter, NewMessage, StoredMessage, StreamStore};
+use std::path::Path;
+
+const BLOCK_LEN: u64 = 256 * 1024;
+const PAYLOAD_LEN: usize = 1000;
+/// They fill 40 blocks.
+const KEYS: u64 = 10_000;
+const STREAM_LEN: u64 = KEYS * PAYLOAD_LEN as u64;
+const PAGE: u64 = 4096;
+
+struct Bucket {
+    disk: CrashFs,
+    env: Env,
+    options: Options,
+    store: FileStore,
+    rng: Rng,
+}
+
+fn subject(key: u64) -> String {
+    format!("k.{key}.v")
+}
+
+/// A payload that compresses to about half.
+fn payload(key: u64) -> Vec<u8> {
+    let mut payload = vec![0; PAYLOAD_LEN];
+    Rng::from_seed(key).fill(&mut payload[..PAYLOAD_LEN / 2]);
+    payload
+}
+
+impl Bucket {
+    fn filled(compression: StoreCompression, cipher: Option<StoreCipher>) -> Self {
+        let disk = CrashFs::default();
+        let env = Env::simulated_on(1, Arc::new(disk.clone()));
+        let ring = |cipher| KeyRing::new("A", &"key".into(), &Secret::default(), cipher);
+        let options =
+            Options { keys: cipher.and_then(ring).map(Arc::new), block_len_max: Some(BLOCK_LEN) };
+        let name = "S".into();
+        let config =
+            StreamConfig { name, max_msgs_per_subject: 1, compression, ..Default::default() };
+        let info = FileStreamInfo { config, ..FileStreamInfo::default() };
+        env.fs().create_dir_all(Path::new("/streams")).unwrap();
+        let store = FileStore::create(&env, Path::new("/streams/S"), &info, options.clone(), 1);
+        let mut bucket = Self { disk, env, options, store: store.unwrap(), rng: Rng::from_seed(1) };
+        // Encryption is slow without optimisation.
+        let keys = if cipher.is_some() { KEYS / 20 } else { KEYS };
+        (0..keys).for_each(|key| bucket.put(key));
+        bucket.restart();
+        bucket
+    }
+
+    fn plain() -> Self {
+        Self::filled(StoreCompression::None, None)
+    }
+
+    fn restart(&mut self) {
+        self.store.stop().unwrap();
+        assert_eq!(self.env.cache().held(), 0);
+        let opened = FileStore::open(&self.env, &self.store.dir, self.options.clone(), 1);
+        self.store = opened.unwrap().store;
+    }
+
+    fn put(&mut self, key: u64) {
+        let (subject, payload) = (subject(key), &payload(key)[..]);
+        let new = NewMessage { subject: subject.as_bytes(), payload, ..NewMessage::default() };
+        self.store.store(new, 1).unwrap();
+    }
+
+    fn get(&mut self, key: u64) {
+        let mut out = StoredMessage::default();
+        self.store.load_last(Filter::Literal(subject(key).as_bytes()), &mut out).unwrap();
+        assert_eq!(out.payload(), payload(key));
+    }
+
+    /// The bytes that `work` reads.
+    fn reads(&mut self, work: impl FnOnce(&mut Self)) -> u64 {
+        let before = self.disk.bytes_read();
+        work(self);
+        self.disk.bytes_read() - before
+    }
+
+    /// The bytes that `work` reads for a random key, on average.
+    fn reads_each(&mut self, work: fn(&mut Self, u64)) -> u64 {
+        let keys: Vec<u64> = (0..400).map(|_| self.rng.next_u64() % KEYS).collect();
+        self.reads(|bucket| keys.iter().for_each(|key| work(bucket, *key))) / 400
+    }
+}
+
+#[test]
+fn random_gets_and_puts_read_a_page_and_keep_little() {
+    let mut bucket = Bucket::plain();
+    assert!(bucket.reads_each(Bucket::get) * 400 < 3 * STREAM_LEN);
+    assert!(bucket.env.cache().held() < STREAM_LEN as usize / 50);
+    // The first reading of a block has told the sequences of all its keys.
+    bucket.store.blocks.iter_mut().for_each(|block| block.postings.clear());
+    bucket.reads_each(Bucket::get);
+    for work in [Bucket::get, Bucket::put, Bucket::put, Bucket::get] {
+        let read = bucket.reads_each(work);
+        assert!(read < 2 * PAGE, "{read}");
+    }
+    assert!(bucket.env.cache().held() < STREAM_LEN as usize / 100);
+}
+
+#[test]
+fn encrypted_blocks_are_read_in_parts_too() {
+    for (compression, most) in
+        [(StoreCompression::None, 2 * PAGE), (StoreCompression::S2, BLOCK_LEN / 3)]
+    {
+        let mut bucket = Bucket::filled(compression, Some(StoreCipher::ChaCha));
+        bucket.get(100);
+        let read = bucket.reads(|bucket| bucket.get(200));
+        assert!(read < most, "{read}");
+    }
+}
+
+#[test]
+fn a_put_after_a_restart_reads_only_the_block_of_its_key() {
+    let mut bucket = Bucket::plain();
+    bucket.put(7);
+    (KEYS..KEYS + 1000).for_each(|key| bucket.put(key));
+    bucket.restart();
+    assert!(bucket.reads(|bucket| bucket.put(7)) < 4 * BLOCK_LEN);
+}
+
+#[test]
+fn a_get_decompresses_one_chunk_and_the_cache_keeps_its_budget() {
+    let mut bucket = Bucket::filled(StoreCompression::S2, None);
+    bucket.env.cache().set_budget(STREAM_LEN as usize / 4);
+    bucket.reads_each(Bucket::get);
+    let read = bucket.reads_each(Bucket::get);
+    assert!(read < BLOCK_LEN / 4, "{read}");
+    assert!(bucket.env.cache().held() <= STREAM_LEN as usize / 4);
+    bucket.env.cache().set_budget(usize::MAX);
+    (0..3).for_each(|_| _ = bucket.reads_each(Bucket::get));
+    assert!(bucket.reads_each(Bucket::get) < PAGE / 4);
+}
+
+#[test]
+fn a_reader_of_the_whole_stream_reads_it_once_and_leaves_little() {
+    for compression in [StoreCompression::None, StoreCompression::S2] {
+        let (mut bucket, mut out) = (Bucket::filled(compression, None), StoredMessage::default());
+        let files = bucket.store.utilization().0;
+        let read =
+            bucket.reads(|b| (1..=KEYS).for_each(|seq| b.store.load(seq, &mut out).unwrap()));
+        assert!(read < files + files / 50, "{read} of {files}");
+        assert!(bucket.env.cache().held() < STREAM_LEN as usize / 20);
+    }
+}
+
+#[test]
+fn many_filters_check_few_messages() {
+    let (mut bucket, mut out) = (Bucket::plain(), StoredMessage::default());
+    let mut set = SimpleSublist::new();
+    (KEYS - 40..KEYS).for_each(|key| _ = set.insert(format!("k.{key}.*").as_bytes(), ()).unwrap());
+    (0..5).for_each(|nth| _ = set.insert(format!("k.{}.*", nth * 2000).as_bytes(), ()).unwrap());
+    let (before, mut found) = (bucket.store.reads, Vec::new());
+    while bucket.store.load_next(Filter::Set(&set), out.seq + 1, &mut out).is_ok() {
+        found.push(out.seq - 1);
+    }
+    assert!(found.into_iter().eq((0..5).map(|nth| nth * 2000).chain(KEYS - 40..KEYS)));
+    assert!(bucket.store.reads - before < KEYS / 2);
+}
+
+#[test]
+fn erasing_a_message_reads_its_block_once() {
+    let mut bucket = Bucket::plain();
+    assert!(bucket.store.erase(10).unwrap());
+    let read = bucket.reads(|bucket| assert!(bucket.store.erase(100).unwrap()));
+    assert!(read <= BLOCK_LEN + 2 * PAGE, "{read}");
+    [8, 10, 98, 100].into_iter().for_each(|key| bucket.get(key));
+}
