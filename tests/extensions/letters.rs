@@ -442,7 +442,15 @@ fn a_leader_of_upstream_is_asked_to_step_down() {
     if eventually("it has a leader", || s.leader(&servers[0])) == 0 {
         s.fail_over_to(&servers, 1);
     }
-    s.consumer(&both(1));
+    // The change of the leader may swallow the answer.
+    let config = with(with(both(1), "durable_name", json!("C")), "ack_policy", json!("explicit"));
+    let update = json!({"stream_name": s.name, "config": config}).to_string();
+    s.client.publish(
+        &format!("$JS.API.CONSUMER.CREATE.{}.C", s.name),
+        "_INBOX.unheard",
+        "",
+        update,
+    );
     s.follow(&servers, 0);
     s.publish("a");
     s.fail_next("-NAK");

@@ -36,6 +36,18 @@ fn begin(s: &mut Scene, subjects: &str, more: Value) {
     s.publish(subjects);
 }
 
+impl Scene {
+    /// Pulls in vain until this many messages are deferred. The consumer defers only for a request,
+    /// and its server may get a message later than the stream's leader.
+    #[track_caller]
+    fn expect_deferred(&mut self, count: u64) {
+        eventually(&format!("{count} messages are deferred"), || {
+            self.expect_nothing();
+            (self.info()["num_deferred"] == count).then_some(())
+        });
+    }
+}
+
 fn a_key_has_one_message_out_and_follows_the_stream(s: &mut Scene) {
     const KEYS: u64 = 5;
     s.stream(&json!({"retention": "workqueue"}));
@@ -105,15 +117,13 @@ fn a_stuck_key_delays_no_other_until_the_deferred_set_is_full(s: &mut Scene) {
     let mut stuck = s.expect(1, 1);
     let other = s.expect(5, 1);
     s.answer(&other, "+ACK");
-    s.expect_nothing();
+    s.expect_deferred(4);
     assert_eq!(s.client.next(advisories).json()["num_deferred"], 4);
-    let info = s.info();
-    assert_eq!([&info["num_deferred"], &info["num_pending"], &info["num_ack_pending"]], [4, 6, 1]);
+    assert_eq!(s.await_info("/num_pending", 6)["num_ack_pending"], 1);
     // The set fills again, without an advisory.
     s.answer(&stuck, "+ACK");
     stuck = s.expect(2, 1);
-    s.expect_nothing();
-    assert_eq!(s.info()["num_deferred"], 4);
+    s.expect_deferred(4);
     assert!(s.client.drain(advisories).is_empty());
     for seq in [3, 4, 6] {
         s.answer(&stuck, "+ACK");
@@ -121,7 +131,7 @@ fn a_stuck_key_delays_no_other_until_the_deferred_set_is_full(s: &mut Scene) {
     }
     s.expect(8, 1);
     s.publish("a a a");
-    s.expect_nothing();
+    s.expect_deferred(4);
     s.client.next(advisories);
 }
 
@@ -144,7 +154,7 @@ fn a_removed_message_frees_its_key_or_is_forgotten(s: &mut Scene) {
     let advisories = s.advisories("MSG_TERMINATED");
     begin(s, "a a a a", json!({}));
     s.expect(1, 1);
-    s.expect_nothing();
+    s.expect_deferred(3);
     s.api("STREAM.MSG.DELETE", &json!({"seq": 2}));
     s.await_info("/num_deferred", 2);
     s.expect_nothing();
@@ -200,12 +210,11 @@ fn redeliveries_obey_a_lowered_limit(s: &mut Scene) {
 fn a_reset_clears_deferred_messages(s: &mut Scene) {
     begin(s, "a a a a", json!({}));
     s.expect(1, 1);
-    s.expect_nothing();
+    s.expect_deferred(3);
     let api = format!("CONSUMER.RESET.{}.C", s.name);
     assert!(s.client.api_ok(&api, &json!({"seq": 3}))["num_deferred"].is_null());
     s.expect(3, 1);
-    s.expect_nothing();
-    assert_eq!(s.info()["num_deferred"], 1);
+    s.expect_deferred(1);
 }
 
 fn a_queue_group_obeys_it(s: &mut Scene) {
@@ -292,7 +301,7 @@ fn leave_deferred(s: &mut Scene) -> Delivery {
     s.consumer(&limited(1, json!({})));
     s.publish("a a a b b");
     let (first, _) = (s.expect(1, 1), s.expect(4, 1));
-    s.expect_nothing();
+    s.expect_deferred(3);
     first
 }
 
