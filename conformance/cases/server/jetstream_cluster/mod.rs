@@ -8,7 +8,10 @@ mod catch_up;
 mod clock_steps;
 pub(crate) mod cluster;
 mod consumers;
+mod delete_markers;
 mod disks;
+mod durable_sourcing;
+mod entry_codecs;
 mod internals;
 pub(crate) mod js;
 mod leaders;
@@ -17,23 +20,28 @@ mod mixed_roles;
 mod monitoring;
 mod peers;
 mod placement;
+pub(crate) mod raft_traffic;
 mod redeliveries;
 mod replica_answers;
 pub(crate) mod replica_batches;
 mod replica_checks;
 mod replica_consumers;
+mod replica_logs;
 mod replica_recovery;
 mod replica_retention;
 pub(crate) mod replicas;
 mod requests;
 mod rescue;
+mod restored_workloads;
 mod retention;
 mod rolling;
 mod scaling;
 mod schedules;
 pub(crate) mod snapshots;
 mod sources;
+mod stalled_catch_ups;
 mod streams;
+mod uncommitted;
 mod uncommon;
 mod upkeep;
 
@@ -45,7 +53,10 @@ crate::collect! {
     catch_up,
     clock_steps,
     consumers,
+    delete_markers,
     disks,
+    durable_sourcing,
+    entry_codecs,
     internals,
     leaders,
     messages,
@@ -58,17 +69,21 @@ crate::collect! {
     replica_batches,
     replica_checks,
     replica_consumers,
+    replica_logs,
     replica_recovery,
     replica_retention,
     requests,
     rescue,
+    restored_workloads,
     retention,
     rolling,
     scaling,
     schedules,
     snapshots,
     sources,
+    stalled_catch_ups,
     streams,
+    uncommitted,
     upkeep,
     uncommon,
 }

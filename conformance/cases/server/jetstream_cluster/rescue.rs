@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 crate::cases! {
     "server/jetstream_cluster_3_test.go",
     cluster two_of_five => ["TestJetStreamClusterMetaRescue"],
+    cluster one_of_three => ["TestJetStreamClusterMetaRescueSingleSurvivor"],
     cluster not_without_need => ["TestJetStreamClusterMetaRescueRejectedWithLeader", "TestJetStreamClusterMetaRescueBadRequest"],
     cluster lame_ducks => ["TestJetStreamClusterNoLeadersDuringLameDuck", "TestJetStreamClusterNoR1AssetsDuringLameDuck"],
 }
@@ -70,6 +71,35 @@ async fn two_of_five(cx: Cx) {
     .await;
     let js = cluster.js(survivors[1]).await;
     js.stream("NEW", 2, json!({})).await;
+    assert_eq!(js.publish("NEW", "x").await, 1);
+}
+
+async fn one_of_three(cx: Cx) {
+    let mut cluster = cluster(&cx, 3).await;
+    cluster.stop(1).await;
+    cluster.stop(2).await;
+    eventually(ELECTION, async || cluster.meta(0).await["leader"].is_null()).await;
+    let sys = cluster.sys(0).await;
+    let answer = rescue(&sys, r#"{"quorum_needed": 1}"#, 1).await.remove(0);
+    assert!(answer["prev_quorum"] == 2 && answer["new_quorum"] == 1, "{answer}");
+    assert_eq!(cluster.leader().await, 0);
+    for gone in [1, 2] {
+        let request = json!({"peer": named(gone)});
+        eventually(ELECTION, async || sys.poll("SERVER.REMOVE", request.clone()).await.is_some())
+            .await;
+    }
+    let has = async |cluster: &Cluster, size: u64, quorum: u64| {
+        let meta = cluster.meta(0).await;
+        meta["cluster_size"] == size && meta["quorum_needed"] == quorum && meta["rescue"].is_null()
+    };
+    eventually(ELECTION, async || has(&cluster, 1, 1).await).await;
+    cluster.grow().await;
+    cluster.grow().await;
+    cluster.ready().await;
+    eventually(ELECTION, async || has(&cluster, 3, 2).await).await;
+    let (js, config) = (cluster.js(0).await, super::js::stream("NEW", 3, json!({})));
+    eventually(ELECTION, async || js.poll("STREAM.CREATE.NEW", config.clone()).await.is_some())
+        .await;
     assert_eq!(js.publish("NEW", "x").await, 1);
 }
 

@@ -6,6 +6,7 @@ mod accounts;
 mod assets;
 mod claims;
 mod crossings;
+mod decisions;
 mod documents;
 mod domains;
 mod extension;
@@ -19,11 +20,16 @@ mod moves;
 mod outages;
 mod placement;
 mod purge;
+mod races;
+mod reassignments;
+mod recoveries;
+mod relays;
 mod releases;
 mod reports;
 mod resolvers;
 mod scaling;
 mod setbacks;
+mod shrinking;
 mod sites;
 mod spokes;
 mod stores;
@@ -37,6 +43,7 @@ crate::collect! {
     accounts,
     claims,
     crossings,
+    decisions,
     documents,
     domains,
     extension,
@@ -50,11 +57,16 @@ crate::collect! {
     outages,
     placement,
     purge,
+    races,
+    reassignments,
+    recoveries,
+    relays,
     releases,
     reports,
     resolvers,
     scaling,
     setbacks,
+    shrinking,
     spokes,
     stores,
     table,
