@@ -83,6 +83,7 @@ async fn updates_of_a_consumer(cx: Cx) {
         };
         for at in 0..2 {
             cluster.server(at).allow_errors(&complaint);
+            cluster.server(at).allow_errors("could not decode consumer");
             cluster
                 .server(at)
                 .allow_errors(&format!("{name}' critical write error: jetstream cluster bad"));

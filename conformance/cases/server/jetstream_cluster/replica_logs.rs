@@ -72,16 +72,20 @@ async fn snapshots_are_not_ahead_of_their_index(cx: Cx) {
         let normal = entries.iter().filter(|one| one.0 <= index && one.1 == EntryKind::Normal);
         normal.map(|one| one.2.clone()).collect()
     };
+    // Upstream stops counting applied entries when its shutdown begins, so its last snapshot may have more.
+    let fits = |held: u64, logged: u64| held == logged || cx.on_upstream() && held > logged;
     for [stream, consumer] in snapshots {
         let (index, state) = stream.expect("a snapshot of the stream");
         let is_message = |data: &&Vec<u8>| matches!(Entry::decode(data), Some(Entry::Message(_)));
         let logged = up_to(&of_stream, index).iter().filter(is_message).count() as u64;
-        assert_eq!(EncodedStreamState::decode(&state).unwrap().last_seq, logged);
+        let held = EncodedStreamState::decode(&state).unwrap().last_seq;
+        assert!(fits(held, logged), "{held} messages, {logged} in the log");
         // Upstream may close a consumer's store before it gets to its snapshot.
         let Some((index, state)) = consumer else { continue };
         let deliveries = up_to(&of_consumer, index).into_iter().filter(|data| data[0] == DELIVERED);
         let logged = deliveries.filter_map(|data| Cursor::new(&data[1..]).uvarint()).max();
-        assert_eq!(Some(codec::decode_snapshot(&state).unwrap().delivered.consumer_seq), logged);
+        let held = codec::decode_snapshot(&state).unwrap().delivered.consumer_seq;
+        assert!(fits(held, logged.unwrap()), "{held} deliveries, {logged:?} in the log");
     }
 }
 

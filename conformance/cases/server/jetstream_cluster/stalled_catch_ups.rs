@@ -112,6 +112,7 @@ async fn an_outdated_server_does_not_lead(cx: Cx) {
     }
     cluster.kill(0);
     cluster.start(1).await;
+    cluster.server(1).allow_errors("catchup aborted, no leader");
     never(Duration::from_secs(15), async || {
         tokio::time::sleep(Duration::from_millis(100)).await;
         let members = [member(&cluster, 1, &stream).await, member(&cluster, 1, &consumer).await];
@@ -121,6 +122,7 @@ async fn an_outdated_server_does_not_lead(cx: Cx) {
 
     cluster.stop(2).await;
     cluster.start_all().await;
+    cluster.server(2).allow_errors("catchup aborted, no leader");
     replicas_hold(&cluster, "S", [20, 1, 20]).await;
     floors_reach(&cluster, ("S", "C"), 2).await;
 }

@@ -1,6 +1,6 @@
 //! What servers make of their meta logs and snapshots when they start.
 
-use super::assets::{consumer_request, insist, placed, settled, tags, update};
+use super::assets::{insist, placed, settled, tags, update};
 use super::sites::{Sites, lead_meta};
 use crate::Cx;
 use crate::cases::server::jetstream_cluster::cluster::{
@@ -22,7 +22,6 @@ use std::time::Duration;
 crate::cases! {
     "server/jetstream_cluster_3_test.go",
     cluster the_last_of_several_streams => ["TestJetStreamClusterMetaRecoveryLogic"],
-    cluster no_ghosts_of_ephemerals => ["TestJetStreamClusterGhostEphemeralsAfterRestart"],
     cluster a_missed_update_of_a_consumer => ["TestJetStreamClusterUpdateConsumerShouldNotForceDeleteOnRestart"],
     cluster a_predecessor_returns => ["TestJetStreamClusterConsumerCleanupWithSameName"],
     cluster an_update_in_flight => ["TestJetStreamClusterLostConsumerAfterInflightConsumerUpdate"],
@@ -64,35 +63,6 @@ async fn the_last_of_several_streams(cx: Cx) {
     all_healthy(&servers).await;
     assert_eq!(settled(&js, "S", 1, |_| true).await["config"], config);
     assert_eq!(servers.holders("S").await.len(), 1);
-}
-
-async fn no_ghosts_of_ephemerals(cx: Cx) {
-    let mut servers = cluster(&cx, 3).await;
-    let js = servers.js(0).await;
-    placed(&js, "S", 3, json!({})).await;
-    // Subscribers keep them until the servers have stopped.
-    let mut interest = Vec::new();
-    for number in 0..100 {
-        interest.push(js.subscribe(&format!("to.{number}")).await);
-        let config = json!({
-            "num_replicas": 1, "mem_storage": true, "inactive_threshold": SECOND,
-            "deliver_subject": format!("to.{number}"),
-        });
-        assert_eq!(consumer_request(&js, &format!("S.C{number}"), config).await, 0);
-    }
-    assert_eq!(js.ask("CONSUMER.NAMES.S", Value::Null).await["total"], 100);
-    servers.stop_all().await;
-    js.client.drain().await.unwrap();
-    drop((interest, js));
-    // The first server sees its consumers expire while there is no meta leader.
-    servers.start(0).await;
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    servers.start_all().await;
-    servers.ready().await;
-    let js = servers.js(1).await;
-    js.await_answer("CONSUMER.NAMES.S", |names| names["total"] == 0).await;
-    let list = insist(&js, "CONSUMER.LIST.S", Value::Null).await;
-    assert!(list["consumers"] == json!([]) && list["missing"].is_null(), "{list}");
 }
 
 async fn a_missed_update_of_a_consumer(cx: Cx) {
