@@ -187,7 +187,8 @@ async fn a_leader_is_elected_again(cx: Cx) {
     cluster.kill(1);
     cluster.kill(2);
     for number in 2..=12 {
-        log_one(&cluster, &js, &group, &[], &number.to_string()).await;
+        // A small message may wait outside the log for the commit of the one before.
+        log_one(&cluster, &js, &group, &[], &format!("{number:17000}")).await;
     }
     eventually(ELECTION, async || {
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -202,7 +203,7 @@ async fn a_leader_is_elected_again(cx: Cx) {
     assert_eq!(js.publish("S", "14").await, 14);
     replicas_hold(&cluster, "S", [14, 1, 14]).await;
     let stored = read_replica(&js, "S", 2).await;
-    assert!(stored.iter().all(|one| one.payload == one.seq.to_string()), "{stored:?}");
+    assert!(stored.iter().map(|one| one.payload.trim().parse::<u64>().unwrap()).eq(1..=14));
 }
 
 async fn only_an_ack_removes_a_job(cx: Cx) {
