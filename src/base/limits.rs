@@ -198,6 +198,8 @@ pub const TRANSFERS_MAX: usize = 16;
 pub const TRANSFER_BYTES_MAX: u64 = 64 << 20;
 /// Most threads of the shared pool that do background work for one account at the same time.
 pub const ACCOUNT_THREADS_MAX: usize = 32;
+/// Most streams for which one queue of an account's API requests is answered at the same time.
+pub const API_WORKERS_MAX: usize = 4;
 /// Most bytes of an account's API requests in one queue, or put off until later.
 pub const API_QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Longest subject, filter, prefix or transform in the configuration of a stream or consumer, and

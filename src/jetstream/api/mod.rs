@@ -1,8 +1,8 @@
 //! Requests to `$JS.API.`: how they are queued and answered.
 //!
 //! Frequent requests (pulls, direct gets) are answered on the connection's thread. All others may
-//! wait for the disk, so they are queued. One blocking task answers the changing requests in order,
-//! another one the read-only requests.
+//! wait for the disk, so they are queued. Changing and read-only requests have a queue each, in
+//! which those about one stream keep their order (`common::lines`).
 
 mod account;
 pub mod cluster;
@@ -26,6 +26,7 @@ pub use subjects::serve;
 use crate::base::blocking_task::BoxFuture;
 use crate::base::{json, tasks};
 use crate::broker::{Account, Posts, service};
+use crate::jetstream::common::lines::Topic;
 use crate::jetstream::common::request::{Guard, Lane, Pushed, Request};
 use crate::jetstream::common::requester::Requester;
 use crate::jetstream::common::response::{
@@ -120,6 +121,24 @@ const fn needs_cluster(
     place: Place,
 ) -> Route {
     Route { subject, kind, handler, place, needs_cluster: true }
+}
+
+impl Route {
+    /// The route of a subject, given without `$JS.API.`.
+    fn of(subject: &[u8]) -> Option<&'static Self> {
+        ROUTES.iter().find(|route| subject::matches(subject, route.subject))
+    }
+}
+
+/// What a request is about: the stream that its route's first wildcard stands for. Each request
+/// about the whole account has a line of its own.
+fn topic(subject: &[u8]) -> Topic {
+    let route = Route::of(subject);
+    let pattern = route.map_or(&b""[..], |route| route.subject);
+    let mut tokens = subject::tokens(pattern).zip(subject::tokens(subject));
+    let line = tokens.find(|(token, _)| *token == b"*").map_or(pattern, |(_, stream)| stream);
+    let kinds = ["stream_create", "stream_update", "stream_restore", "stream_delete"];
+    Topic { line: line.into(), reshapes: route.is_some_and(|route| kinds.contains(&route.kind)) }
 }
 
 /// All requests that are queued.
@@ -240,7 +259,7 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
     if let Some(names) = subject.strip_prefix(b"DIRECT.GET.") {
         return direct::get(account, names, &request, posts);
     }
-    let lane = Lane::of(subject);
+    let (lane, topic) = (Lane::of(subject), topic(subject));
     let names = subject.strip_prefix(b"CONSUMER.INFO.");
     let hold = names
         .and_then(|names| consumer::hold_for_info(account, names))
@@ -255,12 +274,9 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
         Lane::Info => options.info_queue_limit,
         Lane::Change => options.request_queue_limit,
     };
-    match account.requests.push(lane, request, usize::try_from(limit).unwrap_or(0)) {
+    match account.requests.push(lane, topic, request, usize::try_from(limit).unwrap_or(0)) {
         Pushed::Waits => {}
-        Pushed::NeedsWorker => {
-            let worker = account.clone();
-            account.ctx.tasks.spawn_blocking_task(async move { drain_lane(&worker, lane).await });
-        }
+        Pushed::NeedsWorker => start_worker(account, lane),
         Pushed::Dropped(dropped) => {
             let (ctx, name) = (&account.ctx, lane.name());
             let log = &ctx.hub.log;
@@ -273,22 +289,32 @@ pub(in crate::jetstream) fn take(account: &Arc<JsAccount>, request: Request, pos
     }
 }
 
-/// Handles a lane's requests until the lane is empty.
-async fn drain_lane(account: &Arc<JsAccount>, lane: Lane) {
-    while let Some(request) = account.requests.pop(lane) {
-        if tasks::panics(respond(account, &request)).await {
-            let subject = String::from_utf8_lossy(&request.subject);
-            account.ctx.hub.log.error(format_args!("A JetStream request to {subject} panicked"));
+/// Starts a task that answers a lane's requests until none is ready.
+fn start_worker(account: &Arc<JsAccount>, lane: Lane) {
+    let (tasks, account) = (&account.ctx.tasks, account.clone());
+    tasks.spawn_blocking_task(async move {
+        let mut finished = None;
+        while let Some(taken) = account.requests.pop(lane, finished.take()) {
+            if taken.needs_worker {
+                start_worker(&account, lane);
+            }
+            if tasks::panics(respond(&account, &taken.request)).await {
+                let (log, subject) = (&account.ctx.hub.log, &taken.request.subject);
+                let subject = String::from_utf8_lossy(subject);
+                log.error(format_args!("A JetStream request to {subject} panicked"));
+            }
+            finished = Some(taken.topic);
         }
-    }
+    });
 }
 
 /// Answers a request and publishes the audit advisory.
 async fn respond(account: &Arc<JsAccount>, request: &Request) {
     let subject = request.subject.strip_prefix(PREFIX).unwrap_or_default();
     // As upstream, other subjects get no answer.
-    let route = ROUTES.iter().find(|route| subject::matches(subject, route.subject));
-    let Some(Route { kind, handler, place, needs_cluster, .. }) = route else { return };
+    let Some(Route { kind, handler, place, needs_cluster, .. }) = Route::of(subject) else {
+        return;
+    };
     let call = Call::new(account, request);
     let is_level_enough = metadata::is_level_enough(&request.headers);
     let mut outcome = match (ClusterApi::of(&account.ctx), handler) {
@@ -383,8 +409,7 @@ pub(in crate::jetstream) fn not_enabled(account: &Account, subject: &[u8]) -> Op
     if leafs > 0 && !account.is_system || account.imports_service(&[PREFIX, subject].concat()) {
         return None;
     }
-    let route = ROUTES.iter().find(|route| subject::matches(subject, route.subject))?;
-    Some(envelope(route.kind, Err(errors::NOT_ENABLED_FOR_ACCOUNT)))
+    Some(envelope(Route::of(subject)?.kind, Err(errors::NOT_ENABLED_FOR_ACCOUNT)))
 }
 
 impl<'a> Call<'a> {
@@ -457,7 +482,7 @@ impl Call<'_> {
     }
 
     /// Answers with `then` once `awaited` has completed, which may block on the disk. The next
-    /// request of the lane waits for that. The handler returns this function's result.
+    /// request about the stream waits for that. The handler returns this function's result.
     pub fn answer_after<T: Send + 'static>(
         &self,
         awaited: impl Future<Output = T> + Send + 'static,

@@ -25,6 +25,7 @@ pub mod errors;
 pub mod events;
 pub mod held;
 pub mod latencies;
+pub mod lines;
 pub mod metadata;
 pub mod request;
 pub mod requester;

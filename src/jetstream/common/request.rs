@@ -1,5 +1,6 @@
 //! API requests and the queue they wait in.
 
+use super::lines::{Lines, Topic};
 use super::requester::Requester;
 use crate::base::Mono;
 use crate::base::limits::API_QUEUE_BYTES_MAX;
@@ -7,7 +8,6 @@ use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Post, Sender};
 use crate::model::ClientInfo;
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -89,7 +89,7 @@ impl Request {
     }
 }
 
-/// A queue whose requests are handled in order.
+/// One of an account's queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
     /// Requests that may change something.
@@ -128,15 +128,15 @@ impl Lane {
 /// The result of queueing a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pushed {
-    /// The request waits for its lane's worker.
+    /// The request waits for a worker.
     Waits,
-    /// The lane has no worker: the caller must start one.
+    /// The caller must start a worker.
     NeedsWorker,
     /// The lane was full; this many requests were dropped, including the new one.
     Dropped(usize),
 }
 
-/// An account's FIFO request lanes and API counters.
+/// An account's request lanes and API counters.
 #[derive(Debug)]
 pub struct Queue {
     change: Mutex<Waiting>,
@@ -174,10 +174,19 @@ impl Drop for Ticket {
 
 #[derive(Debug, Default)]
 struct Waiting {
-    requests: VecDeque<Request>,
+    requests: Lines<Request>,
     bytes: usize,
-    /// The lane has a worker.
-    busy: bool,
+}
+
+/// A request that a worker has taken.
+#[derive(Debug)]
+pub struct Taken {
+    /// The request.
+    pub request: Request,
+    /// To be passed to the next [`Queue::pop`].
+    pub topic: Topic,
+    /// The caller must start another worker.
+    pub needs_worker: bool,
 }
 
 impl Default for Queue {
@@ -202,35 +211,31 @@ impl Queue {
     }
 
     /// Queues a request. A lane that reaches `limit` requests is dropped entirely.
-    pub fn push(&self, lane: Lane, request: Request, limit: usize) -> Pushed {
+    pub fn push(&self, lane: Lane, topic: Topic, request: Request, limit: usize) -> Pushed {
         let mut waiting = self.lane(lane).lock();
         waiting.bytes += request.len();
-        waiting.requests.push_back(request);
-        if waiting.requests.len() >= limit.max(1) || waiting.bytes > API_QUEUE_BYTES_MAX {
+        waiting.requests.push(topic, request);
+        if waiting.requests.waiting() >= limit.max(1) || waiting.bytes > API_QUEUE_BYTES_MAX {
             waiting.bytes = 0;
-            let dropped = std::mem::take(&mut waiting.requests);
+            let dropped = waiting.requests.clear();
             drop(waiting);
             return Pushed::Dropped(dropped.len());
         }
-        match std::mem::replace(&mut waiting.busy, true) {
-            true => Pushed::Waits,
-            false => Pushed::NeedsWorker,
-        }
+        if waiting.requests.hire() { Pushed::NeedsWorker } else { Pushed::Waits }
     }
 
-    /// The next request. After `None` the lane has no worker any more.
-    pub fn pop(&self, lane: Lane) -> Option<Request> {
+    /// The next request for a worker, which passes the topic of its last one. `None` ends the worker.
+    pub fn pop(&self, lane: Lane, finished: Option<Topic>) -> Option<Taken> {
         let mut waiting = self.lane(lane).lock();
-        let next = waiting.requests.pop_front();
-        waiting.bytes -= next.as_ref().map_or(0, Request::len);
-        waiting.busy = next.is_some();
-        next
+        let (topic, request) = waiting.requests.next(finished)?;
+        waiting.bytes -= request.len();
+        Some(Taken { request, topic, needs_worker: waiting.requests.hire() })
     }
 
     /// The numbers of waiting requests: changing ones, and read-only ones.
     pub fn waiting(&self) -> (usize, usize) {
-        let change = self.change.lock().requests.len();
-        (change, self.info.lock().requests.len())
+        let change = self.change.lock().requests.waiting();
+        (change, self.info.lock().requests.waiting())
     }
 
     /// Counts a request that was answered.
@@ -253,17 +258,28 @@ mod tests {
         Request { payload: vec![0; payload], ..Request::default() }
     }
 
+    fn topic() -> Topic {
+        Topic { line: b"S"[..].into(), reshapes: false }
+    }
+
     #[test]
     fn who_asks_too_much_loses_what_waits() {
         let queue = Queue::default();
-        assert_eq!(queue.push(Lane::Change, request(1), 3), Pushed::NeedsWorker);
-        assert_eq!(queue.push(Lane::Change, request(1), 3), Pushed::Waits);
-        assert_eq!(queue.push(Lane::Info, request(1), 3), Pushed::NeedsWorker, "each has its own");
-        assert_eq!(queue.push(Lane::Change, request(1), 3), Pushed::Dropped(3));
-        assert!(queue.pop(Lane::Change).is_none());
-        assert_eq!(queue.push(Lane::Change, request(API_QUEUE_BYTES_MAX), 3), Pushed::NeedsWorker);
-        assert_eq!(queue.push(Lane::Change, request(1), 3), Pushed::Dropped(2), "by size");
-        assert!(queue.pop(Lane::Change).is_none() && queue.pop(Lane::Info).is_some());
+        assert_eq!(queue.push(Lane::Change, topic(), request(1), 3), Pushed::NeedsWorker);
+        assert_eq!(queue.push(Lane::Change, topic(), request(1), 3), Pushed::Waits);
+        assert_eq!(
+            queue.push(Lane::Info, topic(), request(1), 3),
+            Pushed::NeedsWorker,
+            "each has its own"
+        );
+        assert_eq!(queue.push(Lane::Change, topic(), request(1), 3), Pushed::Dropped(3));
+        assert!(queue.pop(Lane::Change, None).is_none());
+        assert_eq!(
+            queue.push(Lane::Change, topic(), request(API_QUEUE_BYTES_MAX), 3),
+            Pushed::NeedsWorker
+        );
+        assert_eq!(queue.push(Lane::Change, topic(), request(1), 3), Pushed::Dropped(2), "by size");
+        assert!(queue.pop(Lane::Change, None).is_none() && queue.pop(Lane::Info, None).is_some());
     }
 
     #[test]
@@ -274,7 +290,7 @@ mod tests {
         assert!(ticket.is_some() && queue.backlog.admit(&request(1)).is_none());
         drop(ticket);
         assert!(queue.backlog.admit(&request(1)).is_some());
-        assert_eq!(queue.push(Lane::Info, large, 3), Pushed::Dropped(1));
+        assert_eq!(queue.push(Lane::Info, topic(), large, 3), Pushed::Dropped(1));
     }
 
     #[test]
