@@ -31,6 +31,8 @@ thread_local! {
     static IS_POLLING: Cell<bool> = const { Cell::new(false) };
     /// Units of work since the clock was read.
     static UNITS: Cell<usize> = const { Cell::new(0) };
+    /// Units of work before that.
+    static EARLIER_UNITS: Cell<u64> = const { Cell::new(0) };
     /// When the current poll becomes a long step; unknown until the clock is first read.
     static LONG_AT: Cell<Option<Instant>> = const { Cell::new(None) };
     /// Who pays for the current poll.
@@ -63,9 +65,16 @@ pub fn count(units: usize) {
     }
 }
 
+/// Runs `work`, and also returns the units that it has noted with [`count`].
+pub fn measure<T>(work: impl FnOnce() -> T) -> (T, u64) {
+    let units = || EARLIER_UNITS.get() + UNITS.get() as u64;
+    let before = units();
+    (work(), units() - before)
+}
+
 #[cold]
 fn look() {
-    UNITS.set(0);
+    EARLIER_UNITS.set(EARLIER_UNITS.get() + UNITS.replace(0) as u64);
     if !IS_POLLING.get() {
         return;
     }

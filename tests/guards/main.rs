@@ -7,6 +7,8 @@
 
 mod kit;
 
+mod api_order;
+
 mod archives;
 
 mod before_login;
@@ -18,6 +20,8 @@ mod certificates;
 mod claim_changes;
 
 mod claims;
+
+mod confirmed_acks;
 
 mod crossing;
 

@@ -1,8 +1,10 @@
 //! The state of a consumer on disk.
 //!
 //! The state is written at most 100 ms after a change, and before an acknowledgement is confirmed.
-//! Blocking threads write it; one write covers all changes and all waiting clients.
+//! Blocking threads write it; one write covers all changes and all waiting clients. It costs as
+//! much as the changes, since the store appends them to a journal.
 
+use super::core::Unsaved;
 use super::outlet::answer;
 use super::{Consumer, State};
 use crate::jetstream::stream::Stream;
@@ -152,7 +154,10 @@ impl Consumer {
     /// Writes its state. Blocks.
     pub(in crate::jetstream) fn save_now(&self) -> Result<(), StoreError> {
         match &mut *self.kept.lock() {
-            Some(kept) => write(kept, &self.snapshot()),
+            Some(kept) => {
+                self.state.lock().core.forget_saved();
+                write(kept, &self.snapshot())
+            }
             None => Ok(()),
         }
     }
@@ -187,22 +192,28 @@ impl Consumer {
     fn save(self: &Arc<Self>) {
         loop {
             let mut kept = self.kept.lock();
-            let (snapshot, confirm) = {
+            let (unsaved, is_due, confirm) = {
                 let (now, wall_ns) = (self.now(), self.ctx.now_ns());
                 let mut state = self.state.lock();
-                let changed = state.save_at.take().is_some();
+                // The deadline outlasts a write for confirmations, which only appends.
+                let is_due = state.save_at.take_if(|at| at.0 as i64 <= now).is_some();
                 let confirm = std::mem::take(&mut state.confirm);
-                if !changed && confirm.is_empty() {
+                if !is_due && confirm.is_empty() {
                     state.saving = false;
                     return;
                 }
-                (state.core.state(now, wall_ns), confirm)
+                (state.core.take_unsaved(now, wall_ns), is_due, confirm)
             };
-            let written = match &mut *kept {
-                Some(kept) => write(kept, &snapshot),
+            let written = match (&mut *kept, unsaved) {
+                (Some(kept), Unsaved::All(state)) => write(kept, &state),
+                (Some(kept), Unsaved::Changes(changes)) if is_due => kept.settle(&changes),
+                (Some(kept), Unsaved::Changes(changes)) => kept.append(&changes),
                 // The consumer was deleted.
-                None => Err(StoreError::Closed),
+                (None, _) => Err(StoreError::Closed),
             };
+            if written.is_err() {
+                self.state.lock().core.forget_saved();
+            }
             drop(kept);
             match written {
                 Ok(()) => self.confirm(&confirm),

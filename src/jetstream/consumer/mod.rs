@@ -55,6 +55,7 @@ use crate::store::stream::StoredMessage;
 use arc_swap::ArcSwapOption;
 use core::{Core, Names, Source};
 use letters::LetterInbox;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Weak};
 use timers::InterestWatch;
@@ -389,6 +390,17 @@ impl Consumer {
         }
     }
 
+    /// The consumer needs no message before this range, and all that it takes after it.
+    fn in_progress(&self) -> Range<u64> {
+        if let Some(replica) = self.replica().filter(|replica| replica.group().is_some()) {
+            return replica.in_progress(&self.config());
+        }
+        let state = self.state.lock();
+        let range = state.core.in_progress();
+        // A recovered position may cover new messages.
+        if state.recovered_seq.is_some() { 1..range.end } else { range }
+    }
+
     /// Whether the consumer's filters match this subject.
     pub fn takes(&self, subject: &[u8]) -> bool {
         self.state.lock().core.takes(subject)
@@ -439,6 +451,13 @@ impl Consumer {
                 state.core.end_requests("409 Consumer Deleted", out);
             });
         });
+        if self.is_replicated() {
+            // Without the group, the core tells the stream which messages the consumer has needed.
+            let start = self.in_progress().start;
+            let mut state = self.state.lock();
+            state.closed = true;
+            state.core.restart(start.max(1));
+        }
         if let Some(replica) = self.replica.swap(None) {
             replica.leave(true);
         }

@@ -8,6 +8,7 @@ use crate::jetstream::plan::consumer_config::{self, Plan, Setting};
 use crate::jetstream::stream::{Stream, StreamConsumer};
 use crate::model::{ConsumerAction, ConsumerConfig, ConsumerState, RetentionPolicy, Time};
 use std::any::Any;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The consumers of a stream, which itself knows them only as [`StreamConsumer`]s.
@@ -189,6 +190,10 @@ impl StreamConsumer for Consumer {
 
     fn needs(&self, seq: u64, subject: &[u8]) -> bool {
         Consumer::needs(self, seq, subject)
+    }
+
+    fn in_progress(&self) -> Range<u64> {
+        Consumer::in_progress(self)
     }
 
     fn snapshot(&self) -> ConsumerState {

@@ -8,6 +8,7 @@ use crate::model::{ConsumerConfig, ConsumerState, RetentionPolicy};
 use crate::store::file::{consumer_store, layout};
 use std::any::Any;
 use std::fmt::Debug;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -28,6 +29,8 @@ pub trait StreamConsumer: Any + Debug + Send + Sync {
     fn leads(&self) -> bool;
     /// Whether it has yet to deliver a message, or waits for its ack.
     fn needs(&self, seq: u64, subject: &[u8]) -> bool;
+    /// It needs no message before this range, and all that match its filters after it.
+    fn in_progress(&self) -> Range<u64>;
     /// Its state, for a backup.
     fn snapshot(&self) -> ConsumerState;
     /// Adapts to the stream's new retention policy.
@@ -110,7 +113,7 @@ impl Stream {
         self.delete_consumer_folder(name)?;
         if self.forget_unopened(name) {
             // The stream kept messages of all subjects, as for a consumer without a filter.
-            retention::consumer_removed(self, &ConsumerConfig::default());
+            retention::consumer_removed(self, &ConsumerConfig::default(), 1);
         }
         Ok(())
     }

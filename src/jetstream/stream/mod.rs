@@ -15,7 +15,8 @@
 //! | `locked.rs` | the lock's guard, which accounts for storage |
 //! | `update.rs` | configuration updates |
 //! | `consumers.rs` | what it knows of its consumers |
-//! | `readers.rs` | its consumers by filter, and those that wait for messages |
+//! | `readers.rs` | its consumers, and those that wait for messages |
+//! | `takers.rs` | its consumers by filter |
 //! | `replica/` | its place in a cluster |
 //! | `retention.rs` | removing messages that no consumer needs |
 //! | `removals.rs` | recently removed messages |
@@ -37,6 +38,7 @@ pub mod replica;
 pub mod retention;
 pub mod sourcing;
 mod store;
+mod takers;
 pub mod transfers;
 mod update;
 mod write_error;
@@ -311,7 +313,7 @@ impl Stream {
         let leads = consumer.leads();
         let deleted = consumer.delete();
         self.lock().readers.remove(consumer.id());
-        retention::consumer_removed(self, &consumer.config());
+        retention::consumer_removed(self, &consumer.config(), consumer.in_progress().start);
         deleted?;
         if leads {
             self.publish_consumer_advisory(name, Action::Delete);

@@ -6,8 +6,8 @@
 
 use super::StreamConsumer;
 use super::removals::{Removals, gone};
+use super::takers::Takers;
 use crate::broker::{Posts, Work};
-use crate::ds::generic_sublist::GenericSublist;
 use crate::jetstream::plan::consumer_config;
 use crate::model::ConsumerConfig;
 use crate::store::stream::StreamStore;
@@ -26,7 +26,8 @@ pub struct Readers {
     last_id: u64,
     /// Each consumer with the configuration whose filters are indexed.
     by_id: BTreeMap<u64, (Arc<dyn StreamConsumer>, Arc<ConsumerConfig>)>,
-    by_filter: GenericSublist<u64>,
+    /// Their ids by filter.
+    pub(super) by_filter: Takers,
     asleep: BTreeMap<u64, Arc<dyn Work>>,
     change: Change,
 }
@@ -61,8 +62,7 @@ impl Readers {
     /// Adds a consumer with the filters in `config`.
     pub fn insert(&mut self, consumer: Arc<dyn StreamConsumer>, config: Arc<ConsumerConfig>) {
         for filter in filters(&config) {
-            // Validation has refused invalid subjects.
-            let _ = self.by_filter.insert(filter, consumer.id());
+            self.by_filter.insert(filter, consumer.id());
         }
         self.by_id.insert(consumer.id(), (consumer, config));
     }
@@ -83,7 +83,7 @@ impl Readers {
     fn unindex(&mut self, id: u64) -> Option<Arc<dyn StreamConsumer>> {
         let (consumer, config) = self.by_id.remove(&id)?;
         for filter in filters(&config) {
-            let _ = self.by_filter.remove(filter, &id);
+            self.by_filter.remove(filter, id);
         }
         Some(consumer)
     }
@@ -98,13 +98,9 @@ impl Readers {
         self.by_id.keys().any(|other| *other != id)
     }
 
-    /// The consumers with a filter that matches `subject`.
-    pub(super) fn matching(&self, subject: &[u8]) -> Vec<Arc<dyn StreamConsumer>> {
-        let mut found = Vec::new();
-        self.by_filter.for_each_match(subject, |id| {
-            found.extend(self.by_id.get(id).map(|(consumer, _)| consumer.clone()));
-        });
-        found
+    /// The consumer with this id.
+    pub(super) fn get(&self, id: u64) -> Option<Arc<dyn StreamConsumer>> {
+        self.by_id.get(&id).map(|(consumer, _)| consumer.clone())
     }
 
     /// All consumers.
@@ -145,7 +141,7 @@ impl Readers {
             *budget -= 1;
             self.by_filter.for_each_match(subject, |id| {
                 *budget = budget.saturating_sub(1);
-                woken.extend(self.asleep.remove(id));
+                woken.extend(self.asleep.remove(&id));
             });
         }
     }

@@ -1,14 +1,18 @@
 //! A stream's recently removed messages.
 //!
 //! Consumers update `num_pending` from this list, which is much cheaper than recounting. They
-//! recount if the list does not reach back far enough.
+//! recount if the list does not reach back far enough. The more that costs, the longer the list
+//! gets, so that recounts take a bounded time for each removal.
 
 use crate::store::stream::{Effects, StreamStore};
 use smallvec::SmallVec;
+use std::cell::Cell;
 use std::collections::VecDeque;
 
-/// The number of removals kept.
-const REMEMBERED: usize = 1024;
+/// The number of removals that are always kept.
+pub const REMEMBERED: u64 = 1024;
+/// Beyond that, one removal is kept for this many units of a recount's work, or messages.
+const SHARE: u64 = 8;
 
 /// A subject, stored inline if it is short.
 type Subject = SmallVec<[u8; 40]>;
@@ -21,6 +25,8 @@ pub struct Removals {
     first: u64,
     /// The value of [`gone`] at the last entry.
     gone: u64,
+    /// The units of work of the longest recount that the list could not prevent.
+    recount: Cell<u64>,
 }
 
 /// The number of sequences without a message. Every kind of removal increases it; storing a message
@@ -50,10 +56,17 @@ impl Removals {
             self.first += self.recent.len() as u64 + 1;
             self.recent = VecDeque::new();
         }
-        let over = self.recent.len().saturating_sub(REMEMBERED);
+        let messages = store.last_seq().wrapping_sub(gone);
+        let kept = REMEMBERED.max(self.recount.get().min(messages) / SHARE);
+        let over = (self.recent.len() as u64).saturating_sub(kept) as usize;
         self.recent.drain(..over);
         self.first += over as u64;
         self.gone = gone;
+    }
+
+    /// Notes that a consumer has missed removals, and spent these units of work on a recount.
+    pub fn caused_recount(&self, units: u64) {
+        self.recount.set(self.recount.get().max(units));
     }
 
     /// Notes a sequence that was used up without a message, so that it is not taken for a purge.

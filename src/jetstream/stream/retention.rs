@@ -11,7 +11,7 @@ use crate::base::long_step;
 use crate::broker::{Posts, Work, service};
 use crate::model::{ConsumerConfig, RetentionPolicy};
 use crate::store::stream::{Effects, Filter, StoredMessage};
-use hashbrown::HashMap;
+use crate::wire::subject;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -40,60 +40,98 @@ fn drops_unwanted(stream: &Stream) -> bool {
         && !stream.keeps_all.load(Ordering::Relaxed)
 }
 
-/// The sequences among `messages` that no consumer needs, ignoring the consumer with id `done`.
-/// It lists the consumers of each subject, so callers pass at most [`BATCH_MAX`] messages.
-fn unneeded(stream: &Stream, messages: &[(u64, Vec<u8>)], done: Option<u64>) -> Vec<u64> {
-    let is_queue = stream.config().retention == RetentionPolicy::WorkQueue;
-    let (mut by_subject, mut seqs) = (HashMap::new(), Vec::new());
-    for (seq, subject) in messages {
-        let takers =
-            by_subject.entry(subject).or_insert_with(|| stream.lock().readers.matching(subject));
-        long_step::count(1 + takers.len() / 8);
-        // In a work queue, messages without a consumer wait for one.
-        let is_needed = is_queue && takers.is_empty()
-            || takers.iter().any(|taker| Some(taker.id()) != done && taker.needs(*seq, subject));
-        if !is_needed {
-            seqs.push(*seq);
-        }
+/// Finds out which messages no consumer needs.
+struct Inquiry<'a> {
+    stream: &'a Stream,
+    /// The id of a consumer that is known to be done with them.
+    done: Option<u64>,
+    /// The consumer that was last found to need one. It is asked first.
+    holder: Option<Arc<dyn StreamConsumer>>,
+}
+
+impl<'a> Inquiry<'a> {
+    fn new(stream: &'a Stream) -> Self {
+        Self { stream, done: None, holder: None }
     }
-    seqs
+
+    /// The sequences among `messages` that no consumer needs.
+    fn unneeded(&mut self, messages: &[(u64, Vec<u8>)]) -> Vec<u64> {
+        let unneeded = messages.iter().filter(|(seq, subject)| !self.is_needed(*seq, subject));
+        unneeded.map(|(seq, _)| *seq).collect()
+    }
+
+    fn is_needed(&mut self, seq: u64, subject: &[u8]) -> bool {
+        long_step::count(1);
+        if self.holder.as_ref().is_some_and(|holder| holder.needs(seq, subject)) {
+            return true;
+        }
+        let mut search = self.stream.lock().readers.by_filter.search(subject);
+        if search.is_over() {
+            // In a work queue, messages without a consumer wait for one.
+            return self.stream.config().retention == RetentionPolicy::WorkQueue;
+        }
+        while !search.is_over() {
+            // Consumers cannot be asked under the stream's lock.
+            let next: Vec<_> = {
+                let state = self.stream.lock();
+                let takers = state.readers.by_filter.step(&mut search).into_iter();
+                let others = takers.filter(|taker| Some(taker.id) != self.done);
+                others.filter_map(|taker| Some((taker, state.readers.get(taker.id)?))).collect()
+            };
+            long_step::count(next.len());
+            if let Some((taker, holder)) = next.into_iter().find(|(_, it)| it.needs(seq, subject)) {
+                self.stream.lock().readers.by_filter.found(taker);
+                self.holder = Some(holder);
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Whether all messages of `filter` from `seq` on are known to be needed.
+    fn are_all_needed(&self, filter: &[u8], seq: u64) -> bool {
+        self.holder.as_ref().is_some_and(|holder| {
+            let config = holder.config();
+            holder.in_progress().end <= seq
+                && filters(&config).any(|own| subject::strict_subset_match(filter, own))
+        })
+    }
 }
 
 /// Messages that a consumer is done with.
 #[derive(Debug)]
 pub struct Done {
     stream: Weak<Stream>,
-    consumer: Weak<dyn StreamConsumer>,
+    /// The consumer's id. The messages go even if it is deleted meanwhile.
+    consumer: u64,
     seqs: Vec<u64>,
 }
 
 impl Done {
     /// Messages that `consumer` is done with.
     pub fn new<C: StreamConsumer>(stream: &Arc<Stream>, consumer: &Arc<C>, seqs: Vec<u64>) -> Self {
-        Self { stream: Arc::downgrade(stream), consumer: Arc::<C>::downgrade(consumer), seqs }
+        Self { stream: Arc::downgrade(stream), consumer: consumer.id(), seqs }
     }
 }
 
 impl Work for Done {
     fn run(self: Arc<Self>, posts: &mut Posts) {
-        let (Some(stream), Some(consumer)) = (self.stream.upgrade(), self.consumer.upgrade())
-        else {
-            return;
-        };
+        let Some(stream) = self.stream.upgrade() else { return };
         let by_interest = stream.config().retention == RetentionPolicy::Interest;
         if by_interest && (!drops_unwanted(&stream) || awaits_consumers(&stream)) {
             return;
         }
         let mut gone = self.seqs.clone();
-        if by_interest && stream.lock().readers.has_other_than(consumer.id()) {
+        if by_interest && stream.lock().readers.has_other_than(self.consumer) {
             // Another replica may deliver a message before this one has stored it.
             if self.seqs.iter().max() > Some(&stream.state().last_seq) {
                 stream.replica().inspect(Replica::enforce_retention_soon);
             }
             gone.clear();
+            let mut inquiry = Inquiry { done: Some(self.consumer), ..Inquiry::new(&stream) };
             for seqs in self.seqs.chunks(BATCH_MAX) {
                 let messages = stream.lock().subjects(seqs);
-                gone.extend(unneeded(&stream, &messages, Some(consumer.id())));
+                gone.extend(inquiry.unneeded(&messages));
             }
         }
         stream.remove_done(&gone, posts);
@@ -112,17 +150,18 @@ pub fn enforce(stream: &Arc<Stream>) {
     }
     // The consumers of MQTT sessions may have been in memory, and none of them may be back.
     if stream.num_consumers() > 0 || stream.name == "$MQTT_msgs" && !stream.ctx.is_clustered() {
-        remove_unneeded(stream, Filter::All);
+        remove_unneeded(stream, b">", 1);
     }
 }
 
-fn remove_unneeded(stream: &Arc<Stream>, filter: Filter<'_>) {
-    let mut next = 1;
-    loop {
-        let messages = stream.lock().subjects_from(filter, next);
+/// Removes the unneeded messages of `filter` from `next` on. It stops at the backlog of a consumer.
+fn remove_unneeded(stream: &Arc<Stream>, filter: &[u8], mut next: u64) {
+    let mut inquiry = Inquiry::new(stream);
+    while !inquiry.are_all_needed(filter, next) {
+        let messages = stream.lock().subjects_from(Filter::of(filter), next);
         let Some((last, _)) = messages.last() else { return };
         next = last + 1;
-        let gone = unneeded(stream, &messages, None);
+        let gone = inquiry.unneeded(&messages);
         if !gone.is_empty() {
             service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
                 stream.remove_done(&gone, posts);
@@ -135,7 +174,7 @@ fn remove_unneeded(stream: &Arc<Stream>, filter: Filter<'_>) {
 pub fn first_if_unneeded(stream: &Stream) -> Option<u64> {
     let first_seq = stream.state().first_seq;
     let first = stream.lock().subjects(&[first_seq]);
-    unneeded(stream, &first, None).pop().filter(|_| drops_unwanted(stream))
+    Inquiry::new(stream).unneeded(&first).pop().filter(|_| drops_unwanted(stream))
 }
 
 /// Removes the messages before `end` that no consumer needs, from this replica alone. Blocks.
@@ -146,20 +185,23 @@ pub fn remove_unneeded_before(stream: &Arc<Stream>, end: u64) {
         messages.retain(|(seq, _)| *seq < end);
         let Some((last, _)) = messages.last() else { return };
         next = last + 1;
-        let gone = unneeded(stream, &messages, None);
+        let gone = Inquiry::new(stream).unneeded(&messages);
         service::publish(&stream.ctx.hub, stream.endpoint(), |posts| {
             stream.remove_now(&gone, posts)
         });
     }
 }
 
-/// Removes the messages that only a deleted consumer with this configuration needed. Blocks.
-pub fn consumer_removed(stream: &Arc<Stream>, config: &ConsumerConfig) {
+/// Removes the messages that only a deleted consumer with this configuration needed. It needed none
+/// before `from`. Blocks.
+pub fn consumer_removed(stream: &Arc<Stream>, config: &ConsumerConfig, from: u64) {
     if !drops_unwanted(stream) || !stream.leads() || awaits_consumers(stream) {
         return;
     }
     if stream.num_consumers() > 0 {
-        filters(config).for_each(|filter| remove_unneeded(stream, Filter::of(filter)));
+        // A consumer that began beyond the stream's end had messages stored that it never needed.
+        let from = if config.opt_start_seq == 0 { from } else { 1 };
+        filters(config).for_each(|filter| remove_unneeded(stream, filter, from));
     } else if stream.is_replicated() {
         let (last_seq, name) = (stream.state().last_seq, stream.name.clone());
         stream.propose(&Purge { stream: name, last_seq, ..Purge::default() }.encode());
@@ -212,3 +254,7 @@ impl Stream {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "retention_tests.rs"]
+mod tests;

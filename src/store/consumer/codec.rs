@@ -59,6 +59,18 @@ pub fn encode(state: &ConsumerState, now_ns: i64) -> Vec<u8> {
     out
 }
 
+/// Like [`encode`], in bytes that no server writes otherwise: the number of pending messages has one
+/// byte more than it needs. All servers read it alike.
+pub fn encode_marked(state: &ConsumerState, now_ns: i64) -> Vec<u8> {
+    let mut out = encode(state, now_ns);
+    let mut numbers = Cursor::new(&out[2..]);
+    skip(&mut numbers, 5).expect("every state begins with five numbers");
+    let end = out.len() - numbers.rest().len();
+    out[end - 1] |= 0x80;
+    out.insert(end, 0);
+    out
+}
+
 /// Decodes a state of any version.
 ///
 /// # Errors

@@ -1,6 +1,7 @@
 //! How a consumer's state changes, independent of where it is stored. Go: `server/memstore.go`
 //! `consumerMemStore`, `server/filestore.go` `consumerFileStore`.
 
+use super::changes::Changes;
 use crate::model::{AckPolicy, ConsumerConfig, ConsumerState, Pending, SequencePair};
 use crate::store::stream::StoreError;
 use std::collections::BTreeMap;
@@ -89,6 +90,12 @@ impl ConsumerCore {
         validate(state)?;
         self.state = state.clone();
         Ok(())
+    }
+
+    /// Applies changes. If the result contradicts itself, it must be replaced.
+    pub fn apply(&mut self, changes: &Changes) -> Result<(), StoreError> {
+        changes.apply(&mut self.state);
+        validate(&self.state)
     }
 
     /// Records that stream message `stream_seq` was delivered as `consumer_seq`, for the
@@ -214,7 +221,8 @@ pub(crate) fn validate(state: &ConsumerState) -> Result<(), StoreError> {
         return Err(StoreError::BadState("bad ack floor for stream"));
     }
     let out = |seq: &&u64| **seq <= floor.stream_seq || **seq > delivered.stream_seq;
-    match state.pending.keys().find(out) {
+    let mut seqs = state.pending.keys();
+    match [seqs.next(), seqs.next_back()].into_iter().flatten().find(out) {
         Some(seq) => Err(StoreError::BadPending(*seq)),
         None => Ok(()),
     }

@@ -1,5 +1,6 @@
 //! The state of consumers.
 
+pub mod changes;
 pub mod codec;
 pub mod core;
 mod store;

@@ -1,10 +1,9 @@
 //! The directory of a running consumer, `obs/<consumer>/`, with its configuration and state.
 //!
 //! The store has no background writer. Its owner calls [`FileConsumerStore::flush`], which rewrites
-//! the whole state file if anything changed. Upstream writes the first change at once, and then at
-//! most every 100 ms. It writes a new starting point (`set_starting`, `reset`) and a state forced
-//! by recovery (`force_update`) synchronously. The owner must do the same: flush after those, and
-//! otherwise from a timer that runs while [`FileConsumerStore::is_dirty`].
+//! the whole state file if anything changed, or passes the changes, which go to a journal beside
+//! that file. Upstream reads only the state file. So that is rewritten when the consumer moves back
+//! or stops, and an older one only causes redeliveries.
 //!
 //! To delete a consumer, the store renames its folder out of `obs/` in one step. No part of it can
 //! then be found under its old name.
@@ -14,15 +13,17 @@
 //!
 //! Go: server/filestore.go consumerFileStore.
 
-use super::consumers::ConsumerError;
+use super::consumers::{ConsumerError, decode_state};
 use super::convert::{ConvertError, Converter};
 use super::crypt::{AssetKey, KeyRing};
 use super::files::{self, FileError};
 use super::hash::KeyedHash;
+use super::journal::{self, Journal};
 use super::layout;
 use super::replace;
 use crate::base::fs::{Fs, OpenMode};
-use crate::model::{ConsumerConfig, FileConsumerInfo, Time};
+use crate::model::{ConsumerConfig, ConsumerState, FileConsumerInfo, Time};
+use crate::store::consumer::changes::Changes;
 use crate::store::consumer::core::ConsumerCore;
 use crate::store::consumer::{ConsumerStore, codec};
 use crate::store::stream::StoreError;
@@ -34,6 +35,8 @@ use std::sync::Arc;
 const DAMAGED_STATE: &str = "damaged.o.dat";
 /// Prefix of a consumer's folder while it is being deleted; it is in the stream's folder then.
 const DELETED: &str = ".deleted.";
+/// A state with up to this many entries is cheap to write whole.
+const SMALL: usize = 1024;
 
 /// Source of cryptographically secure random bytes.
 pub type Entropy = Box<dyn FnMut(&mut [u8]) + Send>;
@@ -106,6 +109,10 @@ pub struct FileConsumerStore {
     durable: bool,
     dirty: bool,
     has_file: bool,
+    /// Where changes are appended; `None` if the whole state must be written first.
+    journal: Option<Box<Journal>>,
+    /// The folder may hold a journal.
+    has_journal: bool,
     sum_was_wrong: bool,
     /// The first configuration is left for [`Self::sync_creation`].
     is_unsynced: bool,
@@ -163,6 +170,8 @@ impl FileConsumerStore {
             durable: place.durable,
             dirty: false,
             has_file: false,
+            journal: None,
+            has_journal: false,
             sum_was_wrong: false,
             is_unsynced: false,
         };
@@ -209,27 +218,97 @@ impl FileConsumerStore {
         self.sum_was_wrong
     }
 
-    /// Writes the state if it has changed.
+    /// Writes the whole state, unless the state file has it.
     ///
     /// # Errors
     ///
     /// The system's error, or [`StoreError::Closed`].
     pub fn flush(&mut self) -> Result<(), StoreError> {
-        let core = self.core.as_ref().ok_or(StoreError::Closed)?;
+        self.core()?;
+        if self.dirty || self.has_journal {
+            self.write_state(codec::encode)?;
+        }
+        Ok(())
+    }
+
+    /// Applies changes and writes them. Over many calls, the cost is that of the changes alone.
+    ///
+    /// # Errors
+    ///
+    /// The system's error, or [`StoreError::Closed`]; or if the new state contradicts itself, and
+    /// must be replaced.
+    pub fn append(&mut self, changes: &Changes) -> Result<(), StoreError> {
+        self.apply(changes)?;
         if !self.dirty {
             return Ok(());
         }
-        // Times could be counted from any base; the latest one makes the file shortest.
-        let times = core.state().pending.values().map(|pending| pending.timestamp);
-        let content = codec::encode(core.state(), times.max().unwrap_or(0));
-        let content = match &self.key {
-            Some(key) => key.seal(&content, &mut self.entropy),
-            None => content,
+        // After a failure the journal stays away, since its end is unknown.
+        let journal = match self.journal.take().filter(|journal| !journal.is_full()) {
+            Some(mut journal) => {
+                let body = self.seal(changes.encode());
+                self.has_journal = true;
+                journal.append(&*self.fs, &self.dir, &body, self.durable)?;
+                journal
+            }
+            None => Box::new(Journal::after(&self.write_state(codec::encode_marked)?)),
         };
+        (self.journal, self.dirty) = (Some(journal), false);
+        Ok(())
+    }
+
+    /// Like [`FileConsumerStore::append`], but brings the state file up to date if that is cheap.
+    ///
+    /// # Errors
+    ///
+    /// See [`FileConsumerStore::append`].
+    pub fn settle(&mut self, changes: &Changes) -> Result<(), StoreError> {
+        let state = self.core()?.state();
+        let removes = changes.messages.iter().filter(|message| message.pending.is_none()).count();
+        if state.pending.len() + state.redelivered.len() > SMALL + removes {
+            return self.append(changes);
+        }
+        self.apply(changes)?;
+        self.flush()
+    }
+
+    fn apply(&mut self, changes: &Changes) -> Result<(), StoreError> {
+        let core = self.core.as_mut().ok_or(StoreError::Closed)?;
+        let &ConsumerState { delivered, ack_floor, .. } = core.state();
+        let goes_back = changes.delivered.stream_seq < delivered.stream_seq
+            || changes.ack_floor.stream_seq < ack_floor.stream_seq;
+        if self.dirty || goes_back {
+            self.journal = None;
+        }
+        self.dirty |= !changes.messages.is_empty()
+            || (changes.delivered, changes.ack_floor) != (delivered, ack_floor);
+        core.apply(changes)
+    }
+
+    /// Replaces the state file and removes the journal. Returns the file's bytes.
+    fn write_state(
+        &mut self,
+        encode: fn(&ConsumerState, i64) -> Vec<u8>,
+    ) -> Result<Vec<u8>, StoreError> {
+        self.journal = None;
+        let state = self.core()?.state();
+        // Times could be counted from any base; the latest one makes the file shortest.
+        let times = state.pending.values().map(|pending| pending.timestamp);
+        let content = encode(state, times.max().unwrap_or(0));
+        let content = self.seal(content);
         let path = self.dir.join(layout::CONSUMER_STATE);
         replace::file(&*self.fs, &path, &content, self.durable)?;
-        (self.dirty, self.has_file) = (false, true);
-        Ok(())
+        if self.has_journal {
+            journal::remove(&*self.fs, &self.dir, self.durable)?;
+        }
+        (self.dirty, self.has_file, self.has_journal) = (false, true, false);
+        Ok(content)
+    }
+
+    fn seal(&mut self, content: Vec<u8>) -> Vec<u8> {
+        match &self.key {
+            Some(key) => key.seal(&content, &mut self.entropy),
+            None => content,
+        }
     }
 
     /// Writes a new configuration, then applies it.
@@ -296,7 +375,7 @@ impl FileConsumerStore {
             0 => found.key,
             _ => files::asset_key(fs, &key_path, &asset, keys).map_err(ConsumerError::File)?,
         };
-        self.load_state(state, &info.config)
+        self.load_state(&state, &info.config)
     }
 
     /// Prepares the folder and key of a consumer that has no `meta.inf`. Keeps an existing state
@@ -331,19 +410,17 @@ impl FileConsumerStore {
         Ok(())
     }
 
-    fn load_state(&mut self, path: PathBuf, config: &ConsumerConfig) -> Result<(), OpenError> {
-        let file = files::read_if_there(&*self.fs, &path).map_err(ConsumerError::File)?;
-        let Some(file) = file else { return Ok(()) };
-        self.has_file = true;
-        let content = match &self.key {
-            Some(key) => key.unseal(&file).map_err(|source| {
-                ConsumerError::File(FileError::Crypt { path: path.clone(), source })
-            })?,
-            None => file,
-        };
-        let state =
-            codec::decode_file(&content).map_err(|source| ConsumerError::State { path, source })?;
-        self.core = Some(ConsumerCore::with_state(config, state));
+    fn load_state(&mut self, path: &Path, config: &ConsumerConfig) -> Result<(), OpenError> {
+        if let Some(file) = files::read_if_there(&*self.fs, path).map_err(ConsumerError::File)? {
+            let (state, has_journal) =
+                decode_state(&*self.fs, &self.dir, &file, self.key.as_ref())?;
+            (self.has_file, self.has_journal) = (true, has_journal);
+            self.core = Some(ConsumerCore::with_state(config, state));
+        }
+        if !self.has_journal {
+            // The journal of another state file would apply if the consumer returned to that state.
+            journal::remove(&*self.fs, &self.dir, self.durable).map_err(io_error(&self.dir))?;
+        }
         Ok(())
     }
 
@@ -352,11 +429,7 @@ impl FileConsumerStore {
         info: &FileConsumerInfo,
         write: fn(&dyn Fs, &Path, &[u8], bool) -> io::Result<()>,
     ) -> io::Result<()> {
-        let content = info.encode();
-        let content = match &self.key {
-            Some(key) => key.seal(&content, &mut self.entropy),
-            None => content,
-        };
+        let content = self.seal(info.encode());
         write(&*self.fs, &self.dir.join(layout::META), &content, self.durable)?;
         self.write_sum(&content)
     }
@@ -464,3 +537,7 @@ fn remove_all(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
 #[cfg(test)]
 #[path = "consumer_store_tests.rs"]
 mod tests;
+
+#[cfg(test)]
+#[path = "journal_tests.rs"]
+mod journal_tests;

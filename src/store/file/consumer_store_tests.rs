@@ -5,20 +5,20 @@ use crate::config::jetstream::StoreCipher;
 use crate::model::{AckPolicy, SequencePair, Time};
 
 const STREAM: &str = "/js/S";
-const STATE: &str = "/js/S/obs/C/o.dat";
-const SECOND_NS: i64 = 1_000_000_000;
+pub(super) const STATE: &str = "/js/S/obs/C/o.dat";
+pub(super) const SECOND_NS: i64 = 1_000_000_000;
 
-fn ring(key: &str, previous: &str, cipher: StoreCipher) -> Option<KeyRing> {
+pub(super) fn ring(key: &str, previous: &str, cipher: StoreCipher) -> Option<KeyRing> {
     KeyRing::new("$G", &key.into(), &previous.into(), cipher)
 }
 
 /// No encryption, and encryption with either cipher.
-fn rings() -> [Option<KeyRing>; 3] {
+pub(super) fn rings() -> [Option<KeyRing>; 3] {
     [None, ring("k", "", StoreCipher::ChaCha), ring("k", "", StoreCipher::Aes)]
 }
 
 /// A disk with the folder of a stream.
-fn disk() -> CrashFs {
+pub(super) fn disk() -> CrashFs {
     let fs = CrashFs::default();
     fs.create_dir_all(Path::new(STREAM)).unwrap();
     for dir in ["/", "/js"] {
@@ -37,7 +37,7 @@ fn info(description: &str) -> FileConsumerInfo {
     FileConsumerInfo { created: Time::from_unix_ns(7), name: "C".to_owned(), config }
 }
 
-fn open_as(
+pub(super) fn open_as(
     fs: &CrashFs,
     keys: Option<&KeyRing>,
     durable: bool,
@@ -56,7 +56,7 @@ fn place<'a>(fs: &CrashFs, keys: Option<&'a KeyRing>, durable: bool) -> Place<'a
     }
 }
 
-fn open(fs: &CrashFs, keys: Option<&KeyRing>) -> Result<FileConsumerStore, OpenError> {
+pub(super) fn open(fs: &CrashFs, keys: Option<&KeyRing>) -> Result<FileConsumerStore, OpenError> {
     open_as(fs, keys, true)
 }
 

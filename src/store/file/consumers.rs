@@ -3,7 +3,7 @@
 
 use super::crypt::{AssetKey, KeyRing};
 use super::files::{self, FileError};
-use super::layout;
+use super::{journal, layout};
 use crate::base::fs::Fs;
 use crate::model::{ConsumerState, FileConsumerInfo};
 use crate::store::consumer::codec::{self, DecodeError};
@@ -17,7 +17,7 @@ pub struct Consumer {
     pub name: String,
     /// Its `meta.inf`.
     pub info: Result<FileConsumerInfo, ConsumerError>,
-    /// Its `o.dat`; an empty state if there is none.
+    /// Its `o.dat` with the changes in `o.log`; an empty state if there is none.
     pub state: Result<ConsumerState, ConsumerError>,
     /// Whether `meta.sum` exists and is right.
     pub sum_matches: bool,
@@ -122,15 +122,27 @@ fn state(
     let Some(file) = files::read_if_there(fs, &path)? else {
         return Ok(ConsumerState::default());
     };
-    let content = match key {
-        Some(Some(key)) => {
-            let opened = key.unseal(&file);
-            opened.map_err(|source| FileError::Crypt { path: path.clone(), source })?
+    match decode_state(fs, dir, &file, key.and_then(Option::as_ref)) {
+        Err(ConsumerError::State { .. }) if key.is_none() && !file.is_empty() => {
+            Err(ConsumerError::Sealed(path))
         }
-        None if !file.is_empty() => {
-            return codec::decode_file(&file).map_err(|_| ConsumerError::Sealed(path));
-        }
-        Some(None) | None => file,
-    };
-    codec::decode_file(&content).map_err(|source| ConsumerError::State { path, source })
+        decoded => decoded.map(|(state, _)| state),
+    }
+}
+
+/// The state in `file`, the `o.dat` of the consumer in `dir`, after the changes in its journal. Also
+/// returns whether there were any.
+pub(super) fn decode_state(
+    fs: &dyn Fs,
+    dir: &Path,
+    file: &[u8],
+    key: Option<&AssetKey>,
+) -> Result<(ConsumerState, bool), ConsumerError> {
+    let path = || dir.join(layout::CONSUMER_STATE);
+    let opened = key.map(|key| key.unseal(file)).transpose();
+    let opened = opened.map_err(|source| FileError::Crypt { path: path(), source })?;
+    let mut state = codec::decode_file(opened.as_deref().unwrap_or(file))
+        .map_err(|source| ConsumerError::State { path: path(), source })?;
+    let has_journal = journal::replay(fs, dir, file, key, &mut state)?;
+    Ok((state, has_journal))
 }

@@ -18,6 +18,7 @@ use super::compress::{self, Unpacked};
 use super::crypt::{AssetKey, CryptError, KeyRing};
 use super::files::{self, FileError};
 use super::hash::{HASH_LEN, KeyedHash};
+use super::journal;
 use super::layout;
 use super::replace;
 use crate::base::fs::Fs;
@@ -154,14 +155,25 @@ impl Converter<'_> {
             (layout::consumer_asset(stream, consumer), format!("{stream}/{consumer}"));
         let state = dir.join(layout::CONSUMER_STATE);
         let sealed = Sealed { dir, asset: &asset, hashed: &hashed, state: &state };
-        self.sealed(&sealed, |old, new, file, entropy| {
-            let opened = match old {
+        let fs = self.fs;
+        let converted = self.sealed(&sealed, |old, new, file, entropy| {
+            let mut opened = match old {
                 Some(key) => key.unseal(file).map_err(crypt_error(&state))?,
                 None if codec::decode_file(file).is_ok() => file.to_vec(),
                 None => return Err(ConvertError::NotPlain(state.clone())),
             };
+            // The journal belongs to the old file, so its changes go into the new one.
+            if let Ok(mut whole) = codec::decode_file(&opened)
+                && journal::replay(fs, dir, file, old, &mut whole)?
+            {
+                opened = codec::encode(&whole, 0);
+            }
             Ok(Some(new.seal(&opened, entropy)))
-        })
+        })?;
+        if converted.assets > 0 {
+            journal::remove(fs, dir, true).map_err(io_error(dir))?;
+        }
+        Ok(converted)
     }
 
     /// Converts the small files of an asset. `reseal` returns the state under the new key, or

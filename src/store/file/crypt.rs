@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! key file:     nonce | sealed seed                meta.key, N.key
-//! sealed file:  nonce | sealed content             meta.inf, index.db, o.dat
+//! sealed file:  nonce | sealed content             meta.inf, index.db, o.dat, records of o.log
 //! block:        content XOR key stream             the key file's nonce is the stream's too
 //! ```
 //!

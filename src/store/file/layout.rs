@@ -6,7 +6,7 @@
 //!     msgs/<N>.blk [<N>.key]                    blocks of messages and their keys, N from 1
 //!     msgs/index.db [thw.db sched.db]           state, expiries, schedules
 //!     [sources.db]                              how far the stream's sources were read
-//!     obs/<consumer>/meta.inf meta.sum [meta.key] o.dat
+//!     obs/<consumer>/meta.inf meta.sum [meta.key] o.dat [o.log]
 //!     msgs/<N>.blk.damaged [<N>.key.damaged]    damaged blocks; further ones end in .2 and so on
 //!     converting.key                            a change of key or cipher under way
 //!     __new_msgs__/                             a purge under way: blocks here replace msgs/
@@ -44,6 +44,8 @@ pub const SCHEDULES: &str = "sched.db";
 pub const SOURCES: &str = "sources.db";
 /// The state of a consumer.
 pub const CONSUMER_STATE: &str = "o.dat";
+/// Changes of a consumer's state that are not in [`CONSUMER_STATE`] yet.
+pub const CONSUMER_JOURNAL: &str = "o.log";
 const DAMAGED: &str = ".damaged";
 
 /// The path of a block.

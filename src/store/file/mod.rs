@@ -22,6 +22,7 @@
 //! | [`replace`] | replaces files so that a crash leaves old or new ones |
 //! | [`convert`] | converts a directory to the configured key and cipher |
 //! | [`consumer_store`] | the directory of a running consumer |
+//! | `journal` | the changes of a consumer's state since it was written whole |
 
 pub mod adopt;
 pub mod block;
@@ -34,6 +35,7 @@ pub mod crypt;
 pub mod files;
 pub mod hash;
 pub mod index;
+mod journal;
 pub mod layout;
 pub mod record;
 pub mod recover;

@@ -1,12 +1,23 @@
 //! Keeps `num_pending` exact without recounting the stream.
+//!
+//! New messages are counted by reading their subjects, or by the store's index. The index visits
+//! every subject that a wildcard may match, which can be a few or millions. So the consumer measures
+//! that work, and takes the cheaper way. Either way costs a bounded time for each new message.
 
 use super::{Core, Event, Held, Outlet, Source};
-use crate::jetstream::stream::removals::gone;
+use crate::base::long_step;
+use crate::jetstream::stream::removals::{REMEMBERED, gone};
 use crate::model::{AckPolicy, StreamState};
 use crate::store::stream::{Filter, StoreError};
 
-/// Up to this many new messages are matched one by one; the store counts larger ranges.
+/// Up to this many messages are always matched one by one.
 const FEW: u64 = 64;
+/// Matching a message costs about as much as visiting this many subjects in the index,
+const SUBJECTS_PER_MESSAGE: u64 = 2;
+/// and one more for this many of its bytes.
+const BYTES_PER_SUBJECT: u64 = 512;
+/// A measurement wears off by one for this many matched messages, since it may have been too high.
+const WEAR: u64 = 16;
 
 /// The cached `num_pending`, and the stream state for which it is valid.
 #[derive(Debug, Default)]
@@ -21,12 +32,27 @@ pub struct Lag {
     read: Option<u64>,
     /// The count is valid.
     known: bool,
+    /// Matching this many messages costs as much as asking the store's index.
+    break_even: u64,
+    /// The units of work of the last recount.
+    recount: u64,
 }
 
 impl Lag {
     /// Invalidates the count.
     pub fn forget(&mut self) {
         self.known = false;
+    }
+}
+
+impl Source<'_> {
+    /// Whether the stream has this message, and the filter matches it.
+    fn matches(&mut self, seq: u64, filter: Filter<'_>) -> Result<bool, StoreError> {
+        match self.store.subject_for_seq(seq) {
+            Ok(subject) => Ok(filter.matches(&subject)),
+            Err(StoreError::NotFound | StoreError::Eof) => Ok(false),
+            Err(e) => Err(e),
+        }
     }
 }
 
@@ -72,8 +98,13 @@ impl Core {
         }
         if gone != self.lag.gone {
             let mut forget_removed = Vec::new();
-            let removals = self.lag.read.and_then(|read| source.removals.since(read, gone));
-            let Some(removals) = removals else { return self.recount(source, gone) };
+            let oldest = source.removals.end().saturating_sub(REMEMBERED + self.lag.recount);
+            let read = self.lag.read.filter(|read| *read >= oldest);
+            let Some(removals) = read.and_then(|read| source.removals.since(read, gone)) else {
+                self.recount(source, gone)?;
+                source.removals.caused_recount(self.lag.recount);
+                return Ok(());
+            };
             let filter = self.filters.get();
             // Removals cannot concern a consumer without undelivered or pending messages.
             let is_idle =
@@ -95,28 +126,54 @@ impl Core {
         }
         let from = self.next.max(self.lag.counted + 1);
         if from <= state.last_seq {
-            self.lag.left += self.count_new(source, from, state.last_seq)?;
+            self.lag.left += self.count_from(source, from, &state)?;
             self.lag.counted = state.last_seq;
         }
         Ok(())
     }
 
     /// Counts the matching messages from `from` to the stream's end.
-    fn count_new(&self, source: &mut Source<'_>, from: u64, last: u64) -> Result<u64, StoreError> {
+    fn count_from(
+        &mut self,
+        source: &mut Source<'_>,
+        from: u64,
+        state: &StreamState,
+    ) -> Result<u64, StoreError> {
         let filter = self.filters.get();
-        let simple = matches!(filter, Filter::All | Filter::Literal(_));
-        if simple || last - from >= FEW {
+        if matches!(filter, Filter::All | Filter::Literal(_)) {
+            self.lag.break_even = 0;
             return Ok(source.store.num_pending(from, filter, false)?.0);
         }
-        let mut meant = 0;
-        for seq in from..=last {
-            match source.store.subject_for_seq(seq) {
-                Ok(subject) => meant += u64::from(filter.matches(&subject)),
-                Err(StoreError::NotFound | StoreError::Eof) => {}
-                Err(e) => return Err(e),
+        let span = (state.last_seq + 1).saturating_sub(from);
+        if span <= FEW.max(self.lag.break_even) {
+            let matched = (from..=state.last_seq).map(|seq| source.matches(seq, filter));
+            // The index also knows of a message that cannot be read.
+            let count: Result<u64, _> = matched.map(|matches| matches.map(u64::from)).sum();
+            if let Ok(count) = count {
+                self.lag.break_even = self.lag.break_even.saturating_sub(span / WEAR);
+                return Ok(count);
             }
         }
-        Ok(meant)
+        let (counted, units) = long_step::measure(|| source.store.num_pending(from, filter, false));
+        let size = state.bytes / state.messages.max(1);
+        self.lag.break_even =
+            units.min(state.num_subjects) / (SUBJECTS_PER_MESSAGE + size / BYTES_PER_SUBJECT);
+        Ok(counted?.0)
+    }
+
+    /// Where the store should search for the next message. It would ask its index after a few
+    /// messages that do not match, so this passes over them while that is cheaper.
+    pub(super) fn search_start(&self, source: &mut Source<'_>) -> u64 {
+        let Lag { break_even, known, .. } = self.lag;
+        if !known || break_even <= FEW {
+            return self.next;
+        }
+        let end = (source.store.last_seq() + 1).min(self.next.saturating_add(break_even));
+        if end <= self.next.saturating_add(FEW) {
+            return self.next;
+        }
+        let filter = self.filters.get();
+        (self.next..end).find(|seq| source.matches(*seq, filter).unwrap_or(true)).unwrap_or(end)
     }
 
     /// Counts from scratch, and forgets pending messages that the stream has removed.
@@ -124,7 +181,8 @@ impl Core {
         let state = source.store.fast_state();
         let purged = self.lag.known && gone != self.lag.gone;
         self.next = self.next.max(state.first_seq);
-        let left = source.store.num_pending(self.next, self.filters.get(), false)?.0;
+        let (left, units) = long_step::measure(|| self.count_from(source, self.next, &state));
+        let left = left?;
         let there = |source: &mut Source<'_>, seq: u64| seq >= state.first_seq && source.holds(seq);
         self.first.retain(|seq| there(source, *seq));
         if purged && self.first.is_empty() {
@@ -160,6 +218,8 @@ impl Core {
             gone,
             read: settled.then(|| source.removals.end()),
             known: true,
+            break_even: self.lag.break_even,
+            recount: units + (self.first.len() + self.pending.len() + again) as u64,
         };
         Ok(())
     }

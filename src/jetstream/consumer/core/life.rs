@@ -31,7 +31,7 @@ impl Core {
             delivered: SequencePair::default(),
             floor: SequencePair::default(),
             pending: super::Pending::default(),
-            redelivered: BTreeMap::new(),
+            redelivered: super::Redelivered::default(),
             again: VecDeque::new(),
             check_at: None,
             lag: super::Lag::default(),
@@ -146,15 +146,20 @@ impl Core {
             }
             _ => return Err("not allowed"),
         };
+        self.restart(seq);
+        self.record_update(Update::Reset(seq));
+        Ok(seq)
+    }
+
+    /// Forgets all deliveries, and begins at a sequence other than 0.
+    pub fn restart(&mut self, seq: u64) {
         self.pending = super::Pending::default();
-        self.redelivered.clear();
+        self.redelivered = super::Redelivered::default();
         self.again.clear();
         self.first.clear();
         self.forget_extensions(0);
         (self.last_delivery, self.last_ack) = (None, None);
         self.set_start(seq);
-        self.record_update(Update::Reset(seq));
-        Ok(seq)
     }
 
     /// Forgets what the extensions know of the messages from `seq` on, which are no longer pending.
@@ -170,22 +175,25 @@ impl Core {
 
     /// The state to save. `wall_ns` is the wall clock at `now`.
     pub fn state(&self, now: i64, wall_ns: i64) -> ConsumerState {
-        let pending = self.pending.iter().map(|entry| {
-            // Backdate messages queued for redelivery, so that they are due after a restart too.
-            let time = match entry.queued || entry.held == Held::Behind {
-                true => entry.time.min(now.saturating_sub(self.ack_wait(entry.seq))),
-                false => entry.time,
-            };
-            let timestamp = time.saturating_sub(now).saturating_add(wall_ns);
-            let timestamp = entry.held.stored_time().unwrap_or(timestamp);
-            (entry.seq, Pending { sequence: entry.consumer_seq, timestamp })
-        });
+        let pending = self.pending.iter().map(|entry| (entry.seq, self.saved(entry, now, wall_ns)));
         ConsumerState {
             delivered: self.delivered,
             ack_floor: self.floor,
             pending: pending.collect(),
-            redelivered: self.redelivered.clone(),
+            redelivered: BTreeMap::clone(&self.redelivered),
         }
+    }
+
+    /// A pending message as it is saved.
+    pub(super) fn saved(&self, entry: &super::Entry, now: i64, wall_ns: i64) -> Pending {
+        // Backdate messages queued for redelivery, so that they are due after a restart too.
+        let time = match entry.queued || entry.held == Held::Behind {
+            true => entry.time.min(now.saturating_sub(self.ack_wait(entry.seq))),
+            false => entry.time,
+        };
+        let timestamp = time.saturating_sub(now).saturating_add(wall_ns);
+        let timestamp = entry.held.stored_time().unwrap_or(timestamp);
+        Pending { sequence: entry.consumer_seq, timestamp }
     }
 
     /// Restores a saved state. `last_seq` is the stream's, which reuses the sequences of a lost
@@ -193,7 +201,7 @@ impl Core {
     pub fn restore(&mut self, state: &ConsumerState, last_seq: u64, now: i64, wall_ns: i64) {
         self.delivered = state.delivered;
         self.floor = state.ack_floor;
-        self.redelivered.clone_from(&state.redelivered);
+        self.redelivered = state.redelivered.clone().into();
         for (seq, pending) in &state.pending {
             let time = pending.timestamp.saturating_sub(wall_ns).saturating_add(now);
             // The time is in the future after a NAK whose delay exceeds the ack wait.

@@ -14,6 +14,7 @@
 //! | `lag.rs` | how many messages are still to be delivered |
 //! | `letters.rs` | dead letters |
 //! | `keys.rs` | order per key |
+//! | `unsaved.rs` | what has changed since the state was saved |
 //! | `life.rs` | the first sequence, the stored state, removal when unused |
 //!
 //! Times are nanoseconds of a monotonic clock; only differences matter.
@@ -33,12 +34,14 @@ mod push;
 mod redelivery;
 mod requests;
 mod status;
+mod unsaved;
 
 pub use acks::{Token, nak_delay};
 pub use letters::{LETTER_PREFIX, Letter, LetterCounts, Reason};
 pub use life::Inactivity;
 pub use pending::Held;
 pub use requests::Request;
+pub use unsaved::Unsaved;
 
 use crate::base::lazy_box::LazyBox;
 use crate::ds::generic_sublist::SimpleSublist;
@@ -55,8 +58,9 @@ use pace::Pace;
 use pending::{Entry, Pending};
 use push::Push;
 use requests::Requests;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
+use unsaved::Redelivered;
 
 /// A turn ends after it has passed over this many requests that stand by, or deferred messages.
 const PASSED_MAX: usize = 10_000;
@@ -242,7 +246,7 @@ pub struct Core {
     floor: SequencePair,
     pending: Pending,
     /// Redelivery counts, including those of messages that reached `max_deliver`.
-    redelivered: BTreeMap<u64, u64>,
+    redelivered: Redelivered,
     /// The queue of redeliveries.
     again: VecDeque<u64>,
     /// When the earliest ack wait ends.
@@ -450,7 +454,8 @@ impl Core {
             }
             self.first.pop_front();
         }
-        match source.store.load_next(self.filters.get(), self.next, source.message) {
+        let start = self.search_start(source);
+        match source.store.load_next(self.filters.get(), start, source.message) {
             Ok(()) => self.send_new(source, reply, now, out),
             Err(StoreError::Eof | StoreError::NotFound) => {
                 // No message up to the stream's end matches.
@@ -641,6 +646,12 @@ impl Core {
         };
         // A message that reached `max_deliver` stays in the stream.
         waits || self.redelivered.contains_key(&seq)
+    }
+
+    /// The consumer needs no message before this range, and all that it takes after it.
+    pub fn in_progress(&self) -> std::ops::Range<u64> {
+        let exhausted = self.redelivered.keys().next().copied();
+        exhausted.unwrap_or(u64::MAX).min(self.floor.stream_seq + 1)..self.next
     }
 
     /// Whether the ack policy is `explicit` or `all`.

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::base::duration::GoDuration;
-use crate::base::{Env, Rng};
-use crate::model::{StorageType, StreamConfig};
+use crate::base::{Env, Rng, long_step};
+use crate::model::{ConsumerState, StorageType, StreamConfig};
 use crate::store::memory::MemoryStore;
 use crate::store::stream::{Effects, NewMessage};
 use std::collections::BTreeSet;
@@ -76,6 +76,8 @@ struct World {
     acked: BTreeSet<u64>,
     floor: SequencePair,
     requests: u64,
+    /// The state that results from all that was saved.
+    saved: ConsumerState,
 }
 
 impl World {
@@ -101,6 +103,7 @@ impl World {
             acked: BTreeSet::new(),
             floor: SequencePair::default(),
             requests: 0,
+            saved: ConsumerState::default(),
         }
     }
 
@@ -223,6 +226,19 @@ impl World {
         let state = self.core.state(self.now, self.now);
         let mut kept = crate::store::consumer::core::ConsumerCore::new(self.core.config());
         kept.force_update(&state).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
+        if self.rng.below(3) == 0 {
+            match self.core.take_unsaved(self.now, self.now) {
+                Unsaved::All(state) => self.saved = state,
+                Unsaved::Changes(changes) => changes.apply(&mut self.saved),
+            }
+            // Messages that wait for their redelivery are backdated by the time of saving.
+            let settled = |mut state: ConsumerState| {
+                let queued = self.core.pending.iter().filter(|entry| entry.queued);
+                queued.for_each(|entry| state.pending.get_mut(&entry.seq).unwrap().timestamp = 0);
+                state
+            };
+            assert_eq!(settled(self.saved.clone()), settled(state), "seed {seed}");
+        }
     }
 
     /// A client that acknowledges everything gets everything.
@@ -295,4 +311,97 @@ fn an_acknowledgement_for_all_leaves_what_a_purge_took() {
     world.deliver();
     let (_, floor) = world.core.positions();
     assert_eq!((floor, world.core.outstanding().0), (SequencePair::default(), 2));
+}
+
+impl World {
+    /// A consumer of every second key of a bucket, which keeps one message for each.
+    fn watching(keys: u64) -> Self {
+        let config = ConsumerConfig {
+            ack_policy: AckPolicy::Explicit,
+            ack_wait: GoDuration(SECOND),
+            max_waiting: 5,
+            filter_subject: "0.*".to_owned(),
+            ..ConsumerConfig::default()
+        };
+        let mut world = Self::new(1, config);
+        let storage = StorageType::Memory;
+        let bucket = StreamConfig { storage, max_msgs_per_subject: 1, ..StreamConfig::default() };
+        world.store = MemoryStore::new(&Env::simulated(1), &bucket).unwrap();
+        world.put(0..keys);
+        world
+    }
+
+    fn put(&mut self, keys: impl Iterator<Item = u64>) {
+        for key in keys {
+            let subject = format!("{}.{key}", key % 2);
+            let message = NewMessage { subject: subject.as_bytes(), ..NewMessage::default() };
+            self.store.store(message, self.now).unwrap();
+        }
+        self.settle();
+    }
+
+    /// Updates the count, and returns the units of work.
+    fn sync(&mut self) -> u64 {
+        long_step::measure(|| self.with_source(|core, source, out| core.sync(source, out).unwrap()))
+            .1
+    }
+}
+
+#[test]
+fn counting_costs_as_much_as_the_new_messages_not_as_all_subjects() {
+    for (keys, burst) in [(4_000, 100), (40_000, 100), (40_000, 1_500)] {
+        let mut world = World::watching(keys);
+        let mut work = 0;
+        for round in 0..8 {
+            // The first round counts all, and the second may find the list of removals too short.
+            world.put(round * burst..(round + 1) * burst);
+            work += world.sync() * u64::from(round >= 2);
+            assert_eq!(world.core.left(), keys / 2);
+        }
+        assert!(work < 6 * burst * 8, "{work} for bursts of {burst} among {keys}");
+    }
+}
+
+#[test]
+fn a_watcher_passes_over_a_burst_of_other_keys_without_visiting_all() {
+    let mut world = World::watching(20_000);
+    world.sync();
+    world.core.restart(20_001);
+    world.request("100");
+    world.deliver();
+    for round in 1..=5 {
+        world.put((0..500).map(|n| 2 * n + 1).chain([round * 2]));
+        let (rest, work) = long_step::measure(|| world.deliver());
+        assert_eq!((rest, world.held.len() as u64), (StopReason::CaughtUp, round));
+        assert!(work < 3_000, "{work}");
+    }
+}
+
+#[test]
+fn delayed_naks_and_acks_cost_the_same_however_many_messages_are_overdue() {
+    for pending in [2_000, 20_000] {
+        let mut world = World::watching(2 * pending);
+        world.request(&pending.to_string());
+        world.deliver();
+        world.now += 2 * SECOND;
+        world.deliver();
+        assert_eq!(world.core.again.len() as u64, pending);
+        world.core.take_unsaved(world.now, world.now);
+        let (held, now) = (std::mem::take(&mut world.held), world.now);
+        let ((), work) = long_step::measure(|| {
+            for (n, token) in held.into_iter().enumerate() {
+                match n % 2 {
+                    0 => world.core.nak(token, Some(60 * SECOND), now, &mut world.clients),
+                    _ => assert!(world.core.ack(token, false, now, &mut world.clients)),
+                }
+                world.deliver();
+                let unsaved = world.core.take_unsaved(now, now);
+                assert!(matches!(unsaved, Unsaved::Changes(it) if it.messages.len() == 1));
+            }
+        });
+        assert!(work < 4 * pending, "{work} for {pending}");
+        world.request("1");
+        world.deliver();
+        assert!(world.held.is_empty(), "no message comes before its delay has passed");
+    }
 }

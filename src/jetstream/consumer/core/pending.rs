@@ -1,5 +1,6 @@
 //! Messages that were delivered and not acknowledged, by stream sequence.
 
+use super::unsaved::Touched;
 use std::collections::VecDeque;
 
 /// How many acknowledged entries may stay between pending ones before the list is compacted.
@@ -72,6 +73,8 @@ pub struct Pending {
     entries: VecDeque<Entry>,
     len: usize,
     deferred: usize,
+    /// The messages that may have changed since the state was saved.
+    pub(super) touched: Touched,
 }
 
 impl Pending {
@@ -98,6 +101,7 @@ impl Pending {
     /// Appends a message.
     pub fn push(&mut self, entry: Entry) {
         debug_assert!(self.entries.back().is_none_or(|last| last.seq < entry.seq));
+        self.touched.note(entry.seq);
         self.entries.push_back(entry);
         self.len += 1;
     }
@@ -119,7 +123,9 @@ impl Pending {
 
     /// Mutable version of [`Pending::get`].
     pub fn get_mut(&mut self, seq: u64) -> Option<&mut Entry> {
-        self.find(seq).map(|at| &mut self.entries[at])
+        let at = self.find(seq)?;
+        self.touched.note(seq);
+        Some(&mut self.entries[at])
     }
 
     /// Why a message is held, if it is pending.
@@ -139,6 +145,7 @@ impl Pending {
     /// Takes a message out.
     pub fn remove(&mut self, seq: u64) -> Option<Entry> {
         let at = self.find(seq)?;
+        self.touched.note(seq);
         let entry = self.entries[at];
         self.entries[at].done = true;
         self.len -= 1;
@@ -167,6 +174,7 @@ impl Pending {
 
     /// Mutable version of [`Pending::iter`].
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
+        self.touched = Touched::default();
         self.entries.iter_mut().filter(|entry| !entry.done)
     }
 

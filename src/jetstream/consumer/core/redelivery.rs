@@ -1,6 +1,7 @@
 //! Ack wait, backoff and redelivery.
 
 use super::{Core, Event, Outlet, Source, Update};
+use crate::base::long_step;
 use crate::model::AckPolicy;
 use crate::store::stream::StoreError;
 use std::collections::BTreeSet;
@@ -40,6 +41,7 @@ impl Core {
         if self.check_at.is_none_or(|at| at > now) {
             return;
         }
+        long_step::count(self.pending.len());
         let (mut late, mut next) = (Vec::new(), None::<i64>);
         for entry in self.pending.iter().filter(|entry| entry.awaits_ack()) {
             let wait = self.ack_wait(entry.seq);
@@ -77,6 +79,7 @@ impl Core {
     /// Takes a message that is no longer marked as queued out of the queue, if that is cheap.
     pub(super) fn unqueue(&mut self, seq: u64) {
         if self.again.len() <= SHORT_QUEUE {
+            long_step::count(self.again.len());
             self.again.retain(|queued| *queued != seq);
         }
     }

@@ -41,6 +41,7 @@ use crate::raft::log::LogError;
 use arc_swap::ArcSwap;
 use owner::CommittedState;
 use recovered::Recovered;
+use std::ops::Range;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -286,6 +287,20 @@ impl Replica {
         seq > state.delivered.stream_seq
             || state.pending.contains_key(&seq)
             || state.redelivered.contains_key(&seq)
+    }
+
+    /// By the committed state, the consumer needs no message before this range, and all that it takes
+    /// after it.
+    pub(super) fn in_progress(&self, config: &ConsumerConfig) -> Range<u64> {
+        let committed = self.committed.lock();
+        let state = committed.core.state();
+        let end = state.delivered.stream_seq.saturating_add(1);
+        let firsts = [state.pending.keys().next(), state.redelivered.keys().next()];
+        match committed.recovered_seq(config) {
+            // A recovered position may cover new messages.
+            Some(_) => 1..end,
+            None => firsts.into_iter().flatten().copied().fold(end, u64::min)..end,
+        }
     }
 
     /// Unsubscribes from pull requests, acks and flow control replies.

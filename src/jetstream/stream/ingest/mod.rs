@@ -627,4 +627,4 @@ impl Turn<'_> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

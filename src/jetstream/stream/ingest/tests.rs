@@ -30,16 +30,16 @@ impl Service for Answers {
 }
 
 /// JetStream of a server, without the server.
-struct Bench {
+pub(in crate::jetstream) struct Bench {
     fs: CrashFs,
     hub: Arc<Hub>,
-    account: Arc<JsAccount>,
+    pub account: Arc<JsAccount>,
     answers: Arc<Answers>,
     publisher: Arc<Endpoint>,
 }
 
 impl Bench {
-    fn new(fs: CrashFs, sync_always: bool) -> Self {
+    pub fn new(fs: CrashFs, sync_always: bool) -> Self {
         let env = Env::simulated_on(7, Arc::new(fs.clone()));
         let tasks = TaskScope::new();
         let hub = Arc::new(Hub::new(env.clone(), Logger::none(&env), tasks.clone()));
@@ -61,7 +61,7 @@ impl Bench {
         Self { fs, hub, account, answers, publisher }
     }
 
-    fn publish(&self, subject: &str, reply: &str, payload: &[u8]) {
+    pub fn publish(&self, subject: &str, reply: &str, payload: &[u8]) {
         self.publish_with(subject, reply, "", payload);
     }
 

@@ -1,0 +1,150 @@
+//! The consumers of a stream by filter.
+//!
+//! After each ack on an interest stream, the question is whether any consumer still needs the message.
+//! The one that needed the last message of its filter most likely does. So a [`Search`] begins there,
+//! and only the last ack of a message has all consumers asked.
+
+use crate::ds::generic_sublist::GenericSublist;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+
+/// The most consumers in one step of a search.
+const STEP_MAX: usize = 64;
+
+/// A consumer under one of its filters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Taker {
+    /// The number of the filter.
+    filter: u64,
+    /// The consumer's id.
+    pub id: u64,
+}
+
+/// The ids of consumers by filter.
+#[derive(Debug, Default)]
+pub(super) struct Takers {
+    last_filter: u64,
+    /// The number of each filter that a consumer has.
+    numbers: BTreeMap<Box<[u8]>, u64>,
+    /// The same, for matching.
+    filters: GenericSublist<u64>,
+    all: BTreeSet<Taker>,
+    /// By filter, the consumer at which the last search has ended.
+    laggards: BTreeMap<u64, u64>,
+}
+
+/// A walk through the consumers of a subject. Their filters take turns, with growing steps.
+#[derive(Debug)]
+pub(super) struct Search(VecDeque<Walk>);
+
+#[derive(Debug)]
+struct Walk {
+    filter: u64,
+    ids: Range<u64>,
+    step: usize,
+}
+
+impl Search {
+    /// Whether no consumer is left.
+    pub fn is_over(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl Takers {
+    /// Adds a filter of a consumer.
+    pub fn insert(&mut self, subject: &[u8], id: u64) {
+        let filter = *self.numbers.entry(subject.into()).or_insert_with(|| {
+            self.last_filter += 1;
+            // Validation has refused invalid subjects.
+            let _ = self.filters.insert(subject, self.last_filter);
+            self.last_filter
+        });
+        self.all.insert(Taker { filter, id });
+    }
+
+    /// Removes a filter of a consumer.
+    pub fn remove(&mut self, subject: &[u8], id: u64) {
+        let Some(&filter) = self.numbers.get(subject) else { return };
+        self.all.remove(&Taker { filter, id });
+        if self.among(filter, 0..u64::MAX).next().is_none() {
+            self.numbers.remove(subject);
+            self.laggards.remove(&filter);
+            let _ = self.filters.remove(subject, &filter);
+        }
+    }
+
+    fn among(&self, filter: u64, ids: Range<u64>) -> impl Iterator<Item = Taker> {
+        self.all.range(Taker { filter, id: ids.start }..Taker { filter, id: ids.end }).copied()
+    }
+
+    /// Whether any filter matches `subject`.
+    pub fn has_interest(&self, subject: &[u8]) -> bool {
+        self.filters.has_interest(subject)
+    }
+
+    /// Passes the id of each consumer with a filter that matches `subject` to `f`.
+    pub fn for_each_match(&self, subject: &[u8], mut f: impl FnMut(u64)) {
+        self.filters.for_each_match(subject, |filter| {
+            self.among(*filter, 0..u64::MAX).for_each(|taker| f(taker.id));
+        });
+    }
+
+    /// Begins a search among the consumers of `subject`.
+    pub fn search(&self, subject: &[u8]) -> Search {
+        let mut walks = VecDeque::new();
+        self.filters.for_each_match(subject, |&filter| {
+            let laggard = self.laggards.get(&filter).copied().unwrap_or(0);
+            walks.push_front(Walk { filter, ids: laggard..u64::MAX, step: 1 });
+            walks.push_back(Walk { filter, ids: 0..laggard, step: 1 });
+        });
+        Search(walks)
+    }
+
+    /// The next consumers of a search, which may be none before it is over.
+    pub fn step(&self, search: &mut Search) -> Vec<Taker> {
+        let Some(Walk { filter, ids, step }) = search.0.pop_front() else { return Vec::new() };
+        let found: Vec<_> = self.among(filter, ids.clone()).take(step).collect();
+        if let Some(last) = found.last().filter(|_| found.len() == step) {
+            let (ids, step) = (last.id + 1..ids.end, STEP_MAX.min(step * 2));
+            search.0.push_back(Walk { filter, ids, step });
+        }
+        found
+    }
+
+    /// Notes the consumer that has ended a search.
+    pub fn found(&mut self, taker: Taker) {
+        if self.all.contains(&taker) {
+            self.laggards.insert(taker.filter, taker.id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn all(takers: &Takers, subject: &[u8]) -> Vec<Taker> {
+        let (mut search, mut all) = (takers.search(subject), Vec::new());
+        while !search.is_over() {
+            all.extend(takers.step(&mut search));
+        }
+        all
+    }
+
+    #[test]
+    fn a_search_meets_each_consumer_of_the_subject_once_wherever_it_begins() {
+        let (mut takers, filters) = (Takers::default(), [&b"a.*"[..], b">", b"b"]);
+        (1..=300).for_each(|id| takers.insert(filters[id as usize % 3], id));
+        for laggard in all(&takers, b"a.1") {
+            takers.found(laggard);
+            let mut ids: Vec<_> = all(&takers, b"a.1").iter().map(|taker| taker.id).collect();
+            assert!(ids[..2].contains(&laggard.id));
+            ids.sort_unstable();
+            assert!(ids.into_iter().eq((1..=300).filter(|id| id % 3 != 2)));
+        }
+        (1..=300).for_each(|id| takers.remove(filters[id as usize % 3], id));
+        assert!(takers.search(b"a.1").is_over() && !takers.has_interest(b"b"));
+        assert!(takers.numbers.is_empty() && takers.laggards.is_empty());
+    }
+}
