@@ -138,3 +138,26 @@ fn a_delivery_that_fails_with_its_leader_comes_before_newer_ones() {
     writer.publish("a", "newer", 1);
     assert_eq!([device.take().payload, device.take().payload], ["lost", "newer"]);
 }
+
+#[test]
+fn a_subscription_that_times_out_leaves_no_consumer() {
+    let brokers = brokers();
+    let mut device = brokers[0].device("device");
+    brokers[1..].iter().for_each(|broker| broker.signal(Signal::STOP));
+    assert!(device.subscribe("a", 1) >= 0x80);
+    brokers[1..].iter().for_each(|broker| broker.signal(Signal::CONT));
+    // Requests amid an election get no answer, so none is awaited.
+    let mut nats = brokers[0].client("all");
+    let mut ask = |path: &str, body: &str, is_wanted: fn(&Value) -> bool| {
+        let (inbox, sid) = nats.inbox();
+        eventually_after(Duration::from_secs(15), path, || {
+            nats.publish(&format!("$JS.API.{path}"), &inbox, "", body);
+            nats.drain(sid).pop().filter(|it| !it.body.is_empty() && is_wanted(&it.json()))
+        });
+    };
+    // The subscription's consumer is decided before this one.
+    let config = json!({"durable_name": "later", "ack_policy": "explicit"});
+    let create = json!({"stream_name": "$MQTT_msgs", "config": config}).to_string();
+    ask("CONSUMER.CREATE.$MQTT_msgs.later", &create, |answer| answer["error"].is_null());
+    ask("CONSUMER.NAMES.$MQTT_msgs", "", |answer| answer["consumers"] == json!(["later"]));
+}

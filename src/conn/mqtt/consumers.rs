@@ -4,6 +4,7 @@ use super::api::{Api, ApiError, Nothing, kind, unless};
 use super::max_ack_pending;
 use super::names::{DELIVER, DELIVER_RELEASES, MESSAGES, RELEASE, is_name};
 use super::session::subs::Filter;
+use super::session::table::Sessions;
 use super::streams::NewConsumer;
 use crate::base::duration::GoDuration;
 use crate::config::mqtt::MqttOptions;
@@ -15,6 +16,8 @@ use std::time::Duration;
 const ACK_WAIT: Duration = Duration::from_secs(30);
 const CREATE: &str = "CONSUMER.DURABLE.CREATE";
 pub(super) const DELETE: &str = "CONSUMER.DELETE";
+/// How often a consumer that no session has is deleted at most, and the pause before each try.
+const DISCARDS: (usize, Duration) = (120, Duration::from_secs(5));
 /// The number of packet identifiers.
 const UNCONFIRMED_MAX: i64 = 0xffff;
 /// Ends the id of the subscription to `a` that belongs to the filter `a/#`.
@@ -138,4 +141,22 @@ pub(super) fn create_only(api: &Api, stream: &str, config: &ConsumerConfig) {
 pub(super) async fn delete(api: &Api, stream: &str, name: &str) -> Result<(), ApiError> {
     let deleted = api.request::<Nothing>(kind::DELETE_CONSUMER, DELETE, &[stream, name], &()).await;
     unless(deleted, ApiError::NO_CONSUMER).map(drop)
+}
+
+/// Deletes a consumer of messages in the background, after its creation or deletion got no answer.
+/// No session has it, so it would keep its topic's messages for good.
+pub(super) fn discard(sessions: &Arc<Sessions>, name: Arc<str>) {
+    let (tasks, sessions) = (&sessions.ctx.tasks, sessions.clone());
+    tasks.spawn_abortable(async move {
+        let (api, names, mut was_missing) = (&sessions.api, [MESSAGES.0, &*name], false);
+        for _ in 0..DISCARDS.0 {
+            api.hub.env.clock().sleep(DISCARDS.1).await;
+            match api.request::<Nothing>(kind::DELETE_CONSUMER, DELETE, &names, &()).await {
+                // Its creation may still be under way.
+                Err(e) if e.is(ApiError::NO_CONSUMER) && !was_missing => was_missing = true,
+                Err(e) if e.is_temporary() => {}
+                _ => return,
+            }
+        }
+    });
 }

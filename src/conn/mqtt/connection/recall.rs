@@ -21,7 +21,7 @@ use std::time::Duration;
 
 /// How long a client waits for the repeated deliveries.
 const GATHERING_MAX: Duration = Duration::from_secs(2);
-/// How long it waits for a consumer's leader, and the pause between its questions.
+/// How long it waits for the leaders of consumers and streams, and the pause between its questions.
 const ELECTION_MAX: Duration = Duration::from_secs(15);
 const ELECTION_PAUSE: Duration = Duration::from_millis(250);
 /// The first and the last pause between the questions whether a consumer has delivered its backlog.
@@ -50,6 +50,9 @@ struct Position {
     consumer_seq: u64,
     stream_seq: u64,
 }
+
+/// Whether a recall still has time.
+type MayWait<'a> = &'a (dyn Fn() -> bool + Sync);
 
 /// The consumers that a recall asks.
 #[derive(Clone, Copy, PartialEq)]
@@ -118,20 +121,25 @@ impl Connection {
 
     /// Has the consumers repeat what is pending and has not come, and waits a while for it.
     async fn recall(&self, link: &Link, scope: Scope) {
-        let consumers = self.ask_consumers(link, scope).await;
-        if !consumers.is_empty() && self.reject_missing(link, &consumers).await {
-            let has_all = self.client.until(|| !link.session.lock().outbox.is_expecting());
-            self.inner.who.hub.env.clock().timeout(GATHERING_MAX, has_all).await;
-        }
-    }
-
-    /// The consumers that have deliveries without an ack.
-    async fn ask_consumers(&self, link: &Link, scope: Scope) -> Vec<Pending> {
         let clock = self.inner.who.hub.env.clock();
         let end = clock.now().after(ELECTION_MAX);
         // A closed connection must not keep the session from its client's next one.
         let endpoint = &self.client.endpoint;
         let may_wait = || clock.now() < end && endpoint.closing().is_none();
+        let consumers = self.ask_consumers(link, scope, &may_wait).await;
+        if !consumers.is_empty() && self.reject_missing(link, &consumers, &may_wait).await {
+            let has_all = self.client.until(|| !link.session.lock().outbox.is_expecting());
+            clock.timeout(GATHERING_MAX, has_all).await;
+        }
+    }
+
+    /// The consumers that have deliveries without an ack.
+    async fn ask_consumers(
+        &self,
+        link: &Link,
+        scope: Scope,
+        may_wait: MayWait<'_>,
+    ) -> Vec<Pending> {
         let answers: Vec<_> = {
             let state = link.session.lock();
             let messages = state.consumers.values().map(|config| (MESSAGES.0, config));
@@ -141,7 +149,7 @@ impl Connection {
                 Scope::Lost => state.outbox.lost(&config.durable_name).is_some(),
             };
             all.filter(|(_, config)| is_asked(config))
-                .map(|(stream, config)| self.ask(link, scope, stream, config.clone(), &may_wait))
+                .map(|(stream, config)| self.ask(link, scope, stream, config.clone(), may_wait))
                 .collect()
         };
         all(answers).await.into_iter().flatten().collect()
@@ -154,7 +162,7 @@ impl Connection {
         scope: Scope,
         stream: &'static str,
         config: Box<Durable>,
-        may_wait: &(dyn Fn() -> bool + Sync),
+        may_wait: MayWait<'_>,
     ) -> Option<Pending> {
         let (api, name) = (&sessions.api, &*config.durable_name);
         let lost = session.lock().outbox.lost(name);
@@ -176,6 +184,7 @@ impl Connection {
         &self,
         Link { sessions, session }: &Link,
         consumers: &[Pending],
+        may_wait: MayWait<'_>,
     ) -> bool {
         let api = &sessions.api;
         let (mut progress, mut posts, mut expected) =
@@ -186,7 +195,7 @@ impl Connection {
             // The consumer's answer does not count what it has delivered since.
             progress.present.retain(|seq| *seq <= info.delivered.stream_seq);
             let missing = info.num_ack_pending.saturating_sub(progress.present.len());
-            let seqs = consumer.candidates(api, progress, missing).await;
+            let seqs = consumer.candidates(api, progress, missing, may_wait).await;
             expected += missing.min(seqs.len());
             let (name, last) = (&config.durable_name, info.delivered.consumer_seq);
             for seq in seqs {
@@ -208,7 +217,7 @@ async fn info_after_backlog(
     api: &Api,
     stream: &str,
     config: &Durable,
-    may_wait: &(dyn Fn() -> bool + Sync),
+    may_wait: MayWait<'_>,
 ) -> Option<Info> {
     let mut pause = BACKLOG_PAUSES.0;
     loop {
@@ -224,11 +233,7 @@ async fn info_after_backlog(
 }
 
 /// Waits out an election: a client often returns because its consumer's server has failed.
-async fn info_of_leader(
-    api: &Api,
-    names: &[&str],
-    may_wait: &(dyn Fn() -> bool + Sync),
-) -> Option<Info> {
+async fn info_of_leader(api: &Api, names: &[&str], may_wait: MayWait<'_>) -> Option<Info> {
     loop {
         match api.request::<Info>(kind::CONSUMER_INFO, "CONSUMER.INFO", names, &()).await {
             Ok(info) if info.cluster.as_ref().is_none_or(Cluster::is_led) => return Some(info),
@@ -247,7 +252,13 @@ impl Cluster {
 
 impl Pending {
     /// Sequences among which the `missing` deliveries are. A consumer ignores a NAK for others.
-    async fn candidates(&self, api: &Api, progress: Progress, missing: usize) -> Vec<u64> {
+    async fn candidates(
+        &self,
+        api: &Api,
+        progress: Progress,
+        missing: usize,
+        may_wait: MayWait<'_>,
+    ) -> Vec<u64> {
         let Progress { mut present, absent } = progress;
         if missing == 0 || absent.len() == missing {
             return if missing == 0 { Vec::new() } else { absent };
@@ -256,7 +267,8 @@ impl Pending {
         // them, but they are among the consumer's messages behind its ack floor.
         present.sort_unstable();
         let (mut seqs, mut seq) = (absent, self.info.ack_floor.stream_seq);
-        for _ in 0..self.config.max_ack_pending.saturating_mul(2) {
+        let mut left = self.config.max_ack_pending.saturating_mul(2);
+        while left > 0 {
             let next = Get {
                 seq: seq.saturating_add(1),
                 next_by_subj: &self.config.filter_subject,
@@ -264,8 +276,13 @@ impl Pending {
             };
             match api.get(self.stream, next).await {
                 Ok(next) if next.seq <= self.info.delivered.stream_seq => seq = next.seq,
+                Err(problem) if problem.is_temporary() && may_wait() => {
+                    api.hub.env.clock().sleep(ELECTION_PAUSE).await;
+                    continue;
+                }
                 _ => break,
             }
+            left -= 1;
             if present.binary_search(&seq).is_err() {
                 seqs.push(seq);
             }

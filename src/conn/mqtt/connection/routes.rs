@@ -170,6 +170,9 @@ impl Connection {
                 let config = Box::new(consumers::of_messages(sid, &name, &api.unique(), &like));
                 let created = consumers::create(api, MESSAGES.0, &config.full()).await;
                 created.map_err(|e| {
+                    if matches!(e, ApiError::Timeout { .. }) {
+                        consumers::discard(&link.sessions, config.durable_name.clone());
+                    }
                     self.lacks_consumer(&format!("subscription on {subject:?}"), &e)
                 })?;
                 session.lock().consumers.insert(sid.to_owned(), config.clone());
@@ -208,7 +211,7 @@ impl Connection {
         }
         link.session.lock().consumers.remove(sid);
         // The route stays to the end, for messages that have come since the question.
-        let _ = consumers::delete(api, MESSAGES.0, name).await;
+        delete_consumer(link, &config).await;
         self.remove_route(link, &config.deliver_subject);
         self.change_route(link, sid, |route| route.keeps_consumer = false);
         Ok(())
@@ -337,6 +340,14 @@ impl Connection {
         self.forget(link, sid, &config.durable_name);
         // Await the deletion, so that a shutdown right after the UNSUBACK leaks no consumer. The
         // client is unsubscribed even if the deletion fails.
-        let _ = consumers::delete(&link.sessions.api, MESSAGES.0, &config.durable_name).await;
+        delete_consumer(link, &config).await;
+    }
+}
+
+/// Deletes a consumer that the session has given up; later if JetStream is unavailable.
+async fn delete_consumer(link: &Link, config: &Durable) {
+    let deleted = consumers::delete(&link.sessions.api, MESSAGES.0, &config.durable_name).await;
+    if deleted.is_err_and(|problem| problem.is_temporary()) {
+        consumers::discard(&link.sessions, config.durable_name.clone());
     }
 }

@@ -135,7 +135,9 @@ struct Tables {
     /// The numbers of entries, or [`RELEASED`].
     by_key: HashMap<Key, u64>,
     releases: HashMap<u16, Release>,
-    next_release: u64,
+    /// The numbers of the last PUBREL, and of the last one that was sent.
+    last_release: u64,
+    last_sent_release: u64,
     /// Entries that are [`Body::Sent`].
     unacked: usize,
     /// The size of those that are [`Body::Held`].
@@ -290,6 +292,14 @@ impl Outbox {
         sink: &mut impl Sink,
     ) {
         let tables = self.tables.get_or_insert_default();
+        // PUBRELs are stored in order, so the earlier ones are stored, and their delivery was lost.
+        // Those of a returning client are on their way.
+        if let Some(number) = tables.releases.get(&identifier).map(|release| release.number) {
+            if number > tables.last_sent_release + 1 && !(self.is_paused && again) {
+                tables.send_releases(number, sink);
+            }
+            tables.last_sent_release = tables.last_sent_release.max(number);
+        }
         let is_known = tables.releases.get(&identifier).is_some_and(|one| one.message.is_some());
         if let Some(key) = message.filter(|_| !is_known) {
             tables.supersede(key, identifier, sink);

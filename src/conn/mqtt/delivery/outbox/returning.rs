@@ -90,13 +90,7 @@ impl Outbox {
     pub(crate) fn restart(&mut self, sink: &mut impl Sink) {
         (self.is_paused, self.expected) = (false, 0);
         let Some(tables) = &mut self.tables else { return };
-        let mut unsent: Vec<_> =
-            tables.releases.iter_mut().filter(|(_, one)| !one.is_sent).collect();
-        unsent.sort_unstable_by_key(|(_, release)| release.number);
-        for (identifier, release) in unsent {
-            release.is_sent = true;
-            sink.release(*identifier);
-        }
+        tables.send_releases(u64::MAX, sink);
         for number in tables.numbers(|entry| matches!(entry.body, Body::Absent)) {
             tables.remove(number);
         }

@@ -97,9 +97,22 @@ impl Tables {
 
     /// The PUBREL with this identifier; a new one comes after all others.
     pub(super) fn release(&mut self, identifier: u16) -> &mut Release {
-        self.next_release += 1;
-        let number = self.next_release;
-        self.releases.entry(identifier).or_insert_with(|| Release { number, ..Release::default() })
+        self.releases.entry(identifier).or_insert_with(|| {
+            self.last_release += 1;
+            Release { number: self.last_release, ..Release::default() }
+        })
+    }
+
+    /// Sends the PUBRELs below this number that the connection has not seen, in their order.
+    pub(super) fn send_releases(&mut self, below: u64, sink: &mut impl Sink) {
+        long_step::count(self.releases.len() / 16);
+        let is_due = |release: &Release| !release.is_sent && release.number < below;
+        let mut unsent: Vec<_> = self.releases.iter_mut().filter(|(_, one)| is_due(one)).collect();
+        unsent.sort_unstable_by_key(|(_, release)| release.number);
+        for (identifier, release) in unsent {
+            release.is_sent = true;
+            sink.release(*identifier);
+        }
     }
 
     pub(super) fn forget_release(&mut self, identifier: u16) -> Option<Release> {

@@ -213,3 +213,21 @@ fn messages_behind_lost_deliveries_wait_for_those() {
     outbox.pump(&mut model);
     assert_eq!((outbox.has_gap(), model.unacked.len()), (false, 4));
 }
+
+#[test]
+fn a_release_whose_delivery_was_lost_goes_before_later_ones() {
+    let (mut outbox, mut sink) = (Outbox::default(), Recorder::default());
+    for seq in 1..=5 {
+        let message = Outgoing { qos: 2, ..Outgoing::default() };
+        outbox.delivered(("c".into(), seq), b"ack", false, message, &mut sink);
+    }
+    let identifiers = sink.identifiers.clone();
+    for identifier in &identifiers {
+        assert!(outbox.received(*identifier, &mut sink).is_some());
+    }
+    for at in [0, 3] {
+        outbox.release(identifiers[at], None, b"release", false, &mut sink);
+    }
+    // The last one may not be stored yet.
+    assert_eq!(sink.releases, identifiers[..4]);
+}

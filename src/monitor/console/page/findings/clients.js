@@ -16,7 +16,7 @@ const REASONS = [
   [/Maximum/, 'Raise that limit, or make the client keep to it.'],
   [/Stale/, 'It did not answer pings. Check the network, and whether its process hangs.'],
   [/TLS/, 'Check its certificate, and that it trusts the server’s.'],
-  [/^mqtt .*(Parse|Protocol|Violation)/, 'The server’s log says which of its packets was refused, and why.'],
+  [/^mqtt .*(Parse|Protocol|Violation)/, 'The server’s log says why: it has refused a packet, or JetStream was unavailable.'],
   [/Parse|Protocol|Violation|Port/, 'Check that it is a NATS client, and on the right port.'],
   [/Duplicate Client/, 'Give each MQTT client an id of its own.'],
 ];
