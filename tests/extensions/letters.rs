@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 statements!(
     the_last_delivery_is_followed_by_one_letter,
     a_letter_has_the_message_and_the_reason,
+    headers_that_no_stream_would_take_are_left_out,
     the_source_keeps_a_message_until_its_letter_is_stored,
     letters_are_retried_32_at_a_time_and_keep_their_places,
     a_full_target_is_reported_and_tried_again,
@@ -80,6 +81,19 @@ fn the_last_delivery_is_followed_by_one_letter(s: &mut Scene) {
         assert_eq!(header(&letter, "Dlq-Reason"), Some("max_deliver"));
         assert_eq!(header(&letter, "Dlq-Deliveries"), Some("3"));
     }
+}
+
+fn headers_that_no_stream_would_take_are_left_out(s: &mut Scene) {
+    s.stream(&json!({}));
+    s.target(&json!({}));
+    s.consumer(&both(-1));
+    let headers = format!("NATS/1.0\r\nLong: {}\r\nColour: red\r\n\r\n", "x".repeat(65_480));
+    s.publish_with("a", &headers, "payload");
+    let delivery = s.expect(1, 1);
+    s.answer(&delivery, "+TERM");
+    let letter = s.letter(1);
+    let found = ["Long", "Colour", "Dlq-Headers-Dropped"].map(|key| header(&letter, key));
+    assert_eq!(found, [None, Some("red"), Some("1")]);
 }
 
 fn a_letter_has_the_message_and_the_reason(s: &mut Scene) {

@@ -18,6 +18,7 @@ statements!(
     changed_limits_apply_at_once,
     redeliveries_obey_a_lowered_limit,
     a_reset_clears_deferred_messages,
+    an_ack_from_before_a_reset_spares_a_deferred_message,
     a_queue_group_obeys_it,
     pinned_clients_obey_it,
     deferred_messages_do_not_count_for_overflow,
@@ -215,6 +216,19 @@ fn a_reset_clears_deferred_messages(s: &mut Scene) {
     assert!(s.client.api_ok(&api, &json!({"seq": 3}))["num_deferred"].is_null());
     s.expect(3, 1);
     s.expect_deferred(1);
+}
+
+fn an_ack_from_before_a_reset_spares_a_deferred_message(s: &mut Scene) {
+    begin(s, "a a", json!({}));
+    let first = s.expect(1, 1);
+    s.answer(&first, "+ACK");
+    let old = s.expect(2, 1);
+    s.client.api_ok(&format!("CONSUMER.RESET.{}.C", s.name), &json!({"seq": 1}));
+    let first = s.expect(1, 1);
+    s.expect_deferred(1);
+    s.tell(&old, "+ACK");
+    s.answer(&first, "+ACK");
+    s.expect(2, 1);
 }
 
 fn a_queue_group_obeys_it(s: &mut Scene) {

@@ -17,6 +17,9 @@ use std::sync::{Arc, Weak};
 /// those of NATS, and the others could pass for the letter's own.
 const PREFIXES: [&[u8]; 2] = [b"Dlq-", b"Nats-"];
 
+/// No stream takes a message with more than 65,535 bytes of headers. The rest is for the last ones.
+const HEADERS_MAX: usize = 65_535 - 128;
+
 /// Receives the answers to a consumer's letters, until it is dropped.
 #[derive(Debug)]
 pub struct LetterInbox {
@@ -93,6 +96,7 @@ fn letter_headers(
     if !letter.text.is_empty() {
         add("Dlq-Text", letter.text.as_bytes());
     }
+    let mut dropped = 0_usize;
     for line in message.headers().split(|byte| *byte == b'\n').skip(1) {
         let Some(colon) = memchr::memchr(b':', line) else { continue };
         let (key, value) = (&line[..colon], line[colon + 1..].trim_ascii());
@@ -100,9 +104,13 @@ fn letter_headers(
             key.get(..prefix.len()).is_some_and(|it| it.eq_ignore_ascii_case(prefix))
         };
         match PREFIXES.iter().any(has) {
+            _ if block.len() + line.len() > HEADERS_MAX => dropped += 1,
             true => headers::append(&mut block, &[PREFIXES[0], key].concat(), value),
             false => headers::append(&mut block, key, value),
         }
+    }
+    if dropped > 0 {
+        headers::append(&mut block, b"Dlq-Headers-Dropped", dropped.to_string().as_bytes());
     }
     block
 }

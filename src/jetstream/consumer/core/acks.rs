@@ -60,7 +60,10 @@ impl Core {
     pub fn ack(&mut self, token: Token, sampled: bool, now: i64, out: &mut dyn Outlet) -> bool {
         let Token { seq, consumer_seq, deliveries } = token;
         let delivered = seq < self.next || self.config.flow_control;
-        if seq == 0 || !delivered {
+        // An ack from before a reset or a crash can meet a message that is deferred again.
+        let is_deferred =
+            self.pending.deferred() > 0 && self.pending.held(seq) == Some(Held::Deferred);
+        if seq == 0 || !delivered || is_deferred {
             return false;
         }
         self.last_used = now;

@@ -153,6 +153,10 @@ impl Pending {
         while self.entries.front().is_some_and(|first| first.done) {
             self.entries.pop_front();
         }
+        // After a rewind, new messages have these sequences.
+        while self.entries.back().is_some_and(|last| last.done) {
+            self.entries.pop_back();
+        }
         if self.entries.len() > 2 * self.len + SPARE {
             self.entries.retain(|entry| !entry.done);
         }
@@ -169,7 +173,7 @@ impl Pending {
 
     /// The last message.
     pub fn last(&self) -> Option<&Entry> {
-        self.entries.iter().rfind(|entry| !entry.done)
+        self.entries.back()
     }
 
     /// Mutable version of [`Pending::iter`].
@@ -189,6 +193,15 @@ mod tests {
     use super::*;
     use crate::base::Rng;
     use std::collections::BTreeMap;
+
+    #[test]
+    fn the_sequences_of_removed_last_messages_can_be_used_again() {
+        let mut pending = Pending::default();
+        (5..=7).for_each(|seq| pending.push(Entry::new(seq, seq, 0)));
+        (6..=7).for_each(|seq| _ = pending.remove(seq));
+        pending.push(Entry::new(6, 8, 0));
+        assert_eq!(pending.get(6).map(|entry| entry.consumer_seq), Some(8));
+    }
 
     #[test]
     fn is_a_sorted_map() {
