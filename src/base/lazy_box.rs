@@ -1,11 +1,16 @@
 //! A box for a large value that most of its many owners never change.
 
+use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
 
 /// A type whose default value is a constant.
 pub trait Vacant: Default + 'static {
     /// The default value.
     const VACANT: &'static Self;
+}
+
+impl Vacant for VecDeque<u64> {
+    const VACANT: &'static Self = &Self::new();
 }
 
 /// A value that is allocated when it is first borrowed for a change.

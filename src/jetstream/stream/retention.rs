@@ -9,7 +9,7 @@ use super::replica::{Purge, Replica};
 use super::{State, Stream, StreamConsumer};
 use crate::base::long_step;
 use crate::broker::{Posts, Work, service};
-use crate::model::{ConsumerConfig, RetentionPolicy};
+use crate::model::{ConsumerConfig, DeliverPolicy, RetentionPolicy};
 use crate::store::stream::{Effects, Filter, StoredMessage};
 use crate::wire::subject;
 use std::sync::atomic::Ordering;
@@ -66,16 +66,14 @@ impl<'a> Inquiry<'a> {
             return true;
         }
         let mut search = self.stream.lock().readers.by_filter.search(subject);
-        if search.is_over() {
-            // In a work queue, messages without a consumer wait for one.
-            return self.stream.config().retention == RetentionPolicy::WorkQueue;
-        }
+        let mut has_consumer = false;
         while !search.is_over() {
             // Consumers cannot be asked under the stream's lock.
             let next: Vec<_> = {
                 let state = self.stream.lock();
-                let takers = state.readers.by_filter.step(&mut search).into_iter();
-                let others = takers.filter(|taker| Some(taker.id) != self.done);
+                let takers = state.readers.by_filter.step(&mut search, subject);
+                has_consumer |= !takers.is_empty();
+                let others = takers.into_iter().filter(|taker| Some(taker.id) != self.done);
                 others.filter_map(|taker| Some((taker, state.readers.get(taker.id)?))).collect()
             };
             long_step::count(next.len());
@@ -85,7 +83,8 @@ impl<'a> Inquiry<'a> {
                 return true;
             }
         }
-        false
+        // In a work queue, messages without a consumer wait for one.
+        !has_consumer && self.stream.config().retention == RetentionPolicy::WorkQueue
     }
 
     /// Whether all messages of `filter` from `seq` on are known to be needed.
@@ -199,8 +198,10 @@ pub fn consumer_removed(stream: &Arc<Stream>, config: &ConsumerConfig, from: u64
         return;
     }
     if stream.num_consumers() > 0 {
-        // A consumer that began beyond the stream's end had messages stored that it never needed.
-        let from = if config.opt_start_seq == 0 { from } else { 1 };
+        // A consumer that skips messages has held some below its floor.
+        let skips =
+            config.opt_start_seq > 0 || config.deliver_policy == DeliverPolicy::LastPerSubject;
+        let from = if skips { 1 } else { from };
         filters(config).for_each(|filter| remove_unneeded(stream, filter, from));
     } else if stream.is_replicated() {
         let (last_seq, name) = (stream.state().last_seq, stream.name.clone());

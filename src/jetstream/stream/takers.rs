@@ -31,11 +31,17 @@ pub(super) struct Takers {
     all: BTreeSet<Taker>,
     /// By filter, the consumer at which the last search has ended.
     laggards: BTreeMap<u64, u64>,
+    /// How many filters were removed. An updated consumer may be back under another number.
+    removals: u64,
 }
 
 /// A walk through the consumers of a subject. Their filters take turns, with growing steps.
 #[derive(Debug)]
-pub(super) struct Search(VecDeque<Walk>);
+pub(super) struct Search {
+    walks: VecDeque<Walk>,
+    /// [`Takers::removals`] when it began.
+    removals: u64,
+}
 
 #[derive(Debug)]
 struct Walk {
@@ -47,7 +53,7 @@ struct Walk {
 impl Search {
     /// Whether no consumer is left.
     pub fn is_over(&self) -> bool {
-        self.0.is_empty()
+        self.walks.is_empty()
     }
 }
 
@@ -67,6 +73,7 @@ impl Takers {
     pub fn remove(&mut self, subject: &[u8], id: u64) {
         let Some(&filter) = self.numbers.get(subject) else { return };
         self.all.remove(&Taker { filter, id });
+        self.removals += 1;
         if self.among(filter, 0..u64::MAX).next().is_none() {
             self.numbers.remove(subject);
             self.laggards.remove(&filter);
@@ -98,16 +105,23 @@ impl Takers {
             walks.push_front(Walk { filter, ids: laggard..u64::MAX, step: 1 });
             walks.push_back(Walk { filter, ids: 0..laggard, step: 1 });
         });
-        Search(walks)
+        Search { walks, removals: self.removals }
     }
 
-    /// The next consumers of a search, which may be none before it is over.
-    pub fn step(&self, search: &mut Search) -> Vec<Taker> {
-        let Some(Walk { filter, ids, step }) = search.0.pop_front() else { return Vec::new() };
+    /// The next consumers of a search, which may be none before it is over. If filters have changed
+    /// since it began, they are all consumers of `subject`, so that none is missed.
+    pub fn step(&self, search: &mut Search, subject: &[u8]) -> Vec<Taker> {
+        if search.removals != self.removals {
+            search.walks.clear();
+            let mut all = Vec::new();
+            self.filters.for_each_match(subject, |at| all.extend(self.among(*at, 0..u64::MAX)));
+            return all;
+        }
+        let Some(Walk { filter, ids, step }) = search.walks.pop_front() else { return Vec::new() };
         let found: Vec<_> = self.among(filter, ids.clone()).take(step).collect();
         if let Some(last) = found.last().filter(|_| found.len() == step) {
             let (ids, step) = (last.id + 1..ids.end, STEP_MAX.min(step * 2));
-            search.0.push_back(Walk { filter, ids, step });
+            search.walks.push_back(Walk { filter, ids, step });
         }
         found
     }
@@ -127,9 +141,20 @@ mod tests {
     fn all(takers: &Takers, subject: &[u8]) -> Vec<Taker> {
         let (mut search, mut all) = (takers.search(subject), Vec::new());
         while !search.is_over() {
-            all.extend(takers.step(&mut search));
+            all.extend(takers.step(&mut search, subject));
         }
         all
+    }
+
+    #[test]
+    fn a_search_meets_a_consumer_that_is_updated_meanwhile() {
+        let mut takers = Takers::default();
+        takers.insert(b"a.1", 7);
+        let mut search = takers.search(b"a.1");
+        takers.remove(b"a.1", 7);
+        takers.insert(b"a.*", 7);
+        let found = takers.step(&mut search, b"a.1");
+        assert!(found.iter().map(|taker| taker.id).eq([7]) && search.is_over());
     }
 
     #[test]

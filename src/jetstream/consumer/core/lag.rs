@@ -184,7 +184,9 @@ impl Core {
         let (left, units) = long_step::measure(|| self.count_from(source, self.next, &state));
         let left = left?;
         let there = |source: &mut Source<'_>, seq: u64| seq >= state.first_seq && source.holds(seq);
-        self.first.retain(|seq| there(source, *seq));
+        if !self.first.is_empty() {
+            self.first.retain(|seq| there(source, *seq));
+        }
         if purged && self.first.is_empty() {
             // No message is left to deliver, so move past the removed ones.
             if left == 0 {

@@ -2,6 +2,7 @@
 
 use super::push::Push;
 use super::{Core, Filters, Held, Names, Outlet, Source, StopReason, Update};
+use crate::base::lazy_box::LazyBox;
 use crate::model::{
     AckPolicy, ConsumerConfig, ConsumerState, DeliverPolicy, Pending, ReplayPolicy, SequencePair,
 };
@@ -27,7 +28,7 @@ impl Core {
             names,
             filters: Filters::new(&config),
             next: 1,
-            first: VecDeque::new(),
+            first: LazyBox::default(),
             delivered: SequencePair::default(),
             floor: SequencePair::default(),
             pending: super::Pending::default(),
@@ -102,7 +103,7 @@ impl Core {
             // With one message per subject, every message is the last of its subject.
             DeliverPolicy::LastPerSubject if one_per_subject => state.first_seq,
             DeliverPolicy::LastPerSubject => {
-                self.first = source.store.multi_last_seqs(filter, 0, 0)?.into();
+                *self.first = source.store.multi_last_seqs(filter, 0, 0)?.into();
                 state.last_seq + 1
             }
             DeliverPolicy::New => state.last_seq + 1,
@@ -156,7 +157,7 @@ impl Core {
         self.pending = super::Pending::default();
         self.redelivered = super::Redelivered::default();
         self.again.clear();
-        self.first.clear();
+        self.first = LazyBox::default();
         self.forget_extensions(0);
         (self.last_delivery, self.last_ack) = (None, None);
         self.set_start(seq);

@@ -241,7 +241,7 @@ pub struct Core {
     /// The next sequence of the stream to look at.
     next: u64,
     /// With "last per subject": the messages to deliver first.
-    first: VecDeque<u64>,
+    first: LazyBox<VecDeque<u64>>,
     delivered: SequencePair,
     floor: SequencePair,
     pending: Pending,
@@ -274,7 +274,9 @@ pub struct Core {
     reports_done: bool,
     done: Vec<u64>,
     /// Changes to replicate; `None` without replicas.
-    updates: Option<Vec<Update>>,
+    // The box keeps idle consumers in a smaller size class.
+    #[allow(clippy::box_collection)]
+    updates: Option<Box<Vec<Update>>>,
 }
 
 impl Core {
@@ -315,12 +317,12 @@ impl Core {
 
     /// The changes to replicate since the last call.
     pub fn take_updates(&mut self) -> Vec<Update> {
-        self.updates.as_mut().map(std::mem::take).unwrap_or_default()
+        self.updates.as_deref_mut().map(std::mem::take).unwrap_or_default()
     }
 
     /// Sets whether changes are collected for the replicas.
     pub fn set_collects_updates(&mut self, tells: bool) {
-        self.updates = tells.then(Vec::new);
+        self.updates = tells.then(Box::default);
     }
 
     /// The reply subjects of the pull requests that wait.

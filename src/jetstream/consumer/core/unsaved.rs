@@ -23,29 +23,27 @@ pub enum Unsaved {
 
 /// The sequences whose entries have changed. By default they are unknown, and nothing is noted.
 #[derive(Debug, Default)]
-pub struct Touched {
+pub struct Touched(Option<Box<Noted>>);
+
+#[derive(Debug)]
+struct Noted {
     seqs: Vec<u64>,
-    /// Changes until the list is given up.
+    /// At this length the list is given up.
     room: usize,
 }
 
 impl Touched {
     /// Notes a change.
     pub fn note(&mut self, seq: u64) {
-        match self.room {
-            0 => {}
-            1 => *self = Self::default(),
-            _ => {
-                self.room -= 1;
-                self.seqs.push(seq);
-            }
+        if let Some(noted) = &mut self.0 {
+            noted.seqs.push(seq);
+            self.0.take_if(|noted| noted.seqs.len() >= noted.room);
         }
     }
 
     /// Takes the sequences, if they are known, and begins a new list.
     fn restart(&mut self, room: usize) -> Option<Vec<u64>> {
-        let old = std::mem::replace(self, Self { seqs: Vec::new(), room });
-        (old.room > 0).then_some(old.seqs)
+        self.0.replace(Box::new(Noted { seqs: Vec::new(), room })).map(|old| old.seqs)
     }
 }
 
