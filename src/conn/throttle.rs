@@ -224,8 +224,11 @@ impl Throttle {
 pub(super) struct Place<'a> {
     throttle: &'a Throttle,
     /// The lines that it has joined; with a guard where it is the first.
-    lines: SmallVec<[(&'a Limit, Option<tokio::sync::MutexGuard<'a, ()>>); 3]>,
+    lines: SmallVec<[(&'a Limit, Option<Front<'a>>); 3]>,
 }
+
+/// The front of a limit's line.
+type Front<'a> = tokio::sync::MutexGuard<'a, ()>;
 
 impl Place<'_> {
     async fn wait(&mut self, clock: &Clock) {

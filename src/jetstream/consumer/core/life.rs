@@ -36,7 +36,7 @@ impl Core {
             again: VecDeque::new(),
             check_at: None,
             lag: super::Lag::default(),
-            requests: super::LazyBox::default(),
+            requests: LazyBox::default(),
             passed: 0,
             pin: None,
             push,
