@@ -10,7 +10,7 @@ use serde_json::json;
 
 crate::cases! {
     "server/jetstream_cluster_3_test.go",
-    cluster in_the_meta_log => [],
+    cluster in_the_meta_log => ["server/jetstream_cluster_1_test.go::TestJetStreamClusterMalformedMetaEntrySetsWriteErr"],
     better in_the_log_of_an_asset => "unreadable-entry",
 }
 

@@ -3,6 +3,7 @@
 mod accounts;
 mod advisories;
 mod at_once;
+mod basics;
 mod buckets;
 mod catch_up;
 mod clock_steps;
@@ -12,14 +13,20 @@ mod delete_markers;
 mod disks;
 mod durable_sourcing;
 mod entry_codecs;
+mod feeds;
+pub(crate) mod filtered;
 mod internals;
 pub(crate) mod js;
 mod leaders;
+mod long_runs;
+mod lost_files;
+pub(crate) mod meddling;
 mod messages;
 mod mixed_roles;
 mod monitoring;
 mod peers;
 mod placement;
+mod positions;
 pub(crate) mod raft_traffic;
 mod redeliveries;
 mod replica_answers;
@@ -41,6 +48,7 @@ pub(crate) mod snapshots;
 mod sources;
 mod stalled_catch_ups;
 mod streams;
+mod timers;
 mod uncommitted;
 mod uncommon;
 mod upkeep;
@@ -49,6 +57,7 @@ crate::collect! {
     accounts,
     advisories,
     at_once,
+    basics,
     buckets,
     catch_up,
     clock_steps,
@@ -57,13 +66,17 @@ crate::collect! {
     disks,
     durable_sourcing,
     entry_codecs,
+    feeds,
     internals,
     leaders,
+    long_runs,
+    lost_files,
     messages,
     mixed_roles,
     monitoring,
     peers,
     placement,
+    positions,
     redeliveries,
     replica_answers,
     replica_batches,
@@ -83,6 +96,7 @@ crate::collect! {
     sources,
     stalled_catch_ups,
     streams,
+    timers,
     uncommitted,
     upkeep,
     uncommon,

@@ -9,6 +9,7 @@ mod group;
 mod groups;
 mod leaders;
 mod logs;
+mod long_runs;
 mod membership;
 mod messages;
 /// One member.
@@ -24,6 +25,7 @@ crate::collect! {
     groups,
     leaders,
     logs,
+    long_runs,
     membership,
     messages,
     owner,
