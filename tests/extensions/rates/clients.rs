@@ -270,6 +270,7 @@ fn wrong_keys_and_values_are_refused_by_name() {
         ("{ msgs: 0 }", r#"publish_rate: "msgs" must be a number above 0, not "0""#),
         ("{ bytes: -1 }", r#""bytes" must be a number above 0, not "-1""#),
         ("{ msgs: 1.5 }", r#""msgs" must be a number above 0, not "1.5""#),
+        ("{ msgs: 1, burst: 1m }", "put this burst in quotes"),
         ("{ burst: 5 }", r#""burst" needs msgs or bytes"#),
         ("{ msgs: 1, burst: 0s }", r#""burst" must be a number or a time above 0, not "0s""#),
         ("{ msgs: 1, bytes: 1, burst: 5 }", r#""burst" must be a time"#),

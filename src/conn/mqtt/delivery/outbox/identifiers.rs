@@ -33,7 +33,10 @@ impl Tables {
 
     /// Whether a consumer's message must wait until the client has acked another with its identifier.
     pub(super) fn awaits_identifier(&self, entry: &Entry, sink: &impl Sink) -> bool {
-        entry.key().is_some() && entry.derived(sink).is_some_and(|id| !self.is_free(id))
+        // One that waits behind it would never be acked.
+        let waits_too = |id| self.by_identifier.get(&id).is_some_and(|at| *at >= self.cursor);
+        entry.key().is_some()
+            && entry.derived(sink).is_some_and(|id| !self.is_free(id) && !waits_too(id))
     }
 
     /// A free identifier for an entry. `last` is the last counted one.

@@ -154,7 +154,7 @@ impl Outbox {
         mut message: Outgoing<'_>,
         sink: &mut impl Sink,
     ) {
-        if again && self.completed.as_ref().is_some_and(|completed| completed.contains(&key)) {
+        if again && self.has_completed(&key) {
             self.expected = self.expected.saturating_sub(1);
             return sink.ack(ack);
         }
@@ -208,6 +208,10 @@ impl Outbox {
             Body::Dropped if has_room => tables.hold(number, message),
             _ => {}
         }
+    }
+
+    fn has_completed(&self, key: &Key) -> bool {
+        self.completed.as_ref().is_some_and(|completed| completed.contains(key))
     }
 
     /// Queues a retained message, or a live one with QoS 0. The caller bounds [`Self::bytes`].
@@ -291,6 +295,10 @@ impl Outbox {
         again: bool,
         sink: &mut impl Sink,
     ) {
+        if again && message.as_ref().is_some_and(|key| self.has_completed(key)) {
+            self.expected = self.expected.saturating_sub(1);
+            return sink.ack(ack);
+        }
         let tables = self.tables.get_or_insert_default();
         // PUBRELs are stored in order, so the earlier ones are stored, and their delivery was lost.
         // Those of a returning client are on their way.

@@ -3,6 +3,8 @@
 use super::{Body, ENTRY_SIZE, Entry, Key, Outgoing, RELEASED, Release, Sink, Source, Tables};
 use crate::base::limits::MQTT_QUEUE_MAX;
 use crate::base::long_step;
+use hashbrown::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A message that does not come this long after it was asked for has left its stream.
@@ -39,15 +41,29 @@ impl Tables {
     /// Sorts the entries from this number on, of which this connection has sent none. Those that an
     /// earlier one has sent go first, and the consumers' messages in the order of the stream.
     pub(super) fn sort_from(&mut self, number: u64) {
-        let mut entries: Vec<Entry> = self.entries.split_off(&number).into_values().collect();
+        let mut entries: Vec<_> = self.entries.split_off(&number).into_iter().collect();
         long_step::count(entries.len() / 4);
-        entries.sort_by_key(|entry| match &entry.source {
-            _ if entry.identifier > 0 => (0, 0),
-            Source::Retained { .. } => (1, 0),
-            Source::Consumer { key, .. } => (2, key.1),
-            Source::Nowhere => (3, 0),
+        // The sequences and places of those that were sent, by consumer.
+        let mut sent = HashMap::<Arc<str>, Vec<(u64, u64)>>::new();
+        for (place, entry) in entries.iter().filter(|(_, entry)| entry.identifier > 0) {
+            if let Some((name, seq)) = entry.key() {
+                sent.entry(name.clone()).or_default().push((*seq, *place));
+            }
+        }
+        entries.sort_by_cached_key(|(place, entry)| match &entry.source {
+            _ if entry.identifier > 0 => (0, *place, u64::MAX),
+            Source::Retained { .. } => (1, 0, 0),
+            // A message before one that was sent has lost its ack or its PUBREL, and keeps its turn.
+            Source::Consumer { key: (name, seq), .. } => {
+                let sent = sent.get(name).map_or(&[][..], Vec::as_slice);
+                match sent.get(sent.partition_point(|(earlier, _)| earlier < seq)) {
+                    Some((_, later)) => (0, *later, *seq),
+                    None => (2, 0, *seq),
+                }
+            }
+            Source::Nowhere => (3, 0, 0),
         });
-        for entry in entries {
+        for (_, entry) in entries {
             let is_barrier = entry.key().is_none();
             self.insert(entry);
             if is_barrier {

@@ -230,4 +230,18 @@ fn a_release_whose_delivery_was_lost_goes_before_later_ones() {
     }
     // The last one may not be stored yet.
     assert_eq!(sink.releases, identifiers[..4]);
+    outbox.completed(identifiers[1], &mut sink);
+    outbox.release(identifiers[1], Some(("c".into(), 2)), b"late", true, &mut sink);
+    assert_eq!((sink.releases.len(), sink.acks.last()), (4, Some(&b"late".to_vec())));
+}
+
+#[test]
+fn a_message_whose_release_was_not_stored_keeps_its_turn_on_another_server() {
+    let (mut outbox, mut model) = (Outbox::default(), Model { window: 10, ..Model::default() });
+    outbox.pause();
+    [1, 2].into_iter().for_each(|seq| outbox.restore(("consumer".into(), seq), seq as u16, 1));
+    [3, 2, 1, 0].into_iter().for_each(|seq| deliver(&mut outbox, &mut model, seq, true));
+    outbox.restart(&mut model);
+    outbox.pump(&mut model);
+    assert_eq!(model.unacked.len(), 4);
 }
