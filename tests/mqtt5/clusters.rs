@@ -161,3 +161,23 @@ fn a_subscription_that_times_out_leaves_no_consumer() {
     ask("CONSUMER.CREATE.$MQTT_msgs.later", &create, |answer| answer["error"].is_null());
     ask("CONSUMER.NAMES.$MQTT_msgs", "", |answer| answer["consumers"] == json!(["later"]));
 }
+
+#[test]
+fn retained_messages_are_found_without_the_consumer_of_the_index() {
+    let brokers = brokers();
+    let mut nats = brokers[0].client("all");
+    let names = nats.api_ok("CONSUMER.NAMES.$MQTT_rmsgs", &Value::Null);
+    for name in names["consumers"].as_array().unwrap() {
+        let path = format!("CONSUMER.DELETE.$MQTT_rmsgs.{}", name.as_str().unwrap());
+        nats.api_ok(&path, &Value::Null);
+    }
+    let mut writer = brokers[1].device("writer");
+    for (topic, payload) in [("a/1", "old"), ("a/2", "two"), ("a/1", "one")] {
+        assert_eq!(writer.post(&Message::new(topic, payload, 1).retained()), 0);
+    }
+    for broker in &brokers {
+        let mut device = broker.device("");
+        device.subscribe("a/+", 0);
+        assert_eq!([device.take().payload, device.take().payload], ["one", "two"]);
+    }
+}

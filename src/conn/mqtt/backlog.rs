@@ -63,12 +63,16 @@ impl Backlog {
         self.changed.notify_waiters();
     }
 
-    /// Waits until the index has the messages that were added so far.
-    pub(super) async fn cleared(&self, clock: &Clock) {
+    /// Waits until the stream has the messages that were added so far. Returns the last sequence.
+    pub(super) async fn await_stored(&self, clock: &Clock) -> u64 {
         let end = self.state.lock().next;
         let are_stored = || self.state.lock().storing.range(..end).next().is_none();
         clock.timeout(WAIT_MAX, until(&self.changed, are_stored)).await;
-        let seq = self.state.lock().stored;
+        self.state.lock().stored
+    }
+
+    /// Waits until the index has got to this sequence.
+    pub(super) async fn await_indexed(&self, seq: u64, clock: &Clock) {
         let are_indexed = || self.state.lock().indexed >= seq;
         if clock.timeout(WAIT_MAX, until(&self.changed, are_indexed)).await.is_none() {
             // The message may have been deleted before its delivery. Others need not wait for it.

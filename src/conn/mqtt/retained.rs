@@ -1,12 +1,13 @@
 //! Retained messages: a new subscriber gets the last one of each matching subject.
 //!
 //! A stream stores them. Each server has a consumer on it, from which it builds an index of
-//! subjects; the messages are loaded when a client subscribes.
+//! subjects; the messages are loaded when a client subscribes. In a cluster that consumer can end
+//! with another server or lose deliveries, so a SUBSCRIBE first fetches what the index lacks.
 //!
 //! A message without a payload is a delete marker. The server that stored it removes it a little
 //! later. Expired messages are removed in the same way.
 
-use super::api::{Api, ApiError, Get, Message};
+use super::api::{Api, ApiError, Get, Message, unless};
 use super::backlog::Backlog;
 use super::connection::publish::Message as Published;
 use super::extras::Extras;
@@ -141,11 +142,43 @@ pub(super) struct Entry {
     source: Option<Arc<str>>,
 }
 
+/// How far the index has read its stream.
+#[derive(Debug, Default)]
+struct Position {
+    /// The index has every message up to this sequence.
+    indexed: u64,
+    /// The last sequence that was fetched. Deliveries up to it are outdated.
+    fetched: u64,
+    /// The consumer's last delivery: its number, and its sequence in the stream.
+    delivered: (u64, u64),
+}
+
+impl Position {
+    /// Notes a delivery. Returns whether it is the next message for the index.
+    fn admits(&mut self, delivered: Delivered) -> bool {
+        let is_next = delivered.consumer_seq <= self.delivered.0.saturating_add(1)
+            && !self.is_behind()
+            && delivered.seq > self.fetched;
+        self.delivered = (delivered.consumer_seq, delivered.seq);
+        if is_next {
+            self.indexed = delivered.seq;
+        }
+        is_next
+    }
+
+    /// Whether deliveries are left out, because earlier ones were lost.
+    fn is_behind(&self) -> bool {
+        self.indexed < self.delivered.1
+    }
+}
+
 /// Which subjects have a retained message.
 #[derive(Debug)]
 pub(super) struct Index {
     /// The name of the consumer that it follows.
     pub(super) consumer: String,
+    /// Locked while a message is indexed, so that those keep their order.
+    position: Mutex<Position>,
     subjects: Mutex<SubjectTree<Entry>>,
     pub(super) backlog: Arc<Backlog>,
     /// Whether the consumer has delivered all messages that existed at its start.
@@ -159,6 +192,7 @@ impl Index {
     pub(super) fn new(unique: &str) -> Self {
         Self {
             consumer: format!("{}_{unique}", RETAINED.0),
+            position: Mutex::new(Rank::Session, Position::default()),
             subjects: Mutex::new(Rank::Leaf, SubjectTree::new()),
             backlog: Backlog::new(),
             complete: watch::Sender::new(false),
@@ -169,52 +203,103 @@ impl Index {
 
     /// Updates the index from the consumer's deliveries.
     pub(super) fn update(&self, arrivals: &[Arrival<'_>], api: &Api) {
-        let mut last = 0;
+        let mut position = self.position.lock();
         for arrival in arrivals {
             let Some(delivered) = Delivered::read(arrival.reply, RETAINED.0, &self.consumer) else {
                 continue;
             };
-            let subject = arrival.subject.strip_prefix(RETAINED.1.as_bytes()).unwrap_or_default();
-            // The subject tree reserves the byte 0x7f (DEL).
-            let usable = !subject.is_empty() && !subject.contains(&0x7f);
-            if !usable {
-                let subject = String::from_utf8_lossy(subject);
-                api.hub.log.warn(format_args!(
-                    "Skipping retained message for subject {subject:?}: unsupported character 0x7f"
-                ));
-            } else if let Some(message) = Retained::read(arrival.headers, arrival.payload) {
-                // The stream keeps one message per subject, so an earlier marker is gone.
-                self.markers.lock().remove(subject);
-                if arrival.payload.is_empty() {
-                    self.subjects.lock().remove(subject);
-                    if message.origin == api.server {
-                        self.remove_after(api, subject, delivered.seq, MARKER_LIFE);
-                    }
-                } else {
-                    let is_ours = message.origin == api.server && is_storable(&message.source);
-                    let source = is_ours.then(|| Arc::from(&*message.source));
-                    let size = arrival.payload.len() + message.extras.properties().bytes().len();
-                    self.subjects
-                        .lock()
-                        .insert(subject, Entry { seq: delivered.seq, size, source });
-                    if let Some(at) = message.extras.expires_ms {
-                        let left_ms =
-                            at.saturating_sub(wall_ms(&api.hub)).min(u64::from(u32::MAX) * 1000);
-                        self.remove_after(
-                            api,
-                            subject,
-                            delivered.seq,
-                            Duration::from_millis(left_ms),
-                        );
-                    }
-                }
+            if position.admits(delivered) {
+                self.add(api, arrival.subject, delivered.seq, arrival.headers, arrival.payload);
             }
             if delivered.pending == 0 {
                 self.complete();
             }
-            last = delivered.seq.max(last);
         }
-        self.backlog.indexed(last);
+        self.backlog.indexed(position.indexed);
+    }
+
+    /// Waits until the index has the messages that were stored or published here so far. Only the
+    /// consumer of a standalone server is certain to bring them.
+    pub(super) async fn await_current(
+        &self,
+        api: &Api,
+        is_standalone: bool,
+    ) -> Result<(), ApiError> {
+        let clock = api.hub.env.clock();
+        let stored = self.backlog.await_stored(clock).await;
+        if !is_standalone || self.position.lock().is_behind() {
+            self.catch_up(api).await.or_else(|e| if e.is_temporary() { Err(e) } else { Ok(()) })?;
+        }
+        self.backlog.await_indexed(stored, clock).await;
+        Ok(())
+    }
+
+    /// Fetches the messages that the index lacks, up to the stream's present end.
+    async fn catch_up(&self, api: &Api) -> Result<(), ApiError> {
+        let (all, mut end) = (format!("{}>", RETAINED.1), None);
+        loop {
+            let (from, delivered) = {
+                let position = self.position.lock();
+                (position.indexed, position.delivered.1)
+            };
+            if end.is_some_and(|end| from >= end) {
+                return Ok(());
+            }
+            let next = Get { seq: from.saturating_add(1), next_by_subj: &all, ..Get::default() };
+            let found = unless(api.get(RETAINED.0, next).await, ApiError::NO_MESSAGE)?;
+            let Some(message) = found.filter(|message| message.seq > from) else {
+                // The deliveries that were left out are no longer in the stream.
+                self.fetched(api, delivered, None);
+                return Ok(());
+            };
+            self.fetched(api, message.seq, Some(&message));
+            if end.is_none() {
+                let last = Get { last_by_subj: &all, ..Get::default() };
+                end = Some(api.get(RETAINED.0, last).await?.seq);
+            }
+        }
+    }
+
+    /// Moves the index on to `seq`, unless it has got there meanwhile.
+    fn fetched(&self, api: &Api, seq: u64, message: Option<&Message>) {
+        let mut position = self.position.lock();
+        if seq > position.indexed {
+            (position.indexed, position.fetched) = (seq, seq);
+            if let Some(Message { subject, hdrs, data, .. }) = message {
+                self.add(api, subject.as_bytes(), seq, hdrs, data);
+            }
+            self.backlog.indexed(seq);
+        }
+    }
+
+    /// Indexes a stored message or delete marker.
+    fn add(&self, api: &Api, stored: &[u8], seq: u64, headers: &[u8], payload: &[u8]) {
+        let subject = stored.strip_prefix(RETAINED.1.as_bytes()).unwrap_or_default();
+        // The subject tree reserves the byte 0x7f (DEL).
+        if subject.is_empty() || subject.contains(&0x7f) {
+            let subject = String::from_utf8_lossy(subject);
+            return api.hub.log.warn(format_args!(
+                "Skipping retained message for subject {subject:?}: unsupported character 0x7f"
+            ));
+        }
+        let Some(message) = Retained::read(headers, payload) else { return };
+        // The stream keeps one message per subject, so an earlier marker is gone.
+        self.markers.lock().remove(subject);
+        if payload.is_empty() {
+            self.subjects.lock().remove(subject);
+            if message.origin == api.server {
+                self.remove_after(api, subject, seq, MARKER_LIFE);
+            }
+            return;
+        }
+        let is_ours = message.origin == api.server && is_storable(&message.source);
+        let source = is_ours.then(|| Arc::from(&*message.source));
+        let size = payload.len() + message.extras.properties().bytes().len();
+        self.subjects.lock().insert(subject, Entry { seq, size, source });
+        if let Some(at) = message.extras.expires_ms {
+            let left_ms = at.saturating_sub(wall_ms(&api.hub)).min(u64::from(u32::MAX) * 1000);
+            self.remove_after(api, subject, seq, Duration::from_millis(left_ms));
+        }
     }
 
     fn remove_after(&self, api: &Api, subject: &[u8], seq: u64, wait: Duration) {

@@ -215,7 +215,10 @@ impl Connection {
         while !under_way.is_over() {
             tokio::task::yield_now().await;
         }
-        link.sessions.retained.backlog.cleared(hub.env.clock()).await;
+        link.sessions
+            .retained
+            .await_current(&link.sessions.api, link.sessions.is_standalone)
+            .await?;
         let (mut pace, mut has_any) = (Pace::new(hub.env.clock()), false);
         let mut matches = self.retained_matches(link, &asked, &mut pace).await?;
         for one in asked {
