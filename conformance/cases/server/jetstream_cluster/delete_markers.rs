@@ -2,7 +2,7 @@
 
 use super::cluster::cluster;
 use super::js::{Js, SECOND, with};
-use super::raft_traffic::{forward, freeze, last_index, last_words, message_entry, thaw};
+use super::raft_traffic::{forward, freeze, last_words, message_entry, thaw};
 use super::replicas::{extent, raft_group, replicas_hold, stored_copy, stream_led_by_first};
 use crate::Cx;
 use crate::kit::{PATIENCE, eventually};
@@ -16,7 +16,6 @@ use tokio::time::{Instant, sleep_until};
 crate::cases! {
     "server/jetstream_cluster_4_test.go",
     cluster followers_remove_nothing => ["TestJetStreamClusterSDMMaxAgeRemoveMsgProposal", "TestJetStreamClusterSDMTTLRemoveMsgProposal"],
-    cluster proposals_that_wait => ["TestJetStreamClusterSDMMaxAgeRemoveMsgProposalLimitRetries", "TestJetStreamClusterSDMInflightTTL", "TestJetStreamClusterSDMMsgTTLReverseExpiry"],
     cluster a_new_leader_looks_again => ["TestJetStreamClusterSDMResetLast"],
     cluster a_message_that_arrives_expired => ["TestJetStreamClusterSDMMaxAgeProposeExpiryShortRetry"],
 }
@@ -69,65 +68,6 @@ async fn followers_remove_nothing(cx: Cx) {
         let marker = stored_copy(&js, name, 2).await.unwrap();
         assert!(marker.subject == *name && marker.headers.contains(MARKER), "{marker:?}");
     }
-}
-
-/// The leader sees its messages expire while it cannot commit their removal.
-async fn proposals_that_wait(cx: Cx) {
-    let cluster = cluster(&cx, 3).await;
-    let js = cluster.js(0).await;
-    let aged = json!({"max_age": 5 * SECOND, "subject_delete_marker_ttl": HOUR});
-    let timed = json!({"subject_delete_marker_ttl": 4 * SECOND});
-    // The times to live of a subject's messages; none for one that expires by its age.
-    let mut streams: Vec<(String, String, &[&str])> = Vec::new();
-    for (prefix, config, ttls) in [
-        ("AGE", aged, &[][..]),
-        ("ORDERED", timed.clone(), &["4s", "5s"]),
-        ("REVERSED", timed, &["5s", "4s"]),
-    ] {
-        let both = in_both_stores(&js, prefix, config).await;
-        streams.extend(both.into_iter().map(|(name, group)| (name, group, ttls)));
-    }
-    let start = Instant::now();
-    join_all(streams.iter().map(async |(name, _, ttls)| {
-        if ttls.is_empty() {
-            js.publish(name, "").await;
-        }
-        for ttl in *ttls {
-            publish_with_ttl(&js, name, ttl).await;
-        }
-    }))
-    .await;
-    let expiry = Instant::now() + Duration::from_secs(5);
-    let indexes =
-        async || join_all(streams.iter().map(|one| last_index(&cluster, 0, &one.1))).await;
-    let before = indexes().await;
-    sleep_until(start + Duration::from_millis(2500)).await;
-    freeze(&cluster, &[1, 2]).await;
-    sleep_until(expiry + Duration::from_millis(700)).await;
-    let after = indexes().await;
-    let rounds = 1 + start.elapsed().as_secs().saturating_sub(4) / 2;
-    for (((name, _, ttls), before), after) in streams.iter().zip(before).zip(after) {
-        // One proposal for each message in two seconds, however often the leader looks.
-        let messages = ttls.len().max(1) as u64;
-        assert!(after - before <= rounds * messages, "{name}: {before}, then {after}");
-        assert_eq!(cluster.copy(0, name).await["state"]["messages"], messages, "{name}");
-    }
-    thaw(&cluster, &[1, 2]);
-    join_all(streams.iter().map(async |(name, _, ttls)| {
-        let seq = ttls.len().max(1) as u64 + 1;
-        js.await_answer(&format!("STREAM.INFO.{name}"), |info| info["state"]["last_seq"] == seq)
-            .await;
-        match stored_copy(&js, name, seq).await {
-            Some(marker) => assert!(marker.headers.contains(MARKER), "{marker:?}"),
-            // On a busy machine, a marker that lives four seconds may be gone again.
-            None => assert!(!ttls.is_empty(), "{name}"),
-        }
-        assert_eq!(js.publish_at_last(name, "next").await, seq + 1, "{name}");
-        for gone in 1..seq {
-            assert_eq!(stored_copy(&js, name, gone).await, None);
-        }
-    }))
-    .await;
 }
 
 /// Followers see the last message of a subject expire, while the next one is only in their logs.

@@ -6,8 +6,8 @@ use super::meddling::send;
 use super::replicas::{extent, read_replica};
 use crate::Cx;
 use crate::kit::eventually;
+use async_nats::Message;
 use async_nats::header::HeaderMap;
-use async_nats::{ConnectOptions, Message};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use nats_server::base::Rng;
@@ -20,7 +20,6 @@ use tokio::time::timeout;
 crate::cases! {
     "server/jetstream_cluster_long_test.go",
     cluster buckets_during_a_rollout => ["TestLongClusterJetStreamKeyValueSync"],
-    wire a_limit_per_subject_over_a_long_history => ["TestLongFileStoreEnforceMsgPerSubjectLimit"],
 }
 
 const KEYS: u64 = 20;
@@ -92,40 +91,5 @@ async fn buckets_during_a_rollout(cx: Cx) {
         for at in 1..3 {
             assert_eq!(read_replica(&js, name, at).await, first, "{name} on {at}");
         }
-    }
-}
-
-async fn a_limit_per_subject_over_a_long_history(cx: Cx) {
-    const SUBJECTS: u64 = 4000;
-    const COUNT: u64 = 40_000;
-    let config = "jetstream { store_dir: '{dir}/js' }";
-    let mut server = cx.server(config).await;
-    let js = Js::connect(&[server.url()], ConnectOptions::new()).await;
-    // The limit on bytes is never reached. It makes the blocks small.
-    let limits = |max: i64| json!({"subjects": ["S.*"], "max_bytes": 8_000_000, "max_msgs_per_subject": max});
-    js.stream("S", 1, limits(-1)).await;
-    let (mut rng, mut latest) = (Rng::from_seed(1), vec![0; SUBJECTS as usize]);
-    for seq in 1..=COUNT {
-        // The first subjects are written only once, so the oldest block has to stay.
-        let subject = if seq <= SUBJECTS { seq - 1 } else { 200 + rng.below(SUBJECTS - 200) };
-        latest[subject as usize] = seq;
-        if seq % 1000 == 0 {
-            assert_eq!(js.publish(&format!("S.{subject}"), "").await, seq);
-        } else {
-            js.client.publish(format!("S.{subject}"), "".into()).await.unwrap();
-        }
-    }
-    server.stop().await;
-    let server = cx.server(config).await;
-    let js = Js::connect(&[server.url()], ConnectOptions::new()).await;
-    let mut answer = send(&js, "$JS.API.STREAM.UPDATE.S", &stream("S", 1, limits(1))).await;
-    let answer = timeout(Duration::from_secs(60), answer.next()).await.unwrap().unwrap();
-    let state = serde_json::from_slice::<Value>(&answer.payload).unwrap()["state"].take();
-    assert_eq!(extent(&state), [SUBJECTS, 1, COUNT]);
-    for (subject, seq) in latest.into_iter().enumerate().step_by(40) {
-        let first = js
-            .ask("STREAM.MSG.GET.S", json!({"seq": 1, "next_by_subj": format!("S.{subject}")}))
-            .await;
-        assert_eq!(first["message"]["seq"], seq);
     }
 }

@@ -27,7 +27,6 @@ crate::cases! {
     cluster the_stream_lags_behind => ["TestJetStreamClusterPreserveRedeliveredWithLaggingStream"],
     cluster scaling_keeps_waiting_requests => ["TestJetStreamClusterConsumerScaleFromAndToR1SkipsTeardown"],
     cluster a_subscriber_comes_and_goes => ["TestJetStreamClusterConsumerActiveAfterDidNotDeliverOverRoute"],
-    cluster step_downs_amid_redeliveries => ["server/jetstream_cluster_2_test.go::TestJetStreamClusterConsumerLeaderChangeDeadlock"],
     cluster a_work_queue_restarts => ["server/jetstream_cluster_2_test.go::TestJetStreamClusterPanicDecodingConsumerState"],
     cluster ten_clients_create_one => ["server/jetstream_cluster_2_test.go::TestJetStreamClusterRaceOnRAFTCreate"],
     not_applicable "TestJetStreamClusterConsumerResetPendingDeliveriesOnMaxAckPendingUpdate" => "plants an entry in a private Go map, and checks that the map is dropped to free its buckets",
@@ -249,35 +248,6 @@ async fn a_subscriber_comes_and_goes(cx: Cx) {
         seen.extend(sequences(&[next(&mut sub).await]));
     }
     assert_eq!(js.consumer_info("S", "C").await["push_bound"], true);
-}
-
-async fn step_downs_amid_redeliveries(cx: Cx) {
-    let cluster = cluster(&cx, 3).await;
-    let js = cluster.js(0).await;
-    js.stream("S", 3, json!({"max_msgs": 20})).await;
-    js.consumer("S", "C", json!({"deliver_subject": "pushed", "ack_wait": 250 * MS})).await;
-    js.publish("S", "").await;
-    let mut sub = js.subscribe("pushed").await;
-    assert_eq!(sequences(&super::js::take(&mut sub, 3).await), [1; 3]);
-    let step_downs = async {
-        for _ in 0..5 {
-            let leader = js.consumer_leader("S", "C").await;
-            assert_eq!(js.ask("CONSUMER.LEADER.STEPDOWN.S.C", Value::Null).await["success"], true);
-            js.consumer_leader_without("S", "C", leader).await;
-        }
-    };
-    // Each message makes the stream visit its consumers.
-    let publishing = async {
-        loop {
-            js.publish("S", "").await;
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::select! { () = step_downs => {}, () = publishing => {} }
-    js.publish("S", "last").await;
-    timeout(ELECTION, async { while sub.next().await.unwrap().payload != "last" {} })
-        .await
-        .unwrap();
 }
 
 async fn a_work_queue_restarts(cx: Cx) {

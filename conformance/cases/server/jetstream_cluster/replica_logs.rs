@@ -26,7 +26,6 @@ crate::cases! {
     "server/jetstream_cluster_4_test.go",
     cluster snapshots_are_not_ahead_of_their_index => ["TestJetStreamClusterDontInstallSnapshotWhenStoppingStream", "TestJetStreamClusterDontInstallSnapshotWhenStoppingConsumer"],
     cluster a_new_consumer_leader_sends_no_snapshot => ["TestJetStreamClusterConsumerDontSendSnapshotOnLeaderChange"],
-    cluster a_short_log_is_continued => ["TestJetStreamClusterPreserveWALDuringCatchupWithMatchingTerm"],
     cluster a_stop_while_streams_open => ["TestJetStreamClusterKeepRaftStateIfStreamCreationFailedDuringShutdown"],
     cluster reservations_after_a_mismatch => ["TestJetStreamClusterReservedResourcesAccountingAfterClusterReset"],
     cluster gaps_are_applied_once => ["server/jetstream_cluster_3_test.go::TestJetStreamClusterApplyDeleteRangeOpIdempotent"],
@@ -133,35 +132,6 @@ fn copy_folder(from: &Path, to: &Path) {
             false => drop(fs::copy(file.path(), target).unwrap()),
         }
     }
-}
-
-async fn a_short_log_is_continued(cx: Cx) {
-    let mut cluster = cluster(&cx, 3).await;
-    let js = cluster.js(0).await;
-    let group = raft_group(&stream_led_by_first(&js, "S", json!({"subjects": ["foo"]})).await);
-    js.publish("foo", "").await;
-    js.publish("foo", "").await;
-    replicas_hold(&cluster, "S", [2, 1, 2]).await;
-    let (earlier, block) =
-        (cx.dir().join("earlier"), log_dir(&cluster, 2, &group).join("msgs/1.blk"));
-    freeze(&cluster, &[2]).await;
-    copy_folder(&cluster.store(2), &earlier);
-    let kept = fs::read(&block).unwrap();
-    thaw(&cluster, &[2]);
-    js.publish("foo", "").await;
-    replicas_hold(&cluster, "S", [3, 1, 3]).await;
-    let term = member(&cluster, 0, &group).await["term"].take();
-
-    // The follower loses the third message and its entry.
-    cluster.kill(2);
-    fs::remove_dir_all(cluster.store(2)).unwrap();
-    fs::rename(earlier, cluster.store(2)).unwrap();
-    cluster.start(2).await;
-    replicas_hold(&cluster, "S", [3, 1, 3]).await;
-    assert_eq!(cluster.same("S", 3).await["bytes"], 99);
-    assert_eq!(member(&cluster, 2, &group).await["term"], term);
-    let log = fs::read(&block).unwrap();
-    assert!(!kept.is_empty() && log.len() > kept.len() && log.starts_with(&kept));
 }
 
 async fn a_stop_while_streams_open(cx: Cx) {

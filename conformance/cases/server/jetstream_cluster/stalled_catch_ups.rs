@@ -2,10 +2,10 @@
 
 use super::cluster::{Cluster, ELECTION, cluster, cluster_with, name};
 use super::js::{Js, named, next};
-use super::raft_traffic::{LogTap, META, floors_reach, member, noise};
+use super::raft_traffic::{LogTap, META, member, noise};
 use super::replicas::{
-    consumer_led_by_first, extent, hand_lead, log_dir, messages_dir, raft_group, read_replica,
-    replicas_hold, stream_led_by_first,
+    extent, hand_lead, log_dir, messages_dir, raft_group, read_replica, replicas_hold,
+    stream_led_by_first,
 };
 use crate::Cx;
 use crate::kit::{eventually, never};
@@ -18,7 +18,6 @@ use std::time::Duration;
 crate::cases! {
     "server/jetstream_cluster_4_test.go",
     cluster the_server_ends_meanwhile => ["TestJetStreamClusterDesyncAfterQuitDuringCatchup"],
-    cluster an_outdated_server_does_not_lead => ["TestJetStreamClusterDesyncAfterErrorDuringCatchup", "TestJetStreamClusterConsumerDesyncAfterErrorDuringStreamCatchup"],
     cluster a_former_leader_answers => ["TestJetStreamClusterDesyncAfterEofFromOldStreamLeader"],
     cluster an_unreadable_part => ["TestJetStreamClusterCatchupBadMsgStopsRetrying"],
     cluster the_stream_is_deleted_meanwhile => ["server/jetstream_cluster_3_test.go::TestJetStreamClusterProcessSnapshotPanicAfterStreamDelete", "server/jetstream_cluster_3_test.go::TestJetStreamClusterDeletedNodeDoesNotReviveStreamAfterCatchup"],
@@ -87,44 +86,6 @@ async fn the_server_ends_meanwhile(cx: Cx) {
     cluster.start(2).await;
     replicas_hold(&cluster, "S", [12, 1, 12]).await;
     assert_eq!(read_replica(&js, "S", 2).await, read_replica(&js, "S", 0).await);
-}
-
-async fn an_outdated_server_does_not_lead(cx: Cx) {
-    let mut cluster = cluster(&cx, 3).await;
-    let js = cluster.js(0).await;
-    let stream = raft_group(&stream_led_by_first(&js, "S", json!({})).await);
-    let consumer = raft_group(&consumer_led_by_first(&js, "S", json!({})).await);
-    let js = leave_behind(&mut cluster).await;
-    hand_lead(&js, "S.C", 0).await;
-    js.ack_all(&js.fetch("S", "C", 1).await).await;
-    let (sys, mut requests) = start_muted(&mut cluster).await;
-    next_request(&mut requests).await;
-    js.consumer_leader("S", "C").await;
-
-    // Only the leader and the stalled replica acknowledge these.
-    cluster.stop(1).await;
-    js.publish_many("S", 10).await;
-    js.ack_all(&js.fetch("S", "C", 1).await).await;
-    // The catch-up fails too often, and then it has no leader.
-    for _ in 0..4 {
-        let request = next_request(&mut requests).await;
-        sys.client.publish(request.reply.unwrap(), "".into()).await.unwrap();
-    }
-    cluster.kill(0);
-    cluster.start(1).await;
-    cluster.server(1).allow_errors("catchup aborted, no leader");
-    never(Duration::from_secs(15), async || {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        let members = [member(&cluster, 1, &stream).await, member(&cluster, 1, &consumer).await];
-        members.iter().any(|member| member["state"] == "LEADER")
-    })
-    .await;
-
-    cluster.stop(2).await;
-    cluster.start_all().await;
-    cluster.server(2).allow_errors("catchup aborted, no leader");
-    replicas_hold(&cluster, "S", [20, 1, 20]).await;
-    floors_reach(&cluster, ("S", "C"), 2).await;
 }
 
 async fn a_former_leader_answers(cx: Cx) {

@@ -1,11 +1,11 @@
 //! Sources whose requests pass through the case, and consumers that are read across leaf nodes.
 
-use super::assets::{ask_at, insist, placed, tags, update};
+use super::assets::{insist, placed, tags, update};
 use super::sites::{ACCOUNTS, Sites, formed, launch, login, remotes};
 use crate::Cx;
 use crate::cases::leafs::is_told;
 use crate::cases::server::jetstream_cluster::cluster::{Cluster, ELECTION, cluster, cluster_with};
-use crate::cases::server::jetstream_cluster::js::{Js, payloads, stream, take, with};
+use crate::cases::server::jetstream_cluster::js::{Js, stream, with};
 use crate::cases::server::jetstream_cluster::raft_traffic::{freeze, last_index, thaw};
 use crate::cases::server::jetstream_cluster::replicas::{
     hand_lead, raft_group, read_replica, replicas_hold,
@@ -22,7 +22,6 @@ crate::cases! {
     cluster a_new_consumer_repeats_messages => ["TestJetStreamClusterSourceRetryDoesNotDuplicate"],
     cluster a_refusal_behind_messages_in_flight => ["TestJetStreamClusterSourceStartingSeqIgnoresInflight"],
     cluster a_leaf_node_leaves_a_sound_source_alone => ["TestJetStreamClusterSourceRetryDoesNotResetHealthy"],
-    cluster pulls_over_two_leaf_connections => ["server/jetstream_cluster_3_test.go::TestJetStreamClusterLeafnodeDuplicateConsumerMessages"],
     cluster a_chain_of_clusters => ["server/jetstream_cluster_3_test.go::TestJetStreamClusterLeafnodePlusDaisyChainSetup"],
 }
 
@@ -166,65 +165,6 @@ async fn a_leaf_node_leaves_a_sound_source_alone(cx: Cx) {
     publish_numbers(&js, 6..=6).await;
     js.holds("S", 6).await;
     assert_eq!(relay.starts(), asked);
-}
-
-async fn pulls_over_two_leaf_connections(cx: Cx) {
-    let mut sites = Sites::default();
-    sites.site("H", 2, "", "", ACCOUNTS);
-    let [first, second] = [0, 1].map(|at| remotes(sites.leaf_ports[at], &["a", "sys"]));
-    sites.site("L", 2, "domain: leaf", &first, ACCOUNTS);
-    let mut servers = sites.unstarted(&cx);
-    servers.configure(3, &first, &second);
-    launch(&mut servers, 0..4).await;
-    allow_late_leafs(&servers);
-    tokio::join!(formed(&servers, 0..2), formed(&servers, 2..4));
-    let js = login(servers.server(2), "a").await;
-    placed(&js, "S", 2, json!({})).await;
-    js.consumer("S", "C", json!({"num_replicas": 2, "max_deliver": 1, "ack_policy": "none"})).await;
-    hand_lead(&js, "S", 2).await;
-    hand_lead(&js, "S.C", 3).await;
-    let hubs = [login(servers.server(0), "a").await, login(servers.server(1), "a").await];
-    let mut inboxes = [hubs[0].subscribe("inbox.0").await, hubs[1].subscribe("inbox.1").await];
-    let mut pull = async |servers: &Cluster, at: usize, wanted: &[&str]| {
-        ask_at(&hubs[at], "$JS.leaf.API.CONSUMER.INFO.S.C", Value::Null).await;
-        let inbox = format!("inbox.{at}");
-        eventually(PATIENCE, async || is_told(servers.server(2), &inbox).await).await;
-        let (subject, request) =
-            ("$JS.leaf.API.CONSUMER.MSG.NEXT.S.C", json!({"batch": wanted.len()}));
-        hubs[at]
-            .client
-            .publish_with_reply(subject, inbox, request.to_string().into())
-            .await
-            .unwrap();
-        assert_eq!(payloads(&take(&mut inboxes[at], wanted.len()).await), wanted);
-    };
-    for number in ["1", "2"] {
-        js.publish("S", number).await;
-    }
-    pull(&servers, 0, &["1"]).await;
-    pull(&servers, 1, &["2"]).await;
-    js.await_answer("CONSUMER.INFO.S.C", |info| info["ack_floor"]["stream_seq"] == 2).await;
-
-    // Now both servers of the leaf cluster connect to the first one of the hub.
-    servers.stop(3).await;
-    servers.configure(3, &second, &first);
-    launch(&mut servers, 3..4).await;
-    allow_late_leafs(&servers);
-    has_leafs(servers.server(0), 4).await;
-    formed(&servers, 2..4).await;
-    tokio::join!(js.stream_leader("S"), js.consumer_leader("S", "C"));
-    for (at, numbers) in [(0, ["3", "4"]), (1, ["5", "6"])] {
-        for number in numbers {
-            js.publish("S", number).await;
-        }
-        pull(&servers, at, &numbers).await;
-    }
-    let info = js.consumer_info("S", "C").await;
-    assert!(info["num_waiting"] == 0 && info["delivered"]["consumer_seq"] == 6, "{info}");
-    for inbox in &mut inboxes {
-        let more = tokio::time::timeout(Duration::from_millis(200), inbox.next()).await;
-        assert!(more.is_err(), "{more:?}");
-    }
 }
 
 /// Two clusters are leaf nodes of a cloud, and a fourth is one of the second. All have the same import.

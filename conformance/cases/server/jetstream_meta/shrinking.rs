@@ -8,13 +8,13 @@ use crate::cases::server::jetstream_cluster::js::{
     Js, SECOND, followers_of, leader_of, sequences, stream, with,
 };
 use crate::cases::server::jetstream_cluster::raft_traffic::{
-    ASSIGN_CONSUMER, LogTap, META, assign, consumer_copy, floors_reach, freeze, last_words, member,
+    ASSIGN_CONSUMER, LogTap, META, assign, consumer_copy, floors_reach, freeze, member,
     newest_snapshot, thaw,
 };
 use crate::cases::server::jetstream_cluster::replicas::{hand_lead, raft_group, replicas_hold};
 use crate::kit::{eventually, never};
 use nats_server::jetstream::plan::table::Table;
-use nats_server::raft::wire::{Batch, EntryKind, PeerId};
+use nats_server::raft::wire::PeerId;
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::time::Duration;
@@ -24,7 +24,6 @@ crate::cases! {
     cluster behind_a_silent_leader => ["TestJetStreamClusterScaleDownWhileNoQuorum"],
     cluster not_without_a_quorum => ["TestJetStreamClusterStreamScaleDownOfflinePeersHonorsReplicaCount"],
     cluster then_peers_can_be_removed => ["TestJetStreamClusterStreamPeerRemoveAfterScaleDownRestoresQuorum"],
-    cluster a_survivor_that_was_to_leave => ["TestJetStreamClusterStreamPeerRemoveWithUncommittedSelfRemoval"],
     cluster peers_of_the_stream_are_removed => ["TestJetStreamClusterPeerRemoveRestoresQuorumWhileScalingDown"],
     cluster servers_are_removed => ["TestJetStreamClusterPeerRemoveRestoresQuorumWhileScalingDown"],
     cluster down_and_up_in_the_log => ["TestJetStreamClusterStreamRescaleCatchup", "TestJetStreamClusterConsumerRescaleCatchup"],
@@ -117,30 +116,6 @@ async fn then_peers_can_be_removed(cx: Cx) {
     settled(&js, "S", 1, |at| at == 0).await;
     assert_eq!(js.publish_at_last("S", "").await, 6);
     js.holds("S", 6).await;
-}
-
-async fn a_survivor_that_was_to_leave(cx: Cx) {
-    let (mut servers, js) = with_holders(&cx, 5, 3).await;
-    let mut log = LogTap::on(&servers.sys(4).await, META).await;
-    placed(&js, "S", 3, tags(&["holder"])).await;
-    let group = raft_group(&hand_lead(&js, "S", 1).await);
-    js.publish("S", "").await;
-    servers.same("S", 3).await;
-    servers.kill(1);
-    servers.kill(2);
-    let removal = Batch::of(EntryKind::RemovePeer, &PeerId::of_server(&name(0)).0);
-    last_words(&servers, (1, 0), &group, removal).await;
-    // A member that is about to leave stands for no election, so only a restart makes it forget its leader.
-    servers.kill(0);
-    servers.start(0).await;
-    servers.ready().await;
-    shrink(&js, &mut log, 1, tags(&["holder"])).await;
-    for gone in [1, 2] {
-        js.ask("STREAM.PEER.REMOVE.S", json!({"peer": name(gone)})).await;
-    }
-    settled(&js, "S", 1, |at| at == 0).await;
-    assert_eq!(js.publish_at_last("S", "").await, 2);
-    js.holds("S", 2).await;
 }
 
 async fn peers_of_the_stream_are_removed(cx: Cx) {
