@@ -122,14 +122,17 @@ fn a_delivery_that_fails_with_its_leader_comes_before_newer_ones() {
     let pauses = nats.subscribe("$JS.EVENT.ADVISORY.CONSUMER.PAUSE.>");
     let until = jiff::Timestamp::try_from(SystemTime::now() + Duration::from_secs(2)).unwrap();
     nats.api_ok(&format!("CONSUMER.PAUSE.{consumer}"), &json!({"pause_until": until.to_string()}));
-    let mut is_paused = || nats.next(pauses).json()["paused"] == true;
-    let was_paused = is_paused();
+    let was_paused = nats.next(pauses).json()["paused"] == true;
     writer.publish("a", "lost", 1);
+    let path = format!("CONSUMER.INFO.{consumer}");
+    eventually("n1 has the message", || {
+        let info = nats.api(&path, &Value::Null);
+        (info["num_pending"] == 1 || info["num_ack_pending"] == 1).then_some(())
+    });
     brokers[1..].iter().for_each(|broker| broker.signal(Signal::STOP));
-    assert!(!(was_paused && is_paused()));
-    let info = format!("CONSUMER.INFO.{consumer}");
+    assert!(!was_paused || nats.next(pauses).json()["paused"] == false);
     eventually("it is proposed", || {
-        (nats.api(&info, &Value::Null)["num_ack_pending"] == 1).then_some(())
+        (nats.api(&path, &Value::Null)["num_ack_pending"] == 1).then_some(())
     });
     failing.signal(Signal::KILL);
     brokers[1..].iter().for_each(|broker| broker.signal(Signal::CONT));
