@@ -185,10 +185,11 @@ impl Session {
     /// Reads until the connection ends.
     pub(super) async fn run(&mut self) {
         loop {
-            let turn = match std::future::poll_fn(|cx| self.poll_turn(cx)).await {
-                Turn::Pause => Box::pin(self.turn_after_pause()).await,
-                turn => turn,
-            };
+            // One variable: a second `Turn` across the await would enlarge every idle connection.
+            let mut turn = std::future::poll_fn(|cx| self.poll_turn(cx)).await;
+            if matches!(turn, Turn::Pause) {
+                turn = Box::pin(self.turn_after_pause()).await;
+            }
             match turn {
                 Turn::Yield | Turn::Pause => tokio::task::yield_now().await,
                 Turn::Close(reason) => {
