@@ -269,6 +269,13 @@ pub const MAX_HELD_READS: usize = 128 << 20;
 /// higher, that applies.
 pub const RESERVED_ID_BYTES: usize = 16 << 20;
 
+/// Most bytes of an account's latency reports that wait for the responder's server.
+pub const WAITING_REPORTS_MAX: usize = 16 << 20;
+/// Most bytes of messages that the sources of an account hold before their origins have answered.
+pub const SOURCES_EARLY_MAX: usize = 64 << 20;
+/// Longest identity of an origin, and longest error text that a source keeps of it, bytes.
+pub const SOURCE_TEXT_MAX: usize = 256;
+
 // MQTT
 
 /// Longest MQTT CONNECT, bytes: its fixed parts, and five fields of the greatest length.
@@ -296,6 +303,10 @@ pub const MQTT_QUEUE_MAX: usize = 4 * 1024 * 1024;
 pub const MQTT_QUEUED_MAX: usize = 64 * 1024;
 /// Most bytes for the places of unsent retained messages in an MQTT session whose client is away.
 pub const MQTT_ABSENT_RETAINED_MAX: usize = 1024 * 1024;
+/// Most bytes for the places of unacked messages in all sessions of an account whose clients are away.
+pub const MQTT_ABSENT_MAX: usize = 128 * 1024 * 1024;
+/// Bytes by which the index of an account's retained messages may exceed its storage limit.
+pub const MQTT_INDEX_SLACK: usize = 16 * 1024 * 1024;
 /// Most bytes of unreleased messages with QoS 2 that an MQTT connection keeps in memory. Further
 /// ones are read from their stream.
 pub const MQTT_UNRELEASED_MAX: usize = 4 * 1024 * 1024;

@@ -33,6 +33,7 @@ pub mod share;
 pub mod signals;
 pub mod sim;
 pub mod small_map;
+pub mod tally;
 pub mod tasks;
 pub mod text;
 pub mod turns;

@@ -19,6 +19,8 @@ pub struct AccountLimits {
     pub payload: Option<usize>,
     /// What its connections to this server may publish together.
     pub publish_rate: Option<Rate>,
+    /// Bytes in all of its streams. JetStream enforces it; others bound what they derive from streams.
+    pub storage: Option<u64>,
 }
 
 impl Account {

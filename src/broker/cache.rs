@@ -327,7 +327,8 @@ pub(super) fn fill_for(
     matched.valid = subject::is_valid_literal_subject(subject);
     // Servers send Raft messages to their very subjects, never through a mapping or an import.
     let is_diverted = matched.deliver_as.is_some() || !scope.relayed.is_empty();
-    matched.verdict = match is_diverted && subject.starts_with(b"$NRG.") {
+    let at_home = subject::split_return_path(subject).map_or(subject, |(_, rest)| rest);
+    matched.verdict = match is_diverted && at_home.starts_with(b"$NRG.") {
         true => Verdict::Reserved,
         false => verdict(scope, subject),
     };

@@ -3,6 +3,7 @@
 use super::batch::{Ended, Publisher};
 use super::endpoint::{Endpoint, flag};
 use super::format::{Message, Output, Source};
+use super::kind::Kind;
 use super::leaf_payload::PayloadLimit;
 use super::links::{remote_latency, request_info};
 use super::matched::{Matched, Target};
@@ -225,6 +226,8 @@ impl<'a> Delivery<'a> {
             Err(why) => return hub.warn_dropped(account, why.into()),
         };
         let limit = self.endpoint.payload_limit();
+        let is_detour = !queues.is_empty() && self.endpoint.kind == Kind::Route;
+        let detours = if is_detour { result.detours } else { 0 };
         for message in &self.messages[note.first as usize..][..note.count as usize] {
             if !self.make_room(out) {
                 return;
@@ -263,7 +266,7 @@ impl<'a> Delivery<'a> {
                 hub.warn_dropped(account, Dropped::TooLarge);
                 continue;
             }
-            let address = Address { to, own, queues, path, headers: changed.as_deref() };
+            let address = Address { to, own, queues, detours, path, headers: changed.as_deref() };
             let headers = self.flags & flag::HEADERS != 0;
             if let Err(why) = out.send_to_server(&self.source, message, &link, headers, &address) {
                 hub.warn_dropped(account, why);

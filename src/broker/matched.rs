@@ -48,7 +48,14 @@ pub struct Matched {
     pub(super) free_tail: usize,
     /// The last batch that found a responder behind a service import.
     pub(super) import_responds: Cell<u64>,
+    /// The [`DETOUR`]s to name if the message goes to a route: none, unless it came by one.
+    pub(super) detours: u8,
 }
+
+/// A message that falls back to another route names this like a queue group, once for each such step.
+/// A server may announce a group whose members do not match, so the steps need a limit.
+pub(super) const DETOUR: &[u8] = b"$NATS.DETOUR";
+const DETOURS_MAX: u8 = 2;
 
 /// Whether a subject may be published to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -178,7 +185,7 @@ impl Matched {
         self.deliver_as = None;
         self.draw = false;
         self.imported_twice = false;
-        self.free_tail = 0;
+        (self.free_tail, self.detours) = (0, 0);
         self.import_responds.set(0);
     }
 
@@ -300,10 +307,14 @@ impl<'a> Builder<'a> {
     ) -> Self {
         let (by_endpoint, groups) = (hashbrown::HashMap::new(), SmallVec::new());
         let queues = queues.map(|queues| {
-            let mut names: SmallVec<_> = queues.split(|b| *b == b' ').collect();
+            let mut names: SmallVec<[&[u8]; 2]> = queues.split(|b| *b == b' ').collect();
             names.sort_unstable();
             names
         });
+        if scope.from == Kind::Route {
+            let taken = queues.iter().flatten().filter(|name| **name == DETOUR);
+            matched.detours = 1 + taken.take(DETOURS_MAX.into()).count() as u8;
+        }
         Self {
             matched,
             by_endpoint,
@@ -356,6 +367,7 @@ impl<'a> Builder<'a> {
     /// members have not ended, but are left out on every server, so its request would bounce forever.
     fn falls_back(&self) -> impl Fn(&Subscription) -> bool + use<> {
         let routed = matches!(self.scope.from, Kind::Route)
+            && self.matched.detours <= DETOURS_MAX
             && !is_gateway_reply(self.subject)
             && self.scope.importers == Importers::All;
         move |sub| routed && matches!(sub.kind(), Kind::Route)

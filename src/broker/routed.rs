@@ -7,6 +7,7 @@ use super::endpoint::{Endpoint, flag};
 use super::format::{Message, Output, Source, sizes};
 use super::kind::Kind;
 use super::links::remote_latency;
+use super::matched::DETOUR;
 use super::posts::Dropped;
 use super::return_path::ReturnPath;
 use super::sub::Subscription;
@@ -25,6 +26,8 @@ pub(super) struct Address<'a> {
     pub own: bool,
     /// The members of queue groups that it is for.
     pub queues: &'a [Arc<Subscription>],
+    /// How often it has fallen back to another route, with this time.
+    pub detours: u8,
     /// The gateway prefix to put before the reply subject.
     pub path: Option<&'a ReturnPath>,
     /// A header block that replaces the message's own.
@@ -197,6 +200,8 @@ impl Output {
             None => None,
         };
         let queues = address.queues.iter().map(|member| member.queue_arg());
+        let queues =
+            std::iter::repeat_n(Arg::checked_before(DETOUR), address.detours.into()).chain(queues);
         let all = link.message(&mut self.bytes, to, reply, queues, sizes(block, body))?;
         self.end_message(from, message, block, body);
         if all { Ok(()) } else { Err(Dropped::QueueGroups) }

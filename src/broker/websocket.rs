@@ -18,9 +18,9 @@ use std::task::{Context, Poll, ready};
 
 /// Most framed bytes read at once.
 const RAW_READ: usize = 64 * 1024;
-/// The same where messages may be compressed, since a few bytes can make the decompressor start
-/// anew.
-const RAW_READ_COMPRESSED: usize = 16 * 1024;
+/// The least and the most where messages may be compressed. A few bytes can make the decompressor
+/// start anew and bring nothing, so a read is at most twice what the last one has brought.
+const RAW_READ_COMPRESSED: (usize, usize) = (512, 16 * 1024);
 /// Most bytes that are framed before writing.
 const WRITE_STEP: usize = 256 * 1024;
 
@@ -137,7 +137,7 @@ impl WebsocketSession {
     /// `masks` generates this side's masks, if `framing` needs any.
     pub fn new(framing: Framing, masked: bool, masks: Rng) -> Self {
         let receiver = Receiver::new(masked, framing.compressed);
-        let window = if framing.compressed { RAW_READ_COMPRESSED } else { RAW_READ };
+        let window = if framing.compressed { RAW_READ_COMPRESSED.0 } else { RAW_READ };
         let reading = Reading { receiver, kept: Vec::new(), read: 0, window };
         let writing = Writing {
             framing,
@@ -284,6 +284,9 @@ impl Reading {
                 self.receiver.rest();
             }
             let (received, n) = ready!(read)?;
+            if self.window < RAW_READ {
+                self.window = (2 * n).clamp(RAW_READ_COMPRESSED.0, RAW_READ_COMPRESSED.1);
+            }
             if received == 0 || n > 0 {
                 return Poll::Ready(Ok(n));
             }

@@ -50,6 +50,11 @@ fn limits(account: &AccountOptions) -> AccountLimits {
         subscriptions: size(configured.max_subscriptions),
         payload: size(configured.max_payload),
         publish_rate: account.publish_rate,
+        storage: account.jetstream.as_ref().and_then(|own| {
+            let tiers = own.tiers.values().chain(own.tiers.is_empty().then_some(own));
+            let mut all = tiers.flat_map(|tier| [tier.max_memory, tier.max_store]);
+            all.try_fold(0_u64, |sum, bytes| Some(sum.saturating_add(max(Some(bytes))?)))
+        }),
     }
 }
 

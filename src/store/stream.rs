@@ -7,7 +7,7 @@
 
 use super::file::record::SEQ_MAX;
 use super::schedules::Schedules;
-use super::sources::Sources;
+use super::sources::{SourceState, Sources};
 use super::stream_state::DeleteBlock;
 use crate::base::long_step;
 use crate::ds::generic_sublist::SimpleSublist;
@@ -221,10 +221,13 @@ impl Effects {
 
     /// Moves everything into `out` and keeps the emptied buffers of `out` for the next time.
     pub fn take_into(&mut self, out: &mut Self) {
+        /// Most bytes of the buffer for subjects that an idle stream keeps.
+        const KEPT: usize = 128 << 10;
         (out.messages, out.bytes) = (0, 0);
         out.expired.clear();
         out.removed.clear();
         out.subjects.clear();
+        out.subjects.shrink_to(KEPT);
         mem::swap(self, out);
     }
 }
@@ -420,6 +423,8 @@ pub trait StreamStore: Send {
     fn sources_state(&self) -> Sources;
     /// Replaces the state of the sources, if any are followed.
     fn apply_sources_state(&mut self, sources: &Sources);
+    /// Sets the state of one source, if it is followed.
+    fn advance_source(&mut self, name: &[u8], state: SourceState);
     /// The schedules, if the stream allows them.
     fn schedules(&mut self) -> Option<&mut Schedules>;
     /// Forgets in-flight scheduled messages after a leader change.

@@ -5,6 +5,7 @@
 //! except [`TRACE_PARENT`]. Each function takes time in proportion to the block. Go:
 //! `server/client.go`, `server/msgtrace.go`.
 
+use crate::base::long_step;
 use memchr::{memchr, memchr2_iter, memmem};
 
 /// The first line of a header block without status.
@@ -22,6 +23,11 @@ pub const TRACE_PARENT: &[u8] = b"traceparent";
 
 const VERSION: &[u8] = b"NATS/1.0";
 const CRLF: &[u8] = b"\r\n";
+
+/// Notes a pass over the lines of a block, which may be very many.
+fn count_lines(block: &[u8]) {
+    long_step::count(block.len() / 256);
+}
 
 /// The value of the first header `key`, without leading spaces.
 pub fn value<'a>(block: &'a [u8], key: &[u8]) -> Option<&'a [u8]> {
@@ -68,6 +74,7 @@ pub fn without(block: &[u8], keys: &[&[u8]]) -> Vec<u8> {
     let is_named = |line: &[u8], key: &[u8]| {
         line.strip_prefix(key).is_some_and(|rest| rest.first() == Some(&b':'))
     };
+    count_lines(block);
     let mut copy = Vec::with_capacity(block.len());
     for line in block.split_inclusive(|byte| *byte == b'\n') {
         if !keys.iter().any(|key| is_named(line, key)) {
@@ -86,6 +93,7 @@ pub fn with_only(block: &[u8], key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
     let block = if block.is_empty() { EMPTY } else { block };
     let lines = block.strip_suffix(CRLF).filter(|lines| lines.ends_with(CRLF))?;
     let [b' ' | b'\t' | b'\r', ..] = lines.strip_prefix(VERSION)? else { return None };
+    count_lines(block);
     let mut copy = Vec::with_capacity(block.len() + key.len() + value.len() + ": \r\n".len());
     let mut start = 0;
     for end in memmem::find_iter(lines, CRLF) {
@@ -183,6 +191,7 @@ pub fn remove_prefix(block: &mut Vec<u8>, prefix: &[u8]) {
 /// Removes lines in one pass. `find` gets the rest of the block from a line end on, and returns the
 /// offset of the next line to remove.
 fn remove_lines(block: &mut Vec<u8>, find: impl Fn(&[u8]) -> Option<usize>) {
+    count_lines(block);
     let (mut read, mut kept) = (0_usize, 0);
     loop {
         let from = read.saturating_sub(CRLF.len());
@@ -212,6 +221,7 @@ pub fn remove_status(block: &mut Vec<u8>) {
 /// The headers of a block in order, with trimmed values. Skips empty keys and values. Yields
 /// nothing if the first line has a status.
 pub fn fields(block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    count_lines(block);
     let mut rest = block.strip_prefix(VERSION_LINE).unwrap_or_default();
     std::iter::from_fn(move || {
         loop {

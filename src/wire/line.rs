@@ -200,14 +200,15 @@ impl Link<'_> {
         out: &mut Vec<u8>,
         subject: Arg<'_>,
         reply: Option<Reply<'_>>,
-        queues: impl ExactSizeIterator<Item = Arg<'q>>,
+        queues: impl Iterator<Item = Arg<'q>>,
         sizes: Sizes,
     ) -> Result<bool, Unfit> {
         let from = out.len();
         let room = self.line_max.saturating_sub(Sizes::WRITTEN_MAX);
         self.open(out, self.message_verb(sizes.headers.is_some()), subject, 0)?;
         let mark = out.len();
-        if queues.len() > 0 {
+        let mut queues = queues.peekable();
+        if queues.peek().is_some() {
             out.extend_from_slice(if reply.is_some() { b"+ " } else { b"| " });
         }
         let marked = mark..out.len();

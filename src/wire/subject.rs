@@ -283,6 +283,29 @@ pub fn collide(a: &[u8], b: &[u8]) -> bool {
     }
 }
 
+/// The pattern of the subjects that match both patterns, if there are any.
+pub fn intersection(a: &[u8], b: &[u8]) -> Option<Vec<u8>> {
+    count_comparison(a, b);
+    let (mut a, mut b, mut both) = (tokens(a), tokens(b), Vec::new());
+    loop {
+        let rests = (a.rest(), b.rest());
+        let token = match (a.next(), b.next()) {
+            (None, None) => return Some(both.join(&SEPARATOR)),
+            (Some(b">"), Some(_)) => {
+                both.push(rests.1?);
+                return Some(both.join(&SEPARATOR));
+            }
+            (Some(_), Some(b">")) => {
+                both.push(rests.0?);
+                return Some(both.join(&SEPARATOR));
+            }
+            (Some(b"*"), Some(token)) | (Some(token), Some(b"*")) => token,
+            (one, other) => one.filter(|_| one == other)?,
+        };
+        both.push(token);
+    }
+}
+
 /// [`collide`] for two subjects that have wildcards.
 fn patterns_collide(a: &[u8], wild_a: Wildcards, b: &[u8], wild_b: Wildcards) -> bool {
     // The shorter subject can only match the longer one with a `>`.

@@ -279,3 +279,22 @@ fn a_subject_that_is_copied_many_times_is_short() {
         }
     }
 }
+
+#[test]
+fn a_mapping_has_few_placeholders() {
+    for (uses, is_mapped) in [(128, true), (129, false)] {
+        let to = format!("y.{{{{partition(1{})}}}}", ",1".repeat(uses));
+        let account = Key::new(Kind::Account);
+        let fields = format!(
+            r#""limits":{{"conn":-1,"subs":-1,"payload":-1}},"mappings":{{"x.*":[{{"subject":"{to}"}}]}}"#
+        );
+        let server = Server::start(&operator_of(&account, &fields));
+        let user = account.issue("user", &Key::new(Kind::User).public, FREE);
+        let arrives = log_in(&server, &user).is_some_and(|mut client| {
+            let sid = client.subscribe("y.0");
+            client.publish("x.1", "", "", "");
+            !client.drain(sid).is_empty()
+        });
+        assert_eq!(arrives, is_mapped, "{uses}");
+    }
+}

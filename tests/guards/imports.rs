@@ -154,3 +154,57 @@ fn a_login_that_ends_early_leaves_no_account_half_loaded() {
     client.publish("a", "", "", "");
     assert_eq!(client.drain(sid).len(), 1);
 }
+
+#[test]
+fn a_message_for_a_group_that_takes_none_does_not_circle() {
+    let routes = free_port();
+    let server =
+        Server::start(&format!("cluster {{ name: C, listen: 127.0.0.1:{routes}, pool_size: -1 }}"));
+    let mut peer = Client::open(routes);
+    peer.send("CONNECT {\"name\":\"peer\",\"cluster\":\"C\"}\r\nINFO {\"server_id\":\"peer\",\"cluster\":\"C\",\"proto\":1}\r\n");
+    peer.send("RS+ $G a q 1\r\n");
+    let sent = || server.get("/routez")["routes"][0]["out_msgs"].clone();
+    let mut last = server.client("");
+    let sid = last.subscribe("last");
+    last.flush();
+    for (detours, returned) in [(0, 1), (1, 2), (2, 2)] {
+        let queues = "$NATS.DETOUR ".repeat(detours);
+        peer.send(format!("RMSG $G a | {queues}q 0\r\n\r\nRMSG $G last 0\r\n\r\n"));
+        last.next(sid);
+        eventually("only the first two come back", || (sent() == returned).then_some(()));
+    }
+}
+
+#[test]
+fn an_imported_group_draws_only_the_messages_that_it_takes() {
+    let servers = crate::kit::cluster(
+        2,
+        "accounts {
+            A { users: [{user: a, password: a}], imports: [{stream: {account: B, subject: 'foo.>'}}] }
+            B { users: [{user: b, password: b}], exports: [{stream: 'foo.>'}] }
+        }",
+    );
+    let mut members: Vec<_> = servers.iter().map(|server| server.client("a")).collect();
+    for member in &mut members {
+        member.send("SUB *.bar q 1000\r\n");
+        member.flush();
+    }
+    let (mut listener, mut sender) = (servers[1].client("b"), servers[0].client("b"));
+    let (all, ready) = (listener.subscribe("foo.*"), listener.subscribe("ready"));
+    eventually("the interest is known", || {
+        sender.publish("ready", "", "", "");
+        listener.drain(ready).pop()
+    });
+    sender.publish("foo.baz", "", "", "");
+    listener.next(all);
+    // A message that went back and forth would arrive again before those of later round trips.
+    let back = sender.subscribe("back");
+    for _ in 0..3 {
+        eventually("a message comes back", || {
+            listener.publish("back", "", "", "");
+            sender.drain(back).pop()
+        });
+        sender.publish("foo.next", "", "", "");
+        assert_eq!(listener.next(all).subject, "foo.next");
+    }
+}

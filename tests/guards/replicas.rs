@@ -60,3 +60,23 @@ fn a_consumer_with_a_huge_start_sequence_leaves_the_servers_healthy() {
     servers.iter_mut().for_each(Server::run);
     servers.iter().for_each(await_health);
 }
+
+#[test]
+fn an_ack_removes_no_message_of_another_consumer() {
+    let servers = cluster(3, &format!("{JETSTREAM}{ACCOUNTS}"));
+    let mut client = servers[0].client("a");
+    let config =
+        json!({"name": "S", "subjects": ["a", "b"], "retention": "workqueue", "num_replicas": 3});
+    client.api_ok("STREAM.CREATE.S", &config);
+    let durable = json!({"durable_name": "A", "ack_policy": "explicit", "filter_subject": "a"});
+    client.api_ok("CONSUMER.CREATE.S.A", &json!({"stream_name": "S", "config": durable}));
+    client.request("b", "", "");
+    client.request("a", "", "");
+    let own = client.request("$JS.API.CONSUMER.MSG.NEXT.S.A", "", "1").reply;
+    client.request("$JS.ACK.S.A.1.1.1.0.0", "", "+ACK");
+    client.request(&own, "", "+ACK");
+    eventually("the consumer's own message is gone", || {
+        client.api("STREAM.MSG.GET.S", &json!({"seq": 2})).get("error").cloned()
+    });
+    client.api_ok("STREAM.MSG.GET.S", &json!({"seq": 1}));
+}

@@ -183,4 +183,19 @@ fn retained_messages_are_found_without_the_consumer_of_the_index() {
         device.subscribe("a/+", 0);
         assert_eq!([device.take().payload, device.take().payload], ["one", "two"]);
     }
+
+    // A long backlog is not fetched one by one: the index gets a new consumer.
+    let topics: Vec<_> = (0..100).map(|n| format!("b/{n:03}")).collect();
+    for topic in &topics {
+        assert_eq!(writer.post(&Message::new(topic, topic, 1).retained()), 0);
+    }
+    let mut device = brokers[0].device("");
+    device.subscribe("b/+", 0);
+    for topic in &topics {
+        assert_eq!(device.take().payload, *topic);
+    }
+    eventually("the index has a consumer again", || {
+        let names = nats.api_ok("CONSUMER.NAMES.$MQTT_rmsgs", &Value::Null);
+        (names["total"] == 1).then_some(())
+    });
 }

@@ -6,6 +6,7 @@
 use super::user::{Limits, Subjects, User};
 use super::{Account, Claims};
 use crate::base::limits::{TEMPLATE_BYTES_MAX, TEMPLATE_SUBJECTS_MAX};
+use crate::base::long_step;
 use crate::wire::subject::is_valid_subject;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -127,17 +128,19 @@ impl<'a> Values<'a> {
                 (values, choices)
             });
         }
+        // Looked up once, since blanks can make a function's text long.
+        let uses: Vec<_> = functions.iter().map(|at| (at, &known[&entry[at.clone()]])).collect();
         let mut subjects = Vec::with_capacity(choices);
         for choice in 0..choices {
             let (mut subject, mut copied) = (String::new(), 0);
-            for at in &functions {
-                let (values, so_far) = &known[&entry[at.clone()]];
+            for (at, (values, so_far)) in &uses {
                 let value = values[choice / (choices / so_far) % values.len()];
                 // An empty value takes time, too.
                 charge(left, at.start - copied + value.len().max(1))?;
                 subject.extend([&entry[copied..at.start], value]);
                 copied = at.end;
             }
+            long_step::count(1 + uses.len() / 16);
             charge(left, entry.len() - copied)?;
             subjects.push(subject + &entry[copied..]);
         }

@@ -8,6 +8,7 @@ use super::Terms;
 use super::latency::Measured;
 use crate::base::limits::{CANCELLED_PER_UNSUB, PENDING_RESPONSES_BYTES};
 use crate::base::lock::{Guard, Mutex, Rank};
+use crate::base::long_step;
 use crate::base::{Mono, Rng};
 use crate::config::accounts::ServiceResponse;
 use crate::wire::subject;
@@ -108,7 +109,7 @@ impl State {
             (owed.requester.as_ptr().addr(), Reverse(owed.since.0), *token, owed.bytes())
         };
         let mut entries: Vec<_> = self.owed.iter().map(entry).collect();
-        entries.sort_unstable();
+        long_step::run(|| entries.sort_unstable());
         // Each request, by the bytes of the newer ones of its account.
         let mut ranked = Vec::with_capacity(entries.len());
         for of_account in entries.chunk_by(|one, next| one.0 == next.0) {
@@ -118,7 +119,7 @@ impl State {
                 newer += bytes;
             }
         }
-        ranked.sort_unstable();
+        long_step::run(|| ranked.sort_unstable());
         while self.bytes > PENDING_RESPONSES_BYTES / 4 * 3
             && let Some((_, token)) = ranked.pop()
         {

@@ -19,7 +19,9 @@ use super::latency::{Measured, Metric, Outcome};
 use super::owed::{Debts, Owed, Pending, Reply};
 use super::request_info::RequestInfo;
 use super::{ExportId, ImportId, Passed, Terms};
+use crate::base::limits::WAITING_REPORTS_MAX;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::tally::Tally;
 use crate::base::{Mono, json};
 use crate::config::accounts::{Import, ImportedSubjects, ServiceResponse};
 use crate::wire::headers;
@@ -97,6 +99,8 @@ pub(super) struct Relay {
     /// The exporting accounts, without duplicates.
     exporters: ArcSwap<Vec<Weak<Account>>>,
     pub(super) debts: Debts,
+    /// Reports of latency that wait for the part of another server.
+    reports: Arc<Tally>,
     listening: Once,
 }
 
@@ -165,6 +169,7 @@ impl Relay {
                 next_id: AtomicU64::new(0),
                 exporters: ArcSwap::default(),
                 debts: Debts::new(hub.rng()),
+                reports: Arc::default(),
                 listening: Once::new(),
             }
         });
@@ -501,7 +506,8 @@ impl Relay {
         if let Some(measured) = self.debts.answered(arrival.to, !reached || is_end, by.now) {
             let outcome = if reached { Outcome::Answered } else { Outcome::Unavailable };
             let report = measured.report(&self.hub, outcome, by.connection());
-            match by.endpoint.kind.is_server() && reached {
+            let may_wait = self.reports.bytes() < WAITING_REPORTS_MAX;
+            match by.endpoint.kind.is_server() && reached && may_wait {
                 true => self.report_with_remote(account.clone(), measured, report),
                 false => post_metric(posts, &account, &measured, &report),
             }
@@ -549,8 +555,10 @@ impl Relay {
         measured: Arc<Measured>,
         mut report: Metric,
     ) {
-        let relay = self.clone();
+        let (relay, mut held) = (self.clone(), self.reports.hold());
+        held.set(json::compact(&report).len());
         self.hub.tasks.spawn_abortable(async move {
+            let _held = held;
             let part = async { measured.take_remote()?.value().await };
             if let Some(Some(part)) =
                 relay.hub.env.clock().timeout(REMOTE_LATENCY_TIMEOUT, part).await

@@ -24,6 +24,7 @@ impl Mapping {
                 return Err(format!("mapping {source}: duplicate entry for {}", quote(subject)));
             }
             Transform::new(&self.source, subject)
+                .and_then(|transform| transform.as_ref().map_or(Ok(()), Transform::check_cost))
                 .map_err(|e| format!("mapping {source} -> {}: {e}", quote(subject)))?;
         }
         Ok(())

@@ -72,6 +72,9 @@ impl ImportedSubjects {
         if !subject::collide(pattern, here) {
             return None;
         }
+        // A queue group that is announced for more than it takes would draw messages from others.
+        let common = subject::intersection(pattern, here);
+        let pattern = common.as_deref().unwrap_or(pattern);
         let narrow = subject::subset_match(pattern, here);
         let back = self.transform.as_ref().filter(|_| narrow).and_then(Transform::reverse);
         Some(match back.and_then(|back| whole(&back, pattern)) {

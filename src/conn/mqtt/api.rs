@@ -1,8 +1,8 @@
 //! The JetStream API client through which MQTT persists all its state.
 
-use super::backlog::Storing;
 use super::delivery::receiver::{Kept, Receiver};
 use super::names::{MESSAGES, is_name};
+use super::retained::Storing;
 use crate::base::json;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::text::{go_duration, parse_u64, quote};

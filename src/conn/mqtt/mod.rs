@@ -8,8 +8,7 @@
 //! will.rs         wills
 //! shared.rs       shared subscriptions
 //! holds.rs        publishers that wait for a new subscription
-//! retained.rs     retained messages
-//! backlog.rs      those that are not in the index yet
+//! retained/       retained messages
 //! consumers.rs    the consumers of sessions
 //! streams.rs      the streams that hold all this
 //! api.rs          requests to JetStream
@@ -21,7 +20,6 @@
 //! with QoS 1 and 2 are in streams, which this part of the server uses like a client of JetStream.
 
 mod api;
-mod backlog;
 mod connection;
 mod consumers;
 mod delivery;

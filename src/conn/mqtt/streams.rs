@@ -6,7 +6,8 @@ use crate::base::duration::GoDuration;
 use crate::base::net::Net;
 use crate::config::options::Options;
 use crate::model::{
-    AckPolicy, ConsumerConfig, DiscardPolicy, RetentionPolicy, StreamConfig, short_hash,
+    AckPolicy, ConsumerConfig, DeliverPolicy, DiscardPolicy, RetentionPolicy, StreamConfig,
+    short_hash,
 };
 use crate::wire::json::Decoder;
 use crate::wire::mqtt::topic;
@@ -291,20 +292,41 @@ pub(super) async fn read_retained(api: &Api, name: &str, inbox: &str) -> Result<
     struct Sequences {
         consumer_seq: u64,
     }
-    const UNUSED_MAX: Duration = Duration::from_secs(5 * 60);
     // Delete the consumer that a server before 2.10.11 may have left.
     let old = format!("{}_{}", RETAINED.0, api.server);
     api.request_only("CONSUMER.DELETE", &[RETAINED.0, &old], &());
+    let config = retained_reader(name, inbox);
+    let new = NewConsumer { stream_name: RETAINED.0, config: &config, action: "" };
+    let created: Created =
+        api.request(kind::CREATE_CONSUMER, "CONSUMER.CREATE", &[RETAINED.0], &new).await?;
+    Ok(created.num_pending.saturating_add(created.delivered.consumer_seq))
+}
+
+/// Deletes the consumer `old`, and creates `new`, which delivers from the sequence `first` on.
+pub(super) fn replace_retained_reader(
+    api: &Api,
+    (old, new): (&str, &str),
+    inbox: &str,
+    first: u64,
+) {
+    api.request_only("CONSUMER.DELETE", &[RETAINED.0, old], &());
     let config = ConsumerConfig {
+        deliver_policy: DeliverPolicy::ByStartSequence,
+        opt_start_seq: first,
+        ..retained_reader(new, inbox)
+    };
+    let new = NewConsumer { stream_name: RETAINED.0, config: &config, action: "" };
+    api.request_only("CONSUMER.CREATE", &[RETAINED.0], &new);
+}
+
+fn retained_reader(name: &str, inbox: &str) -> ConsumerConfig {
+    const UNUSED_MAX: Duration = Duration::from_secs(5 * 60);
+    ConsumerConfig {
         name: name.to_owned(),
         filter_subject: format!("{}>", RETAINED.1),
         deliver_subject: inbox.to_owned(),
         ack_policy: AckPolicy::None,
         inactive_threshold: GoDuration(UNUSED_MAX.as_nanos() as i64),
         ..ConsumerConfig::default()
-    };
-    let new = NewConsumer { stream_name: RETAINED.0, config: &config, action: "" };
-    let created: Created =
-        api.request(kind::CREATE_CONSUMER, "CONSUMER.CREATE", &[RETAINED.0], &new).await?;
-    Ok(created.num_pending.saturating_add(created.delivered.consumer_seq))
+    }
 }

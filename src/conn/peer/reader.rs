@@ -311,7 +311,7 @@ impl Read<'_> {
             return Err(connection.unauthorized());
         }
         let args = memchr::memchr(b' ', line).map_or(line, |verb| &line[verb + 1..]);
-        if args.trim_ascii_end().len() > max_line {
+        if args.trim_ascii_end().len() > max_line || args.len() > max_line.saturating_add(1024) {
             connection.send_err_and_log("maximum control line exceeded");
             return Err(CloseReason::MaxControlLineExceeded);
         }

@@ -72,6 +72,36 @@ impl SeqSet {
         new
     }
 
+    /// Adds the sequences from `first` to `last`, a word at a time.
+    pub fn insert_range(&mut self, mut first: u64, last: u64) {
+        if first < self.shift && first <= last {
+            self.realign();
+        }
+        while first <= last {
+            let (place, word, bit) = self.locate(first);
+            let more = (last - first).min(u64::from(bit.leading_zeros()));
+            let mask = (u64::MAX >> (63 - more)) * bit;
+            let bits = self.nodes.entry(place).or_insert_with(|| Box::new([0; WORDS]));
+            self.len += u64::from((mask & !bits[word]).count_ones());
+            bits[word] |= mask;
+            long_step::count(1);
+            let Some(next) = (first + more).checked_add(1) else { return };
+            first = next;
+        }
+    }
+
+    /// The runs of sequences in ascending order, each as its first and last. Runs may touch.
+    pub fn runs(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.words().flat_map(|(base, mut word)| {
+            std::iter::from_fn(move || {
+                let start = (word != 0).then(|| word.trailing_zeros())?;
+                let end = start + (word >> start).trailing_ones();
+                word &= u64::MAX.checked_shl(end).unwrap_or(0);
+                Some((base + u64::from(start), base + u64::from(end - 1)))
+            })
+        })
+    }
+
     /// Whether `seq` is in the set.
     pub fn contains(&self, seq: u64) -> bool {
         if seq < self.shift {

@@ -197,3 +197,19 @@ fn removes_all_below_a_sequence() {
         assert_eq!(set, expected, "{end}");
     }
 }
+
+proptest::proptest! {
+    #[test]
+    fn ranges_are_their_members(
+        shift in 0..3000_u64,
+        ranges in proptest::collection::vec((0..6000_u64, 0..300_u64), 0..8),
+    ) {
+        let (mut set, mut members) = (SeqSet::starting_at(shift), SeqSet::new());
+        for (first, len) in ranges {
+            set.insert_range(first + 1, first + len);
+            members.extend(first + 1..=first + len);
+        }
+        assert_eq!(set, members);
+        assert!(set.runs().flat_map(|(first, last)| first..=last).eq(members.iter()));
+    }
+}

@@ -13,6 +13,8 @@ use std::collections::VecDeque;
 pub const REMEMBERED: u64 = 1024;
 /// Beyond that, one removal is kept for this many units of a recount's work, or messages.
 const SHARE: u64 = 8;
+/// The bytes of subjects that are kept for each of those removals, on average.
+const SUBJECT_BYTES: u64 = 256;
 
 /// A subject, stored inline if it is short.
 type Subject = SmallVec<[u8; 40]>;
@@ -21,6 +23,8 @@ type Subject = SmallVec<[u8; 40]>;
 #[derive(Debug, Default)]
 pub struct Removals {
     recent: VecDeque<(u64, Subject)>,
+    /// The bytes of their subjects.
+    bytes: u64,
     /// The number of the first one in the list, counted from the stream's start.
     first: u64,
     /// The value of [`gone`] at the last entry.
@@ -51,16 +55,20 @@ impl Removals {
         let before = self.recent.len();
         self.recent.extend(effects.removed().map(|(seq, subject)| (seq, Subject::from(subject))));
         let told = (self.recent.len() - before) as u64;
+        self.bytes += effects.removed().map(|(_, subject)| subject.len() as u64).sum::<u64>();
         if gone != self.gone.wrapping_add(told) {
             // A purge does not report single messages, so consumers must recount.
             self.first += self.recent.len() as u64 + 1;
-            self.recent = VecDeque::new();
+            (self.recent, self.bytes) = (VecDeque::new(), 0);
         }
         let messages = store.last_seq().wrapping_sub(gone);
         let kept = REMEMBERED.max(self.recount.get().min(messages) / SHARE);
-        let over = (self.recent.len() as u64).saturating_sub(kept) as usize;
-        self.recent.drain(..over);
-        self.first += over as u64;
+        while (self.recent.len() as u64 > kept || self.bytes > kept * SUBJECT_BYTES)
+            && let Some((_, subject)) = self.recent.pop_front()
+        {
+            self.bytes -= subject.len() as u64;
+            self.first += 1;
+        }
         self.gone = gone;
     }
 

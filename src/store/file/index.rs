@@ -196,11 +196,7 @@ fn put_block(out: &mut Vec<u8>, block: &BlockState, base_ns: i64) {
     put_uvarint(out, block.ttls);
     put_uvarint(out, block.schedules);
     if !block.deleted.is_empty() {
-        let mut set = SeqSet::new();
-        block.deleted.iter().for_each(|seq| {
-            set.insert(seq);
-        });
-        set.encode(out);
+        block.deleted.to_set().encode(out);
     }
 }
 
@@ -291,8 +287,8 @@ fn block(version: u8, cursor: &mut Cursor<'_>, base_ns: i64, gaps_max: u64) -> O
     if deleted > 0 {
         let (set, len) = SeqSet::decode(cursor.rest()).ok()?;
         cursor.bytes(len)?;
-        for seq in set.iter() {
-            block.deleted.push(seq, seq);
+        for (first, last) in set.runs() {
+            block.deleted.push(first, last);
             if block.deleted.ranges().len() as u64 > gaps_max {
                 return None;
             }

@@ -1,5 +1,7 @@
 //! The state of a block, and of a whole stream.
 
+use crate::ds::seq_set::SeqSet;
+
 /// Missing sequences, as ascending ranges that include both ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Gaps(Vec<(u64, u64)>);
@@ -40,6 +42,13 @@ impl Gaps {
     pub fn contains(&self, seq: u64) -> bool {
         let at = self.0.partition_point(|(_, last)| *last < seq);
         self.0.get(at).is_some_and(|(first, _)| *first <= seq)
+    }
+
+    /// The missing sequences as a set.
+    pub fn to_set(&self) -> SeqSet {
+        let mut set = SeqSet::new();
+        self.0.iter().for_each(|(first, last)| set.insert_range(*first, *last));
+        set
     }
 
     /// The missing sequences one by one.

@@ -411,6 +411,12 @@ impl StreamStore for MemoryStore {
         self.sources.0.extend(sources.0.clone());
     }
 
+    fn advance_source(&mut self, name: &[u8], state: SourceState) {
+        if let Some(known) = self.sources.0.get_mut(name) {
+            *known = state;
+        }
+    }
+
     fn schedules(&mut self) -> Option<&mut Schedules> {
         self.schedules.as_mut()
     }

@@ -256,6 +256,7 @@ impl Transform {
                 }
                 Part::Wildcard(at) => out.extend_from_slice(token(*at)),
                 Part::Partition { buckets, tokens } => {
+                    crate::base::long_step::count(tokens.len().max(1) * subject.len() / 256);
                     let hash = match tokens.as_slice() {
                         [] => fnv1a(FNV_OFFSET, subject),
                         picked => picked.iter().fold(FNV_OFFSET, |h, at| fnv1a(h, token(*at))),

@@ -91,6 +91,9 @@ impl Inflater {
         while !self.ended && self.wrong.is_none() && n < room {
             let (taken, given) = (self.state.total_in(), self.state.total_out());
             let input = &self.input[self.read..];
+            // An empty block of ten bits takes microseconds.
+            let input = &input[..input.len().min(1024)];
+            crate::base::long_step::count(input.len() / 4);
             let status = self.state.decompress(input, &mut out[n..room], FlushDecompress::None);
             // The casts are lossless: both differences are bounded by slice lengths.
             let taken = (self.state.total_in() - taken) as usize;

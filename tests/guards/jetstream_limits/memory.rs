@@ -172,3 +172,63 @@ fn a_subscription_that_comes_and_goes_sets_one_timer_for_each_consumer() {
     client.flush();
     assert!(server.peak_memory() - before < 20, "{before} to {} MiB", server.peak_memory());
 }
+
+#[test]
+fn sources_share_the_room_for_messages_before_their_answer() {
+    const SOURCES: usize = 80;
+    let (server, mut client) = start("");
+    let requests = client.subscribe("origin.>");
+    let external = json!({"api": "origin", "deliver": "to"});
+    let sources = numbered("O#", SOURCES).into_iter();
+    let sources: Vec<_> = sources.map(|name| json!({"name": name, "external": external})).collect();
+    stream(&mut client, "S", json!({"sources": sources}));
+    for _ in 0..SOURCES {
+        let request = client.next(requests).json();
+        let to = request["config"]["deliver_subject"].as_str().unwrap();
+        (0..4).for_each(|_| client.publish(to, "", "", megabyte()));
+    }
+    client.flush();
+    assert!(server.peak_memory() < PEAK);
+}
+
+#[test]
+fn a_batch_of_counters_holds_their_sources_as_text() {
+    const COUNTERS: usize = 100;
+    let (server, mut client) = start("");
+    let config = json!({"subjects": ["s.*"], "allow_msg_counter": true, "allow_atomic": true});
+    stream(&mut client, "S", config);
+    let sources: Vec<_> = (0..4000).map(|n| format!(r#""{n}":{{"":""}}"#)).collect();
+    let headers = format!(
+        "NATS/1.0\r\nNats-Incr: 1\r\nNats-Counter-Sources: {{{}}}\r\n\r\n",
+        sources.join(",")
+    );
+    for subject in numbered("s.#", COUNTERS) {
+        assert_eq!(client.request(&subject, &headers, "").json()["val"], "1");
+    }
+    let batch = |n: usize, more: &str| {
+        format!(
+            "NATS/1.0\r\nNats-Incr: 1\r\nNats-Batch-Id: b\r\nNats-Batch-Sequence: {n}\r\n{more}\r\n"
+        )
+    };
+    for (at, subject) in numbered("s.#", COUNTERS).into_iter().enumerate() {
+        client.publish(&subject, "", &batch(at + 1, ""), "");
+    }
+    let ack = client.request("s.last", &batch(COUNTERS + 1, "Nats-Batch-Commit: 1\r\n"), "");
+    assert_eq!(ack.json()["count"], COUNTERS + 1);
+    assert!(server.peak_memory() < PEAK);
+}
+
+#[test]
+fn a_stream_remembers_few_long_subjects_of_removed_messages() {
+    let (server, mut client) = start("");
+    let dest = vec!["{{wildcard(1)}}"; 120].join(".");
+    for name in numbered("S#", 20) {
+        let (src, subject) = (format!("{name}.*"), format!("{name}.{}", "x".repeat(128)));
+        let transform = json!({"src": src, "dest": dest});
+        let config = json!({"subjects": [src], "max_msgs": 1, "subject_transform": transform, "storage": "memory"});
+        stream(&mut client, &name, config);
+        (0..1024).for_each(|_| client.publish(&subject, "", "", ""));
+        assert_eq!(client.request(&subject, "", "").json()["seq"], 1025);
+    }
+    assert!(server.peak_memory() < PEAK);
+}

@@ -101,3 +101,25 @@ fn another_account_makes_no_message_a_duplicate() {
     writer.publish(QOS1, "own", "later");
     assert_eq!(reader.message(), ["own", "once"]);
 }
+
+#[test]
+fn the_index_of_retained_messages_stays_within_the_storage_limit() {
+    let broker = Broker::start(
+        "accounts { A { jetstream: {max_memory: 0, max_store: 1MB}, users: [{user: all, password: all}] } }",
+    );
+    let (mut writer, mut nats) = (broker.device("writer", "all"), broker.client("all"));
+    let mut config = nats.api_ok("STREAM.INFO.$MQTT_rmsgs", &Value::Null)["config"].take();
+    config["max_msgs"] = 50.into();
+    nats.api_ok("STREAM.UPDATE.$MQTT_rmsgs", &config);
+    let long = "x".repeat(3900);
+    for n in 0..4800 {
+        writer.publish(QOS1 | RETAIN, &format!("{n}/{long}"), "old");
+    }
+    writer.publish(QOS1 | RETAIN, "last", "kept");
+    crate::kit::eventually("the index was emptied", || {
+        broker.log().contains("reading the stream anew").then_some(())
+    });
+    let mut reader = broker.device("reader", "all");
+    reader.subscribe(&["last"], 0);
+    assert_eq!(reader.message(), ["last", "kept"]);
+}

@@ -94,7 +94,7 @@ impl Connection {
             for ack in state.outbox.give_back(|consumer| live.pulls.has(consumer), true) {
                 api.reject(&mut posts, &ack);
             }
-            state.outbox.rewind();
+            state.outbox.park(&sessions.absent);
             state.is_unsaved =
                 state.expiry_s > 0 && (state.is_v5 || state.outbox.identified().next().is_some());
             let keeps_consumers = state.expiry_s > 0 && !state.consumers.is_empty();

@@ -6,6 +6,7 @@ use super::{Session, Unusable, read_record};
 use crate::auth::authenticator::Authenticator;
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
+use crate::base::tally::Tally;
 use crate::base::text::parse_u64;
 use crate::broker::batch::Publisher;
 use crate::broker::{
@@ -19,9 +20,7 @@ use crate::conn::mqtt::consumers::DELETE;
 use crate::conn::mqtt::delivery::receiver::Receiver;
 use crate::conn::mqtt::extras::Extras;
 use crate::conn::mqtt::holds::Holds;
-use crate::conn::mqtt::names::{
-    DELIVER, MESSAGES, RETAINED, SESSIONS, published_qos, was_retained,
-};
+use crate::conn::mqtt::names::{MESSAGES, RETAINED, SESSIONS, published_qos, was_retained};
 use crate::conn::mqtt::retained::{Index, Retained};
 use crate::conn::mqtt::streams::{self, Wanted};
 use crate::conn::mqtt::{Pace, wall_ms};
@@ -48,6 +47,8 @@ pub(crate) struct Sessions {
     pub(crate) api: Api,
     pub(crate) retained: Index,
     pub(crate) holds: Holds,
+    /// What the outboxes of sessions without a client hold.
+    pub(crate) absent: Arc<Tally>,
     /// The token of the domain in subjects of sessions, with its dot.
     pub(crate) domain: String,
     /// Whether the streams are certain to be in this process, so that no connection outlives them.
@@ -118,9 +119,10 @@ impl Sessions {
             let api = Api::new(&ctx.hub, account, endpoint, server, domain, timeout);
             Self {
                 ctx: ctx.clone(),
-                retained: Index::new(&api.unique()),
+                retained: Index::new(&api),
                 replies: format!("_INBOX.{}.", api.unique()),
                 holds: Holds::new(),
+                absent: Arc::default(),
                 listens: Once::new(),
                 deadlines: Deadlines::new(),
                 watch: Watch::new(),
@@ -146,23 +148,18 @@ impl Sessions {
 
     async fn start(&self, wanted: &Wanted<'_>) -> Result<(), String> {
         let api = &self.api;
-        let inbox = format!("{DELIVER}{}", api.unique());
         let answers = format!("{}>", api.inbox());
         let sessions = format!("{RESERVED}JSA.*.SP.*.*");
         self.listen(&answers, ANSWERS);
         self.listen(&sessions, STORED_SESSIONS);
-        self.listen(&inbox, RETAINED_MESSAGES);
+        self.listen(&self.retained.inbox, RETAINED_MESSAGES);
         if streams::open(api, wanted).await? {
             self.watch.search_again();
         }
-        let count = streams::read_retained(api, &self.retained.consumer, &inbox).await;
-        let count = count.map_err(|e| {
+        self.retained.start(api).await.map_err(|e| {
             let account = &api.account.name;
             format!("create retained messages consumer for account {account:?}: {e}")
         })?;
-        if count == 0 {
-            self.retained.complete();
-        }
         // If this takes longer, clients may miss retained messages, as they may with upstream.
         let clock = api.hub.env.clock();
         clock.timeout(DEFAULT_API_TIMEOUT, self.retained.completed()).await;

@@ -106,6 +106,8 @@ impl Core {
     }
 
     fn ack_all(&mut self, seq: u64, consumer_seq: u64) {
+        // The client supplies these numbers, so the floor is capped at the last delivery.
+        let consumer_seq = consumer_seq.min(self.delivered.consumer_seq);
         self.record_update(Update::Acked { consumer_seq, seq });
         let up_to = self.pending.iter().take_while(|entry| entry.seq <= seq);
         let seqs: Vec<u64> = up_to.map(|entry| entry.seq).collect();
@@ -118,9 +120,8 @@ impl Core {
         if self.redelivered.remove(&seq).is_some() {
             self.is_done(seq);
         }
-        // The client supplies these numbers, so cap them at the last delivery.
         self.floor.stream_seq = seq.min(self.delivered.stream_seq);
-        self.floor.consumer_seq = consumer_seq.min(self.delivered.consumer_seq);
+        self.floor.consumer_seq = consumer_seq;
     }
 
     /// Handles `-NAK`: redelivers the message, after `delay` if given.

@@ -36,6 +36,9 @@ impl Core {
         let policy = self.config.priority_policy;
         let (mut passed, mut rest) = (0, StopReason::Idle);
         while passed < self.requests.len() {
+            if passed > 0 {
+                crate::base::long_step::count(1);
+            }
             let pinned = self.pin.as_ref().map(|pin| pin.id.as_str());
             let Some(request) = self.requests.front() else { break };
             if request.expires.is_some_and(|at| now >= at) {

@@ -97,7 +97,7 @@ impl Core {
             return self.recount(source, gone);
         }
         if gone != self.lag.gone {
-            let mut forget_removed = Vec::new();
+            let (mut forget_removed, mut firsts) = (Vec::new(), Vec::new());
             let oldest = source.removals.end().saturating_sub(REMEMBERED + self.lag.recount);
             let read = self.lag.read.filter(|read| *read >= oldest);
             let Some(removals) = read.and_then(|read| source.removals.since(read, gone)) else {
@@ -117,10 +117,12 @@ impl Core {
                 if self.pending.get(seq).is_some() || self.redelivered.contains_key(&seq) {
                     forget_removed.push(seq);
                 }
-                if let Ok(at) = self.first.binary_search(&seq) {
-                    self.first.remove(at);
+                if self.first.binary_search(&seq).is_ok() {
+                    firsts.push(seq);
                 }
+                long_step::count(1);
             }
+            self.remove_firsts(firsts);
             forget_removed.into_iter().for_each(|seq| self.forget_removed(seq, out));
             (self.lag.gone, self.lag.read) = (gone, Some(source.removals.end()));
         }
@@ -130,6 +132,21 @@ impl Core {
             self.lag.counted = state.last_seq;
         }
         Ok(())
+    }
+
+    /// Takes these out of the messages to deliver first, in one pass if they are many.
+    fn remove_firsts(&mut self, mut seqs: Vec<u64>) {
+        if seqs.len() as u64 > FEW {
+            seqs.sort_unstable();
+            long_step::count(self.first.len() / 16);
+            return self.first.retain(|seq| seqs.binary_search(seq).is_err());
+        }
+        for seq in seqs {
+            if let Ok(at) = self.first.binary_search(&seq) {
+                long_step::count(at.min(self.first.len() - at) / 512);
+                self.first.remove(at);
+            }
+        }
     }
 
     /// Counts the matching messages from `from` to the stream's end.

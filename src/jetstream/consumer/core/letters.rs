@@ -287,6 +287,7 @@ impl Core {
         let exhausted: Vec<_> = dropped.map(|seq| (*seq, self.deliveries(*seq))).collect();
         let Some(letters) = self.letters.as_mut().filter(|_| reasons.max_deliver) else { return };
         for (seq, deliveries) in exhausted {
+            crate::base::long_step::count(1);
             if !letters.open.contains_key(&seq) {
                 letters.add(seq, Reason::MaxDeliver, deliveries, "");
             }

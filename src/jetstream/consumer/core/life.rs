@@ -202,7 +202,10 @@ impl Core {
     pub fn restore(&mut self, state: &ConsumerState, last_seq: u64, now: i64, wall_ns: i64) {
         self.delivered = state.delivered;
         self.floor = state.ack_floor;
-        self.redelivered = state.redelivered.clone().into();
+        // An archive can list any sequences, and nothing would ever end those beyond the stream.
+        let redelivered = state.redelivered.range(..=state.delivered.stream_seq);
+        self.redelivered =
+            redelivered.map(|(seq, n)| (*seq, *n)).collect::<BTreeMap<_, _>>().into();
         for (seq, pending) in &state.pending {
             let time = pending.timestamp.saturating_sub(wall_ns).saturating_add(now);
             // The time is in the future after a NAK whose delay exceeds the ack wait.

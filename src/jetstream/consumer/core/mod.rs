@@ -152,6 +152,7 @@ impl Source<'_> {
     /// Whether the stream has this sequence, readable or not. A sequence beyond the end counts,
     /// because this replica may lag.
     fn holds(&mut self, seq: u64) -> bool {
+        crate::base::long_step::count(1);
         seq > self.store.last_seq()
             || !matches!(
                 self.store.subject_for_seq(seq),

@@ -83,10 +83,15 @@ impl CommittedState {
             }
             Update::Acked { consumer_seq, mut seq } => {
                 self.last_times.1 = Some(now);
-                done.push(seq);
+                let ConsumerState { pending, redelivered, ack_floor, .. } = core.state();
+                // A client can name any sequence, also that of another consumer's message.
+                if pending.contains_key(&seq) || redelivered.contains_key(&seq) {
+                    done.push(seq);
+                }
                 if core.config.ack_policy != AckPolicy::Explicit {
-                    let pending = &core.state().pending;
-                    done.extend(pending.range(..seq).map(|(seq, _)| *seq));
+                    if consumer_seq > ack_floor.consumer_seq {
+                        done.extend(pending.range(..seq).map(|(seq, _)| *seq));
+                    }
                     if core.config.ack_policy == AckPolicy::All && !pending.contains_key(&seq) {
                         // The leader has raised its ack floor, so the next leader must find the same.
                         return core.ack_all_late(consumer_seq, seq);

@@ -49,9 +49,7 @@ impl Turn<'_> {
         if !self.rules.config.sources.is_empty()
             && let Some((name, state)) = message::source(headers)
         {
-            let mut sources = self.store.sources_state();
-            sources.0.insert(name, state);
-            self.store.apply_sources_state(&sources);
+            self.store.advance_source(&name, state);
         }
     }
 

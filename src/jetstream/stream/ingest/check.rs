@@ -395,8 +395,7 @@ pub(super) fn count(checked: &mut Checked<'_>, counter: &Counter, incr: &Integer
     checked.payload = Cow::Owned(format!("{{\"val\":\"{value}\"}}").into_bytes());
     checked.value = Some(value);
     if !counter.sources.is_empty() {
-        let sources = crate::base::json::compact(&counter.sources);
-        headers::set(checked.headers.to_mut(), b"Nats-Counter-Sources", &sources);
+        headers::set(checked.headers.to_mut(), b"Nats-Counter-Sources", &counter.sources);
     }
     Counter { total, sources: counter.sources.clone() }
 }

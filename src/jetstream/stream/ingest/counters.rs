@@ -1,6 +1,6 @@
 //! Counters: each message adds to the integer, of any length, in its subject's last message.
 
-use crate::base::json;
+use crate::base::{json, long_step};
 use crate::wire::headers;
 use serde::Deserialize;
 use std::cmp::Ordering;
@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// A counter's contributions, by source stream and subject.
-pub type Sources = BTreeMap<String, Option<BTreeMap<String, String>>>;
+type Sources = BTreeMap<String, Option<BTreeMap<String, String>>>;
 
 /// The state of a counter.
 #[derive(Clone, Debug, Default)]
 pub struct Counter {
     /// Its value.
     pub total: Integer,
-    /// The contributions of sources, which are carried over unchanged.
-    pub sources: Sources,
+    /// The contributions of sources as JSON, or nothing. Parsed, they take forty times the memory.
+    pub sources: Vec<u8>,
 }
 
 impl Counter {
@@ -31,9 +31,22 @@ impl Counter {
         let total = Integer::parse(value.val.as_bytes()).unwrap_or_default();
         let sources = match headers::value(block, b"Nats-Counter-Sources") {
             None | Some(b"") => Sources::new(),
-            Some(text) => json::from_slice(text).ok()?,
+            Some(text) => {
+                long_step::count(text.len() / 16);
+                json::from_slice(text).ok()?
+            }
         };
+        let sources = if sources.is_empty() { Vec::new() } else { json::compact(&sources) };
         Some(Self { total, sources })
+    }
+
+    /// Sets what a subject of a source has contributed, and returns what that was before.
+    pub fn contribute(&mut self, stream: String, subject: String, value: &Integer) -> Integer {
+        let mut sources: Sources = json::from_slice(&self.sources).unwrap_or_default();
+        let known = sources.entry(stream).or_default().get_or_insert_default();
+        let before = known.insert(subject, value.to_string());
+        self.sources = json::compact(&sources);
+        before.and_then(|text| Integer::parse(text.as_bytes())).unwrap_or_default()
     }
 }
 
@@ -137,7 +150,7 @@ mod tests {
         let counter = Counter::read(b"", br#"{"val":"12"}"#).unwrap();
         assert_eq!((counter.total.to_string(), counter.sources.len()), ("12".to_owned(), 0));
         let block = b"NATS/1.0\r\nNats-Counter-Sources: {\"S\":{\"a\":\"3\"}}\r\n\r\n";
-        assert_eq!(Counter::read(block, b"{}").unwrap().sources["S"].as_ref().unwrap()["a"], "3");
+        assert_eq!(Counter::read(block, b"{}").unwrap().sources, br#"{"S":{"a":"3"}}"#);
         assert!(Counter::read(b"", b"12 apples").is_none());
         assert!(Counter::read(b"NATS/1.0\r\nNats-Counter-Sources: x\r\n\r\n", b"{}").is_none());
     }

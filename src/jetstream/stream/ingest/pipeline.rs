@@ -557,8 +557,8 @@ impl Turn<'_> {
 
     /// Proposes to remove a message.
     pub(super) fn propose_removal(&mut self, seq: u64) {
-        let stream = self.stream.name.clone();
-        self.propose_entry(&Delete { seq, no_erase: true, stream, ..Delete::default() }.encode());
+        // All messages may go at once, so the entry leaves out the name, which only log lines use.
+        self.propose_entry(&Delete { seq, no_erase: true, ..Delete::default() }.encode());
     }
 
     /// The last sequence, counting messages in flight.

@@ -3,7 +3,7 @@
 use super::Incoming;
 use super::Turn;
 use super::check::{Checked, Origin, Refusal, count};
-use super::counters::{Counter, Integer};
+use super::counters::Counter;
 use super::directives::Directives;
 use crate::broker::Posts;
 use crate::jetstream::errors::{self, ApiError};
@@ -137,9 +137,7 @@ impl Turn<'_> {
             .nth(3)
             .map_or_else(|| String::from_utf8_lossy(&checked.subject).into_owned(), str::to_owned);
         let mut counter = self.counter(&checked.subject)?;
-        let known = counter.sources.entry(stream).or_default().get_or_insert_default();
-        let before = known.insert(subject, theirs.to_string());
-        let before = before.and_then(|text| Integer::parse(text.as_bytes())).unwrap_or_default();
+        let before = counter.contribute(stream, subject, &theirs);
         let more = theirs.plus(&before.negated());
         headers::set(checked.headers.to_mut(), b"Nats-Incr", more.to_string().as_bytes());
         count(checked, &counter, &more);

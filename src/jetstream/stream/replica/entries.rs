@@ -128,7 +128,7 @@ pub struct Delete {
     /// The requesting client; `None` for a removal by retention or expiry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<Requester>,
-    /// The stream.
+    /// The stream, if a client asks.
     pub stream: String,
     /// The message's sequence.
     pub seq: u64,

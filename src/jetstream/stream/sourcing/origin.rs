@@ -5,8 +5,9 @@ use super::link::{self, Link};
 use super::past;
 use super::progress::{Delivery, Next, Progress};
 use super::request::{Answer, Features, Refusal, Requester, SILENCE, Start, reach, reply_tokens};
-use crate::base::limits::{SOURCE_SPACING, SOURCES_AT_ONCE};
+use crate::base::limits::{SOURCE_SPACING, SOURCE_TEXT_MAX, SOURCES_AT_ONCE, SOURCES_EARLY_MAX};
 use crate::base::lock::{Mutex, Rank};
+use crate::base::tally::Held;
 use crate::base::{Mono, Rng, json};
 use crate::broker::batch::Publisher;
 use crate::broker::{
@@ -80,7 +81,7 @@ pub(super) struct State {
     identity: String,
     /// Messages that arrived before the API response. Storing them needs the stream identity from
     /// that response.
-    early: MessageBuffer,
+    early: Option<(MessageBuffer, Held)>,
     /// The features that the next request asks for.
     features: Features,
     asked: Option<Mono>,
@@ -133,7 +134,7 @@ impl Origin {
             error: None,
             is_mixed: false,
             identity: String::new(),
-            early: MessageBuffer::default(),
+            early: None,
             features: Features::first(stream.config().mirror.is_some()),
             asked: None,
             fails: 0,
@@ -213,7 +214,10 @@ impl Origin {
 
     /// Stops following the origin.
     pub(super) fn stop(&self) {
-        self.state.lock().phase = Phase::Stopped;
+        {
+            let mut state = self.state.lock();
+            (state.phase, state.early) = (Phase::Stopped, None);
+        }
         self.listen(&[]);
     }
 
@@ -337,7 +341,7 @@ impl Origin {
         self.post(posts, ask.subject.as_bytes(), &reply, &headers, &ask.payload);
         state.is_unasked = false;
         state.progress.restart();
-        state.early = MessageBuffer::default();
+        state.early = None;
         (state.phase, state.asked) = (Phase::Asked, Some(now));
         self.arm(state, now.after(self.timeout(state, now)));
     }
@@ -403,7 +407,7 @@ impl Origin {
             backoff += self.spread(state);
         }
         let at = state.asked.map_or(now, |asked| asked.after(PAUSE).max(now)).after(backoff);
-        state.phase = Phase::Resting(at);
+        (state.phase, state.early) = (Phase::Resting(at), None);
         state.features = Features::first(self.is_mirror);
         self.listen(&[]);
         self.arm(state, at);
@@ -444,7 +448,8 @@ impl Origin {
                 state.features = features;
                 return self.request_consumer(state, now, posts);
             }
-            let error = ApiError { code, err_code, description: description.into() };
+            let description = cut(&description).to_owned().into();
+            let error = ApiError { code, err_code, description };
             return self.refused(state, error, now);
         }
         if let Err(error) = self.check(answer.config.as_ref()) {
@@ -453,13 +458,13 @@ impl Origin {
         (state.error, state.fails, state.stalls) = (None, 0, 0);
         state.is_durable = answer.config.is_some_and(|config| !config.durable_name.is_empty());
         if let Some(identity) = headers::value(arrival.headers, STREAM_IDENTITY.as_bytes()) {
-            let identity = String::from_utf8_lossy(identity);
+            let identity = cut(&String::from_utf8_lossy(identity)).to_owned();
             if !state.identity.is_empty() && state.identity != identity {
                 self.report_recreated();
                 state.is_mixed = self.is_mirror;
                 if !self.is_mirror {
                     // The requested start sequence belonged to the old stream.
-                    state.identity = identity.into_owned();
+                    state.identity = identity;
                     state.progress = Progress::default();
                     state.begin = match Start::configured(&self.source) {
                         // The last request moved an operator's consumer to the old position, so
@@ -470,7 +475,7 @@ impl Origin {
                     return self.again(state, now);
                 }
             }
-            state.identity = identity.into_owned();
+            state.identity = identity;
         }
         (state.phase, state.heard) = (Phase::Following, Some(now));
         self.arm(state, now.after(SILENCE.to_std()));
@@ -487,8 +492,25 @@ impl Origin {
                 }
             }
         }
-        let early = std::mem::take(&mut state.early);
-        self.follow(state, early.iter(), now, posts);
+        if let Some((early, _held)) = state.early.take() {
+            self.follow(state, early.iter(), now, posts);
+        }
+    }
+
+    /// Keeps messages until the answer comes, as far as they fit.
+    fn keep_early<'a>(&self, state: &mut State, messages: impl Iterator<Item = Incoming<'a>>) {
+        let Some(account) = self.stream.upgrade().and_then(|it| it.account.upgrade()) else {
+            return;
+        };
+        let all = &account.held.early;
+        let (early, held) =
+            state.early.get_or_insert_with(|| (MessageBuffer::default(), all.hold()));
+        for message in messages {
+            if early.bytes() < EARLY_MAX && all.bytes() < SOURCES_EARLY_MAX {
+                early.push(&message);
+                held.set(early.bytes());
+            }
+        }
     }
 
     /// Checks that the response describes a usable consumer.
@@ -686,6 +708,11 @@ impl Origin {
     }
 }
 
+/// What a source keeps of a text from its origin, which any client can play.
+fn cut(text: &str) -> &str {
+    &text[..text.floor_char_boundary(SOURCE_TEXT_MAX)]
+}
+
 impl Service for Origin {
     fn hears(&self) -> Hears {
         Hears::Deliveries
@@ -704,11 +731,7 @@ impl Service for Origin {
             // An operator's consumer may still deliver from before its reset, so those messages are
             // dropped.
             if state.phase == Phase::Asked && self.source.consumer.is_none() {
-                for message in messages {
-                    if state.early.bytes() < EARLY_MAX {
-                        state.early.push(&message);
-                    }
-                }
+                self.keep_early(state, messages);
             } else {
                 self.follow(state, messages, now, posts);
             }

@@ -69,8 +69,7 @@ impl MessageBlock {
 
     /// An existing block, with a file of `written` bytes.
     pub fn recovered(disk: &Disk, state: &BlockState, written: u64, packed: bool) -> Self {
-        let mut deleted = SeqSet::new();
-        state.deleted.iter().for_each(|seq| _ = deleted.insert(seq));
+        let deleted = state.deleted.to_set();
         Self {
             index: state.index,
             kept_at: 0,
@@ -95,7 +94,7 @@ impl MessageBlock {
     /// The state that the index stores.
     pub fn state(&self) -> BlockState {
         let mut deleted = Gaps::default();
-        self.deleted.iter().for_each(|seq| deleted.push(seq, seq));
+        self.deleted.runs().for_each(|(first, last)| deleted.push(first, last));
         BlockState {
             index: self.index,
             messages: self.messages,
@@ -175,7 +174,9 @@ impl MessageBlock {
             self.deleted.clear();
         } else {
             // Mark the gap as deleted: its sequences were used up without a record.
-            (self.last.0 + 1..seq).for_each(|seq| _ = self.deleted.insert(seq));
+            if seq > self.last.0 + 1 {
+                self.deleted.insert_range(self.last.0 + 1, seq - 1);
+            }
         }
         let len = self.len() - at;
         self.places.push(seq, at, len);
@@ -190,7 +191,7 @@ impl MessageBlock {
         append_skipped(&mut self.body.tail, &self.hash, seq, time_ns)
             .map_err(|_| StoreError::SequenceMismatch)?;
         if self.messages > 0 {
-            (self.last.0 + 1..=seq).for_each(|seq| _ = self.deleted.insert(seq));
+            self.deleted.insert_range(self.last.0 + 1, seq);
         } else {
             self.first = (seq.saturating_add(1), 0);
         }

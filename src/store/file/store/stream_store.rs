@@ -375,6 +375,13 @@ impl StreamStore for FileStore {
         self.dirty = true;
     }
 
+    fn advance_source(&mut self, name: &[u8], state: SourceState) {
+        if let Some(known) = self.sources.0.get_mut(name) {
+            *known = state;
+            self.dirty = true;
+        }
+    }
+
     fn schedules(&mut self) -> Option<&mut Schedules> {
         self.schedules.as_mut()
     }

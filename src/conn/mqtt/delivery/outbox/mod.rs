@@ -20,6 +20,7 @@ use super::writer::Outgoing;
 use crate::base::Mono;
 use crate::base::limits::{MQTT_QUEUE_MAX, MQTT_QUEUED_MAX};
 use crate::base::small_map::SmallMap;
+use crate::base::tally::Held;
 use crate::wire::mqtt::Qos;
 use completed::Completed;
 use gaps::Followed;
@@ -142,6 +143,8 @@ struct Tables {
     unacked: usize,
     /// The size of those that are [`Body::Held`].
     bytes: usize,
+    /// What the places count against their account while the client is away.
+    charge: Option<Held>,
 }
 
 impl Outbox {
@@ -183,6 +186,9 @@ impl Outbox {
             }
             return;
         };
+        let has_spare_room = tables.bytes < 2 * MQTT_QUEUE_MAX;
+        let is_next =
+            tables.entries.range(tables.cursor..).next().is_some_and(|(n, _)| *n == number);
         let Some(entry) = tables.entries.get_mut(&number) else {
             // The message is released, and its ack got lost with a connection or a server.
             self.expected = self.expected.saturating_sub(again.into());
@@ -204,7 +210,9 @@ impl Outbox {
             Body::Sent if sink.repeats() => {
                 sink.publish(&message, entry.identifier, true);
             }
-            Body::Asked(_) => tables.hold(number, message),
+            // What comes may be larger than what was asked for, if its stream was replaced.
+            Body::Asked(_) if has_spare_room || is_next => tables.hold(number, message),
+            Body::Asked(_) => entry.body = Body::Dropped,
             Body::Dropped if has_room => tables.hold(number, message),
             _ => {}
         }
@@ -407,6 +415,15 @@ impl Outbox {
 }
 
 impl Source {
+    /// The bytes that it does not share with others.
+    fn size(&self) -> usize {
+        match self {
+            Self::Retained { subject, .. } => subject.len(),
+            Self::Consumer { ack, .. } => ack.len(),
+            Self::Nowhere => 0,
+        }
+    }
+
     /// Whether the message is for the subscription `sid`, which has this `consumer`.
     pub(crate) fn is_of(&self, sid: &str, consumer: &str) -> bool {
         match self {

@@ -1,7 +1,8 @@
 //! An outbox from one connection to the next.
 
 use super::{Body, COUNTED_MAX, ENTRY_SIZE, Entry, Key, Outbox, Outgoing, Sink, Source, Tables};
-use crate::base::limits::MQTT_ABSENT_RETAINED_MAX;
+use crate::base::limits::{MQTT_ABSENT_MAX, MQTT_ABSENT_RETAINED_MAX};
+use crate::base::tally::Tally;
 use crate::wire::mqtt::Qos;
 use hashbrown::HashMap;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ impl Outbox {
     pub(crate) fn rewind(&mut self) {
         (self.is_paused, self.expected, self.followed) = Default::default();
         let Some(tables) = &mut self.tables else { return };
-        tables.gap = None;
+        (tables.gap, tables.charge) = (None, None);
         let is_fleeting = |entry: &Entry| entry.qos == 0 || matches!(entry.source, Source::Nowhere);
         for number in tables.numbers(is_fleeting) {
             tables.remove(number);
@@ -20,6 +21,18 @@ impl Outbox {
         tables.entries.values_mut().for_each(|entry| entry.body = Body::Absent);
         tables.releases.values_mut().for_each(|release| release.is_sent = false);
         (tables.cursor, tables.barrier, tables.unacked, tables.bytes) = (0, 0, 0, 0);
+    }
+
+    /// Like [`Self::rewind`], for a client that stays away. No limit of connections counts its session,
+    /// so beyond the account's budget it forgets its places, as after a crash.
+    pub(crate) fn park(&mut self, absent: &Arc<Tally>) {
+        self.rewind();
+        let Some(tables) = &mut self.tables else { return };
+        let places = tables.entries.values().map(|entry| ENTRY_SIZE + entry.source.size());
+        let bytes = places.sum::<usize>() + tables.releases.len() * ENTRY_SIZE;
+        if tables.charge.insert(absent.hold()).grow(bytes) > MQTT_ABSENT_MAX {
+            self.tables = None;
+        }
     }
 
     /// The consumers' messages that have a packet identifier, in their order.

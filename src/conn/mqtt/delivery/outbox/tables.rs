@@ -75,7 +75,7 @@ impl Tables {
     pub(super) fn hold(&mut self, number: u64, message: Outgoing<'_>) {
         if let Some(entry) = self.entries.get_mut(&number) {
             debug_assert!(!matches!(entry.body, Body::Held(_) | Body::Sent));
-            entry.qos = message.qos;
+            (entry.qos, entry.size) = (message.qos, ENTRY_SIZE + message.size());
             entry.body = Body::Held(Box::new(message.into_owned()));
             self.bytes += entry.size;
         }

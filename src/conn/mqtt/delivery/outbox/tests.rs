@@ -245,3 +245,42 @@ fn a_message_whose_release_was_not_stored_keeps_its_turn_on_another_server() {
     outbox.pump(&mut model);
     assert_eq!(model.unacked.len(), 4);
 }
+
+#[test]
+fn a_larger_message_in_the_place_of_a_dropped_one_counts_as_it_is() {
+    let (mut outbox, mut model) = (Outbox::default(), Model { window: 1, ..Model::default() });
+    (0..5).for_each(|seq| deliver(&mut outbox, &mut model, seq, false));
+    for seq in 5..40_u64 {
+        let name = seq.to_string().into_bytes();
+        let small = Outgoing { topic: name[..].into(), qos: 1, ..Outgoing::default() };
+        outbox.delivered(("consumer".into(), seq), &name, false, small, &mut model);
+    }
+    while let Some((_, identifier)) = model.unacked.pop_front() {
+        outbox.acked(identifier, &mut model);
+        outbox.pump(&mut model);
+    }
+    assert_eq!(model.again.len(), 35);
+    while let Some(seq) = model.again.pop_back() {
+        deliver(&mut outbox, &mut model, seq, true);
+    }
+    let entries = outbox.tables.as_ref().unwrap().entries.values();
+    assert_eq!(entries.filter(|entry| matches!(entry.body, Body::Held(_))).count(), 9);
+}
+
+#[test]
+fn absent_sessions_share_a_budget() {
+    use crate::base::limits::MQTT_ABSENT_MAX;
+    let absent = Arc::new(crate::base::tally::Tally::default());
+    let parked = || {
+        let (mut outbox, mut model) = (Outbox::default(), Model { window: 1, ..Model::default() });
+        deliver(&mut outbox, &mut model, 0, false);
+        outbox.park(&absent);
+        outbox
+    };
+    let mut first = parked();
+    let mut others = absent.hold();
+    others.set(MQTT_ABSENT_MAX - absent.bytes());
+    assert_eq!((first.identified().count(), parked().identified().count()), (1, 0));
+    first.rewind();
+    assert_eq!(parked().identified().count(), 1);
+}

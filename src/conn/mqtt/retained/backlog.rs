@@ -3,9 +3,9 @@
 //! A message is delivered live first, then stored, and then indexed. A SUBSCRIBE in between would
 //! get it neither way, so it waits for the index.
 
-use super::until;
 use crate::base::Clock;
 use crate::base::lock::{Mutex, Rank};
+use crate::conn::mqtt::until;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub(super) struct Backlog {
+pub(crate) struct Backlog {
     state: Mutex<State>,
     changed: Notify,
 }
@@ -33,20 +33,20 @@ struct State {
 
 /// A retained message, until the stream has answered or nobody waits for that any more.
 #[derive(Debug)]
-pub(super) struct Storing {
+pub(crate) struct Storing {
     /// Empty until mappings have decided it.
-    pub(super) subject: Box<str>,
+    pub(crate) subject: Box<str>,
     backlog: Arc<Backlog>,
     number: u64,
 }
 
 impl Backlog {
-    pub(super) fn new() -> Arc<Self> {
+    pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self { state: Mutex::new(Rank::Leaf, State::default()), changed: Notify::new() })
     }
 
     /// Adds a message. Call it before its live subscribers are looked up.
-    pub(super) fn begin(self: &Arc<Self>) -> Storing {
+    pub(crate) fn begin(self: &Arc<Self>) -> Storing {
         let mut state = self.state.lock();
         let number = state.next;
         state.next += 1;
@@ -55,7 +55,7 @@ impl Backlog {
     }
 
     /// Notes that the index has got to this sequence.
-    pub(super) fn indexed(&self, seq: u64) {
+    pub(crate) fn indexed(&self, seq: u64) {
         {
             let mut state = self.state.lock();
             state.indexed = state.indexed.max(seq);
@@ -64,7 +64,7 @@ impl Backlog {
     }
 
     /// Waits until the stream has the messages that were added so far. Returns the last sequence.
-    pub(super) async fn await_stored(&self, clock: &Clock) -> u64 {
+    pub(crate) async fn await_stored(&self, clock: &Clock) -> u64 {
         let end = self.state.lock().next;
         let are_stored = || self.state.lock().storing.range(..end).next().is_none();
         clock.timeout(WAIT_MAX, until(&self.changed, are_stored)).await;
@@ -72,7 +72,7 @@ impl Backlog {
     }
 
     /// Waits until the index has got to this sequence.
-    pub(super) async fn await_indexed(&self, seq: u64, clock: &Clock) {
+    pub(crate) async fn await_indexed(&self, seq: u64, clock: &Clock) {
         let are_indexed = || self.state.lock().indexed >= seq;
         if clock.timeout(WAIT_MAX, until(&self.changed, are_indexed)).await.is_none() {
             // The message may have been deleted before its delivery. Others need not wait for it.
@@ -82,7 +82,7 @@ impl Backlog {
 }
 
 impl Storing {
-    pub(super) fn stored_at(&self, seq: u64) {
+    pub(crate) fn stored_at(&self, seq: u64) {
         let mut state = self.backlog.state.lock();
         state.stored = state.stored.max(seq);
     }

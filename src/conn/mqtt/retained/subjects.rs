@@ -1,0 +1,81 @@
+//! The content of the index, and its size.
+
+use crate::base::Mono;
+use crate::ds::subject_tree::SubjectTree;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Bytes that an entry or a removal counts besides its subject. A stored message takes more.
+const OVERHEAD: usize = 64;
+
+/// What the index knows about a retained message.
+#[derive(Debug)]
+pub(crate) struct Entry {
+    pub(crate) seq: u64,
+    /// Bytes of its stored payload and properties.
+    pub(crate) size: usize,
+    /// The user who published it on this server.
+    pub(super) source: Option<Arc<str>>,
+}
+
+#[derive(Debug)]
+pub(super) struct Subjects {
+    entries: SubjectTree<Entry>,
+    /// This server's delete markers, and messages that expire: the sequence, and when to remove it.
+    removals: BTreeMap<Vec<u8>, (u64, Mono)>,
+    bytes: usize,
+}
+
+impl Subjects {
+    pub(super) fn new() -> Self {
+        Self { entries: SubjectTree::new(), removals: BTreeMap::new(), bytes: 0 }
+    }
+
+    pub(super) fn entries(&self) -> &SubjectTree<Entry> {
+        &self.entries
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Replaces all that is known of a subject, since the stream keeps one message for each.
+    pub(super) fn set(
+        &mut self,
+        subject: &[u8],
+        entry: Option<Entry>,
+        removal: Option<(u64, Mono)>,
+    ) {
+        let new = usize::from(entry.is_some()) + usize::from(removal.is_some());
+        let entry = match entry {
+            Some(entry) => self.entries.insert(subject, entry),
+            None => self.entries.remove(subject),
+        };
+        let removal = match removal {
+            Some(removal) => self.removals.insert(subject.to_vec(), removal),
+            None => self.removals.remove(subject),
+        };
+        let old = usize::from(entry.is_some()) + usize::from(removal.is_some());
+        let size = OVERHEAD + subject.len();
+        self.bytes = self.bytes + new * size - old * size;
+    }
+
+    /// Forgets a subject, unless it has a newer message.
+    pub(super) fn remove(&mut self, subject: &[u8], seq: u64) {
+        if self.entries.get(subject).is_some_and(|entry| entry.seq == seq) {
+            self.set(subject, None, None);
+        }
+    }
+
+    pub(super) fn has_removals(&self) -> bool {
+        !self.removals.is_empty()
+    }
+
+    /// Forgets the messages whose removal is due, and returns their sequences.
+    pub(super) fn take_due(&mut self, now: Mono) -> Vec<u64> {
+        let due = self.removals.iter().filter(|(_, (_, at))| *at <= now);
+        let due: Vec<_> = due.map(|(subject, (seq, _))| (subject.clone(), *seq)).collect();
+        due.iter().for_each(|(subject, _)| self.set(subject, None, None));
+        due.into_iter().map(|(_, seq)| seq).collect()
+    }
+}
