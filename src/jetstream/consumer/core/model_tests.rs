@@ -405,3 +405,29 @@ fn delayed_naks_and_acks_cost_the_same_however_many_messages_are_overdue() {
         assert!(world.held.is_empty(), "no message comes before its delay has passed");
     }
 }
+
+#[test]
+fn a_key_that_is_out_takes_at_most_64_bytes() {
+    let bytes = |keys: u64, has_limit: bool| {
+        let mut world = World::watching(0);
+        world.put((0..keys).map(|n| 2 * n));
+        let mut config = ConsumerConfig::clone(world.core.config());
+        config.max_ack_pending = keys as i64;
+        if has_limit {
+            config.metadata.insert("ext.max_ack_pending_per_subject".to_owned(), "1".to_owned());
+        }
+        world.core.configure(Arc::new(config), 0);
+        let counted = allocation_counter::measure(|| {
+            world.request(&keys.to_string());
+            world.deliver();
+        });
+        assert_eq!(world.held.len() as u64, keys);
+        assert_eq!(world.core.num_keys(), has_limit.then_some(keys as usize));
+        counted.bytes_current
+    };
+    // At the first number, the list of keys has just doubled.
+    for keys in [(1 << 16) + 1, 100_000] {
+        let more = bytes(keys, true) - bytes(keys, false);
+        assert!((1..=64 * keys as i64).contains(&more), "{more} bytes for {keys} keys");
+    }
+}
