@@ -3,6 +3,7 @@
 use super::assets::{Assets, StreamFigures};
 use super::text::{Labels, Rows, Text};
 use crate::jetstream::Context;
+use crate::jetstream::plan::extensions::Status;
 use crate::model::{DiscardPolicy, StorageType};
 
 const EXTENSIONS_ACTIVE: &str = "1 if all its `ext.` keys are in effect; absent without any.";
@@ -101,6 +102,24 @@ fn streams(rows: &Rows<&StreamFigures>, text: &mut Text) {
     t.counter("nats_stream_rate_refused_messages_total", help, |s| Some(above(s)?.refused));
     let help = "Messages above its rate limit whose publisher got no answer.";
     t.counter("nats_stream_rate_dropped_messages_total", help, |s| Some(above(s)?.dropped));
+    let statuses = rows.iter().filter_map(|(labels, s)| Some((labels, &s.ext.as_ref()?.status)));
+    extensions_off("nats_stream_extensions_off", statuses, text);
+}
+
+/// Writes a series for each reason that keeps `ext.` keys from having an effect.
+fn extensions_off<'a>(
+    name: &str,
+    statuses: impl Iterator<Item = (&'a Labels, &'a Status)>,
+    text: &mut Text,
+) {
+    let mut rows = Rows::new();
+    for (labels, status) in statuses {
+        let reasons = [("leader", !status.off.is_empty()), ("bad_key", !status.errors.is_empty())];
+        let found = reasons.into_iter().filter(|(_, applies)| *applies);
+        rows.extend(found.map(|(reason, _)| (labels.with(&[("reason", reason)]), true)));
+    }
+    let help = "1 for each reason why `ext.` keys are not in effect; otherwise absent.";
+    text.table(&rows).gauge(name, help, |applies| *applies);
 }
 
 /// Only a stream's leader reads its origins.
@@ -168,4 +187,6 @@ fn consumers(streams: &Rows<&StreamFigures>, now_ns: i64, text: &mut Text) {
     t.gauge("nats_consumer_deferred_messages", "Messages that wait for their key.", |c| {
         Some(c.ext.as_ref()?.max_ack_pending_per_subject?.deferred)
     });
+    let statuses = rows.iter().filter_map(|(labels, c)| Some((labels, &c.ext.as_ref()?.status)));
+    extensions_off("nats_consumer_extensions_off", statuses, text);
 }
