@@ -48,8 +48,6 @@ pub struct Keys {
     ready: BTreeSet<u64>,
     /// The advisory of a full deferred set was published.
     has_warned: bool,
-    /// The consumer sequences of the last delivery before a deferral, and of the last deferral.
-    gap: (u64, u64),
 }
 
 impl Keys {
@@ -174,10 +172,12 @@ impl Core {
         self.keys.as_ref().is_some_and(|keys| !keys.ready.is_empty() || !self.again.is_empty())
     }
 
-    /// The consumer sequence of the last message that was sent; deferrals take sequences, too.
-    pub(super) fn last_sent(&self) -> u64 {
-        let last = self.delivered.consumer_seq;
-        self.keys.as_ref().filter(|keys| keys.gap.1 == last).map_or(last, |keys| keys.gap.0)
+    /// How many of the last consumer sequences belong to deferred messages. A stored state cannot
+    /// tell a deferred message that the stream has removed from one that was acknowledged.
+    pub(super) fn last_deferrals(&self) -> u64 {
+        let last = self.pending.iter().rev().zip((1..=self.delivered.consumer_seq).rev());
+        last.take_while(|(it, seq)| it.held == Held::Deferred && it.consumer_seq == *seq).count()
+            as u64
     }
 
     /// Counts the keys of the pending messages, unless that is done. Returns false if the stream
@@ -306,15 +306,15 @@ impl Core {
 
     fn defer(&mut self, seq: u64, now: i64, out: &mut dyn Outlet) {
         let consumer_seq = self.delivered.consumer_seq.saturating_add(1);
-        let (gap, most) = ((self.last_sent(), consumer_seq), self.most_deferred());
+        let most = self.most_deferred();
         self.delivered.consumer_seq = consumer_seq;
         self.advance(seq);
         self.pending.push(Entry::new(seq, consumer_seq, now));
         self.pending.hold(seq, Held::Deferred);
         self.record_held(seq);
         self.passed += 1;
+        self.push.iter_mut().for_each(|push| push.unsent += 1);
         let Some(keys) = &mut self.keys else { return };
-        keys.gap = gap;
         let deferred = self.pending.deferred();
         keys.has_warned &= 2 * (deferred - 1) >= most;
         if deferred >= most && !std::mem::replace(&mut keys.has_warned, true) {

@@ -159,6 +159,7 @@ impl Core {
         self.again.clear();
         self.first = LazyBox::default();
         self.forget_extensions(0);
+        self.push.iter_mut().for_each(|push| push.unsent = 0);
         (self.last_delivery, self.last_ack) = (None, None);
         self.set_start(seq);
     }
@@ -214,6 +215,8 @@ impl Core {
             self.restore_held(*seq, pending.timestamp);
         }
         self.forget_keys();
+        let unsent = self.last_deferrals();
+        self.push.iter_mut().for_each(|push| push.unsent = unsent);
         if self.delivered.stream_seq > last_seq {
             self.rewind(last_seq);
         }

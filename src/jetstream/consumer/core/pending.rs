@@ -183,7 +183,7 @@ impl Pending {
     }
 
     /// All messages in order.
-    pub fn iter(&self) -> impl Iterator<Item = &Entry> {
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Entry> {
         self.entries.iter().filter(|entry| !entry.done)
     }
 }

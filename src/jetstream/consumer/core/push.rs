@@ -17,6 +17,9 @@ pub struct Push {
     /// The heartbeat interval; 0 means none.
     every: i64,
     next: i64,
+    /// The consumer sequences that deferred messages have taken since the last delivery. Heartbeats
+    /// leave them out, or clients would report missed messages.
+    pub(super) unsent: u64,
     window: Option<Box<Window>>,
 }
 
@@ -41,7 +44,8 @@ impl Push {
     /// Begins without subscriptions.
     pub fn new(every: i64, flow_control: bool) -> Self {
         let window = Window { size: WINDOW / FIRST_PART, sent: 0, asked: None };
-        Self { active: false, every, next: 0, window: flow_control.then(|| Box::new(window)) }
+        let window = flow_control.then(|| Box::new(window));
+        Self { active: false, every, next: 0, unsent: 0, window }
     }
 
     /// Whether something can be delivered now.
@@ -75,8 +79,9 @@ impl Core {
     pub(super) fn idle(&self) -> Idle {
         let window = self.push.as_ref().and_then(|push| push.window.as_ref());
         let asked = window.and_then(|window| window.asked.as_ref());
+        let unsent = self.push.as_ref().map_or(0, |push| push.unsent);
         Idle {
-            consumer_seq: self.last_sent(),
+            consumer_seq: self.delivered.consumer_seq.saturating_sub(unsent),
             stream_seq: self.next.saturating_sub(1),
             stalled: asked.map(|asked| asked.reply.clone()).unwrap_or_default(),
         }
@@ -109,7 +114,7 @@ impl Core {
     /// Counts delivered bytes for flow control.
     pub(super) fn pushed(&mut self, bytes: usize, now: i64, out: &mut dyn Outlet) {
         let Some(push) = &mut self.push else { return };
-        push.next = now.saturating_add(push.every);
+        (push.next, push.unsent) = (now.saturating_add(push.every), 0);
         let Some(window) = &mut push.window else { return };
         let bytes = bytes as u64;
         window.sent += bytes;
