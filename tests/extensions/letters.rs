@@ -1,11 +1,12 @@
 //! Dead letters.
 
-use crate::kit::{Server, cluster, cluster_of, eventually};
+use crate::kit::{Server, cluster, eventually};
 use crate::scene::{Delivery, MS, Scene, header};
-use crate::{config, metric, oracle, statements};
+use crate::{config, leader_in, metric, oracle, statements};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 statements!(
     the_last_delivery_is_followed_by_one_letter,
@@ -13,6 +14,7 @@ statements!(
     headers_that_no_stream_would_take_are_left_out,
     the_source_keeps_a_message_until_its_letter_is_stored,
     letters_are_retried_32_at_a_time_and_keep_their_places,
+    the_pauses_between_retries_grow,
     a_full_target_is_reported_and_tried_again,
     term_is_answered_after_the_letter_is_stored,
     a_late_ack_ends_the_retries,
@@ -171,6 +173,19 @@ fn letters_are_retried_32_at_a_time_and_keep_their_places(s: &mut Scene) {
     s.expect(41, 1);
     s.await_messages(41, 40);
     assert!(s.await_info("/ext/dead_letter/stored", 40)["ext"]["dead_letter"]["error"].is_null());
+}
+
+fn the_pauses_between_retries_grow(s: &mut Scene) {
+    s.stream(&json!({}));
+    let letters = s.watch_letters();
+    s.consumer(&both(-1));
+    s.publish("a");
+    let start = Instant::now();
+    s.fail_next("+TERM");
+    for least in [0, 500, 1500, 3500].map(Duration::from_millis) {
+        s.client.next(letters);
+        assert!(start.elapsed() >= least, "{:?}", start.elapsed());
+    }
 }
 
 fn a_full_target_is_reported_and_tried_again(s: &mut Scene) {
@@ -339,6 +354,11 @@ fn a_letter_stays_in_its_account_and_is_not_mapped() {
     let figures = ["extensions_active", "dead_letters_stored_total", "dead_letters_pending"];
     let figures = figures.map(|name| metric(&server, &format!("nats_consumer_{name}")));
     assert_eq!(figures, [Some(1.0), Some(1.0), Some(0.0)]);
+    let counts = json!({"pending": 0, "stored": 1, "missed": 0});
+    assert_eq!(
+        s.monitored(&server)["ext"],
+        json!({"active": ["dead_letter"], "dead_letter": counts})
+    );
 }
 
 #[test]
@@ -404,15 +424,45 @@ fn a_restart_resumes_letters() {
 #[test]
 fn a_new_leader_resumes_letters() {
     let servers = cluster(3, &config());
+    for storage in ["file", "memory"] {
+        let mut s = Scene::new(&servers[0], storage, 3);
+        leave_two_letters(&mut s);
+        let mut watcher = servers[0].client("a");
+        let all =
+            watcher.subscribe(&format!("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.{}.C", s.name));
+        watcher.flush();
+        s.fail_over(&servers);
+        let advisories = s.advisories("MAX_DELIVERIES");
+        expect_resumed(&mut s, advisories);
+        assert!(watcher.drain(all).iter().all(|advisory| advisory.json()["stream_seq"] == 2));
+    }
+}
+
+#[test]
+fn a_letter_waits_until_its_target_has_a_leader() {
+    let mut servers = cluster(3, &config());
     let mut s = Scene::new(&servers[0], "file", 3);
-    leave_two_letters(&mut s);
-    let mut watcher = servers[0].client("a");
-    let all = watcher.subscribe("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.>");
-    watcher.flush();
-    s.fail_over(&servers);
-    let advisories = s.advisories("MAX_DELIVERIES");
-    expect_resumed(&mut s, advisories);
-    assert!(watcher.drain(all).iter().all(|advisory| advisory.json()["stream_seq"] == 2));
+    s.stream(&queue());
+    s.target(&json!({"num_replicas": 1}));
+    s.consumer(&both(-1));
+    s.publish("a");
+    let delivery = s.next();
+    let down =
+        leader_in(&s.client.api_ok(&format!("STREAM.INFO.{}", s.target_name()), &Value::Null));
+    let up = (down + 1) % servers.len();
+    s.move_leader("CONSUMER", up);
+    s.follow(&servers, up);
+    servers[down].stop();
+    s.tell(&delivery, "+TERM");
+    // The API may have lost its leader, too.
+    let figure =
+        |server: &Server, name: &str| s.monitored(server)["ext"]["dead_letter"][name].take();
+    eventually("ext says why", || {
+        figure(&servers[up], "error").as_str()?.contains("have a leader").then_some(())
+    });
+    assert_eq!(s.monitored_stream(&servers[up])["state"]["messages"], 1);
+    servers[down].run();
+    eventually("the letter is stored", || (figure(&servers[up], "stored") == 1).then_some(()));
 }
 
 #[test]
@@ -433,40 +483,4 @@ fn upstream_loses_nothing_and_its_exhausted_messages_get_letters_later() {
     s.target(&json!({}));
     s.await_messages(0, 2);
     assert_eq!(header(&s.letter(2), "Dlq-Deliveries"), Some("2"));
-}
-
-#[test]
-fn a_leader_of_upstream_is_asked_to_step_down() {
-    let Some(upstream) = oracle::binary() else { return };
-    let servers = cluster_of(3, &config(), |server, at, _| {
-        server.program = (at > 0).then(|| upstream.clone());
-    });
-    let request = format!(
-        "$SYS.REQ.SERVER.{}.STATSZ",
-        servers[0].get("/varz")["server_id"].as_str().unwrap()
-    );
-    let statsz = servers[0].client("sys").request(&request, "", "").json();
-    let listed = statsz["server"]["metadata"]["_nats.extensions"].as_str().unwrap();
-    assert!(listed.split(',').any(|name| name == "dead_letter"), "{listed}");
-
-    let mut s = Scene::new(&servers[0], "file", 3);
-    s.stream(&queue());
-    s.target(&json!({}));
-    s.consumer(&json!({"max_deliver": 1}));
-    if eventually("it has a leader", || s.leader(&servers[0])) == 0 {
-        s.fail_over_to(&servers, 1);
-    }
-    // The change of the leader may swallow the answer.
-    let config = with(with(both(1), "durable_name", json!("C")), "ack_policy", json!("explicit"));
-    let update = json!({"stream_name": s.name, "config": config}).to_string();
-    s.client.publish(
-        &format!("$JS.API.CONSUMER.CREATE.{}.C", s.name),
-        "_INBOX.unheard",
-        "",
-        update,
-    );
-    s.follow(&servers, 0);
-    s.publish("a");
-    s.fail_next("-NAK");
-    s.await_messages(0, 1);
 }

@@ -15,8 +15,10 @@ mod letters;
 mod order;
 mod rates;
 mod scene;
+mod upstream;
 
 use kit::{ACCOUNTS, JETSTREAM, Server};
+use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
@@ -35,4 +37,10 @@ fn metric(server: &Server, name: &str) -> Option<f64> {
         .lines()
         .find(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' '])))?;
     line.rsplit(' ').next()?.parse().ok()
+}
+
+/// The index of the server that leads, by the information of a stream or consumer.
+fn leader_in(info: &Value) -> usize {
+    let name = info["cluster"]["leader"].as_str().unwrap_or("n1");
+    name[1..].parse::<usize>().unwrap() - 1
 }

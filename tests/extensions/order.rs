@@ -20,6 +20,7 @@ statements!(
     a_reset_clears_deferred_messages,
     an_ack_from_before_a_reset_spares_a_deferred_message,
     a_queue_group_obeys_it,
+    heartbeats_name_the_last_delivery,
     pinned_clients_obey_it,
     deferred_messages_do_not_count_for_overflow,
 );
@@ -249,6 +250,66 @@ fn a_queue_group_obeys_it(s: &mut Scene) {
     assert_eq!(s.info()["num_deferred"], 1);
 }
 
+/// The fields of a push consumer with heartbeats.
+fn beating(s: &Scene) -> Value {
+    json!({"deliver_subject": format!("push.{}", s.name), "idle_heartbeat": 100 * MS})
+}
+
+impl Scene {
+    /// Subscribes to the consumer of [`beating`].
+    fn listen(&mut self) -> u32 {
+        self.client.subscribe(&format!("push.{}", self.name))
+    }
+
+    /// Waits for the next message that is no heartbeat.
+    fn pushed(&mut self, sid: u32) -> Delivery {
+        Delivery::of(eventually("a message is pushed", || {
+            Some(self.client.next(sid)).filter(|message| !message.reply.is_empty())
+        }))
+    }
+
+    /// Checks the consumer sequence in the next two heartbeats, since the first may be an old one.
+    #[track_caller]
+    fn expect_heartbeats(&mut self, sid: u32, consumer_seq: &str) {
+        let earlier = self.client.drain(sid);
+        assert!(earlier.iter().all(|message| message.reply.is_empty()), "{earlier:?}");
+        for heartbeat in [self.client.next(sid), self.client.next(sid)] {
+            assert_eq!(header(&heartbeat, "Nats-Last-Consumer"), Some(consumer_seq));
+        }
+    }
+}
+
+/// Leaves two deferrals after the last delivery, which has the consumer sequence 4. Before that come
+/// a deferred message, and one that is acknowledged. Returns the subscription and the first message.
+fn defer_last(s: &mut Scene) -> (u32, Delivery) {
+    let (sid, push) = (s.listen(), beating(s));
+    begin(s, "a a b", push);
+    let (first, other) = (s.pushed(sid), s.pushed(sid));
+    s.answer(&other, "-NAK");
+    let again = s.pushed(sid);
+    assert_eq!((again.seq, again.consumer_seq), (3, 4));
+    s.answer(&again, "+ACK");
+    s.publish("a a");
+    s.await_info("/num_deferred", 3);
+    s.expect_heartbeats(sid, "4");
+    (sid, first)
+}
+
+fn heartbeats_name_the_last_delivery(s: &mut Scene) {
+    let (sid, first) = defer_last(s);
+    let filter = format!("{}.*", s.name);
+    s.consumer(&limited(json!([{"filter_subject": filter, "max_ack_pending": 1}]), beating(s)));
+    s.expect_heartbeats(sid, "4");
+    s.answer(&first, "+ACK");
+    assert_eq!(s.pushed(sid).consumer_seq, 7);
+    s.expect_heartbeats(sid, "7");
+    s.publish("a");
+    s.await_info("/num_deferred", 3);
+    s.api("STREAM.PURGE", &Value::Null);
+    s.await_info("/ext/max_ack_pending_per_subject/deferred", 0);
+    s.expect_heartbeats(sid, "7");
+}
+
 fn pinned_clients_obey_it(s: &mut Scene) {
     begin(s, "a a b", json!({"priority_groups": ["g"], "priority_policy": "pinned_client"}));
     let first = Delivery::of(s.ask("C", &json!({"batch": 1, "group": "g"})));
@@ -310,7 +371,7 @@ fn bad_values_are_refused() {
 }
 
 /// Leaves messages 1 and 4 out, and 2, 3 and 5 deferred. Returns the first.
-fn leave_deferred(s: &mut Scene) -> Delivery {
+pub fn leave_deferred(s: &mut Scene) -> Delivery {
     s.stream(&json!({"retention": "workqueue"}));
     s.consumer(&limited(1, json!({})));
     s.publish("a a a b b");
@@ -329,6 +390,8 @@ fn order_holds_over_a_restart() {
     let figures = ["keys", "deferred_messages", "pending_messages", "unacknowledged_messages"];
     let figures = figures.map(|name| metric(&server, &format!("nats_consumer_{name}")));
     assert_eq!(figures, [2.0, 3.0, 3.0, 2.0].map(Some));
+    let (name, counts) = ("max_ack_pending_per_subject", json!({"keys": 2, "deferred": 3}));
+    assert_eq!(s.monitored(&server)["ext"], json!({"active": [name], name: counts}));
     s.answer(&first, "+ACK");
     s.expect(2, 1);
     s.expect_nothing();
@@ -338,20 +401,45 @@ fn order_holds_over_a_restart() {
 #[test]
 fn order_holds_over_changes_of_the_leader() {
     let servers = cluster(3, &config());
-    let mut s = Scene::new(&servers[0], "file", 3);
-    let mut out = leave_deferred(&mut s);
-    for seq in [2, 3] {
-        s.tell(&out, "+ACK");
-        out = s.expect(seq, 1);
-        s.fail_over(&servers);
-        s.expect_nothing();
-        let info = s.info();
-        assert_eq!([&info["num_ack_pending"], &info["num_deferred"]], [2, 4 - seq]);
+    for storage in ["file", "memory"] {
+        let mut s = Scene::new(&servers[0], storage, 3);
+        let mut out = leave_deferred(&mut s);
+        for seq in [2, 3] {
+            s.tell(&out, "+ACK");
+            out = s.expect(seq, 1);
+            s.fail_over(&servers);
+            s.expect_nothing();
+            let info = s.info();
+            assert_eq!([&info["num_ack_pending"], &info["num_deferred"]], [2, 4 - seq]);
+        }
+        let series = s.series("CONSUMER", "unacknowledged_messages", "");
+        for server in &servers {
+            eventually("followers count no deferred message as delivered", || {
+                (metric(server, &series) == Some(2.0)).then_some(())
+            });
+        }
     }
-    for server in &servers {
-        eventually("followers count no deferred message as delivered", || {
-            (metric(server, "nats_consumer_unacknowledged_messages") == Some(2.0)).then_some(())
-        });
+}
+
+#[test]
+fn heartbeats_show_no_gap_after_a_restart() {
+    let mut server = Server::start(&config());
+    let mut s = Scene::new(&server, "file", 1);
+    defer_last(&mut s);
+    s.restart(&mut server, None);
+    let sid = s.listen();
+    s.expect_heartbeats(sid, "4");
+}
+
+#[test]
+fn heartbeats_show_no_gap_after_a_change_of_the_leader() {
+    let servers = cluster(3, &config());
+    for storage in ["file", "memory"] {
+        let mut s = Scene::new(&servers[0], storage, 3);
+        defer_last(&mut s);
+        s.fail_over(&servers);
+        let sid = s.listen();
+        s.expect_heartbeats(sid, "4");
     }
 }
 

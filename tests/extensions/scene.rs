@@ -154,6 +154,17 @@ impl Scene {
         delivery
     }
 
+    /// Sends a pull request that soon expires, and awaits no answer.
+    pub fn pull_to(&mut self, inbox: &str) {
+        let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{}.C", self.name);
+        self.client.publish(
+            &subject,
+            inbox,
+            "",
+            json!({"batch": 1, "expires": 100 * MS}).to_string(),
+        );
+    }
+
     /// Checks that the consumer has nothing to deliver.
     #[track_caller]
     pub fn expect_nothing(&mut self) {
@@ -217,47 +228,46 @@ impl Scene {
         Message { subject: text("subject"), reply: String::new(), headers, body: bytes("data") }
     }
 
-    /// The server that leads the consumer, as `server` knows it.
-    pub fn leader(&self, server: &Server) -> Option<usize> {
-        let jsz = server.get("/jsz?acc=A&consumers=true");
-        let streams = jsz["account_details"][0]["stream_detail"].as_array()?;
-        let stream = streams.iter().find(|stream| stream["name"] == *self.name)?;
-        let leader = stream["consumer_detail"][0]["cluster"]["leader"].as_str()?;
-        Some(leader.strip_prefix('n')?.parse::<usize>().ok()? - 1)
+    /// The consumer's entry in `/jsz` of `server`.
+    pub fn monitored(&self, server: &Server) -> Value {
+        self.monitored_stream(server)["consumer_detail"][0].take()
     }
 
-    /// Asks the consumer's leader to hand over to the server at this index.
-    fn ask_to_hand_over(&mut self, to: usize) {
-        let subject = format!("$JS.API.CONSUMER.LEADER.STEPDOWN.{}.C", self.name);
-        let request = json!({"placement": {"preferred": format!("n{}", to + 1)}});
-        self.client.publish(&subject, "_INBOX.unheard", "", request.to_string());
+    /// The stream's entry there.
+    pub fn monitored_stream(&self, server: &Server) -> Value {
+        let jsz = server.get("/jsz?acc=A&consumers=true");
+        let mut streams =
+            jsz["account_details"][0]["stream_detail"].as_array().into_iter().flatten();
+        streams.find(|stream| stream["name"] == *self.name).cloned().unwrap_or_default()
+    }
+
+    /// A series of the `STREAM` or the `CONSUMER` in `/metrics`. `more` follows its labels.
+    pub fn series(&self, kind: &str, name: &str, more: &str) -> String {
+        let consumer = if kind == "STREAM" { "" } else { r#",consumer="C""# };
+        let (kind, stream) = (kind.to_lowercase(), &self.name);
+        format!(r#"nats_{kind}_{name}{{account="A",stream="{stream}"{consumer}{more}}}"#)
+    }
+
+    /// Makes the server at this index the leader of the `STREAM` or the `CONSUMER`.
+    pub fn move_leader(&mut self, kind: &str, to: usize) {
+        let name = if kind == "STREAM" { self.name.clone() } else { format!("{}.C", self.name) };
+        self.client.move_leader(kind, &name, &format!("n{}", to + 1));
     }
 
     /// Waits until the server at this index leads the consumer, and connects to it.
     pub fn follow(&mut self, servers: &[Server], at: usize) {
+        let series = self.series("CONSUMER", "leader", "");
         eventually("the server serves the consumer", || {
-            (crate::metric(&servers[at], "nats_consumer_leader") == Some(1.0)).then_some(())
+            (crate::metric(&servers[at], &series) == Some(1.0)).then_some(())
         });
         self.client = servers[at].client("a");
     }
 
     /// Gives the consumer another leader, and connects to that.
     pub fn fail_over(&mut self, servers: &[Server]) {
-        let next = (eventually("it has a leader", || self.leader(&servers[0])) + 1) % servers.len();
-        self.fail_over_to(servers, next);
+        let next = (crate::leader_in(&self.info()) + 1) % servers.len();
+        self.move_leader("CONSUMER", next);
         self.follow(servers, next);
-    }
-
-    /// Makes the server at this index the consumer's leader.
-    pub fn fail_over_to(&mut self, servers: &[Server], next: usize) {
-        let mut polls = 0..;
-        eventually("the next server leads", || {
-            let leads = self.leader(&servers[next]) == Some(next);
-            if !leads && polls.next().is_some_and(|poll| poll % 50 == 0) {
-                self.ask_to_hand_over(next);
-            }
-            leads.then_some(())
-        });
     }
 
     /// Restarts a single server, as upstream's if that is given.

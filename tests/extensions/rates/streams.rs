@@ -2,7 +2,7 @@
 
 use super::{assert_bounded, large};
 use crate::kit::{Client, Server, cluster, eventually};
-use crate::{config, metric, oracle};
+use crate::{config, leader_in, metric, oracle};
 use serde_json::{Value, json};
 use std::time::Instant;
 
@@ -28,18 +28,17 @@ fn info(client: &mut Client) -> Value {
     client.api_ok("STREAM.INFO.S", &Value::Null)
 }
 
-/// Runs `test` with a limited stream in a file, one in memory, and one with three replicas. It gets
-/// a client, the stream's leader, and the stream's configuration.
+/// Runs `test` with a limited stream in files and in memory, on one server and on three. It gets a
+/// client, the stream's leader, and the stream's configuration.
 fn everywhere(metadata: &Value, test: impl Fn(&mut Client, &Server, Value)) {
-    for (replicas, storage) in [(1, "file"), (1, "memory"), (3, "file")] {
+    for (replicas, storage) in [(1, "file"), (1, "memory"), (3, "file"), (3, "memory")] {
         let servers =
             if replicas == 1 { vec![Server::start(&config())] } else { cluster(3, &config()) };
         let mut config = stream(metadata);
         (config["num_replicas"], config["storage"]) = (replicas.into(), storage.into());
         let created = servers[0].client("a").api_ok("STREAM.CREATE.S", &config);
         assert_eq!(created["ext"]["active"], json!(["rate"]), "{created}");
-        let leader = created["cluster"]["leader"].as_str().unwrap_or("n1");
-        let leader = &servers[leader[1..].parse::<usize>().unwrap() - 1];
+        let leader = &servers[leader_in(&created)];
         test(&mut leader.client("a"), leader, config);
     }
 }
@@ -156,13 +155,9 @@ fn the_next_leader_has_the_limit() {
     let servers = cluster(3, &config());
     let (mut client, mut config) = (servers[0].client("a"), stream(&trickle()));
     config["num_replicas"] = 3.into();
-    let first = client.api_ok("STREAM.CREATE.S", &config)["cluster"]["leader"].take();
-    client.api_ok("STREAM.LEADER.STEPDOWN.S", &Value::Null);
-    let leader = eventually("another server leads", || {
-        let others = servers.iter().filter(|server| server.get("/varz")["server_name"] != first);
-        others.into_iter().find(|server| metric(server, "nats_stream_leader") == Some(1.0))
-    });
-    let mut client = leader.client("a");
+    let next = (leader_in(&client.api_ok("STREAM.CREATE.S", &config)) + 1) % servers.len();
+    client.move_leader("STREAM", "S", &format!("n{}", next + 1));
+    let mut client = servers[next].client("a");
     let (inbox, sid) = client.inbox();
     // A server may lead a moment before it takes messages.
     eventually("a message is refused", || {
