@@ -498,3 +498,56 @@ fn an_index_cannot_list_more_blocks_than_messages() {
     restore(&mut server.client("a"), &tar(&[("msgs/index.db", &index)]));
     assert!(server.peak_memory() < 150, "{} MiB", server.peak_memory());
 }
+
+#[test]
+fn what_would_take_a_stream_offline_is_refused() {
+    let server = server();
+    let mut a = server.client("a");
+    let needs = |level: &str| json!({"metadata": {"_nats.req.level": level}});
+    for level in ["99", "x"] {
+        let why = "required API level";
+        assert_refused(&restore(&mut a, &archive(&[needs(level)], vec![])), why);
+        assert_refused(&a.api("STREAM.RESTORE.S", &json!({"config": needs(level)})), why);
+    }
+    assert_eq!(restore(&mut a, &archive(&[needs("1")], vec![]))["state"]["consumer_count"], 1);
+}
+
+#[test]
+fn an_offline_stream_counts_against_its_account() {
+    let mut server = server();
+    let messages = vec![message(1, "S", "", &vec![0; 900_000])];
+    let bytes = restore(&mut server.client("a"), &archive(&[], messages))["state"]["bytes"].take();
+    server.stop();
+    // A newer server has added a consumer.
+    let dir = server.store().join("jetstream/A/streams/S/obs/c");
+    let config = br#"{"Name":"c","durable_name":"c","metadata":{"_nats.req.level":"99"}}"#;
+    std::fs::create_dir_all(&dir).unwrap();
+    std::fs::write(dir.join("meta.inf"), config).unwrap();
+    std::fs::write(dir.join("meta.sum"), KeyedHash::named("S/c").hex(config)).unwrap();
+    server.run();
+    let mut a = server.client("a");
+    assert_refused(&a.api("STREAM.INFO.S", &json!(null)), "stream is offline");
+    assert_eq!(a.api_ok("INFO", &json!(null))["storage"], bytes);
+    a.api_ok("STREAM.DELETE.S", &json!(null));
+    assert_eq!(a.api_ok("INFO", &json!(null))["storage"], 0);
+}
+
+#[test]
+fn an_archive_counts_until_its_stream_does() {
+    let server = server();
+    let mut b = server.client("b");
+    let archive = archive(&[], (1..=50_000).map(|seq| message(seq, "S", "", b"")).collect());
+    let begun = b.api_ok("STREAM.RESTORE.S", &json!({"config": {"storage": "memory"}}));
+    let to = begun["deliver_subject"].as_str().unwrap();
+    archive.chunks(500_000).for_each(|chunk| b.publish(to, "_INBOX.unheard", "", chunk));
+    let (inbox, end) = b.inbox();
+    b.publish(to, &inbox, "", "");
+    let mut has_counted = false;
+    let end = eventually("the restore has ended", || {
+        let counts = b.api_ok("INFO", &json!(null))["memory"] != 0;
+        assert!(counts || !has_counted);
+        has_counted = counts;
+        b.drain(end).pop()
+    });
+    assert_eq!(end.json()["state"]["messages"], 50_000);
+}

@@ -37,13 +37,13 @@ pub fn recover_streams(js: &Arc<JsAccount>) {
 
 fn recover_stream(js: &Arc<JsAccount>, dir: &Path) -> Result<(), String> {
     if let Some(offline) = offline_on_disk(js, dir) {
-        let (account, name) = (&js.account.name, &offline.config.name);
+        let (account, name) = (&js.account.name, offline.config.name.clone());
         let reason = &offline.reason;
         js.ctx
             .hub
             .log
             .warn(format_args!("  Detected unsupported stream '{account} > {name}': {reason}"));
-        js.offline.lock().insert(name.clone(), offline);
+        js.set_offline(&name, offline);
         return Ok(());
     }
     let (log, clock, account) = (&js.ctx.hub.log, js.ctx.hub.env.clock(), &js.account.name);

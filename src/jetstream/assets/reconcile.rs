@@ -240,11 +240,11 @@ impl Assets {
             self.ctx.hub.log.warn(format_args!(
                 "Detected unsupported stream '{account_name} > {name}': {reason}"
             ));
-            account.offline.lock().insert(name.to_owned(), offline);
+            account.set_offline(name, offline);
             close(account, name);
             return Ok(());
         }
-        account.offline.lock().remove(name);
+        account.end_offline(name);
         let old = before.and_then(|before| before.stream.as_ref());
         let takes_archive = assignment.restorer() == Some(&self.node.id.to_string());
         match account.stream(name) {

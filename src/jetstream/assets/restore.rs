@@ -7,6 +7,7 @@ use crate::jetstream::common::held::Held;
 use crate::jetstream::consumer::StreamExt;
 use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::Action;
+use crate::jetstream::metadata;
 use crate::jetstream::plan::consumer_config::Plan;
 use crate::jetstream::plan::{consumer_config as consumer, stream_config, table_size};
 use crate::jetstream::stream::{JsAccount, Store, Stream};
@@ -78,11 +79,13 @@ impl Admission for RestoreAdmission<'_> {
             false => &[],
         };
         // A backup may be restored with fewer replicas than it had.
-        let ConsumerConfig { num_replicas, metadata, .. } = info.config.clone();
+        let num_replicas = info.config.num_replicas;
         let asked = ConsumerConfig { num_replicas: num_replicas.min(0), ..info.config.clone() };
         let plan = consumer::plan(asked, ConsumerAction::Create, &setting, siblings, |_| false);
-        let (Plan::New(config) | Plan::Change(_, config)) = plan.map_err(|e| e.to_string())?;
-        info.config = ConsumerConfig { num_replicas, metadata, ..config };
+        let (Plan::New(mut config) | Plan::Change(_, mut config)) =
+            plan.map_err(|e| e.to_string())?;
+        metadata::restore_level(&mut config.metadata, &info.config.metadata)?;
+        info.config = ConsumerConfig { num_replicas, ..config };
         self.admit_assignment(&info.config, state)?;
         self.consumers.push((info.name.clone(), Arc::new(info.config.clone())));
         Ok(())
@@ -151,7 +154,7 @@ pub fn restore_stream(
     let on_disk = StreamConfig { storage: StorageType::File, ..config.clone() };
     let now_ns = ctx.now_ns();
     let info = FileStreamInfo { created, config: on_disk };
-    let admission = RestoreAdmission {
+    let mut admission = RestoreAdmission {
         account,
         config,
         reserved: 0,
@@ -159,7 +162,7 @@ pub fn restore_stream(
         configs,
         other_bytes: 0,
     };
-    restore::restore(place, &info, admission, now_ns, input).map_err(|e| {
+    restore::restore(place, &info, &mut admission, now_ns, input).map_err(|e| {
         match account.stream(&config.name) {
             Ok(_) => Failure::Taken(errors::STREAM_NAME_EXIST_RESTORE_FAILED),
             Err(_) => Failure::Restore(e),
@@ -169,6 +172,8 @@ pub fn restore_stream(
         StorageType::File => open::recover(account, &dir).map_err(Failure::Recover),
         StorageType::Memory => load(account, &dir, config),
     };
+    // The reservation lasts until the stream counts its own bytes.
+    drop(admission);
     // Files without a stream would count against nobody's limits.
     let stream = stream.inspect_err(|_| _ = env.fs().remove_dir_all(&dir))?;
     adopt(account, &stream).map_err(Failure::Taken)?;

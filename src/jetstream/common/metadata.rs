@@ -70,6 +70,18 @@ pub fn copy_level(new: &mut Metadata, old: &Metadata) {
     };
 }
 
+/// Gives the checked metadata of a restored asset the level that its backup had.
+///
+/// # Errors
+/// If this server could not run the asset with that level.
+pub fn restore_level(checked: &mut Metadata, archived: &Metadata) -> Result<(), String> {
+    copy_level(checked, archived);
+    if len(checked) > LEN_MAX {
+        return Err(format!("metadata exceeds maximum size of {LEN_MAX} bytes"));
+    }
+    unsupported_level(checked).map_or(Ok(()), Err)
+}
+
 /// Adds this server's version and API level, for a response.
 pub fn add_server(metadata: &mut Metadata) {
     metadata.insert(SERVER_VERSION.to_owned(), crate::base::limits::COMPATIBLE_VERSION.to_owned());

@@ -9,6 +9,7 @@ use crate::jetstream::errors::{self, ApiError};
 use crate::jetstream::events::Action;
 use crate::jetstream::group::Node;
 use crate::jetstream::plan::offline::Offline;
+use crate::store::file::layout;
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::{Arc, Weak};
@@ -22,7 +23,8 @@ pub struct JsAccount {
     /// Restores and snapshots that are under way.
     pub transfers: Transfers,
     pub(in crate::jetstream) streams: Mutex<BTreeMap<String, Arc<Stream>>>,
-    pub(in crate::jetstream) offline: Mutex<BTreeMap<String, Offline>>,
+    /// Each with the bytes that it counts as.
+    pub(super) offline: Mutex<BTreeMap<String, (Offline, i64)>>,
 }
 
 impl Deref for JsAccount {
@@ -66,13 +68,36 @@ impl JsAccount {
         }
         let streams = std::mem::take(&mut *self.streams.lock());
         streams.into_values().for_each(|stream| stream.stop());
+        let offline: Vec<_> = self.offline.lock().keys().cloned().collect();
+        offline.iter().for_each(|name| _ = self.end_offline(name));
+    }
+
+    /// Lists a stream as offline. The files of its messages count as used storage. Blocks.
+    pub(in crate::jetstream) fn set_offline(&self, name: &str, offline: Offline) {
+        let fs = self.ctx.hub.env.fs();
+        let files = fs.read_dir(&self.dir().join(name).join(layout::MESSAGES)).unwrap_or_default();
+        let blocks = files.iter().filter(|file| layout::block_index(file).is_some());
+        let bytes: u64 = blocks.filter_map(|file| fs.metadata(file).ok()).map(|it| it.len).sum();
+        let bytes = i64::try_from(bytes).unwrap_or(0);
+        self.change_usage(&offline.config, bytes);
+        let before = self.offline.lock().insert(name.to_owned(), (offline, bytes));
+        if let Some((before, bytes)) = before {
+            self.change_usage(&before.config, -bytes);
+        }
+    }
+
+    /// Undoes [`JsAccount::set_offline`]; returns whether the stream was offline.
+    pub(in crate::jetstream) fn end_offline(&self, name: &str) -> bool {
+        let Some((offline, bytes)) = self.offline.lock().remove(name) else { return false };
+        self.change_usage(&offline.config, -bytes);
+        true
     }
 
     /// The stream of that name.
     pub fn stream(&self, name: &str) -> Result<Arc<Stream>, ApiError> {
         let stream = self.streams.lock().get(name).cloned();
         stream.ok_or_else(|| match self.offline.lock().get(name) {
-            Some(offline) => errors::stream_offline_reason(&offline.reason),
+            Some((offline, _)) => errors::stream_offline_reason(&offline.reason),
             None => errors::STREAM_NOT_FOUND,
         })
     }
@@ -87,7 +112,7 @@ impl JsAccount {
     /// # Errors
     /// If the stream does not exist, or on an I/O error.
     pub fn delete_stream(&self, name: &str) -> Result<(), ApiError> {
-        if self.offline.lock().remove(name).is_some() {
+        if self.end_offline(name) {
             return match self.ctx.hub.env.fs().remove_dir_all(&self.dir().join(name)) {
                 Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(errors::stream_delete(e)),
                 _ => Ok(()),

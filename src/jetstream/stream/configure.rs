@@ -31,12 +31,12 @@ impl JsAccount {
 
     /// Streams on disk that this server cannot run, by name.
     pub fn offline(&self) -> Vec<Offline> {
-        self.offline.lock().values().cloned().collect()
+        self.offline.lock().values().map(|(offline, _)| offline.clone()).collect()
     }
 
     /// The stream of that name, if this server cannot run it.
     pub(in crate::jetstream) fn offline_stream(&self, name: &str) -> Option<Offline> {
-        self.offline.lock().get(name).cloned()
+        self.offline.lock().get(name).map(|(offline, _)| offline.clone())
     }
 
     /// Validates a stream configuration against the account's current streams and limits.

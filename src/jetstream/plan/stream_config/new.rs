@@ -79,7 +79,7 @@ pub fn check_restore(
     let before = config.metadata.clone();
     match check_new(config, setting)? {
         Creation::New(mut config) => {
-            metadata::copy_level(&mut config.metadata, &before);
+            metadata::restore_level(&mut config.metadata, &before).map_err(invalid)?;
             Ok(StreamConfig { sealed, ..*config })
         }
         Creation::Same => Err(errors::STREAM_NAME_EXIST_RESTORE_FAILED),

@@ -54,6 +54,24 @@ impl Admission for Limits {
     }
 }
 
+impl<A: Admission> Admission for &mut A {
+    fn limits(&self) -> Limits {
+        A::limits(self)
+    }
+
+    fn reserve(&mut self, bytes: u64) -> bool {
+        A::reserve(self, bytes)
+    }
+
+    fn admit(
+        &mut self,
+        consumer: &mut FileConsumerInfo,
+        state: &ConsumerState,
+    ) -> Result<(), String> {
+        A::admit(self, consumer, state)
+    }
+}
+
 /// What a restore has used so far.
 pub(super) struct Meter<'a> {
     admission: &'a mut dyn Admission,
