@@ -241,7 +241,7 @@ struct ApiError<'a> {
     description: &'a str,
 }
 
-fn problem(code: u16, description: &str) -> Vec<u8> {
+pub(super) fn problem(code: u16, description: &str) -> Vec<u8> {
     json::compact(&Problem { error: ApiError { code, description } })
 }
 
@@ -249,7 +249,7 @@ fn problem(code: u16, description: &str) -> Vec<u8> {
 pub(super) type Fields = Option<Vec<u8>>;
 
 /// Status of a malformed request.
-const BAD_REQUEST: u16 = 400;
+pub(super) const BAD_REQUEST: u16 = 400;
 /// Status of a valid request that failed.
 const FAILED: u16 = 500;
 

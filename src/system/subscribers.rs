@@ -3,8 +3,9 @@
 
 use super::System;
 use super::message::Body;
-use super::requests::Request;
+use super::requests::{BAD_REQUEST, Request, problem};
 use crate::base::json;
+use crate::base::limits::SYSTEM_REQUEST_TEXT_MAX;
 use crate::broker::{Account, Kind, Subscription};
 use crate::wire::subject;
 use data_encoding::BASE64;
@@ -31,6 +32,11 @@ struct Query {
 }
 
 impl Query {
+    /// The subject is compared with each subscription of the account.
+    fn is_too_long(&self) -> bool {
+        self.subject.len() > SYSTEM_REQUEST_TEXT_MAX
+    }
+
     /// Counts the matching subscriptions on this server.
     fn count(&self, account: &Account) -> usize {
         let wanted = self.subject.as_bytes();
@@ -69,6 +75,10 @@ impl System {
             subject: words.next().unwrap_or_default().to_owned(),
             queue: words.next().map(|queue| BASE64.encode(queue.as_bytes())),
         };
+        if query.is_too_long() {
+            let error = format!("subject is longer than {SYSTEM_REQUEST_TEXT_MAX} bytes");
+            return self.answer(request, Body::with_server(&problem(BAD_REQUEST, &error)));
+        }
         let (mut total, expected) = (query.count(&account), account.elsewhere.servers());
         let ask = || self.ask_servers(request, NSUBS, Body::Plain(json::compact(&query)));
         let Some(mut answers) = (expected > 0).then(ask).flatten() else {
@@ -91,7 +101,8 @@ impl System {
     pub(super) fn count_here(&self, request: &Request) {
         let Ok(query) = json::from_slice::<Query>(&request.payload) else { return };
         if let Some(account) = self.ctx.accounts.get(&query.acc).filter(|a| a.is_connected()) {
-            self.answer(request, number(query.count(&account)));
+            let count = if query.is_too_long() { 0 } else { query.count(&account) };
+            self.answer(request, number(count));
         }
     }
 }
