@@ -146,7 +146,8 @@ pub const MEASURED_REPLY_MAX: usize = 256;
 pub const CLOSED_NAME_MAX: usize = 1024;
 /// Most bytes that it keeps of a user's JWT with its name and tags. Of a larger one it keeps nothing.
 pub const CLOSED_PROFILE_MAX: usize = 16 * 1024;
-/// Longest text in the options of a request to the system account, bytes.
+/// Longest text in the options of a request to the system account, and longest subject whose
+/// subscribers it counts, bytes.
 pub const SYSTEM_REQUEST_TEXT_MAX: usize = 4096;
 /// Largest document in an answer of the system account, bytes. Other accounts get at most
 /// `max_pending`.
@@ -211,12 +212,21 @@ pub const MAX_CONFIG_SUBJECTS: usize = 32 * 1024;
 pub const MAX_CONFIG_TOKENS: usize = 128 * 1024;
 /// Longest configuration of a stream or consumer as JSON, bytes.
 pub const MAX_CONFIG_BYTES: usize = 8 << 20;
-/// Most bytes in the assignments of one account in a cluster: about 250,000 ordinary consumers.
+/// Most bytes in the assignments of one account in a cluster: about 200,000 ordinary consumers.
 pub const MAX_ACCOUNT_ASSIGNMENT_BYTES: i64 = 256 << 20;
 /// Most bytes in the assignments of all accounts. A snapshot is one S2 block, which ends at 4 GiB.
 pub const MAX_ASSIGNMENT_BYTES: i64 = 2 << 30;
-/// Most arrangements of `*` among these: `a.*` and `b.*` share one, `*.b` has another. Matching a
-/// subject follows at most one path for each.
+/// Most bytes that an assignment or a log entry keeps of each text that describes its requester.
+pub const PROPOSED_TEXT_MAX: usize = 256;
+/// Most tags that it keeps of the requester's user.
+pub const PROPOSED_TAGS_MAX: usize = 32;
+/// Bytes of an account's changes that the meta leader has proposed and not yet applied, at which the
+/// account's next ones wait. Each counts as at least [`PROPOSAL_COST`].
+pub const UNAPPLIED_BYTES_MAX: usize = 16 << 20;
+/// With this cost, one account stays well below the number of entries at which a leader steps down.
+pub const PROPOSAL_COST: usize = 2048;
+/// Most arrangements of `*` among the subjects of one configuration: `a.*` and `b.*` share one,
+/// `*.b` has another. Matching a subject follows at most one path for each.
 pub const MAX_WILDCARD_LAYOUTS: usize = 128;
 /// Most steps of the search for overlapping subjects in one configuration.
 pub const MAX_OVERLAP_STEPS: usize = 8_000_000;

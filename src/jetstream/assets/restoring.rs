@@ -180,8 +180,10 @@ impl Assets {
             group.peers.sort_by_key(|peer| *peer != group.preferred);
             group.peers.truncate(consumer_replicas(&config, &assignment.config));
             group.name = group_name('C', group.peers.len(), group.store, &mut self.ctx.hub.rng());
-            let (client, place) =
-                (assignment.client.clone().unwrap_or_default(), (&*stream.name, &*consumer.name));
+            // The restore was admitted without the client's details in each of these.
+            let client =
+                assignment.client.as_ref().map(Requester::for_snapshot).unwrap_or_default();
+            let place = (&*stream.name, &*consumer.name);
             let new = ConsumerAssignment::new(client, consumer.created, place, config, group);
             Change::Consumer(Arc::new(ConsumerAssignment {
                 state: Some(consumer.snapshot()),

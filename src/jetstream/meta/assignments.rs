@@ -3,6 +3,7 @@
 
 use super::Cluster;
 use crate::base::json;
+use crate::jetstream::common::requester::Requester;
 use crate::jetstream::plan::assignment::{ConsumerAssignment, RaftGroup, read_raw};
 use crate::jetstream::plan::table::Change;
 use crate::model::{ConsumerState, Time};
@@ -11,7 +12,7 @@ use crate::store::s2_stream::Unpacker;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::io::Read;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The first byte of a request that is an S2 stream.
 const PACKED: u8 = 1;
@@ -63,7 +64,7 @@ impl Cluster {
                 return Vec::new();
             };
             let new = ConsumerAssignment {
-                client: known.stream.client.clone(),
+                client: known.stream.client.as_ref().map(Requester::for_snapshot),
                 created: request.created,
                 name: request.consumer,
                 stream: request.stream,
@@ -73,6 +74,7 @@ impl Cluster {
                 reply: String::new(),
                 state: request.state,
                 config: Arc::default(),
+                unsupported: OnceLock::new(),
             };
             let new = new.with_parsed_config();
             let Ok(group) = self.planner().new_group(table, known, &new.config) else {

@@ -11,8 +11,22 @@ use crate::jetstream::plan::planner::Planner;
 use crate::jetstream::plan::table::{Change, Table};
 use crate::model::{StorageType, Time};
 use crate::raft::wire::{Batch, EntryKind, PeerId};
+use std::time::Duration;
+
+/// The polling interval while an account waits for its proposals.
+const POLL: Duration = Duration::from_millis(10);
 
 impl Cluster {
+    /// On the leader, waits while too many of an account's changes are not applied. A request of a
+    /// few bytes proposes a whole configuration.
+    pub async fn await_proposals(&self, account: &str) {
+        let is_full =
+            || self.node.meta.lock().proposed.as_ref().is_some_and(|it| it.own.is_full(account));
+        while is_full() && !self.ctx.tasks.is_cancelled() {
+            self.ctx.hub.env.clock().sleep(POLL).await;
+        }
+    }
+
     /// On the leader, reads the table including uncommitted proposals.
     ///
     /// # Errors
@@ -55,7 +69,7 @@ impl Cluster {
                     let batch = Batch::of(EntryKind::Normal, &entry);
                     let index = group.propose(proposed.term, batch, posts);
                     let index = index.map_err(|_| errors::CLUSTER_NOT_LEADER)?;
-                    proposed.own.insert(index);
+                    proposed.own.insert(index, change.place().0, entry.len());
                     proposed.table.apply(&change);
                 }
                 Ok(())

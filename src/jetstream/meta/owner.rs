@@ -5,10 +5,9 @@ use crate::broker::Posts;
 use crate::jetstream::events::{DomainLeader, ServerRemoved};
 use crate::jetstream::group::{ApplyResult, Event, Group, Owner};
 use crate::jetstream::plan::lifecycle::Lifecycle;
-use crate::jetstream::plan::meta_state::{Previous, Proposed};
+use crate::jetstream::plan::meta_state::{Previous, Proposed, Unapplied};
 use crate::jetstream::plan::table::{BadEntry, Change, Table};
 use crate::raft::wire::{AppendEntry, EntryKind, PeerId};
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
@@ -130,7 +129,7 @@ impl Cluster {
                 let before = Previous::new(&meta.table, &change);
                 Arc::make_mut(&mut meta.table).apply(&change);
                 if let Some(proposed) = &mut meta.proposed
-                    && !proposed.own.remove(&index)
+                    && !proposed.own.remove(index)
                 {
                     proposed.table.apply(&change);
                     is_forwarded = true;
@@ -182,7 +181,7 @@ impl Cluster {
         {
             let mut meta = self.node.meta.lock();
             let table = Table::clone(&meta.table);
-            meta.proposed = leading.then(|| Proposed { term, table, own: BTreeSet::new() });
+            meta.proposed = leading.then(|| Proposed { term, table, own: Unapplied::default() });
         }
         if leading {
             self.node.request_statsz();

@@ -13,7 +13,7 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The servers of a stream or consumer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -99,6 +99,9 @@ pub struct StreamAssignment {
     /// The parsed configuration.
     #[serde(skip)]
     pub config: Arc<StreamConfig>,
+    /// Caches why this server cannot run the configuration; see [`super::offline`].
+    #[serde(skip)]
+    pub unsupported: OnceLock<Option<String>>,
 }
 
 /// Which servers have a consumer.
@@ -133,6 +136,9 @@ pub struct ConsumerAssignment {
     /// The parsed configuration.
     #[serde(skip)]
     pub config: Arc<ConsumerConfig>,
+    /// Caches why this server cannot run the configuration; see [`super::offline`].
+    #[serde(skip)]
+    pub unsupported: OnceLock<Option<String>>,
 }
 
 impl StreamAssignment {
@@ -159,6 +165,7 @@ impl StreamAssignment {
             reply: String::new(),
             restore: None,
             config: Arc::new(config),
+            unsupported: OnceLock::new(),
         }
     }
 
@@ -167,6 +174,7 @@ impl StreamAssignment {
     pub fn with_config(mut self, config: StreamConfig) -> Self {
         self.written = raw(&config);
         self.config = Arc::new(config);
+        self.unsupported.take();
         self
     }
 
@@ -179,6 +187,7 @@ impl StreamAssignment {
     /// Parses the raw configuration into `config`.
     pub fn with_parsed_config(mut self) -> Self {
         self.config = Arc::new(json::from_slice(self.written.get().as_bytes()).unwrap_or_default());
+        self.unsupported.take();
         self
     }
 
@@ -262,6 +271,7 @@ impl ConsumerAssignment {
             reply: String::new(),
             state: None,
             config: Arc::new(config),
+            unsupported: OnceLock::new(),
         }
     }
 
@@ -270,6 +280,7 @@ impl ConsumerAssignment {
     pub fn with_config(mut self, config: ConsumerConfig) -> Self {
         self.written = raw(&config);
         self.config = Arc::new(config);
+        self.unsupported.take();
         self
     }
 
@@ -282,13 +293,18 @@ impl ConsumerAssignment {
     /// Parses the raw configuration into `config`.
     pub fn with_parsed_config(mut self) -> Self {
         self.config = Arc::new(json::from_slice(self.written.get().as_bytes()).unwrap_or_default());
+        self.unsupported.take();
         self
+    }
+
+    fn is_nameless(&self) -> bool {
+        self.config.name.is_empty() && self.config.durable_name.is_empty()
     }
 
     /// The configuration with the name, which upstream leaves out where the server has chosen it.
     pub fn named_config(&self) -> ConsumerConfig {
         let mut config = ConsumerConfig::clone(&self.config);
-        if config.name.is_empty() && config.durable_name.is_empty() {
+        if self.is_nameless() {
             config.name.clone_from(&self.name);
         }
         config
@@ -314,9 +330,34 @@ pub struct Assigned {
     pub consumers: BTreeMap<String, Arc<ConsumerAssignment>>,
 }
 
+impl Assigned {
+    /// The consumers' configurations, by name. Only that of `asked` is sure to hold its name: adding
+    /// one copies the configuration.
+    pub fn consumer_configs(&self, asked: &str) -> Vec<(String, Arc<ConsumerConfig>)> {
+        let config = |one: &ConsumerAssignment| match one.name == asked && one.is_nameless() {
+            true => Arc::new(one.named_config()),
+            false => one.config.clone(),
+        };
+        self.consumers.iter().map(|(name, one)| (name.clone(), config(one))).collect()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_configuration_of_the_consumer_that_is_asked_for_is_copied() {
+        let consumer = |name: &str| {
+            let text = format!(r#"{{"name":"{name}","consumer":{{}}}}"#);
+            (name.to_owned(), Arc::new(ConsumerAssignment::read(text.as_bytes()).unwrap()))
+        };
+        let stream = Arc::new(StreamAssignment::read(br#"{"stream":{}}"#).unwrap());
+        let assigned = Assigned { stream, consumers: ["a", "b"].map(consumer).into() };
+        let configs = assigned.consumer_configs("a");
+        assert_eq!(configs[0].1.name, "a");
+        assert!(Arc::ptr_eq(&configs[1].1, &assigned.consumers["b"].config));
+    }
 
     #[test]
     fn what_a_newer_server_wrote_is_kept() {

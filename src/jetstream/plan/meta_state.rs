@@ -3,7 +3,8 @@
 use super::assignment::{ConsumerAssignment, StreamAssignment};
 use super::lifecycle::Lifecycle;
 use super::table::{Change, Table};
-use std::collections::BTreeSet;
+use crate::base::limits::{PROPOSAL_COST, UNAPPLIED_BYTES_MAX};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The table, and what the leader has proposed for it.
@@ -28,8 +29,40 @@ pub struct MetaState {
 pub struct Proposed {
     pub term: u64,
     pub table: Table,
-    /// Indexes of the leader's own proposals.
-    pub own: BTreeSet<u64>,
+    pub own: Unapplied,
+}
+
+/// The leader's own proposals that it has yet to apply.
+#[derive(Debug, Default)]
+pub struct Unapplied {
+    /// The account and cost of each, by index.
+    entries: BTreeMap<u64, (String, usize)>,
+    /// The sum of the costs, by account.
+    bytes: BTreeMap<String, usize>,
+}
+
+impl Unapplied {
+    /// Adds an entry of `len` bytes.
+    pub fn insert(&mut self, index: u64, account: &str, len: usize) {
+        let cost = len.max(PROPOSAL_COST);
+        self.entries.insert(index, (account.to_owned(), cost));
+        *self.bytes.entry(account.to_owned()).or_default() += cost;
+    }
+
+    /// Removes an entry; returns whether it is one of these.
+    pub fn remove(&mut self, index: u64) -> bool {
+        let Some((account, cost)) = self.entries.remove(&index) else { return false };
+        match self.bytes.get_mut(&account) {
+            Some(bytes) if *bytes > cost => *bytes -= cost,
+            _ => _ = self.bytes.remove(&account),
+        }
+        true
+    }
+
+    /// Whether the account's next change has to wait.
+    pub fn is_full(&self, account: &str) -> bool {
+        self.bytes.get(account).is_some_and(|bytes| *bytes >= UNAPPLIED_BYTES_MAX)
+    }
 }
 
 impl MetaState {
@@ -66,5 +99,20 @@ impl Previous {
             _ => None,
         };
         Self { stream: Some(known.stream.clone()), consumer: consumer.cloned() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_account_waits_for_its_own_proposals_only() {
+        let mut own = Unapplied::default();
+        own.insert(1, "A", UNAPPLIED_BYTES_MAX - PROPOSAL_COST);
+        own.insert(2, "A", 1);
+        assert!(own.is_full("A") && !own.is_full("B"));
+        assert!(own.remove(1) && !own.remove(1) && !own.is_full("A"));
+        assert!(own.remove(2) && own.bytes.is_empty());
     }
 }

@@ -2,7 +2,7 @@
 //! they are, and requests about them are answered with the reason.
 
 use super::assignment::{Assigned, ConsumerAssignment, StreamAssignment};
-use crate::jetstream::metadata;
+use crate::jetstream::metadata::{self, Metadata};
 use crate::model::{ConsumerConfig, StreamConfig};
 use crate::wire::json::Decoder;
 use serde::de::DeserializeOwned;
@@ -36,14 +36,16 @@ impl Offline {
 
     /// Why this server cannot run an assigned stream, whatever its consumers are.
     pub(in crate::jetstream) fn stream_reason(stream: &StreamAssignment) -> Option<String> {
-        let level = metadata::unsupported_level(&stream.config.metadata);
-        assigned_reason::<StreamConfig>(stream.written.get(), level)
+        let find =
+            || assigned_reason::<StreamConfig>(stream.written.get(), &stream.config.metadata);
+        stream.unsupported.get_or_init(find).clone()
     }
 
     /// Why this server cannot run an assigned consumer.
     pub(in crate::jetstream) fn consumer_reason(consumer: &ConsumerAssignment) -> Option<String> {
-        let level = metadata::unsupported_level(&consumer.config.metadata);
-        assigned_reason::<ConsumerConfig>(consumer.written.get(), level)
+        let find =
+            || assigned_reason::<ConsumerConfig>(consumer.written.get(), &consumer.config.metadata);
+        consumer.unsupported.get_or_init(find).clone()
     }
 
     /// `None` if neither the stream (`own`) nor one of its consumers has a reason.
@@ -77,12 +79,33 @@ pub fn reason<T: DeserializeOwned + Default>(
 /// unknown field means a newer server, whatever the API level.
 fn assigned_reason<T: DeserializeOwned + Default>(
     written: &str,
-    level: Option<String>,
+    metadata: &Metadata,
 ) -> Option<String> {
     let known = Decoder { strict: true, ..Decoder::default() }.decode::<T>(written.as_bytes());
-    known.err().map(|e| config_error(&e.to_string())).or(level)
+    known
+        .err()
+        .map(|e| config_error(&e.to_string()))
+        .or_else(|| metadata::unsupported_level(metadata))
 }
 
 fn config_error(error: &str) -> String {
     format!("unsupported - config error: {}", error.strip_prefix("json: ").unwrap_or(error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_configuration_is_decoded_once() {
+        let read = |text: &str| ConsumerAssignment::read(text.as_bytes()).unwrap();
+        let known = read(r#"{"name":"c","consumer":{}}"#);
+        let newer = read(r#"{"name":"c","consumer":{"new_field":1}}"#);
+        assert!(Offline::consumer_reason(&known).is_none());
+        let swapped = ConsumerAssignment { written: newer.written, ..known };
+        assert!(Offline::consumer_reason(&swapped).is_none());
+        let parsed = swapped.with_parsed_config();
+        assert!(Offline::consumer_reason(&parsed).is_some());
+        assert!(Offline::consumer_reason(&parsed.with_config(ConsumerConfig::default())).is_none());
+    }
 }

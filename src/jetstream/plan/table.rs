@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::io::Read;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The operation in an entry's first byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -183,14 +183,14 @@ impl Table {
 
     /// By how many bytes `change` makes the table larger.
     fn growth(&self, change: &Change) -> i64 {
-        use table_size::{of_assigned, of_config, of_consumer};
+        use table_size::{of_assigned, of_consumer, of_stream};
         let (account, name) = change.place();
         let Some(known) = self.get(account, name) else {
-            return if let Change::Stream(new) = change { of_config(&new.written) } else { 0 };
+            return if let Change::Stream(new) = change { of_stream(new) } else { 0 };
         };
         match change {
             Change::Stream(new) | Change::StreamUpdate(new) => {
-                of_config(&new.written) - of_config(&known.stream.written)
+                of_stream(new) - of_stream(&known.stream)
             }
             Change::StreamGone(_) => -of_assigned(known),
             Change::Consumer(new) => {
@@ -299,6 +299,7 @@ impl Table {
                 reply: String::new(),
                 restore: None,
                 config: Arc::default(),
+                unsupported: OnceLock::new(),
             };
             let stream = Arc::new(stream.with_parsed_config());
             let name = stream.config.name.clone();

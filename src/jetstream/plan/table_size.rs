@@ -1,10 +1,10 @@
 //! Bounds the table of assignments. Every server holds all of it, and it must fit into one snapshot.
 
-use super::assignment::{Assigned, ConsumerAssignment};
+use super::assignment::{Assigned, ConsumerAssignment, StreamAssignment};
 use crate::base::limits::{MAX_ACCOUNT_ASSIGNMENT_BYTES, MAX_ASSIGNMENT_BYTES};
+use crate::jetstream::common::requester::Requester;
 use crate::jetstream::errors::{self, ApiError};
 use crate::model::ConsumerState;
-use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 /// About what an assignment takes in a snapshot besides its configuration, bytes.
@@ -13,9 +13,15 @@ const OVERHEAD: i64 = 512;
 /// About what an entry of a consumer's state takes in memory, bytes.
 const STATE_ENTRY: i64 = 32;
 
-/// The size of an assignment with this configuration.
-pub fn of_config(written: &RawValue) -> i64 {
-    written.get().len() as i64 + OVERHEAD
+/// The size of the request that an assignment keeps.
+fn of_request(client: Option<&Requester>, subject: &str, reply: &str) -> i64 {
+    (client.map_or(0, Requester::details_len) + subject.len() + reply.len()) as i64
+}
+
+/// The size of a stream's assignment.
+pub fn of_stream(one: &StreamAssignment) -> i64 {
+    let request = of_request(one.client.as_ref(), &one.subject, &one.reply);
+    one.written.get().len() as i64 + request + OVERHEAD
 }
 
 /// The size of a restored consumer's assignment besides its configuration. The table keeps the state.
@@ -25,13 +31,14 @@ pub fn of_restored(state: &ConsumerState) -> i64 {
 
 /// The size of a consumer's assignment.
 pub fn of_consumer(one: &ConsumerAssignment) -> i64 {
-    one.written.get().len() as i64 + one.state.as_ref().map_or(OVERHEAD, of_restored)
+    let request = of_request(one.client.as_ref(), &one.subject, &one.reply);
+    one.written.get().len() as i64 + request + one.state.as_ref().map_or(OVERHEAD, of_restored)
 }
 
 /// The size of a stream with its consumers.
 pub fn of_assigned(one: &Assigned) -> i64 {
     let consumers = one.consumers.values().map(|consumer| of_consumer(consumer));
-    of_config(&one.stream.written) + consumers.sum::<i64>()
+    of_stream(&one.stream) + consumers.sum::<i64>()
 }
 
 /// The bytes of the assignments, by account and in all.
@@ -74,6 +81,21 @@ impl TableSize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_request_in_an_assignment_counts() {
+        let sizes = |text: &str| {
+            let request =
+                format!(r#""client":{{"name":"{text}"}},"subject":"{text}","reply":"{text}""#);
+            let stream = format!(r#"{{{request},"stream":{{}}}}"#);
+            let consumer = format!(r#"{{{request},"name":"c","consumer":{{}}}}"#);
+            [
+                of_stream(&StreamAssignment::read(stream.as_bytes()).unwrap()),
+                of_consumer(&ConsumerAssignment::read(consumer.as_bytes()).unwrap()),
+            ]
+        };
+        assert_eq!(sizes(&"x".repeat(1000)), sizes("").map(|size| size + 3000));
+    }
 
     #[test]
     fn a_full_account_can_shrink_and_leaves_room_for_others() {

@@ -167,3 +167,23 @@ fn replicas_forget_the_redeliveries_of_removed_messages() {
         (counted + 50 < peak).then_some(())
     });
 }
+
+#[test]
+fn a_cancellation_brings_back_no_replicas_beyond_the_limit() {
+    let servers = cluster(2, &accounts("max_file: 10MB, max_mem: 0"));
+    let mut client = servers[0].client("a");
+    let update = json!({"name": "S", "num_replicas": 1, "max_bytes": 9 << 20}).to_string();
+    let update =
+        format!("PUB $JS.API.STREAM.UPDATE.S _INBOX.unheard {}\r\n{update}\r\n", update.len());
+    for cancel in ["STREAM.CANCEL_MOVE.S", "ACCOUNT.STREAM.CANCEL_MOVE.A.S"] {
+        stream(&mut client, "S", json!({"num_replicas": 2, "max_bytes": 4 << 20}));
+        let (inbox, sid) = client.inbox();
+        client.send(format!("{update}PUB $JS.API.{cancel} {inbox} 0\r\n\r\n"));
+        // The cancellation may also come before the change or after its end.
+        assert_ne!(error(&client.next(sid).json()), "");
+        client.publish("$JS.API.STREAM.DELETE.S", "_INBOX.unheard", "", "");
+        eventually("the stream is gone", || {
+            (client.api_ok("STREAM.NAMES", &Value::Null)["total"] == 0).then_some(())
+        });
+    }
+}

@@ -73,11 +73,7 @@ fn propose_consumer(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
         let known =
             table.get(account_name, &stream_name).filter(|known| known.stream.created == since);
         let known = known.ok_or(errors::STREAM_NOT_FOUND)?;
-        let named = |(name, one): (&String, &Arc<ConsumerAssignment>)| {
-            let is_named = !one.config.name.is_empty() || !one.config.durable_name.is_empty();
-            (name.clone(), if is_named { one.config.clone() } else { Arc::new(one.named_config()) })
-        };
-        let all: Vec<_> = known.consumers.iter().map(named).collect();
+        let all = known.consumer_configs(consumer_config::name(&config));
         Ok((known.stream.config.clone(), limits_for(&account.limits.load(), &config, known)?, all))
     };
     let check = |(stream, limits, all): &(Arc<StreamConfig>, AccountJetStream, Vec<_>)| {

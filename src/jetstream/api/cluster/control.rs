@@ -1,7 +1,7 @@
 //! Operators' requests to the cluster, in the system account. The meta leader answers.
 
 use super::leaders::StepDownRequest;
-use super::{ClusterApi, Decision};
+use super::{ClusterApi, Decision, streams};
 use crate::base::json;
 use crate::jetstream::common::request::Request;
 use crate::jetstream::common::requester::Requester;
@@ -185,14 +185,17 @@ impl ClusterApi {
             Control::Move(account, stream) => {
                 let wanted: MoveRequest = read(payload)?;
                 self.assets.fetch_account(account).await;
+                self.meta.await_proposals(account).await;
                 return self.reassign(request, (account, stream), |table, stream| {
                     self.meta.planner().moved(table, stream, wanted)
                 });
             }
             Control::CancelMove(account, stream) => {
-                self.assets.fetch_account(account).await;
-                return self.reassign(request, (account, stream), |_, stream| {
-                    self.meta.planner().cancelled(stream)
+                let owner = self.assets.fetch_account(account).await;
+                self.meta.await_proposals(account).await;
+                return self.reassign(request, (account, stream), |table, stream| match &owner {
+                    Some(owner) => streams::cancelled(self, owner, table, stream),
+                    None => self.meta.planner().cancelled(stream),
                 });
             }
             Control::StepDown => {

@@ -9,6 +9,7 @@ use crate::jetstream::plan::assignment::StreamAssignment;
 use crate::jetstream::plan::offline::Offline;
 use crate::jetstream::plan::stream_config::{self, Creation, check_restore};
 use crate::jetstream::plan::table::{Change, Table};
+use crate::jetstream::stream::JsAccount;
 use crate::model::{StreamConfig, StreamState, Time};
 use std::sync::Arc;
 
@@ -145,10 +146,22 @@ pub fn cancel_move(cluster: &Arc<ClusterApi>, call: &Call<'_>) -> Decision {
     cluster.meta.decide(|table| {
         let known =
             table.get(&call.account.account.name, &call.name(2)).ok_or(errors::STREAM_NOT_FOUND)?;
-        Ok(vec![Change::StreamUpdate(with_request(
-            call,
-            cluster.meta.planner().cancelled(&known.stream)?,
-        ))])
+        let assignment = cancelled(cluster, call.account, table, &known.stream)?;
+        Ok(vec![Change::StreamUpdate(with_request(call, assignment))])
     })?;
     Ok(None)
+}
+
+/// The assignment that undoes a stream's pending changes, if the account's limits allow that.
+pub(super) fn cancelled(
+    cluster: &ClusterApi,
+    account: &JsAccount,
+    table: &Table,
+    stream: &StreamAssignment,
+) -> Result<StreamAssignment, ApiError> {
+    let cancelled = cluster.meta.planner().cancelled(stream)?;
+    account.check_among(&table.configs(stream.account()), false, |setting| {
+        stream_config::check_cancellation(&cancelled.config, &stream.config, setting)
+    })?;
+    Ok(cancelled)
 }

@@ -87,6 +87,24 @@ pub fn check_capacity(
     }
 }
 
+/// Checks the replicas that a cancellation brings back. The account may have used their room since.
+///
+/// # Errors
+/// If a limit would be exceeded.
+pub fn check_cancellation(
+    config: &StreamConfig,
+    old: &StreamConfig,
+    setting: &Setting<'_>,
+) -> Result<(), ApiError> {
+    let changes_tier = !setting.account.tiers.is_empty() && tier_of(config) != tier_of(old);
+    if config.num_replicas > old.num_replicas || changes_tier {
+        check_max_bytes(config, setting.account)?;
+        check_streams(config, setting)?;
+        check_capacity(config, Some(old), setting)?;
+    }
+    Ok(())
+}
+
 /// Whether an account may have one more stream.
 ///
 /// # Errors
