@@ -9,6 +9,7 @@ use super::kind::Kind;
 use super::links::Links;
 use super::posts::Posts;
 use super::return_path::ReturnPaths;
+use super::slow_link::SlowLink;
 use super::sublist::Sublist;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::long_step::{self, Allowance};
@@ -49,7 +50,7 @@ pub struct Account {
     /// The threads that its connections and consumers have in long steps.
     pub long_steps: Arc<Allowance>,
     /// The route or gateway that last had a backlog when the server sent to it in this account.
-    pub(super) backlog: ArcSwapOption<Weak<Endpoint>>,
+    pub(super) backlog: SlowLink,
 }
 
 /// Stores messages that enter an account through a service export. Their publishers belong to
@@ -207,7 +208,7 @@ impl Account {
             mappings: ArcSwapOption::empty(),
             links: Links::default(),
             long_steps: Arc::default(),
-            backlog: ArcSwapOption::empty(),
+            backlog: SlowLink::default(),
             keeper: ArcSwapOption::empty(),
             consumers: ArcSwapOption::empty(),
             return_paths: Arc::default(),
@@ -219,7 +220,7 @@ impl Account {
     /// A route or gateway that cannot keep up with what the server sends in this account. Requests
     /// for much output should wait for it.
     pub fn backlogged_link(&self) -> Option<Arc<Endpoint>> {
-        self.backlog.load().as_ref()?.upgrade().filter(|link| link.is_backlogged())
+        self.backlog.get()
     }
 
     /// The trace destination for messages that have only a `traceparent` header.

@@ -567,7 +567,11 @@ impl Batch {
                 && by.scope.from != Kind::Internal
                 && target.endpoint.is_backlogged()
             {
-                by.scope.account.backlog.store(Some(Arc::new(Arc::downgrade(&target.endpoint))));
+                by.scope.account.backlog.set(&target.endpoint);
+                let service = by.endpoint.service().and_then(std::sync::Weak::upgrade);
+                if let Some(slow) = service.as_ref().and_then(|service| service.slow_link()) {
+                    slow.set(&target.endpoint);
+                }
             }
             if sent == Sent::Stalled
                 && target.endpoint.id != by.endpoint.id

@@ -4,7 +4,7 @@ use super::batch::Publisher;
 use super::links::{ExportId, request_info};
 use super::posts::{Post, Posts};
 use super::sub::Subscription;
-use super::{Endpoint, Hub, Kind, Workspace};
+use super::{Endpoint, Hub, Kind, SlowLink, Workspace};
 use std::fmt;
 use std::sync::{Arc, Weak};
 
@@ -129,6 +129,11 @@ pub trait Service: Send + Sync + fmt::Debug {
     /// Whether the service is a stream that acknowledges messages on their reply subjects.
     fn acknowledges(&self) -> bool {
         false
+    }
+
+    /// Where to note a link that cannot keep up with what the service [`publish`]es, in any account.
+    fn slow_link(&self) -> Option<&SlowLink> {
+        None
     }
 }
 

@@ -7,6 +7,8 @@
 
 mod kit;
 
+mod api_backlogs;
+
 mod api_order;
 
 mod archives;

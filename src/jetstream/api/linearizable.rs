@@ -3,7 +3,7 @@
 //! A leader that is cut off answers ordinary gets until it notices, while another one may already
 //! acknowledge newer messages. With this header, it first has a quorum confirm that it still leads.
 
-use super::{Call, MSG_GET, deliver, messages};
+use super::{Call, MSG_GET, deliver, messages, resume};
 use crate::jetstream::common::response::Answer;
 use crate::jetstream::errors;
 use crate::wire::headers;
@@ -31,15 +31,17 @@ pub(super) fn get(call: &Call<'_>) -> Answer {
     let (account, request) = (call.account.clone(), call.request.clone());
     call.account.ctx.tasks.spawn_abortable(async move {
         let confirmed = account.ctx.hub.env.clock().timeout(TIMEOUT, confirmed).await;
-        account.threads.clone().spawn(move || {
+        let owner = account.clone();
+        let answer = async move {
             drop(ticket);
-            let call = Call::new(&account, &request);
+            let call = Call::new(&owner, &request);
             let answer = match confirmed {
                 Some(Ok(())) => get_confirmed(&call),
                 _ => Err(errors::CLUSTER_NOT_AVAIL),
             };
             deliver(&call, MSG_GET, answer);
-        });
+        };
+        resume(&account, answer).await;
     });
     call.answer_later(true)
 }

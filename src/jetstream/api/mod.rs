@@ -298,7 +298,8 @@ fn start_worker(account: &Arc<JsAccount>, lane: Lane) {
             if taken.needs_worker {
                 start_worker(&account, lane);
             }
-            if tasks::panics(respond(&account, &taken.request)).await {
+            if account.await_links().await && tasks::panics(respond(&account, &taken.request)).await
+            {
                 let (log, subject) = (&account.ctx.hub.log, &taken.request.subject);
                 let subject = String::from_utf8_lossy(subject);
                 log.error(format_args!("A JetStream request to {subject} panicked"));
@@ -315,9 +316,16 @@ async fn respond(account: &Arc<JsAccount>, request: &Request) {
     let Some(Route { kind, handler, place, needs_cluster, .. }) = Route::of(subject) else {
         return;
     };
+    let cluster = ClusterApi::of(&account.ctx);
+    if let Some(cluster) = &cluster
+        && matches!(place, Place::Meta(_) | Place::Depends(_))
+        && Lane::of(subject) == Lane::Change
+    {
+        cluster.meta.await_proposals(&account.account.name).await;
+    }
     let call = Call::new(account, request);
     let is_level_enough = metadata::is_level_enough(&request.headers);
-    let mut outcome = match (ClusterApi::of(&account.ctx), handler) {
+    let mut outcome = match (cluster, handler) {
         (Some(cluster), handler) => cluster.answer(&call, *place, *handler, is_level_enough),
         (None, _) if *needs_cluster => errors::CLUSTER_REQUIRED.into(),
         (None, _) if !is_level_enough => errors::REQUIRED_API_LEVEL.into(),
@@ -329,8 +337,8 @@ async fn respond(account: &Arc<JsAccount>, request: &Request) {
     };
     let awaited = call.awaited.take();
     if let Some(awaited) = awaited {
-        let resume = awaited.await;
-        outcome = Outcome::Answer(resume(&call));
+        let rest = awaited.await;
+        outcome = Outcome::Answer(rest(&call));
     }
     match outcome {
         // The stream is another account's, whose answer would arrive second.
@@ -363,11 +371,25 @@ fn retry(account: &Arc<JsAccount>, request: &Request) {
     let request = Request { tries, ..request.clone() };
     account.ctx.tasks.clone().spawn(async move {
         account.ctx.hub.env.clock().sleep(AGAIN.0).await;
-        account.threads.clone().spawn_task(async move {
+        let owner = account.clone();
+        let answer = async move {
             drop(ticket);
-            respond(&account, &request).await;
-        });
+            respond(&owner, &request).await;
+        };
+        resume(&account, answer).await;
     });
+}
+
+/// Starts the blocking task that answers a request outside of its lane. As in a lane, only a few run
+/// at once, and none begins while a link has a backlog of answers.
+async fn resume(account: &JsAccount, answer: impl Future<Output = ()> + Send + 'static) {
+    let Ok(turn) = account.requests.resumed.clone().acquire_owned().await else { return };
+    if account.await_links().await {
+        account.threads.spawn_task(async move {
+            answer.await;
+            drop(turn);
+        });
+    }
 }
 
 /// Sends an answer.

@@ -206,9 +206,12 @@ impl Transfer {
         places.iter().any(|(account, subject)| account.sublist.has_exactly(subject, b""))
     }
 
-    /// Waits until the window allows another chunk. `sent` counts the chunks that required an ack.
+    /// Waits until the links and the window allow another chunk. `sent` counts the chunks that
+    /// required an ack.
     async fn wait(&self, acks: &Acks, sent: u64) -> Result<(), Failure> {
         let clock = self.account.ctx.hub.env.clock();
+        // Acks show nothing about the links: anybody in the account can send them.
+        self.account.await_links().await;
         let begun = clock.now();
         loop {
             // A client that keeps answering must not keep JetStream from stopping.

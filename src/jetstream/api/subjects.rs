@@ -2,7 +2,7 @@
 
 use super::Pacer;
 use crate::broker::batch::Publisher;
-use crate::broker::{Arrival, Consumers, Posts, Service};
+use crate::broker::{Arrival, Consumers, Posts, Service, SlowLink};
 use crate::jetstream::common::account::{ACK, FLOW_CONTROL};
 use crate::jetstream::common::request::Request;
 use crate::jetstream::consumer;
@@ -22,6 +22,10 @@ impl Consumers for JsAccount {
 }
 
 impl Service for JsAccount {
+    fn slow_link(&self) -> Option<&SlowLink> {
+        Some(&self.slow_link)
+    }
+
     fn take(self: Arc<Self>, arrivals: &[Arrival<'_>], by: &Publisher<'_>, posts: &mut Posts) {
         let mut pacer = Pacer::new(&self);
         // Process consecutive acks as one batch.

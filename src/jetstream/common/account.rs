@@ -3,7 +3,7 @@
 use super::request::Queue;
 use crate::base::limits::ACCOUNT_THREADS_MAX;
 use crate::base::share::ThreadShare;
-use crate::broker::{Account, Endpoint, Service, Subscription, service};
+use crate::broker::{Account, Endpoint, Service, SlowLink, Subscription, service};
 use crate::config::accounts::AccountJetStream;
 use crate::jetstream::context::Context;
 use crate::jetstream::events::{self, Action, StreamAction};
@@ -36,6 +36,8 @@ pub struct AccountContext {
     pub requests: Queue,
     /// Its share of the blocking threads, for work that clients can cause in any amount.
     pub threads: ThreadShare,
+    /// The link that cannot keep up with its responses, their advisories or its snapshots.
+    pub slow_link: SlowLink,
     endpoint: OnceLock<Arc<Endpoint>>,
 }
 
@@ -63,6 +65,7 @@ impl AccountContext {
             held: HeldMemory::default(),
             requests: Queue::default(),
             threads: ThreadShare::new(&ctx.tasks, ACCOUNT_THREADS_MAX),
+            slow_link: SlowLink::default(),
             endpoint: OnceLock::new(),
         }
     }
@@ -75,6 +78,17 @@ impl AccountContext {
     /// The broker endpoint that publishes the account's responses and events.
     pub fn endpoint(&self) -> &Arc<Endpoint> {
         self.endpoint.get().expect("the service is set first")
+    }
+
+    /// Waits while a route or gateway has a backlog of the account's responses. Call this before
+    /// building one: a few bytes ask for megabytes. Returns false if JetStream stops meanwhile.
+    pub async fn await_links(&self) -> bool {
+        let Some(link) = self.slow_link.get() else { return true };
+        tokio::select! {
+            biased;
+            () = self.ctx.tasks.cancelled() => false,
+            () = link.out.without_backlog() => true,
+        }
     }
 
     /// Subscribes to the account's JetStream subjects.

@@ -3,13 +3,14 @@
 use super::lines::{Lines, Topic};
 use super::requester::Requester;
 use crate::base::Mono;
-use crate::base::limits::API_QUEUE_BYTES_MAX;
+use crate::base::limits::{ACCOUNT_THREADS_MAX, API_QUEUE_BYTES_MAX};
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::batch::Publisher;
 use crate::broker::{Arrival, Post, Sender};
 use crate::model::ClientInfo;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use tokio::sync::Semaphore;
 
 /// Requests that their consumer or stream answers at once, whoever asks.
 const UNAUDITED: [&[u8]; 2] = [b"$JS.API.CONSUMER.MSG.NEXT.", b"$JS.API.DIRECT.GET."];
@@ -143,6 +144,8 @@ pub struct Queue {
     info: Mutex<Waiting>,
     /// Requests that were put off, until an election ends or a quorum answers.
     pub backlog: Backlog,
+    /// Bounds how many of those are answered at once.
+    pub resumed: Arc<Semaphore>,
     total: AtomicU64,
     errors: AtomicU64,
 }
@@ -196,6 +199,7 @@ impl Default for Queue {
             change: lane(),
             info: lane(),
             backlog: Backlog::default(),
+            resumed: Arc::new(Semaphore::new(ACCOUNT_THREADS_MAX)),
             total: AtomicU64::new(0),
             errors: AtomicU64::new(0),
         }
