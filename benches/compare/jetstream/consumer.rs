@@ -28,6 +28,14 @@ pub enum Kind {
     Pull,
     /// Pulled, every message acknowledged.
     PullAck,
+    /// The same with order per key, which upstream's server ignores.
+    PullAckInOrder,
+}
+
+impl Kind {
+    fn has_acks(self) -> bool {
+        matches!(self, Self::PullAck | Self::PullAckInOrder)
+    }
 }
 
 /// One reader, with a fresh consumer for every pass over the stream.
@@ -83,10 +91,13 @@ impl Reader {
                 config["idle_heartbeat"] = 5_000_000_000_u64.into();
             }
             Kind::Pull => {}
-            Kind::PullAck => {
+            Kind::PullAck | Kind::PullAckInOrder => {
                 config["ack_policy"] = "explicit".into();
                 config["durable_name"] = consumer.as_str().into();
             }
+        }
+        if self.kind == Kind::PullAckInOrder {
+            config["metadata"] = json!({ "ext.max_ack_pending_per_subject": "1" });
         }
         let subject = format!("$JS.API.CONSUMER.CREATE.{}.{consumer}", LOAD.name);
         let body = json!({ "stream_name": LOAD.name, "config": config });
@@ -144,7 +155,7 @@ impl Reader {
             let sent = sent.try_into().map_or(0, u64::from_le_bytes);
             self.times.push(now.saturating_sub(sent).try_into().unwrap_or(u32::MAX));
         }
-        if self.kind == Kind::PullAck {
+        if self.kind.has_acks() {
             self.answers.extend_from_slice(b"PUB ");
             self.answers.extend_from_slice(message.reply().ok_or("a message without reply")?);
             self.answers.extend_from_slice(b" 4\r\n+ACK\r\n");
@@ -245,7 +256,7 @@ impl Readers {
 
 /// Fails unless the server has taken every ack of this reader.
 pub fn verify_acks(api: &mut Api, reader: &Reader) -> Result<()> {
-    if reader.kind != Kind::PullAck || reader.next == 0 {
+    if !reader.kind.has_acks() || reader.next == 0 {
         return Ok(());
     }
     let subject = format!("CONSUMER.INFO.{}.{}", LOAD.name, reader.consumer());

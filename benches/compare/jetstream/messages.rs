@@ -40,11 +40,12 @@ impl Run<'_> {
         self.requests(&mut api, &[BUCKET], (1, in_flight), Ask::Get)
     }
 
-    pub fn history(&self, readers: usize, kind: Kind) -> Result<Sample> {
-        let mut api = self.create(&LOAD)?;
+    pub fn history(&self, readers: usize, kind: Kind, subjects: u64) -> Result<Sample> {
+        let stream = Stream { subjects, ..LOAD };
+        let mut api = self.create(&stream)?;
         let history = self.args.messages / 5;
-        fill(&self.server.target, &LOAD, history, SIZE)?;
-        LOAD.verify(&mut api, history)?;
+        fill(&self.server.target, &stream, history, SIZE)?;
+        stream.verify(&mut api, history)?;
         let readers = Readers::start(&self.server.target, readers, kind, Some(history))?;
         let sample = self.window(&readers.shared, || readers.shared.arrived());
         for reader in &readers.finish()? {

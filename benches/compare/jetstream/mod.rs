@@ -28,7 +28,7 @@ pub enum Load {
     /// Reads keys of a bucket, one after the other.
     Get { in_flight: usize },
     /// Reads from the first message to the last, again and again.
-    History { readers: usize, kind: Kind },
+    History { readers: usize, kind: Kind, subjects: u64 },
     /// Publishes at full speed, or at a rate of messages a second, while consumers follow.
     Follow { followers: usize, rate: Option<u32> },
     /// A filled server is killed and started, then stopped and started.
@@ -57,7 +57,7 @@ impl Load {
             Load::Publish { clients, in_flight, size } => run.publish(clients, in_flight, size),
             Load::Put { in_flight } => run.put(in_flight),
             Load::Get { in_flight } => run.get(in_flight),
-            Load::History { readers, kind } => run.history(readers, kind),
+            Load::History { readers, kind, subjects } => run.history(readers, kind, subjects),
             Load::Follow { followers, rate } => run.follow(followers, rate),
             Load::Restart { rows } => return restart::run(args, server, rows),
             Load::Idle { rows } => return idle::run(server, rows),
@@ -71,7 +71,8 @@ impl Load {
 /// The scenarios in the order of the table.
 pub fn scenarios() -> Vec<Scenario> {
     let publish = |clients, in_flight, size| Load::Publish { clients, in_flight, size };
-    let history = |readers, kind| Load::History { readers, kind };
+    let history = |readers, kind| Load::History { readers, kind, subjects: 1 };
+    let keys = |kind| Load::History { readers: 1, kind, subjects: 100_000 };
     let follow = |followers, rate| Load::Follow { followers, rate };
     // (in the geometric means, name, title, load)
     let all = [
@@ -89,6 +90,8 @@ pub fn scenarios() -> Vec<Scenario> {
             "history, pull by 500, explicit acks, 128 B",
             history(1, Kind::PullAck),
         ),
+        (false, "keys", "history on 100,000 subjects, explicit acks, 128 B", keys(Kind::PullAck)),
+        (false, "keys-in-order", "the same with order per key", keys(Kind::PullAckInOrder)),
         (true, "readers-10", "history, 10 readers pull by 500, 128 B", history(10, Kind::Pull)),
         (true, "follow-10", "publish, 1,000 in flight, 10 follow, 128 B", follow(10, None)),
         (true, "rate-1", "10,000 messages a second, 1 follows, 128 B", follow(1, Some(10_000))),
