@@ -18,6 +18,8 @@ const HOUR_NS: u64 = 3_600_000_000_000;
 pub struct Crew {
     sim: Rc<Sim>,
     extension: Extension,
+    /// The name of the stream, and the first token of its subjects.
+    stream: &'static str,
     /// The stream has acknowledged the messages with the ids from 1 to this, in that order.
     published: Cell<u64>,
     is_publishing: Cell<bool>,
@@ -35,8 +37,13 @@ impl Crew {
     pub fn start(sim: &Rc<Sim>, extension: Extension) -> Rc<Self> {
         let (published, acked, latest) = Default::default();
         let is_publishing = Cell::new(true);
+        let stream = match extension {
+            Extension::DeadLetters => "JOBS",
+            Extension::OrderPerKey => "KEYS",
+        };
         let crew =
-            Rc::new(Self { sim: sim.clone(), extension, published, is_publishing, acked, latest });
+            Self { sim: sim.clone(), extension, stream, published, is_publishing, acked, latest };
+        let crew = Rc::new(crew);
         let own = crew.clone();
         sim.spawn(async move |sim| {
             own.create_consumer().await;
@@ -83,14 +90,15 @@ impl Crew {
                 ("limits", -1, json!({"ext.max_ack_pending_per_subject": "1"}))
             }
         };
-        self.create_stream("JOBS", "jobs.*", retention).await;
+        let stream = self.stream;
+        self.create_stream(stream, &format!("{stream}.*"), retention).await;
         let config = json!({
             "durable_name": "W", "ack_policy": "explicit", "ack_wait": 2 * SECOND.as_nanos() as u64,
             "max_ack_pending": self.sim.pick(&[4, 1000]), "max_deliver": max_deliver,
             "metadata": metadata,
         });
-        self.insist("CONSUMER.CREATE.JOBS.W", &json!({"stream_name": "JOBS", "config": config}))
-            .await;
+        let request = json!({"stream_name": stream, "config": config});
+        self.insist(&format!("CONSUMER.CREATE.{stream}.W"), &request).await;
     }
 
     async fn pause(&self) {
@@ -107,7 +115,7 @@ impl Crew {
         loop {
             let id = self.published.get() + 1;
             let (subject, headers) =
-                (format!("jobs.{}", key_of(id)), format!("Nats-Msg-Id: {id}\r\n"));
+                (format!("{}.{}", self.stream, key_of(id)), format!("Nats-Msg-Id: {id}\r\n"));
             let payload = id.to_string();
             if client.request_json(&subject, &headers, payload.as_bytes(), 2 * SECOND).await.is_ok()
             {
@@ -125,7 +133,7 @@ impl Crew {
         while self.sim.phase.get() < Phase::Over {
             let before = self.latest.get();
             let mut answers = Vec::new();
-            for message in client.fetch("JOBS.W").await {
+            for message in client.fetch(&format!("{}.W", self.stream)).await {
                 let id = self.id_in(&message.payload)?;
                 if self.extension == Extension::OrderPerKey {
                     self.check_order(id, before[key_of(id)])?;
@@ -143,7 +151,12 @@ impl Crew {
     fn id_in(&self, payload: &[u8]) -> Checked<u64> {
         let text = String::from_utf8_lossy(payload);
         let id = text.parse().unwrap_or(u64::MAX);
-        ensure!(id <= self.published.get() + 1, "foreign message", "JOBS serves {text:?}");
+        ensure!(
+            id <= self.published.get() + 1,
+            "foreign message",
+            "{} serves {text:?}",
+            self.stream
+        );
         Ok(id)
     }
 
@@ -178,7 +191,8 @@ impl Crew {
     pub async fn verify(&self) -> Checked {
         let (sim, mut client) = (&self.sim, Client::new(&self.sim));
         let is_done = async || {
-            let info = client.api("CONSUMER.INFO.JOBS.W", &Value::Null).await?;
+            let info =
+                client.api(&format!("CONSUMER.INFO.{}.W", self.stream), &Value::Null).await?;
             let is_idle = info["num_pending"] == 0 && info["num_ack_pending"] == 0;
             (is_idle && !self.is_publishing.get()).then_some(()).ok_or(info.to_string())
         };

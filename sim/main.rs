@@ -24,7 +24,7 @@ use plan::Plan;
 use std::process::ExitCode;
 
 const USAGE: &str = "usage: scripts/sim replay SEED [--messages | --events]
-       scripts/sim search FIRST COUNT [--jobs N] [--seconds N] [--first-failure]
+       scripts/sim search FIRST COUNT [--step N] [--jobs N] [--seconds N] [--first-failure]
        scripts/sim compare SEED";
 
 fn main() -> ExitCode {
@@ -48,7 +48,8 @@ fn main() -> ExitCode {
                 seconds: value("--seconds"),
                 stops_at_failure: has("--first-failure"),
             };
-            search::search(number(first)..number(first) + number(count), &limits)
+            let step = value("--step").unwrap_or(1);
+            search::search((0..number(count)).map(|n| number(first) + n * step), &limits)
         }
         ["compare", seed] => search::compare(number(seed)),
         ["replay" | "search" | "compare", ..] => usage(),

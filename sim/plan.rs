@@ -7,8 +7,6 @@ use std::time::Duration;
 
 /// One of this many seeds has MQTT devices.
 const MQTT_ONE_IN: u64 = 6;
-/// The seeds that end in this digit have rate limits, unless they have an [`Extension`].
-const RATES_DIGIT: u64 = 3;
 
 /// An extension of JetStream that a consumer uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,8 +81,8 @@ pub struct Plan {
     pub has_leaf: bool,
     /// MQTT devices use the cluster, too.
     pub has_mqtt: bool,
-    /// So does a consumer with this extension.
-    pub extension: Option<Extension>,
+    /// So does a consumer with each of these extensions.
+    pub extensions: &'static [Extension],
     /// A user and a stream have rate limits.
     pub has_rates: bool,
     /// `None` syncs before each acknowledgement.
@@ -155,12 +153,13 @@ impl Plan {
             servers,
             has_leaf: rng.below(6) == 0,
             has_mqtt: seed.is_multiple_of(MQTT_ONE_IN),
-            extension: match seed % 12 {
-                1 => Some(Extension::DeadLetters),
-                7 => Some(Extension::OrderPerKey),
-                _ => None,
+            extensions: match seed % 12 {
+                1 => &[Extension::DeadLetters],
+                7 => &[Extension::OrderPerKey],
+                11 => &[Extension::DeadLetters, Extension::OrderPerKey],
+                _ => &[],
             },
-            has_rates: false,
+            has_rates: matches!(seed % 12, 3 | 11),
             sync_interval: pick(rng, &[None, Some(2), Some(120)]).map(Duration::from_secs),
             sync_time: millis(rng, &[0, 1, 5, 25]),
             meta_compact: pick(rng, &[2, 8, 1024]),
@@ -192,8 +191,7 @@ impl Plan {
         let drills = [HandOver, HandOver, Replace, Blackout, Blackout, Rollback, UnknownEntry];
         let drill = pick(rng, &drills);
         plan.drill = (rng.below(2) == 0 && plan.allows(drill)).then_some(drill);
-        plan.has_rates = seed % 10 == RATES_DIGIT && plan.extension.is_none();
-        if plan.has_mqtt || plan.extension.is_some() || plan.has_rates {
+        if plan.has_mqtt || !plan.extensions.is_empty() || plan.has_rates {
             plan.spare_only_copies();
         }
         plan

@@ -33,7 +33,7 @@ async fn script(sim: &Rc<Sim>) -> Checked {
         sim.spawn(async move |sim| operator::operate(sim, format!("S{n}")).await);
     }
     let fleet = sim.plan.has_mqtt.then(|| Fleet::start(sim));
-    let crew = sim.plan.extension.map(|extension| Crew::start(sim, extension));
+    let crews: Vec<_> = sim.plan.extensions.iter().map(|it| Crew::start(sim, *it)).collect();
     let floods = sim.plan.has_rates.then(|| Floods::start(sim));
     sim.spawn(faults::inject);
     sim.spawn(faults::watch_recovery);
@@ -51,7 +51,7 @@ async fn script(sim: &Rc<Sim>) -> Checked {
     if let Some(fleet) = fleet {
         fleet.verify().await?;
     }
-    if let Some(crew) = crew {
+    for crew in crews {
         crew.verify().await?;
     }
     if let Some(floods) = floods {
