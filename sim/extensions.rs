@@ -77,6 +77,7 @@ impl Crew {
         let config = json!({
             "name": name, "subjects": [subject], "retention": retention,
             "num_replicas": self.sim.plan.servers.min(3), "duplicate_window": HOUR_NS,
+            "storage": self.sim.plan.lasting_storage(),
         });
         self.insist(&format!("STREAM.CREATE.{name}"), &config).await;
     }

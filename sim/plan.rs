@@ -211,6 +211,11 @@ impl Plan {
         }
     }
 
+    /// The storage of streams that must outlast a restart: memory needs replicas for that.
+    pub fn lasting_storage(&self) -> &'static str {
+        if self.in_memory && self.servers > 1 { "memory" } else { "file" }
+    }
+
     fn allows(&self, drill: Drill) -> bool {
         match drill {
             _ if self.servers == 1 => false,

@@ -27,6 +27,9 @@ pub struct Floods {
     unknown: Cell<u64>,
     /// The id of the next message. A refused one leaves it for the next.
     id: Cell<u64>,
+    /// A message with that id was refused while a deposed leader may still have answered. Its
+    /// successor can have got and stored the same message.
+    is_id_in_doubt: Cell<bool>,
     is_done: Cell<bool>,
 }
 
@@ -47,12 +50,15 @@ impl Floods {
             let metadata =
                 json!({"ext.rate.msgs": RATE.to_string(), "ext.rate.burst": BURST.to_string()});
             let replicas = sim.plan.servers.min(3);
-            let config = json!({"name": "RATED", "num_replicas": replicas, "metadata": metadata});
+            let storage = sim.plan.lasting_storage();
+            let config = json!({
+                "name": "RATED", "num_replicas": replicas, "storage": storage, "metadata": metadata,
+            });
             while client.settle("STREAM.CREATE.RATED", &config).await.is_err() {
                 sim.sleep(SECOND).await;
             }
             while pause(&sim).await {
-                own.flood_stream(&mut client).await?;
+                own.flood_stream(&sim, &mut client).await?;
             }
             own.is_done.set(true);
             Ok(())
@@ -61,21 +67,27 @@ impl Floods {
     }
 
     /// Returns how many messages were stored.
-    async fn flood_stream(&self, client: &mut Client) -> Checked<u64> {
+    async fn flood_stream(&self, sim: &Sim, client: &mut Client) -> Checked<u64> {
         let before = self.acked.get();
         for _ in 0..FLOOD {
             let id = self.id.get();
             let header = format!("Nats-Msg-Id: {id}\r\n");
             let count = match client.request_json("RATED", &header, b"", SECOND).await {
                 Ok(ack) => {
-                    ensure!(ack["duplicate"].is_null(), "refused but stored", "id {id}: {ack}");
+                    let is_new = ack["duplicate"].is_null() || self.is_id_in_doubt.get();
+                    ensure!(is_new, "refused but stored", "id {id}: {ack}");
                     &self.acked
                 }
-                Err(Refusal::Error(TOO_MANY, _)) => continue,
+                Err(Refusal::Error(TOO_MANY, _)) => {
+                    let has_rival = sim.plan.servers > 1 && sim.phase.get() < Phase::Verifying;
+                    self.is_id_in_doubt.update(|was| was || has_rival);
+                    continue;
+                }
                 Err(_) => &self.unknown,
             };
             count.update(|count| count + 1);
             self.id.set(id + 1);
+            self.is_id_in_doubt.set(false);
         }
         Ok(self.acked.get() - before)
     }
@@ -91,7 +103,7 @@ impl Floods {
         client.avoids_leaf = true;
         sim.sleep(2 * SECOND).await;
         let start = sim.now();
-        let stored = self.flood_stream(&mut client).await?;
+        let stored = self.flood_stream(sim, &mut client).await?;
         ensure!(stored > 0, "rate does not serve", "the stream took no message");
         check_rate(sim, stored, start, "the stream")?;
 
