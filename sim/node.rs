@@ -148,6 +148,23 @@ impl Node {
         }
     }
 
+    /// Fails if one of its replicas knows no leader. Such a replica counts as healthy.
+    pub async fn knows_leaders(&self, sim: &Sim) -> Result<(), String> {
+        fn list(value: &Value) -> impl Iterator<Item = &Value> {
+            value.as_array().into_iter().flatten()
+        }
+        let jsz = self.get(sim, "/jsz?acc=APP&consumers=true").await?;
+        let streams = list(&jsz["account_details"][0]["stream_detail"]);
+        let mut all = streams.flat_map(|stream| list(&stream["consumer_detail"]).chain([stream]));
+        let is_replicated = |asset: &Value| list(&asset["cluster"]["replicas"]).next().is_some();
+        let is_led =
+            |asset: &Value| asset["cluster"]["leader"].as_str().is_some_and(|it| !it.is_empty());
+        match all.find(|asset| is_replicated(asset) && !is_led(asset)) {
+            Some(asset) => Err(format!("{} knows no leader of {}", self.name(), asset["name"])),
+            None => Ok(()),
+        }
+    }
+
     /// The first sequence, last sequence and number of messages of this server's copy of a stream.
     pub async fn stream_state(&self, sim: &Sim, name: &str) -> Result<Option<[u64; 3]>, String> {
         let jsz = self.get(sim, "/jsz?acc=APP&streams=true").await?;

@@ -91,6 +91,11 @@ fn check_votes(sim: &Sim) -> Checked {
 }
 
 async fn check_health_under_load(sim: &Sim) -> Checked {
+    // The end of an election that a fault has caused makes followers catch up.
+    for node in &sim.nodes {
+        sim.within(PATIENCE, "unsettled", async || node.knows_leaders(sim).await).await?;
+    }
+    sim.within(PATIENCE, "unhealthy", async || sim.health().await).await?;
     for _ in 0..30 {
         sim.health().await.map_err(|text| Failure { check: "health flaps", text })?;
         sim.sleep(sim.up_to(TICK)).await;

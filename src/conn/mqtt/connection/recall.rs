@@ -82,16 +82,18 @@ impl Connection {
         };
         self.subscribe_to(link, &mut subs, false).await;
         self.reload_retained(link).await;
-        self.recall(link, Scope::All).await;
-        self.client.deliver_now(|delivery| delivery.outbox.restart(&mut delivery.writer));
+        if self.recall(link, Scope::All).await {
+            self.client.deliver_now(|delivery| delivery.outbox.restart(&mut delivery.writer));
+        }
     }
 
     /// Fetches the deliveries that are missing before a gap in the outbox.
     pub(super) async fn recall_lost(&mut self) -> Result<(), Ended> {
         // The client's acks must reach the consumers first, or their messages would come again.
         self.settle().await?;
-        if let Some(link) = &self.link {
-            self.recall(link, Scope::Lost).await;
+        if let Some(link) = &self.link
+            && self.recall(link, Scope::Lost).await
+        {
             self.client.deliver_now(|delivery| delivery.outbox.close_gap());
         }
         Ok(())
@@ -119,8 +121,9 @@ impl Connection {
         }
     }
 
-    /// Has the consumers repeat what is pending and has not come, and waits a while for it.
-    async fn recall(&self, link: &Link, scope: Scope) {
+    /// Has the consumers repeat what is pending and has not come, and waits a while for it. Returns
+    /// whether the outbox may go on: a closing connection still writes, but has not waited.
+    async fn recall(&self, link: &Link, scope: Scope) -> bool {
         let clock = self.inner.who.hub.env.clock();
         let end = clock.now().after(ELECTION_MAX);
         // A closed connection must not keep the session from its client's next one.
@@ -131,6 +134,7 @@ impl Connection {
             let has_all = self.client.until(|| !link.session.lock().outbox.is_expecting());
             clock.timeout(GATHERING_MAX, has_all).await;
         }
+        endpoint.closing().is_none()
     }
 
     /// The consumers that have deliveries without an ack.
