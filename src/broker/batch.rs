@@ -731,7 +731,8 @@ fn deliverable(
     let echo = endpoint.id != publisher || flags & flag::NO_ECHO == 0;
     let permitted =
         || flags & flag::DENY_FILTER == 0 || !endpoint.delivery_denied(subject, sub.queue());
-    echo && endpoint.closing().is_none()
+    echo && flags & flag::UNWRITABLE == 0
+        && endpoint.closing().is_none()
         && !sub.is_closed()
         && !sub.exhausted()
         && !endpoint.skips_messages()

@@ -124,6 +124,8 @@ pub mod flag {
     pub const NO_RESPONDERS: u32 = 2048;
     /// The client has a rate limit.
     pub const THROTTLED: u32 = 4096;
+    /// Such a client has gone, and stays open until the messages that it sent have passed.
+    pub const UNWRITABLE: u32 = 8192;
     /// Each of these requires extra work for every delivery.
     pub const SPECIAL: u32 = DENY_FILTER | TRACK_REPLIES | TRACE;
 }

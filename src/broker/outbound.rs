@@ -19,7 +19,7 @@
 
 use super::chunks::Chunks;
 use super::compression::Compression;
-use super::endpoint::{CloseReason, Endpoint};
+use super::endpoint::{CloseReason, Endpoint, flag};
 use super::hub::Hub;
 use super::kind::Kind;
 use super::websocket::{Carrier, WebsocketSession};
@@ -550,7 +550,12 @@ impl Outbound {
         if let Some(waiting) = waiting {
             waiting.notify_waiters();
         }
-        endpoint.close(reason);
+        // The reader of a throttled client finds the same error, behind the messages that wait.
+        if reason == CloseReason::WriteError && endpoint.flags() & flag::THROTTLED != 0 {
+            endpoint.set_flag(flag::UNWRITABLE, true);
+        } else {
+            endpoint.close(reason);
+        }
     }
 
     fn spawn_drain(&self, endpoint: &Arc<Endpoint>) {

@@ -3,6 +3,7 @@
 //! A leader that is cut off answers ordinary gets until it notices, while another one may already
 //! acknowledge newer messages. With this header, it first has a quorum confirm that it still leads.
 
+use super::cluster::ClusterApi;
 use super::{Call, MSG_GET, deliver, messages, resume};
 use crate::jetstream::common::response::Answer;
 use crate::jetstream::errors;
@@ -23,6 +24,10 @@ pub(super) fn get(call: &Call<'_>) -> Answer {
         Some(_) => return Err(errors::BAD_REQUEST),
     }
     let Some(group) = call.account.stream(&call.name(3))?.group() else {
+        // The stream may have been deleted and created elsewhere while this server was down.
+        if ClusterApi::of(&call.account.ctx).is_some_and(|cluster| !cluster.follows_meta_leader()) {
+            return Err(errors::CLUSTER_NOT_AVAIL);
+        }
         return get_confirmed(call);
     };
     let ticket = call.account.requests.backlog.admit(call.request);

@@ -83,12 +83,15 @@ impl AccountContext {
     /// Waits while a route or gateway has a backlog of the account's responses. Call this before
     /// building one: a few bytes ask for megabytes. Returns false if JetStream stops meanwhile.
     pub async fn await_links(&self) -> bool {
-        let Some(link) = self.slow_link.get() else { return true };
-        tokio::select! {
-            biased;
-            () = self.ctx.tasks.cancelled() => false,
-            () = link.out.without_backlog() => true,
+        /// This polls: a link wakes waiters only when it is half empty, which publishers may never let it become.
+        const LOOK: std::time::Duration = std::time::Duration::from_millis(10);
+        while self.slow_link.get().is_some() {
+            if self.ctx.tasks.is_cancelled() {
+                return false;
+            }
+            self.ctx.hub.env.clock().sleep(LOOK).await;
         }
+        true
     }
 
     /// Subscribes to the account's JetStream subjects.

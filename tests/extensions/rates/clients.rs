@@ -116,6 +116,28 @@ fn a_paused_client_receives_is_not_stale_and_loses_nothing() {
 }
 
 #[test]
+fn a_paused_client_that_has_closed_loses_nothing_to_a_write() {
+    let server = Server::start(&accounts(TRICKLE, ""));
+    let (mut gone, mut other) = (server.client("a"), server.client("a2"));
+    let waits = other.subscribe("waits");
+    other.flush();
+    gone.send("SUB tick workers 100\r\n");
+    overdraw(&mut gone);
+    paused(&server, 1);
+    drop(gone);
+    // The first write brings a reset, and the second one fails. Then the group has no member.
+    let member = other.subscribe("tick workers");
+    let mut in_a_row = 0;
+    eventually("the other member gets every message", || {
+        (0..20).for_each(|_| other.publish("tick", "", "", ""));
+        in_a_row = if other.drain(member).len() == 20 { in_a_row + 1 } else { 0 };
+        (in_a_row == 2).then_some(())
+    });
+    reload(&server, &accounts("", ""));
+    other.next(waits);
+}
+
+#[test]
 fn a_kick_or_a_shutdown_ends_a_paused_connection() {
     let mut server = Server::start(&accounts(TRICKLE, ""));
     let (mut first, mut second) = (server.client("a"), server.client("a"));

@@ -90,7 +90,7 @@ impl Index {
     ) -> Result<(), ApiError> {
         let clock = api.hub.env.clock();
         let stored = self.backlog.await_stored(clock).await;
-        if !is_standalone || self.position.lock().is_behind() {
+        if !is_standalone || self.position.lock().may_be_behind() {
             self.catch_up(api).await.or_else(|e| if e.is_temporary() { Err(e) } else { Ok(()) })?;
         }
         self.backlog.await_indexed(stored, clock).await;

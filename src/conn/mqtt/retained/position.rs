@@ -59,9 +59,9 @@ impl Position {
         self.delivered.1.max(self.reached)
     }
 
-    /// Whether the index lacks messages that were delivered.
-    pub(super) fn is_behind(&self) -> bool {
-        self.indexed < self.known_end()
+    /// Whether the index lacks messages that were delivered, or its new consumer may not exist.
+    pub(super) fn may_be_behind(&self) -> bool {
+        self.indexed < self.known_end() || self.replaced.is_some() && self.delivered.0 == 0
     }
 
     /// Goes back to the stream's start. The consumer's deliveries are left out until gets catch up.

@@ -160,6 +160,12 @@ impl ClusterApi {
         ctx.cluster_api()
     }
 
+    /// Whether this server hears a meta leader, and keeps up with it.
+    pub(super) fn follows_meta_leader(&self) -> bool {
+        let status = self.node.meta_group().map(|group| group.status());
+        status.is_some_and(|status| status.leader.is_some() && status.is_healthy)
+    }
+
     /// Takes a request from the system account.
     fn take_request(
         self: &Arc<Self>,

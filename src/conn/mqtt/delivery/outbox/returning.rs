@@ -28,9 +28,18 @@ impl Outbox {
     pub(crate) fn park(&mut self, absent: &Arc<Tally>) {
         self.rewind();
         let Some(tables) = &mut self.tables else { return };
-        let places = tables.entries.values().map(|entry| ENTRY_SIZE + entry.source.size());
-        let bytes = places.sum::<usize>() + tables.releases.len() * ENTRY_SIZE;
-        if tables.charge.insert(absent.hold()).grow(bytes) > MQTT_ABSENT_MAX {
+        let fits = |tables: &Tables| absent.bytes() + tables.places_size() <= MQTT_ABSENT_MAX;
+        if !fits(tables) {
+            // Their consumers still know of these, and the client never did.
+            for number in tables.numbers(|entry| entry.identifier == 0 && entry.key().is_some()) {
+                tables.remove(number);
+            }
+            tables.by_key.shrink_to_fit();
+        }
+        if fits(tables) {
+            let bytes = tables.places_size();
+            tables.charge.insert(absent.hold()).set(bytes);
+        } else {
             self.tables = None;
         }
     }
@@ -124,6 +133,11 @@ pub(crate) struct Progress {
 }
 
 impl Tables {
+    fn places_size(&self) -> usize {
+        let places = self.entries.values().map(|entry| ENTRY_SIZE + entry.source.size());
+        places.sum::<usize>() + self.releases.len() * ENTRY_SIZE
+    }
+
     /// Forgets the unsent retained messages beyond a limit. One short SUBSCRIBE can queue very many,
     /// and no limit of connections counts a session whose client is away.
     fn limit_retained(&mut self) {
