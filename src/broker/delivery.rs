@@ -226,7 +226,7 @@ impl<'a> Delivery<'a> {
             Err(why) => return hub.warn_dropped(account, why.into()),
         };
         let limit = self.endpoint.payload_limit();
-        let is_detour = !queues.is_empty() && self.endpoint.kind == Kind::Route;
+        let is_detour = !queues.is_empty() && matches!(self.endpoint.kind, Kind::Route);
         let detours = if is_detour { result.detours } else { 0 };
         for message in &self.messages[note.first as usize..][..note.count as usize] {
             if !self.make_room(out) {

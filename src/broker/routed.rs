@@ -200,8 +200,8 @@ impl Output {
             None => None,
         };
         let queues = address.queues.iter().map(|member| member.queue_arg());
-        let queues =
-            std::iter::repeat_n(Arg::checked_before(DETOUR), address.detours.into()).chain(queues);
+        let detours = (0..address.detours).filter_map(|_| Arg::new(DETOUR).ok());
+        let queues = detours.chain(queues);
         let all = link.message(&mut self.bytes, to, reply, queues, sizes(block, body))?;
         self.end_message(from, message, block, body);
         if all { Ok(()) } else { Err(Dropped::QueueGroups) }
