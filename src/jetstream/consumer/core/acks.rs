@@ -3,6 +3,7 @@
 use super::{Core, Entry, Event, Held, Outlet, Update};
 use crate::base::duration::GoDuration;
 use crate::base::json;
+use crate::base::text::parse_u64;
 use crate::model::AckPolicy;
 use crate::wire::subject;
 use serde::Deserialize;
@@ -22,10 +23,7 @@ impl Token {
     /// Reads what follows the names in the subject: deliveries, stream sequence, consumer sequence
     /// and more.
     pub fn parse(rest: &[u8]) -> Option<Self> {
-        let mut numbers = subject::tokens(rest).map(|token| {
-            let digits = !token.is_empty() && token.iter().all(u8::is_ascii_digit);
-            std::str::from_utf8(token).ok().filter(|_| digits)?.parse::<u64>().ok()
-        });
+        let mut numbers = subject::tokens(rest).map(parse_u64);
         let mut number = || numbers.next().flatten();
         let (deliveries, seq) = (number()?, number()?);
         Some(Self { seq, consumer_seq: number()?, deliveries })

@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `mod.rs` | the next delivery |
 //! | `pending.rs` | messages that wait for an acknowledgement |
+//! | `ack_subject.rs` | the reply subject of a delivery |
 //! | `acks.rs` | acknowledgements of all kinds |
 //! | `redelivery.rs` | ack wait, backoff and redelivery |
 //! | `pull.rs` `requests.rs` | new and waiting pull requests |
@@ -19,6 +20,7 @@
 //!
 //! Times are nanoseconds of a monotonic clock; only differences matter.
 
+mod ack_subject;
 mod acks;
 mod groups;
 mod keys;
@@ -491,6 +493,7 @@ impl Core {
     }
 
     /// Sends the message that was read for the first time, unless its key is full.
+    #[inline(always)]
     fn send_new(
         &mut self,
         source: &mut Source<'_>,
@@ -521,7 +524,7 @@ impl Core {
         let left = self.left().saturating_sub(u64::from(!again));
         let consumer_seq = self.delivered.consumer_seq.saturating_add(1);
         let numbers = [deliveries, message.seq, consumer_seq, message.time_ns as u64, left];
-        self.ack_subject(numbers, reply);
+        ack_subject::write(reply, &self.names.ack, numbers);
         let (mut own_headers, mut pinned);
         let (mut headers, mut payload) = (message.headers(), message.payload());
         if self.config.headers_only {
@@ -618,21 +621,6 @@ impl Core {
     fn is_done(&mut self, seq: u64) {
         if self.reports_done {
             self.done.push(seq);
-        }
-    }
-
-    /// Writes an ack subject into `text`. `numbers` are the delivery count, stream sequence,
-    /// consumer sequence, timestamp and pending count.
-    fn ack_subject(&self, numbers: [u64; 5], text: &mut Vec<u8>) {
-        const DIGITS_AND_DOT: usize = 21;
-        text.clear();
-        text.reserve(self.names.ack.len() + numbers.len() * DIGITS_AND_DOT);
-        text.extend_from_slice(&self.names.ack);
-        for (at, number) in numbers.into_iter().enumerate() {
-            if at > 0 {
-                text.push(b'.');
-            }
-            text.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
         }
     }
 
