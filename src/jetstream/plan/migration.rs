@@ -170,8 +170,11 @@ impl View<'_> {
             let text = format!("waiting for consumer '{consumer}' to migrate");
             return (Step::Report(self.report()), status("blocked", &text));
         }
-        if self.current.iter().filter(|peer| **peer != old).count() < quorum(self.members.len() - 1)
-        {
+        // Once the whole target has the data, peers that leave need not fetch it first. They only
+        // have to answer, so that the removal commits.
+        let is_needless = ready.len() == desired.peers.len() && !self.current.contains(&old);
+        let able = among(&self.members, if is_needless { &self.live } else { &self.current });
+        if able.iter().filter(|peer| **peer != old).count() < quorum(self.members.len() - 1) {
             return (Step::Wait, status("catchup", "waiting for peers to catch up"));
         }
         if old == self.leader {
