@@ -79,8 +79,11 @@ impl Replica {
         let (Some(stream), Some(group)) = (self.stream.upgrade(), self.group()) else { return };
         let lag = request.last_seq.saturating_sub(request.first_seq.saturating_sub(1));
         self.feeds.lock().insert(request.peer.clone(), Feed { to: to.to_vec(), lag });
-        // A follower may apply an entry before its leader does.
-        let needed = request.min_applied.min(group.status().commit);
+        // A follower may apply an entry before its leader does, or before a new leader knows that it
+        // is committed. Waiting for an entry that is not in the log might never end.
+        let status = group.status();
+        let is_logged = request.min_applied <= status.last.1;
+        let needed = if is_logged { request.min_applied } else { status.commit };
         while group.status().applied < needed && self.leads() {
             stream.ctx.hub.env.clock().sleep(POLL).await;
         }
