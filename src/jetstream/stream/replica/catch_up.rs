@@ -1,10 +1,11 @@
 //! The follower's side of a catch-up: fetches the messages that the group's log does not have any
 //! more from the leader. Go: `processSnapshot`.
 
-use super::Replica;
+use super::{Entry, Replica};
 use crate::base::json;
 use crate::jetstream::group::{Group, ReplicaState, Transition};
 use crate::jetstream::stream::Stream;
+use crate::raft::wire::PeerId;
 use crate::store::stream_state::EncodedStreamState;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -16,6 +17,8 @@ const FIRST: Duration = Duration::from_secs(2);
 const NEXT: Duration = Duration::from_secs(10);
 /// Time between two attempts.
 const PAUSE: Duration = Duration::from_millis(250);
+/// The same after an unreadable part, which the same leader would most likely send again.
+const LONG_PAUSE: Duration = Duration::from_secs(30);
 /// How often a waiting task checks for a leader change or a stopped stream.
 pub(super) const POLL: Duration = Duration::from_millis(50);
 /// How many catch-up messages are stored in one batch.
@@ -36,6 +39,35 @@ pub struct SyncRequest {
     pub delete_ranges: bool,
     /// The leader must have applied this index of the log.
     pub min_applied: u64,
+}
+
+/// Why an attempt has failed.
+struct Failure {
+    problem: &'static str,
+    /// Time until the same leader is asked again.
+    pause: Duration,
+}
+
+impl From<&'static str> for Failure {
+    fn from(problem: &'static str) -> Self {
+        Self { problem, pause: PAUSE }
+    }
+}
+
+/// The leader and its term. The term counts, too: in a move, a server before 2.15 leads for half a
+/// second at a time.
+fn leadership(group: &Group) -> (Option<PeerId>, u64) {
+    let status = group.status();
+    (status.leader, status.term)
+}
+
+/// Whether a part is a gap, a message or the end of a catch-up.
+fn is_readable(part: &[u8]) -> bool {
+    match Entry::decode(part) {
+        Some(Entry::Gap(_)) => true,
+        Some(Entry::Message(body)) => body.message(&mut Vec::new()).is_some(),
+        _ => part.is_empty(),
+    }
 }
 
 impl Replica {
@@ -88,13 +120,15 @@ impl Replica {
         min_applied: u64,
     ) -> bool {
         let is_complete = || !self.is_damaged() && stream.state().last_seq >= last_seq;
+        let goes_on = || self.lifecycle.has(group) && !stream.ctx.tasks.is_cancelled();
+        let clock = stream.ctx.hub.env.clock();
         self.lifecycle.apply_for(group, Transition::BeginCatchUp);
         self.update_direct_subscriptions();
-        while !is_complete() && self.lifecycle.has(group) && !stream.ctx.tasks.is_cancelled() {
+        while !is_complete() && goes_on() {
             // Only another server can supply the messages, so this one must not lead.
             group.step_down(None);
             if group.leader().is_none() {
-                stream.ctx.hub.env.clock().sleep(POLL).await;
+                clock.sleep(POLL).await;
                 continue;
             }
             let first_seq = match self.is_damaged() {
@@ -104,9 +138,14 @@ impl Replica {
             let peer = stream.ctx.peer_id().to_string();
             let request =
                 SyncRequest { peer, first_seq, last_seq, delete_ranges: true, min_applied };
-            if let Err(problem) = self.fetch(stream, group, &request).await {
+            let asked = leadership(group);
+            if let Err(Failure { problem, pause }) = self.fetch(stream, group, &request).await {
                 self.warn(&format!("will retry: {problem}"));
-                stream.ctx.hub.env.clock().sleep(PAUSE).await;
+                let until = clock.now().after(pause);
+                clock.sleep(PAUSE).await;
+                while clock.now() < until && leadership(group) == asked && goes_on() {
+                    clock.sleep(POLL).await;
+                }
             }
         }
         self.lifecycle.apply_for(group, Transition::EndCatchUp);
@@ -125,19 +164,17 @@ impl Replica {
         stream: &Arc<Stream>,
         group: &Arc<Group>,
         request: &SyncRequest,
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), Failure> {
         let node = self.node.upgrade().ok_or("JetStream has stopped")?;
         let (inbox, clock) = (node.inbox("R").into_bytes(), stream.ctx.hub.env.clock());
         let mut received = node.subscribe_replies(&inbox);
-        // The term counts, too: in a move, a server before 2.15 leads for half a second at a time.
-        let leadership = || (group.leader(), group.status().term);
-        let asked = leadership();
+        let asked = leadership(group);
         node.send(self.assignment().sync.as_bytes(), &inbox, &json::compact(request));
         let mut deadline = clock.now().after(FIRST);
         while self.lifecycle.has(group) {
             let Some(first) = received.next(POLL).await else {
-                if clock.now() > deadline || leadership() != asked {
-                    return Err("catchup stalled");
+                if clock.now() > deadline || leadership(group) != asked {
+                    return Err("catchup stalled".into());
                 }
                 continue;
             };
@@ -156,13 +193,17 @@ impl Replica {
                 let problem = "bad catchup msg";
                 // Upstream leaders accept only one error reply.
                 replies.next().inspect(|reply| node.send(reply, b"", problem.as_bytes()));
-                return Err(problem);
+                let are_readable = parts.iter().all(|part| is_readable(&part.payload));
+                return Err(Failure {
+                    problem,
+                    pause: if are_readable { PAUSE } else { LONG_PAUSE },
+                });
             }
             replies.for_each(|reply| node.send(reply, b"", b""));
             if !self.is_damaged() && stream.state().last_seq >= request.last_seq {
                 break;
             } else if has_ended {
-                return Err("catchup ended early");
+                return Err("catchup ended early".into());
             }
             deadline = clock.now().after(NEXT);
         }
