@@ -86,6 +86,8 @@ pub(super) struct State {
     features: Features,
     asked: Option<Mono>,
     fails: u32,
+    /// The consumer has sent something since the last request, other than `early` messages.
+    is_alive: bool,
     link: Link,
     /// The number of `Nats-Consumer-Stalled` heartbeats since the last message.
     stalls: u32,
@@ -138,6 +140,7 @@ impl Origin {
             features: Features::first(stream.config().mirror.is_some()),
             asked: None,
             fails: 0,
+            is_alive: false,
             link: Link::default(),
             stalls: 0,
             is_durable: false,
@@ -339,7 +342,7 @@ impl Origin {
             _ => {}
         }
         self.post(posts, ask.subject.as_bytes(), &reply, &headers, &ask.payload);
-        state.is_unasked = false;
+        (state.is_unasked, state.is_alive) = (false, false);
         state.progress.restart();
         state.early = None;
         (state.phase, state.asked) = (Phase::Asked, Some(now));
@@ -733,6 +736,7 @@ impl Service for Origin {
             if state.phase == Phase::Asked && self.source.consumer.is_none() {
                 self.keep_early(state, messages);
             } else {
+                state.is_alive = true;
                 self.follow(state, messages, now, posts);
             }
         }
@@ -763,7 +767,11 @@ impl Timed for Origin {
                 let asked = state.asked.unwrap_or(now);
                 let late = asked.after(self.timeout(state, asked));
                 if late <= now {
-                    state.fails += u32::from(!state.link.is_electing(asked));
+                    // The backoff is for origins that cannot be reached.
+                    match state.is_alive {
+                        true => state.fails = 0,
+                        false => state.fails += u32::from(!state.link.is_electing(asked)),
+                    }
                     self.again(state, now);
                 } else {
                     self.arm(state, late);
