@@ -79,6 +79,8 @@ pub struct Sim {
     pub left_out: Cell<Option<usize>>,
     /// Workloads rest, so that a long wait is cheap.
     pub is_quiet: Cell<bool>,
+    /// How many workloads have yet to create their streams and consumers.
+    pub unready: Cell<usize>,
     /// How many faults hold bytes back, and when the last of them ended.
     holds: Cell<(usize, Duration)>,
     /// Requests from before this time can no longer take effect.
@@ -117,11 +119,19 @@ impl Sim {
             degraded: Cell::default(),
             left_out: Cell::default(),
             is_quiet: Cell::default(),
+            unready: Cell::default(),
             holds: Cell::default(),
             drained_until: Cell::default(),
             failure: RefCell::default(),
             failed: Notify::new(),
         })
+    }
+
+    /// Runs `creation`, which the checks of a healed cluster wait for: a new group is not healthy yet.
+    pub async fn set_up(&self, creation: impl Future<Output = ()>) {
+        self.unready.update(|count| count + 1);
+        creation.await;
+        self.unready.update(|count| count - 1);
     }
 
     pub fn now(&self) -> Duration {

@@ -46,7 +46,7 @@ impl Crew {
         let crew = Rc::new(crew);
         let own = crew.clone();
         sim.spawn(async move |sim| {
-            own.create_consumer().await;
+            sim.set_up(own.create_consumer()).await;
             for _ in 0..WORKERS {
                 let crew = own.clone();
                 sim.spawn(async move |_| crew.work().await);
@@ -59,7 +59,7 @@ impl Crew {
             sim.spawn(async move |sim| {
                 // Until then, letters have no target.
                 sim.sleep(sim.up_to(sim.plan.length)).await;
-                crew.create_stream("DEAD", "$DLQ.>", "limits").await;
+                sim.set_up(crew.create_stream("DEAD", "$DLQ.>", "limits")).await;
                 Ok(())
             });
         }

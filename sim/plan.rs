@@ -194,6 +194,10 @@ impl Plan {
         if plan.has_mqtt || !plan.extensions.is_empty() || plan.has_rates {
             plan.spare_only_copies();
         }
+        if plan.extensions.len() > 1 {
+            // These runs are about the extensions, so they avoid what README lists as not kept.
+            plan.replicas = vec![servers.min(3)];
+        }
         plan
     }
 

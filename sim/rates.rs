@@ -54,9 +54,12 @@ impl Floods {
             let config = json!({
                 "name": "RATED", "num_replicas": replicas, "storage": storage, "metadata": metadata,
             });
-            while client.settle("STREAM.CREATE.RATED", &config).await.is_err() {
-                sim.sleep(SECOND).await;
-            }
+            sim.set_up(async {
+                while client.settle("STREAM.CREATE.RATED", &config).await.is_err() {
+                    sim.sleep(SECOND).await;
+                }
+            })
+            .await;
             while pause(&sim).await {
                 own.flood_stream(&sim, &mut client).await?;
             }

@@ -91,6 +91,8 @@ fn check_votes(sim: &Sim) -> Checked {
 }
 
 async fn check_health_under_load(sim: &Sim) -> Checked {
+    let is_set_up = async || (sim.unready.get() == 0).then_some(()).ok_or("a creation".to_owned());
+    sim.within(PATIENCE, "unsettled", is_set_up).await?;
     // The end of an election that a fault has caused makes followers catch up.
     for node in &sim.nodes {
         sim.within(PATIENCE, "unsettled", async || node.knows_leaders(sim).await).await?;

@@ -58,6 +58,8 @@ pub struct Damage {
     /// First and last sequence that may be lost. This is an upper bound, since some of them may
     /// have been deleted before.
     pub seqs: Option<(u64, u64)>,
+    /// Whether the messages on both sides follow each other, so that only tombstones can be lost.
+    pub spares_messages: bool,
     /// The cause.
     pub cause: Cause,
     /// The repair that the damage needs.
@@ -401,7 +403,7 @@ impl Recovered {
         remedy: Remedy,
     ) {
         let (offset, len) = (bytes.start, bytes.end - bytes.start);
-        self.damage.push(Damage { file, offset, len, seqs, cause, remedy });
+        self.damage.push(Damage { file, offset, len, seqs, spares_messages: false, cause, remedy });
     }
 
     /// Checks the expiry, schedule and source files, which are derived from the messages.

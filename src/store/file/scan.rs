@@ -379,6 +379,10 @@ impl<'r> Scan<'r> {
             let remedy = if torn { Remedy::Cut } else { Remedy::Quarantine };
             let seqs = self.lost(index, part.from);
             self.out.report(file.clone(), bytes, seqs, part.cause.into(), remedy);
+            if let Some(damage) = self.out.damage.last_mut() {
+                let is_inside = self.entries.last().is_some_and(|last| last.at > part.from);
+                damage.spares_messages = is_inside && seqs.is_none();
+            }
         }
         if let Some(error) = block.error {
             let seqs = self.lost(index, block.records.len());

@@ -123,3 +123,18 @@ fn the_index_of_retained_messages_stays_within_the_storage_limit() {
     reader.subscribe(&["last"], 0);
     assert_eq!(reader.message(), ["last", "kept"]);
 }
+
+#[test]
+fn retained_messages_are_found_after_their_consumer_was_deleted() {
+    let broker = Broker::start(USERS);
+    let (mut writer, mut nats) = (broker.device("writer", "all"), broker.client("all"));
+    let names = nats.api_ok("CONSUMER.NAMES.$MQTT_rmsgs", &Value::Null);
+    let name = names["consumers"][0].as_str().unwrap();
+    nats.api_ok(&format!("CONSUMER.DELETE.$MQTT_rmsgs.{name}"), &Value::Null);
+    for topic in ["one", "two"] {
+        writer.publish(QOS1 | RETAIN, topic, "kept");
+        let mut reader = broker.device(topic, "all");
+        reader.subscribe(&[topic], 0);
+        assert_eq!(reader.message(), [topic, "kept"]);
+    }
+}

@@ -71,13 +71,15 @@ impl Backlog {
         self.state.lock().stored
     }
 
-    /// Waits until the index has got to this sequence.
-    pub(crate) async fn await_indexed(&self, seq: u64, clock: &Clock) {
+    /// Waits a while until the index has got to this sequence. Returns whether it has.
+    pub(crate) async fn await_indexed(&self, seq: u64, clock: &Clock) -> bool {
         let are_indexed = || self.state.lock().indexed >= seq;
-        if clock.timeout(WAIT_MAX, until(&self.changed, are_indexed)).await.is_none() {
+        let has_come = clock.timeout(WAIT_MAX, until(&self.changed, are_indexed)).await.is_some();
+        if !has_come {
             // The message may have been deleted before its delivery. Others need not wait for it.
             self.indexed(seq);
         }
+        has_come
     }
 }
 

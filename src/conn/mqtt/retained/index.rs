@@ -82,7 +82,7 @@ impl Index {
     }
 
     /// Waits until the index has the messages that were stored or published here so far. Only the
-    /// consumer of a standalone server is certain to bring them.
+    /// consumer of a standalone server loses none on the way.
     pub(crate) async fn await_current(
         &self,
         api: &Api,
@@ -90,10 +90,18 @@ impl Index {
     ) -> Result<(), ApiError> {
         let clock = api.hub.env.clock();
         let stored = self.backlog.await_stored(clock).await;
+        let catch_up = async || match self.catch_up(api).await {
+            Err(problem) if problem.is_temporary() => Err(problem),
+            _ => Ok(()),
+        };
         if !is_standalone || self.position.lock().may_be_behind() {
-            self.catch_up(api).await.or_else(|e| if e.is_temporary() { Err(e) } else { Ok(()) })?;
+            catch_up().await?;
         }
-        self.backlog.await_indexed(stored, clock).await;
+        if !self.backlog.await_indexed(stored, clock).await {
+            // Somebody may have deleted the consumer.
+            self.position.lock().note_missing(stored);
+            catch_up().await?;
+        }
         Ok(())
     }
 

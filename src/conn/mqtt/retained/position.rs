@@ -70,6 +70,11 @@ impl Position {
         (self.indexed, self.fetched) = (0, 0);
     }
 
+    /// Notes that the consumer has not brought a message up to `seq`, as if gets had overtaken it.
+    pub(super) fn note_missing(&mut self, seq: u64) {
+        (self.reached, self.overtaken) = (self.reached.max(seq), OVERTAKEN_MAX);
+    }
+
     pub(super) fn needs_new_consumer(&self, now: Mono) -> bool {
         self.overtaken >= OVERTAKEN_MAX
             && self.replaced.is_none_or(|at| now.since(at) >= REPLACE_INTERVAL)

@@ -79,7 +79,12 @@ impl Replica {
         posts: &mut Posts,
     ) -> ApplyResult {
         let (last_seq, index, done) = match stream.apply_committed(&entries, done, posts) {
-            Applied::All => return ApplyResult::Done,
+            Applied::All => {
+                if entries.last().is_some_and(|entry| self.opened.has_recovered(entry)) {
+                    self.opened.note_old(stream.applied_seq());
+                }
+                return ApplyResult::Done;
+            }
             Applied::UpTo(index) => return ApplyResult::UpTo(index),
             Applied::Missing { last_seq, index, done } => (last_seq, index, done),
             Applied::Unreadable => return ApplyResult::Unreadable,

@@ -5,7 +5,9 @@
 //! last sequence, since it may just be behind; but a state that is older than the opening cannot
 //! cover a message that was published after it.
 
+use crate::base::lock::{Mutex, Rank};
 use crate::jetstream::stream::Stream;
+use crate::raft::wire::AppendEntry;
 use crate::store::stream::{Filter, StoredMessage, StreamStore};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -15,11 +17,28 @@ pub(super) struct Opened {
     time_ns: i64,
     /// Messages up to this one are old, whatever the clocks say.
     last_seq: AtomicU64,
+    /// The term and index at which its log ended. The messages of those entries are old, too.
+    log_end: Mutex<(u64, u64)>,
 }
 
 impl Opened {
     pub fn now(stream: &Stream) -> Self {
-        Self { time_ns: stream.ctx.now_ns(), last_seq: AtomicU64::new(stream.state().last_seq) }
+        let last_seq = AtomicU64::new(stream.state().last_seq);
+        Self { time_ns: stream.ctx.now_ns(), last_seq, log_end: Mutex::new(Rank::Leaf, (0, 0)) }
+    }
+
+    pub fn set_log_end(&self, log_end: (u64, u64)) {
+        *self.log_end.lock() = log_end;
+    }
+
+    /// Whether the entry was in the log when that was opened.
+    pub fn has_recovered(&self, entry: &AppendEntry) -> bool {
+        let (term, index) = *self.log_end.lock();
+        entry.header.term <= term && entry.index() <= index
+    }
+
+    pub fn note_old(&self, seq: u64) {
+        self.last_seq.fetch_max(seq, Ordering::Relaxed);
     }
 }
 

@@ -26,10 +26,12 @@ const SCRUB_STEP: (usize, usize) = (1024, 256 << 10);
 const SCRUB_PAUSE: Duration = Duration::from_millis(5);
 
 /// Marks the stream as damaged if recovery left holes up to `last_seq`. A lost tail needs no mark:
-/// the log or a catch-up restores it.
+/// the log or a catch-up restores it. Nor do lost tombstones: the snapshot and the log name what is
+/// deleted.
 pub fn mark_holes(ctx: &Context, dir: &Path, fixes: &[Fix], last_seq: u64) {
     let first_lost = |fix: &Fix| match (fix.damage.remedy, fix.damage.seqs) {
         (Remedy::Rewrite | Remedy::Remove, _) | (Remedy::Cut, None) => None,
+        _ if fix.damage.spares_messages => None,
         (_, seqs) => Some(seqs.map_or(1, |(first, _)| first)),
     };
     let first = fixes.iter().filter_map(first_lost).min();
