@@ -58,8 +58,9 @@ pub struct Damage {
     /// First and last sequence that may be lost. This is an upper bound, since some of them may
     /// have been deleted before.
     pub seqs: Option<(u64, u64)>,
-    /// Whether the messages on both sides follow each other, so that only tombstones can be lost.
-    pub spares_messages: bool,
+    /// No message up to this sequence is lost here, also if `seqs` is not known. It is `u64::MAX` if
+    /// the messages on both sides follow each other, so that only tombstones can be lost.
+    pub intact_until: u64,
     /// The cause.
     pub cause: Cause,
     /// The repair that the damage needs.
@@ -403,7 +404,7 @@ impl Recovered {
         remedy: Remedy,
     ) {
         let (offset, len) = (bytes.start, bytes.end - bytes.start);
-        self.damage.push(Damage { file, offset, len, seqs, spares_messages: false, cause, remedy });
+        self.damage.push(Damage { file, offset, len, seqs, intact_until: 0, cause, remedy });
     }
 
     /// Checks the expiry, schedule and source files, which are derived from the messages.

@@ -381,7 +381,11 @@ impl<'r> Scan<'r> {
             self.out.report(file.clone(), bytes, seqs, part.cause.into(), remedy);
             if let Some(damage) = self.out.damage.last_mut() {
                 let is_inside = self.entries.last().is_some_and(|last| last.at > part.from);
-                damage.spares_messages = is_inside && seqs.is_none();
+                let before = self.entries.iter().rev().find(|entry| entry.at < part.from);
+                damage.intact_until = match is_inside && seqs.is_none() {
+                    true => u64::MAX,
+                    false => before.map_or(0, |entry| entry.seq),
+                };
             }
         }
         if let Some(error) = block.error {

@@ -31,8 +31,8 @@ const SCRUB_PAUSE: Duration = Duration::from_millis(5);
 pub fn mark_holes(ctx: &Context, dir: &Path, fixes: &[Fix], last_seq: u64) {
     let first_lost = |fix: &Fix| match (fix.damage.remedy, fix.damage.seqs) {
         (Remedy::Rewrite | Remedy::Remove, _) | (Remedy::Cut, None) => None,
-        _ if fix.damage.spares_messages => None,
-        (_, seqs) => Some(seqs.map_or(1, |(first, _)| first)),
+        (_, Some((first, _))) => Some(first),
+        (_, None) => fix.damage.intact_until.checked_add(1),
     };
     let first = fixes.iter().filter_map(first_lost).min();
     if let Some(first) = first.filter(|first| ctx.is_clustered() && *first <= last_seq) {
