@@ -80,7 +80,9 @@ impl Assets {
         let fs = self.ctx.hub.env.fs();
         // A power cut may leave a folder without its identity only if it also begins a new history.
         // A meta log that is always synced keeps its history.
-        let write = |path: &Path| match self.ctx.options.load().sync_always {
+        // A torn file must not replace an identity either: the folder would pass for any successor's.
+        let has_one = |path: &Path| fs.metadata(path).is_ok();
+        let write = |path: &Path| match self.ctx.options.load().sync_always || has_one(path) {
             true => fs.replace(path, &content, MODE),
             false => fs.write(path, &content, MODE),
         };

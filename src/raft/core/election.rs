@@ -21,6 +21,8 @@ const RETRY_OUTSIDE: Duration = ELECTION_TIMEOUT.0;
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 /// The chosen successor of a leader waits this long.
 const TRANSFER_DELAY: Duration = Duration::from_millis(10);
+/// After this many campaigns of others have failed at its log, a member campaigns although it is busy.
+const REFUSALS_MAX: u8 = 2;
 
 impl Core {
     /// Campaigns soon, if it does not lead already.
@@ -50,7 +52,10 @@ impl Core {
 
     /// Asks for votes in a new term, unless this member must not lead now.
     pub(super) fn campaign(&mut self, now: Mono) {
-        let waits = self.observer || self.paused || self.processed < self.released;
+        // An owner may wait for data from a leader, while no other member can win against this log.
+        // This member then leads until the others have the log; its owner learns of that last.
+        let is_busy = self.processed < self.released && self.refusals < REFUSALS_MAX;
+        let waits = self.observer || self.paused || is_busy;
         if waits || self.is_silent(now) {
             // A chosen successor retries quickly: the group is leaderless while it applies its last
             // entries.
@@ -112,7 +117,8 @@ impl Core {
         if request.term > NUMBER_MAX || request.candidate == self.id {
             return;
         }
-        if request.term > self.term {
+        let is_new_term = request.term > self.term;
+        if is_new_term {
             self.follow(now, None);
             self.end_catch_up();
             self.enter_term(request.term);
@@ -128,6 +134,7 @@ impl Core {
         } else if is_current && self.vote.is_none() && !self.is_candidate() {
             // The candidate cannot win against this log, so this member should try.
             self.ahead = true;
+            self.refusals = self.refusals.saturating_add(is_new_term.into());
             // Repeated vote requests must not postpone the campaign.
             let due = self.election;
             self.reset_election(now, CAMPAIGN_TIMEOUT);

@@ -167,6 +167,8 @@ pub struct Core {
     hand_over: Option<(PeerId, u64)>,
     /// Whether this log has entries that the last candidate lacked.
     ahead: bool,
+    /// In how many terms it has done so since it last knew a leader.
+    refusals: u8,
     quorum_lost: Mono,
 
     terms: Terms,
@@ -251,6 +253,7 @@ impl Core {
             chosen: false,
             hand_over: None,
             ahead: false,
+            refusals: 0,
             quorum_lost: now,
             persisted: last.index,
             terms,
@@ -409,6 +412,9 @@ impl Core {
     }
 
     fn set_leader(&mut self, leader: Option<PeerId>) {
+        if leader.is_some() {
+            self.refusals = 0;
+        }
         let knew_everyone = self.leader == Some(self.id) || leader == Some(self.id);
         self.ahead &= leader.is_none();
         self.leader = leader;

@@ -124,10 +124,17 @@ impl Replica {
         let clock = stream.ctx.hub.env.clock();
         self.lifecycle.apply_for(group, Transition::BeginCatchUp);
         self.update_direct_subscriptions();
-        while !is_complete() && goes_on() {
-            // Only another server can supply the messages, so this one must not lead.
+        // Only another server can supply the messages, so this one must not lead.
+        if !is_complete() && goes_on() {
             group.step_down(None);
-            if group.leader().is_none() {
+        }
+        while !is_complete() && goes_on() {
+            // It is elected if the others lack entries of its log. They can win once they have them.
+            let status = group.status();
+            if status.commit >= status.last.1 {
+                group.step_down(None);
+            }
+            if group.leader().is_none_or(|leader| leader == stream.ctx.peer_id()) {
                 clock.sleep(POLL).await;
                 continue;
             }
