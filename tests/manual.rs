@@ -4,12 +4,14 @@
 //! | --- | --- |
 //! | `sh test` | run; all blocks of a page share one shell and one folder |
 //! | `python test` | run in a process of its own, and may `await` at its top level |
+//! | `sh cli` | run in the place of the Python blocks, in a second pass over the page |
 //! | `python prelude` | put before each later Python block |
 //! | `text file NAME` | written to that file |
 //! | `text output` | all that the block before it must print |
 //!
 //! The ports of the examples are replaced by free ones. pip fetches nats-py once; without it a test
-//! is skipped and says so. With `CONFORMANCE_REQUIRE=1` it fails.
+//! is skipped and says so. With `CONFORMANCE_REQUIRE=1` it fails. The second pass needs the `nats` CLI
+//! on the `PATH`, and is always skipped without it: pip and Debian do not have it.
 
 // The tests stand outside the server: they drive processes and files of their own.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)]
@@ -30,7 +32,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use tempfile::TempDir;
 
-const CLIENT: &str = "nats-py==2.16.0";
+const NATS_PY: &str = "nats-py==2.16.0";
 
 /// Runs a file as `python3 -m asyncio` would, but fails at an exception.
 const PYTHON: &str = "python3 -c 'import ast, asyncio, sys
@@ -40,6 +42,13 @@ if waiting: asyncio.run(waiting)'";
 
 /// The client, route and monitoring ports of up to three servers.
 const PORTS: [&str; 9] = ["4222", "4223", "4224", "6222", "6223", "6224", "8222", "8223", "8224"];
+
+/// The client whose examples a pass over a page runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Client {
+    Python,
+    Cli,
+}
 
 #[test]
 fn readme() {
@@ -99,7 +108,18 @@ fn read(name: &str) -> String {
 
 /// Runs the marked blocks of `page` in order. `upstream` is `nats-server-upstream` to them.
 fn run(page: &str, upstream: Option<&Path>) {
-    let Some(client) = client() else { return };
+    run_with(Client::Python, page, upstream);
+    if !page.contains("```sh cli\n") {
+        return;
+    }
+    match Command::new("nats").arg("--version").output() {
+        Ok(_) => run_with(Client::Cli, page, upstream),
+        Err(error) => eprintln!("skipped: the examples of the nats CLI: {error}"),
+    }
+}
+
+fn run_with(client: Client, page: &str, upstream: Option<&Path>) {
+    let Some(nats_py) = nats_py() else { return };
     let dir = TempDir::new().unwrap();
     let (dir, bin) = (dir.path(), dir.path().join("bin"));
     fs::create_dir(&bin).unwrap();
@@ -108,12 +128,15 @@ fn run(page: &str, upstream: Option<&Path>) {
         symlink(fs::canonicalize(upstream).unwrap(), bin.join("nats-server-upstream")).unwrap();
     }
 
-    let (script, outputs) = script(&with_free_ports(page), dir);
+    // The CLI's commands name no server. Its user's own contexts must not choose one.
+    let setting =
+        "```sh cli\nexport NATS_URL=127.0.0.1:4222 XDG_CONFIG_HOME=$PWD\nunset NATS_CONTEXT\n```";
+    let (script, outputs) = script(client, &with_free_ports(&format!("{setting}\n{page}")), dir);
     assert!(!outputs.is_empty(), "the page expects no output");
     let mut command = Command::new("bash");
     command.args(["-euxo", "pipefail", "-c", &script]).current_dir(dir).process_group(0);
     command.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()));
-    command.env("PYTHONPATH", client).env("TMPDIR", dir).env("no_proxy", "127.0.0.1");
+    command.env("PYTHONPATH", nats_py).env("TMPDIR", dir).env("no_proxy", "127.0.0.1");
     command.stdin(Stdio::null()).stderr(File::create(dir.join("log")).unwrap());
     let mut shell = Shell { process: command.spawn().unwrap(), log: dir.join("log") };
 
@@ -126,18 +149,23 @@ fn run(page: &str, upstream: Option<&Path>) {
 }
 
 /// The shell script of a page, and for each `output` block a file and the text that it must get.
-fn script(page: &str, dir: &Path) -> (String, Vec<(String, String)>) {
+fn script(client: Client, page: &str, dir: &Path) -> (String, Vec<(String, String)>) {
     let (mut script, mut outputs) = (String::new(), Vec::new());
-    let (mut prelude, mut printed) = ("", String::new());
+    let (mut prelude, mut printed) = ("", None);
     for (at, block) in page.split("```").skip(1).step_by(2).enumerate() {
         let (fence, text) = block.split_once('\n').unwrap();
         let (file, mut content) = (format!("block{at}"), text.to_owned());
         let command = match fence.split_whitespace().skip(1).collect::<Vec<_>>()[..] {
             [] => continue,
             ["test"] if fence.starts_with("sh ") => format!("source ./{file}"),
-            ["test"] if fence.starts_with("python ") => {
+            ["cli"] if client == Client::Cli => format!("source ./{file}"),
+            ["test"] if fence.starts_with("python ") && client == Client::Python => {
                 content.insert_str(0, prelude);
                 format!("{PYTHON} {file}")
+            }
+            _ if ["sh cli", "python test"].contains(&fence) => {
+                printed = None;
+                continue;
             }
             ["file", name] => format!("cp {file} {name}"),
             ["prelude"] => {
@@ -145,14 +173,14 @@ fn script(page: &str, dir: &Path) -> (String, Vec<(String, String)>) {
                 continue;
             }
             ["output"] => {
-                outputs.push((printed.clone(), content));
+                outputs.extend(printed.take().map(|file| (file, content)));
                 continue;
             }
             _ => panic!("unknown fence: {fence}"),
         };
         fs::write(dir.join(&file), content).unwrap();
-        printed = format!("{file}.out");
-        script.push_str(&format!("{command} > {printed}\n"));
+        script.push_str(&format!("{command} > {file}.out\n"));
+        printed = Some(format!("{file}.out"));
     }
     (script, outputs)
 }
@@ -182,27 +210,27 @@ impl Drop for Shell {
 }
 
 /// The folder that holds nats-py.
-fn client() -> Option<&'static Path> {
+fn nats_py() -> Option<&'static Path> {
     static FOLDER: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    let folder = FOLDER.get_or_init(install_client);
+    let folder = FOLDER.get_or_init(install_nats_py);
     if let Err(why) = folder {
         let required = std::env::var("CONFORMANCE_REQUIRE").is_ok_and(|value| value == "1");
-        assert!(!required, "pip cannot install {CLIENT}: {why}");
-        eprintln!("skipped: pip cannot install {CLIENT}: {why}");
+        assert!(!required, "pip cannot install {NATS_PY}: {why}");
+        eprintln!("skipped: pip cannot install {NATS_PY}: {why}");
     }
     folder.as_deref().ok()
 }
 
-fn install_client() -> Result<PathBuf, String> {
+fn install_nats_py() -> Result<PathBuf, String> {
     let cache = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let folder = cache.join(CLIENT);
+    let folder = cache.join(NATS_PY);
     if !folder.exists() {
         fs::create_dir_all(cache).unwrap();
         // An interrupted installation must not look like a finished one.
         let work = TempDir::new_in(cache).unwrap();
         let mut pip = Command::new("python3");
         pip.args(["-m", "pip", "install", "--quiet", "--no-deps", "--only-binary", ":all:"]);
-        let ran = pip.arg("--target").arg(work.path().join("new")).arg(CLIENT).output();
+        let ran = pip.arg("--target").arg(work.path().join("new")).arg(NATS_PY).output();
         let ran = ran.map_err(|error| format!("python3: {error}"))?;
         if !ran.status.success() {
             return Err(String::from_utf8_lossy(&ran.stderr).into_owned());

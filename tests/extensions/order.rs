@@ -421,6 +421,39 @@ fn order_holds_over_changes_of_the_leader() {
     }
 }
 
+/// By that clock, the messages that the server fetches again are younger than its consumer's state.
+#[test]
+fn a_leader_whose_clock_is_behind_repeats_no_message() {
+    let mut servers = cluster(3, &config());
+    let mut s = Scene::new(&servers[0], "file", 3);
+    s.stream(&json!({}));
+    s.consumer(&limited(1, json!({})));
+    s.move_leader("STREAM", 0);
+    s.publish("a a");
+    for seq in [1, 2] {
+        let delivery = s.expect(seq, 1);
+        s.answer(&delivery, "+ACK");
+    }
+    s.move_leader("CONSUMER", 2);
+    let group = s.api("STREAM.INFO", &Value::Null)["cluster"]["raft_group"].take();
+    let late = &mut servers[2];
+    late.stop();
+    let folders =
+        [format!("A/streams/{}/msgs", s.name), format!("SYS/_js_/{}", group.as_str().unwrap())];
+    for folder in folders {
+        std::fs::remove_dir_all(late.store().join("jetstream").join(folder)).unwrap();
+    }
+    late.set_clock_offset(-600);
+    late.run();
+    eventually("the server has the messages again", || {
+        (s.monitored_stream(late)["state"]["messages"] == 2).then_some(())
+    });
+    s.move_leader("CONSUMER", 2);
+    s.follow(&servers, 2);
+    s.publish("a");
+    s.expect(3, 1);
+}
+
 #[test]
 fn heartbeats_show_no_gap_after_a_restart() {
     let mut server = Server::start(&config());

@@ -39,8 +39,7 @@ pub enum Event {
         /// The current term.
         term: u64,
     },
-    /// Entries after this index are younger than this process. Only for a group that began with
-    /// [`super::GroupSetup::maybe_lost`].
+    /// Entries after this index are younger than this process.
     LeaderAt(u64),
     /// The group lost its quorum.
     QuorumLost,

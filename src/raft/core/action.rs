@@ -105,7 +105,7 @@ pub enum Action {
         term: u64,
     },
     /// The leader's log ended at this index when this member first heard it, so later entries are
-    /// younger than this process. Once a term, and only with [`super::Start::maybe_lost`].
+    /// younger than this process. Once a term.
     LeaderAt(u64),
     /// A quorum confirmed a read round: the owner may serve its reads once it has applied `index`.
     Read {

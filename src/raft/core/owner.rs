@@ -201,7 +201,7 @@ impl Core {
 
     /// Queues [`Action::LeaderAt`].
     pub(super) fn report_leader_at(&mut self) {
-        if self.maybe_lost && !self.forgot_term() {
+        if !self.forgot_term() {
             self.actions.extend(self.leader_at.map(Action::LeaderAt));
         }
     }

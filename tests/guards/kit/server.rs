@@ -25,6 +25,8 @@ pub fn free_port() -> u16 {
     }
 }
 
+const CLOCK_OFFSET: &str = "clock_offset";
+
 pub struct Server {
     pub port: u16,
     pub http: u16,
@@ -74,7 +76,15 @@ impl Server {
         command.args(["-c", &format!("{limit}exec \"$0\" -c server.conf")]);
         command.arg(self.program.clone().unwrap_or_else(|| Self::binary().into()));
         command.current_dir(self.dir.path());
+        if self.path(CLOCK_OFFSET).exists() {
+            command.env("NATS_TEST_CLOCK_OFFSET_FILE", CLOCK_OFFSET);
+        }
         command
+    }
+
+    /// Sets the wall clock wrong by so many seconds, from the next start on.
+    pub fn set_clock_offset(&self, seconds: i64) {
+        fs::write(self.path(CLOCK_OFFSET), seconds.to_string()).unwrap();
     }
 
     /// Starts the process with an empty log, and waits until it is ready.

@@ -267,6 +267,7 @@ impl Owner for Replica {
         match event {
             Event::Committed(entries) => self.apply(&consumer, &entries, posts),
             Event::Restore(snapshot) => self.restore(&consumer, &snapshot),
+            Event::LeaderAt(_) => ApplyResult::Done,
             event => {
                 let own = group.clone();
                 group.finish_in_task(async move {

@@ -228,6 +228,10 @@ impl Replica {
     fn begin(self: &Arc<Self>, stream: &Arc<Stream>, is_new: bool) -> Result<(), LogError> {
         let assignment = self.assignment();
         let group = &assignment.group;
+        if is_new || !group.is_replicated() {
+            // No other server has older entries for this replica.
+            self.opened.end_old(stream);
+        }
         if !group.is_replicated() {
             self.check_damage_mark(stream);
             self.lead(stream, 0);
@@ -241,8 +245,6 @@ impl Replica {
         let setup = GroupSetup::of(group, group.store, &labels, is_new, has_initial_state);
         let owner: Weak<dyn Owner> = Arc::<Self>::downgrade(self) as _;
         let group = Group::start(&self.node().ok_or(LogError::NoPeers)?, setup, owner)?;
-        // A later group, after scaling, has a log of its own.
-        self.opened.set_log_end(if is_new { (0, 0) } else { group.status().last });
         self.lifecycle.join(&group);
         self.check_damage_mark(stream);
         if !is_new {

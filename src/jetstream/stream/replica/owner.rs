@@ -23,7 +23,12 @@ impl Replica {
         let mut is_done = true;
         match event {
             Event::Restore(snapshot) => match EncodedStreamState::decode(&snapshot.data) {
-                Ok(state) => is_done = self.restore(stream, group, &state, snapshot.index).await,
+                Ok(state) => {
+                    if self.opened.last_old_index().is_some_and(|last| snapshot.index > last) {
+                        self.opened.end_old(stream);
+                    }
+                    is_done = self.restore(stream, group, &state, snapshot.index).await;
+                }
                 Err(e) => {
                     self.warn(&format!("snapshot: {e}"));
                     return ApplyResult::Unreadable;
@@ -78,13 +83,8 @@ impl Replica {
         (entries, done): (Vec<AppendEntry>, usize),
         posts: &mut Posts,
     ) -> ApplyResult {
-        let (last_seq, index, done) = match stream.apply_committed(&entries, done, posts) {
-            Applied::All => {
-                if entries.last().is_some_and(|entry| self.opened.has_recovered(entry)) {
-                    self.opened.note_old(stream.applied_seq());
-                }
-                return ApplyResult::Done;
-            }
+        let (last_seq, index, done) = match self.apply_by_age(&stream, &entries, done, posts) {
+            Applied::All => return ApplyResult::Done,
             Applied::UpTo(index) => return ApplyResult::UpTo(index),
             Applied::Missing { last_seq, index, done } => (last_seq, index, done),
             Applied::Unreadable => return ApplyResult::Unreadable,
@@ -106,6 +106,27 @@ impl Replica {
             }
             result
         })
+    }
+
+    /// Applies entries, and notes where those begin that are younger than this replica.
+    fn apply_by_age(
+        &self,
+        stream: &Arc<Stream>,
+        entries: &[AppendEntry],
+        mut done: usize,
+        posts: &mut Posts,
+    ) -> Applied {
+        if let Some(last_old) = self.opened.last_old_index()
+            && let Some(first_new) = entries.iter().position(|entry| entry.index() > last_old)
+        {
+            let old = &entries[..first_new];
+            match stream.apply_committed(old, done, posts) {
+                Applied::All | Applied::UpTo(_) => self.opened.end_old(stream),
+                obstacle => return obstacle,
+            }
+            done = done.max(old.iter().flat_map(AppendEntry::entries).count());
+        }
+        stream.apply_committed(entries, done, posts)
     }
 
     /// Logs the lost quorum and publishes its advisory.
@@ -134,6 +155,10 @@ impl Owner for Replica {
         };
         match event {
             Event::Committed(entries) => self.apply(stream, group, (entries, 0), posts),
+            Event::LeaderAt(index) => {
+                self.opened.note_leader_at(index);
+                ApplyResult::Done
+            }
             // The leader has proposed this state itself.
             Event::Restore(_) if self.leads() => ApplyResult::Done,
             event => {

@@ -1,44 +1,61 @@
-//! Tells the messages that a replica had when it was opened from those published since.
+//! Tells the messages that a stream had when a replica was opened from those published since.
 //!
 //! A power cut may take a stream's last messages from all servers, but leave a consumer's record of
 //! having delivered them. New messages then get their sequences. A replica cannot see that from its
 //! last sequence, since it may just be behind; but a state that is older than the opening cannot
 //! cover a message that was published after it.
+//!
+//! A message counts as new if both the log and the clock say so. The clock alone would take old
+//! messages for new ones if it is behind the leader's. The log alone cannot date those of a snapshot.
 
 use crate::base::lock::{Mutex, Rank};
 use crate::jetstream::stream::Stream;
-use crate::raft::wire::AppendEntry;
 use crate::store::stream::{Filter, StoredMessage, StreamStore};
-use std::sync::atomic::{AtomicU64, Ordering};
 
-/// When a replica was opened, and how far its store went.
+/// How far a replica has applied its log.
+#[derive(Clone, Copy, Debug)]
+enum Progress {
+    /// It has only old entries so far. They end at this index, where the log of the first leader
+    /// ended when the replica heard it.
+    Old { last_index: u64 },
+    /// It has reached the new entries. The old messages end at this sequence.
+    New { last_old_seq: u64 },
+}
+
+/// When a replica was opened, and which of its messages are older.
 #[derive(Debug)]
 pub(super) struct Opened {
     time_ns: i64,
-    /// Messages up to this one are old, whatever the clocks say.
-    last_seq: AtomicU64,
-    /// The term and index at which its log ended. The messages of those entries are old, too.
-    log_end: Mutex<(u64, u64)>,
+    progress: Mutex<Progress>,
 }
 
 impl Opened {
     pub fn now(stream: &Stream) -> Self {
-        let last_seq = AtomicU64::new(stream.state().last_seq);
-        Self { time_ns: stream.ctx.now_ns(), last_seq, log_end: Mutex::new(Rank::Leaf, (0, 0)) }
+        let progress = Mutex::new(Rank::Leaf, Progress::Old { last_index: u64::MAX });
+        Self { time_ns: stream.ctx.now_ns(), progress }
     }
 
-    pub fn set_log_end(&self, log_end: (u64, u64)) {
-        *self.log_end.lock() = log_end;
+    /// Notes where a leader's log ends. A later leader may have replaced the tail of an earlier one.
+    pub fn note_leader_at(&self, index: u64) {
+        if let Progress::Old { last_index } = &mut *self.progress.lock() {
+            *last_index = index.min(*last_index);
+        }
     }
 
-    /// Whether the entry was in the log when that was opened.
-    pub fn has_recovered(&self, entry: &AppendEntry) -> bool {
-        let (term, index) = *self.log_end.lock();
-        entry.header.term <= term && entry.index() <= index
+    /// The index of the last old entry, unless the replica has reached the new ones.
+    pub fn last_old_index(&self) -> Option<u64> {
+        match *self.progress.lock() {
+            Progress::Old { last_index } => Some(last_index),
+            Progress::New { .. } => None,
+        }
     }
 
-    pub fn note_old(&self, seq: u64) {
-        self.last_seq.fetch_max(seq, Ordering::Relaxed);
+    /// Notes that the stream has all its old messages.
+    pub fn end_old(&self, stream: &Stream) {
+        let last_old_seq = stream.applied_seq().max(stream.state().last_seq);
+        if let progress @ Progress::Old { .. } = &mut *self.progress.lock() {
+            *progress = Progress::New { last_old_seq };
+        }
     }
 }
 
@@ -46,21 +63,22 @@ impl Stream {
     /// The first message in `store`, the stream's own, that was published after this replica was
     /// opened.
     pub fn first_new_seq(&self, store: &mut dyn StreamStore) -> Option<u64> {
-        let replica = self.replica()?;
-        let (time_ns, old) =
-            (replica.opened.time_ns, replica.opened.last_seq.load(Ordering::Relaxed));
-        if store.last_seq() <= old {
+        let opened = &self.replica()?.opened;
+        let Progress::New { last_old_seq } = *opened.progress.lock() else { return None };
+        if store.last_seq() <= last_old_seq {
             return None;
         }
-        let (from, mut message) = (store.seq_from_time(time_ns), StoredMessage::default());
-        store.load_next(Filter::All, from.max(old + 1), &mut message).ok()?;
-        (message.time_ns >= time_ns).then_some(message.seq)
+        let (from, mut message) = (store.seq_from_time(opened.time_ns), StoredMessage::default());
+        store.load_next(Filter::All, from.max(last_old_seq + 1), &mut message).ok()?;
+        (message.time_ns >= opened.time_ns).then_some(message.seq)
     }
 
     /// Notes that the group may use the sequences after `seq` again.
     pub(in crate::jetstream::stream) fn note_reused_after(&self, seq: u64) {
-        if let Some(replica) = self.replica() {
-            replica.opened.last_seq.fetch_min(seq, Ordering::Relaxed);
+        if let Some(replica) = self.replica()
+            && let Progress::New { last_old_seq } = &mut *replica.opened.progress.lock()
+        {
+            *last_old_seq = seq.min(*last_old_seq);
         }
     }
 }
