@@ -145,7 +145,12 @@ impl<'a> Record<'a> {
     /// Decodes the record at the start of `bytes` and verifies its hash.
     pub fn decode(bytes: &'a [u8], hash: &KeyedHash) -> Result<Self, RecordError> {
         let record = Self::decode_unverified(bytes)?;
-        let sum = hash.sum(&[&bytes[4..20], record.subject, record.headers, record.payload]);
+        let (numbers, body) = (&bytes[4..20], &bytes[HEADER_LEN..record.len - HASH_LEN]);
+        // Each part costs the hasher a copy. Without headers, the payload follows the subject.
+        let sum = match body.len() == record.subject.len() + record.payload.len() {
+            true => hash.sum(&[numbers, body]),
+            false => hash.sum(&[numbers, record.subject, record.headers, record.payload]),
+        };
         if sum == record.hash { Ok(record) } else { Err(RecordError::Hash) }
     }
 

@@ -29,8 +29,12 @@ pub struct Message {
 
 impl Message {
     pub fn new(message: NewMessage<'_>, time_ns: i64, prev: u64) -> Self {
+        let mut bytes = Vec::with_capacity((size_of(&message) - OVERHEAD) as usize);
+        bytes.extend_from_slice(message.subject);
+        bytes.extend_from_slice(message.headers);
+        bytes.extend_from_slice(message.payload);
         Self {
-            bytes: [message.subject, message.headers, message.payload].concat().into(),
+            bytes: bytes.into(),
             subject_len: message.subject.len(),
             headers_len: message.headers.len(),
             time_ns,
@@ -113,12 +117,18 @@ impl Messages {
     }
 
     pub fn get(&self, seq: u64) -> Option<&Message> {
-        let segment = self.segments.get(&(seq / SPAN))?;
+        // Most calls are for a recent message, and the last segment needs no search.
+        let last = self.segments.last_key_value().filter(|(at, _)| **at == seq / SPAN);
+        let (_, segment) = last.or_else(|| self.segments.get_key_value(&(seq / SPAN)))?;
         segment.slots.get(segment.index(seq)).filter(|(found, _)| *found == seq)?.1.as_ref()
     }
 
     pub fn get_mut(&mut self, seq: u64) -> Option<&mut Message> {
-        self.segments.get_mut(&(seq / SPAN))?.slot(seq)?.as_mut()
+        let segment = match self.segments.last_key_value() {
+            Some((at, _)) if *at == seq / SPAN => self.segments.last_entry()?.into_mut(),
+            _ => self.segments.get_mut(&(seq / SPAN))?,
+        };
+        segment.slot(seq)?.as_mut()
     }
 
     pub fn insert(&mut self, seq: u64, message: Message) {
