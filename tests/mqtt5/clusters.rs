@@ -111,6 +111,32 @@ fn a_client_whose_server_led_its_consumer_first_gets_what_it_has_not_acked() {
 }
 
 #[test]
+fn a_member_that_returns_amid_the_election_of_a_meta_leader_stays_in_its_group() {
+    let brokers = brokers();
+    let hello = Hello::new("member").keep(600);
+    let mut member = hello.connect(&brokers[0]);
+    member.subscribe("$share/g/jobs", 1);
+    member.leave();
+    let leader = brokers[0].get("/jsz")["meta_cluster"]["leader"].take();
+    let failing = (0..3).find(|at| leader == format!("n{}", at + 1)).unwrap();
+    let staying = (failing + 1) % 3;
+    let (other, name) = (&brokers[staying], format!("n{}", staying + 1));
+    let mut nats = other.client("all");
+    ["$MQTT_sess", "$MQTT_msgs"]
+        .iter()
+        .for_each(|stream| nats.move_leader("STREAM", stream, &name));
+    let mut writer = other.device("writer");
+    brokers[failing].signal(Signal::KILL);
+    let mut member = hello.connect(other);
+    member.is_quiet();
+    for qos in [0, 1] {
+        writer.publish("jobs", "job", qos);
+        let election = Duration::from_secs(15);
+        eventually_after(election, "the job has come", || member.drain().pop());
+    }
+}
+
+#[test]
 fn a_delivery_that_fails_with_its_leader_comes_before_newer_ones() {
     let brokers = brokers();
     let (mut device, mut writer) = (brokers[1].device("device"), brokers[1].device("writer"));

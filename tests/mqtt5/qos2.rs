@@ -175,3 +175,25 @@ fn a_puback_tells_whether_the_message_is_retained() {
     writer.send(&(1..30).flat_map(message).collect::<Vec<u8>>());
     (1..30).for_each(|id| assert_eq!(writer.outcome(PUBACK), (id, kinds[usize::from(id % 3)].2)));
 }
+
+#[test]
+fn a_new_message_replaces_an_unreleased_one_with_its_identifier() {
+    let broker = Broker::start();
+    let (hello, mut reader) = (Hello::new("writer").keep(600), broker.device("reader"));
+    reader.subscribe("a", 0);
+    let message = |payload: &str, id| Message::new("a", payload, 2).numbered(id);
+    let repeated = Message { dup: true, ..message("repeated", 2) };
+    for messages in [[message("old", 1), message("kept", 2)], [message("new", 1), repeated]] {
+        let mut writer = hello.connect(&broker);
+        writer.send(&messages.map(|message| message.encode(true)).concat());
+        [1, 2].into_iter().for_each(|id| assert_eq!(writer.outcome(PUBREC), (id, 0)));
+        writer.leave();
+    }
+    let mut writer = hello.connect(&broker);
+    for (id, payload) in [(1, "new"), (2, "kept")] {
+        writer.send(&ack(PUBREL, id));
+        assert_eq!(writer.outcome(PUBCOMP), (id, 0));
+        assert_eq!(reader.message().payload, payload);
+    }
+    broker.await_state("$MQTT_qos2in", "messages", 0);
+}

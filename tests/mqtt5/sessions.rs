@@ -179,3 +179,20 @@ fn a_retained_message_follows_the_older_ones_that_waited_for_the_session() {
         sleeper.is_quiet();
     }
 }
+
+#[test]
+fn a_deleted_consumer_returns_with_its_client() {
+    let broker = Broker::start();
+    let hello = Hello::new("device").keep(600);
+    let mut device = hello.connect(&broker);
+    device.subscribe("a", 1);
+    device.leave();
+    let mut nats = broker.client("all");
+    let names = nats.api_ok("CONSUMER.NAMES.$MQTT_msgs", &serde_json::Value::Null);
+    let path = format!("CONSUMER.DELETE.$MQTT_msgs.{}", names["consumers"][0].as_str().unwrap());
+    nats.api_ok(&path, &serde_json::Value::Null);
+    let mut device = hello.connect(&broker);
+    device.is_quiet();
+    broker.device("writer").publish("a", "again", 1);
+    assert_eq!(device.take().payload, "again");
+}

@@ -427,6 +427,10 @@ impl Api {
             Then::Nothing | Then::Retained(..) => {}
             Then::Answer(ack) => settled.answers.push(ack.because(reason)),
             Then::Receive(identifier) => {
+                if kept == Kept::Before {
+                    // The reader may have to replace the earlier message before the PUBREC.
+                    client.withhold();
+                }
                 settled.kept.push((identifier, kept));
                 settled.answers.push(Ack::new(packet::PUBREC, identifier).because(reason));
             }

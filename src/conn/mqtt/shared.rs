@@ -15,6 +15,7 @@ use super::session::{Session, read_record};
 use super::{Pace, wall_ms};
 use crate::base::Mono;
 use crate::base::text::parse_u64;
+use crate::broker::Posts;
 use crate::model::ConsumerConfig;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,6 +45,16 @@ pub(super) async fn join(
     let (api, marker) = (&sessions.api, marker(sessions, &config.durable_name, hash));
     api.put((kind::STORE, ""), &marker, b"", wall_ms(&api.hub).to_string().as_bytes()).await?;
     consumers::create(api, MESSAGES.0, config).await
+}
+
+/// Like [`join`] for a member, which often returns amid an election. It needs no answers: it has
+/// stored a marker before, and asks again for a consumer that stays silent.
+pub(super) fn rejoin(sessions: &Sessions, config: &ConsumerConfig, hash: &str) {
+    let (api, marker) = (&sessions.api, marker(sessions, &config.durable_name, hash));
+    let (mut posts, now) = (Posts::default(), wall_ms(&api.hub).to_string());
+    api.post_message(&mut posts, marker.as_bytes(), b"", now.as_bytes());
+    api.send(posts);
+    consumers::create_only(api, MESSAGES.0, config);
 }
 
 /// Ends the membership of the session with this hash. What a failure leaves, [`sweep`] removes.

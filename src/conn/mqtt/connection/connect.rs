@@ -104,7 +104,7 @@ impl Connection {
         self.accept(&connect, &granted, &link.session, present)?;
         client.log_debug("Client connected");
         if present {
-            Box::pin(self.resume(&link)).await;
+            Box::pin(self.resume(&link)).await?;
         }
         Ok(())
     }

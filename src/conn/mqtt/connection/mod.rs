@@ -534,6 +534,10 @@ impl Connection {
         if !self.client.is_settled() {
             link.sessions.api.settle(&self.client).await?;
         }
+        self.note_kept();
+        if self.client.endpoint.closing().is_none() {
+            self.replace_leftovers().await?;
+        }
         let mut answers = self.client.take_withheld();
         answers.extend(self.refusal.take());
         match self.client.endpoint.closing() {
@@ -541,7 +545,6 @@ impl Connection {
             // A store may have failed, so no release is completed.
             Some(_) => self.unreleased = None,
         }
-        self.note_kept();
         self.complete_releases().await
     }
 

@@ -10,11 +10,12 @@ use super::matches;
 use super::subscribe::Asked;
 use crate::broker::Posts;
 use crate::conn::mqtt::all;
-use crate::conn::mqtt::api::{Api, Get, kind};
+use crate::conn::mqtt::api::{Api, ApiError, Get, kind};
 use crate::conn::mqtt::consumers::Durable;
 use crate::conn::mqtt::delivery::outbox::{Progress, Source};
 use crate::conn::mqtt::delivery::receiver::Link;
 use crate::conn::mqtt::names::{MESSAGES, RELEASES};
+use crate::wire::mqtt::Reason;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::time::Duration;
@@ -71,7 +72,7 @@ struct Pending {
 
 impl Connection {
     /// Restores the subscriptions of a session that was present, and whose outbox is paused.
-    pub(super) async fn resume(&mut self, link: &Link) {
+    pub(super) async fn resume(&mut self, link: &Link) -> Result<(), Ended> {
         let mut subs: Vec<Asked> = {
             let state = link.session.lock();
             state
@@ -81,10 +82,16 @@ impl Connection {
                 .collect()
         };
         self.subscribe_to(link, &mut subs, false).await;
+        if subs.iter().any(Asked::has_met_outage) {
+            // The CONNACK has told the client that it is subscribed, so it would not ask again.
+            let text = "unable to restore the session's subscriptions: JetStream is unavailable";
+            return Err(Ended::because(Reason::UNSPECIFIED, text.to_owned()));
+        }
         self.reload_retained(link).await;
         if self.recall(link, Scope::All).await {
             self.client.deliver_now(|delivery| delivery.outbox.restart(&mut delivery.writer));
         }
+        Ok(())
     }
 
     /// Fetches the deliveries that are missing before a gap in the outbox.
@@ -174,6 +181,10 @@ impl Connection {
             Scope::All => info_after_backlog(api, stream, &config, may_wait).await,
             Scope::Lost => info_of_leader(api, &[stream, name], may_wait).await,
         };
+        if scope == Scope::All && info.as_ref().is_err_and(|e| e.is(ApiError::NO_CONSUMER)) {
+            self.restore_consumer(api, stream, &config).await;
+        }
+        let info = info.ok();
         // Without an answer the gap is given up, and its messages follow after `ack_wait`.
         let covered = info.as_ref().map(|info| info.delivered.consumer_seq).max(lost);
         let mut state = session.lock();
@@ -222,14 +233,14 @@ async fn info_after_backlog(
     stream: &str,
     config: &Durable,
     may_wait: MayWait<'_>,
-) -> Option<Info> {
+) -> Result<Info, ApiError> {
     let mut pause = BACKLOG_PAUSES.0;
     loop {
         let info = info_of_leader(api, &[stream, &config.durable_name], may_wait).await?;
         let has_room =
             i64::try_from(info.num_ack_pending).is_ok_and(|n| n < config.max_ack_pending);
         if info.num_pending == 0 || !has_room || pause > BACKLOG_PAUSES.1 || !may_wait() {
-            return Some(info);
+            return Ok(info);
         }
         api.hub.env.clock().sleep(pause).await;
         pause *= 2;
@@ -237,12 +248,17 @@ async fn info_after_backlog(
 }
 
 /// Waits out an election: a client often returns because its consumer's server has failed.
-async fn info_of_leader(api: &Api, names: &[&str], may_wait: MayWait<'_>) -> Option<Info> {
+async fn info_of_leader(
+    api: &Api,
+    names: &[&str],
+    may_wait: MayWait<'_>,
+) -> Result<Info, ApiError> {
     loop {
         match api.request::<Info>(kind::CONSUMER_INFO, "CONSUMER.INFO", names, &()).await {
-            Ok(info) if info.cluster.as_ref().is_none_or(Cluster::is_led) => return Some(info),
-            Err(problem) if !problem.is_temporary() => return None,
-            _ if !may_wait() => return None,
+            Ok(info) if info.cluster.as_ref().is_none_or(Cluster::is_led) => return Ok(info),
+            Err(problem) if !problem.is_temporary() || !may_wait() => return Err(problem),
+            // Without a leader, the figures say nothing.
+            Ok(_) if !may_wait() => return Ok(Info::default()),
             _ => api.hub.env.clock().sleep(ELECTION_PAUSE).await,
         }
     }

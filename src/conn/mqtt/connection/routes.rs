@@ -127,12 +127,13 @@ impl Connection {
         consumers::configured(&self.inner.who.ctx().settings.load().options.mqtt)
     }
 
+    /// Logs the problem. The reason is [`Reason::UNSPECIFIED`] if another try may succeed.
     fn lacks_consumer(&self, purpose: &str, problem: &ApiError) -> Reason {
         self.inner
             .who
             .client
             .log_error(&format!("Unable to add JetStream consumer for {purpose}: err={problem}"));
-        if matches!(problem, ApiError::Refused { .. }) {
+        if matches!(problem, ApiError::Refused { .. }) && !problem.is_temporary() {
             Reason::QUOTA
         } else {
             Reason::UNSPECIFIED
@@ -219,9 +220,14 @@ impl Connection {
 
     /// Creates a session's consumer again, if a restart or inactivity may have ended it.
     async fn revive(&self, api: &Api, stream: &str, config: &Durable) {
-        if (config.mem_storage || config.inactive_threshold.0 > 0)
-            && let Err(problem) = consumers::create(api, stream, &config.full()).await
-        {
+        if config.mem_storage || config.inactive_threshold.0 > 0 {
+            self.restore_consumer(api, stream, config).await;
+        }
+    }
+
+    /// Creates a session's consumer unless it exists.
+    pub(super) async fn restore_consumer(&self, api: &Api, stream: &str, config: &Durable) {
+        if let Err(problem) = consumers::create(api, stream, &config.full()).await {
             let name = &config.durable_name;
             self.inner
                 .who
@@ -258,10 +264,14 @@ impl Connection {
     ) -> Result<(), Reason> {
         let Link { sessions, session } = link;
         let config = consumers::of_share(group, filter, &self.configured());
-        let joined = shared::join(sessions, &config, &session.hash).await;
-        joined.map_err(|e| {
-            self.lacks_consumer(&format!("shared subscription on {:?}", &*filter.pattern), &e)
-        })?;
+        if session.lock().subs.contains(filter) {
+            shared::rejoin(sessions, &config, &session.hash);
+        } else {
+            let joined = shared::join(sessions, &config, &session.hash).await;
+            joined.map_err(|e| {
+                self.lacks_consumer(&format!("shared subscription on {:?}", &*filter.pattern), &e)
+            })?;
+        }
         let known = session.lock().live.pulls.inbox(group).map(str::to_owned);
         let inbox = known.clone().unwrap_or_else(|| format!("{DELIVER}{}", sessions.api.unique()));
         self.receive(link, &inbox, &filter.pattern, terms, Way::Shared(group.into()))?;

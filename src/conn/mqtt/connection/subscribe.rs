@@ -38,6 +38,11 @@ impl Asked {
     pub(super) fn restored(filter: Filter, terms: Terms) -> Self {
         Self { filter, terms, gets_retained: false, failure: None }
     }
+
+    /// Whether it failed because JetStream is unavailable.
+    pub(super) fn has_met_outage(&self) -> bool {
+        self.failure == Some(Reason::UNSPECIFIED)
+    }
 }
 
 impl Connection {

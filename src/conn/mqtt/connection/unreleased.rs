@@ -10,12 +10,14 @@ use super::publish::{Cause, Message, Outlet};
 use crate::base::Mono;
 use crate::base::limits::{MQTT_RECEIVE_MAX, MQTT_UNRELEASED_MAX};
 use crate::conn::mqtt::all;
+use crate::conn::mqtt::api::kind::STORE;
 use crate::conn::mqtt::api::{ApiError, Get, Stored, Then, unless};
 use crate::conn::mqtt::delivery::receiver::{Kept, Link};
 use crate::conn::mqtt::extras::Extras;
 use crate::conn::mqtt::names::{UNRELEASED, read_unreleased, unreleased};
 use crate::wire::mqtt::{Ack, Malformed, Publish, Reason, Version, kind, topic};
 use hashbrown::HashMap;
+use std::collections::BTreeSet;
 
 /// The unreleased messages that came on this connection.
 #[derive(Debug, Default)]
@@ -25,6 +27,8 @@ pub(super) struct Unreleased {
     bytes: usize,
     /// Identifier and sequence of those that are published, and still in the stream.
     released: Vec<(u16, u64)>,
+    /// The identifiers of new messages for which the stream has an earlier one.
+    displaced: BTreeSet<u16>,
     /// The stream is known to have none from earlier connections.
     are_all: bool,
 }
@@ -35,6 +39,8 @@ struct Entry {
     seq: u64,
     /// `None` if there was no room, or it is not the stored message.
     copy: Option<Held>,
+    /// The client has not sent it before.
+    is_new: bool,
     is_released: bool,
 }
 
@@ -85,6 +91,10 @@ impl Unreleased {
         };
         match kept {
             Kept::At(seq) => entry.seq = seq,
+            Kept::Before if std::mem::take(&mut entry.is_new) => {
+                _ = self.displaced.insert(identifier)
+            }
+            Kept::Before if self.displaced.contains(&identifier) => {}
             Kept::Before => {
                 self.take_copy(identifier);
                 self.are_all = false;
@@ -130,7 +140,10 @@ impl Connection {
                 let (subject, payload) = (message.subject.into(), message.payload.into());
                 Held { subject, payload, retain: message.retain, extras: message.extras.clone() }
             });
-            all.by_identifier.insert(identifier, Entry { seq: 0, copy, is_released: false });
+            all.by_identifier.insert(
+                identifier,
+                Entry { seq: 0, copy, is_new: !packet.dup, is_released: false },
+            );
             let mut state = session.lock();
             all.are_all |= state.unreleased == 0;
             state.unreleased += 1;
@@ -149,6 +162,29 @@ impl Connection {
                 .into_iter()
                 .for_each(|(identifier, kept)| all.note(identifier, kept));
         }
+    }
+
+    /// Stores new messages in the place of earlier ones with their identifiers, which no PUBREL will
+    /// release: a client has forgotten them, or a stalled server stored them after the client had left.
+    pub(super) async fn replace_leftovers(&mut self) -> Result<(), Ended> {
+        let (Some(Link { sessions, session }), Some(all)) = (&self.link, &mut self.unreleased)
+        else {
+            return Ok(());
+        };
+        for identifier in std::mem::take(&mut all.displaced) {
+            let (api, subject) = (&sessions.api, session.unreleased_subject(identifier));
+            api.purge(UNRELEASED.0, &subject, 0).await?;
+            let Some(Entry { seq, copy: Some(copy), .. }) = all.by_identifier.get_mut(&identifier)
+            else {
+                // Without a PUBREC, the client sends the message again.
+                return Err(format!("packet identifier {identifier} was still in use").into());
+            };
+            let mut headers = unreleased(2 << 1 | u8::from(copy.retain), &copy.subject);
+            copy.extras.write(&mut headers);
+            *seq = api.put((STORE, ""), &subject, &headers, &copy.payload).await?;
+            all.are_all = false;
+        }
+        Ok(())
     }
 
     /// Handles a PUBREL in the batch, if its message is stored and in memory. Returns whether it is.
@@ -193,8 +229,10 @@ impl Connection {
             self.client.send_acks(&[answer]);
             return Err("invalid message in QoS2 PUBREL stream".to_owned().into());
         };
-        all.by_identifier
-            .insert(identifier, Entry { seq: kept.seq, copy: None, is_released: true });
+        all.by_identifier.insert(
+            identifier,
+            Entry { seq: kept.seq, copy: None, is_new: false, is_released: true },
+        );
         all.released.push((identifier, kept.seq));
         let (retain, extras) = (flags & 1 != 0, &Extras::stored(&kept.hdrs));
         let message = Message { subject: &subject, qos: 2, retain, payload: &kept.data, extras };

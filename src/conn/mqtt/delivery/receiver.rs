@@ -34,7 +34,8 @@ pub(crate) struct Receiver {
     owed: AtomicU32,
     /// What became of its messages with QoS 2, until the reader takes it.
     kept: Mutex<Vec<(u16, Kept)>>,
-    /// The answers that wait until a retained message is in both of its streams.
+    /// The answers that wait until a retained message is in both of its streams, or one with QoS 2 has
+    /// replaced an earlier one.
     withheld: Mutex<Option<Box<Withheld>>>,
     /// Whether a stream was unavailable for one of its messages.
     has_met_outage: AtomicBool,
