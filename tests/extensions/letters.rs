@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 statements!(
     the_last_delivery_is_followed_by_one_letter,
+    a_lowered_max_deliver_ends_a_queued_redelivery,
     a_letter_has_the_message_and_the_reason,
     headers_that_no_stream_would_take_are_left_out,
     the_source_keeps_a_message_until_its_letter_is_stored,
@@ -96,6 +97,20 @@ fn headers_that_no_stream_would_take_are_left_out(s: &mut Scene) {
     let letter = s.letter(1);
     let found = ["Long", "Colour", "Dlq-Headers-Dropped"].map(|key| header(&letter, key));
     assert_eq!(found, [None, Some("red"), Some("1")]);
+}
+
+fn a_lowered_max_deliver_ends_a_queued_redelivery(s: &mut Scene) {
+    s.stream(&json!({}));
+    s.target(&json!({}));
+    s.consumer(&both(10));
+    s.publish("naked");
+    for count in 1..=3 {
+        let delivery = s.expect(1, count);
+        s.answer(&delivery, "-NAK");
+    }
+    s.consumer(&both(2));
+    s.expect_nothing();
+    s.await_messages(1, 1);
 }
 
 fn a_letter_has_the_message_and_the_reason(s: &mut Scene) {

@@ -421,6 +421,25 @@ fn order_holds_over_changes_of_the_leader() {
     }
 }
 
+#[test]
+fn a_killed_server_knows_which_keys_are_out() {
+    let mut server = Server::start(&config());
+    let mut s = Scene::new(&server, "file", 1);
+    s.stream(&json!({}));
+    s.consumer(&limited(1, json!({})));
+    s.publish("a a a");
+    let first = s.expect(1, 1);
+    s.tell(&first, "+ACK");
+    let second = s.expect(2, 1);
+    server.signal(rustix::process::Signal::KILL);
+    eventually("the server has ended", || (!server.is_running()).then_some(()));
+    server.run();
+    s.client = server.client("a");
+    s.expect_nothing();
+    s.answer(&second, "+ACK");
+    s.expect(3, 1);
+}
+
 /// By that clock, the messages that the server fetches again are younger than its consumer's state.
 #[test]
 fn a_leader_whose_clock_is_behind_repeats_no_message() {

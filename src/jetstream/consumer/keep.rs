@@ -1,12 +1,16 @@
 //! The state of a consumer on disk.
 //!
 //! The state is written at most 100 ms after a change, and before an acknowledgement is confirmed.
+//! With order per key, it is also written before a message is sent.
+//!
 //! Blocking threads write it; one write covers all changes and all waiting clients. It costs as
 //! much as the changes, since the store appends them to a journal.
 
 use super::core::Unsaved;
 use super::outlet::answer;
 use super::{Consumer, State};
+use crate::broker::Posts;
+use crate::broker::posts::Mark;
 use crate::jetstream::stream::Stream;
 use crate::model::{ConsumerConfig, ConsumerState, FileConsumerInfo, StorageType};
 use crate::store::consumer::ConsumerStore;
@@ -180,6 +184,18 @@ impl Consumer {
         }
     }
 
+    /// Holds back what was posted since `mark` until the state is written. After a kill, the
+    /// consumer would otherwise not know which keys are out.
+    pub(super) fn send_after_save(
+        self: &Arc<Self>,
+        state: &mut State,
+        mark: Mark,
+        posts: &mut Posts,
+    ) {
+        state.unsent.append(posts.split_off(mark));
+        self.save_soon(state);
+    }
+
     /// Runs blocking work on the threads of the consumer's account.
     pub(super) fn spawn_blocking(&self, work: impl FnOnce() + Send + 'static) {
         match self.stream.upgrade() {
@@ -192,17 +208,18 @@ impl Consumer {
     fn save(self: &Arc<Self>) {
         loop {
             let mut kept = self.kept.lock();
-            let (unsaved, is_due, confirm) = {
+            let (unsaved, is_due, confirm, unsent) = {
                 let (now, wall_ns) = (self.now(), self.ctx.now_ns());
                 let mut state = self.state.lock();
                 // The deadline outlasts a write for confirmations, which only appends.
                 let is_due = state.save_at.take_if(|at| at.0 as i64 <= now).is_some();
                 let confirm = std::mem::take(&mut state.confirm);
-                if !is_due && confirm.is_empty() {
+                let unsent = state.unsent.take();
+                if !is_due && confirm.is_empty() && unsent.is_empty() {
                     state.saving = false;
                     return;
                 }
-                (state.core.take_unsaved(now, wall_ns), is_due, confirm)
+                (state.core.take_unsaved(now, wall_ns), is_due, confirm, unsent)
             };
             let written = match (&mut *kept, unsaved) {
                 (Some(kept), Unsaved::All(state)) => write(kept, &state),
@@ -215,6 +232,10 @@ impl Consumer {
                 self.state.lock().core.forget_saved();
             }
             drop(kept);
+            // A full disk does not stop the deliveries, which may free it.
+            if !unsent.is_empty() {
+                self.publish(|posts| posts.append(unsent));
+            }
             match written {
                 Ok(()) => self.confirm(&confirm),
                 Err(StoreError::Closed) => {}
@@ -222,10 +243,12 @@ impl Consumer {
                 Err(e) => {
                     self.warn_unsaved(&e);
                     let mut state = self.state.lock();
-                    state.saving = false;
                     state.core.change();
                     self.after_change(&mut state);
-                    return;
+                    if state.unsent.is_empty() {
+                        state.saving = false;
+                        return;
+                    }
                 }
             }
         }

@@ -43,6 +43,7 @@ pub use of_stream::StreamExt;
 pub use replica::Replica;
 
 use crate::base::Mono;
+use crate::base::lazy_box::LazyBox;
 use crate::base::lock::{Mutex, Rank};
 use crate::broker::{Account, Endpoint, Posts, service};
 use crate::jetstream::context::Context;
@@ -128,6 +129,8 @@ struct State {
     volatile: bool,
     /// Reply subjects of acks to confirm once the state is on disk.
     confirm: Vec<Box<[u8]>>,
+    /// Messages to send once the state is on disk.
+    unsent: LazyBox<Posts>,
     /// The percentage of acks sampled for metrics.
     sampled: u64,
     /// The pause state at the last check.
@@ -222,6 +225,7 @@ impl Consumer {
             saving: false,
             volatile: kept.is_none(),
             confirm: Vec::new(),
+            unsent: LazyBox::default(),
             sampled: sampled(&config),
             paused: config.pause_until.is_some_and(|until| until.unix_ns() > wall_ns),
         };

@@ -150,6 +150,9 @@ impl Consumer {
         }
         self.report_done(&stream, state, posts);
         self.replicate(state, mark, has_letters, posts);
+        if posted && !state.volatile && state.core.num_keys().is_some() {
+            self.send_after_save(state, mark, posts);
+        }
         self.after_change(state);
     }
 

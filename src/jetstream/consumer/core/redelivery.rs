@@ -142,6 +142,12 @@ impl Core {
         loop {
             let seq = *self.again.front()?;
             if self.pending.get(seq).is_some_and(|entry| entry.queued) && !self.holds_back(seq) {
+                // An update may have lowered `max_deliver` since the message was queued.
+                if self.is_exhausted(seq) {
+                    self.again.pop_front();
+                    self.exhausted(seq, out);
+                    continue;
+                }
                 match source.store.load(seq, source.message) {
                     Ok(()) => return Some(seq),
                     // This replica of the stream lags, or is being repaired.
