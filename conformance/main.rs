@@ -21,7 +21,7 @@
 //! | `CONFORMANCE_MIX` | the servers of a cluster with JetStream (`scripts/mixes`) |
 //! | `CONFORMANCE_TRIES` | a case fails only when it fails so many times in a row (default 1); further tries run alone, and are printed |
 //! | `CONFORMANCE_PART` | a number: of the slow cases that passed before run only a part, another one for the next number; `stale`: run only cases whose source changed since they passed |
-//! | `CONFORMANCE_RECORD` | append one line per case (name, outcome, passes, version, seconds) to this file |
+//! | `CONFORMANCE_RECORD` | append one line per case (name, outcome, passes, version, seconds, tries, reason) to this file |
 
 #![recursion_limit = "256"]
 // The harness stands outside the server: it drives processes, files and sockets of its own.

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use conformance_tool::Outcome as CommandOutcome;
 use conformance_tool::part::LeftOut;
+use conformance_tool::runs::{self, Ending, Run};
 use conformance_tool::source::Sources;
 use libtest_mimic::{Arguments, Completion, Failed, Trial};
 
@@ -63,6 +64,9 @@ pub(crate) fn main(args: &[String]) -> CommandOutcome {
     trials.push(Trial::test("harness::the_text_of_the_cases_is_what_runs", text_is_what_runs));
     let conclusion = libtest_mimic::run(&args, trials);
     container::clean_up();
+    if !args.list {
+        print!("{}", runs::summary(&plan.runs.lock().unwrap()));
+    }
     if let Some(left_out) = left_out {
         println!("{left_out}");
     }
@@ -84,6 +88,8 @@ struct Plan {
     /// Running cases share this; a case that is tried again holds it alone.
     machine: RwLock<()>,
     record: Option<Mutex<std::fs::File>>,
+    /// For the summary at the end.
+    runs: Mutex<Vec<Run>>,
 }
 
 impl Plan {
@@ -105,6 +111,7 @@ impl Plan {
             tries,
             machine: RwLock::default(),
             record,
+            runs: Mutex::default(),
         }
     }
 
@@ -118,26 +125,30 @@ impl Plan {
     }
 
     fn run(&self, case: &Case) -> Result<Completion, Failed> {
+        let name = &case.name;
         let target = match (&self.target, case.kind) {
             (Ok(target), Kind::Library) if !target.is_rust() => {
-                return Ok(Completion::ignored_with("a library case: there is no oracle for it"));
+                return self.skipped(name, "a library case: there is no oracle for it", false);
             }
             (Ok(target), _) => target,
-            (Err(reason), _) if self.required => return Err(Failed::from(reason.clone())),
-            (Err(reason), _) => return Ok(Completion::ignored_with(reason.clone())),
+            (Err(reason), _) => return self.skipped(name, reason, self.required),
         };
         let began = Instant::now();
+        let mut most_tries = 1;
         for passes in 0..self.times {
-            match self.attempt(&case.name, || run_once(case, target)) {
+            let (outcome, tries) = self.attempt(name, || run_once(case, target));
+            most_tries = most_tries.max(tries);
+            match outcome {
                 Outcome::Passed => {}
                 // A server that does nothing is in no container, whatever this machine has.
-                Outcome::Skipped(reason) if self.required && !target.is_fake() => {
-                    return Err(Failed::from(reason));
+                Outcome::Skipped(reason) => {
+                    return self.skipped(name, &reason, self.required && !target.is_fake());
                 }
-                Outcome::Skipped(reason) => return Ok(Completion::ignored_with(reason)),
                 Outcome::Failed(message) => {
-                    self.note(case, "failed", passes, target, began.elapsed());
-                    return match known_fault(&case.name).filter(|_| target.is_rust()) {
+                    let fault = known_fault(name).filter(|_| target.is_rust());
+                    let ending = fault.map_or(Ending::Failed, |why| Ending::KnownFault(why.into()));
+                    self.note(name, ending, passes, most_tries, began.elapsed());
+                    return match fault {
                         Some(fault) => {
                             Ok(Completion::ignored_with(format!("a known fault: {fault}")))
                         }
@@ -146,58 +157,76 @@ impl Plan {
                 }
             }
         }
-        self.note(case, "passed", self.times, target, began.elapsed() / self.times);
+        self.note(name, Ending::Passed, self.times, most_tries, began.elapsed() / self.times);
         Ok(Completion::Completed)
     }
 
-    /// Repeats `run` until it passes or has used its tries. Further tries have the machine to
-    /// themselves, since the load that made a server miss its deadlines would still be there.
-    fn attempt(&self, name: &str, run: impl Fn() -> Outcome) -> Outcome {
+    /// Repeats `run` until it passes or has used its tries, and counts them. Further tries have the
+    /// machine to themselves, since the load that made a server miss its deadlines would still be there.
+    fn attempt(&self, name: &str, run: impl Fn() -> Outcome) -> (Outcome, u32) {
         let mut outcome = {
             let _shared = self.machine.read();
             run()
         };
-        for _ in 1..self.tries {
+        let mut tries = 1;
+        while tries < self.tries {
             let Outcome::Failed(message) = &outcome else { break };
             let reason: Vec<_> = message.lines().take(2).collect();
             eprintln!("trying {name} again: {}", reason.join(" "));
             let _alone = self.machine.write();
             outcome = run();
+            tries += 1;
         }
-        outcome
+        (outcome, tries)
     }
 
     /// A suite of the differential mode, against the oracle's answers that are kept.
     fn compare(&self, suite: &differential::Suite) -> Result<Completion, Failed> {
+        let name = &format!("differential::{}", suite.name);
         match &self.target {
             Ok(target) if target.is_fake() => {
-                Ok(Completion::ignored_with("differences from a server that does nothing"))
+                self.skipped(name, "differences from a server that does nothing", false)
             }
             Ok(target) if !target.is_rust() => {
-                Ok(Completion::ignored_with("these answers are the oracle's own"))
+                self.skipped(name, "these answers are the oracle's own", false)
             }
             Ok(target) => {
                 let compare = || {
                     differential::compare_with_golden(suite, target.binary())
                         .map_or_else(Outcome::Failed, |()| Outcome::Passed)
                 };
+                let began = Instant::now();
                 // Scripts take silence for an answer, so a stalled server looks like a difference.
-                match self.attempt(&format!("differential::{}", suite.name), compare) {
-                    Outcome::Failed(message) => Err(Failed::from(message)),
-                    _ => Ok(Completion::Completed),
+                match self.attempt(name, compare) {
+                    (Outcome::Failed(message), tries) => {
+                        self.note(name, Ending::Failed, 0, tries, began.elapsed());
+                        Err(Failed::from(message))
+                    }
+                    (_, tries) => {
+                        self.note(name, Ending::Passed, 1, tries, began.elapsed());
+                        Ok(Completion::Completed)
+                    }
                 }
             }
-            Err(reason) if self.required => Err(Failed::from(reason.clone())),
-            Err(reason) => Ok(Completion::ignored_with(reason.clone())),
+            Err(reason) => self.skipped(name, reason, self.required),
         }
     }
 
-    fn note(&self, case: &Case, outcome: &str, passes: u32, target: &Target, took: Duration) {
+    /// Ends a trial that cannot run; as a failure if it is `required`.
+    fn skipped(&self, name: &str, reason: &str, required: bool) -> Result<Completion, Failed> {
+        self.note(name, Ending::Skipped(reason.to_owned()), 0, 0, Duration::ZERO);
+        if required { Err(Failed::from(reason)) } else { Ok(Completion::ignored_with(reason)) }
+    }
+
+    fn note(&self, name: &str, ending: Ending, passes: u32, tries: u32, took: Duration) {
+        let version = self.target.as_ref().map_or("", |target| target.version()).to_owned();
+        let seconds = took.as_secs_f64().round() as u32;
+        let run = Run { case: name.to_owned(), ending, passes, tries, version, seconds };
         if let Some(file) = &self.record {
-            let (version, seconds) = (target.version(), took.as_secs_f64().round());
-            let line = format!("{}\t{outcome}\t{passes}\t{version}\t{seconds}\n", case.name);
-            file.lock().unwrap().write_all(line.as_bytes()).expect("the record file is writable");
+            let written = file.lock().unwrap().write_all(run.line().as_bytes());
+            written.expect("the record file is writable");
         }
+        self.runs.lock().unwrap().push(run);
     }
 }
 

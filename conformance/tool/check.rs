@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
+use crate::simulator::Search;
 use crate::source::SourceCase;
 use crate::tree::{Target, Tree, results_text};
 use crate::{Outcome, database, mqtt5, report};
@@ -22,6 +23,8 @@ pub(crate) fn check(tree: &Tree) -> Outcome {
     exercises(tree, &mut problems);
     results(tree, &mut problems);
     problems.extend(mqtt5::problems(&tree.root)?);
+    // Only the dashboard shows it, which would fail when it is published.
+    problems.extend(Search::read(&tree.root).err().map(|problem| problem.to_string()));
     if let Some(how) = database::differs(tree, &tree.root.join("mappings.db"))? {
         problems.push(format!("mappings.db {how}: run `conformance sync`"));
     }

@@ -10,9 +10,10 @@ use std::path::Path;
 use rusqlite::Connection;
 
 use crate::database::{self, Counts, Status};
+use crate::html::escape;
 use crate::report::percent;
 use crate::tree::{STATUSES, Tree};
-use crate::{Outcome, interop};
+use crate::{Outcome, evidence};
 
 /// Where upstream's tests can be read, at the commit the inventory was taken from.
 const UPSTREAM_BLOB: &str =
@@ -21,6 +22,10 @@ const UPSTREAM_BLOB: &str =
 pub(crate) fn write(tree: &Tree, folder: &Path) -> Outcome {
     let db = database::build(tree)?;
     let site = Site { tree, statuses: database::statuses(&db)?, cases: cases_of(&db)?, db };
+    // Otherwise the page of a file that upstream dropped would be published, too.
+    if folder.exists() {
+        fs::remove_dir_all(folder)?;
+    }
     fs::create_dir_all(folder.join("files"))?;
     fs::write(folder.join("style.css"), include_str!("dashboard.css"))?;
     fs::write(folder.join("page.js"), include_str!("dashboard.js"))?;
@@ -60,27 +65,24 @@ impl Site<'_> {
              <h1>{:.1}<small>%</small></h1>\
              <p class=lead>of the {} tests of upstream's own suite that apply pass on this \
              server. Those marked verified also pass, three times in a row, on upstream's \
-             released binary: the tests are judged before the server is.</p>{}{}</header>",
+             released binary: the tests are judged before the server is.</p>{}{}{NAV}</header>",
             percent(&counts).unwrap_or_default(),
             self.statuses.len() as u32 - counts.get("not_applicable").copied().unwrap_or(0),
             bar(&counts),
             legend(&counts),
         )?;
-        self.trend(&mut out)?;
         self.areas(&mut out)?;
-        self.files(&mut out)?;
+        out.push_str(&evidence::sections(self.tree)?);
+        self.trend(&mut out)?;
         self.surface(&mut out)?;
-        tables_of(&mut out, "Interop", &interop::table(self.tree)?)?;
-        let speed =
-            fs::read_to_string(self.tree.root.join("docs/performance.md")).unwrap_or_default();
-        tables_of(&mut out, "Speed beside upstream", &speed)?;
+        self.files(&mut out)?;
         out.push_str(TAIL);
         Ok(out)
     }
 
     fn areas(&self, out: &mut String) -> std::fmt::Result {
         let groups = self.by(|row| row.area.as_str());
-        out.push_str("<section><h2>By area</h2><div class=cards>");
+        out.push_str("<section id=areas><h2>By area</h2><div class=cards>");
         for area in self.tree.areas() {
             let rows = groups.get(area).map_or(&[][..], Vec::as_slice);
             let counts = database::counts(rows.iter().copied());
@@ -89,12 +91,14 @@ impl Site<'_> {
             write!(
                 out,
                 "<article class=card><h3>{}</h3><p class=figure>{:.0}<small>%</small></p>{}\
-                 <p class=muted>{} tests in {} files</p></article>",
+                 <p class=muted>{} tests in {} file{}</p></article>",
                 escape(area),
-                percent(&counts).unwrap_or_default(),
+                // Rounded down, so that 100 means all.
+                percent(&counts).unwrap_or_default().floor(),
                 bar(&counts),
                 rows.len(),
                 files.len(),
+                if files.len() == 1 { "" } else { "s" },
             )?;
         }
         out.push_str("</div></section>");
@@ -103,7 +107,7 @@ impl Site<'_> {
 
     fn files(&self, out: &mut String) -> std::fmt::Result {
         out.push_str(
-            "<section><h2>By upstream file</h2>\
+            "<section id=upstream><h2>By upstream file</h2>\
              <input class=filter type=search placeholder='Filter files' data-filter='#files'>\
              <div class=scroll><table id=files><thead><tr><th>File<th class=wide>\
              <th class=n>Verified<th class=n>Passing<th class=n>Failing<th class=n>n/a\
@@ -114,7 +118,7 @@ impl Site<'_> {
             write!(
                 out,
                 "<tr><td><a href='{}'>{}</a><small>{}</small><td>{}",
-                file_page(file),
+                escape(&file_page(file)),
                 escape(file),
                 escape(&rows[0].area),
                 bar(&counts)
@@ -124,8 +128,8 @@ impl Site<'_> {
                 let class = if n == 0 { "n zero" } else { "n" };
                 write!(out, "<td class='{class}'>{n}")?;
             }
-            let done =
-                percent(&counts).map_or("\u{2013}".to_owned(), |done| format!("{done:.0} %"));
+            let done = percent(&counts)
+                .map_or("\u{2013}".to_owned(), |done| format!("{} %", done.floor()));
             write!(out, "<td class=n>{done}</tr>")?;
         }
         out.push_str("</tbody></table></div></section>");
@@ -134,7 +138,7 @@ impl Site<'_> {
 
     fn surface(&self, out: &mut String) -> Result<(), Box<dyn Error>> {
         out.push_str(
-            "<section><h2>Visible surface</h2><p class=muted>Rows of upstream's flags, keys, \
+            "<section id=surface><h2>Visible surface</h2><p class=muted>Rows of upstream's flags, keys, \
              fields and messages whose observable effect a passing case asserts.</p>\
              <div class=scroll><table><thead><tr><th>Inventory<th class=wide><th class=n>Rows\
              <th class=n>Exercised<th class=n>Implemented</tr></thead><tbody>",
@@ -187,7 +191,8 @@ impl Site<'_> {
             write!(out, "<polygon class='fill-{status}' points='{}'/>", points.join(" "))?;
             floor = top;
         }
-        write!(out, "</svg><p class=axis><span>{}</span><span>{}</span></p>", first.day, last.day)?;
+        let (first, last) = (escape(&first.day), escape(&last.day));
+        write!(out, "</svg><p class=axis><span>{first}</span><span>{last}</span></p>")?;
         out.push_str("</section>");
         Ok(())
     }
@@ -224,8 +229,9 @@ impl Site<'_> {
             let line = lines.get(row.name.as_str()).copied().unwrap_or(1);
             write!(
                 out,
-                "<tr><td><a href='{UPSTREAM_BLOB}/{file}#L{line}'>{}</a>\
+                "<tr><td><a href='{UPSTREAM_BLOB}/{}#L{line}'>{}</a>\
                  <td><span class='tag {}'>{}</span><td>{}",
+                escape(file),
                 escape(&row.name),
                 row.status,
                 row.status.replace('_', " "),
@@ -266,6 +272,11 @@ fn head(title: &str, up: &str) -> String {
     )
 }
 
+const NAV: &str = "<nav><a href='#areas'>Areas</a><a href='#run'>Last full run</a>\
+                   <a href='#interop'>Interop</a><a href='#simulator'>Simulator</a>\
+                   <a href='#speed'>Speed</a><a href='#surface'>Visible surface</a>\
+                   <a href='#upstream'>Upstream's files</a></nav>";
+
 const TAIL: &str = "</main><footer>Made by <code>conformance dashboard</code> from mappings, \
                     results and inventories under <code>conformance/</code>.</footer></body></html>";
 
@@ -294,48 +305,7 @@ fn legend(counts: &Counts) -> String {
     format!("<ul class=legend>{}</ul>", STATUSES.iter().map(item).collect::<String>())
 }
 
-/// The tables of a Markdown document, each under its heading; nothing when there is none.
-fn tables_of(out: &mut String, title: &str, text: &str) -> std::fmt::Result {
-    let mut body = String::new();
-    let mut heading = "";
-    let mut lines = text.lines().peekable();
-    while let Some(line) = lines.next() {
-        if let Some(words) = line.strip_prefix('#') {
-            heading = words.trim_start_matches('#').trim();
-        }
-        let is_rule = |next: &&str| next.starts_with("| -") || next.starts_with("|-");
-        if !line.starts_with('|') || !lines.peek().is_some_and(is_rule) {
-            continue;
-        }
-        lines.next();
-        write!(body, "<h3>{}</h3><div class=scroll><table><thead><tr>", escape(heading))?;
-        cells(&mut body, line, "th")?;
-        body.push_str("</tr></thead><tbody>");
-        while let Some(row) = lines.next_if(|next| next.starts_with('|')) {
-            body.push_str("<tr>");
-            cells(&mut body, row, "td")?;
-            body.push_str("</tr>");
-        }
-        body.push_str("</tbody></table></div>");
-    }
-    if !body.is_empty() {
-        write!(out, "<section><h2>{title}</h2>{body}</section>")?;
-    }
-    Ok(())
-}
-
-fn cells(out: &mut String, line: &str, tag: &str) -> std::fmt::Result {
-    for cell in line.trim_matches('|').split('|') {
-        write!(out, "<{tag}>{}", escape(cell.trim()))?;
-    }
-    Ok(())
-}
-
 /// The page of an upstream file, below the site's folder.
 fn file_page(file: &str) -> String {
     format!("files/{}.html", file.trim_end_matches(".go").replace('/', "-"))
-}
-
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('\'', "&#39;")
 }

@@ -5,6 +5,8 @@ use std::fmt::Write;
 
 use crate::tree::{Target, Tree};
 
+pub(crate) const ABOUT: &str = "This server among upstream's releases; in containers.";
+
 /// The matrix as a table in Markdown.
 pub(crate) fn table(tree: &Tree) -> Result<String, std::fmt::Error> {
     let mut rows: BTreeMap<String, BTreeMap<String, &str>> = BTreeMap::new();

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! conformance record [--server rust|upstream] [--filter TEXT] [--times N] [--stale]
-//!                          runs cases; with --stale those that changed since they passed
+//!                          runs cases; with --stale those that changed since they passed;
+//!                          a run of all cases on this server is kept with its commit
 //! conformance sync         mappings.db from the text under conformance/
 //! conformance report       GAPS.md
 //! conformance dashboard    the static site in target/dashboard
@@ -20,11 +21,17 @@
 mod check;
 mod dashboard;
 mod database;
+mod evidence;
+mod full_run;
+mod html;
 mod interop;
 mod mqtt5;
 pub mod part;
 mod record;
 mod report;
+mod revision;
+pub mod runs;
+mod simulator;
 pub mod source;
 mod tree;
 mod unsupported_keys;

@@ -9,13 +9,17 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::Outcome;
 use crate::database;
+use crate::full_run::FullRun;
+use crate::revision::Revision;
+use crate::runs::{Ending, Run};
 use crate::source::{SourceCase, Sources};
 use crate::tree::{CaseResult, STATUSES, Target, Tree, results_text};
 
 /// Passes in a row that make a case's word on the oracle count.
 pub(crate) const ORACLE_TIMES: u32 = 3;
 
-/// `record`: runs cases on a target and merges the outcomes into its results file.
+/// `record`: runs cases on a target and merges the outcomes into its results file. It fails on
+/// a failure that is no known fault.
 pub(crate) fn record(root: &Path, args: &[String]) -> Outcome {
     let mut target = Target::Rust;
     let mut filter = None;
@@ -35,16 +39,22 @@ pub(crate) fn record(root: &Path, args: &[String]) -> Outcome {
     }
     let times = times.unwrap_or(if target == Target::Upstream { ORACLE_TIMES } else { 1 });
     let before = hashes(root)?;
+    // Asked before the run: the server is built by now, whatever is committed while it runs.
+    let is_full = target == Target::Rust && filter.is_none() && !stale;
+    let revision = is_full.then(|| Revision::of(root));
+    if let Some(Err(why)) = &revision {
+        println!("this run will name no commit: {why}");
+    }
     let runs = run_cases(target.name(), filter, times, stale)?;
     if hashes(root)? != before {
         return Err("the cases changed while they ran: nothing is recorded".into());
     }
-    let mut kept = Tree::read(root)?.results_of(target);
-    let failed = runs.iter().filter(|run| run.outcome != "passed").count();
-    println!("{}: {} ran, {failed} failed", target.name(), runs.len());
-    for run in runs {
-        let Some(hash) = before.get(&run.case).cloned() else { continue };
-        let Run { case, outcome, mut passes, version, mut seconds } = run;
+    let tree = Tree::read(root)?;
+    let mut kept = tree.results_of(target);
+    for run in &runs {
+        let Run { case, ending, mut passes, version, mut seconds, .. } = run.clone();
+        let (Some(hash), Some(outcome)) = (before.get(&case), ending.outcome()) else { continue };
+        let (hash, outcome) = (hash.clone(), outcome.to_owned());
         if let Some(earlier) = kept.get(&case) {
             seconds = steadied(earlier.seconds, seconds);
             let continues = earlier.hash == hash && earlier.version == version;
@@ -56,26 +66,53 @@ pub(crate) fn record(root: &Path, args: &[String]) -> Outcome {
     }
     fs::write(target.path(root), results_text(&kept))?;
     note_history(root)?;
-    Ok(failed == 0)
+    let (totals, is_clean) = totals(&runs);
+    println!("{}: {totals}", target.name());
+    if let Some(revision) = revision {
+        note_full_run(&tree, revision, &runs)?;
+    }
+    Ok(is_clean)
+}
+
+/// The runs in numbers, and whether every failure is a known fault.
+fn totals(runs: &[Run]) -> (String, bool) {
+    let count = |is: fn(&Ending) -> bool| runs.iter().filter(|run| is(&run.ending)).count();
+    let passed = count(|ending| *ending == Ending::Passed);
+    let failed = count(|ending| *ending == Ending::Failed);
+    let known = count(|ending| matches!(ending, Ending::KnownFault(_)));
+    let skipped = count(|ending| matches!(ending, Ending::Skipped(_)));
+    let text = format!("{passed} passed, {failed} failed, {known} known faults, {skipped} skipped");
+    (text, failed == 0)
+}
+
+/// Keeps the run as the last full one, or says why the earlier one stands.
+fn note_full_run(
+    tree: &Tree,
+    revision: Result<Revision, String>,
+    runs: &[Run],
+) -> Result<(), Box<dyn Error>> {
+    let cases = tree.cases.iter().filter(|case| case.kind != "not_applicable");
+    let (cases, day) = (cases.map(|case| case.name.as_str()), today()?);
+    match revision.and_then(|revision| FullRun::new(revision, day, cases, runs)) {
+        Ok(full) => {
+            full.write(&tree.root)?;
+            println!("kept as the last full run, on commit {}", full.revision.commit);
+        }
+        Err(why) => println!("the results are kept, but not as the full run of a commit: {why}"),
+    }
+    Ok(())
 }
 
 /// `negative`: no case but a library one may pass on a server that does nothing.
 pub(crate) fn negative() -> Outcome {
-    let runs = run_cases("fake", None, 1, false)?;
-    let shallow: Vec<&Run> = runs.iter().filter(|run| run.outcome == "passed").collect();
+    let mut runs = run_cases("fake", None, 1, false)?;
+    runs.retain(|run| run.ending.outcome().is_some());
+    let shallow: Vec<&Run> = runs.iter().filter(|run| run.ending == Ending::Passed).collect();
     for run in &shallow {
         println!("rejected: {} passes on a server that does nothing", run.case);
     }
     println!("{} cases ran, {} rejected", runs.len(), shallow.len());
     Ok(shallow.is_empty() && !runs.is_empty())
-}
-
-struct Run {
-    case: String,
-    outcome: String,
-    passes: u32,
-    version: String,
-    seconds: u32,
 }
 
 /// How long a case takes differs from run to run: the earlier figure stands while it is about right.
@@ -84,7 +121,7 @@ fn steadied(earlier: u32, seconds: u32) -> u32 {
     if about_right.contains(&seconds) { earlier } else { seconds }
 }
 
-/// Has this program run its cases, all or those without a valid result, and returns what it says of each case that ran.
+/// Has this program run its cases, all or those without a valid result, and returns what it says of each.
 fn run_cases(
     server: &str,
     filter: Option<&str>,
@@ -108,21 +145,11 @@ fn run_cases(
     }
     command.status()?;
     let text = fs::read_to_string(&record).unwrap_or_default();
-    if text.is_empty() {
+    let runs: Vec<Run> = text.lines().map(Run::parse).collect::<Result<_, _>>()?;
+    if runs.iter().all(|run| run.ending.outcome().is_none()) {
         return Err(format!("no case ran on {server}").into());
     }
-    text.lines()
-        .map(|line| match line.split('\t').collect::<Vec<_>>().as_slice() {
-            [case, outcome, passes, version, seconds] => Ok(Run {
-                case: (*case).to_owned(),
-                outcome: (*outcome).to_owned(),
-                passes: passes.parse()?,
-                version: (*version).to_owned(),
-                seconds: seconds.parse()?,
-            }),
-            _ => Err(format!("not a record: {line:?}").into()),
-        })
-        .collect()
+    Ok(runs)
 }
 
 fn hashes(root: &Path) -> Result<BTreeMap<String, String>, Box<dyn Error>> {
@@ -167,6 +194,22 @@ fn civil(days: i64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use crate::runs::Ending;
+    use crate::runs::tests::run;
+
+    #[test]
+    fn only_unknown_failures_fail_a_record() {
+        let mut runs = vec![
+            run("a", Ending::Passed, 2),
+            run("b", Ending::KnownFault("a bug".into()), 3),
+            run("c", Ending::Skipped("no engine".into()), 1),
+        ];
+        let text = "1 passed, 0 failed, 1 known faults, 1 skipped".to_owned();
+        assert_eq!(super::totals(&runs), (text, true));
+        runs.push(run("d", Ending::Failed, 3));
+        assert!(!super::totals(&runs).1);
+    }
+
     #[test]
     fn durations_change_when_they_are_wrong() {
         let steadied = |earlier| [0, 1, 2, 5, 9].map(|seconds| super::steadied(earlier, seconds));

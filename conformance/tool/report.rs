@@ -7,6 +7,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::database::{self, Counts, Status};
+use crate::full_run::{self, FullRun};
 use crate::tree::{STATUSES, Target, Tree};
 use crate::{Outcome, interop, mqtt5, unsupported_keys};
 
@@ -42,6 +43,7 @@ pub(crate) fn text(tree: &Tree) -> Result<String, Box<dyn Error>> {
         statuses.len()
     )?;
     counts_table(&mut out, "all", &[("all Go tests".to_owned(), counts)])?;
+    last_run(&mut out, tree)?;
     writeln!(out, "\n## By area\n")?;
     let by_area = group(&statuses, |row| &row.area);
     let rows: Vec<(String, Counts)> = tree
@@ -54,11 +56,7 @@ pub(crate) fn text(tree: &Tree) -> Result<String, Box<dyn Error>> {
     writeln!(out, "\n## By upstream file\n")?;
     let rows: Vec<(String, Counts)> = group(&statuses, |row| &row.file).into_iter().collect();
     counts_table(&mut out, "file", &rows)?;
-    write!(
-        out,
-        "\n## Interop\n\nThis server among upstream's releases; in containers.\n\n{}",
-        interop::table(tree)?
-    )?;
+    write!(out, "\n## Interop\n\n{}\n\n{}", interop::ABOUT, interop::table(tree)?)?;
     surface(&mut out, &db)?;
     field(&mut out, tree, &db)?;
     mqtt5::write(&mut out, &tree.root)?;
@@ -66,6 +64,14 @@ pub(crate) fn text(tree: &Tree) -> Result<String, Box<dyn Error>> {
     better(&mut out, tree)?;
     lists(&mut out, &statuses)?;
     Ok(out)
+}
+
+fn last_run(out: &mut String, tree: &Tree) -> Result<(), Box<dyn Error>> {
+    let text = match FullRun::read(&tree.root)? {
+        Some(run) => format!("{}\n\n{}", run.paragraph(), run.table()),
+        None => full_run::NONE.to_owned(),
+    };
+    Ok(writeln!(out, "\n## Last full run\n\n{}", text.trim_end())?)
 }
 
 fn group(statuses: &[Status], by: impl Fn(&Status) -> &String) -> BTreeMap<String, Counts> {

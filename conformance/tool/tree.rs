@@ -258,6 +258,15 @@ fn read_history(path: &Path) -> Result<Vec<HistoryRow>, Box<dyn Error>> {
     Ok(history)
 }
 
+/// The text of a file that need not exist.
+pub(crate) fn read_if_present(path: &Path) -> Result<Option<String>, String> {
+    match fs::read_to_string(path) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(format!("{}: {error}", path.display())),
+    }
+}
+
 /// The rows of a tab separated table, without its header line.
 pub(crate) fn read_table(path: &Path) -> Result<Vec<Vec<String>>, Box<dyn Error>> {
     let text = fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
