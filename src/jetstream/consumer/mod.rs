@@ -429,6 +429,9 @@ impl Consumer {
             self.redirect_source();
         }
         self.publish(|posts| {
+            // These need not wait for a write: stopping saves the state.
+            let unsent = self.state.lock().unsent.take();
+            posts.append(unsent);
             self.with_outlet(posts, |state, out| state.core.end_with_server(out));
         });
     }

@@ -535,7 +535,7 @@ impl Connection {
             link.sessions.api.settle(&self.client).await?;
         }
         self.note_kept();
-        if self.client.endpoint.closing().is_none() {
+        if self.client.endpoint.closing() != Some(CloseReason::DuplicateClientId) {
             self.replace_leftovers().await?;
         }
         let mut answers = self.client.take_withheld();

@@ -171,9 +171,13 @@ impl Connection {
         else {
             return Ok(());
         };
-        for identifier in std::mem::take(&mut all.displaced) {
-            let (api, subject) = (&sessions.api, session.unreleased_subject(identifier));
-            api.purge(UNRELEASED.0, &subject, 0).await?;
+        let (api, displaced) = (&sessions.api, std::mem::take(&mut all.displaced));
+        // All go first: after a failure, the client repeats its messages with the DUP flag.
+        for identifier in &displaced {
+            api.purge(UNRELEASED.0, &session.unreleased_subject(identifier), 0).await?;
+        }
+        for identifier in displaced {
+            let subject = session.unreleased_subject(identifier);
             let Some(Entry { seq, copy: Some(copy), .. }) = all.by_identifier.get_mut(&identifier)
             else {
                 // Without a PUBREC, the client sends the message again.
