@@ -192,7 +192,11 @@ impl Consumer {
         mark: Mark,
         posts: &mut Posts,
     ) {
-        state.unsent.append(posts.split_off(mark));
+        let output = posts.split_off(mark);
+        match state.unsent.is_empty() {
+            true => *state.unsent = output,
+            false => state.unsent.append(output),
+        }
         self.save_soon(state);
     }
 

@@ -23,8 +23,8 @@ use crate::store::consumer::changes::Changes;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// A journal may grow to this many bytes,
-const LEN_MIN: u64 = 64 << 10;
+/// A journal may grow to this many bytes, so that a busy consumer seldom replaces its state file,
+const LEN_MIN: u64 = 512 << 10;
 /// or to this many times the length of its state file.
 const LEN_FACTOR: u64 = 4;
 
