@@ -1,6 +1,7 @@
 //! The expiry of sessions, and wills.
 
 use crate::client::{Hello, Mqtt};
+use crate::kit::jwt::{Key, claims_of};
 use crate::packets::*;
 use crate::{Broker, USERS};
 use serde_json::json;
@@ -195,4 +196,28 @@ fn a_deleted_consumer_returns_with_its_client() {
     device.is_quiet();
     broker.device("writer").publish("a", "again", 1);
     assert_eq!(device.take().payload, "again");
+}
+
+#[test]
+fn the_user_of_an_auth_callout_leaves_a_delayed_will() {
+    let issuer = Key::new(nats_server::auth::nkey::Kind::Account);
+    let callout = format!("auth_callout {{ issuer: {}, auth_users: [all] }}", issuer.public);
+    let users = "users: [{user: all, password: all}]";
+    let broker = Broker::with("", &format!("authorization {{ timeout: 30, {users}, {callout} }}"));
+    let mut service = broker.client("all");
+    let (requests, wills) = (service.subscribe("$SYS.REQ.USER.AUTH"), service.subscribe("status"));
+    service.flush();
+    let hello = Hello::new("device").user("guest", "any").keep(600).will(will(1));
+    std::thread::scope(|scope| {
+        scope.spawn(|| drop(hello.connect(&broker)));
+        let request = service.next(requests);
+        let asked = &claims_of(&request.body)["nats"];
+        let (key, audience) = (&asked["user_nkey"], &asked["server_id"]["id"]);
+        let nats = json!({"type": "user", "version": 2});
+        let user = issuer.sign(json!({"sub": key, "aud": "$G", "name": "guest", "nats": nats}));
+        let nats = json!({"type": "authorization_response", "version": 2, "jwt": user});
+        let response = issuer.sign(json!({"sub": key, "aud": audience, "nats": nats}));
+        service.publish(&request.reply, "", "", response);
+    });
+    assert_eq!(service.next(wills).body, will(1).payload.as_bytes());
 }

@@ -13,7 +13,7 @@ use super::names::{MESSAGES, RETAINED, SESSIONS, WillHeaders};
 use super::retained::Retained;
 use super::session::Session;
 use super::session::table::Sessions;
-use super::wall_ms;
+use super::{may_still_publish, wall_ms};
 use crate::auth::authenticator::Who;
 use crate::broker::{Post, Posts};
 use crate::wire::mqtt::topic::{self, WILL};
@@ -120,9 +120,9 @@ async fn publish_stored(
     };
     let settings = sessions.ctx.settings.load_full();
     // Without authentication a client may name any user.
-    let users = Some(&settings.mqtt.authenticator).filter(|users| users.required());
+    let has_user = !user.is_empty() && settings.mqtt.authenticator.required();
     if !topic::to_subject(&topic).is_ok_and(|again| *again == *subject)
-        || !user.is_empty() && users.is_some_and(|users| !users.may_publish(user, subject))
+        || has_user && !may_still_publish(&settings, user, subject)
     {
         return Ok(());
     }
