@@ -221,3 +221,20 @@ fn the_user_of_an_auth_callout_leaves_a_delayed_will() {
     });
     assert_eq!(service.next(wills).body, will(1).payload.as_bytes());
 }
+
+#[test]
+fn beside_an_auth_callout_a_removed_user_loses_its_retained_message() {
+    let issuer = Key::new(nats_server::auth::nkey::Kind::Account).public;
+    let config = |more: &str| {
+        let callout = format!("auth_callout {{ issuer: {issuer}, auth_users: [all, some] }}");
+        format!("authorization {{ users: [{{user: all, password: all}}{more}], {callout} }}")
+    };
+    let broker = Broker::with("", &config(", {user: some, password: some}"));
+    let mut writer = Hello::new("writer").user("some", "some").connect(&broker);
+    assert_eq!(writer.post(&Message::new("a", "kept", 1).retained()), 0);
+    broker.await_retained("a", true);
+    let mqtt = format!("mqtt {{ listen: 127.0.0.1:{} }}", broker.mqtt);
+    broker.configure(&format!("{}{mqtt}\n{}", crate::kit::JETSTREAM, config("")));
+    broker.signal(rustix::process::Signal::HUP);
+    broker.await_retained("a", false);
+}

@@ -263,6 +263,11 @@ impl Client {
         self.ctl().who.clone()
     }
 
+    /// Whether an auth callout has admitted it.
+    pub(crate) fn is_by_callout(&self) -> bool {
+        self.ctl().by_callout
+    }
+
     /// The client's address; `None` if it is in this process.
     pub fn ip(&self) -> Option<IpAddr> {
         self.ctl().peer.map(|peer| peer.ip())

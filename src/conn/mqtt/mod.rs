@@ -35,7 +35,6 @@ mod will;
 pub use connection::{serve, serve_upgraded};
 
 use super::context::Context;
-use super::settings::Settings;
 use crate::base::limits::TURN_TIME;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::{Clock, Mono};
@@ -146,17 +145,9 @@ impl Mqtt {
         let max = max_ack_pending(&settings.options.mqtt);
         for sessions in self.opened() {
             sessions.set_max_inflight(max);
-            sessions.review_retained(&settings).await;
+            sessions.review_retained(&settings.mqtt.authenticator).await;
         }
     }
-}
-
-/// Whether the user who left a will or a retained message may still publish it. Only an auth callout
-/// knows its users, so their permissions at the time stand.
-fn may_still_publish(settings: &Settings, user: &str, subject: &[u8]) -> bool {
-    let users = &settings.mqtt.authenticator;
-    users.may_publish(user, subject)
-        || settings.options.auth_callout.is_some() && !users.knows(user)
 }
 
 fn max_ack_pending(options: &crate::config::mqtt::MqttOptions) -> u16 {

@@ -13,7 +13,7 @@ use super::names::{MESSAGES, RETAINED, SESSIONS, WillHeaders};
 use super::retained::Retained;
 use super::session::Session;
 use super::session::table::Sessions;
-use super::{may_still_publish, wall_ms};
+use super::wall_ms;
 use crate::auth::authenticator::Who;
 use crate::broker::{Post, Posts};
 use crate::wire::mqtt::topic::{self, WILL};
@@ -64,8 +64,10 @@ impl Connection {
         let mapped =
             api.account.mappings().and_then(|all| all.select(&subject, &mut api.hub.rng()));
         let subject = String::from_utf8_lossy(mapped.as_deref().unwrap_or(&subject));
-        let user = match self.inner.who.client.who() {
-            Who::User(name) => name,
+        let client = &self.inner.who.client;
+        // The name is checked against the configuration later, which lacks the users of a callout.
+        let user = match client.who() {
+            Who::User(name) if !client.is_by_callout() => name,
             _ => String::new(),
         };
         let mut headers = WillHeaders { qos: will.qos, retain: will.retain, user: &user }.block();
@@ -120,9 +122,9 @@ async fn publish_stored(
     };
     let settings = sessions.ctx.settings.load_full();
     // Without authentication a client may name any user.
-    let has_user = !user.is_empty() && settings.mqtt.authenticator.required();
+    let users = Some(&settings.mqtt.authenticator).filter(|users| users.required());
     if !topic::to_subject(&topic).is_ok_and(|again| *again == *subject)
-        || has_user && !may_still_publish(&settings, user, subject)
+        || !user.is_empty() && users.is_some_and(|users| !users.may_publish(user, subject))
     {
         return Ok(());
     }

@@ -285,7 +285,10 @@ impl Connection {
                 self.posts.post(&Post { account, to, subject: to, reply, headers, payload });
             }
         }
-        let headers = Retained::of(message, &api.server, &self.inner.user()).headers(&topic);
+        // A reload checks the name against the configuration, which lacks the users of a callout.
+        let is_configured = !self.inner.who.client.is_by_callout();
+        let user = if is_configured { self.inner.user() } else { Default::default() };
+        let headers = Retained::of(message, &api.server, &user).headers(&topic);
         let to = [RETAINED.1.as_bytes(), to].concat();
         let identifier = if let Cause::Packet(identifier) = cause { identifier } else { 0 };
         if message.qos == 1 {

@@ -3,6 +3,7 @@
 use super::expiry::Deadlines;
 use super::orphans::Watch;
 use super::{Session, Unusable, read_record};
+use crate::auth::authenticator::Authenticator;
 use crate::base::Mono;
 use crate::base::lock::{Mutex, Rank};
 use crate::base::tally::Tally;
@@ -22,8 +23,7 @@ use crate::conn::mqtt::holds::Holds;
 use crate::conn::mqtt::names::{MESSAGES, RETAINED, SESSIONS, published_qos, was_retained};
 use crate::conn::mqtt::retained::{Index, Retained};
 use crate::conn::mqtt::streams::{self, Wanted};
-use crate::conn::mqtt::{Pace, may_still_publish, wall_ms};
-use crate::conn::settings::Settings;
+use crate::conn::mqtt::{Pace, wall_ms};
 use crate::model::short_hash;
 use crate::wire::json::Decoder;
 use crate::wire::mqtt::Reason;
@@ -372,10 +372,10 @@ impl Sessions {
     }
 
     /// Removes retained messages whose publisher may not publish them any more.
-    pub(crate) async fn review_retained(&self, settings: &Settings) {
+    pub(crate) async fn review_retained(&self, users: &Authenticator) {
         let mut pace = Pace::new(self.api.hub.env.clock());
         for (subject, source) in self.retained.sources() {
-            if !may_still_publish(settings, &source, &subject)
+            if !users.may_publish(&source, &subject)
                 && let Some(topic) = topic::from_subject(&subject)
             {
                 let extras = &Extras::default();
