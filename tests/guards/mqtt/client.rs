@@ -11,6 +11,7 @@ pub const QOS0: u8 = 0x30;
 pub const QOS1: u8 = 0x32;
 pub const QOS2: u8 = 0x34;
 pub const RETAIN: u8 = 1;
+pub const DUP: u8 = 8;
 
 pub fn text(text: &str) -> Vec<u8> {
     [&u16::try_from(text.len()).unwrap().to_be_bytes(), text.as_bytes()].concat()
@@ -105,7 +106,7 @@ impl Mqtt {
     pub fn publish(&mut self, first: u8, topic: &str, payload: &str) {
         let identifier: &[u8] = if first & 6 == 0 { b"" } else { b"\0\x01" };
         self.send(&packet(first, &[&text(topic), identifier, payload.as_bytes()].concat()));
-        match first & !RETAIN {
+        match first & !(RETAIN | DUP) {
             QOS1 => drop(self.expect(0x40)),
             QOS2 => drop(self.expect(0x50)),
             _ => {}

@@ -1,6 +1,6 @@
 //! Topics, filters and client ids on their way to subjects, and back.
 
-use super::client::{CLEAN, Mqtt, QOS0, QOS1, QOS2, hello};
+use super::client::{CLEAN, DUP, Mqtt, QOS0, QOS1, QOS2, hello};
 use super::{Broker, USERS};
 use serde_json::json;
 
@@ -64,7 +64,7 @@ fn the_subject_of_an_unreleased_message_is_checked() {
     let sid = nats.subscribe("a.>");
     let headers = "NATS/1.0\r\nNmqtt-Pub:2\r\nNmqtt-Subject:a.b 1 0\n\nMSG c\r\n\r\n";
     nats.request("$MQTT.qos2.in.device.1", headers, "forged");
-    device.publish(QOS2, "a/b", "repeated");
+    device.publish(QOS2 | DUP, "a/b", "repeated");
     device.send(b"\x62\x02\0\x01");
     device.expect(0x70);
     assert!(nats.drain(sid).is_empty());
