@@ -74,7 +74,7 @@ fn the_bytes_of_an_acknowledgement_do_not_grow_with_the_state() {
         let fs = disk();
         let mut store = made(&fs, None, pending, 1);
         let (mut written, mut longest) = (0, 0);
-        for seq in 2..=6_000 {
+        for seq in 2..=48_000 {
             let before = len(&fs, JOURNAL);
             store.durable = false;
             store.append(&ack(pending, seq)).unwrap();
@@ -82,9 +82,9 @@ fn the_bytes_of_an_acknowledgement_do_not_grow_with_the_state() {
             written += after.checked_sub(before).unwrap_or_else(|| len(&fs, STATE));
             longest = longest.max(after);
         }
-        assert!(written < 6_000 * 80, "{written} bytes");
+        assert!(written < 48_000 * 80, "{written} bytes");
         assert!(longest < written * 3 / 4, "the journal is folded into the state file");
-        assert_eq!(found(&fs.kill(), None), state(pending, 6_000));
+        assert_eq!(found(&fs.kill(), None), state(pending, 48_000));
     }
 }
 
