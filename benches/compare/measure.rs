@@ -67,11 +67,9 @@ impl Account {
     }
 }
 
-/// Resident memory of a process, in bytes.
+/// Resident memory of a process, now and at its greatest, in bytes.
 pub struct Memory {
-    /// Without pages of files: those of the executable come with a feature's first use, not with each.
-    pub anonymous: u64,
-    /// All of it, at its greatest.
+    pub now: u64,
     pub peak: u64,
 }
 
@@ -84,7 +82,7 @@ impl Memory {
             let lines = status.lines().filter_map(|line| line.strip_prefix(key));
             lines.filter_map(|l| l.trim().trim_end_matches(" kB").parse::<u64>().ok()).sum()
         };
-        Ok(Memory { anonymous: kilobytes("RssAnon:") * 1024, peak: kilobytes("VmHWM:") * 1024 })
+        Ok(Memory { now: kilobytes("VmRSS:") * 1024, peak: kilobytes("VmHWM:") * 1024 })
     }
 }
 
@@ -95,7 +93,7 @@ pub fn once<T>(
     count: usize,
     work: impl FnOnce() -> Result<T>,
 ) -> Result<(Sample, T)> {
-    let before = Memory::read(pids)?.anonymous;
+    let before = Memory::read(pids)?.now;
     let (start, account) = (Instant::now(), Account::read(pids)?);
     let made = work()?;
     let seconds = start.elapsed().as_secs_f64();
@@ -108,7 +106,7 @@ pub fn once<T>(
         seconds,
         cpu,
         rss_peak_bytes: memory.peak,
-        bytes_each: Some(memory.anonymous.saturating_sub(before) as f64 / count as f64),
+        bytes_each: Some(memory.now.saturating_sub(before) as f64 / count as f64),
         ..Sample::default()
     };
     Ok((sample, made))

@@ -95,7 +95,7 @@ pub struct Sample {
     pub p99_us: Option<f64>,
     /// Greatest resident memory of the server so far.
     pub rss_peak_bytes: u64,
-    /// Anonymous resident memory that each connection or subscription added.
+    /// Resident memory that each connection or subscription added.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_each: Option<f64>,
 }
