@@ -9,6 +9,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 fn main() {
+    let os = std::env::var("CARGO_CFG_TARGET_OS").unwrap_or_default();
+    if !["linux", "macos", "freebsd"].contains(&os.as_str()) {
+        println!("cargo::error=nats-server runs on Linux, macOS and FreeBSD, not on {os}");
+        return;
+    }
     let rustc = std::env::var("RUSTC").unwrap_or_else(|_| "rustc".to_owned());
     let version = output(&rustc, &["--version"]).unwrap_or_default();
     let version = version.split_whitespace().nth(1).unwrap_or_default();
@@ -102,9 +107,12 @@ fn link_statically() {
     arg("-static-pie");
     arg(&format!("-L{}", scripts.display()));
     // Packed relocations take a quarter of a megabyte less of memory. glibc applies them from 2.36 on.
-    let version = output("getconf", &["GNU_LIBC_VERSION"]).unwrap_or_default();
-    let minor = version.trim().rsplit('.').next().and_then(|minor| minor.parse::<u32>().ok());
-    if minor.is_some_and(|minor| minor >= 36) {
+    // The compiler knows the target's glibc, which need not be this machine's.
+    let macros = output(&linker, &["-E", "-dM", "-include", "features.h", "-xc", "/dev/null"]);
+    let macros = macros.unwrap_or_default();
+    let minor = macros.lines().find_map(|line| line.strip_prefix("#define __GLIBC_MINOR__ "));
+    // Older linkers pack them only for x86-64, and warn about the option elsewhere.
+    if cfg("ARCH") == "x86_64" && minor.and_then(|minor| minor.parse::<u32>().ok()) >= Some(36) {
         arg("-Wl,-z,pack-relative-relocs");
     }
 }

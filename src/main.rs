@@ -1,6 +1,6 @@
 //! The `nats-server` executable, a thin wrapper around the library.
 
-#[cfg(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64")))]
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
 #[path = "main/sampler.rs"]
 mod sampler;
 
@@ -48,7 +48,7 @@ fn main() -> ExitCode {
     look_up_names_without_modules();
     let args: Vec<String> = std::env::args().skip(1).collect();
     let env = nats_server::base::Env::os().with_signal_mask(block_signals);
-    #[cfg(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64")))]
+    #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
     let env = env.with_sampler(sampler::SAMPLER);
     nats_server::server::cli::run_in(env, &args)
 }

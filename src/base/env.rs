@@ -9,7 +9,7 @@ use super::sampler::Sampler;
 use super::secret::Secret;
 use super::signals::SignalMask;
 use super::sim::Process;
-use super::{Clock, Rng};
+use super::{Clock, Rng, host};
 use std::collections::BTreeMap;
 use std::io::Write;
 
@@ -235,12 +235,7 @@ impl Env {
 
     /// Total RAM in bytes, if known.
     pub fn memory(&self) -> Option<u64> {
-        #[cfg(target_os = "linux")]
-        if self.inner.simulated.is_none() {
-            let found = rustix::system::sysinfo();
-            return Some(found.totalram as u64 * u64::from(found.mem_unit));
-        }
-        None
+        if self.inner.simulated.is_some() { None } else { host::memory() }
     }
 
     /// An environment variable.
@@ -376,9 +371,10 @@ impl Env {
             return;
         }
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-        if current != maximum {
+        let highest = maximum.into_iter().chain(host::open_files_ceiling()).min();
+        if current != highest {
             // If the system refuses, the server runs with the present limit.
-            let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+            let _ = setrlimit(Resource::Nofile, Rlimit { current: highest, maximum });
         }
     }
 
@@ -402,12 +398,7 @@ pub(crate) fn open_files_limit() -> u64 {
 }
 
 fn os_entropy(buf: &mut [u8]) {
-    let mut filled = 0;
-    while filled < buf.len() {
-        match rustix::rand::getrandom(&mut buf[filled..], rustix::rand::GetRandomFlags::empty()) {
-            Ok(n) => filled += n,
-            Err(rustix::io::Errno::INTR) => {}
-            Err(e) => panic!("the kernel gave no entropy: {e}"),
-        }
+    if let Err(e) = host::entropy(buf) {
+        panic!("the kernel gave no entropy: {e}");
     }
 }

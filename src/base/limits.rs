@@ -138,6 +138,14 @@ pub const SHADOW_BYTES: usize = 64 * 1024 * 1024;
 pub const SHADOW_BYTES_PER_SUB: usize = 1024;
 /// Most pending requests that one `UNSUB` cancels. Others end at their export's threshold.
 pub const CANCELLED_PER_UNSUB: usize = 4096;
+/// Most bytes of their reply subjects.
+pub const CANCELLED_BYTES_PER_UNSUB: usize = 512 << 10;
+/// Most advertised servers of its hub that a leaf node remembers.
+pub const HUB_URLS_MAX: usize = 1024;
+/// Log lines that an account's clients can cause at once.
+pub const LOG_LINES_AT_ONCE: u32 = 10_000;
+/// They can cause one more in this time.
+pub const LOG_LINE_INTERVAL: Duration = Duration::from_millis(100);
 /// Most requests from other servers whose latency one account measures at a time.
 pub const MEASURED_REQUESTS: usize = 10_000;
 /// Longest reply subject of such a request, bytes. Those that servers make have about 50.
@@ -315,6 +323,10 @@ pub const MQTT_QUEUED_MAX: usize = 64 * 1024;
 pub const MQTT_ABSENT_RETAINED_MAX: usize = 1024 * 1024;
 /// Most bytes for the places of unacked messages in all sessions of an account whose clients are away.
 pub const MQTT_ABSENT_MAX: usize = 128 * 1024 * 1024;
+/// Most bytes of those sessions themselves. Further ones are only in their stream.
+pub const MQTT_ABSENT_SESSIONS_MAX: usize = 256 * 1024 * 1024;
+/// The same for those that can be read from their records without any loss.
+pub const MQTT_CACHED_SESSIONS_MAX: usize = 64 * 1024 * 1024;
 /// Bytes by which the index of an account's retained messages may exceed its storage limit.
 pub const MQTT_INDEX_SLACK: usize = 16 * 1024 * 1024;
 /// Most bytes of unreleased messages with QoS 2 that an MQTT connection keeps in memory. Further

@@ -18,6 +18,7 @@ pub mod duration;
 pub mod env;
 pub mod fs;
 pub mod histogram;
+pub mod host;
 pub mod json;
 pub mod lane;
 pub mod lazy_box;

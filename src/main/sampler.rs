@@ -19,15 +19,30 @@ static TAKEN: AtomicUsize = AtomicUsize::new(0);
 static RUNNING: AtomicBool = AtomicBool::new(false);
 
 extern "C" fn sample(_: c_int, _: *mut libc::siginfo_t, context: *mut c_void) {
-    let context = context.cast::<libc::ucontext_t>();
     // SAFETY: with SA_SIGINFO, the kernel passes the registers of the interrupted thread.
-    #[cfg(target_arch = "x86_64")]
-    let address = unsafe { (*context).uc_mcontext.gregs[libc::REG_RIP as usize] };
-    // SAFETY: as above.
-    #[cfg(target_arch = "aarch64")]
-    let address = unsafe { (*context).uc_mcontext.pc };
+    let address = unsafe { interrupted_at(context.cast()) };
     if let Some(slot) = SAMPLES.get(TAKEN.fetch_add(1, SeqCst)) {
-        slot.store(address as usize, SeqCst);
+        slot.store(address, SeqCst);
+    }
+}
+
+/// The instruction pointer in `context`, which must be what a signal handler got.
+unsafe fn interrupted_at(context: *const libc::ucontext_t) -> usize {
+    // SAFETY: the caller vouches for the context. On macOS it points to the registers.
+    unsafe {
+        #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+        let address = (*context).uc_mcontext.gregs[libc::REG_RIP as usize];
+        #[cfg(all(target_os = "linux", target_arch = "aarch64"))]
+        let address = (*context).uc_mcontext.pc;
+        #[cfg(all(target_os = "macos", target_arch = "x86_64"))]
+        let address = (*(*context).uc_mcontext).__ss.__rip;
+        #[cfg(all(target_os = "macos", target_arch = "aarch64"))]
+        let address = (*(*context).uc_mcontext).__ss.__pc;
+        #[cfg(all(target_os = "freebsd", target_arch = "x86_64"))]
+        let address = (*context).uc_mcontext.mc_rip;
+        #[cfg(all(target_os = "freebsd", target_arch = "aarch64"))]
+        let address = (*context).uc_mcontext.mc_gpregs.gp_elr;
+        address as usize
     }
 }
 
@@ -44,7 +59,7 @@ fn start() -> io::Result<()> {
         action.sa_flags = libc::SA_SIGINFO | libc::SA_RESTART;
         libc::sigaction(libc::SIGPROF, &action, ptr::null_mut())
     };
-    if installed != 0 || set_timer(PERIOD.subsec_micros()) != 0 {
+    if installed != 0 || set_timer(PERIOD.subsec_micros().cast_signed()) != 0 {
         RUNNING.store(false, SeqCst);
         return Err(io::Error::last_os_error());
     }
@@ -60,7 +75,9 @@ fn stop() -> Vec<usize> {
 }
 
 /// Has the kernel send SIGPROF after every `micros` of CPU time; 0 turns that off.
-fn set_timer(micros: u32) -> c_int {
+fn set_timer(micros: i32) -> c_int {
+    // `tv_usec` has 32 bits on macOS, and 64 elsewhere.
+    #[allow(clippy::useless_conversion)]
     let period = libc::timeval { tv_sec: 0, tv_usec: micros.into() };
     let timer = libc::itimerval { it_interval: period, it_value: period };
     // SAFETY: the call only reads `timer`.

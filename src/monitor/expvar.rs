@@ -1,8 +1,9 @@
 //! `/debug/vars`: the command line without its secrets, and memory statistics.
 
+use super::Monitor;
 use super::query::Query;
 use super::reply::{Refusal, Reply};
-use super::{Monitor, process};
+use crate::base::host;
 use crate::base::secret::Secret;
 use serde::Serialize;
 
@@ -23,7 +24,7 @@ struct MemStats {
 
 pub fn handle(monitor: &Monitor, _: &Query) -> Result<Reply, Refusal> {
     let env = &monitor.ctx.hub.env.ungated();
-    let memstats = MemStats { sys: process::data_bytes(env) };
+    let memstats = MemStats { sys: host::data_bytes(env) };
     let vars = Vars { cmdline: redact(env.command_line()), memstats };
     if monitor.over_http { Ok(Reply::same_origin_json(&vars)) } else { monitor.reply(&vars) }
 }

@@ -3,12 +3,12 @@
 use super::Monitor;
 use super::blocks::{Blocks, nanos, write_timeout};
 use super::json::{Seconds, Time, float, uptime};
-use super::process::Resources;
 use super::query::Query;
 use super::reply::{Refusal, Reply};
 use crate::auth::claims;
 use crate::base::container::{cores, go_memory_limit};
 use crate::base::fs::GateStats;
+use crate::base::host::Resources;
 use crate::base::json::is_zero;
 use crate::broker::kind::ByKind;
 use crate::config::feature_flags;

@@ -3,6 +3,7 @@
 use crate::base::Env;
 use crate::base::fs::{DirLock, Sharing, reason};
 use crate::logging::Logger;
+use crate::store::file::layout::STREAMS;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -124,4 +125,16 @@ pub(super) fn relocate(
         }
     }
     Ok(moved)
+}
+
+/// Removes the account folders in `dir` that hold nothing, except those that `stays` names.
+pub(super) fn remove_empty_accounts(env: &Env, dir: &Path, stays: impl Fn(&str) -> bool) {
+    let fs = env.fs();
+    for account in fs.read_dir(dir).unwrap_or_default() {
+        if account.file_name().and_then(|name| name.to_str()).is_some_and(|name| !stays(name)) {
+            // Both fail unless the folder is empty.
+            let _ = fs.remove_dir(&account.join(STREAMS));
+            let _ = fs.remove_dir(&account);
+        }
+    }
 }

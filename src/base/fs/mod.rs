@@ -18,6 +18,7 @@ pub use os::{DirLock, OsFs};
 pub use pipes::PipesKept;
 pub use pool::FilePool;
 
+use rustix::io::Errno;
 use std::fmt::Debug;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -203,7 +204,14 @@ pub fn reason(error: &io::Error) -> String {
         io::ErrorKind::NotADirectory => "not a directory",
         io::ErrorKind::AlreadyExists => "file exists",
         io::ErrorKind::ConnectionRefused => "connection refused",
-        _ => "",
+        // musl has other words for these.
+        _ => match Errno::from_io_error(error) {
+            Some(Errno::ADDRINUSE) => "address already in use",
+            Some(Errno::ADDRNOTAVAIL) => "cannot assign requested address",
+            Some(Errno::MFILE) => "too many open files",
+            Some(Errno::IO) => "input/output error",
+            _ => "",
+        },
     };
     if !known.is_empty() {
         return known.to_owned();

@@ -1,12 +1,13 @@
 //! The machine's file system.
 
 use super::{File, Fs, Metadata, OpenMode, Sharing};
+use crate::base::host;
 use std::io::{self, IoSlice, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 
-/// Most slices in one system call (`IOV_MAX` on Linux).
+/// Most slices in one system call (`IOV_MAX` on Linux, macOS and FreeBSD).
 const PARTS_MAX: usize = 1024;
 
 /// The machine's file system.
@@ -98,11 +99,11 @@ impl File for OsFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.file.sync_data()
+        host::sync(&self.file, std::fs::File::sync_data)
     }
 
     fn sync_all(&self) -> io::Result<()> {
-        self.file.sync_all()
+        host::sync(&self.file, std::fs::File::sync_all)
     }
 }
 
@@ -200,7 +201,7 @@ impl Fs for OsFs {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        match std::fs::File::open(path)?.sync_all() {
+        match host::sync(&std::fs::File::open(path)?, std::fs::File::sync_all) {
             // Some network and shared-folder file systems cannot sync directories at all.
             Err(e)
                 if matches!(e.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) =>
@@ -239,8 +240,7 @@ impl Fs for OsFs {
     }
 
     fn available(&self, path: &Path) -> Option<u64> {
-        let found = rustix::fs::statvfs(path).ok()?;
-        Some(found.f_bavail.saturating_mul(found.f_frsize))
+        host::available(path)
     }
 }
 

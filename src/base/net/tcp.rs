@@ -63,8 +63,15 @@ impl TcpListener {
             }
             self.listener.poll_accept(cx)
         };
-        let (stream, peer) = std::future::poll_fn(accept).await?;
-        stream.set_nodelay(true)?;
+        // macOS and FreeBSD report a connection that was reset in the queue as an error of either
+        // call. That is no fault of the listener; the first read ends such a connection.
+        let (stream, peer) = loop {
+            match std::future::poll_fn(accept).await {
+                Err(e) if e.kind() == io::ErrorKind::ConnectionAborted => {}
+                accepted => break accepted?,
+            }
+        };
+        let _ = stream.set_nodelay(true);
         // A client that connected with IPv4 gets its IPv4 address, whichever socket accepted it.
         Ok((TcpStream(stream), SocketAddr::new(peer.ip().to_canonical(), peer.port())))
     }

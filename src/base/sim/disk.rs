@@ -4,12 +4,11 @@
 use super::executor::READS_CONNECTION;
 use super::{Process, nanos};
 use crate::base::fs::{CrashFs, File, Fs, Metadata, OpenMode};
+use crate::base::host::BOOT_ID;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
-
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 #[derive(Debug)]
 pub(super) struct ProcessFs {

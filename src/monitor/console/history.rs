@@ -1,10 +1,10 @@
 //! `/console/history`: the last hour of this server's totals, so that charts are filled when they
 //! open.
 
+use crate::base::host::Resources;
 use crate::base::lock::{Mutex, Rank};
 use crate::monitor::Monitor;
 use crate::monitor::jetstream::Stats;
-use crate::monitor::process::Resources;
 use crate::monitor::query::Query;
 use crate::monitor::reply::{Refusal, Reply};
 use serde::Serialize;

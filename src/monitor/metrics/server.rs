@@ -3,8 +3,9 @@
 use super::assets::Assets;
 use super::seconds;
 use super::text::{Labels, Rows, Text};
+use crate::base::host::Resources;
 use crate::monitor::Monitor;
-use crate::monitor::process::{self, Resources};
+use crate::monitor::process;
 use crate::tls::ServerTls;
 use std::num::NonZeroU64;
 use std::sync::atomic::Ordering;

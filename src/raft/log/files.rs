@@ -17,15 +17,6 @@ pub const TRUST: &str = "trust.idx";
 const COMMIT: &str = "commit.idx";
 /// Upstream's servers give their files these permissions.
 const MODE: u32 = 0o600;
-/// The Linux boot id.
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-
-/// The machine's boot id, if the system has one. Unsynced writes from another boot may be lost.
-pub fn boot_id(fs: &dyn Fs) -> Option<[u8; 16]> {
-    let text = fs.read_to_string(Path::new(BOOT_ID)).ok()?;
-    let digits: String = text.chars().filter(char::is_ascii_hexdigit).collect();
-    u128::from_str_radix(&digits, 16).ok().map(u128::to_be_bytes)
-}
 
 /// Replaces files of a directory durably. After a crash, each one is the old or the new one.
 pub fn save_all(fs: &dyn Fs, dir: &Path, files: &[(&str, &[u8])]) -> Result<(), FileError> {

@@ -21,7 +21,6 @@
 mod files;
 mod snapshots;
 
-pub use files::boot_id;
 pub use snapshots::{Writer as SnapshotWriter, decode as decode_snapshot};
 
 use crate::base::Env;
@@ -91,7 +90,7 @@ pub struct Options {
     pub block_len_max: Option<u64>,
     /// Whether entries are synced before they are acknowledged.
     pub always_synced: bool,
-    /// The machine's current boot id ([`boot_id`]).
+    /// The machine's current boot id ([`crate::base::host::boot_id`]).
     pub boot: Option<[u8; 16]>,
 }
 

@@ -1,0 +1,42 @@
+//! Linux, with glibc or musl.
+
+pub use super::procfs::{boot_id, cpu_time, data_bytes, resources, threads};
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+/// Total RAM in bytes, if known.
+pub fn memory() -> Option<u64> {
+    let found = rustix::system::sysinfo();
+    Some(found.totalram as u64 * u64::from(found.mem_unit))
+}
+
+/// Fills `buf` with bytes that are good enough for secrets.
+pub fn entropy(buf: &mut [u8]) -> io::Result<()> {
+    let mut filled = 0;
+    while filled < buf.len() {
+        match rustix::rand::getrandom(&mut buf[filled..], rustix::rand::GetRandomFlags::empty()) {
+            Ok(n) => filled += n,
+            Err(rustix::io::Errno::INTR) => {}
+            Err(e) => return Err(e.into()),
+        }
+    }
+    Ok(())
+}
+
+/// The most descriptors that a process gets, whatever its hard limit says. Here that limit is true.
+pub fn open_files_ceiling() -> Option<u64> {
+    None
+}
+
+/// Free bytes on the file system that holds the path, if known.
+pub fn available(path: &Path) -> Option<u64> {
+    let found = rustix::fs::statvfs(path).ok()?;
+    Some(found.f_bavail.saturating_mul(found.f_frsize))
+}
+
+/// Makes a file durable with `how`, which is one of std's two syncs.
+pub fn sync(file: &File, how: fn(&File) -> io::Result<()>) -> io::Result<()> {
+    how(file)
+}

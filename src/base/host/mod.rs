@@ -1,0 +1,113 @@
+//! What Linux, macOS and FreeBSD each tell or do in their own way. `docs/install.md` lists what a
+//! system cannot give.
+//!
+//! A simulated machine is a Linux on every system: it has what its file system holds in `/proc`.
+
+#[cfg(not(target_os = "linux"))]
+mod bsd;
+#[cfg(target_os = "linux")]
+mod linux;
+mod procfs;
+
+#[cfg(not(target_os = "linux"))]
+use bsd as system;
+#[cfg(target_os = "linux")]
+use linux as system;
+
+pub(super) use procfs::BOOT_ID;
+pub(super) use system::{available, entropy, memory, open_files_ceiling, sync};
+
+use super::Env;
+use std::time::Duration;
+
+/// Resident memory and the number of usable cores; zero if unavailable.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Resources {
+    /// Bytes.
+    pub memory: u64,
+    /// Those that the process may run on.
+    pub cores: usize,
+}
+
+impl Resources {
+    /// Reads the current values.
+    pub fn of(env: &Env) -> Self {
+        if env.is_simulated() { procfs::resources(env) } else { system::resources(env) }
+    }
+}
+
+/// A thread of this process, as the kernel sees it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Thread {
+    /// The kernel's number for it.
+    pub id: String,
+    /// Its name, as far as the kernel keeps it.
+    pub name: String,
+    /// `running`, `sleeping`, `blocked`, or the kernel's letter for a rarer state.
+    pub state: String,
+    /// CPU time used.
+    pub cpu: Duration,
+    /// The kernel function in which it waits, if it does and the kernel tells.
+    pub waits_in: Option<String>,
+}
+
+/// The threads of this process.
+///
+/// # Errors
+/// A sentence that says why they cannot be listed.
+pub fn threads(env: &Env) -> Result<Vec<Thread>, String> {
+    if env.is_simulated() { procfs::threads(env) } else { system::threads(env) }
+}
+
+/// CPU time used by the process, if available.
+pub fn cpu_time(env: &Env) -> Option<Duration> {
+    if env.is_simulated() { procfs::cpu_time(env) } else { system::cpu_time(env) }
+}
+
+/// Bytes that the process has mapped for its heap and thread stacks, resident or not, if the system
+/// counts them.
+pub fn data_bytes(env: &Env) -> Option<u64> {
+    if env.is_simulated() { procfs::data_bytes(env) } else { system::data_bytes(env) }
+}
+
+/// The machine's boot id, if the system has one. Unsynced writes from another boot may be lost.
+pub fn boot_id(env: &Env) -> Option<[u8; 16]> {
+    if env.is_simulated() { procfs::boot_id(env) } else { system::boot_id(env) }
+}
+
+/// The bytes of a UUID in hexadecimal digits.
+fn uuid(text: &str) -> Option<[u8; 16]> {
+    let digits: String = text.chars().filter(char::is_ascii_hexdigit).collect();
+    u128::from_str_radix(&digits, 16).ok().map(u128::to_be_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_uuid_in_either_case() {
+        let bytes = 0x0a1b_2c3d_0000_4000_8000_0000_0000_00ff_u128.to_be_bytes();
+        assert_eq!(uuid("0a1b2c3d-0000-4000-8000-0000000000ff\n"), Some(bytes));
+        assert_eq!(uuid("0A1B2C3D-0000-4000-8000-0000000000FF"), Some(bytes));
+        assert_eq!(uuid(""), None);
+    }
+
+    #[tokio::test]
+    async fn this_machine_tells_about_itself() {
+        let env = Env::os();
+        let resources = Resources::of(&env);
+        assert!(resources.memory > 0 && resources.cores > 0, "{resources:?}");
+        assert!(memory() > Some(resources.memory));
+        assert!(cpu_time(&env).is_some());
+        assert!(boot_id(&env).is_some());
+        assert_eq!(boot_id(&env), boot_id(&env));
+    }
+
+    #[tokio::test]
+    async fn a_simulated_machine_tells_nothing_of_the_real_one() {
+        let env = Env::simulated(1);
+        assert_eq!(Resources::of(&env), Resources::default());
+        assert_eq!((cpu_time(&env), data_bytes(&env), boot_id(&env)), (None, None, None));
+    }
+}
